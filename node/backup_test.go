@@ -39,8 +39,14 @@ type dataset struct {
 
 func newDataset(t *testing.T, ids ...string) dataset {
 	t.Helper()
+	return newDatasetAtLevel(t, node.Levels().Max, ids...)
+}
+
+func newDatasetAtLevel(t *testing.T, level uint64, ids ...string) dataset {
+	t.Helper()
 	d := dataset{testCluster: newTestCluster(t, ids...), slow: new(atomic.Value)}
 	d.options = func(o *node.Options) {
+		o.Levels = api.Levels{Min: 1, Max: level}
 		id := o.Config.Node.ID
 		o.Disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileWrite && d.slow.Load() == id {
@@ -209,7 +215,7 @@ func TestStopEndsUnreadExport(t *testing.T) {
 
 func TestRestoreResumesAndOverwritesNothing(t *testing.T) {
 	t.Parallel()
-	d := newDataset(t, "a")
+	d := newDatasetAtLevel(t, 4, "a") // whose tables are open during a restore
 	d.create("t", 0)
 	const first = "a" // fills a batch
 	want := map[string]string{first: strings.Repeat("\x00", 100<<10), "b": "2", "c": "3"}
@@ -317,11 +323,16 @@ func TestStaleBackupNeedsNoQuorum(t *testing.T) {
 // TestRestoreKeepsRowWrittenAtTheLastMoment writes a row between the restore's check and its write.
 func TestRestoreKeepsRowWrittenAtTheLastMoment(t *testing.T) {
 	t.Parallel()
-	d := newDataset(t, "a", "b", "c")
+	checkLastMomentWrite(t, newDatasetAtLevel(t, 4, "a", "b", "c"), "imported", "older-release")
+	checkLastMomentWrite(t, newDataset(t, "a", "b", "c"), "about-to-be-closed")
+}
+
+func checkLastMomentWrite(t *testing.T, d dataset, tables ...string) {
+	t.Helper()
 	rows := func(yield func(api.Change, error) bool) {
 		_ = yield(api.Change{Key: "j", Value: []byte("backup")}, nil) && yield(api.Change{Key: "k", Value: []byte("backup")}, nil)
 	}
-	for _, table := range []string{"imported", "older-release"} {
+	for _, table := range tables {
 		entry, err := url.Parse(d.url(nodeOtherThan(d.create(table, 0).Owner)))
 		d.check(err)
 		var intrude sync.Once

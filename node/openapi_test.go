@@ -245,6 +245,8 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("PUT "+one+"/zones", "", `{"preferred_zones":"east,east"}`, 400)
 	ask("PUT "+one+"/zones", "", `{}`, 400)
 	ask("PUT /v1/cluster/defaults", "", `{"preferred_zones":"east, west"}`, 400)
+	ask("PUT "+one+"/restore", "", `{"id":"backup"}`, 200)
+	ask("PUT "+one+"/restore", "", `{"closed":true}`, 400)
 	ask("PUT "+one+"/read-only", "", `{"read_only":false}`, 200)
 	ask("POST /v1/cluster/revisions", "", `{"reached":[{"table":"gone","revision":7}]}`, 204)
 	ask("GET /v1/cluster/revisions", "", "", 200)

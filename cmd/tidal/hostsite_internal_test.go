@@ -113,7 +113,7 @@ func (s *hostSite) runProcess(args []string) (code int, said string) {
 
 // prepareProcesses gives node b a previous binary, and lets shop read an empty table.
 func prepareProcesses(s *site) {
-	rig.MarkedBinary(s.T, filepath.Join(s.dir, "next"), "proctest-release-B", "1-4")
+	rig.MarkedBinary(s.T, filepath.Join(s.dir, "next"), "proctest-release-B", "1-5")
 	s.do("roll --binary DIR/next --only b --settle 1s --yes")
 	s.do("tables create empty --history 1h")
 	s.do("rows list empty --endpoint https://$a:8433 --ca DIR/certs/bundle.crt --cert DIR/certs/clients/shop/tls.crt --key DIR/certs/clients/shop/tls.key")

@@ -120,6 +120,7 @@ tests:
       - {series: 'tidal_archive_stored_timestamp_seconds{job="never"}', values: 0x60}
       - {series: 'tidal_archive_stored_timestamp_seconds{job="dead"}', values: 0+60x5 stale}
       - {series: 'tidal_archive_gaps_total{job="working"}', values: 0x20 1x40}
+      - {series: 'tidal_archive_losses{job="working"}', values: 0x20 2x40}
     promql_expr_test:
       - {expr: *firing, eval_time: 15m, exp_samples: []}
       - expr: *firing
@@ -129,6 +130,7 @@ tests:
           - {labels: '{alertname="TidalArchiveBehind",job="never"}', value: 1}
           - {labels: '{alertname="TidalArchiveBehind",job="dead"}', value: 1}
           - {labels: '{alertname="TidalArchiveGap",job="working"}', value: 1}
+          - {labels: '{alertname="TidalArchiveLoss",job="working"}', value: 1}
 
   - name: archives have faults, and clocks are or were ahead
     interval: 1m

@@ -288,6 +288,13 @@ groups:
           summary: "{{ $labels.job }} has an archive that cannot be relied on"
           description: "`tidal backup status` names the fault: a missing object, a refused write, or a wrong clock."
 
+      - alert: TidalArchiveLoss
+        expr: max by (job) (tidal_archive_losses) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has lost runs of its archive, or its cluster went back in time"
+          description: "`tidal backup status` names the loss. Deleted runs can come back only until their versions expire. `--acknowledge` ends the alert."
+
       - alert: TidalArchiveGap
         expr: sum by (job) (increase(tidal_archive_gaps_total[1h])) > 0
         labels: {severity: warning}

@@ -73,6 +73,9 @@ func (s *Status) tableFindings() []Finding {
 		if n == 1 {
 			text = nameTables(n, names) + " " + x.one
 		}
+		if x.state == TableClosed {
+			text += "; if that command has ended, run it again or drop the table"
+		}
 		out = append(out, Finding{Kind: x.kind, Severe: x.severe, Text: text, Tables: x.state})
 	}
 	return out

@@ -37,10 +37,35 @@ type TableLimits struct {
 
 // Under returns the limits that hold in a cluster with the given defaults. A size or a rate of 0 is then unlimited.
 func (l TableLimits) Under(defaults TableLimits) TableLimits {
+	l = l.Or(defaults)
+	l.Size = max(l.Size, 0)
+	l.Writes = max(l.Writes, 0)
+	l.Reads = max(l.Reads, 0)
+	l.Keep = max(l.Keep, 0)
+	return l
+}
+
+// Or returns l, with the limits of other in place of those that l does not set.
+func (l TableLimits) Or(other TableLimits) TableLimits {
 	return TableLimits{
-		TxnOps: cmp.Or(l.TxnOps, defaults.TxnOps), RequestBytes: cmp.Or(l.RequestBytes, defaults.RequestBytes),
-		Size: max(cmp.Or(l.Size, defaults.Size), 0), Writes: max(cmp.Or(l.Writes, defaults.Writes), 0), Reads: max(cmp.Or(l.Reads, defaults.Reads), 0),
-		Keep: max(cmp.Or(l.Keep, defaults.Keep), 0),
+		TxnOps:       cmp.Or(l.TxnOps, other.TxnOps),
+		RequestBytes: cmp.Or(l.RequestBytes, other.RequestBytes),
+		Size:         cmp.Or(l.Size, other.Size),
+		Writes:       cmp.Or(l.Writes, other.Writes),
+		Reads:        cmp.Or(l.Reads, other.Reads),
+		Keep:         cmp.Or(l.Keep, other.Keep),
+	}
+}
+
+// Apply returns the limits after a change.
+func (l TableLimits) Apply(c LimitsChange) TableLimits {
+	return TableLimits{
+		TxnOps:       *cmp.Or(c.TxnOps, &l.TxnOps),
+		RequestBytes: *cmp.Or(c.RequestBytes, &l.RequestBytes),
+		Size:         *cmp.Or(c.Size, &l.Size),
+		Writes:       *cmp.Or(c.Writes, &l.Writes),
+		Reads:        *cmp.Or(c.Reads, &l.Reads),
+		Keep:         *cmp.Or(c.Keep, &l.Keep),
 	}
 }
 

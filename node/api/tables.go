@@ -6,6 +6,21 @@ type TableSettings struct {
 	// History makes a history table, and needs feature level 3. Absent: a new table has no history, and an
 	// existing one may have any.
 	History History `json:"history,omitempty"`
+	// Restore creates the table closed to clients, for the restore with this id. It needs feature
+	// level 5. An existing table is refused, unless it is closed for the same restore.
+	Restore string `json:"restore,omitempty"`
+}
+
+// RestoreMark records the restore that fills a table, or that has filled it. It is the body of
+// PUT /v1/tables/{table}/restore, and needs feature level 5.
+type RestoreMark struct {
+	// ID names the restored data in up to 256 bytes, so that a repeated restore knows its own tables.
+	ID string `json:"id,omitempty"`
+	// Closed means that the table takes only an admin's imports and loads. Other requests get not-ready.
+	Closed bool `json:"closed,omitempty"`
+	// Index is the position in the table's log at which it was complete. A replica that has not got
+	// there refuses local reads, because it lacks restored rows.
+	Index uint64 `json:"index,omitempty"`
 }
 
 // Table is the response of GET /v1/tables/{table}.
@@ -30,6 +45,11 @@ type Table struct {
 	PreferredZones Zones `json:"preferred_zones,omitempty"`
 	// ZonesInForce is PreferredZones under the cluster's list.
 	ZonesInForce Zones `json:"zones_in_force,omitempty"`
+	// WantedReplicas is the table's own replica count, or 0 for the default. Nodes up to release 0.5.0
+	// do not report it.
+	WantedReplicas *int `json:"wanted_replicas,omitempty"`
+	// Restore is absent unless a restore fills the table, or has filled it.
+	Restore RestoreMark `json:"restore,omitzero"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.
 
@@ -41,7 +61,7 @@ type Table struct {
 	P99 *float64 `json:"write_p99_seconds,omitempty"`
 	// Usage is absent while the owner has not reported it.
 	Usage *TableUsage `json:"usage,omitempty"`
-	// Activity is absent for a table without history, and while the owner has not reported it.
+	// Activity is absent for an open table without history, and while the owner has not reported it.
 	Activity *TableActivity `json:"activity,omitempty"`
 }
 

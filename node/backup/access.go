@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -140,12 +141,12 @@ func (r *RestoredAccess) restore(ctx context.Context, cl *client.Client, list []
 // ErrLevel is wrapped by the error about a cluster whose feature level is too low for history tables and grants.
 var ErrLevel = errors.New("history tables and grants need feature level 3")
 
-// checkLevel returns an error if the cluster cannot take history tables and grants.
-func checkLevel(ctx context.Context, cl *client.Client) error {
+// checkLevel returns an error if a cluster at a feature level cannot take the restoration.
+func (r *Restoration) checkLevel(level uint64) error {
 	const needed = 3
-	l, err := cl.Level(ctx)
-	if err == nil && l.Level < needed {
-		return fmt.Errorf("%w, and the cluster is at level %d", ErrLevel, l.Level)
+	hasHistory := slices.ContainsFunc(r.Sources, func(s Source) bool { return s.History != "" })
+	if level < needed && (hasHistory || len(r.Access) > 0) {
+		return fmt.Errorf("%w, and the cluster is at level %d", ErrLevel, level)
 	}
-	return err
+	return r.checkMarks(level)
 }

@@ -28,7 +28,7 @@ type Header struct {
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
 	// Certificates is nil without automatic certificates and revocations. An incremental backup has all of it.
 	Certificates *Certificates `json:"certificates,omitempty"`
-	// Marks is nil without read-only or dropped tables, limits, zones and defaults. An incremental backup has all of it.
+	// Marks has the settings of the tables and the defaults. It may be nil. An incremental backup has all of it.
 	Marks *Marks `json:"marks,omitempty"`
 }
 

@@ -12,8 +12,12 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// marksLevel is the feature level from which a cluster keeps Marks.
-const marksLevel = 4
+// The feature levels on which a restore depends.
+const (
+	replicasLevel = 2 // the replica count of a table can be changed
+	marksLevel    = 4 // the cluster keeps Marks
+	closedLevel   = 5 // the metadata can close a table of either kind
+)
 
 // Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions, the limits and the zones.
 type Marks struct {
@@ -23,20 +27,25 @@ type Marks struct {
 	Limits   map[string]api.TableLimits `json:"limits,omitempty"` // of the tables that have any
 	Zones    map[string]api.Zones       `json:"zones,omitempty"`  // likewise
 	Defaults api.Defaults               `json:"defaults,omitzero"`
+
+	// Replicas and History take precedence over a table's header, which in an archive may be a day
+	// older. Releases up to 0.5.0 wrote neither.
+	Replicas map[string]int         `json:"replicas,omitempty"` // of all tables; 0: the default
+	History  map[string]api.History `json:"history,omitempty"`  // of the history tables
 }
 
 // readMarks returns nil if the cluster has none. After an error they lack Reached.
 func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks, error) {
-	m := &Marks{Limits: map[string]api.TableLimits{}, Zones: map[string]api.Zones{}, Defaults: defaults}
-	for name, t := range c.view.tables {
-		if t.ReadOnly {
-			m.ReadOnly = append(m.ReadOnly, name)
-		}
-		if t.Limits != (api.TableLimits{}) {
-			m.Limits[name] = t.Limits
-		}
-		if t.PreferredZones != "" {
-			m.Zones[name] = t.PreferredZones
+	m := &Marks{
+		Limits:   map[string]api.TableLimits{},
+		Zones:    map[string]api.Zones{},
+		Replicas: map[string]int{},
+		History:  map[string]api.History{},
+		Defaults: defaults,
+	}
+	for _, setting := range tableSettings() {
+		for _, t := range c.view.tables {
+			setting.record(m, &t)
 		}
 	}
 	slices.Sort(m.ReadOnly)
@@ -44,7 +53,7 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks
 	if m.Reached, err = c.cl.Reached(ctx); api.CodeOf(err) == api.CodeNotFound { // an older release has none
 		err = nil
 	}
-	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits)+len(m.Zones) == 0 && defaults == (api.Defaults{}) {
+	if len(c.view.tables)+len(m.Reached) == 0 && defaults == (api.Defaults{}) {
 		return nil, err
 	}
 	return m, err
@@ -70,67 +79,25 @@ func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
 	return api.Defaults{}, failed
 }
 
-// ApplyTo replaces the settings of a source with those that the marks have for its name. Nil marks have none.
+// ApplyTo replaces the settings of a source with those that the marks have for its name. Nil marks
+// leave it only its replica count and its history.
 func (m *Marks) ApplyTo(s *Source) {
 	if m == nil {
 		m = &Marks{}
 	}
-	s.ReadOnly = slices.Contains(m.ReadOnly, s.Name)
-	s.Limits = m.Limits[s.Name]
-	s.PreferredZones = m.Zones[s.Name]
-}
-
-// liftLimits keeps the limits of the target from refusing the rows of the table.
-func (l *loader) liftLimits(ctx context.Context) error {
-	t, err := l.cl.Table(ctx, l.Name)
-	if err != nil || t.InForce.Size+t.InForce.Writes+t.InForce.Reads == 0 {
-		return err
+	for _, setting := range tableSettings() {
+		setting.apply(m, s)
 	}
-	l.lifted = true
-	none := new(api.NoLimit)
-	_, err = l.cl.SetLimits(ctx, l.Name, api.LimitsChange{Size: none, Writes: none, Reads: none})
-	return err
-}
-
-// finalLimits returns the limits of the restored table. Those that the target has are newer than those of the backup.
-func (l *loader) finalLimits() api.TableLimits {
-	own, saved := l.own, l.Limits
-	if own.Size == api.NoLimit && own.Writes == api.NoLimit && own.Reads == api.NoLimit && saved != (api.TableLimits{}) {
-		own.Size, own.Writes, own.Reads = 0, 0, 0 // a run that was killed has left them lifted
-	}
-	return api.TableLimits{
-		TxnOps: cmp.Or(own.TxnOps, saved.TxnOps), RequestBytes: cmp.Or(own.RequestBytes, saved.RequestBytes),
-		Size: cmp.Or(own.Size, saved.Size), Writes: cmp.Or(own.Writes, saved.Writes), Reads: cmp.Or(own.Reads, saved.Reads),
-		Keep: cmp.Or(own.Keep, saved.Keep),
-	}
-}
-
-// finish gives a table that is loaded its settings.
-func (l *loader) finish(ctx context.Context) (err error) {
-	if limits := l.finalLimits(); l.lifted || limits != l.own {
-		_, err = l.cl.SetLimits(ctx, l.Name, limits.Change())
-	}
-	if err == nil && l.PreferredZones != "" && l.ownZones == "" {
-		_, err = l.cl.SetPreferredZones(ctx, l.Name, l.PreferredZones)
-	}
-	if err == nil && l.ReadOnly && !l.Closed {
-		_, err = l.cl.SetReadOnly(ctx, l.Name, true)
-	}
-	return err
 }
 
 // checkMarks refuses a cluster that would lose the marks of a restoration.
-func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
+func (r *Restoration) checkMarks(level uint64) error {
 	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.PreferredZones != "" || s.Limits != api.TableLimits{} })
 	shared := r.Defaults != api.Defaults{} || slices.ContainsFunc(r.Access, func(a api.Access) bool { return a.HasAllTables() })
 	if marked < 0 && len(r.Reached) == 0 && !shared {
 		return nil
 	}
-	level, err := cl.Level(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
-		return fmt.Errorf("ask for the feature level: %w", err)
-	}
-	if level.Level >= marksLevel {
+	if level >= marksLevel {
 		return nil
 	}
 	r.Reached = nil // such a cluster promises nothing for a dropped name

@@ -3,15 +3,11 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/client"
-	"tidal/node/unstable/sleep"
 )
 
 // A restore raises a table's revision by revisionStep, and by revisionRate for each second of its source's age. No
@@ -30,39 +26,21 @@ func raisedRevision(revision int64, of, now time.Time) int64 {
 	return revision + revisionStep + int64(max(now.Sub(of), 0)/time.Second)*revisionRate
 }
 
-// historyLoader restores a history table. The table is closed to clients until it has all rows.
-type historyLoader struct {
-	*loader
-
-	target   api.Export // of the existing table
-	complete bool       // it is open, and has the source's rows
-	revision int64      // at which load opened it
-}
-
-func (l *historyLoader) result() Restored {
-	r := l.loader.result()
-	r.Revision = l.revision
-	return r
-}
-
-// check verifies that the table can be created, or that an earlier run has left it as it is.
-func (l *historyLoader) check(ctx context.Context, nodes int) error {
-	if !l.exists {
-		return l.loader.check(ctx, nodes)
-	}
+// checkHistory verifies that an existing table is empty, or as an earlier run has left it.
+func (l *loader) checkHistory(ctx context.Context) error {
 	e, err := l.exportTarget(ctx)
 	if err != nil {
 		return err
 	}
 	defer e.Close()
-	l.target = e.Export
 	for _, term := range e.Terms {
 		if !hasLease(l.Leases, term.ID) {
 			return fmt.Errorf("%w: lease %s is not in the backup", ErrOccupied, term.ID)
 		}
 	}
 	rows := Rows(l.headRows)
-	if !e.Closed && e.Revision >= l.Revision+revisionStep {
+	hasJumped := e.Revision >= l.Revision+revisionStep
+	if !e.Closed && (hasJumped || l.completedEarlier()) {
 		rows = l.unexpiredRows(e.Terms) // an earlier run has opened it
 	}
 	want := newCursor(rows)
@@ -70,15 +48,21 @@ func (l *historyLoader) check(ctx context.Context, nodes int) error {
 	if err = l.matchPrefix(e.Rows, want); err != nil {
 		return err
 	}
-	l.complete = !e.Closed && (l.present > 0 || e.Leases > 0)
-	if l.complete && (want.valid || want.err != nil) {
-		return cmp.Or(want.err, fmt.Errorf("%w: it is open to clients, and lacks row %q", ErrOccupied, want.row.Key))
+	if e.Closed {
+		return nil
 	}
+	hasContent := l.present > 0 || e.Leases > 0
+	if hasContent && !l.hasAllRows {
+		return fmt.Errorf("%w: it is open to clients, and lacks row %q", ErrOccupied, want.row.Key)
+	}
+	// An empty table is loaded for the sake of its revision, unless an earlier run has done that.
+	wasOpened := l.completedEarlier() || (hasJumped && l.target.ReadOnly)
+	l.loaded = l.hasAllRows && (hasContent || wasOpened)
 	return nil
 }
 
 // unexpiredRows returns the source's rows without those whose leases are not among terms.
-func (l *historyLoader) unexpiredRows(terms []api.LeaseTerm) Rows {
+func (l *loader) unexpiredRows(terms []api.LeaseTerm) Rows {
 	return func(yield func(api.Change, error) bool) {
 		for row, err := range l.headRows {
 			ended := err == nil && row.Head.Lease != 0 && !hasLease(terms, row.Head.Lease)
@@ -89,25 +73,8 @@ func (l *historyLoader) unexpiredRows(terms []api.LeaseTerm) Rows {
 	}
 }
 
-// exportTarget reads the existing table through the first endpoint that can. Only an export reads a closed table.
-func (l *loader) exportTarget(ctx context.Context) (*client.Export, error) {
-	for end := time.Now().Add(patience); ; {
-		var failed error
-		for _, endpoint := range l.cl.Endpoints() {
-			e, err := l.cl.ExportWith(ctx, endpoint, l.Name, client.ExportOptions{Revisions: l.History != "", Rate: math.MaxInt32})
-			if refusal, ok := errors.AsType[*api.Error](err); err == nil || (ok && refusal.Outcome() == api.OutcomeDone) {
-				return e, err
-			}
-			failed = err
-		}
-		if time.Now().After(end) || !sleep.For(ctx, roundPause) {
-			return nil, cmp.Or(ctx.Err(), failed)
-		}
-	}
-}
-
 // headRows yields the source's rows. Those of a replica that had not switched to history yet get a head.
-func (l *historyLoader) headRows(yield func(api.Change, error) bool) {
+func (l *loader) headRows(yield func(api.Change, error) bool) {
 	unswitched := &api.RowHead{Created: max(l.Revision, 1), Modified: max(l.Revision, 1), Writes: 1}
 	for row, err := range l.Rows {
 		row.Head = cmp.Or(row.Head, unswitched)
@@ -117,14 +84,8 @@ func (l *historyLoader) headRows(yield func(api.Change, error) bool) {
 	}
 }
 
-// load writes what the table lacks, and opens it.
-func (l *historyLoader) load(ctx context.Context) error {
-	if l.complete {
-		return nil
-	}
-	if err := l.closeTable(ctx); err != nil {
-		return err
-	}
+// loadHistory writes what a history table lacks, and ends its load.
+func (l *loader) loadHistory(ctx context.Context) error {
 	for terms := range slices.Chunk(l.Leases, api.MaxChanges) {
 		var lines []byte
 		for _, term := range terms {
@@ -148,18 +109,19 @@ func (l *historyLoader) load(ctx context.Context) error {
 	return l.cl.EndLoad(ctx, l.Name, l.revision)
 }
 
-// closeTable creates and closes the table. It gets its history setting only then, or an etcd client that keeps
-// reconnecting would find it empty at revision 1.
-func (l *historyLoader) closeTable(ctx context.Context) error {
-	if err := l.create(ctx); err != nil {
-		return err
-	}
+// beginLoad lets the table take rows with revisions, which also closes it to clients. A table that
+// was created open gets its history only then, or an etcd client would find it empty at revision 1.
+func (l *loader) beginLoad(ctx context.Context) error {
 	err := l.cl.BeginLoad(ctx, l.Name)
 	if api.CodeOf(err) == api.CodePreconditionFailed {
+		if l.target.Restore.Closed && l.hasAllRows { // an earlier run has ended the load, and left the mark
+			l.loaded = true
+			return nil
+		}
 		return fmt.Errorf("%w: another client wrote to it during the restore", ErrOccupied)
 	}
-	if err == nil && l.target.History == "" {
-		_, err = l.cl.SetHistory(ctx, l.Name, l.History)
+	if err != nil {
+		return err
 	}
-	return err
+	return l.restoreHistory(ctx)
 }

@@ -16,7 +16,7 @@ const (
 )
 
 // ErrNoRoom is wrapped by errors about the copy of a piped backup.
-var ErrNoRoom = errors.New("there is no room for a copy of the piped backup")
+var ErrNoRoom = errors.New("there is no room for a temporary copy of the backup")
 
 // pipeCopy keeps the bytes of a pipe, in a temporary file or else in memory.
 type pipeCopy struct {

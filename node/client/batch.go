@@ -37,14 +37,31 @@ func rowsPath(table string) string { return tablePath(table) + "/rows" }
 // Otherwise nothing is written, and the error has code api.CodePreconditionFailed. Releases up to 0.2.0 refuse it with
 // api.CodeNotFound or api.CodeBadRequest.
 func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Version, error) {
-	a, err := c.do(ctx, call{
-		method: http.MethodPost, path: tablePath(table) + "/import", body: body, header: http.Header{api.HeaderIdempotency: {rand.Text()}},
-		table: table, idempotent: true, writes: true,
-	})
+	a, err := c.do(ctx, importCall(table, body))
 	if err != nil {
 		return api.Version{}, err
 	}
 	var answer api.BatchAnswer
 	err = decode(a.body, &answer)
 	return answer.Version, err
+}
+
+// ImportAfter is Import into a table that is closed for a restore. A write needs a recent position of
+// its table, which the client cannot read from a closed one. So pass that of an export at first, and
+// then the result of the previous call.
+func (c *Client) ImportAfter(ctx context.Context, table string, body []byte, recent api.Position) (api.Position, error) {
+	request := importCall(table, body)
+	request.position = recent
+	a, err := c.do(ctx, request)
+	if err != nil {
+		return recent, err
+	}
+	return a.position(), nil
+}
+
+func importCall(table string, body []byte) call {
+	return call{
+		method: http.MethodPost, path: tablePath(table) + "/import", body: body, header: http.Header{api.HeaderIdempotency: {rand.Text()}},
+		table: table, idempotent: true, writes: true,
+	}
 }

@@ -31,3 +31,10 @@ func (c *Client) EndLoad(ctx context.Context, table string, revision int64) erro
 func loadCall(table, step string, body []byte) call {
 	return call{method: http.MethodPost, path: tablePath(table) + "/load/" + step, body: body, table: table, idempotent: true, writes: true}
 }
+
+// SetRestoreMark closes a table of either kind to clients, or opens it. It returns once the table's
+// live replicas have the mark, and needs feature level 5.
+func (c *Client) SetRestoreMark(ctx context.Context, table string, mark api.RestoreMark) error {
+	request := call{method: http.MethodPut, path: tablePath(table) + "/restore", idempotent: true, writes: true}
+	return c.doJSON(ctx, request, mark, nil)
+}

@@ -178,7 +178,10 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 		}
 		latest := p.latest(info)
 		source.Time = r.disk.LastContact
-		source.ReadOnly, source.Limits, source.PreferredZones = latest.ReadOnly, latest.Limits, latest.Zones
+		source.ReadOnly = latest.ReadOnly
+		source.Limits = latest.Limits
+		source.PreferredZones = latest.Zones
+		source.Closed = source.Closed || latest.Restore.Closed
 		p.sources = append(p.sources, source)
 		break
 	}

@@ -116,6 +116,6 @@ func (md *Metadata) TableID(ctx context.Context, name string) (api.TableID, erro
 func noTable(name string) *api.Error {
 	return &api.Error{
 		Code: api.CodeTableNotFound, Message: "there is no table " + name,
-		Hint: "GET /v1/tables lists the tables; PUT /v1/tables/" + name + " creates it",
+		Hint: "GET /v1/tables lists the tables; wait for the restore of a lost table, and make a new one with PUT /v1/tables/" + name,
 	}
 }

@@ -88,6 +88,7 @@ func (c *Cluster) describe(info *wire.Table, places map[api.TableID]string) api.
 		Name: info.Name, ID: info.ID, Owner: route.Owner, Term: route.Term, Place: places[info.ID], Replicas: c.View().Replicas(info),
 		Moving: info.MoveReason(), History: info.History.Public(), ReadOnly: info.ReadOnly, Limits: info.Limits, InForce: c.View().LimitsOf(info),
 		PreferredZones: info.Zones, ZonesInForce: c.View().ZonesOf(info),
+		WantedReplicas: new(info.Wanted), Restore: info.Restore,
 	}
 }
 

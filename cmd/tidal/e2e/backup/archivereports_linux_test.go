@@ -95,21 +95,30 @@ func TestStatusFailsForTheNewestRunAndVerifyForAny(t *testing.T) {
 	expectCode(t, 0, site.command(t, "verify", site.location, "--identity", site.key, "--newest"))
 }
 
-func TestArchiveOfTheLastReleaseIsContinued(t *testing.T) {
+func TestArchivesOfEarlierReleasesAreContinued(t *testing.T) {
 	tier.Long(t)
+	for _, release := range []string{"0.4.0", "0.5.0"} {
+		t.Run(release, func(t *testing.T) { continueArchiveOf(t, release) })
+	}
+}
+
+func continueArchiveOf(t *testing.T, release string) {
+	t.Helper()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site, cl := newArchiveSite(t, c), c.ClientOf(t, c.Nodes...)
 	c.ExpectOutput(t, 0, "", "tables", "create", "plain")
 	c.ExpectOutput(t, 0, "", "tables", "create", "app", "--history", "1h")
-	site.program = rig.Foreign(t, "tidal-0.4.0")
+	site.program = rig.Foreign(t, "tidal-"+release)
 	old := site.startArchiver(t)
 	c.ExpectOutput(t, 0, "", "rows", "put", "app", "k", "old")
 	moment := time.Now().Format(time.RFC3339Nano)
 	c.ExpectOutput(t, 0, "", "rows", "put", "plain", "k", "old")
 	old.stop(t)
 	site.program = ""
-	expectText(t, 0, "table plain is behind: .*0.4.0", site.command(t, "status", site.location))
+	if release == "0.4.0" {
+		expectText(t, 0, "(?s)table plain is behind: .*0.4.0.*upgrade the archiver", site.command(t, "status", site.location))
+	}
 
 	a := site.startArchiver(t)
 	c.ExpectOutput(t, 0, "", "rows", "put", "plain", "k", "new")
@@ -122,8 +131,12 @@ func TestArchiveOfTheLastReleaseIsContinued(t *testing.T) {
 			t.Errorf("table %s has %q: %v", table, row.Value, err)
 		}
 	}
-	site.program = rig.Foreign(t, "tidal-0.4.0")
+	site.program = rig.Foreign(t, "tidal-"+release)
 	expectCode(t, 0, site.command(t, "status", site.location, "--max-age", "1h"))
+	if release == "0.5.0" {
+		site.restoreReport(t, "--table", "plain", "--as", "by-old-release")
+		return
+	}
 	expectText(t, 3, "needs a newer release", site.restore(t, "--table", "plain", "--as", "refused"))
 }
 
@@ -145,4 +158,29 @@ func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing
 	c.NewClient(t, "job")
 	asJob := append(harness.Certs(c.Certs()).Client("job").Flags(), "--endpoint", c.Scheme()+c.Nodes[0].Listen)
 	c.Exits(t, 5, append([]string{"backup", "restore", file, "--dry-run"}, asJob...), "role admin")
+}
+
+func TestVanishedRunIsAWarningUntilThePrintedCommandAcknowledgesIt(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	c.StartAll(t)
+	site := newArchiveSite(t, c)
+	site.startArchiver(t).stop(t)
+	firstRun := map[string][]byte{}
+	readObjects(t, site.store(t), "", firstRun)
+	site.startArchiver(t, "--keep=14d").stop(t)
+	for name := range firstRun {
+		site.replace(t, name, nil)
+	}
+	out := expectCode(t, 0, site.command(t, "status", site.location))
+	hint := regexp.MustCompile("(?s)warning: run .* has vanished.*`tidal backup (.*)`").FindStringSubmatch(out)
+	if hint == nil {
+		t.Fatal(out)
+	}
+	expectText(t, 0, "acknowledged: run", site.command(t, strings.Fields(hint[1])...))
+	out = expectCode(t, 0, site.command(t, "status", site.location))
+	if strings.Contains(out, "warning") {
+		t.Error(out)
+	}
 }

@@ -68,8 +68,10 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 			return false
 		}
 		var marker string
-		if strings.HasPrefix("prod/x", r.URL.Query().Get("prefix")) {
-			marker = "<DeleteMarker><Key>prod/x</Key><IsLatest>true</IsLatest></DeleteMarker>"
+		for _, key := range []string{"prod/" + strings.Repeat("ab", 16) + "/20270101T000000Z-abcdefgh/base.json", "prod/x"} {
+			if strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
+				marker += "<DeleteMarker><Key>" + key + "</Key><IsLatest>true</IsLatest></DeleteMarker>"
+			}
 		}
 		fmt.Fprintf(w, "<ListVersionsResult>%s</ListVersionsResult>", marker)
 		return true
@@ -77,6 +79,7 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 	site.expectAnswer(t, 3, "delete markers", "status", archive)
 	site.expectAnswer(t, 3, "delete markers", "verify", archive+"/x")
 	site.expectAnswer(t, 3, "there is no archive", "status", "s3://backups/pro")
+	site.expectAnswer(t, 3, "there is no archive", "status", "s3://backups")
 }
 
 func TestRemoteLookingPathIsReadButWrittenOnlyOnInsistence(t *testing.T) {

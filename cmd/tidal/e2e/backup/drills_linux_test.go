@@ -191,7 +191,9 @@ func (d *drill) mustShell(on *rig.Node, line string) string {
 func (d *drill) shell(on *rig.Node, line string) (string, error) {
 	switch {
 	case strings.HasPrefix(line, "systemctl start"), strings.HasPrefix(line, "systemctl enable --now"):
-		on.Start(d.t, "")
+		if !on.Running() {
+			on.Start(d.t, "")
+		}
 		return "", nil
 	case strings.HasPrefix(line, "systemctl stop"), strings.HasPrefix(line, "systemctl disable --now"):
 		if !on.Running() {

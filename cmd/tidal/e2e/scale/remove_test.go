@@ -152,7 +152,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	switchTo(old, 0, 1, 2, 3)
 	c.Admin(t, 0, "tables move t1 --from n4 --to n2")
 	switchTo("", 0, 1, 2, 3)
-	c.Admin(t, 0, "cluster finalize --yes", "has feature level 4")
+	c.Admin(t, 0, "cluster finalize --yes", "has feature level 5")
 	c.Admin(t, 0, "cluster balance --wait --timeout 2m")
 	c.Admin(t, 0, "node remove n1 --timeout 2m")
 	c.Nodes[0].ExitsCleanly(t)

@@ -49,7 +49,7 @@ func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *test
 	s.create("h", "2h")
 	last := s.put("h", "again", "3")
 	s.step(r)
-	r.close(t.Context())
+	s.check(r.close(t.Context()))
 	for at, want := range moments {
 		for _, source := range s.expect(Target{Time: at}, want).Tables {
 			if source.History != "" && source.Revision < int64(last.Index) {
@@ -141,7 +141,7 @@ func TestEarlierMomentHasItsGrantsAndLeasesAndTheNewestRevocations(t *testing.T)
 	s.step(r)
 	s.create("later", "1h")
 	s.step(r)
-	r.close(ctx)
+	s.check(r.close(ctx))
 	then, now := s.expect(Target{Time: at}, "h: k=v"), s.expect(Target{}, "h: later:")
 	if !slices.Equal(then.Tables[0].Leases, []api.LeaseTerm{{ID: lease.ID, TTL: 77}}) || len(now.Tables[0].Leases) > 0 {
 		t.Errorf("the leases are %v, and then %v", then.Tables[0].Leases, now.Tables[0].Leases)
@@ -165,7 +165,7 @@ func TestEachObjectThatIsDeletedTruncatedOrSwappedIsDetected(t *testing.T) {
 		s.create(fmt.Sprint("t", min(i, 1)), "1h")
 		s.step(r)
 	}
-	r.close(t.Context())
+	s.check(r.close(t.Context()))
 	files, err := filepath.Glob(filepath.Join(s.dir, "*", "*", "*"))
 	s.check(err)
 	files = slices.DeleteFunc(files, func(file string) bool { return isNoteName(filepath.Base(file)) }) // no restore needs one
@@ -252,8 +252,8 @@ func TestDamagedEndDoesNotGiveWayToAnEarlierEnd(t *testing.T) {
 		t.Fatalf("the archive's end is restored as %q", s.describe(snapshot))
 	}
 	unreachable, damaged := errors.AsType[*UnreachableError](err)
-	if !damaged || !unreachable.Last.Equal(earlier.last.time) {
-		t.Fatalf("got %#v, want damage that names the moment %s", err, earlier.last.time)
+	if !damaged || !unreachable.Last.Equal(earlier.chain.last.time) {
+		t.Fatalf("got %#v, want damage that names the moment %s", err, earlier.chain.last.time)
 	}
 	s.expect(Target{Time: unreachable.Last}, "h: k=old")
 }
@@ -283,10 +283,10 @@ func TestRevisionThatSpansPagesIsRestoredWhole(t *testing.T) {
 // storeIdleSegment stores the segment of a round whose hints say that no table has moved.
 func (s *site) storeIdleSegment(r *run, at time.Time) {
 	s.Helper()
-	name := segmentName{number: r.last.number + 1, time: at.UTC(), extension: r.last.extension}
-	w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.previous}, s.archiver.o.Recipients)
+	name := segmentName{number: r.chain.last.number + 1, time: at.UTC(), extension: r.chain.last.extension}
+	w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.chain.previous}, s.archiver.o.Recipients)
 	s.check(err)
-	s.check(r.finishSegment(s.Context(), name, w))
+	s.check(r.chain.finishSegment(s.Context(), name, w))
 }
 
 func TestWriteThatAStaleHintDelayedIsRestored(t *testing.T) {
@@ -331,7 +331,7 @@ func TestOutageOfTheBucketLosesNothingAndShowsInTheHealth(t *testing.T) {
 		store.stores, store.answers = stores, false
 		s.put("h", fmt.Sprint("k", i), "v")
 		err := r.round(t.Context(), true)
-		r.report(t.Context(), err)
+		r.reporter.report(t.Context(), err)
 		health := s.archiver.Health()
 		if err == nil || !health.Stored.Equal(healthy) || health.Failures != int64(i+1) {
 			t.Errorf("during the outage: %v, %+v", err, health)
@@ -391,4 +391,22 @@ func TestRunWhoseFilesHaveGoneIsReplaced(t *testing.T) {
 	stop()
 	s.check(<-ended)
 	s.expect(Target{}, "h: k=v")
+}
+
+func TestTimesOfTheBaseAndOfTheLastScanCanBeRestored(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("plain", "")
+	version := s.put("plain", "k", "base")
+	r := s.begin()
+	s.now()
+	s.put("plain", "k", "last")
+	s.step(r) // and then the archiver is killed
+	s.expect(Target{Time: r.tables.byID[version.Table].asOf}, "plain: k=last")
+
+	a, err := Open(t.Context(), s.archiver.o.Store, OpenOptions{Now: time.Now()})
+	s.check(err)
+	f := newFold(Target{}, true)
+	s.check((&runReader{storedRun: a.order[0], o: s.readOptions()}).foldSegments(t.Context(), f))
+	s.expect(Target{Time: f.copies[0].Tables[0].Time}, "plain: k=base")
 }

@@ -18,11 +18,7 @@ import (
 
 const (
 	neededLevel = 4
-	// closeTimeout is the time for the last segment of a process that is told to stop.
-	closeTimeout = 15 * time.Second
-	// closePause is the time between its rounds while it waits for a scan.
-	closePause = 500 * time.Millisecond
-	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt may leave parts behind.
+	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt reads all tables.
 	firstBaseRetry = time.Minute
 	pruneEvery     = time.Hour
 )
@@ -32,6 +28,7 @@ var (
 	ErrOtherCluster = errors.New("the archive belongs to another cluster")
 	ErrConfined     = errors.New("the archiver may not read all tables")
 	ErrLevel        = errors.New("an archive needs feature level 4")
+	ErrUnstored     = errors.New("the archiver has stopped without storing the last changes")
 )
 
 var errBase = errors.New("store a base")
@@ -57,6 +54,7 @@ type Health struct {
 	TablesBehind int
 	Gaps         int64 // times at which a table's changes were compacted before they were stored
 	Failures     int64
+	Losses       int // that nobody has acknowledged
 }
 
 // Archiver keeps the archive of one cluster.
@@ -65,11 +63,15 @@ type Archiver struct {
 	cluster api.ClusterID
 
 	unplanned []time.Time // at which runs have asked for successors
+	losses    lossWatch
+	leftovers leftovers
 
-	mu      sync.Mutex
-	health  Health
-	current *run  // whose reports count
-	baseErr error // of the last attempt at a base
+	mu           sync.Mutex
+	health       Health
+	current      string        // the run whose reports count
+	lastAccepted time.Time     // of its last round that the bucket has not refused
+	refusedFor   time.Duration // from then to its last round
+	baseErr      error         // of the last attempt at a base
 }
 
 // New returns an Archiver that does nothing until Run.
@@ -77,9 +79,12 @@ func New(o Options) *Archiver { return &Archiver{o: o, health: Health{Verdict: a
 
 // Health may be called from any goroutine.
 func (a *Archiver) Health() Health {
+	losses := len(a.losses.unacknowledged())
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.health
+	health := a.health
+	health.Losses = losses
+	return health
 }
 
 func (a *Archiver) report(change func(*Health)) {
@@ -88,20 +93,26 @@ func (a *Archiver) report(change func(*Health)) {
 	change(&a.health)
 }
 
-func (a *Archiver) makeCurrent(r *run) {
+func (a *Archiver) makeCurrent(runName string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.current = r
+	a.current = runName
 	a.baseErr = nil
 }
 
-func (a *Archiver) publish(r *run, v Verdict) {
+// publish takes the health of a run after a round. refused means that the bucket refuses its segment.
+func (a *Archiver) publish(runName string, v Verdict, tablesBehind int, refused bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if r == a.current {
-		a.health.Verdict = v
-		a.health.TablesBehind = len(r.behind)
+	if runName != a.current {
+		return
 	}
+	a.health.Verdict = v
+	a.health.TablesBehind = tablesBehind
+	if !refused {
+		a.lastAccepted = time.Now()
+	}
+	a.refusedFor = time.Since(a.lastAccepted)
 }
 
 func (a *Archiver) failBase(err error) {
@@ -117,20 +128,22 @@ func (a *Archiver) baseFault() string {
 	if a.baseErr == nil {
 		return ""
 	}
-	return "the next run is overdue: " + a.baseErr.Error()
+	return storedBaseFault + a.baseErr.Error()
 }
 
 // Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it outlasts any outage of the
-// bucket or the cluster, and fails only if another cluster takes that one's place.
+// bucket or the cluster, and fails only if another cluster takes that one's place. After a stop, the
+// error wraps ErrUnstored unless the archive has all writes from before the stop.
 func (a *Archiver) Run(ctx context.Context) error {
 	err := a.prepare(ctx)
 	var r *run
 	if err == nil {
+		a.freeSpace(ctx)
 		r, err = a.beginRun(ctx, "")
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return nil
+		return fmt.Errorf("%w: its first base was not complete", ErrUnstored)
 	case err != nil:
 		return err
 	}
@@ -138,27 +151,34 @@ func (a *Archiver) Run(ctx context.Context) error {
 	defer tasks.Wait()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	if a.o.Keep > 0 {
-		tasks.Go(func() { a.keepPruning(ctx) })
-	}
+	tasks.Go(func() { a.keepPruning(ctx) })
+	tasks.Go(func() { a.keepCheckingLosses(ctx) })
+	var result chan error // of the newest run
 	for r != nil {
-		r = a.followUntilReplaced(ctx, r, &tasks, stop)
+		result = make(chan error, 1)
+		r = a.followUntilReplaced(ctx, r, &tasks, stop, result)
 	}
+	err = <-result
 	if cause := context.Cause(ctx); errors.Is(cause, ErrOtherCluster) {
 		return cause
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnstored, err)
 	}
 	return nil
 }
 
 // followUntilReplaced starts the segments of a run, and returns the next run once that has a segment. The two overlap, so
-// that no moment lies between them. It returns nil when ctx ends.
-func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc) *run {
+// that no moment lies between them. It returns nil when ctx ends. result gets that of run.follow.
+func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc, result chan<- error) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
 	tasks.Go(func() {
-		if err := r.follow(following); errors.Is(err, ErrOtherCluster) {
+		err := r.follow(following)
+		if errors.Is(err, ErrOtherCluster) {
 			stop(err)
 		}
+		result <- err
 	})
 	select {
 	case <-time.After(max(time.Until(r.began.Add(a.o.BaseEvery)), a.o.Every)):
@@ -168,6 +188,7 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 	case <-ctx.Done():
 	}
 	for retry := firstBaseRetry; ctx.Err() == nil; {
+		a.freeSpace(ctx)
 		next, err := a.beginRun(ctx, r.name)
 		if err == nil || ctx.Err() != nil {
 			return next
@@ -249,31 +270,4 @@ func (a *Archiver) checkCluster(id api.ClusterID) error {
 		return fmt.Errorf("%w: the id at the endpoints has changed from %s to %s", ErrOtherCluster, a.cluster, id)
 	}
 	return nil
-}
-
-func (a *Archiver) keepPruning(ctx context.Context) {
-	for again := true; again; again = sleep.For(ctx, min(pruneEvery, a.o.BaseEvery)) {
-		if err := a.prune(ctx); err != nil && ctx.Err() == nil {
-			a.o.Log.WarnContext(ctx, "old runs were not deleted", "error", err)
-		}
-	}
-}
-
-func (a *Archiver) prune(ctx context.Context) error {
-	status, err := a.listTables(ctx)
-	if err != nil {
-		return err
-	}
-	if skew := describeSkew(status.Node, status.Time, a.o.Now()); skew != "" {
-		return errors.New(skew)
-	}
-	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time})
-	if err != nil {
-		return err
-	}
-	deleted, err := stored.prune(ctx, a.o.Keep)
-	for _, name := range deleted {
-		a.o.Log.InfoContext(ctx, "run deleted", "run", name)
-	}
-	return err
 }

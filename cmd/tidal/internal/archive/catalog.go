@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/cmd/tidal/internal/bucket"
-	"tidal/node/api"
 )
 
 // Errors of a location.
@@ -26,28 +24,45 @@ var (
 func listClusters(ctx context.Context, store bucket.Store) (ids []string, _ error) {
 	entries, err := store.List(ctx, "")
 	for _, e := range entries {
-		var id api.ClusterID
-		if e.Folder && id.UnmarshalText([]byte(e.Name)) == nil && id.String() == e.Name {
+		if e.Folder && isClusterID(e.Name) {
 			ids = append(ids, e.Name)
 		}
 	}
 	return ids, err
 }
 
-// listRuns returns the runs in a cluster's folder, by name, without their objects.
-func listRuns(ctx context.Context, store bucket.Store, cluster string) (runs []*storedRun, _ error) {
-	entries, err := store.List(ctx, cluster)
+// clusterFolder is the list of a cluster's folder.
+type clusterFolder struct {
+	folder
+
+	names    []string     // of all entries, sorted
+	runs     []*storedRun // by name, at first without their objects
+	recorded []Incident
+	seen     map[Incident]bool // acknowledged
+}
+
+func listClusterFolder(ctx context.Context, store bucket.Store, cluster string) (*clusterFolder, error) {
+	top := &clusterFolder{folder: folder{store, cluster}, seen: map[Incident]bool{}}
+	entries, err := top.list(ctx)
+	slices.SortFunc(entries, func(a, b bucket.Entry) int { return strings.Compare(a.Name, b.Name) })
 	for _, e := range entries {
+		top.names = append(top.names, e.Name)
 		if began, ok := parseRunName(e.Name); ok && e.Folder {
-			runs = append(runs, &storedRun{folder: folder{store, path.Join(cluster, e.Name)}, name: e.Name, began: began})
+			top.runs = append(top.runs, &storedRun{folder: folder{store, top.nameOf(e.Name)}, name: e.Name, began: began})
+		}
+		if incident, ok := parseIncidentName(e.Name, lossPrefix); ok {
+			top.recorded = append(top.recorded, incident)
+		}
+		if incident, ok := parseIncidentName(e.Name, seenPrefix); ok {
+			top.seen[incident] = true
 		}
 	}
-	slices.SortFunc(runs, func(a, b *storedRun) int { return strings.Compare(a.name, b.name) })
-	return runs, err
+	return top, err
 }
 
 // Archive is the list of a store's runs. It is used by one goroutine.
 type Archive struct {
+	top   *clusterFolder
 	runs  []*storedRun // by name; each has objects
 	order []*storedRun // those that have segments, the newest first
 	now   time.Time
@@ -77,18 +92,21 @@ func Open(ctx context.Context, store bucket.Store, o OpenOptions) (*Archive, err
 		return nil, ErrNoArchive
 	}
 	if o.Newest && a.endsInOneRun() {
-		a.order = slices.DeleteFunc(a.order, func(r *storedRun) bool { return r.superseded })
-		a.runs = slices.DeleteFunc(a.runs, func(r *storedRun) bool { return r.superseded })
+		newest := a.order[0]
+		isReplaced := func(r *storedRun) bool { return r.superseded || newest.hasOutlived(r) }
+		a.order = slices.DeleteFunc(a.order, isReplaced)
+		a.runs = slices.DeleteFunc(a.runs, isReplaced)
 	}
 	return a, nil
 }
 
 func openCluster(ctx context.Context, store bucket.Store, cluster string, o OpenOptions) (*Archive, error) {
 	c := clockAt(o.Now)
-	runs, err := listRuns(ctx, store, cluster)
+	top, err := listClusterFolder(ctx, store, cluster)
 	if err != nil {
 		return nil, err
 	}
+	runs := top.runs
 	var readers errgroup.Group
 	readers.SetLimit(fetchers)
 	for _, r := range runs {
@@ -100,7 +118,7 @@ func openCluster(ctx context.Context, store bucket.Store, cluster string, o Open
 	if err = readers.Wait(); err != nil {
 		return nil, err
 	}
-	a := &Archive{}
+	a := &Archive{top: top}
 	if o.Newest {
 		if err = a.setRuns(ctx, withoutReplaced(runs), c); err != nil {
 			return nil, err

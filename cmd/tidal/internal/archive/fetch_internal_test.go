@@ -67,15 +67,15 @@ func TestDayOfSegmentsIsRestoredInATenthOfItsRoundTrips(t *testing.T) {
 	version := s.put("h", "k", "base")
 	r := s.begin()
 	for range segments {
-		name := segmentName{number: r.last.number + 1, time: r.clock.now(), extension: r.last.extension}
-		w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.previous}, s.archiver.o.Recipients)
+		name := segmentName{number: r.chain.last.number + 1, time: r.clock.now(), extension: r.chain.last.extension}
+		w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.chain.previous}, s.archiver.o.Recipients)
 		s.check(err)
 		version.Index++
 		value := make([]byte, 16<<10)
 		_, _ = rand.Read(value)
 		written := api.LogRevision{Version: version, Time: name.time, Changes: []api.LogChange{{Key: version.String(), Value: value, Created: version, Writes: 1}}}
-		(&changeWriter{w: w, end: &r.end, clock: r.clock}).add(r.tables[version.Table], []api.LogRevision{written}, int64(version.Index))
-		s.check(r.finishSegment(t.Context(), name, w))
+		(&changeWriter{w: w, highest: &r.tables.highest, clock: r.clock}).add(r.tables.byID[version.Table], []api.LogRevision{written}, int64(version.Index))
+		s.check(r.chain.finishSegment(t.Context(), name, w))
 	}
 
 	var calls int

@@ -131,17 +131,17 @@ func (s *site) begin() *run {
 func (s *site) step(r *run) {
 	s.Helper()
 	s.check(r.round(s.Context(), true))
-	for len(r.wanted) > 0 || r.small.done != nil {
-		r.startCopy(s.Context())
-		if r.copying > 0 {
-			r.endCopy(s.Context(), <-r.copyEnded)
+	for len(r.tables.wanted) > 0 || r.scans.small.done != nil {
+		r.copies.startCopy(s.Context(), r.clock)
+		if r.copies.running > 0 {
+			r.copies.endCopy(s.Context(), <-r.copies.ended)
 		}
-		if r.small.done != nil {
-			<-r.small.done
+		if r.scans.small.done != nil {
+			<-r.scans.small.done
 		}
 		s.check(r.round(s.Context(), true))
 	}
-	r.report(s.Context(), nil)
+	r.reporter.report(s.Context(), nil)
 }
 
 func (s *site) readOptions() ReadOptions {

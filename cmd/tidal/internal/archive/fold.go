@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -13,8 +12,8 @@ import (
 // hintAge bounds the age of the hint that a table is idle. A segment may lack the writes of so long before its time.
 const hintAge = 5 * time.Second
 
-// errTooEarly reports that a run begins after the wanted version.
-var errTooEarly = errors.New("the run begins after the version")
+// errNotInRun reports that a run turns out not to have the target.
+var errNotInRun = errors.New("the run does not have the target")
 
 // Target selects a moment and tables. The zero value is all tables at the archive's end.
 type Target struct {
@@ -22,6 +21,8 @@ type Target struct {
 	// Version excludes Time, and needs a selection of one table. Its table may be 0, for whichever has that name.
 	Version api.Version
 	Has     func(table string) bool // nil: all tables
+	// Point fixes the run and its segments, unless it is zero. Its time takes the place of Time.
+	Point Point
 }
 
 func (t *Target) has(table string) bool { return t.Has == nil || t.Has(table) }
@@ -75,7 +76,7 @@ type fold struct {
 	uncopied map[string]string // tables that may have existed at the target without a copy
 	losses   []Loss
 	dropped  map[tableKey]time.Time // the last moments of the tables that were dropped before the target
-	newest   time.Time              // of the changes in the result
+	newest   time.Time              // of all changes that were read
 
 	current *foldedTable
 	ttl     api.LeaseTerm
@@ -154,7 +155,7 @@ func (f *fold) addCopy(c *tableCopy) error {
 		switch {
 		case !wanted:
 		case after && isBase:
-			return errTooEarly
+			return errNotInRun
 		case after && t.start.Revision == 0:
 			t.ended = true
 		case after && !t.ended:
@@ -240,9 +241,7 @@ func (f *fold) beginRevision(t *foldedTable, r *revision) error {
 	case !r.Inexact:
 		t.asOf = later(t.asOf, r.Time)
 	}
-	if !t.ended {
-		f.newest = later(f.newest, r.Time)
-	}
+	f.newest = later(f.newest, r.Time)
 	return nil
 }
 
@@ -326,12 +325,12 @@ func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause stri
 		return t.asOf, ""
 	case t.reached, !t.asOf.Before(moment):
 		return moment, ""
-	case t.start.Revision != 0, !slices.Contains([]string{"", causeSmallScan, causeLargeScan}, t.problem):
+	case t.start.Revision != 0, t.problem != "" && !isBetweenScans(t.problem):
 		return t.asOf, cmp.Or(t.problem, "no run has its later changes")
 	case moment.Sub(t.asOf) <= smallLag:
 		return t.asOf, ""
 	case !f.scans:
 		return t.asOf, causeOnlyBases
 	}
-	return t.asOf, cmp.Or(t.problem, causeSmallScan)
+	return t.asOf, cmp.Or(t.problem, storedSmallScan)
 }

@@ -132,3 +132,30 @@ func TestKeysAreReadHoweverTheyWereSavedAndNeverRepeated(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredSentencesAreThoseOfEarlierReleases(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []string{"it has no history, and was between two scans", "it has no history and is large, so its scans are paced"} {
+		if !isBetweenScans(cause) {
+			t.Errorf("%q is not recognised", cause)
+		}
+	}
+	for _, fault := range []string{"the next run is overdue: why", "store a segment: why"} {
+		if !concernsOnlyNewObjects(fault) {
+			t.Errorf("%q is not recognised", fault)
+		}
+	}
+}
+
+func FuzzPointsAndIncidentNames(f *testing.F) {
+	f.Add("20270101T000000Z-abcdefgh/7/2027-01-01T00:01:00.5Z")
+	f.Add("loss-went-back-20270101T000000Z-abcdefgh.json")
+	f.Fuzz(func(t *testing.T, text string) {
+		if p, ok := ParsePoint(text); ok && (p.Segments < 1 || p.String() != text) {
+			t.Errorf("the point is %+v", p)
+		}
+		if i, ok := parseIncidentName(text, lossPrefix); ok && strings.Contains(i.objectName(seenPrefix), "/") {
+			t.Errorf("the acknowledgement of %+v would be stored in another folder", i)
+		}
+	})
+}

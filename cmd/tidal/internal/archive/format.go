@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -35,6 +36,11 @@ type manifest struct {
 	// Follows has the number of the last segment of other runs at the start of this one. It orders runs without a clock.
 	Follows map[string]int `json:"follows,omitempty"`
 	Keys    []string       `json:"keys,omitempty"` // the first characters of the recipients
+
+	// Release 0.5.0 wrote neither of these. Together they tell a run that has vanished from a pruned one.
+
+	Runs []string `json:"runs,omitempty"`         // that the archive had at the start of this one, sorted
+	Keep int64    `json:"keep_seconds,omitempty"` // the archiver's setting; 0: it deletes no run
 }
 
 // note is an archiver's report to a reader who has no key. Only the last note of a run counts, and no restore needs it.
@@ -48,6 +54,22 @@ type note struct {
 	Bytes   int64  `json:"bytes,omitempty"`
 	Stalled string `json:"stalled,omitempty"` // why no segment is stored
 	Fault   string `json:"fault,omitempty"`   // as in Verdict
+	// Reached has the tables that have changed last. If the next base finds one of them further back,
+	// the cluster went back in time between the runs.
+	Reached map[api.TableID]tablePosition `json:"reached,omitempty"`
+}
+
+// tablePosition says how far a table has come. One of its fields is set.
+type tablePosition struct {
+	Revision uint64 `json:"revision,omitempty"` // of a history table
+	Index    uint64 `json:"index,omitempty"`    // in the log of another table
+}
+
+func (p tablePosition) isBefore(other tablePosition) bool {
+	if p.Revision != 0 {
+		return p.Revision < other.Revision
+	}
+	return p.Index != 0 && p.Index < other.Index
 }
 
 func (n *note) isEmpty() bool {
@@ -102,6 +124,14 @@ type Settings struct {
 	Marks        *backup.Marks          `json:"marks,omitempty"`
 	Certificates *backup.Certificates   `json:"certificates,omitempty"`
 	History      map[string]api.History `json:"history,omitempty"` // of each history table
+}
+
+// applyTo gives a source the settings of its table. The marks of releases up to 0.5.0 lack the history.
+func (s *Settings) applyTo(source *backup.Source) {
+	if source.History != "" {
+		source.History = cmp.Or(s.History[source.Name], source.History)
+	}
+	s.Marks.ApplyTo(source)
 }
 
 // tableCopy describes a backup within a run: the base, or a later one of tables that the segments cannot follow.

@@ -3,8 +3,11 @@
 package archive_test
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -37,6 +40,9 @@ type trial struct {
 	mute    bool
 	damaged bool // earlier moments may be lost
 	moments []time.Time
+
+	wentBack bool     // so that loss may be reported
+	vanished []string // runs whose loss must be reported
 }
 
 // A fault begins when it is called, and returns its end.
@@ -67,8 +73,8 @@ func (t *trial) run() {
 	places := [][]fault{ // an episode has at most one fault in each
 		{(*trial).loseNodes, (*trial).loseNodes, (*trial).goBack, (*trial).goBack, (*trial).loseNetwork, (*trial).recoverFromDisks},
 		{(*trial).jump},
-		{(*trial).failRequests, (*trial).damageObject},
-		{(*trial).restart, (*trial).pause},
+		{(*trial).failRequests, (*trial).damageObject, (*trial).fillBucket, (*trial).deleteRuns},
+		{(*trial).restart, (*trial).pause, (*trial).stopDuringOutage},
 	}
 	for range episodes {
 		var ends []func()
@@ -85,9 +91,12 @@ func (t *trial) run() {
 		}
 		t.awaitHealth()
 	}
+	earlier := t.store.frozen()
+	t.putNew("t0", "a")
 	t.act()
-	t.stopArchiver(false)
+	t.check(t.stopArchiver(false))
 	t.expectCurrent()
+	t.restoreBesideApplications(earlier)
 }
 
 func (t *trial) work(steps int) {
@@ -109,7 +118,7 @@ func (t *trial) act() {
 		replicas = 1
 	}
 	rows, exists := t.model.tables[name]
-	switch draw := t.random.IntN(16); {
+	switch draw := t.random.IntN(20); {
 	case 2*down > len(t.machines), down > 0 && (replicas == 1 || !exists):
 	case !exists:
 		t.create(name, api.TableSettings{Replicas: replicas, History: pick[api.History](t.world, "", "manual")})
@@ -117,18 +126,45 @@ func (t *trial) act() {
 		t.drop(name)
 	case draw == 1:
 		t.changeSettings()
-	case draw == 2 && t.model.history[name]:
+	case draw == 2 && t.model.settings[name].history != "":
 		t.compact(name)
-	case draw == 2:
-		t.notef("history for %s", name)
-		_, err := t.cl.SetHistory(t.Context(), name, "manual")
-		t.check(err)
-		t.model.history[name] = true
+	case draw >= 15 && down == 0:
+		t.changeTableSetting(name)
+	case t.model.settings[name].readOnly:
 	case draw < 7 && rows[key] != "":
 		t.remove(name, key)
 	default:
 		t.putNew(name, key)
 	}
+}
+
+func (t *trial) changeTableSetting(name string) {
+	s := t.model.settings[name]
+	t.values++
+	t.change(func() {
+		var err error
+		switch t.random.IntN(5) {
+		case 0:
+			s.history = pick[api.History](t.world, "manual", "5h", "7h")
+			_, err = t.cl.SetHistory(t.Context(), name, s.history)
+		case 1:
+			s.replicas = cmp.Or(s.replicas, len(t.machines)) // in place of the default, so that no replica moves
+			err = t.cl.SetReplicas(t.Context(), name, s.replicas)
+		case 2:
+			s.readOnly = !s.readOnly && name != "t0" // the trial needs one table that takes writes
+			_, err = t.cl.SetReadOnly(t.Context(), name, s.readOnly)
+		case 3:
+			n := t.values
+			s.limits = api.TableLimits{TxnOps: 200 + n, RequestBytes: 2<<20 + n, Size: 1<<30 + n, Writes: 9000 + n, Reads: 8000 + n, Keep: n}
+			_, err = t.cl.SetLimits(t.Context(), name, s.limits.Change())
+		default:
+			s.zones = pick[api.Zones](t.world, "", "east", "west,east")
+			_, err = t.cl.SetPreferredZones(t.Context(), name, s.zones)
+		}
+		t.notef("table %s has the settings %+v", name, s)
+		t.check(err)
+		t.model.settings[name] = s
+	})
 }
 
 func (t *trial) putNew(table, key string) {
@@ -193,12 +229,44 @@ func (t *trial) awaitHealth() {
 	t.pass(2*t.options.Every + precision)
 	t.expectCurrent()
 	t.checkMoments()
+	t.checkLosses()
+}
+
+// checkLosses checks that deleted runs are reported until they are acknowledged, and pruned ones never.
+func (t *trial) checkLosses() {
+	for _, run := range t.vanished {
+		t.await("the loss of run "+run, 2*time.Minute, func() bool {
+			reported := slices.Contains(t.status().Losses, archive.Incident{Kind: archive.IncidentVanished, Run: run})
+			return reported && t.archiver.Health().Losses > 0
+		})
+	}
+	t.vanished = nil
+	for _, loss := range t.status().Losses {
+		possible := map[archive.IncidentKind]bool{archive.IncidentVanished: t.damaged, archive.IncidentWentBack: t.wentBack}
+		if !possible[loss.Kind] {
+			t.Fatalf("a false alarm: %s", loss)
+		}
+	}
+	t.acknowledgeLosses()
+}
+
+// checkSettings checks the settings of the tables at a moment at which the archive was healthy.
+func (t *trial) checkSettings(got restored, at time.Time) {
+	for _, table := range got.Tables {
+		item := settingsOf(table.Name)
+		if table.Stale == "" && !t.model.had(item, got.items[item], at.Add(-2*t.options.Every-precision), at.Add(precision)) {
+			t.Fatalf("table %s did not have the settings %s at %s", table.Name, got.items[item], at)
+		}
+	}
 }
 
 // checkMoments restores the healthy moments that pruning must have spared, and any other moments that the archive has.
 func (t *trial) checkMoments() {
 	for i, at := range append(slices.Clone(t.moments), t.recentMoment(), t.recentMoment(), t.recentMoment()) {
 		got, err := t.restore(t.store.frozen(), at)
+		if err == nil && i < len(t.moments) {
+			t.checkSettings(got, at)
+		}
 		if err == nil {
 			t.checkAges(got, at)
 		} else if i < len(t.moments) && time.Since(at) < t.options.Keep && !t.damaged {
@@ -230,6 +298,7 @@ func (t *trial) goBack() func() {
 	return func() {
 		defer t.cutArchiverOff()()
 		putBack()
+		t.wentBack = true
 		for range t.random.IntN(4) {
 			t.putNew("t0", "instead")
 			t.act()
@@ -254,6 +323,12 @@ func (t *trial) recoverFromDisks() func() {
 	t.stopArchiver(false)
 	t.store = newFaultyStore()
 	t.moments = nil
+	t.change(func() {
+		for name, s := range t.model.settings {
+			s.replicas = 0 // a recovery gives each table the default
+			t.model.settings[name] = s
+		}
+	})
 	t.archive()
 	return func() {}
 }
@@ -289,14 +364,57 @@ func (t *trial) damageObject() func() {
 	return func() {}
 }
 
+func (t *trial) fillBucket() func() {
+	free := pick(t.world, 1, 600, 3000)
+	t.notef("the bucket has room for %d more bytes", free)
+	return t.store.fill(free)
+}
+
+// deleteRuns deletes the newest run or the whole archive. Only the archiver's memory knows them then,
+// so the loss must be reported if that archiver gets the time, and the clocks do not make them look old.
+func (t *trial) deleteRuns() func() {
+	newest := path.Base(path.Dir(t.store.names("000000001")[0]))
+	deleted := pick(t.world, newest, "/")
+	t.notef("all objects with %s in their names are deleted", deleted)
+	t.store.deleteAll(deleted)
+	t.damaged = true
+	if clocks := t.skewAt(time.Now()); clocks.nodes == 0 && clocks.archiver == 0 {
+		t.vanished = append(t.vanished, newest)
+	}
+	t.pass(time.Minute + precision)
+	return func() {}
+}
+
+// stop checks that an archiver that ends without an error has stored everything.
+func (t *trial) stop(kill bool) {
+	if err := t.stopArchiver(kill); err != nil || kill {
+		return
+	}
+	got, err := t.restore(t.store.frozen(), time.Time{})
+	if err == nil && !t.damaged && !maps.Equal(got.items, t.model.items()) {
+		t.Fatalf("the stop has succeeded with\n%v, and the cluster has\n%v", got.items, t.model.items())
+	}
+}
+
+func (t *trial) stopDuringOutage() func() {
+	outage := pick(t.world, 5*time.Second, 12*time.Second, 30*time.Second)
+	t.notef("the bucket takes no segment for %s", outage)
+	time.AfterFunc(outage, t.store.fail(request{"put", "00"}, errDown))
+	t.act()
+	t.stop(false)
+	t.mute = true
+	t.startArchiver()
+	return func() { t.pass(outage) }
+}
+
 func (t *trial) restart() func() {
-	t.stopArchiver(pick(t.world, true, false))
+	t.stop(pick(t.world, true, false))
 	t.startArchiver()
 	return func() {}
 }
 
 func (t *trial) pause() func() {
-	t.stopArchiver(pick(t.world, true, false))
+	t.stop(pick(t.world, true, false))
 	t.mute = true
 	return t.startArchiver
 }

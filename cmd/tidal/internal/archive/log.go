@@ -63,8 +63,8 @@ func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (an
 }
 
 // checkAnchor returns an error unless a table still has the history that the run has stored.
-func (r *run) checkAnchor(ctx context.Context, p *position, m mark) error {
-	found, err := r.a.readAnchor(ctx, p.name, p.anchor)
+func (ts *tableSet) checkAnchor(ctx context.Context, p *tableProgress, m mark) error {
+	found, err := ts.a.readAnchor(ctx, p.name, p.anchor)
 	switch {
 	case err != nil, found == p.anchor:
 		return err
@@ -78,34 +78,34 @@ func (r *run) checkAnchor(ctx context.Context, p *position, m mark) error {
 }
 
 // addChanges reads the logs of the history tables that may have moved. Each gets a problem unless it is read to its end.
-func (r *run) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
+func (ts *tableSet) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
 	var readers errgroup.Group
 	readers.SetLimit(pageReaders)
-	out := &changeWriter{w: w, end: &r.end, clock: r.clock}
+	out := &changeWriter{w: w, highest: &ts.highest, clock: v.clock}
 	for _, p := range v.readable { // in a random order, so that a full segment starves no table
 		if p.history && v.mustAsk(p) {
-			readers.Go(func() error { return r.explain(ctx, p, r.readLog(ctx, out, p, v)) })
+			readers.Go(func() error { return ts.explain(ctx, p, ts.readLog(ctx, out, p, v)) })
 		}
 	}
 	err := readers.Wait()
-	r.clockFault = cmp.Or(r.clockFault, out.clockFault)
+	v.clockFault = cmp.Or(v.clockFault, out.clockFault)
 	return err
 }
 
 // readLog copies a table's changes up to its present version, or until the segment is full.
-func (r *run) readLog(ctx context.Context, out *changeWriter, p *position, v *survey) error {
-	if !p.busy && p.problem == "" {
+func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProgress, v *survey) error {
+	if !p.hadChanges && p.problem == "" {
 		p.timeouts = 0
 	}
-	p.busy = false
+	p.hadChanges = false
 	p.problem = ""
 	for goal := uint64(math.MaxUint64); !out.full(); {
-		page, err := r.a.readPage(ctx, p.name, client.LogOptions{After: p.after}, pageTimeout<<min(p.timeouts, 4))
+		page, err := ts.a.readPage(ctx, p.name, client.LogOptions{After: p.after}, pageTimeout<<min(p.timeouts, 4))
 		if err != nil {
 			return err
 		}
 		// The check follows the read, because the table could go back between the two.
-		if err = r.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
+		if err = ts.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
 			return err
 		}
 		goal = min(goal, page.Version.Index)
@@ -120,33 +120,33 @@ func (r *run) readLog(ctx context.Context, out *changeWriter, p *position, v *su
 				p.anchor = anchorOf(last)
 			}
 			out.add(p, page.Revisions, int64(through.Index))
-			p.busy = true
+			p.hadChanges = true
 		}
 		if through.Index >= goal {
 			p.mark = v.marks[p.id]
-			p.asked = v.time
+			p.lastReadAt = v.time
 			return nil
 		}
 	}
-	p.problem = causeBacklog
+	p.problem = storedBacklog
 	return nil
 }
 
 // explain records why a table's log cannot be read. It returns the error only if the run cannot go on.
-func (r *run) explain(ctx context.Context, p *position, err error) error {
+func (ts *tableSet) explain(ctx context.Context, p *tableProgress, err error) error {
 	switch code := api.CodeOf(err); {
 	case err == nil, isUseless(err):
 		return err
 	case code == api.CodeFutureRevision:
 		return wentBack(p.name)
 	case errors.Is(err, errUnproven):
-		p.lost = true
+		p.needsCopy = true
 		p.problem = err.Error()
 	case code == api.CodeCompacted:
-		p.lost = true
+		p.needsCopy = true
 		p.problem = "its changes were compacted before they were stored"
-		r.a.report(func(h *Health) { h.Gaps++ })
-		r.a.o.Log.WarnContext(ctx, "changes were compacted before they were stored, so the table is copied again", "table", p.name, "after", p.after,
+		ts.a.report(func(h *Health) { h.Gaps++ })
+		ts.a.o.Log.WarnContext(ctx, "changes were compacted before they were stored, so the table is copied again", "table", p.name, "after", p.after,
 			"hint", "`tidal tables history "+p.name+" --keep 24h` keeps them for the archive")
 	case code == "":
 		p.problem = causeUnread + "no node delivered them in time"
@@ -159,9 +159,9 @@ func (r *run) explain(ctx context.Context, p *position, err error) error {
 
 // changeWriter lets several goroutines write pages of changes into a segment.
 type changeWriter struct {
-	mu  sync.Mutex
-	w   *segmentWriter
-	end *trailer
+	mu      sync.Mutex
+	w       *segmentWriter
+	highest *int64 // revision
 
 	clock      clock
 	clockFault string
@@ -174,7 +174,7 @@ func (c *changeWriter) full() bool {
 }
 
 // add writes a page, after which the table's revisions are complete through one.
-func (c *changeWriter) add(p *position, revisions []api.LogRevision, through int64) {
+func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, through int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.w.add(line{Table: p.id})
@@ -191,13 +191,13 @@ func (c *changeWriter) add(p *position, revisions []api.LogRevision, through int
 			}
 			c.w.add(line{Row: &row})
 		}
-		c.end.Highest = max(c.end.Highest, number)
+		*c.highest = max(*c.highest, number)
 	}
 	c.w.add(line{Through: through})
 }
 
 // date returns the line of a revision. A stamp that cannot be true gives way to the time at which the revision was read.
-func (c *changeWriter) date(p *position, r *api.LogRevision) *revision {
+func (c *changeWriter) date(p *tableProgress, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
 	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience { // a write has its stamp before it is committed

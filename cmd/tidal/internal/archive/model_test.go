@@ -21,19 +21,32 @@ const precision = 5 * time.Second
 // settingsItem stands beside the names of tables for the grants and the default limits.
 const settingsItem = "(settings)"
 
-// state is the content of a cluster.
-type state struct {
-	tables  map[string]map[string]string
-	history map[string]bool
-	clients int // that have grants
-	limit   int
+// tableSettings has every setting of a table.
+type tableSettings struct {
+	replicas int
+	history  api.History
+	readOnly bool
+	limits   api.TableLimits
+	zones    api.Zones
 }
 
-// items returns a text for each table, and one for the settings.
+// settingsOf returns the item with the settings of a table.
+func settingsOf(table string) string { return table + " " + settingsItem }
+
+// state is the content of a cluster.
+type state struct {
+	tables   map[string]map[string]string
+	settings map[string]tableSettings
+	clients  int // that have grants
+	limit    int
+}
+
+// items returns texts for the rows and the settings of each table, and one for those of the cluster.
 func (s *state) items() map[string]string {
 	items := map[string]string{settingsItem: fmt.Sprint(s.clients, s.limit)}
 	for name, rows := range s.tables {
 		items[name] = fmt.Sprint(rows)
+		items[settingsOf(name)] = fmt.Sprint(s.settings[name])
 	}
 	return items
 }
@@ -52,14 +65,14 @@ type period struct {
 }
 
 func newModel() model {
-	m := model{state: state{tables: map[string]map[string]string{}, history: map[string]bool{}}}
+	m := model{state: state{tables: map[string]map[string]string{}, settings: map[string]tableSettings{}}}
 	m.past = []period{{items: m.items()}}
 	return m
 }
 
 func (m *model) copyOfState() state {
 	c := m.state
-	c.history = maps.Clone(m.history)
+	c.settings = maps.Clone(m.settings)
 	c.tables = map[string]map[string]string{}
 	for name, rows := range m.tables {
 		c.tables[name] = maps.Clone(rows)
@@ -89,7 +102,7 @@ func (w *world) create(table string, s api.TableSettings) {
 		_, _, err := w.cl.PutTable(w.Context(), table, s)
 		w.check(err)
 		w.model.tables[table] = map[string]string{}
-		w.model.history[table] = s.History != ""
+		w.model.settings[table] = tableSettings{replicas: s.Replicas, history: s.History}
 	})
 }
 
@@ -190,7 +203,9 @@ func (w *world) restore(store bucket.Store, at time.Time) (restored, error) {
 	}
 	defer s.Close()
 	got := state{tables: map[string]map[string]string{}, limit: s.Marks.Defaults.Limits.Writes, clients: len(s.Access)}
+	got.settings = map[string]tableSettings{}
 	for _, t := range s.Tables {
+		got.settings[t.Name] = tableSettings{t.Replicas, t.History, t.ReadOnly, t.Limits, t.PreferredZones}
 		got.tables[t.Name] = map[string]string{}
 		for row, err := range t.Rows {
 			w.check(err)

@@ -3,9 +3,12 @@ package archive
 import (
 	"crypto/rand"
 	"fmt"
+	"path"
 	"strconv"
 	"strings"
 	"time"
+
+	"tidal/node/api"
 )
 
 // The names of objects are CLUSTER-ID/RUN/NAME. They tell the times and the health of an archive without its key.
@@ -26,7 +29,7 @@ func newRunName(now time.Time) string {
 func parseRunName(name string) (time.Time, bool) {
 	text, suffix, _ := strings.Cut(name, "-")
 	began, err := time.Parse(runTime, text)
-	return began, err == nil && len(suffix) == runSuffix
+	return began, err == nil && len(suffix) == runSuffix && !strings.ContainsAny(suffix, `/\`)
 }
 
 // segmentName holds the parts of a segment's name.
@@ -85,4 +88,20 @@ func noteName(number int) string { return fmt.Sprintf("note-%09d.json", number) 
 func isNoteName(name string) bool {
 	number, err := strconv.Atoi(strings.TrimSuffix(strings.TrimPrefix(name, "note-"), ".json"))
 	return err == nil && name == noteName(number)
+}
+
+// IsObjectName reports whether a name is that of an object in a run, as seen from the top of its
+// archive or from the folder of its cluster.
+func IsObjectName(name string) bool {
+	folders := strings.Split(path.Dir(name), "/")
+	if len(folders) == 2 && isClusterID(folders[0]) {
+		folders = folders[1:]
+	}
+	_, isRun := parseRunName(folders[0])
+	return isRun && len(folders) == 1
+}
+
+func isClusterID(name string) bool {
+	var id api.ClusterID
+	return id.UnmarshalText([]byte(name)) == nil && id.String() == name
 }

@@ -3,9 +3,12 @@ package archive
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
+
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -19,9 +22,51 @@ const (
 	longestPause = time.Hour
 )
 
-// prune deletes the runs that have expired, and returns their names. A run that cannot be deleted does not spare the others.
-func (a *Archive) prune(ctx context.Context, keep time.Duration) (deleted []string, firstErr error) {
-	for _, r := range a.expired(keep) {
+func (a *Archiver) keepPruning(ctx context.Context) {
+	for again := true; again; again = sleep.For(ctx, min(pruneEvery, a.o.BaseEvery)) {
+		a.freeSpace(ctx)
+	}
+}
+
+// freeSpace deletes what the archive no longer needs. It also precedes each attempt at a base, so
+// that a full bucket can recover.
+func (a *Archiver) freeSpace(ctx context.Context) {
+	a.deleteLeftovers(ctx)
+	if a.o.Keep == 0 {
+		return
+	}
+	if err := a.prune(ctx); err != nil && ctx.Err() == nil {
+		a.o.Log.WarnContext(ctx, "old runs were not deleted", "error", err)
+	}
+}
+
+func (a *Archiver) prune(ctx context.Context) error {
+	status, err := a.listTables(ctx)
+	if err != nil {
+		return err
+	}
+	if skew := describeSkew(status.Node, status.Time, a.o.Now()); skew != "" {
+		return errors.New(skew)
+	}
+	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time})
+	if err != nil {
+		return err
+	}
+	a.mu.Lock()
+	refusedFor := a.refusedFor
+	a.mu.Unlock()
+	expired := slices.Concat(stored.expired(a.o.Keep, refusedFor), stored.abandoned())
+	a.losses.excuse(expired)
+	deleted, err := deleteRuns(ctx, expired)
+	for _, name := range deleted {
+		a.o.Log.InfoContext(ctx, "run deleted", "run", name)
+	}
+	return err
+}
+
+// deleteRuns returns the names of the deleted runs. A run that cannot be deleted does not spare the others.
+func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, firstErr error) {
+	for _, r := range runs {
 		if err := r.delete(ctx); err != nil {
 			firstErr = cmp.Or(firstErr, err)
 			continue
@@ -32,15 +77,19 @@ func (a *Archive) prune(ctx context.Context, keep time.Duration) (deleted []stri
 }
 
 // expired returns the runs that ended more than keep ago and are older than the newest whole run, the oldest first.
-func (a *Archive) expired(keep time.Duration) (expired []*storedRun) {
+// refusedFor is the time for which the bucket has now refused the segments of a running archiver. That
+// is no pause, or no run of a full bucket would ever grow older.
+func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun) {
 	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
 		s := r.status(a.now)
-		return s.Damage == "" && s.Unreadable == "" && !s.Future && s.fault == "" && r.manifest.isWhole()
+		readable := s.Damage == "" && s.Unreadable == ""
+		trusted := !s.Future && (s.fault == "" || concernsOnlyNewObjects(s.fault))
+		return readable && trusted && r.manifest.isWhole()
 	})
 	if spared < 0 {
 		return nil
 	}
-	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep)))
+	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep), refusedFor))
 	// Runs go in their order. So a run that is dated too early stays as long as the one before it, and a run that is dated in
 	// the future goes with the one after it.
 	var passed []*storedRun
@@ -56,17 +105,30 @@ func (a *Archive) expired(keep time.Duration) (expired []*storedRun) {
 		passed = nil
 	}
 	for _, r := range a.runs {
-		if len(r.segments) == 0 && a.order[spared].began.Sub(r.began) > longestBase {
+		hasOnlyBase := len(r.segments) == 0 && !errors.Is(r.problem, errMissing)
+		if hasOnlyBase && a.order[spared].began.Sub(r.began) > longestBase {
 			expired = append(expired, r)
 		}
 	}
 	return expired
 }
 
+// abandoned returns the unfinished bases of archivers that were killed. A younger one may be the work
+// of a second archiver.
+func (a *Archive) abandoned() (runs []*storedRun) {
+	for _, r := range a.runs {
+		unfinished := len(r.segments) == 0 && errors.Is(r.problem, errMissing)
+		if unfinished && a.now.Sub(r.began) > longestBase {
+			runs = append(runs, r)
+		}
+	}
+	return runs
+}
+
 // pausesSince adds up the periods without a run that end after a time. They do not count towards a run's age: after a long
 // pause, or with clocks that have all jumped ahead, the whole archive would expire at once.
-func (a *Archive) pausesSince(start time.Time) (sum time.Duration) {
-	periods := []Period{{a.now, a.now}}
+func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum time.Duration) {
+	periods := []Period{{a.now.Add(-refusedFor), a.now}}
 	for _, r := range a.order {
 		if end := r.credibleEnd(a.now); !end.IsZero() {
 			periods = append(periods, Period{r.from(), end})

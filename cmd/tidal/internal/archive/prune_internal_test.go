@@ -76,7 +76,7 @@ func TestPruningDeletesWholeOldRunsAndNeverTheLastGoodOne(t *testing.T) {
 		"an abandoned base goes":              {[]fakeRun{{began: 90, ended: -1, manifest: good}, {began: 5, manifest: good}}, "-+"},
 	} {
 		a, runs := storeRuns(t, c.runs...)
-		if _, err := a.prune(t.Context(), 48*time.Hour); err != nil {
+		if _, err := deleteRuns(t.Context(), a.expired(48*time.Hour, 0)); err != nil {
 			t.Fatal(err)
 		}
 		var left strings.Builder

@@ -26,7 +26,8 @@ type ReadOptions struct {
 type runReader struct {
 	*storedRun
 
-	o ReadOptions
+	o      ReadOptions
+	atEdge bool // the target is a time outside the segments; see checkEdge
 	// The segments from the first on that are undamaged, and the time of the last of them:
 	undamaged int
 	good      time.Time
@@ -63,7 +64,9 @@ func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParse
 // blame turns an error about the content of an object into a *DamageError.
 func (r *runReader) blame(object string, err error) error {
 	switch {
-	case err == nil, isDamage(err), errors.Is(err, errTooEarly), errors.Is(err, ErrNoRoom), errors.Is(err, backup.ErrNoRoom), errors.Is(err, context.Canceled):
+	case errors.Is(err, backup.ErrNoRoom):
+		return noRoom(err)
+	case err == nil, isDamage(err), errors.Is(err, errNotInRun), errors.Is(err, ErrNoRoom), errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, ErrWrongIdentity) && r.good.IsZero() && len(r.manifest.Keys) > 0:
 		return fmt.Errorf("%s: %w, which begins with %s", r.nameOf(object), err, strings.Join(r.manifest.Keys, " or "))

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strings"
 	"time"
 
 	"tidal/cmd/tidal/internal/bucket"
@@ -18,54 +17,102 @@ const (
 	auditRounds = 6
 )
 
-// recordSegment adds the pending segment, which has just been stored, to what a reader should find.
-func (r *run) recordSegment() {
-	w := &r.written
-	w.segments = append(w.segments, r.last)
-	w.sizes[r.last.String()] = int64(len(r.pending))
-	if len(r.behind) > 0 && w.note.Oldest != r.behind[0] {
-		w.note.Oldest = r.behind[0]
-		w.note.Segment = r.last.number
+// reporter knows what a reader should find of a run. It compares that with the store, and passes the
+// run's health to the log, the archiver's metrics and the notes.
+type reporter struct {
+	*runScope
+
+	tables       *tableSet // only read
+	written      storedRun
+	earlier      []RunStatus // the runs before this one, the newest first
+	tablesBehind int         // in the last stored segment
+
+	audited    time.Time
+	failure    error // of the rounds since the last good one
+	clockFault string
+	auditFault string
+	notes      int
+	noted      []byte // the content of the last note that was stored
+}
+
+func newReporter(scope *runScope, tables *tableSet, earlier *Archive) *reporter {
+	rp := &reporter{
+		runScope: scope,
+		tables:   tables,
+		audited:  time.Now(),
+		written:  storedRun{folder: scope.folder, name: scope.name, sizes: map[string]int64{}, note: note{Format: firstFormat}},
 	}
-	if r.last.last {
-		r.noteSegmentBytes()
+	for _, old := range earlier.order {
+		old.superseded = true
+		rp.earlier = append(rp.earlier, old.status(earlier.now))
 	}
-	if !r.eventful {
-		return
-	}
-	w.note.Copies = map[string]int64{}
-	for _, p := range r.tables {
-		for _, piece := range p.parts {
-			if !strings.HasPrefix(piece.Name, copyStem) { // the manifest has the base
-				break
-			}
-			w.note.Copies[piece.Name] = piece.Size
-		}
+	return rp
+}
+
+func (rp *reporter) recordManifest(m *manifest, content []byte) {
+	rp.written.manifest = *m
+	rp.written.manifestSum = checksum(content)
+	rp.written.sizes[manifestName] = int64(len(content))
+}
+
+// recordLostManifest returns the error that ends the run.
+func (rp *reporter) recordLostManifest() error {
+	delete(rp.written.sizes, manifestName)
+	rp.written.problem = rp.damaged(manifestName, errMissing)
+	return &uselessError{cause: rp.written.problem.Error()}
+}
+
+func (rp *reporter) recordParts(parts []part) {
+	for _, p := range parts {
+		rp.written.sizes[p.Name] = p.Size
 	}
 }
 
-func (r *run) noteSegmentBytes() {
-	w := &r.written
+func (rp *reporter) recordClockFault(fault string) {
+	rp.clockFault = fault
+}
+
+// recordSegment takes a segment that has just been stored, with its tables that are behind.
+func (rp *reporter) recordSegment(name segmentName, size int, behind []lag, hasChanges bool) {
+	w := &rp.written
+	w.segments = append(w.segments, name)
+	w.sizes[name.String()] = int64(size)
+	rp.tablesBehind = len(behind)
+	if len(behind) > 0 && w.note.Oldest != behind[0] {
+		w.note.Oldest = behind[0]
+		w.note.Segment = name.number
+	}
+	if name.last {
+		rp.noteProgress()
+	}
+	if hasChanges {
+		w.note.Copies = rp.tables.neededCopies()
+	}
+}
+
+func (rp *reporter) noteProgress() {
+	w := &rp.written
 	w.note.Counted = len(w.segments)
 	w.note.Bytes = w.segmentBytes(w.note.Counted)
+	w.note.Reached = rp.tables.reached()
 }
 
 // logFailure logs the first failure of a series, a failure that no further attempt mends, and the end of the series.
-func (r *run) logFailure(ctx context.Context, err error) {
+func (rp *reporter) logFailure(ctx context.Context, err error) {
 	switch {
 	case endsRun(err):
-		r.failure = err
+		rp.failure = err
 	case ctx.Err() != nil:
 		return
-	case err == nil && r.failure != nil:
-		r.a.o.Log.InfoContext(ctx, "segments are stored again", "run", r.name)
-		r.failure = nil
-	case err != nil && (r.failure == nil || isLasting(err) != isLasting(r.failure)):
-		r.a.o.Log.WarnContext(ctx, "no segment is stored until this works again", "run", r.name, "error", err)
-		r.failure = err
+	case err == nil && rp.failure != nil:
+		rp.a.o.Log.InfoContext(ctx, "segments are stored again", "run", rp.name)
+		rp.failure = nil
+	case err != nil && (rp.failure == nil || isLasting(err) != isLasting(rp.failure)):
+		rp.a.o.Log.WarnContext(ctx, "no segment is stored until this works again", "run", rp.name, "error", err)
+		rp.failure = err
 	}
 	if err != nil {
-		r.a.report(func(h *Health) { h.Failures++ })
+		rp.a.report(func(h *Health) { h.Failures++ })
 	}
 }
 
@@ -74,86 +121,92 @@ func isLasting(err error) bool {
 }
 
 // report passes the result of a round to the log, the archiver's health and the run's notes.
-func (r *run) report(ctx context.Context, err error) {
-	r.logFailure(ctx, err)
-	n := &r.written.note
+func (rp *reporter) report(ctx context.Context, err error) {
+	rp.logFailure(ctx, err)
+	n := &rp.written.note
 	n.Stalled = ""
-	if r.failure != nil {
-		n.Stalled = r.failure.Error()
+	if rp.failure != nil {
+		n.Stalled = rp.failure.Error()
 	}
-	fault := cmp.Or(r.clockFault, r.auditFault, r.a.baseFault())
-	if isLasting(r.failure) {
+	fault := cmp.Or(rp.clockFault, rp.auditFault, rp.a.baseFault())
+	if isLasting(rp.failure) {
 		fault = n.Stalled
 	}
 	switch fault {
 	case n.Fault:
 	case "":
-		r.a.o.Log.InfoContext(ctx, "the fault of the archive has ended", "run", r.name)
+		rp.a.o.Log.InfoContext(ctx, "the fault of the archive has ended", "run", rp.name)
 	default:
-		r.a.o.Log.WarnContext(ctx, "the archive has a fault", "run", r.name, "fault", fault)
+		rp.a.o.Log.WarnContext(ctx, "the archive has a fault", "run", rp.name, "fault", fault)
 	}
 	n.Fault = fault
-	r.a.publish(r, assess(append([]RunStatus{r.written.status(r.a.o.Now())}, r.earlier...)))
-	if err = r.storeNote(ctx); err != nil {
-		r.a.o.Log.DebugContext(ctx, "the note is stored after the next round", "run", r.name, "error", err)
+	verdict := assess(append([]RunStatus{rp.written.status(rp.a.o.Now())}, rp.earlier...))
+	rp.a.publish(rp.name, verdict, rp.tablesBehind, errors.Is(rp.failure, bucket.ErrRefused))
+	if err = rp.storeNote(ctx); err != nil {
+		rp.a.o.Log.DebugContext(ctx, "the note is stored after the next round", "run", rp.name, "error", err)
 	}
 }
 
 // storeNote stores the run's note if that has changed.
-func (r *run) storeNote(ctx context.Context) error {
-	content, err := json.Marshal(r.written.note)
-	switch _, exists := r.written.sizes[manifestName]; {
-	case err != nil, !exists, bytes.Equal(content, r.noted), r.notes == 0 && r.written.note.isEmpty():
+func (rp *reporter) storeNote(ctx context.Context) error {
+	content, err := json.Marshal(rp.written.note)
+	if err != nil {
 		return err
 	}
-	r.notes++ // also after a failure, because that note may have arrived
-	r.noted = nil
-	if err = r.put(ctx, noteName(r.notes), content); err == nil {
-		r.noted = content
+	_, hasManifest := rp.written.sizes[manifestName]
+	unchanged := bytes.Equal(content, rp.noted)
+	nothingToSay := rp.notes == 0 && rp.written.note.isEmpty()
+	if !hasManifest || unchanged || nothingToSay {
+		return nil
+	}
+	rp.notes++ // also after a failure, because that note may have arrived
+	rp.noted = nil
+	if err = rp.put(ctx, noteName(rp.notes), content); err == nil {
+		rp.noted = content
 	}
 	return err
 }
 
 // audit compares the run in the store with what was written, if that is due. It returns an error if the run is useless.
-func (r *run) audit(ctx context.Context) error {
-	pages := 1 + (len(r.written.sizes)+r.notes)/listPage
-	if time.Since(r.audited) < time.Duration(pages)*min(auditRounds*r.a.o.Every, heartbeat) {
+func (rp *reporter) audit(ctx context.Context) error {
+	pages := 1 + (len(rp.written.sizes)+rp.notes)/listPage
+	if time.Since(rp.audited) < time.Duration(pages)*min(auditRounds*rp.a.o.Every, heartbeat) {
 		return nil
 	}
-	r.audited = time.Now()
-	found := storedRun{folder: r.folder, name: r.name}
+	rp.audited = time.Now()
+	found := storedRun{folder: rp.folder, name: rp.name}
 	found.readManifest(ctx)
 	if err := found.listObjects(ctx); err != nil {
-		if r.failure == nil && ctx.Err() == nil { // an outage shows in the age
-			r.auditFault = "the archiver cannot check its run: " + err.Error()
+		if rp.failure == nil && ctx.Err() == nil { // an outage shows in the age
+			rp.auditFault = "the archiver cannot check its run: " + err.Error()
 		}
 		return nil
 	}
-	r.auditFault = ""
-	r.noteSegmentBytes()
-	if content, err := json.Marshal(found.note); err == nil && found.problem == nil && !bytes.Equal(content, r.noted) {
-		r.noted = nil
+	rp.auditFault = ""
+	rp.noteProgress()
+	if content, err := json.Marshal(found.note); err == nil && found.problem == nil && !bytes.Equal(content, rp.noted) {
+		rp.noted = nil
 	}
-	r.written.problem = r.findDamage(ctx, &found)
-	if r.written.problem != nil {
-		return &uselessError{r.written.problem.Error()}
+	rp.written.problem = rp.findDamage(ctx, &found)
+	if rp.written.problem != nil {
+		return &uselessError{cause: rp.written.problem.Error()}
 	}
 	return nil
 }
 
-func (r *run) findDamage(ctx context.Context, found *storedRun) error {
+func (rp *reporter) findDamage(ctx context.Context, found *storedRun) error {
 	if isDamage(found.problem) || errors.Is(found.problem, bucket.ErrCold) {
 		return found.problem
 	}
 	if found.cold != nil {
 		return found.cold
 	}
-	if found.manifestSum != "" && found.manifestSum != r.written.manifestSum {
-		return r.damaged(manifestName, errors.New("it has been changed"))
+	if found.manifestSum != "" && found.manifestSum != rp.written.manifestSum {
+		return rp.damaged(manifestName, errors.New("it has been changed"))
 	}
-	for name, size := range r.written.sizes {
+	for name, size := range rp.written.sizes {
 		err := found.checkSize(name, size)
-		if errors.Is(err, errMissing) && r.getOnce(ctx, name, new(bytes.Buffer)) == nil { // some servers list an object late
+		if errors.Is(err, errMissing) && rp.getOnce(ctx, name, new(bytes.Buffer)) == nil { // some servers list an object late
 			continue
 		}
 		if err != nil && ctx.Err() == nil {

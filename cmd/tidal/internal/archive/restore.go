@@ -14,6 +14,9 @@ import (
 // lostRevisions is more than a table takes between its last segment and its loss.
 const lostRevisions = 1_000_000_000
 
+// longestRound bounds the time by which a change can be dated after the segment that has it.
+const longestRound = time.Minute
+
 // ErrNoMoment is wrapped by the error about a time or a version that no run has.
 var ErrNoMoment = errors.New("the archive does not have that moment")
 
@@ -30,9 +33,13 @@ func (e *UnreachableError) Unwrap() error { return e.Damage }
 // A table that this run lacks, or has only in an earlier state, comes from the run that has most of it.
 func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*Snapshot, error) {
 	var failure *UnreachableError
+	if target.Point.Run != "" {
+		target.Time = target.Point.Time
+	}
 	runs := a.runsFor(&target)
 	for i, r := range runs {
 		reader := &runReader{storedRun: r, o: o}
+		reader.atEdge = !target.Time.IsZero() && (target.Time.Before(r.from()) || target.Time.After(r.to()))
 		s, err := reader.snapshot(ctx, target)
 		damage, damaged := errors.AsType[*DamageError](err)
 		switch {
@@ -48,7 +55,7 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 			return s, nil
 		case concernsOneRun(err) && i+1 < len(runs):
 			o.Warn(fmt.Sprintf("%v; trying run %s", err, runs[i+1].name))
-		case !damaged && !errors.Is(err, errTooEarly):
+		case !damaged && !errors.Is(err, errNotInRun):
 			return nil, err
 		}
 		if damaged && (failure == nil || reader.good.After(failure.Last)) {
@@ -74,6 +81,28 @@ func concernsOneRun(err error) bool {
 
 // runsFor returns the runs that may have a target, best first.
 func (a *Archive) runsFor(target *Target) []*storedRun {
+	if target.Point.Run != "" {
+		if r := a.runAt(target.Point); r != nil {
+			return []*storedRun{r}
+		}
+		return nil
+	}
+	runs := a.runsCovering(target)
+	if len(runs) > 0 || target.Time.IsZero() {
+		return runs
+	}
+	for _, r := range a.order {
+		duringBase := !target.Time.Before(r.began) && target.Time.Before(r.from())
+		duringLastRound := target.Time.After(r.to()) && target.Time.Sub(r.to()) <= longestRound
+		if duringBase || duringLastRound {
+			runs = append(runs, r)
+		}
+	}
+	return runs
+}
+
+// runsCovering returns the runs whose segments may span a target.
+func (a *Archive) runsCovering(target *Target) []*storedRun {
 	return slices.DeleteFunc(slices.Clone(a.order), func(r *storedRun) bool {
 		switch {
 		case target.Version.Index != 0:
@@ -93,7 +122,7 @@ func (a *Archive) doubt(runs []*storedRun, target *Target) string {
 	chosen := runs[0]
 	for _, other := range a.order {
 		switch {
-		case other == chosen:
+		case other.name == chosen.name:
 		case target.isEnd() && !other.superseded && isFuture(other.to(), a.now):
 			return fmt.Sprintf("run %s is dated in the future, and may be newer than run %s; its last moment is %s", other.name, chosen.name, timeText(other.to()))
 		case !target.Time.IsZero() && len(runs) > 1 && chosen.supersedes(other) && isFuture(other.credibleEnd(a.now), chosen.from()):
@@ -109,6 +138,12 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 		return nil
 	}
 	for _, r := range a.order {
+		if target.isEnd() && target.Point.Run != "" {
+			r = r.asOfEndOf(used)
+		}
+		if r == nil {
+			continue
+		}
 		wanted := s.wantedFrom(r, used, &target)
 		if len(wanted) == 0 {
 			continue
@@ -132,7 +167,7 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 
 // wantedFrom returns the tables of which a run may have more than the run that a snapshot has used.
 func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]bool {
-	if r == used || target.isAfter(r.from(), 0) {
+	if r.name == used.name || target.isAfter(r.from(), 0) {
 		return nil
 	}
 	wanted := map[string]bool{}
@@ -173,6 +208,6 @@ func (s *Snapshot) improve(t Table, run string) {
 		t.AsOf = s.Time
 		t.Stale = ""
 	}
-	s.Marks.ApplyTo(&t.Source)
+	s.applyTo(&t.Source)
 	s.Tables[i] = t
 }

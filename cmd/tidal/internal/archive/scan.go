@@ -28,7 +28,7 @@ const (
 
 // scan is one comparison of a table with its digest.
 type scan struct {
-	table   *position // only the run's goroutine uses it
+	table   *tableProgress // only the run's goroutine uses it
 	name    string
 	id      api.TableID
 	earlier *digest
@@ -60,7 +60,7 @@ func (s *scan) discard() {
 func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) error {
 	s.discard()
 	if h.Position.Table != s.id || h.History != "" { // the next list of tables shows what has become of it
-		s.problem = causeNotCopied
+		s.problem = storedNotCopied
 		return nil
 	}
 	if s.sameOwner && h.Position.Index == s.earlier.index {
@@ -116,6 +116,26 @@ type lane struct {
 	rest  time.Time     // the end of the pause that its last series has earned; valid once that series is done
 }
 
+// scanner runs the scans of a run, and leaves each result with its table for the next segment.
+type scanner struct {
+	*runScope
+
+	tables *tableSet
+	small  lane
+	large  lane
+}
+
+func (sc *scanner) isWorking() bool {
+	return sc.small.done != nil || sc.large.done != nil
+}
+
+// release closes the temporary files, once the jobs have ended.
+func (sc *scanner) release() {
+	for _, s := range slices.Concat(sc.small.scans, sc.large.scans) {
+		s.discard()
+	}
+}
+
 func (l *lane) isDone() bool {
 	select {
 	case <-l.done:
@@ -125,28 +145,28 @@ func (l *lane) isDone() bool {
 	}
 }
 
-func (r *run) startLane(ctx context.Context, l *lane, tables []*position, v *survey, maxBytes int64) {
+func (sc *scanner) startLane(ctx context.Context, l *lane, tables []*tableProgress, v *survey, maxBytes int64) {
 	for _, p := range tables {
 		p.scanned = time.Now()
 		m := v.marks[p.id]
 		l.scans = append(l.scans, &scan{table: p, name: p.name, id: p.id, earlier: p.digest, mark: m, ordered: v.time, sameOwner: m.hasOwnerOf(p.mark)})
 	}
 	l.done = make(chan struct{})
-	c := r.clock
-	r.jobs.start(ctx, func(ctx context.Context) {
+	c := v.clock
+	sc.jobs.start(ctx, func(ctx context.Context) {
 		defer close(l.done)
 		began := time.Now()
-		r.a.scanTables(ctx, l.scans, c, maxBytes)
+		sc.a.scanTables(ctx, l.scans, c, maxBytes)
 		l.rest = time.Now().Add(largeRest * time.Since(began))
 	})
 }
 
 // scanMoved starts the scans that are due, and gives the tables the results that are ready.
-func (r *run) scanMoved(ctx context.Context, v *survey) error {
-	if err := r.collectScans(); err != nil {
+func (sc *scanner) scanMoved(ctx context.Context, v *survey) error {
+	if err := sc.collectScans(); err != nil {
 		return err
 	}
-	var small, large []*position
+	var small, large []*tableProgress
 	for _, p := range v.readable {
 		switch {
 		case p.digest == nil, p.pending != nil, !v.mustAsk(p):
@@ -156,28 +176,28 @@ func (r *run) scanMoved(ctx context.Context, v *survey) error {
 			small = append(small, p)
 		}
 	}
-	if len(large) > 0 && r.large.done == nil && (v.thorough || !time.Now().Before(r.large.rest)) {
-		next := slices.MinFunc(large, func(a, b *position) int { return a.scanned.Compare(b.scanned) })
-		r.startLane(ctx, &r.large, []*position{next}, v, math.MaxInt64)
+	if len(large) > 0 && sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.rest)) {
+		next := slices.MinFunc(large, func(a, b *tableProgress) int { return a.scanned.Compare(b.scanned) })
+		sc.startLane(ctx, &sc.large, []*tableProgress{next}, v, math.MaxInt64)
 	}
-	if len(small) > 0 && r.small.done == nil {
-		r.startLane(ctx, &r.small, small, v, smallBytes)
+	if len(small) > 0 && sc.small.done == nil {
+		sc.startLane(ctx, &sc.small, small, v, smallBytes)
 		select {
-		case <-r.small.done:
+		case <-sc.small.done:
 		case <-time.After(scanWait):
 		case <-ctx.Done():
 		}
 	}
-	return r.collectScans()
+	return sc.collectScans()
 }
 
-func (r *run) collectScans() (err error) {
-	for _, l := range []*lane{&r.small, &r.large} {
+func (sc *scanner) collectScans() (err error) {
+	for _, l := range []*lane{&sc.small, &sc.large} {
 		if !l.isDone() {
 			continue
 		}
 		for _, s := range l.scans {
-			if failed := r.takeScan(s); failed != nil {
+			if failed := sc.takeScan(s); failed != nil {
 				err = failed
 			}
 		}
@@ -187,17 +207,17 @@ func (r *run) collectScans() (err error) {
 	return err
 }
 
-func (r *run) takeScan(s *scan) error {
+func (sc *scanner) takeScan(s *scan) error {
 	p := s.table
 	p.problem = s.problem
 	p.large = p.large || s.tooLarge
-	if s.problem != "" || s.tooLarge || r.tables[s.id] != p {
+	if s.problem != "" || s.tooLarge || sc.tables.byID[s.id] != p {
 		s.discard()
 		return nil
 	}
 	p.mark = s.mark
-	p.asked = s.ordered
-	p.busy = s.digest != nil
+	p.lastReadAt = s.ordered
+	p.hadChanges = s.digest != nil
 	if s.digest == nil {
 		return nil
 	}
@@ -215,7 +235,7 @@ func (r *run) takeScan(s *scan) error {
 }
 
 // addScan writes as much of a table's pending scan as the segment takes. A scan counts as a revision of its table.
-func addScan(w *segmentWriter, p *position) error {
+func addScan(w *segmentWriter, p *tableProgress) error {
 	s := p.pending
 	w.add(line{Table: p.id})
 	w.add(line{Revision: &revision{Number: p.scans, Time: s.time, Inexact: true}})
@@ -223,7 +243,7 @@ func addScan(w *segmentWriter, p *position) error {
 		w.add(line{Row: &s.unstored.row})
 	}
 	if s.unstored.err != nil {
-		return &uselessError{"the changes of table " + p.name + " were lost in a temporary file: " + s.unstored.err.Error()}
+		return &uselessError{cause: "the changes of table " + p.name + " were lost in a temporary file: " + s.unstored.err.Error()}
 	}
 	if s.unstored.valid {
 		return nil

@@ -31,6 +31,7 @@ type segmentWriter struct {
 	text      *bufio.Writer
 	row       []byte
 	lines     int
+	settings  string // checksum of those in the segment, or ""
 	err       error
 }
 

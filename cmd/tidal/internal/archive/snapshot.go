@@ -21,7 +21,7 @@ type Snapshot struct {
 
 	Run    string
 	Time   time.Time // zero for a version
-	Beyond bool      // it has changes from just after Time, which the last segment has caught
+	Point  Point     // gives the same rows again; zero for a version
 	Closed bool      // the archiver has ended the run, so no segment is missing at its end
 	Doubt  string    // why another run may be the right one
 
@@ -79,9 +79,10 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	if isDamage(err) && !target.Time.IsZero() && !r.good.Before(target.Time) {
 		// The damage is after the target. Some lines of that segment may be in the fold.
 		s.Close()
-		shorter := *r.storedRun
-		shorter.segments = shorter.segments[:r.undamaged]
-		return (&runReader{storedRun: &shorter, o: r.o}).snapshot(ctx, target)
+		return (&runReader{storedRun: r.firstSegments(r.undamaged), o: r.o, atEdge: r.atEdge}).snapshot(ctx, target)
+	}
+	if err == nil && r.atEdge {
+		err = r.checkEdge(s, f)
 	}
 	if err == nil {
 		err = f.rows.spill()
@@ -95,13 +96,43 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	}
 	for name, reason := range f.uncopied {
 		if _, found := s.Find(name); !found && target.has(name) {
-			s.Missing = append(s.Missing, backup.Gap{Table: name, Reason: reason})
+			s.Missing = append(s.Missing, backup.Gap{Table: name, Reason: describeCause(reason)})
 		}
 	}
 	sortGaps(s.Missing)
 	s.Dropped = listDropped(f.dropped)
-	s.Beyond = f.newest.After(s.Time)
+	if target.Version.Index == 0 {
+		s.Point = Point{Run: r.name, Segments: r.undamaged, Time: target.Time}
+	}
 	return s, nil
+}
+
+// checkEdge handles a time just outside the run's segments, at which the run may still have tables:
+// those of the base are dated before the first segment, and a scan after the segment that has it.
+func (r *runReader) checkEdge(s *Snapshot, f *fold) error {
+	at := f.target.Time
+	if at.After(r.to()) {
+		if at.After(f.newest) {
+			return errNotInRun
+		}
+		s.Time = r.to() // the other tables are as at the run's end
+		return nil
+	}
+	found := false
+	for id, t := range f.tables {
+		switch {
+		case t.copied == nil:
+		case t.start.Time.After(at):
+			f.uncopied[t.start.Name] = "the run has it only from " + timeText(t.start.Time)
+			delete(f.tables, id)
+		default:
+			found = true
+		}
+	}
+	if !found {
+		return errNotInRun
+	}
+	return nil
 }
 
 func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error {
@@ -109,7 +140,7 @@ func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error 
 		return t.copied == nil || (f.target.Version.Index != 0 && !t.reached)
 	})
 	if len(tables) == 0 && f.target.Version.Index != 0 {
-		return errTooEarly
+		return errNotInRun
 	}
 	// Of two tables with one name, the later one has replaced the other.
 	slices.SortFunc(tables, func(a, b *foldedTable) int {
@@ -152,18 +183,17 @@ func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables
 
 // addSource adds a table, whose copy is source. It reads the rows once, to count them and to find their leases.
 func (s *Snapshot) addSource(ctx context.Context, source backup.Source, f *fold, t *foldedTable) error {
-	s.Marks.ApplyTo(&source)
+	s.applyTo(&source)
 	ttls := map[api.LeaseID]int64{}
 	for _, term := range source.Leases {
 		ttls[term.ID] = term.TTL
 	}
 	source.Rows = backup.Apply(source.Rows, changesOf(f.rows, t, ttls))
 	if t.start.Revision != 0 {
-		source.History = cmp.Or(s.History[source.Name], source.History)
 		source.Revision = t.through
 	}
-	table := Table{id: t.start.ID}
-	table.AsOf, table.Stale = f.age(t, s.Time)
+	asOf, cause := f.age(t, s.Time)
+	table := Table{id: t.start.ID, AsOf: asOf, Stale: describeCause(cause)}
 	used := map[api.LeaseID]bool{}
 	for row, err := range source.Rows {
 		if err = cmp.Or(err, ctx.Err()); err != nil {

@@ -107,7 +107,7 @@ func (s *sorter) writeChunk(records []record) error {
 }
 
 // ErrNoRoom is wrapped by errors about the temporary file of a restore.
-var ErrNoRoom = errors.New("there is no room for the archive's changes")
+var ErrNoRoom = errors.New("the directory for temporary files has no room")
 
 func noRoom(err error) error {
 	if err == nil {

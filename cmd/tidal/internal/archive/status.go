@@ -21,6 +21,11 @@ type Status struct {
 	// Plain names the tables of the last base that have no history.
 	Plain   []string  `json:"without_history,omitempty"`
 	Dropped []Dropped `json:"dropped,omitempty"` // only Verify finds them
+	// Losses are those that nobody has acknowledged.
+	Losses []Incident `json:"losses,omitempty"`
+	// NoScans means that an archiver of release 0.4.0 has written the newest run. Stored then does not
+	// hold for a table without history that was created after the base.
+	NoScans bool `json:"no_scans,omitempty"`
 }
 
 // Dropped names a table that was dropped, and the last moment at which the archive has it.
@@ -71,7 +76,7 @@ func (a *Archive) Status() (Status, error) {
 
 // describe is Status with a further check of each run that has segments, the oldest first.
 func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, error) {
-	s := Status{Periods: []Period{}}
+	s := Status{Periods: []Period{}, Losses: a.incidents()}
 	if len(a.order) > 0 {
 		if err := a.order[0].problem; err != nil && !isDamage(err) && !errors.Is(err, bucket.ErrCold) {
 			return s, err
@@ -88,6 +93,7 @@ func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, er
 		}
 		s.Cluster = r.manifest.Cluster
 		s.Plain = r.manifest.Plain
+		s.NoScans = !r.manifest.Scans
 		end := run.To
 		if isFuture(end, a.now) {
 			end = r.credibleEnd(a.now)

@@ -30,6 +30,7 @@ type faultyStore struct {
 	cold    map[string]bool
 	faults  map[request]error
 	latency time.Duration
+	quota   int // bytes; 0: none
 
 	requests map[string]int // by verb
 	written  int            // bytes
@@ -74,10 +75,13 @@ func (s *faultyStore) serve(ctx context.Context, verb, name string, do func() er
 	return do()
 }
 
-func (s *faultyStore) Put(ctx context.Context, name string, content io.Reader, _ int64) error {
+func (s *faultyStore) Put(ctx context.Context, name string, content io.Reader, size int64) error {
 	return s.serve(ctx, "put", name, func() (err error) {
 		if _, exists := s.objects[name]; exists {
 			return fs.ErrExist
+		}
+		if s.quota > 0 && s.usedLocked()+int(size) > s.quota {
+			return fmt.Errorf("%w: %w", bucket.ErrRefused, bucket.ErrFull)
 		}
 		s.objects[name], err = io.ReadAll(content)
 		s.order = append(s.order, name)
@@ -125,6 +129,26 @@ func (s *faultyStore) Delete(ctx context.Context, name string) error {
 func (s *faultyStore) fail(r request, err error) (end func()) {
 	s.locked(func() { s.faults[r] = err })
 	return func() { s.locked(func() { delete(s.faults, r) }) }
+}
+
+func (s *faultyStore) usedLocked() (used int) {
+	for _, content := range s.objects {
+		used += len(content)
+	}
+	return used
+}
+
+// fill sets a quota that leaves some bytes free.
+func (s *faultyStore) fill(free int) (end func()) {
+	s.locked(func() { s.quota = s.usedLocked() + free })
+	return func() { s.locked(func() { s.quota = 0 }) }
+}
+
+// deleteAll deletes the objects whose names contain a text.
+func (s *faultyStore) deleteAll(text string) {
+	s.locked(func() {
+		maps.DeleteFunc(s.objects, func(name string, _ []byte) bool { return strings.Contains(name, text) })
+	})
 }
 
 // names returns the objects of a kind, the last one first.
@@ -183,4 +207,11 @@ func (s *processStore) Put(ctx context.Context, name string, content io.Reader, 
 		return errDown
 	}
 	return s.faultyStore.Put(ctx, name, content, size)
+}
+
+func (s *processStore) Delete(ctx context.Context, name string) error {
+	if s.killed.Load() {
+		return errDown
+	}
+	return s.faultyStore.Delete(ctx, name)
 }

@@ -94,6 +94,16 @@ func (r *storedRun) supersedes(other *storedRun) bool {
 	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
 }
 
+// hasOutlived reports whether the run began beside another one, which has ended since. So it is when
+// a new archiver starts before the old one is stopped or killed.
+func (r *storedRun) hasOutlived(other *storedRun) bool {
+	if _, beganLater := r.manifest.Follows[other.name]; !beganLater || len(other.segments) == 0 {
+		return false
+	}
+	lead := r.to().Sub(other.to())
+	return lead > 2*heartbeat || (lead >= 0 && other.closed())
+}
+
 // readManifest fills in the manifest, or the problem.
 func (r *storedRun) readManifest(ctx context.Context) {
 	var content bytes.Buffer

@@ -31,7 +31,7 @@ func assess(runs []RunStatus) Verdict {
 		return Verdict{Fault: "no run has a complete base"}
 	}
 	newest := &runs[0]
-	v := Verdict{Stored: newest.stored, Table: newest.oldest.Table, Cause: newest.oldest.Cause}
+	v := Verdict{Stored: newest.stored, Table: newest.oldest.Table, Cause: describeCause(newest.oldest.Cause)}
 	for i := range runs {
 		r := &runs[i]
 		if r.Future && !r.superseded {

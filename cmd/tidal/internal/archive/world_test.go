@@ -357,13 +357,15 @@ func (w *world) archive() {
 	w.await("a base", 2*time.Minute, func() bool { return !w.archiver.Health().Base.IsZero() })
 }
 
-func (w *world) stopArchiver(kill bool) {
+// stopArchiver returns the result of its Run.
+func (w *world) stopArchiver(kill bool) error {
 	if w.archiver == nil {
-		return
+		return nil
 	}
 	w.notef("the archiver is stopped; killed: %t", kill)
 	w.archiver.store.killed.Store(kill)
 	w.archiver.cancel()
-	<-w.archiver.ended // the log has it
+	err := <-w.archiver.ended
 	w.archiver = nil
+	return err
 }

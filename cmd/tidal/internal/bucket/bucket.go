@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -16,6 +17,8 @@ var (
 	ErrCold = errors.New("the object is in cold storage")
 	// ErrTooLarge marks an upload above the limit of a server or a gateway. Such an error is also ErrRefused.
 	ErrTooLarge = errors.New("the request is too large")
+	// ErrFull marks a write that a quota or a full disk has stopped. Such an error is also ErrRefused.
+	ErrFull = errors.New("the storage is full")
 	// ErrURL marks a location or an endpoint that is malformed.
 	ErrURL = errors.New("wrong URL")
 	// ErrSettings marks credentials, roots or an endpoint that cannot be used, which may pass.
@@ -73,3 +76,7 @@ type markedError struct{ err, mark error }
 
 func (e markedError) Error() string   { return e.err.Error() }
 func (e markedError) Unwrap() []error { return []error{e.err, e.mark} }
+
+func fullError(cause error) error {
+	return markedError{fmt.Errorf("%w: %w", ErrFull, cause), ErrRefused}
+}

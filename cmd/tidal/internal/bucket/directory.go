@@ -28,6 +28,9 @@ func (d directory) path(name string) string {
 // Put implements Store.
 func (d directory) Put(_ context.Context, name string, content io.Reader, _ int64) error {
 	err := create(d.path(name), content)
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fullError(err)
+	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR) {
 		return markedError{err, ErrRefused}
 	}

@@ -103,6 +103,8 @@ func answerError(answer minio.ErrorResponse) error {
 		return markedError{err, fs.ErrNotExist}
 	case answer.Code == "InvalidObjectState":
 		return markedError{fmt.Errorf("%w: %w", ErrCold, err), ErrRefused}
+	case status == http.StatusInsufficientStorage, strings.HasSuffix(answer.Code, "QuotaExceeded"):
+		return fullError(err)
 	case answer.Code == "ExpiredToken":
 		return settingsError("the credentials have expired: %w", err)
 	case answer.Code == "RequestTimeTooSkewed":
@@ -146,31 +148,31 @@ func (s *s3) Delete(ctx context.Context, name string) error {
 	return err
 }
 
-// IsDeleted reports whether delete markers hide objects in a store, or the object that its location names. It is false
-// if the versions cannot be listed.
-func IsDeleted(ctx context.Context, store Store) bool {
+// IsDeleted reports whether delete markers hide the object that a store's location names, or objects
+// in the store for whose names counts is true. It is false if the versions cannot be listed.
+func IsDeleted(ctx context.Context, store Store, counts func(name string) bool) bool {
 	s, ok := store.(*s3)
 	if !ok {
 		return false
 	}
 	folder := strings.TrimPrefix(s.prefix+"/", "/")
-	if s.firstDeleted(ctx, folder) != "" {
+	if s.hasDeleteMarker(ctx, folder, counts) {
 		return true
 	}
-	return s.prefix != "" && s.firstDeleted(ctx, s.prefix) == s.prefix
+	return s.prefix != "" && s.hasDeleteMarker(ctx, s.prefix, func(rest string) bool { return rest == "" })
 }
 
-// firstDeleted returns the first key with a prefix whose latest version is a delete marker, or "".
-func (s *s3) firstDeleted(ctx context.Context, prefix string) string {
+// hasDeleteMarker looks for a deleted key with a prefix. counts gets the rest of each such key.
+func (s *s3) hasDeleteMarker(ctx context.Context, prefix string, counts func(rest string) bool) bool {
 	seen := 0
 	for version := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
-		if version.IsDeleteMarker && version.IsLatest {
-			return version.Key
+		if version.IsDeleteMarker && version.IsLatest && counts(strings.TrimPrefix(version.Key, prefix)) {
+			return true
 		}
 		seen++
 		if seen == markerSearch {
 			break
 		}
 	}
-	return ""
+	return false
 }

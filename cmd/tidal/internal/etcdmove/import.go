@@ -25,6 +25,11 @@ const (
 	reportEvery    = 10 * time.Second
 	// quietTime is the least time without a write to etcd after which the table opens.
 	quietTime = time.Second
+
+	// importMark is the id in the restore mark of a table that an import has just created.
+	importMark = "etcd-import"
+	// closedTablesLevel is the feature level from which a table can be created closed.
+	closedTablesLevel = 5
 )
 
 // Survey checks etcd's keys and leases against the limits of a table.
@@ -68,14 +73,23 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 		harm.WarnOfRefusals(ctx, m, m.tidal, func(c api.ClientTraffic) bool { return c.Table == m.table && c.Client != access.Caller })
 	}
 	if api.CodeOf(err) == api.CodeTableNotFound {
-		// It gets its history once it is closed, or an etcd client that reconnects would find it empty.
-		_, _, err = m.tidal.PutTable(ctx, m.table, api.TableSettings{})
+		err = m.createTable(ctx, cmp.Or(history, defaultHistory))
 	}
 	if err != nil {
 		return nil, err
 	}
+	table, err := m.tidal.Table(ctx, m.table)
+	if err != nil {
+		return nil, err
+	}
 	const otherTable = "name a new table with --table, or drop this one"
+	if table.Restore.Closed && table.Restore.ID != importMark {
+		return nil, refusef(otherTable, "it has an unfinished restore")
+	}
 	err = m.tidal.BeginLoad(ctx, m.table)
+	if err == nil && table.Restore.ID != "" { // from here on, the load keeps the table closed
+		err = m.tidal.SetRestoreMark(ctx, m.table, api.RestoreMark{})
+	}
 	occupied := api.CodeOf(err) == api.CodePreconditionFailed
 	if err != nil && !occupied {
 		return nil, err
@@ -97,6 +111,21 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 	harm.WarnOfRetention(m, m.table, state.History, history)
 	_, err = m.tidal.SetHistory(ctx, m.table, cmp.Or(history, state.History, defaultHistory))
 	return state, err
+}
+
+// createTable creates the table so that no etcd client that keeps reconnecting finds it empty. A
+// cluster that cannot create it closed leaves its history off until the load has begun.
+func (m *Move) createTable(ctx context.Context, history api.History) error {
+	level, err := m.tidal.Level(ctx)
+	if err != nil {
+		return err
+	}
+	var settings api.TableSettings
+	if level.Level >= closedTablesLevel {
+		settings = api.TableSettings{History: history, Restore: importMark}
+	}
+	_, _, err = m.tidal.PutTable(ctx, m.table, settings)
+	return err
 }
 
 // importer copies etcd into a closed table.

@@ -17,13 +17,6 @@ const (
 	rowBytes  = 64
 )
 
-func changed(l api.TableLimits, c api.LimitsChange) api.TableLimits {
-	return api.TableLimits{
-		Size: *cmp.Or(c.Size, &l.Size), Writes: *cmp.Or(c.Writes, &l.Writes), Reads: *cmp.Or(c.Reads, &l.Reads),
-		TxnOps: *cmp.Or(c.TxnOps, &l.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &l.RequestBytes), Keep: *cmp.Or(c.Keep, &l.Keep),
-	}
-}
-
 // WarnOfLimits names the limits that a change sets below a table's usage. The name "" stands for the cluster's default.
 func WarnOfLimits(ctx context.Context, notes shell.Notes, cl *client.Client, name string, change api.LimitsChange) {
 	s, err := cl.BestStatus(ctx, view.AllTables())
@@ -47,9 +40,9 @@ func limitWarnings(tables []api.Table, traffic []api.ClientTraffic, defaults api
 		if name != "" && name != t.Name {
 			continue
 		}
-		next := changed(t.Limits, change).Under(defaults)
+		next := t.Limits.Apply(change).Under(defaults)
 		if name == "" {
-			next = t.Limits.Under(changed(defaults, change))
+			next = t.Limits.Under(defaults.Apply(change))
 		}
 		warnings = append(warnings, tableLimitWarnings(&t, next, int(writes[t.Name]), int(reads[t.Name]))...)
 	}

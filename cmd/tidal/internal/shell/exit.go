@@ -210,7 +210,7 @@ func unreachableHint(err error) string {
 func commandFor(code api.Code) string {
 	switch code {
 	case api.CodeTableNotFound:
-		return "`tidal tables list` lists the tables, `tidal tables create` makes one"
+		return "`tidal tables list` lists the tables, `tidal tables create` makes one, and `tidal backup restore` brings a lost one back"
 	case api.CodeNodeNotFound:
 		return "`tidal node list` lists the nodes"
 	case api.CodeRollNotFound:

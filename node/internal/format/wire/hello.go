@@ -9,13 +9,16 @@ import (
 // Levels returns the feature levels that this release supports. One number versions all stored and
 // peer formats. A level's formats are written only after the metadata has reached that level;
 // until then every member can be downgraded. Every release supports all earlier levels, so Min stays 1.
-func Levels() api.Levels { return api.Levels{Min: 1, Max: Level4} }
+func Levels() api.Levels { return api.Levels{Min: 1, Max: Level5} }
 
 // Level3 is the feature level of automatic certificates, history tables and access grants.
 const Level3 = 3
 
 // Level4 is the feature level of the formats that release 0.3.0 cannot read.
 const Level4 = 4
+
+// Level5 is the feature level of tables that the metadata closes for a restore.
+const Level5 = 5
 
 // ConnKind is the purpose of a connection between nodes. Numbers are on the wire: append only.
 type ConnKind byte

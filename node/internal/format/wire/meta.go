@@ -332,6 +332,11 @@ func (t *Table) Moves() string {
 
 // AppendTable appends the stored form of t.
 func AppendTable(dst []byte, t *Table) []byte {
+	if t.Restore != (api.RestoreMark{}) {
+		dst = appendTable(append(dst, restoreVersion), t)
+		dst = appendMarks(append(dst, byte(t.Reason)), t)
+		return appendRestoreMark(dst, t.Restore)
+	}
 	if t.TableMarks != (TableMarks{}) {
 		return appendMarks(append(appendTable(append(dst, marksVersion), t), byte(t.Reason)), t)
 	}
@@ -363,7 +368,7 @@ func appendTable(dst []byte, t *Table) []byte {
 // DecodeTable is the inverse of AppendTable.
 func DecodeTable(b []byte) (Table, error) {
 	r := NewReader(b)
-	version, err := readVersionUpTo(r, marksVersion)
+	version, err := readVersionUpTo(r, restoreVersion)
 	if err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)
 	}
@@ -387,6 +392,9 @@ func DecodeTable(b []byte) (Table, error) {
 		t.History = readHistory(r)
 	case marksVersion:
 		readMarks(r, &t)
+	case restoreVersion:
+		readMarks(r, &t)
+		t.Restore = readRestoreMark(r)
 	}
 	if err := r.Done(); err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)

@@ -62,6 +62,8 @@ func metaCodecs() []codec {
 		codecOf("usage", wire.AppendUsage, wire.DecodeUsage,
 			wire.Usage{Room: 1 << 40, Replicas: []wire.ReplicaUsage{{Table: 9, Bytes: 1 << 33, Received: 370, Elapsed: time.Minute}}}),
 		codecOf("table", wire.AppendTable, wire.DecodeTable, wire.Table{Name: "u", Reason: wire.ReasonLoad}, wire.Table{Name: "h", History: hour}, wire.Table{
+			Name: "closed", TableMarks: wire.TableMarks{Restore: api.RestoreMark{ID: "x", Closed: true}},
+		}, wire.Table{
 			ID: 1 << 50, Name: "t", Wanted: 3,
 			First: []uint64{4, 5}, Settled: 77,
 			Replicas: []wire.Replica{{Node: "a", ID: 4, Voter: true, Leaving: true}, {Node: "b", ID: 1 << 60}},
@@ -73,6 +75,8 @@ func metaCodecs() []codec {
 			wire.MetaCommand{Kind: wire.MetaWithdrawLease, Incarnation: inc},
 			wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Wanted: 2, Nodes: []string{"b", "a"}},
 			wire.MetaCommand{Kind: wire.MetaCreateHistoryTable, Name: "t", Wanted: 1, Nodes: []string{"a"}, History: hour},
+			wire.MetaCommand{Kind: wire.MetaCreateClosedTable, Name: "t", Nodes: []string{"a"}, History: hour, Restore: api.RestoreMark{ID: "x", Closed: true}},
+			wire.MetaCommand{Kind: wire.MetaSetRestoreMark, Name: "t", Table: 9, Restore: api.RestoreMark{ID: "x", Index: 7}},
 			wire.MetaCommand{Kind: wire.MetaSetHistory, Name: "t", Table: 9, History: hour},
 			wire.MetaCommand{Kind: wire.MetaSetAccess, Access: wire.AccessChange{Access: access, Before: api.RequestID{3}, Delete: true}},
 			wire.MetaCommand{Kind: wire.MetaDropTable, Name: "t", Table: 9},

@@ -49,6 +49,9 @@ const (
 	MetaSetLimits
 	MetaSetDefaults
 	MetaSetZones
+
+	MetaCreateClosedTable // the first of Level5
+	MetaSetRestoreMark
 )
 
 // String returns the kind's name, as in logs.
@@ -89,6 +92,8 @@ func (k MetaKind) String() string {
 		MetaReserve:            "reserve",
 		MetaSetDefaults:        "set-defaults",
 		MetaSetZones:           "set-zones",
+		MetaCreateClosedTable:  "create-closed-table",
+		MetaSetRestoreMark:     "set-restore-mark",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -139,6 +144,10 @@ type MetaCommand struct {
 	Zones    api.Zones        // set-zones, likewise
 
 	Defaults api.DefaultsChange // set-defaults
+
+	// Restore belongs to set-restore-mark, which has the fields of drop, and to create-closed-table,
+	// which has those of create and an optional History.
+	Restore api.RestoreMark
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -152,7 +161,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = AppendBool(AppendIncarnation(dst, c.Incarnation), c.Draining)
 	case MetaExpireLease, MetaWithdrawLease:
 		dst = AppendIncarnation(dst, c.Incarnation)
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones,
+		MetaCreateClosedTable, MetaSetRestoreMark:
 		dst = appendTableCommand(dst, c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		dst = appendReshape(dst, c)
@@ -201,7 +211,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Draining = r.Bool("draining")
 	case MetaExpireLease, MetaWithdrawLease:
 		c.Incarnation = r.Incarnation("incarnation")
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones,
+		MetaCreateClosedTable, MetaSetRestoreMark:
 		readTableCommand(r, &c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		readReshape(r, &c)
@@ -239,7 +250,11 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 }
 
 // CreatesTable reports whether a command of this kind creates a table.
-func (k MetaKind) CreatesTable() bool { return k == MetaCreateTable || k == MetaCreateHistoryTable }
+func (k MetaKind) CreatesTable() bool {
+	return k == MetaCreateTable || k == MetaCreateHistoryTable || k == MetaCreateClosedTable
+}
+
+func (k MetaKind) hasRestoreMark() bool { return k == MetaCreateClosedTable || k == MetaSetRestoreMark }
 
 func (k MetaKind) hasHistory() bool { return k == MetaCreateHistoryTable || k == MetaSetHistory }
 
@@ -263,6 +278,12 @@ func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 	if c.Kind == MetaSetZones {
 		dst = appendZones(dst, c.Zones)
 	}
+	if c.Kind == MetaCreateClosedTable {
+		dst = appendOptionalHistory(dst, c.History)
+	}
+	if c.Kind.hasRestoreMark() {
+		dst = appendRestoreMark(dst, c.Restore)
+	}
 	return dst
 }
 
@@ -284,6 +305,12 @@ func readTableCommand(r *Reader, c *MetaCommand) {
 	}
 	if c.Kind == MetaSetZones {
 		c.Zones = readZones(r)
+	}
+	if c.Kind == MetaCreateClosedTable {
+		c.History = readOptionalHistory(r)
+	}
+	if c.Kind.hasRestoreMark() {
+		c.Restore = readRestoreMark(r)
 	}
 }
 

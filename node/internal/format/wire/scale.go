@@ -16,6 +16,9 @@ const scaleVersion = 2
 
 // Level returns the lowest feature level at which a command of this kind may enter the log.
 func (k MetaKind) Level() uint64 {
+	if k >= MetaCreateClosedTable {
+		return Level5
+	}
 	if k >= MetaKeys {
 		return Level4
 	}

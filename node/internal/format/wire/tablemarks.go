@@ -9,6 +9,12 @@ import (
 // marksVersion is the version of the record of a table with TableMarks.
 const marksVersion = 4
 
+// restoreVersion is the version of the record of a table with a restore mark.
+const restoreVersion = 5
+
+// MaxRestoreID is the length of the longest id in a restore mark, in bytes.
+const MaxRestoreID = 256
+
 // maxZonesBytes allows for names of 63 bytes, and their commas.
 const maxZonesBytes = api.MaxZones * 64
 
@@ -26,6 +32,7 @@ type TableMarks struct {
 	ReadOnly bool
 	Limits   api.TableLimits
 	Zones    api.Zones
+	Restore  api.RestoreMark // needs Level5
 }
 
 // Ceiling returns a revision that no table of this name has passed. Its owner reserves more long before it gets there.
@@ -37,21 +44,45 @@ func (t *Table) Ceiling() int64 {
 }
 
 func appendMarks(dst []byte, t *Table) []byte {
-	dst = AppendBool(dst, t.History.On)
-	if t.History.On {
-		dst = appendHistory(dst, t.History)
-	}
+	dst = appendOptionalHistory(dst, t.History)
 	dst = AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
 	return appendZones(appendLimits(dst, t.Limits), t.Zones)
 }
 
 func readMarks(r *Reader, t *Table) {
-	if r.Bool("history") {
-		t.History = readHistory(r)
-	}
+	t.History = readOptionalHistory(r)
 	t.TableMarks = TableMarks{Start: r.revision("start"), Reserved: r.revision("reserved revision"), ReadOnly: r.Bool("read-only")}
 	t.Limits = readLimits(r)
 	t.Zones = readZones(r)
+}
+
+func appendOptionalHistory(dst []byte, h History) []byte {
+	dst = AppendBool(dst, h.On)
+	if h.On {
+		dst = appendHistory(dst, h)
+	}
+	return dst
+}
+
+func readOptionalHistory(r *Reader) History {
+	if r.Bool("history") {
+		return readHistory(r)
+	}
+	return History{}
+}
+
+func appendRestoreMark(dst []byte, mark api.RestoreMark) []byte {
+	dst = AppendString(dst, mark.ID)
+	dst = AppendBool(dst, mark.Closed)
+	return AppendUvarint(dst, mark.Index)
+}
+
+func readRestoreMark(r *Reader) api.RestoreMark {
+	return api.RestoreMark{
+		ID:     r.String("restore id", MaxRestoreID),
+		Closed: r.Bool("closed"),
+		Index:  r.Uvarint("restored index"),
+	}
 }
 
 func appendZones(dst []byte, zones api.Zones) []byte { return AppendString(dst, string(zones)) }

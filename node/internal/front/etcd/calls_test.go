@@ -39,7 +39,7 @@ func TestErrorsHaveEtcdsTextsAndAreReported(t *testing.T) {
 			{api.CodeNotReady, false, status.Error(codes.Unavailable, "tidal: cause: hint")},
 			{api.CodeNoHistory, false, status.Error(codes.FailedPrecondition, "tidal: cause: hint")},
 			{api.CodeTableNotFound, false, status.Error(codes.FailedPrecondition,
-				"tidal: the table etcd, which this client's etcd calls go to, does not exist: create it with tidal tables create etcd --history 1h")},
+				"tidal: the table etcd, which this client's etcd calls go to, does not exist: wait for its restore if it was lost; a new table needs tidal tables create etcd --history 1h")},
 		} {
 			g.owner.handle = func(context.Context, *api.Request) error {
 				return &api.Error{Code: c.code, Message: "cause", Hint: "hint"}

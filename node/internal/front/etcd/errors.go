@@ -114,7 +114,7 @@ func explainTable(err error, table string) error {
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.CodeTableNotFound {
 		return &api.Error{
 			Code: e.Code, Message: "the table " + table + ", which this client's etcd calls go to, does not exist",
-			Hint: "create it with tidal tables create " + table + " --history 1h",
+			Hint: "wait for its restore if it was lost; a new table needs tidal tables create " + table + " --history 1h",
 		}
 	}
 	return err

@@ -180,7 +180,13 @@ func (w *watchCall) creation(req *pb.WatchCreateRequest) func(context.Context) e
 
 // create returns once the request is answered: clients match the answers to their requests by order.
 func (w *watchCall) create(ctx context.Context, id watch.ID, spec watch.Watch) error {
-	if err := w.stream.Add(ctx, id, spec); err != nil {
+	err := w.stream.Add(ctx, id, spec)
+	// A watch that resumes has seen the table before, so the table is lost and not new. A final error
+	// would end the watch for good. Once the table is restored it gets "compacted", and reads again.
+	if api.CodeOf(err) == api.CodeTableNotFound && spec.Start > 1 {
+		return &api.Error{Code: api.CodeNotReady, Message: "the table " + w.Table + " is gone, and the watch waits for its restore"}
+	}
+	if err != nil {
 		return err
 	}
 	select {

@@ -134,6 +134,11 @@ func (b *backend) SetZones(ctx context.Context, name string, _ api.Zones) (api.T
 	return api.Table{Name: name, ID: 2, Replicas: []api.Replica{}}, b.err
 }
 
+func (b *backend) SetRestoreMark(ctx context.Context, name string, _ api.RestoreMark) (api.Table, error) {
+	b.await(ctx)
+	return api.Table{Name: name, ID: 2, Replicas: []api.Replica{}}, b.err
+}
+
 func (*backend) Reached() []api.Reached { return nil }
 
 func (b *backend) Reach(ctx context.Context, _ []api.Reached) error {

@@ -81,3 +81,22 @@ func (x *exchange) load(step func(context.Context, kv.Caller) error) error {
 	x.writeHeader(http.StatusNoContent)
 	return nil
 }
+
+// setRestoreMark answers PUT /v1/tables/{table}/restore.
+func (x *exchange) setRestoreMark() error {
+	name, err := x.tableName()
+	if err != nil {
+		return err
+	}
+	mark, err := readJSON[api.RestoreMark](x, maxOrder, "the restore mark")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	table, err := x.s.o.Tables.SetRestoreMark(ctx, name, mark)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	return x.json(http.StatusOK, table)
+}

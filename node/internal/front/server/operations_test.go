@@ -207,6 +207,10 @@ func tableOperations() map[string]operation {
 			does: "Turns a table's history on irreversibly, or changes its retention.", takes: []string{"table", api.HeaderTimeout}, body: api.HistoryChange{},
 			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
 		},
+		"PUT " + one + "/restore": {
+			does: "Closes a table to clients for a restore, or opens it.", takes: []string{"table", api.HeaderTimeout}, body: api.RestoreMark{},
+			answers: ok("the table has the mark", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
+		},
 		"PUT " + one + "/read-only": {
 			does: "Makes a table refuse writes, or take them again.", takes: []string{"table", api.HeaderTimeout}, body: api.ReadOnlyChange{},
 			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),

@@ -80,6 +80,7 @@ func tableEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/read-only", needAdmin, (*exchange).setReadOnly},
 		{"PUT", "/v1/tables/{table}/limits", needAdmin, (*exchange).setLimits},
 		{"PUT", "/v1/tables/{table}/zones", needAdmin, (*exchange).setZones},
+		{"PUT", "/v1/tables/{table}/restore", needAdmin, (*exchange).setRestoreMark},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
 		{"POST", loadPath + "/begin", needAdmin, (*exchange).beginLoad},

@@ -39,6 +39,8 @@ type TableSettings interface {
 	SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error)
 	// SetZones returns once the table's live replicas have the list.
 	SetZones(ctx context.Context, name string, zones api.Zones) (api.Table, error)
+	// SetRestoreMark returns once the table's live replicas have the mark.
+	SetRestoreMark(ctx context.Context, name string, mark api.RestoreMark) (api.Table, error)
 }
 
 // TableReader returns the current state of tables.

@@ -154,7 +154,8 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		p.window.Unknown += scan.table(x, i)
 		x.addUsage(positionsOf(newest))
 		x.addActivity(positionsOf(newest))
-		if x.activity != nil && x.activity.Closed && x.state.Rank() < api.TableClosed.Rank() {
+		closed := x.table.Restore.Closed || (x.activity != nil && x.activity.Closed)
+		if closed && x.state.Rank() < api.TableClosed.Rank() {
 			x.state = api.TableClosed
 		}
 		scan.states[x.state.Rank()]++
@@ -379,6 +380,7 @@ func (ov *Overview) describe(x *tableRow, of map[string]nodeReport) api.Table {
 		Writes: optionalFloat(x.writes), P99: optionalFloat(x.p99), Replicas: ov.o.Metadata.View().Replicas(x.table), Moving: x.table.MoveReason(), Usage: x.usage(),
 		History: x.table.History.Public(), ReadOnly: x.table.ReadOnly, Limits: x.table.Limits, Activity: x.activity,
 		InForce: ov.o.Metadata.View().LimitsOf(x.table), PreferredZones: x.table.Zones, ZonesInForce: ov.o.Metadata.View().ZonesOf(x.table),
+		WantedReplicas: new(x.table.Wanted), Restore: x.table.Restore,
 	}
 	if n := optionalInt(x.frontier); n != nil {
 		u := uint64(*n)

@@ -32,6 +32,13 @@ func (ad *Admin) CreateTable(ctx context.Context, name string, s api.TableSettin
 			return api.Table{}, false, err
 		}
 	}
+	if s.Restore != "" {
+		cmd.Kind = wire.MetaCreateClosedTable
+		cmd.Restore = api.RestoreMark{ID: s.Restore, Closed: true}
+		if err = checkRestoreMark(cmd.Restore); err != nil {
+			return api.Table{}, false, err
+		}
+	}
 	a, err := ad.cluster.Metadata.Submit(ctx, cmd)
 	if err != nil {
 		return api.Table{}, false, err
@@ -81,6 +88,24 @@ func (ad *Admin) SetLimits(ctx context.Context, name string, change api.LimitsCh
 // SetZones replaces the preferred zones of a table. It returns once its live replicas have them, and before its owner changes.
 func (ad *Admin) SetZones(ctx context.Context, name string, zones api.Zones) (api.Table, error) {
 	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetZones, Zones: zones})
+}
+
+// SetRestoreMark closes a table for a restore, or opens it. It returns once its live replicas have the mark.
+func (ad *Admin) SetRestoreMark(ctx context.Context, name string, mark api.RestoreMark) (api.Table, error) {
+	if err := checkRestoreMark(mark); err != nil {
+		return api.Table{}, err
+	}
+	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetRestoreMark, Restore: mark})
+}
+
+func checkRestoreMark(mark api.RestoreMark) error {
+	if mark == (api.RestoreMark{}) {
+		return nil
+	}
+	if mark.ID == "" || len(mark.ID) > wire.MaxRestoreID {
+		return apierr.BadRequest("the id of the restore has %d bytes: want 1 to %d", len(mark.ID), wire.MaxRestoreID)
+	}
+	return nil
 }
 
 func (ad *Admin) changeMarks(ctx context.Context, name string, c *wire.MetaCommand) (api.Table, error) {

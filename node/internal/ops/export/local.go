@@ -57,6 +57,9 @@ func (ex *Exporter) openLocal(ctx context.Context, call wire.ExportCall) (Snapsh
 		return nil, moment{}, ex.unreadable(err)
 	}
 	s, at, err := describe(snapshot, call.Revisions)
+	if info, exists := ex.o.Cluster.View().Table(call.Table); exists && info.Restore.Closed {
+		at.closed = true
+	}
 	if err == nil && !at.closed {
 		err = refused
 	}

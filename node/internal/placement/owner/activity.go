@@ -71,16 +71,19 @@ func (r *replica) countLocks(db table.Scanner, now time.Time, budget int) (cost 
 	return cost + scanCost
 }
 
-// activity returns what the owner of a history table knows of it, or nil for any other replica.
+// activity returns what the owner of a history table or a closed table knows of it, or nil for any other replica.
 func (r *replica) activity() *api.TableActivity {
 	if s := r.state.Load(); s == nil || !s.Owns {
 		return nil
 	}
 	s := r.history()
+	if s == nil && r.closedForRestore() {
+		return &api.TableActivity{Closed: true}
+	}
 	if s == nil {
 		return nil
 	}
-	a := &api.TableActivity{Revision: s.Revision, Compacted: s.Floor, Closed: s.Closed, Leases: s.Leases}
+	a := &api.TableActivity{Revision: s.Revision, Compacted: s.Floor, Closed: s.Closed || r.closedForRestore(), Leases: s.Leases}
 	if c := r.usage.locks.complete.Load(); c != nil {
 		a.Locks, a.Waiters = c.locks, c.contenders-c.locks
 	}

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
@@ -44,6 +45,8 @@ func (t *Tables) execute(ctx context.Context, id api.TableID, req *api.Request, 
 			Code: api.CodeStaleOwner, Message: "the replica of table " + r.info.Name + " on node " + t.o.Node + " is new and has not caught up yet",
 			Hint: "read without consistency=local, or from another node",
 		}
+	case r.waitsForRestore(req):
+		return nil, mvcc.Closed.Err()
 	case req.Local && !isRowOp(req.Op):
 		return run(ctx, r, req, t.executeCall)
 	case req.Local:

@@ -10,6 +10,22 @@ import (
 
 func (r *replica) readOnly() bool { return r.placement.Load().source.ReadOnly }
 
+func (r *replica) closedForRestore() bool { return r.placement.Load().source.Restore.Closed }
+
+// waitsForRestore reports whether a request must be refused because the replica lacks restored rows.
+func (r *replica) waitsForRestore(req *api.Request) bool {
+	mark := &r.placement.Load().source.Restore
+	if !mark.Closed {
+		return req.Local && r.gauge.Applied.Load() < mark.Index
+	}
+	isImport := req.Op == api.OpBatch && req.IfNoneMatch
+	if isImport || req.Op == api.OpLoad {
+		return req.Principal.Role != api.RoleAdmin
+	}
+	isRepeat := req.Op.Writes() && r.table.Load().Knows(req.ID) // it gets its first answer
+	return !isRepeat
+}
+
 func (r *replica) readOnlyError() error {
 	return &api.Error{
 		Code: api.CodeConflict, Message: "table " + r.info.Name + " is read-only",
@@ -19,6 +35,9 @@ func (r *replica) readOnlyError() error {
 
 // checkWritable refuses a new write to a read-only table. A repeat gets its first answer, and a compaction changes no row.
 func (r *replica) checkWritable(req *api.Request) error {
+	if r.closedForRestore() { // only the restore gets here, and it sets read-only before it opens the table
+		return nil
+	}
 	if r.readOnly() && req.Op != api.OpCompact && !r.table.Load().Knows(req.ID) {
 		return r.readOnlyError()
 	}

@@ -86,7 +86,7 @@ func (t *Tables) atRate(ctx context.Context, r *replica, req *api.Request, serve
 	if req.Op.Writes() {
 		buckets, rate, kind = &r.writes, limits.Writes, "writes"
 	}
-	if rate == 0 || isUnlimited(req) {
+	if rate == 0 || isUnlimited(req) || r.closedForRestore() {
 		return serve(ctx, r, req)
 	}
 	b := buckets.of(req.Principal)

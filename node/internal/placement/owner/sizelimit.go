@@ -77,7 +77,8 @@ func (t *Tables) admitSize(ctx context.Context, r *replica, req *api.Request, do
 		return func() {}, nil
 	}
 	g, bytes, limit := &r.size, int64(req.Size()+does.adds*ItemBytes), int64(t.limitsOf(r).Size)
-	if limit == 0 || req.Op == api.OpLoad || r.table.Load().Knows(req.ID) { // a repeat gets its first answer
+	restores := req.Op == api.OpLoad || r.closedForRestore()
+	if limit == 0 || restores || r.table.Load().Knows(req.ID) { // a repeat gets its first answer
 		limit = math.MaxInt64
 	} else if does.marksCompaction {
 		limit *= 2

@@ -101,7 +101,8 @@ func (t *Tables) nextUpkeep(r *replica) []byte {
 	if u.policy == nil {
 		u.policy = mvcc.NewUpkeep(r.info.ID)
 	}
-	if u.failed.Swap(false) || t.o.Host.Idle() > stalledLoop || r.readOnly() {
+	refusesRenewals := r.readOnly() || r.closedForRestore()
+	if u.failed.Swap(false) || t.o.Host.Idle() > stalledLoop || refusesRenewals {
 		u.policy.Pause(now)
 	}
 	// After an error there is no entry. The store reports its own failures.

@@ -70,7 +70,7 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.expireLease(c.Incarnation)
 	case wire.MetaWithdrawLease:
 		return d.withdrawLease(c.Incarnation)
-	case wire.MetaCreateTable, wire.MetaCreateHistoryTable:
+	case wire.MetaCreateTable, wire.MetaCreateHistoryTable, wire.MetaCreateClosedTable:
 		return d.createTable(c)
 	case wire.MetaSetHistory:
 		return d.setHistory(c)
@@ -78,6 +78,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.setLimits(c)
 	case wire.MetaSetZones:
 		return d.setZones(c)
+	case wire.MetaSetRestoreMark:
+		return d.setRestoreMark(c)
 	case wire.MetaSetDefaults:
 		return d.setDefaults(&c.Defaults)
 	case wire.MetaSetReadOnly:
@@ -217,6 +219,9 @@ func (d *draft) withdrawLease(inc api.Incarnation) wire.MetaAnswer {
 
 func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 	if t, exists := d.TableNamed(c.Name); exists {
+		if c.Restore.Closed && c.Restore != t.Restore {
+			return wire.MetaAnswer{Code: api.CodeTableExists, Message: "table " + c.Name + " exists, and is not closed for this restore"}
+		}
 		if c.History.On && c.History != t.History {
 			return otherHistory(t, c.History)
 		}
@@ -246,6 +251,7 @@ func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 		t.First = append(t.First, id)
 		t.Replicas = append(t.Replicas, wire.Replica{Node: node, ID: id, Voter: true})
 	}
+	t.Restore = c.Restore
 	t.Start = d.reachedBy(t.Name)
 	d.forgetReached(t.Name)
 	d.NextTable++

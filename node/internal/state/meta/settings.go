@@ -30,7 +30,7 @@ func (d *draft) setReadOnly(c *wire.MetaCommand) wire.MetaAnswer {
 
 // setLimits changes some limits of a table.
 func (d *draft) setLimits(c *wire.MetaCommand) wire.MetaAnswer {
-	return d.changeMarks(c, func(m *wire.TableMarks) { m.Limits = changeLimits(m.Limits, c.Limits) })
+	return d.changeMarks(c, func(m *wire.TableMarks) { m.Limits = m.Limits.Apply(c.Limits) })
 }
 
 // setZones replaces the preferred zones of a table.
@@ -38,12 +38,9 @@ func (d *draft) setZones(c *wire.MetaCommand) wire.MetaAnswer {
 	return d.changeMarks(c, func(m *wire.TableMarks) { m.Zones = c.Zones })
 }
 
-func changeLimits(old api.TableLimits, c api.LimitsChange) api.TableLimits {
-	return api.TableLimits{
-		TxnOps: *cmp.Or(c.TxnOps, &old.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &old.RequestBytes),
-		Size: *cmp.Or(c.Size, &old.Size), Writes: *cmp.Or(c.Writes, &old.Writes), Reads: *cmp.Or(c.Reads, &old.Reads),
-		Keep: *cmp.Or(c.Keep, &old.Keep),
-	}
+// setRestoreMark closes a table for a restore, or opens it.
+func (d *draft) setRestoreMark(c *wire.MetaCommand) wire.MetaAnswer {
+	return d.changeMarks(c, func(m *wire.TableMarks) { m.Restore = c.Restore })
 }
 
 // setDefaults changes some defaults of the cluster.
@@ -52,7 +49,7 @@ func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
 		return conflict("%s", api.AsError(err).Message)
 	}
 	next := api.Defaults{
-		Limits:         changeLimits(d.Defaults.Limits, c.Limits),
+		Limits:         d.Defaults.Limits.Apply(c.Limits),
 		NoAccess:       *cmp.Or(c.NoAccess, &d.Defaults.NoAccess),
 		PreferredZones: *cmp.Or(c.PreferredZones, &d.Defaults.PreferredZones),
 	}

@@ -31,7 +31,7 @@ func Binary(t *testing.T) string {
 // makes another release.
 const (
 	MarkedVersion = "proctest-release-A"
-	markedLevels  = "levels-of-proctest:1-4"
+	markedLevels  = "levels-of-proctest:1-5"
 )
 
 // MarkedBinary makes a binary with another version and other feature levels.

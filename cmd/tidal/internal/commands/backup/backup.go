@@ -56,7 +56,7 @@ func (a *app) backupList(c *cli.Context) error {
 		return err
 	}
 	if found != nil {
-		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`tidal backup status "+paths[0]+"` lists its runs, and `tidal backup restore --dry-run` its tables")
+		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`"+commandLineOf(c).forCommand("status").String()+"` lists its runs")
 	}
 	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {

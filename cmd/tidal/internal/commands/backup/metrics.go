@@ -65,6 +65,8 @@ func archiveMetrics(health func() archive.Health) *prometheus.Registry {
 	gauge("tidal_archive_base_timestamp_seconds", "Time at which the last stored base began; 0 before the first.",
 		func() float64 { return unixSeconds(health().Base) })
 	gauge("tidal_archive_tables_behind", "Tables that are behind in the last stored segment.", func() float64 { return float64(health().TablesBehind) })
+	gauge("tidal_archive_losses", "Vanished runs, and times that the cluster went back, that nobody has acknowledged.",
+		func() float64 { return float64(health().Losses) })
 	counter("tidal_archive_gaps_total", "Times at which a table's changes were compacted before they were stored.", func() float64 { return float64(health().Gaps) })
 	counter("tidal_archive_failures_total", "Failed attempts at a segment, a copy or a base.", func() float64 { return float64(health().Failures) })
 	return r

@@ -22,12 +22,12 @@ func TestArchiverMetricsShowTheVerdictAndAreThoseOfTheManual(t *testing.T) {
 		t.Fatal(err)
 	}
 	for fault, healthy := range map[string]string{"": "1", "broken": "0"} {
-		health := archive.Health{Verdict: archive.Verdict{Stored: time.Unix(7, 0), Table: "t", Cause: "why\xff", Fault: fault}}
+		health := archive.Health{Verdict: archive.Verdict{Stored: time.Unix(7, 0), Table: "t", Cause: "why\xff", Fault: fault}, Losses: 2}
 		handler := promhttp.HandlerFor(archiveMetrics(func() archive.Health { return health }), promhttp.HandlerOpts{})
 		answer := httptest.NewRecorder()
 		handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 		text := answer.Body.String()
-		for _, want := range []string{"healthy " + healthy, "stored_timestamp_seconds 7", `problem_info{cause="why?",fault="` + fault + `",table="t"} 1`} {
+		for _, want := range []string{"healthy " + healthy, "losses 2", "stored_timestamp_seconds 7", `problem_info{cause="why?",fault="` + fault + `",table="t"} 1`} {
 			if !strings.Contains(text, "\ntidal_archive_"+want+"\n") {
 				t.Errorf("the metrics lack %s:\n%s", want, text)
 			}

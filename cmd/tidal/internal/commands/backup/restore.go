@@ -2,7 +2,6 @@ package backup
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/archive"
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/moment"
 	"tidal/cmd/tidal/internal/shell"
@@ -25,10 +25,10 @@ func (a *app) backupRestoreCommand() *cli.Command {
 		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N] [--no-grants] [--dry-run]\n" +
 			"tidal backup restore ARCHIVE --identity FILE [--to MOMENT] [--table NAME] [--as NAME] [--dry-run]",
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
-			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
-			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
-			"lacks a table, the others are restored and the exit code is 10.\n\n" +
-			"A history table is closed to clients until it is complete. Its rows keep their revisions, and it opens at one that\n" +
+			"with exit code 7. Each table is closed to clients until it is complete, so applications may keep running. After an\n" +
+			"interruption, the same command continues, and leaves the complete tables to their clients. If the backup lacks a\n" +
+			"table, the others are restored and the exit code is 10.\n\n" +
+			"Rows get new versions, except in a history table. Its rows keep their revisions, and it opens at one that\n" +
 			"it never had. Unless --table or --as is given, clients without grants get those of the backup.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
 			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + shell.MomentsText,
@@ -39,6 +39,7 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},
 			&cli.IntFlag{Name: "replicas", Usage: "create the tables with `N` replicas", DefaultText: "as in the backup"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "read and check everything, list the tables, and write nothing"},
+			&cli.BoolFlag{Name: "continue", Usage: "keep the tables that this restore has completed before, even if it had finished and clients have changed them"},
 			&cli.BoolFlag{Name: "no-grants", Usage: "leave the grants of the backup out"}),
 		Action: a.backupRestore,
 	}
@@ -68,20 +69,38 @@ func (a *app) backupRestore(c *cli.Context) error {
 	defer cl.Close()
 	a.Notef("cluster %s", target)
 	from, found, err := a.findArchive(c, paths)
+	if err != nil {
+		return err
+	}
+	// A backup that cannot be read is reported first, also if the cluster does not answer.
+	var earlier restoreTarget
+	var clusterErr error
 	var saved *savedCluster
 	switch {
-	case err != nil:
 	case found != nil:
-		saved, err = a.readArchive(c, from, found, wanted)
+		earlier, clusterErr = readRestoreTarget(c, cl, selected)
+		saved, err = a.readArchive(c, from, found, a.resumedTarget(c, found, &earlier, wanted))
 	case c.IsSet("to"):
 		err = shell.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
 	default:
 		saved, err = a.readFiles(c, from, paths, selected)
+		if err == nil {
+			earlier, clusterErr = readRestoreTarget(c, cl, selected)
+		}
 	}
 	if err != nil {
 		return err
 	}
 	defer saved.close()
+	if clusterErr != nil && !c.Bool("dry-run") { // a rehearsal lists the tables first
+		return fmt.Errorf("nothing was written: %w", clusterErr)
+	}
+	if clusterErr == nil && !earlier.closesTables {
+		a.Notef("warning: below feature level %d, clients can reach a table before it is complete: "+
+			"stop the applications, or upgrade and run `tidal cluster finalize` first", closedTablesLevel)
+	}
+	saved.target = earlier
+	saved.id = restoreID(c, saved.origin, saved.sources)
 	return a.restore(c, saved, registryRestore{cl: cl, target: target})
 }
 
@@ -94,9 +113,13 @@ type savedCluster struct {
 	rows    map[string]int64 // of the sources for which that is known
 	access  []api.Access
 	out     restoreOut // the gaps
-	again   string     // words for the hint about continuing, or ""
 	result  error      // of a restore that has succeeded
 	close   func()
+
+	archive *archive.Archive // nil for files
+	origin  string           // the checksum of the last file, or a value of --to that gives the same rows
+	id      string           // see restoreID
+	target  restoreTarget
 }
 
 func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected selection) (*savedCluster, error) {
@@ -107,12 +130,12 @@ func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected 
 	sources, err := files.Sources(selected.only)
 	if err != nil {
 		files.Close()
-		return nil, backupError(shell.WithHint(err, "`tidal backup list` lists its tables"))
+		return nil, backupError(shell.WithHint(err, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"))
 	}
 	a.noteLimits(files, selected)
 	last := files[len(files)-1]
 	saved := &savedCluster{
-		Header: last.Header, access: last.Access, rows: map[string]int64{}, close: files.Close,
+		Header: last.Header, access: last.Access, rows: map[string]int64{}, close: files.Close, origin: last.SHA256,
 		sources: slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) }),
 		out:     restoreOut{Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())},
 	}
@@ -132,13 +155,15 @@ func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected 
 
 func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRestore) error {
 	progress := a.NewProgressLine()
+	var originalNames []string
 	for _, s := range saved.sources {
+		originalNames = append(originalNames, s.Name)
 		progress.SetTotal(cmp.Or(c.String("as"), s.Name), saved.rows[s.Name])
 	}
 	if err := renameSources(c, saved.sources); err != nil {
 		return err
 	}
-	all := backup.Restoration{Sources: saved.sources, Access: saved.access}
+	all := backup.Restoration{Sources: saved.sources, Access: saved.access, ID: saved.id, Continue: c.Bool("continue")}
 	if len(all.Access) > 0 && (c.Bool("no-grants") || c.IsSet("table") || c.IsSet("as")) {
 		a.Notef("left out: the grants of %s", shell.Quantity(len(all.Access), "client"))
 		all.Access = nil
@@ -165,9 +190,15 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	restored, granted, err := backup.RestoreAfter(c.Context, registry.cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
-		return restoreError(fmt.Errorf("restore: %w", err), saved.again)
+		return saved.restoreError(c, fmt.Errorf("restore: %w", err), restored)
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
+	for i, t := range restored {
+		if t.Kept {
+			a.Notef("table %s was complete already, and keeps what clients have written since", t.Table)
+			restored[i].Present = saved.rows[originalNames[i]]
+		}
+	}
 	a.noteGrants(&granted)
 	registry.report(c.Context, a)
 	saved.setTables(restored)
@@ -249,22 +280,8 @@ func renameSources(c *cli.Context, sources []backup.Source) error {
 	for i, s := range sources {
 		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
 		if c.IsSet("as") {
-			sources[i].ReadOnly, sources[i].Limits, sources[i].PreferredZones = false, api.TableLimits{}, ""
+			new(backup.Marks).ApplyTo(&sources[i]) // a copy keeps only its replica count and its history
 		}
 	}
 	return nil
-}
-
-func restoreError(err error, again string) error {
-	switch {
-	case errors.Is(err, backup.ErrOccupied):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables remove`")
-	case errors.Is(err, backup.ErrLevel):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
-	case api.CodeOf(err) == api.CodeNotEnoughNodes:
-		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
-	case api.CodeOf(err) == api.CodeOutcomeUnknown, shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:
-		return shell.WithHint(err, "run the same command again"+again+" to continue")
-	}
-	return err
 }

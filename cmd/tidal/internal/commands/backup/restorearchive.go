@@ -17,6 +17,9 @@ import (
 
 // readTarget reads --to.
 func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
+	if point, ok := archive.ParsePoint(c.String("to")); ok {
+		return archive.Target{Point: point, Time: point.Time, Has: selected.has}, nil
+	}
 	m, err := shell.Moment(c, "to")
 	target := archive.Target{Time: m.Time, Version: m.Version, Has: selected.has}
 	if m.Age != 0 {
@@ -34,6 +37,17 @@ func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
 	return target, err
 }
 
+// resumedTarget lets the same command continue a restore, although the archive has grown since.
+func (a *app) resumedTarget(c *cli.Context, found *archive.Archive, earlier *restoreTarget, wanted archive.Target) archive.Target {
+	isExact := wanted.Point.Run != "" || wanted.Version.Index != 0
+	point, ok := earlier.earlierPoint(found, c.Bool("continue"))
+	if ok && !isExact && point.Time.Equal(wanted.Time) {
+		a.Notef("continuing the earlier restore, with the archive as it was then")
+		wanted.Point = point
+	}
+	return wanted
+}
+
 func (a *app) readOptions(from *storage, progress *shell.ProgressLine) archive.ReadOptions {
 	return archive.ReadOptions{Identities: from.identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
 }
@@ -45,7 +59,7 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	if err != nil {
 		return nil, prepareError(c, found, &target, fmt.Errorf("nothing was written: %w", err))
 	}
-	if err = checkTables(s, c.StringSlice("table")); err != nil {
+	if err = checkTables(s, c.StringSlice("table"), commandLineOf(c)); err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -61,8 +75,10 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	if !s.Time.IsZero() {
 		a.Notef("the cluster at %s, from run %s; read and checked in %s", moment.Text(s.Time), s.Run, took)
 	}
-	if !s.Time.IsZero() && !s.Beyond {
-		saved.again = ", with --to " + moment.Text(s.Time) + ","
+	saved.archive = found
+	saved.origin = s.Point.String()
+	if target.Version.Index != 0 {
+		saved.origin = c.String("to")
 	}
 	if target.Time.IsZero() && target.Version.Index == 0 && !s.Closed {
 		a.Notef("warning: that run is not closed: its archiver still runs, was killed, or its last segments are missing")
@@ -78,7 +94,7 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 func resultOf(s *archive.Snapshot) error {
 	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale())); len(gaps) > 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
-			"a restore gives all that it has; --to with one of those times gives an exact state")
+			"a restore gives all that it has; --table with --to and that table's time gives an exact state")
 	}
 	if s.Doubt != "" {
 		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
@@ -88,10 +104,11 @@ func resultOf(s *archive.Snapshot) error {
 }
 
 // checkTables refuses a snapshot that lacks one of some tables, or has none at all.
-func checkTables(s *archive.Snapshot, names []string) error {
-	hint := "if a table was dropped, `tidal backup verify` shows its last moment for --to; if it was just created, name a later moment"
-	if len(s.Dropped) > 0 {
-		hint = "table " + s.Dropped[0].Table + " was dropped: restore it with --to " + moment.Text(s.Dropped[0].Last)
+func checkTables(s *archive.Snapshot, names []string, line commandLine) error {
+	hint := "if a table was dropped, `" + line.forCommand("verify").String() + "` shows its last moment for --to; " +
+		"if it was just created, name a later moment"
+	if len(s.Dropped) > 0 && len(names) == 0 {
+		hint = droppedHint(s.Dropped[0], line)
 	}
 	for _, name := range names {
 		if _, found := s.Find(name); found {
@@ -101,6 +118,9 @@ func checkTables(s *archive.Snapshot, names []string) error {
 		if i := slices.IndexFunc(s.Missing, func(g backup.Gap) bool { return g.Table == name }); i >= 0 {
 			text += ": " + s.Missing[i].Reason
 		}
+		if i := slices.IndexFunc(s.Dropped, func(d archive.Dropped) bool { return d.Table == name }); i >= 0 {
+			hint = droppedHint(s.Dropped[i], line)
+		}
 		return shell.WithHint(errors.New(text), hint)
 	}
 	if len(s.Tables) == 0 {
@@ -109,13 +129,19 @@ func checkTables(s *archive.Snapshot, names []string) error {
 	return nil
 }
 
+func droppedHint(dropped archive.Dropped, line commandLine) string {
+	line = line.with("table", dropped.Table).with("to", moment.Text(dropped.Last))
+	return "table " + dropped.Table + " was dropped: restore it with `" + line.String() + "`"
+}
+
 func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target, err error) error {
 	unreachable, damaged := errors.AsType[*archive.UnreachableError](err)
 	switch {
 	case damaged && unreachable.Last.IsZero():
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "no earlier moment can be restored; put the object back, if the bucket keeps versions")
 	case damaged:
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "the last moment that can be restored is --to "+moment.Text(unreachable.Last))
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
+			"for the last moment that can be restored, run `"+commandLineOf(c).with("to", moment.Text(unreachable.Last)).String()+"`")
 	case !errors.Is(err, archive.ErrNoMoment):
 		return backupError(err)
 	case target.Version.Index != 0:
@@ -124,7 +150,7 @@ func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target
 	}
 	status, failed := found.Status()
 	if failed != nil || len(status.Periods) == 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `tidal backup status` shows more")
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `"+commandLineOf(c).forCommand("status").String()+"` shows more")
 	}
 	hint := "it has the moments " + shell.FirstFew(describePeriods(status.Periods)) + "; without --to, it is restored up to its end"
 	if last := status.Runs[len(status.Runs)-1]; !last.Closed && target.Time.After(last.To) {

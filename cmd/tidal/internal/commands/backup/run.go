@@ -23,7 +23,8 @@ func (a *app) backupRunCommand() *cli.Command {
 		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes every 10 s.\n" +
 			"`tidal backup restore --to` takes a history table back to any moment. A table without history is scanned for its\n" +
 			"changes: up to 10 MiB (100 MiB in all) it is at most a minute behind; --rate paces the rest. The command needs the role reader.\n" +
-			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n\n" +
+			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n" +
+			"At a stop it tries for 15 s to store the last changes, and exits with 10 if it could not.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
 			&cli.BoolFlag{Name: "no-encryption", Usage: "store the archive unencrypted"},
@@ -124,6 +125,8 @@ func runError(location string, err error) error {
 	}
 	err = fmt.Errorf("archive to %s: %w", location, err)
 	switch {
+	case errors.Is(err, archive.ErrUnstored):
+		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "start the archiver again while the cluster runs: its next base has those changes")
 	case errors.Is(err, archive.ErrOtherCluster):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err),
 			"the archive is untouched; if the cluster was wiped, restore it from there; a restored or recovered cluster needs a prefix or a directory of its own")

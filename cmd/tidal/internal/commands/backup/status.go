@@ -20,11 +20,13 @@ func (a *app) backupStatusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",
 		Usage:     "show how far an archive reaches",
-		UsageText: "tidal backup status ARCHIVE [--max-age DURATION] [--newest]",
+		UsageText: "tidal backup status ARCHIVE [--max-age DURATION] [--newest] [--acknowledge]",
 		Description: "Lists the runs of an archive and the periods that can be restored. It needs neither the cluster nor the private key.\n" +
 			"The exit code is 10 if a restore of the archive's end would miss an object, if the archiver has reported\n" +
-			"a fault, or if the restore would lack writes that are older than --max-age. Damage to an earlier run is a warning.",
+			"a fault, or if the restore would lack writes that are older than --max-age. Damage to an earlier run is a warning.\n\n" +
+			"A run that has vanished, or a cluster that went back in time, is a warning until you give --acknowledge.",
 		Flags: append(bucketFlags(), shell.OutputFlag(), newestFlag(),
+			&cli.BoolFlag{Name: "acknowledge", Usage: "record in the archive that you have seen its losses, which ends their warnings and the alert"},
 			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`, as 5m"}),
 		Action: a.backupStatus,
 	}
@@ -63,7 +65,34 @@ func (a *app) backupStatus(c *cli.Context) error {
 			a.Notef("warning: moments of an earlier run cannot be restored: %s", problem)
 		}
 	}
+	if err = a.reportLosses(c, found, &status); err != nil {
+		return err
+	}
 	return healthError(&status.Verdict, maxAge)
+}
+
+// reportLosses warns of what a healthy archive lacks, and carries --acknowledge out.
+func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archive.Status) error {
+	if status.NoScans {
+		a.Notef("warning: the newest run is of release 0.4.0, and lacks the changes of all tables without history; upgrade the archiver")
+	}
+	for _, loss := range status.Losses {
+		if !c.Bool("acknowledge") {
+			a.Notef("warning: %s", loss)
+			continue
+		}
+		if err := found.Acknowledge(c.Context, loss); err != nil {
+			return backupError(fmt.Errorf("acknowledge the loss: %w", err))
+		}
+		a.Notef("acknowledged: %s", loss)
+	}
+	if len(status.Losses) == 0 || c.Bool("acknowledge") {
+		return nil
+	}
+	acknowledge := commandLineOf(c).forCommand("status").with("acknowledge")
+	// Notef would wrap the command on a terminal.
+	_, err := fmt.Fprintln(a.Stderr, shell.CleanLines("see docs/reference/data.md#losses, and then run `"+acknowledge.String()+"`"))
+	return err
 }
 
 // healthError returns nil for a healthy archive. maxAge may be 0.
@@ -86,20 +115,23 @@ func healthError(v *archive.Verdict, maxAge time.Duration) error {
 }
 
 // runsError names the runs that verify has not found whole.
-func runsError(s *archive.Status) error {
+func runsError(s *archive.Status, onlyNewest bool) error {
 	var all []string
 	title := "the archive cannot be read completely"
-	hint := "--identity may be repeated for the keys of earlier runs, and --newest leaves those runs out"
+	hint := "--identity may be repeated for the keys of other runs"
 	for _, r := range s.Runs {
 		if r.Damage != "" {
 			title = "the archive is damaged"
-			hint = "restart `tidal backup run` if that is the newest run: it begins another; --newest leaves earlier runs out"
+			hint = "restart `tidal backup run` if that is the newest run: it begins another"
 		}
 		all = append(all, r.Damage, r.Unreadable)
 	}
 	all = slices.DeleteFunc(all, func(problem string) bool { return problem == "" })
 	if len(all) == 0 {
 		return nil
+	}
+	if !onlyNewest {
+		hint += "; --newest leaves earlier runs out"
 	}
 	return shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New(title+"\n"+strings.Join(all, "\n"))), hint)
 }
@@ -120,7 +152,10 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
 		return err
 	}
-	return cmp.Or(runsError(&status), healthError(&status.Verdict, 0))
+	if err = a.reportLosses(c, found, &status); err != nil {
+		return err
+	}
+	return cmp.Or(runsError(&status, from.newest), healthError(&status.Verdict, 0))
 }
 
 func (a *app) writeStatus(s *archive.Status, format string) error {

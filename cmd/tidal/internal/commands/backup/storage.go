@@ -99,7 +99,7 @@ func (s *storage) listArchive(ctx context.Context, location string) (*archive.Ar
 	}
 	found, err := archive.Open(ctx, store, archive.OpenOptions{Now: time.Now(), Newest: s.newest})
 	switch {
-	case errors.Is(err, archive.ErrNoArchive) && bucket.IsDeleted(ctx, store):
+	case errors.Is(err, archive.ErrNoArchive) && bucket.IsDeleted(ctx, store, archive.IsObjectName):
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, errDeleted)), "remove the markers before the old versions expire; docs/reference/buckets.md has the commands")
 	case errors.Is(err, archive.ErrNoArchive):
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "`tidal backup run` writes one; name the same bucket and prefix, or the same directory")
@@ -148,6 +148,8 @@ func storageError(err error) error {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), credentialsHint)
 	case errors.Is(err, bucket.ErrCold):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "thaw it with `aws s3api restore-object`, in an archive with the rest of its run, and try again; see docs/reference/buckets.md")
+	case errors.Is(err, bucket.ErrFull):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "make room, or give an archiver a shorter --keep; see docs/reference/buckets.md#a-full-bucket")
 	case errors.Is(err, bucket.ErrTooLarge):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "in nginx that limit is client_max_body_size")
 	case errors.Is(err, bucket.ErrRefused):

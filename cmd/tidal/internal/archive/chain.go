@@ -1,0 +1,119 @@
+package archive
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidal/node/backup"
+)
+
+// segmentChain numbers the segments of a run, links each to the checksum of the one before it, and
+// stores them in order. At most one finished segment waits for the bucket.
+type segmentChain struct {
+	*runScope
+
+	reporter *reporter
+
+	last     segmentName // that was built
+	pending  []byte      // its content, until it is stored
+	previous string      // its checksum
+	behind   []lag       // its tables that are behind, the oldest first
+	end      trailer
+	// lastHadChanges means that another segment must follow, or a reader could not detect its loss.
+	lastHadChanges bool
+	lastWasFull    bool
+
+	idle     time.Time // of the last round since then, which has found nothing to store
+	settings string    // checksum of the last ones in a segment
+}
+
+// beginAfter links the first segment to the content of the manifest.
+func (c *segmentChain) beginAfter(manifestContent []byte) { c.previous = checksum(manifestContent) }
+
+// begin starts the next segment, with the settings if they have changed. They may be nil.
+func (c *segmentChain) begin(at time.Time, neededFormat int, settings *Settings) (*segmentWriter, error) {
+	h := header{Format: neededFormat, Run: c.name, Number: c.last.number + 1, Time: at, Previous: c.previous, Idle: c.idle}
+	w, err := newSegmentWriter(h, c.a.o.Recipients)
+	if err != nil || settings == nil {
+		return w, err
+	}
+	content, err := json.Marshal(settings)
+	if err == nil && checksum(content) != c.settings {
+		w.add(line{Settings: settings})
+		w.settings = checksum(content)
+	}
+	return w, err
+}
+
+// store finishes the segment of a round, unless nothing has happened and the last one is recent.
+func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, behind []lag, highest int64) error {
+	hasChanges := w.lines > 0
+	saysNothingNew := !hasChanges && !c.lastHadChanges && slices.Equal(behind, c.behind)
+	isDue := v.thorough || v.time.Sub(c.last.time) >= heartbeat
+	if saysNothingNew && !isDue {
+		c.idle = v.time
+		return nil
+	}
+	for _, l := range behind {
+		w.add(line{Behind: &backup.Gap{Table: l.Table, Reason: l.Cause}})
+	}
+	name := segmentName{number: c.last.number + 1, time: v.time, partial: len(behind) > 0, extension: c.a.o.Recipients.extension()}
+	if w.settings != "" {
+		c.settings = w.settings
+		c.end.Settings = name.number
+	}
+	c.end.Highest = highest
+	c.idle = time.Time{}
+	c.lastHadChanges = hasChanges
+	c.lastWasFull = w.full()
+	c.behind = behind
+	return c.finishSegment(ctx, name, w)
+}
+
+// seal stores an empty segment with the time of the last one. The last seal of a run may be repeated.
+func (c *segmentChain) seal(ctx context.Context, last bool) error {
+	if err := c.flush(ctx); err != nil || c.last.last {
+		return err
+	}
+	name := c.last
+	name.number++
+	name.last = last
+	h := header{Run: c.name, Number: name.number, Time: name.time, Previous: c.previous, Seal: true}
+	w, err := newSegmentWriter(h, c.a.o.Recipients)
+	if err != nil {
+		return err
+	}
+	c.lastHadChanges = false
+	return c.finishSegment(ctx, name, w)
+}
+
+func (c *segmentChain) finishSegment(ctx context.Context, name segmentName, w *segmentWriter) error {
+	content, err := w.finish(c.end)
+	if err != nil {
+		return err
+	}
+	c.last = name
+	c.pending = content
+	c.previous = checksum(content)
+	return c.flush(ctx)
+}
+
+// flush stores the pending segment. Every attempt sends the same bytes, because a failed one may have arrived.
+func (c *segmentChain) flush(ctx context.Context) error {
+	if c.pending == nil {
+		return nil
+	}
+	if c.isGone(ctx, manifestName) { // as when a volume is not mounted any more
+		return c.reporter.recordLostManifest()
+	}
+	if err := c.put(ctx, c.last.String(), c.pending); err != nil {
+		return fmt.Errorf("%s%w", storedSegmentFault, err)
+	}
+	c.a.o.Log.DebugContext(ctx, "segment stored", "run", c.name, "segment", c.last.String(), "bytes", len(c.pending))
+	c.reporter.recordSegment(c.last, len(c.pending), c.behind, c.lastHadChanges)
+	c.pending = nil
+	return nil
+}

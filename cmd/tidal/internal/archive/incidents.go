@@ -1,0 +1,138 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+)
+
+// IncidentKind is the kind of an Incident. The names of objects store it.
+type IncidentKind string
+
+// The kinds.
+const (
+	IncidentVanished IncidentKind = "vanished"  // the run is gone, and was not pruned
+	IncidentWentBack IncidentKind = "went-back" // the cluster has lost writes that the run has
+)
+
+// These prefixes begin the names of the objects that record an incident, and its acknowledgement.
+const (
+	lossPrefix = "loss-"
+	seenPrefix = "seen-"
+)
+
+// maxInventory bounds manifest.Runs. It is enough for years of daily runs.
+const maxInventory = 1000
+
+// Incident is a loss after which the archive is healthy again, so that nobody would notice it. It is
+// reported until somebody acknowledges it.
+//
+// Both facts are objects in the folder of the cluster, where no pruning reaches them, such as
+// loss-vanished-RUN.json and seen-vanished-RUN.json. Their names say everything, so several archivers
+// record an incident only once.
+type Incident struct {
+	Kind IncidentKind `json:"kind"`
+	Run  string       `json:"run"`
+}
+
+// String describes the incident for an operator.
+func (i Incident) String() string {
+	if i.Kind == IncidentWentBack {
+		return "the cluster went back in time after run " + i.Run +
+			", as it does when snapshots of disks are put back; that run has the writes that were undone"
+	}
+	return "run " + i.Run + " has vanished, and --keep has not deleted it; a versioned bucket may still give it back"
+}
+
+func (i Incident) objectName(prefix string) string {
+	return prefix + string(i.Kind) + "-" + i.Run + ".json"
+}
+
+func parseIncidentName(name, prefix string) (Incident, bool) {
+	for _, kind := range []IncidentKind{IncidentVanished, IncidentWentBack} {
+		runName := strings.TrimPrefix(strings.TrimSuffix(name, ".json"), prefix+string(kind)+"-")
+		incident := Incident{Kind: kind, Run: runName}
+		if _, valid := parseRunName(runName); valid && incident.objectName(prefix) == name {
+			return incident, true
+		}
+	}
+	return Incident{}, false
+}
+
+func (f folder) putIncident(ctx context.Context, prefix string, incident Incident) error {
+	content, err := json.Marshal(incident)
+	if err != nil {
+		return err
+	}
+	return f.put(ctx, incident.objectName(prefix), content)
+}
+
+// Acknowledge ends the reports of an incident.
+func (a *Archive) Acknowledge(ctx context.Context, incident Incident) error {
+	return a.top.putIncident(ctx, seenPrefix, incident)
+}
+
+// incidents returns those that nobody has acknowledged. It also finds the runs that have vanished
+// while no archiver was there to record that.
+func (a *Archive) incidents() []Incident {
+	all := slices.Concat(a.top.recorded, a.vanishedByManifests(0))
+	all = slices.DeleteFunc(all, func(i Incident) bool { return a.top.seen[i] })
+	slices.SortFunc(all, func(x, y Incident) int { return cmp.Or(cmp.Compare(x.Run, y.Run), cmp.Compare(x.Kind, y.Kind)) })
+	return slices.Compact(all)
+}
+
+// vanishedByManifests compares the archive with the lists in the manifests of its current runs. A run
+// may have been pruned under the setting in the manifest, or under ownKeep unless that is 0.
+func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) {
+	for _, r := range a.order {
+		if r.superseded {
+			continue
+		}
+		keep := time.Duration(r.manifest.Keep) * time.Second
+		if ownKeep > 0 && (keep == 0 || ownKeep < keep) {
+			keep = ownKeep
+		}
+		found = append(found, a.vanished(append([]string{r.name}, r.manifest.Runs...), keep)...)
+	}
+	return found
+}
+
+// vanished returns those of some runs that are gone, and were too young to be pruned. Pruning leaves no
+// record, because a full bucket would take none. But pauses do not count towards a run's age, so a run
+// is pruned only if the next one began more than keep ago, or if it is dated in the future.
+func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident) {
+	present := map[string]bool{}
+	for _, r := range a.top.runs {
+		present[r.name] = !errors.Is(r.problem, errMissing)
+	}
+	nextBegan := a.now
+	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
+		began, valid := parseRunName(name)
+		if !valid {
+			continue
+		}
+		isOld := a.now.Sub(nextBegan) > keep-clockSlack
+		mayBePruned := keep > 0 && (isOld || isFuture(began, a.now))
+		if !present[name] && !mayBePruned {
+			found = append(found, Incident{Kind: IncidentVanished, Run: name})
+		}
+		nextBegan = began
+	}
+	return found
+}
+
+// inventory returns the value of manifest.Runs. It leaves out the runs without segments, whose
+// archivers may still give them up.
+func (a *Archive) inventory() (names []string) {
+	for _, r := range a.top.runs {
+		hasSegments := len(r.segments) > 0 || r.sizes == nil // only replaced runs are not listed
+		if hasSegments && !errors.Is(r.problem, errMissing) {
+			names = append(names, r.name)
+		}
+	}
+	return names[max(len(names)-maxInventory, 0):]
+}

@@ -1,0 +1,143 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/backup"
+	"tidal/node/client"
+)
+
+// closedTablesLevel is the feature level from which a cluster closes all tables of a restore, and
+// remembers which restore has filled each.
+const closedTablesLevel = 5
+
+// restoreTarget is what the cluster knows of earlier restores.
+type restoreTarget struct {
+	closesTables bool
+	marks        map[string]api.RestoreMark // of the tables that this command may write
+}
+
+func readRestoreTarget(c *cli.Context, cl *client.Client, selected selection) (restoreTarget, error) {
+	target := restoreTarget{marks: map[string]api.RestoreMark{}}
+	status, err := cl.FreshStatus(c.Context)
+	if err != nil {
+		return target, fmt.Errorf("list the tables: %w", err)
+	}
+	if c.IsSet("as") {
+		selected = selection{only: []string{c.String("as")}}
+	}
+	for _, t := range status.Tables {
+		wasRenamed := strings.Contains(t.Restore.ID, " ") // see restoreID
+		if selected.has(t.Name) && wasRenamed == c.IsSet("as") {
+			target.marks[t.Name] = t.Restore
+		}
+	}
+	level, err := cl.Level(c.Context)
+	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+		return target, fmt.Errorf("ask for the feature level: %w", err)
+	}
+	target.closesTables = level.Level >= closedTablesLevel
+	return target, nil
+}
+
+// restoreID returns the id that the tables remember. origin is a backup's checksum, or a value of --to.
+// A table that gets another name also remembers its own.
+func restoreID(c *cli.Context, origin string, sources []backup.Source) string {
+	if c.IsSet("as") && len(sources) == 1 {
+		return origin + " " + sources[0].Name
+	}
+	return origin
+}
+
+// earlierPoint returns the point of an archive from which an unfinished restore fills a table. If there
+// is none and orFinished is true, it returns that of a finished restore.
+func (t *restoreTarget) earlierPoint(found *archive.Archive, orFinished bool) (point archive.Point, ok bool) {
+	for _, name := range slices.Sorted(maps.Keys(t.marks)) {
+		origin, _, _ := strings.Cut(t.marks[name].ID, " ")
+		candidate, valid := archive.ParsePoint(origin)
+		switch {
+		case !valid || !found.Has(candidate):
+		case t.marks[name].Closed:
+			return candidate, true
+		case orFinished:
+			point = candidate
+			ok = true
+		}
+	}
+	return point, ok
+}
+
+// continuation returns the command that continues a restore, which has completed some tables.
+func (s *savedCluster) continuation(c *cli.Context, complete []backup.Restored) commandLine {
+	line := commandLineOf(c)
+	if s.archive != nil {
+		line = line.with("to", s.origin)
+	}
+	if s.target.closesTables {
+		return line.with("continue")
+	}
+	// The cluster does not remember the complete tables, to which clients may write from now on.
+	// One table stays selected, because a restore needs one.
+	var names []string
+	for _, t := range complete[:min(len(complete), max(len(s.sources)-1, 0))] {
+		names = append(names, t.Table)
+	}
+	switch {
+	case len(names) == 0:
+		return line
+	case c.IsSet("table"):
+		isComplete := func(name string) bool { return slices.Contains(names, name) }
+		return line.with("table", slices.DeleteFunc(slices.Clone(c.StringSlice("table")), isComplete)...)
+	}
+	return line.with("exclude", slices.Concat(c.StringSlice("exclude"), names)...)
+}
+
+// occupiedHint returns the ways past a table that holds other data.
+func (s *savedCluster) occupiedHint(c *cli.Context) string {
+	const usual = "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables remove`"
+	line := commandLineOf(c).with("continue")
+	ranBefore := slices.ContainsFunc(s.sources, func(source backup.Source) bool { return s.target.marks[source.Name].ID == s.id })
+	if s.archive != nil && !ranBefore {
+		var point archive.Point
+		point, ranBefore = s.target.earlierPoint(s.archive, true)
+		line = line.with("to", point.String())
+	} else if s.archive != nil {
+		line = line.with("to", s.origin)
+	}
+	if !ranBefore || c.Bool("continue") {
+		return usual
+	}
+	return usual + "; to keep the tables of the earlier restore and add what it lacks, run `" + line.String() + "`"
+}
+
+// restoreError adds the exit code and the hint to the error of a restore.
+func (s *savedCluster) restoreError(c *cli.Context, err error, complete []backup.Restored) error {
+	switch {
+	case errors.Is(err, backup.ErrOccupied):
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), s.occupiedHint(c))
+	case errors.Is(err, backup.ErrLevel):
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
+	case api.CodeOf(err) == api.CodeNotEnoughNodes:
+		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
+	case c.Bool("dry-run"), shell.CodeOf(err) == shell.ExitAuth, shell.CodeOf(err) == shell.ExitRefused:
+		return err
+	}
+	hint := "to continue, run `" + s.continuation(c, complete).String() + "`"
+	isPipe := func(path string) bool { return namesStream(path, 0) || isStream(path) }
+	if slices.ContainsFunc(slices.Concat(c.Args().Slice(), c.StringSlice("identity")), isPipe) {
+		hint += " with the same input in its pipes"
+	}
+	if remedy := shell.HintOf(err); remedy != "" && api.CodeOf(err) != api.CodeOutcomeUnknown {
+		hint = remedy + "; " + hint
+	}
+	return shell.WithHint(err, hint)
+}
