@@ -165,12 +165,12 @@ func (r *Runner) refused() uint64 {
 	return r.counter.refused() + r.Canary.failed()
 }
 
-// rollWithCanary rolls all nodes while the canary runs, if there is one. The roll does not begin
+// withCanary does the work while the canary runs, if there is one. The roll does not begin
 // unless the canary succeeds first: otherwise its failures would prove nothing.
-func (r *Runner) rollWithCanary(ctx context.Context) error {
+func (r *Runner) withCanary(ctx context.Context, work func(context.Context) error) error {
 	c := r.Canary
 	if c == nil {
-		return r.rollAll(ctx)
+		return work(ctx)
 	}
 	life, end := context.WithCancel(ctx)
 	var g errgroup.Group
@@ -196,7 +196,7 @@ func (r *Runner) rollWithCanary(ctx context.Context) error {
 		}
 	}
 	c.enter(canaryDuring)
-	err := r.rollAll(ctx)
+	err := work(ctx)
 	c.enter(canaryAfter)
 	if err != nil {
 		return err

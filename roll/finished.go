@@ -144,7 +144,7 @@ func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) 
 func (r *Runner) stoppedNodes() []string {
 	var ids []string
 	for _, id := range r.Plan.Rolled() {
-		if r.entryOf(id).state.stopped() {
+		if e := r.entryOf(id); e.state.stopped() && !e.wasSkipped() {
 			ids = append(ids, id)
 		}
 	}

@@ -28,15 +28,7 @@ func genericChecks(v *View, q Question) []Check {
 	if budget.Level == Block {
 		budget.Hint = "bring it back, or roll it first"
 	}
-	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{
-		unknown("claims", "other operators' work on the node"),
-		checkCount(v, q),
-		unknown("table-quorum", "the nodes' data and lag; a node counts if its ready probe succeeds"),
-		unknown("table-single", "data that only this node holds"),
-		unknown("owners", "the owners of the data"),
-		unknown("moves", "data transfers in progress"),
-		checkCanary(q),
-	})
+	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{checkCount(v, q), checkCanary(q)})
 }
 
 // checkGroups checks that no two nodes of a group are down together, if there are groups. A node

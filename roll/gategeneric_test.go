@@ -58,7 +58,7 @@ func TestGenericClusterReportsUnevaluableChecksAsUnknown(t *testing.T) {
 					first = c
 				}
 			}
-			if want := 6; (q.Canary && unknown != want-1) || (!q.Canary && unknown != want) {
+			if want := 1; (q.Canary && unknown != want-1) || (!q.Canary && unknown != want) {
 				t.Errorf("%d checks are unknown: %+v", unknown, all)
 			}
 			blocked := roll.Blocked(all)

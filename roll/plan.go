@@ -10,8 +10,12 @@ import (
 	"time"
 )
 
-// planVersion is the format of a plan.
-const planVersion = 1
+// These are the formats of a plan. Releases up to 0.5.0 would ignore a condition, shared hosts and
+// the preset of a generic cluster, so a plan with one of those has a number that they refuse.
+const (
+	planVersion        = 1
+	guardedPlanVersion = 2
+)
 
 // Options are the operator's settings of a roll. The plan stores them for a resume.
 type Options struct {
@@ -42,6 +46,11 @@ type Options struct {
 	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
 	// Undoes is the upgrade that a rollback takes back. Its nodes install Binary as soon as it begins.
 	Undoes uint64 `json:"undoes,omitempty"`
+	// If is a shell command or ConditionRebootRequired. It runs for each node: exit code 0 restarts
+	// the node, 1 leaves it running, and anything else pauses the roll.
+	If string `json:"if,omitempty"`
+	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
+	SharesHosts []string `json:"shares_hosts,omitempty"`
 }
 
 // Limit returns the time limit of an operator's command: a driver's, or a hook.
@@ -62,6 +71,10 @@ type Plan struct {
 	Commands []PlannedCommand `json:"commands,omitempty"`
 	// Canary is the canary's command, or "".
 	Canary string `json:"canary,omitempty"`
+	// SharedHosts lists the nodes of other clusters that stop with the plan's nodes.
+	SharedHosts []SharedHost `json:"shared_hosts,omitempty"`
+	// PartOf is set if the roll only accompanies the reboots of another cluster's roll.
+	PartOf *MainRoll `json:"part_of,omitempty"`
 }
 
 // PlannedCommand is a command of a plan, with its placeholders filled.
@@ -98,6 +111,9 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 	p := &Plan{
 		Format: planVersion, Cluster: v.Cluster, ClusterID: v.ClusterID, Made: v.At.UTC(), Options: o, Kind: v.Kind, Canary: v.Canary,
 		Tables: fingerprint(v), Checks: []Check{},
+	}
+	if o.If != "" || len(o.SharesHosts) > 0 || (v.Kind == KindGeneric && o.Preset != "") {
+		p.Format = guardedPlanVersion
 	}
 	var rolled []string
 	for _, id := range Order(v, v.IDs()) {
@@ -256,8 +272,8 @@ func fingerprint(v *View) string {
 
 // Changes lists the differences between the cluster in the plan and in the view.
 func (p *Plan) Changes(v *View) []string {
-	if p.Format != planVersion {
-		return []string{fmt.Sprintf("the plan has format %d, and this program knows %d", p.Format, planVersion)}
+	if p.Format != planVersion && p.Format != guardedPlanVersion {
+		return []string{fmt.Sprintf("the plan has format %d, and this program knows %d and %d", p.Format, planVersion, guardedPlanVersion)}
 	}
 	if p.ClusterID != v.ClusterID {
 		return []string{fmt.Sprintf("the plan is for cluster %s (%s), and this is %s (%s)", p.Cluster, p.ClusterID, v.Cluster, v.ClusterID)}

@@ -25,6 +25,11 @@ const (
 // patchLimit is the least time limit of a patch. It is long because an interrupted package manager needs repair.
 const patchLimit = time.Hour
 
+func (r *Runner) patches() bool {
+	d, ok := r.Driver.(*Exec)
+	return ok && d.is(PresetPatch)
+}
+
 // patch runs the first half of PresetPatch. It is apart from the reboot so that the checks are repeated in between.
 func (r *Runner) patch(ctx context.Context, n Node) error {
 	d, ok := r.Driver.(*Exec)

@@ -54,6 +54,8 @@ type Report struct {
 	// GoesBack is set for a finished rollback, and for a roll that was ended to make way for one.
 	// The end of any other roll confirms the binaries that run on trial.
 	GoesBack bool `json:"goes_back,omitempty"`
+	// NotRestarted lists the nodes that Options.If has left running.
+	NotRestarted []string `json:"not_restarted,omitempty"`
 }
 
 // noteUnmeasured marks the report of a generic cluster without a canary.

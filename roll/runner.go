@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -125,7 +126,15 @@ type Runner struct {
 	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
 	// is silent after its drain.
 	DrainStops bool
+	// RunForNode runs the command of Options.If. If it is nil, the placeholders are those of Exec.
+	RunForNode func(ctx context.Context, node, command string, limit time.Duration) error
+	// AroundReboot takes a node's last step before its machine reboots, and calls reboot. It may be nil.
+	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
+	// Neighbours has a runner for each cluster of Plan.SharedHosts, with a roll that is started or
+	// taken over. Run runs them too. Such a plan must stop one node at a time.
+	Neighbours map[string]*Runner
 
+	main     *Runner // The runner that has this one among its Neighbours, or nil.
 	counter  counter
 	earlier  earlier
 	emitting sync.Mutex // held while Say is called
@@ -155,6 +164,8 @@ type nodeData struct {
 	After  string `json:"after,omitempty"` // incarnation after the restart
 	// Trial asks the node to run the new binary on trial. The node reads it when it gets its order.
 	Trial trial.Terms `json:"trial,omitzero"`
+	// LeftRunning is set if the condition has spared the node its restart.
+	LeftRunning bool `json:"left_running,omitempty"`
 }
 
 // TroubleError is the reason that a roll paused.
@@ -198,6 +209,17 @@ var (
 // the last case the roll stays open for a takeover. An *api.Error means that the roll is done,
 // but a node has not installed its new binary.
 func (r *Runner) Run(ctx context.Context) (*Report, error) {
+	for _, shared := range r.Plan.SharedHosts {
+		if r.Neighbours[shared.Cluster] == nil {
+			return nil, fmt.Errorf("the plan shares hosts with cluster %s, which has no runner", shared.Cluster)
+		}
+	}
+	neighbours := slices.Sorted(maps.Keys(r.Neighbours))
+	return r.run(ctx, func(locked context.Context) error { return r.rollWithNeighbours(locked, neighbours) })
+}
+
+// run does some work while it holds the roll's lock, and records the result in the journal.
+func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
 	r.mu.held, r.mu.entries, r.mu.failed = map[string]bool{}, map[string]entry{}, map[string]error{}
 	for _, n := range r.Roll.Nodes {
 		e := entry{state: State(n.State), note: n.Note}
@@ -207,6 +229,10 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 			}
 		}
 		r.mu.entries[n.Node] = e
+		// A run that was killed has left its drain behind, and a pause or an abort must end that too.
+		if !e.state.stopped() && !r.Plan.traits().claimsExpire && r.drainedEarlier(n.Node) {
+			r.hold(n.Node, true)
+		}
 	}
 	r.earlier = earlierOf(&r.Roll)
 	r.counter.cluster, r.counter.nodes, r.counter.emit = r.Cluster, r.Plan.Expected(), r.emit
@@ -216,7 +242,7 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 	var g errgroup.Group
 	g.Go(func() error { r.renewLoop(run, cancel); return nil })
 	g.Go(func() error { r.counter.run(run); return nil })
-	err := r.rollWithCanary(run)
+	err := work(run)
 	err = r.blameTrial(run, err)
 	if errors.Is(context.Cause(run), ErrTaken) {
 		err = ErrTaken
@@ -238,6 +264,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	r.counter.sample(ctx)
 	report := r.counter.report(r.Roll.ID, r.Plan)
 	report.Epoch = r.Roll.Epoch
+	report.NotRestarted = r.leftRunning()
 	r.addCanary(report)
 	r.earlier.addTo(report)
 	report.noteUnmeasured()
@@ -294,7 +321,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	if slices.Contains(stopped, trouble.Node) {
 		report.FailedNode = trouble.Node
 	}
-	mayWantBack := len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
+	mayWantBack := r.main == nil && len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
 	if mayWantBack || r.Plan.Options.goesBack() {
 		trouble.Hint += ". " + r.Plan.Options.wayBack()
 	}
@@ -373,7 +400,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		if err := g.Wait(); err != nil {
 			return err
 		}
-		done += len(batch)
+		done += len(slices.DeleteFunc(batch, func(id string) bool { return r.entryOf(id).wasSkipped() }))
 	}
 	return nil
 }
@@ -458,6 +485,8 @@ func (r *Runner) inProgress(rest []string) []string {
 			stopped = append(stopped, id)
 		case state != "" && state != StateCheck && !r.Plan.traits().claimsExpire:
 			drained = append(drained, id)
+		case len(r.Neighbours) > 0 && r.drainedEarlier(id): // A node of another cluster may still be drained.
+			drained = append(drained, id)
 		}
 	}
 	if len(stopped) > 0 {
@@ -479,6 +508,11 @@ func (r *Runner) question(nodes []string) Question {
 func (r *Runner) identity() Hold { return Hold{Roll: r.Roll.ID, Epoch: r.Roll.Epoch, By: r.By} }
 
 func (r *Runner) emit(e Event) {
+	if r.main != nil {
+		e.Node = strings.TrimSuffix(r.Plan.Cluster+"/"+e.Node, "/")
+		r.main.emit(e)
+		return
+	}
 	e.Roll, e.Time = r.Roll.ID, time.Now().UTC()
 	r.emitting.Lock()
 	defer r.emitting.Unlock()
@@ -520,42 +554,6 @@ func (r *Runner) recordOnce(ctx context.Context, c api.RollChange) error {
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(ctx, api.RollNote, r.Roll.ID, c)
 	return err
-}
-
-// checkStop returns errStopRequested after a request to pause or abort, or the loss of the output.
-func (r *Runner) checkStop(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-r.Stop:
-		r.requestStop(api.RollAskPause, "")
-	default:
-	}
-	if r.Unheard != nil {
-		if err := r.Unheard(); err != nil {
-			r.requestStop(api.RollAskPause, err.Error())
-		}
-	}
-	r.mu.Lock()
-	ask, news := r.mu.ask, r.mu.ask != r.mu.announced
-	r.mu.announced = ask
-	r.mu.Unlock()
-	if news { // announced here, since the renewal loop must not block on the terminal
-		r.emit(Event{Event: "note", Note: "asked to " + ask + ": a node that was stopped already is finished first"})
-	}
-	if ask != "" {
-		return errStopRequested
-	}
-	return nil
-}
-
-// requestStop records a request to pause or abort. why is "" for an operator's request.
-func (r *Runner) requestStop(what, why string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.ask == "" || what == api.RollAskAbort {
-		r.mu.ask, r.mu.why = what, why
-	}
 }
 
 // renewLoop renews the lock and the claims until ctx ends, and cancels the run after a takeover.

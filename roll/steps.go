@@ -31,6 +31,9 @@ func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error 
 			return err
 		}
 	}
+	if e.wasSkipped() {
+		return nil
+	}
 	return r.awaitRecovery(ctx, id, e.data)
 }
 
@@ -56,16 +59,12 @@ func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry
 	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why), byCrash: true}
 }
 
-// tryStop makes one attempt to check, drain and restart a node.
+// tryStop makes one attempt to check, drain and restart a node. The nodes that other clusters have
+// on its machine take each step with it.
 func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry, error) {
 	e := entry{}
-	if err := r.record(ctx, id, StateCheck, e.data, ""); err != nil {
-		return e, err
-	}
-	at, err := r.awaitGate(ctx, id, batch, r.mustAnswer(id))
-	if err != nil && r.drainedEarlier(id) {
-		return e, r.blameDrain(ctx, id, err)
-	} else if err != nil {
+	at, err := r.checkNode(ctx, id, batch)
+	if err != nil {
 		return e, err
 	}
 	if r.isBackAlready(ctx, &at) {
@@ -74,47 +73,123 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 		r.emit(Event{Event: "note", Node: id, Note: "it runs the old binary already, and needs no restart"})
 		return e, r.record(ctx, id, StateStarted, e.data, "it is "+at.Incarnation)
 	}
-	if r.Before != nil {
-		if err = r.Before(ctx, id); err != nil {
-			return e, &TroubleError{Node: id, Why: fmt.Sprintf("the hook before node %s: %v", id, err)}
-		}
-	}
-	e.data.Before = at.Incarnation
-	if at.Live() {
-		if err = r.drain(ctx, id, e.data); err != nil {
-			return e, r.blameDrain(ctx, id, err)
-		}
-	}
-	if err = r.patch(ctx, at); err != nil {
+	stop := &pendingStop{node: at, batch: batch, companions: r.companionsOf(id)}
+	if err = forEach(stop.companions, func(c *companion) error { return c.check(ctx) }); err != nil {
 		return e, err
 	}
-	// The cluster may have changed during the hook, the drain and the patch.
-	if at, err = r.recheck(ctx, at, batch); err != nil && e.data.Before != "" {
-		return e, r.blameDrain(ctx, id, err)
-	} else if err != nil {
+	needed, err := r.prepareIfNeeded(ctx, stop)
+	if err != nil {
 		return e, err
 	}
-	passed := time.Now()
+	if !needed {
+		return r.leaveRunning(ctx, stop.node, stop.companions)
+	}
+	if err = forEach(stop.companions, func(c *companion) error { return c.recordStop(ctx) }); err != nil {
+		return e, err
+	}
 	e.state = StateStop
-	e.data.Trial = r.trialTerms()
+	e.data = nodeData{Before: at.Incarnation, Trial: r.trialTerms()}
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
 		return e, err
 	}
-	return e, r.restart(ctx, at, passed, batch, e.data)
+	return e, r.restart(ctx, stop, e.data)
+}
+
+// pendingStop is a node between its first checks and its restart.
+type pendingStop struct {
+	node       Node      // As it was when it last passed the checks.
+	passed     time.Time // When that was.
+	batch      []string
+	companions []*companion
+}
+
+// checkNode records that a node is being checked, and waits until it may stop.
+func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (Node, error) {
+	if err := r.record(ctx, id, StateCheck, nodeData{}, ""); err != nil {
+		return Node{}, err
+	}
+	at, err := r.awaitGate(ctx, id, batch, r.mustAnswer(id))
+	if err != nil && r.drainedEarlier(id) {
+		err = r.blameDrain(ctx, id, err)
+	}
+	return at, err
+}
+
+// prepareIfNeeded prepares a stop, and reports whether the condition asks for it. The condition
+// comes first, unless there is a patch: only the patch shows whether a reboot is needed.
+func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, error) {
+	if r.patches() {
+		if err := r.prepare(ctx, stop); err != nil {
+			return false, err
+		}
+		return r.needsRestart(ctx, stop.node)
+	}
+	if needed, err := r.needsRestart(ctx, stop.node); !needed {
+		return false, err
+	}
+	return true, r.prepare(ctx, stop)
+}
+
+// prepare runs the hook, the drains and the patch. It then repeats the checks, because the clusters
+// may have changed meanwhile.
+func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
+	before := stop.node
+	if err := r.takeOutOfService(ctx, before); err != nil {
+		return err
+	}
+	if err := forEach(stop.companions, func(c *companion) error { return c.runner.takeOutOfService(ctx, c.node) }); err != nil {
+		return err
+	}
+	if err := r.patch(ctx, before); err != nil {
+		return err
+	}
+	err := r.recheckMachine(ctx, stop)
+	if err != nil && before.Incarnation != "" {
+		return r.blameDrain(ctx, before.ID, err)
+	}
+	return err
+}
+
+// takeOutOfService runs the hook before a node, and drains the node if it answers.
+func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
+	if r.Before != nil {
+		if err := r.Before(ctx, n.ID); err != nil {
+			return &TroubleError{Node: n.ID, Why: fmt.Sprintf("the hook before node %s: %v", n.ID, err)}
+		}
+	}
+	if !n.Live() {
+		return nil
+	}
+	return r.blameDrain(ctx, n.ID, r.drain(ctx, n.ID, nodeData{Before: n.Incarnation}))
+}
+
+// recheckMachine repeats the checks of a node and its companions. The node comes last, because its
+// checks include the quorums of all clusters.
+func (r *Runner) recheckMachine(ctx context.Context, stop *pendingStop) error {
+	if err := forEach(stop.companions, func(c *companion) error { return c.recheck(ctx) }); err != nil {
+		return err
+	}
+	at, err := r.recheck(ctx, stop.node, stop.batch)
+	if err != nil {
+		return err
+	}
+	stop.node = at
+	stop.passed = time.Now()
+	return nil
 }
 
 // restart calls the driver, and retries failures that certainly had no effect. It repeats
 // checks that have become stale while the journal, the terminal or the node was blocking.
-func (r *Runner) restart(ctx context.Context, at Node, passed time.Time, batch []string, d nodeData) error {
+func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) error {
+	at := stop.node
 	began := time.Now()
 	for {
-		if time.Since(passed) > maxCheckAge {
-			if _, err := r.recheck(ctx, at, batch); err != nil {
+		if time.Since(stop.passed) > maxCheckAge {
+			if err := r.recheckMachine(ctx, stop); err != nil {
 				return err
 			}
-			passed = time.Now()
 		}
-		err := r.callDriver(ctx, at)
+		err := r.callDriver(ctx, at, stop.companions)
 		if failed, ok := errors.AsType[*CommandError](err); ok {
 			return r.commandFailed(at, failed)
 		}
@@ -140,7 +215,7 @@ func (r *Runner) restart(ctx context.Context, at Node, passed time.Time, batch [
 }
 
 // callDriver renews the roll's lock before the restart, since not every driver is fenced by the epoch.
-func (r *Runner) callDriver(ctx context.Context, at Node) error {
+func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
@@ -150,7 +225,11 @@ func (r *Runner) callDriver(ctx context.Context, at Node) error {
 	case err != nil:
 		return NothingDone(err)
 	}
-	return r.Driver.Restart(ctx, at, r.identity())
+	restartMachine := func() error { return r.Driver.Restart(ctx, at, r.identity()) }
+	for _, c := range companions {
+		restartMachine = c.around(ctx, restartMachine)
+	}
+	return r.aroundReboot(ctx, at, restartMachine)
 }
 
 // NothingDone marks an error that occurred before a driver touched the node, so that the
@@ -237,7 +316,10 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string) []Check {
 	blocked := Blocked(Checks(v, q))
 	if n, ok := v.Node(id); ok && len(blocked) == 0 && r.Safe != nil {
-		return Blocked([]Check{r.Safe(ctx, []Node{*n})})
+		blocked = Blocked([]Check{r.Safe(ctx, []Node{*n})})
+	}
+	if len(blocked) == 0 {
+		return r.blockedByNeighbours(ctx, id)
 	}
 	return blocked
 }
@@ -321,276 +403,4 @@ func metaVoters(v *View) int {
 		}
 	}
 	return n
-}
-
-// awaitRestart waits for a new incarnation of the node. After a resume it returns a *retryError if
-// the node is not draining, and its incarnation is unchanged or was never known: the restart
-// may not have happened.
-func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
-		n, ok := v.Node(id)
-		switch {
-		case !ok:
-			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
-		case resumed && d.Before == "" && !n.Draining:
-			return false, "", &retryError{"its previous incarnation is unknown"}
-		case resumed && r.DrainStops && n.Incarnation == "" && !n.Draining:
-			return false, "", &retryError{"its drain has stopped it, and it was not started"}
-		case n.Incarnation == "" && n.Silent != "":
-			return false, "", &unobservedError{n.Silent}
-		case n.Incarnation == "":
-			return false, n.why(), nil
-		case n.Incarnation == d.Before && resumed && n.Live() && !n.Draining:
-			return false, "", &retryError{"it runs as before, and was not restarted"}
-		case n.Incarnation == d.Before && n.Silent != "":
-			return false, "", &unobservedError{fmt.Sprintf("its peers still see incarnation %s, and it does not answer: %s", d.Before, n.Silent)}
-		case n.Incarnation == d.Before:
-			return false, fmt.Sprintf(r.Plan.traits().oldIncarnation, d.Before, n.why()), nil
-		}
-		d.After = n.Incarnation
-		return true, "", nil
-	})
-	if err == nil || !r.answersAs(ctx, id, d.Before) { // otherwise the pause releases the claim
-		r.stopRenewing(id)
-	}
-	if t, ok := errors.AsType[*TroubleError](err); ok {
-		r.mu.Lock()
-		if failed := r.mu.failed[id]; failed != nil {
-			t.Why += "; its command had failed: " + failed.Error()
-		}
-		r.mu.Unlock()
-		t.Hint = "check the node's log and its supervisor; when it is back: `tidal roll resume`. No other node is restarted before that"
-	}
-	if err != nil {
-		return err
-	}
-	return r.record(ctx, id, StateStarted, *d, "it is "+d.After)
-}
-
-// checkRelease fails if a restarted node runs the wrong binary or version.
-func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
-	if want := r.Plan.Options.Binary; want != "" && r.Running != nil {
-		sum, err := r.Running(ctx, id)
-		if err != nil {
-			return &unobservedError{"its running binary is unknown: " + err.Error()}
-		}
-		if sum != want {
-			return &TroubleError{
-				Node: id, Why: fmt.Sprintf("node %s came back with the binary %.12s (%s), and %.12s is wanted", id, sum, version, want),
-				Hint:    "the node's log shows the cause; restart it with that binary, then `tidal roll resume`, or `tidal roll abort` and roll again",
-				byCrash: true,
-			}
-		}
-	}
-	if want := r.Plan.Options.Version; want != "" && version == "" {
-		return &unobservedError{"its version is unknown"}
-	} else if want != "" && version != want {
-		return &TroubleError{
-			Node: id, Why: fmt.Sprintf("node %s came back with version %s, and %s is wanted", id, version, want),
-			Hint: "install the right binary, restart the node and `tidal roll resume`; or `tidal roll abort` and roll again",
-		}
-	}
-	return nil
-}
-
-// sameIncarnation returns a restarted node from the view, and fails if it has restarted again.
-func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
-	n, ok := v.Node(id)
-	switch {
-	case !ok:
-		return nil, &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
-	case n.Incarnation != "" && n.Incarnation != d.After:
-		return nil, &TroubleError{
-			Node: id, Why: fmt.Sprintf("node %s does not stay up: it came back as %s, and is %s now", id, d.After, n.Incarnation),
-			Hint:    "the node's log shows why it stopped; then `tidal roll resume`",
-			byCrash: true,
-		}
-	}
-	return n, nil
-}
-
-// answering is sameIncarnation that also requires an answer from the node.
-func answering(v *View, id string, d nodeData) (*Node, error) {
-	n, err := sameIncarnation(v, id, d)
-	if err == nil && n.Silent != "" {
-		err = &unobservedError{n.Silent}
-	}
-	return n, err
-}
-
-// awaitRecovery waits until a restarted node has caught up, has its tables back and has settled.
-func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error {
-	if d.After == "" { // the new incarnation is not known yet
-		if err := r.awaitRestart(ctx, id, &d, false); err != nil {
-			return err
-		}
-	}
-	if err := r.undrainRestarted(ctx, id); err != nil {
-		return err
-	}
-	runs := &rejoin{id: id, d: &d, checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) }}
-	if r.resumedOn(id) {
-		runs.others = maxFlaps
-	}
-	for _, s := range []struct {
-		state State
-		what  string
-		is    func(v *View, n *Node) (bool, string)
-		hint  string
-	}{
-		{StateJoined, "to have its lease and answer", runs.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`"},
-	} {
-		err := r.await(ctx, wait{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
-			return runs.check(v, s.is)
-		})
-		if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" {
-			t.Hint = s.hint
-		}
-		if err != nil {
-			return err
-		}
-		if err := r.record(ctx, id, s.state, d, ""); err != nil {
-			return err
-		}
-	}
-	if err := r.awaitOwners(ctx, id, d); err != nil {
-		return err
-	}
-	if err := r.settle(ctx, id, d); err != nil {
-		return err
-	}
-	if r.After != nil {
-		if err := r.After(ctx, id); err != nil {
-			return &TroubleError{Node: id, Why: fmt.Sprintf("the hook after node %s: %v", id, err)}
-		}
-	}
-	return r.record(ctx, id, StateDone, d, "")
-}
-
-// rejoin follows a restarted node until it has caught up.
-type rejoin struct {
-	id           string
-	d            *nodeData
-	others       int // further incarnations that are tolerated
-	checkRelease func(n *Node) error
-}
-
-// resumedOn reports whether the roll was resumed after this node's stop. The operator may then
-// have just restarted the node, and the lease of the ended incarnation stays visible for
-// seconds.
-func (r *Runner) resumedOn(id string) bool {
-	at := slices.IndexFunc(r.Roll.Nodes, func(n api.RollNode) bool { return n.Node == id })
-	return at >= 0 && State(r.Roll.Nodes[at].State).stopped()
-}
-
-// check evaluates a condition on the node, and then checks its binary and version.
-func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done bool, how string, _ error) {
-	if n, ok := v.Node(x.id); ok && x.others > 0 && n.Incarnation != "" && n.Incarnation != x.d.Before && n.Incarnation != x.d.After {
-		x.d.After = n.Incarnation
-		x.others--
-	}
-	n, err := answering(v, x.id, *x.d)
-	if err != nil {
-		return false, "", err
-	}
-	done, how = is(v, n) // also after a resume
-	if done {
-		err = x.checkRelease(n)
-	}
-	return done, how, err
-}
-
-// joined requires a lease and an answer. After a resume, a draining node does not count: the
-// operator may be restarting it.
-func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
-	if n.Draining && x.others > 0 {
-		return false, "it drains"
-	}
-	return n.Live(), n.why()
-}
-
-func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
-	if !n.Ready() {
-		return false, n.why()
-	}
-	var behind []string
-	for i := range v.Tables {
-		for _, r := range v.Tables[i].Replicas {
-			if r.Node == n.ID && !r.Level {
-				behind = append(behind, v.Tables[i].Name)
-			}
-		}
-	}
-	return len(behind) == 0, "not level in " + names(behind)
-}
-
-// awaitOwners waits until a node owns the tables whose place it is. Tables that do not return
-// are no error.
-func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
-	away, least, since := 0, -1, time.Now()
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
-		if _, err := sameIncarnation(v, id, d); err != nil {
-			return false, "", err
-		}
-		away = 0
-		for i := range v.Tables {
-			if t := &v.Tables[i]; t.Place == id && t.Owner != id {
-				away++
-			}
-		}
-		if least < 0 || away < least {
-			least, since = away, time.Now()
-		}
-		return away == 0 || time.Since(since) > ownersStall, "it waits for " + quantity(away, "table") + " to return", nil
-	})
-	if err != nil {
-		return err
-	}
-	text := r.Plan.traits().ownersBackNote
-	if away > 0 {
-		text = "the roll goes on, and waits no longer for " + quantity(away, "table") + " to return; other nodes serve them meanwhile"
-	}
-	return r.record(ctx, id, StateOwnersBack, d, text)
-}
-
-// settle waits until a node has been ready for the settle time. A loss of readiness restarts
-// that time, up to maxFlaps times.
-func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
-	began, ready, lost := time.Now(), true, 0
-	// Poll slowly: each view queries every node, and most of a roll is spent here.
-	calm := min(r.Plan.Options.Settle/10, settleInterval)
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to stay ready", id), node: id, interval: calm}, func(v *View) (bool, string, error) {
-		n, err := sameIncarnation(v, id, d)
-		if err != nil {
-			return false, "", err
-		}
-		if c := r.Plan.traits().checkRefused(r.question([]string{id})); c.Level == Block {
-			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
-		}
-		if !n.Ready() {
-			if ready {
-				lost++
-			}
-			began, ready = time.Now(), false
-			if lost > maxFlaps {
-				return false, "", &TroubleError{
-					Node: id, Why: fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.why()),
-					Hint: "the node's log shows the cause; when it stays ready: `tidal roll resume`",
-				}
-			}
-			return false, "", &unobservedError{n.why()}
-		}
-		ready = true
-		left := r.Plan.Options.Settle - time.Since(began)
-		how := left.Round(time.Second).String() + " to go"
-		if lost > 0 {
-			how += fmt.Sprintf("; it was not ready %d times meanwhile", lost)
-		}
-		return left <= 0, how, nil
-	})
-	if err != nil {
-		return err
-	}
-	return r.record(ctx, id, StateSettled, d, "")
 }

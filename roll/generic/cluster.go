@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
+	"tidal/node/unstable/probed"
 	"tidal/roll"
 )
 
@@ -21,6 +23,7 @@ const (
 	probeConcurrency = 10              // nodes that are probed concurrently
 	drainRetry       = 2 * time.Second // after a failed drain command
 	maxLabel         = 80              // bytes of an incarnation or a group
+	maxVersion       = 500             // bytes of a version
 )
 
 // errCountsNothing is the error for the request counts of a generic node.
@@ -116,7 +119,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	g.SetLimit(probeConcurrency)
 	for i := range cfg.members {
 		g.Go(func() error {
-			v.Nodes[i] = c.probeNode(ctx, &cfg.members[i])
+			v.Nodes[i] = c.probeNode(ctx, &cfg.members[i]).node
 			return nil
 		})
 	}
@@ -124,7 +127,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	if errors.Is(ctx.Err(), context.Canceled) { // after a deadline, slow nodes count as silent instead
 		return nil, context.Cause(ctx)
 	}
-	c.remember(v)
+	c.remember(v.Nodes...)
 	silent := 0
 	for i := range v.Nodes {
 		if v.Nodes[i].Silent != "" {
@@ -138,18 +141,25 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 }
 
 // remember keeps what the selection of a peer needs from a view.
-func (c *Cluster) remember(v *roll.View) {
+func (c *Cluster) remember(nodes ...roll.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.viewed = true
-	for i := range v.Nodes {
-		w := c.stateLocked(v.Nodes[i].ID)
-		w.ready, w.group = v.Nodes[i].Ready(), v.Nodes[i].Group
+	for i := range nodes {
+		w := c.stateLocked(nodes[i].ID)
+		w.ready = nodes[i].Ready()
+		w.group = nodes[i].Group
 	}
 }
 
+// nodeAnswers is the result of one look at a node.
+type nodeAnswers struct {
+	node     roll.Node
+	failures map[probed.Probe]error
+}
+
 // probeNode runs the probes of one node.
-func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
+func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	cfg := c.Config
 	n := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
 	// This makes the runner wait until the drain has moved the leadership.
@@ -165,10 +175,12 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 	}
 	c.mu.Unlock()
 	ask := c.prober(ctx, m.vars)
+	failures := map[probed.Probe]error{}
 	var err error
 	if n.Incarnation, err = ask.label("incarnation", cfg.incarnation); err != nil {
 		n.Silent = err.Error()
-		return n
+		failures[probed.Incarnation] = cmp.Or(errors.Unwrap(err), err)
+		return nodeAnswers{n, failures}
 	}
 	c.mu.Lock()
 	w.incarnation = n.Incarnation
@@ -178,15 +190,19 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 	c.mu.Unlock()
 	if _, err = ask(cfg.ready); err != nil {
 		n.Wrong = []string{"it is not ready: " + err.Error()}
+		failures[probed.Ready] = err
 	}
 	if !cfg.version.empty() {
 		if n.Version, err = ask(cfg.version); err != nil {
 			n.Version, n.Wrong = "", append(n.Wrong, "its version is not known: "+err.Error())
+			failures[probed.Version] = err
 		}
+		n.Version = clip.To(n.Version, maxVersion)
 	}
 	if !cfg.group.empty() {
 		if group, unknown := ask.label("group", cfg.group); unknown != nil {
 			n.Wrong = append(n.Wrong, unknown.Error())
+			failures[probed.Group] = unknown
 		} else {
 			n.Group = group
 		}
@@ -194,8 +210,11 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 	if !cfg.leader.empty() {
 		_, err = ask(cfg.leader)
 		c.setRole(&n, w, err)
+		if n.Role == roll.RoleUnknown {
+			failures[probed.Leader] = err
+		}
 	}
-	return n
+	return nodeAnswers{n, failures}
 }
 
 // setRole interprets the result of the leader probe. Without an answer the last answer holds,
@@ -231,14 +250,19 @@ func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, l
 // command runs a template for a node. A takeover does not cancel it, since that could leave
 // the node stopped.
 func (c *Cluster) command(ctx context.Context, t Template, vars map[string]string, h roll.Hold) error {
-	_, err := c.run(context.WithoutCancel(ctx), t, vars, c.Config.limit,
-		"TIDAL_NODE="+vars["node"], fmt.Sprintf("TIDAL_ROLL=%d", h.Roll), fmt.Sprintf("TIDAL_EPOCH=%d", h.Epoch))
+	ctx = context.WithoutCancel(ctx)
+	env, err := c.findVariables(ctx, t, vars)
+	if err != nil {
+		return err
+	}
+	env = append(env, "TIDAL_NODE="+vars["node"], fmt.Sprintf("TIDAL_ROLL=%d", h.Roll), fmt.Sprintf("TIDAL_EPOCH=%d", h.Epoch))
+	_, err = c.run(ctx, t, vars, c.Config.limit, env...)
 	return err
 }
 
 // commandWithPeer runs a command that may name a peer.
 func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h roll.Hold) error {
-	vars, err := c.valuesFor(ctx, m, t.words...)
+	vars, err := c.valuesFor(ctx, m, t.texts()...)
 	if err != nil {
 		return err
 	}
@@ -247,7 +271,7 @@ func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h 
 
 func exit(err error) string {
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
-		return stable(failed.Exit())
+		return stable(shortened(failed.Exit()))
 	}
 	return err.Error()
 }

@@ -235,7 +235,7 @@ func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 	for _, c := range o.runner.Plan.Checks {
 		levels[c.Name] = c.Level
 	}
-	for name, level := range map[string]roll.Level{"quorum": roll.OK, "refused": roll.Unknown, "table-quorum": roll.Unknown, "owners": roll.Unknown, "budget": roll.OK} {
+	for name, level := range map[string]roll.Level{"quorum": roll.OK, "refused": roll.Unknown, "table-quorum": "", "owners": "", "budget": roll.OK} {
 		if levels[name] != level {
 			t.Errorf("check %s is %s", name, levels[name])
 		}

@@ -12,11 +12,12 @@ import (
 
 	"tidal/node/unstable/duration"
 	"tidal/roll"
+	"tidal/roll/internal/jq"
 )
 
 // Settings are the keys of a generic cluster in the operator's file. Commands are
 // lists of words, or texts for the shell; probes are URLs, commands, or tables of
-// {url or command, find}.
+// {url or command, jq, find}.
 type Settings struct {
 	Kind        string                    `toml:"kind"`
 	Nodes       map[string]map[string]any `toml:"nodes"`       // by id; a node's keys are the placeholders of its commands
@@ -41,6 +42,8 @@ type Settings struct {
 	Group      any            `json:",omitempty" toml:"group"`       // a probe that finds the node's group
 	Safe       any            `json:",omitempty" toml:"safe"`        // a probe that succeeds if the node may stop now
 	DrainStops bool           `json:",omitempty" toml:"drain_stops"` // the drain ends the process
+	Lag        any            `json:",omitempty" toml:"lag"`         // a probe that finds a number, with its unit
+	TLS        *TLSSettings   `json:",omitempty" toml:"tls"`
 }
 
 // Keys returns the keys that are set, except kind, in the order of the fields.
@@ -81,7 +84,8 @@ type Config struct {
 	members                                      []member // by id
 	quorum                                       int
 	ready, incarnation, version, leader, drained Probe
-	group, safe                                  Probe
+	lagUnit                                      string
+	group, safe, lag                             Probe
 	drain, undrain, restart                      Template
 	drainStops                                   bool
 	values                                       map[string]string // those that need no node
@@ -96,8 +100,10 @@ type Config struct {
 type problems struct{ all []error }
 
 func (p *problems) add(key string, err error) {
-	switch {
+	switch invalid, isExpression := errors.AsType[*jq.SyntaxError](err); {
 	case err == nil:
+	case isExpression:
+		p.all = append(p.all, &ExpressionError{Key: key + ".jq", LinesBefore: invalid.LinesBefore, cause: err})
 	case key == "": // the error names its key
 		p.all = append(p.all, err)
 	default:
@@ -118,6 +124,8 @@ func Read(name string, s *Settings) (*Config, error) {
 	}
 	p.add("secrets", c.secrets.checkNames())
 	p.probes(c, s)
+	p.lag(c, s.Lag)
+	p.served(c, s.TLS)
 	p.commands(c, s)
 	p.duration("limit", s.Limit, defaultLimit, &c.limit)
 	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)
@@ -141,31 +149,28 @@ func (p *problems) probes(c *Config, s *Settings) {
 		{"drained", s.Drained, &c.drained, false, c.anyPeer()},
 		{"safe", s.Safe, &c.safe, false, c.anyPeer()},
 	} {
-		var err error
-		*x.to, err = probeOf(x.from, withPeer(c.anyPeer(), x.peer))
-		p.add(x.key, err)
-		switch {
-		case err != nil || !x.to.empty():
-		case x.from != nil:
-			p.add(x.key, errors.New("is empty: it needs a url or a command"))
-		case x.must:
+		*x.to = p.probe(x.key, c, x.from, x.peer)
+		if x.must && x.from == nil {
 			p.add(x.key, errors.New("is missing: a roll needs this probe"))
 		}
-		p.each(x.key, c, x.peer, func(vars map[string]string) error { return x.to.check(vars, c.secrets) })
 	}
 }
 
-func (p *problems) commands(c *Config, s *Settings) {
-	for _, x := range []struct {
-		key  string
-		from any
-		to   *Template
-	}{{"drain", s.Drain, &c.drain}, {"undrain", s.Undrain, &c.undrain}, {"restart", s.Restart, &c.restart}} {
-		var err error
-		*x.to, err = templateOf(x.from)
-		p.add(x.key, err)
-		p.each(x.key, c, c.anyPeer(), x.to.check)
+// probe reads the probe at a key. peer is nil if the probe may not name a peer.
+func (p *problems) probe(key string, c *Config, setting any, peer map[string]string) Probe {
+	probe, err := probeOf(setting, withPeer(c.anyPeer(), peer))
+	p.add(key, err)
+	if err == nil && probe.empty() && setting != nil {
+		p.add(key, errors.New("is empty: it needs a url or a command"))
 	}
+	p.each(key, c, peer, func(vars map[string]string) error { return probe.check(vars, c.secrets) })
+	return probe
+}
+
+func (p *problems) commands(c *Config, s *Settings) {
+	c.drain = p.command("drain", c, s.Drain)
+	c.undrain = p.command("undrain", c, s.Undrain)
+	c.restart = p.command("restart", c, s.Restart)
 	if s.Restart == nil {
 		p.add("restart", errors.New("is missing: a roll needs this command"))
 	}
@@ -232,6 +237,10 @@ func (c *Config) DrainStops() bool { return c.drainStops }
 // Describe adds the canary, and the commands and probes of each node, to a plan.
 func (c *Config) Describe(p *roll.Plan) {
 	p.Canary = c.canaryCommand()
+	restart := c.restart
+	if p.Options.Preset != "" {
+		restart = shellTemplate(p.Options.Command)
+	}
 	for _, id := range p.Rolled() {
 		i := slices.IndexFunc(c.members, func(m member) bool { return m.id == id })
 		if i < 0 {
@@ -244,7 +253,10 @@ func (c *Config) Describe(p *roll.Plan) {
 		for _, x := range []struct {
 			what string
 			t    Template
-		}{{"drain", c.drain}, {"restart", c.restart}, {"undrain", c.undrain}} {
+		}{{"drain", c.drain}, {"restart", restart}, {"undrain", c.undrain}} {
+			for _, v := range x.t.variables {
+				add(x.what+" $"+v.name, v.probe.verbatim(vars))
+			}
 			if !x.t.empty() {
 				add(x.what, x.t.verbatim(vars))
 			}

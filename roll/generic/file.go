@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"tidal/node/api"
@@ -43,10 +44,11 @@ type File struct {
 	holder *os.File // open while this process holds a roll
 }
 
-// OpenFile creates the journal's directory if needed. The first roll creates the file.
+// OpenFile writes nothing, so that a user who may only read can look at a cluster. The first roll
+// creates the file and its folder.
 func OpenFile(path string) (*File, error) {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of the journal: %w", err)
+	if _, err := os.Stat(filepath.Dir(path) + "/."); errors.Is(err, syscall.ENOTDIR) {
+		return nil, fmt.Errorf("find the folder of the journal: %w", err)
 	}
 	target, _ := files.Resolve(path) // reading or writing the journal reports the error
 	return &File{path: path, target: cmp.Or(target, path)}, nil
@@ -171,6 +173,9 @@ func (f *File) breakLock() error {
 
 // lock takes the lock for changing the journal.
 func (f *File) lock(ctx context.Context) (*os.File, error) {
+	if err := os.MkdirAll(filepath.Dir(f.path), 0o700); err != nil {
+		return nil, fmt.Errorf("make the folder of the journal: %w", err)
+	}
 	mutex, err := os.OpenFile(f.target+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the journal: %w", err)

@@ -13,7 +13,9 @@ import (
 	"regexp"
 	"strings"
 
+	"tidal/node/unstable/clip"
 	"tidal/roll"
+	"tidal/roll/internal/jq"
 )
 
 // pageMax is the read limit for a page.
@@ -24,9 +26,12 @@ type Probe struct {
 	url     string
 	find    string // regular expression for the body or the output; "": any
 	command Template
+
+	jq         string         // It is applied before find.
+	expression *jq.Expression // It is nil without jq.
 }
 
-// probeOf parses a probe: a URL, a command, or a table with one of these and a pattern.
+// probeOf parses a probe: a URL, a command, or a table with one of these, jq and find.
 // vars are those of any node, since a URL may begin with a placeholder.
 func probeOf(v any, vars map[string]string) (Probe, error) {
 	table, ok := v.(map[string]any)
@@ -44,10 +49,13 @@ func probeOf(v any, vars map[string]string) (Probe, error) {
 			p.url = s
 		case key == "find" && text:
 			p.find = s
+		case key == "jq" && text:
+			p.jq = s
+			p.expression, err = compileExpression(s, vars)
 		case key == "command":
 			p.command, err = templateOf(x)
 		default:
-			err = fmt.Errorf("has the key %q = %v: want url or command, and find, as strings", key, x)
+			err = fmt.Errorf("has the key %q = %v: want url or command, and jq or find, as strings", key, x)
 		}
 		if err != nil {
 			return Probe{}, err
@@ -59,7 +67,7 @@ func probeOf(v any, vars map[string]string) (Probe, error) {
 	return p, nil
 }
 
-func (p Probe) empty() bool { return p.url == "" && p.command.empty() && p.find == "" }
+func (p Probe) empty() bool { return p.url == "" && p.command.empty() && p.find == "" && p.jq == "" }
 
 // texts returns the parts of the probe that may have placeholders.
 func (p Probe) texts() []string { return append([]string{p.url, p.find}, p.command.words...) }
@@ -90,6 +98,9 @@ func (p Probe) verbatim(vars map[string]string) string {
 	text := "GET " + fill(p.url, vars)
 	if p.url == "" {
 		text = p.command.verbatim(vars)
+	}
+	if p.jq != "" {
+		text += "  jq " + strings.TrimSpace(p.jq)
 	}
 	if p.find != "" {
 		text += "  finds " + fill(p.find, vars)
@@ -131,7 +142,8 @@ func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
 		if _, asked := answers[source]; !asked {
 			answers[source] = c.fetch(ctx, p, vars)
 		}
-		return p.value(answers[source], vars, c.Config.secrets)
+		evaluated := p.evaluate(ctx, answers[source], vars, c.Config.secrets)
+		return p.value(evaluated, vars, c.Config.secrets)
 	}
 }
 
@@ -159,7 +171,7 @@ func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error
 	}
 	found := pattern.FindStringSubmatch(text)
 	if found == nil {
-		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, stable(roll.LastLine(s.hide(text))))
+		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, stable(shortened(roll.LastLine(s.hide(text)))))
 	}
 	return s.hide(found[min(1, len(found)-1)]), nil
 }
@@ -177,7 +189,7 @@ func (c *Cluster) probeWithPeer(ctx context.Context, p Probe, m *member) error {
 type noAnswerError struct {
 	error
 
-	cannotRun bool // its program is missing or not executable
+	cannotRun bool // its program is missing or not executable, or its jq expression fails
 }
 
 // The exit codes of a shell for a program that it cannot run.
@@ -189,7 +201,7 @@ const (
 // commandAnswer converts the error of a probe's command. A command that was killed or could not run
 // counts as no answer.
 func commandAnswer(failed *roll.CommandError) error {
-	err := errors.New(stable(failed.Exit()))
+	err := errors.New(exit(failed))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
 		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
 			return err
@@ -228,9 +240,15 @@ func page(ctx context.Context, from *http.Client, address string, s secrets) (st
 		return "", fmt.Errorf("GET %s: %s to %.120s, which is not followed: it may be another node's", address, res.Status, s.hide(to))
 	}
 	if res.StatusCode/100 != 2 {
-		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, stable(roll.LastLine(s.hide(string(b)))))
+		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, stable(shortened(roll.LastLine(s.hide(string(b))))))
 	}
 	return string(b), nil
+}
+
+// shortened limits a program's text to what a message can show, in one line.
+func shortened(text string) string {
+	const maxBytes = 500
+	return strings.ReplaceAll(clip.To(text, maxBytes), "\n", " ")
 }
 
 // stable takes times and ids out of a text, so that the same failure reads the same.

@@ -2,10 +2,12 @@ package generic
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"tidal/node/api"
 	"tidal/roll"
 )
 
@@ -15,31 +17,68 @@ const stopInterval = 250 * time.Millisecond
 // Restart implements roll.Driver. A drain that ends the process is part of the restart: the journal
 // records the stop before it, and no pause or takeover comes between the two commands.
 func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
-	cfg := c.Config
-	m, err := cfg.member(n.ID)
+	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
 		return err
 	}
-	if err = c.Holds(ctx, h); err != nil {
-		return roll.NothingDone(err)
-	}
-	texts := cfg.restart.words
-	if cfg.drainStops {
-		texts = slices.Concat(cfg.drain.words, cfg.drained.texts(), texts)
-	}
-	vars, err := c.valuesFor(ctx, m, texts...)
-	if err != nil {
-		return roll.NothingDone(err)
-	}
-	c.mu.Lock()
-	c.stateLocked(m.id).restarted = true
-	c.mu.Unlock()
-	if cfg.drainStops && n.Live() {
+	if c.Config.drainStops && n.Live() {
 		if err = c.stopByDrain(context.WithoutCancel(ctx), n, vars, h); err != nil {
 			return err
 		}
 	}
-	return c.command(ctx, cfg.restart, vars, h)
+	return c.command(ctx, c.Config.restart, vars, h)
+}
+
+// AroundReboot is Restart with a reboot in place of the restart command. If the drain has ended
+// the process and the machine then refuses to reboot, that command starts the node again.
+func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, reboot func() error) error {
+	vars, err := c.beginRestart(ctx, n, h)
+	if err != nil {
+		return err
+	}
+	if !c.Config.drainStops || !n.Live() {
+		return reboot()
+	}
+	if err = c.stopByDrain(context.WithoutCancel(ctx), n, vars, h); err != nil {
+		return &api.Error{Code: api.CodeCheckFailed, Message: "its drain failed: " + exit(err)}
+	}
+	err = reboot()
+	refusal, isRefused := errors.AsType[*api.Error](err)
+	if !isRefused {
+		return err
+	}
+	outcome := "was started again"
+	if err = c.command(ctx, c.Config.restart, vars, h); err != nil {
+		outcome = "stays down: " + exit(err)
+	}
+	return &api.Error{
+		Code:    api.CodeCheckFailed,
+		Message: fmt.Sprintf("%s; node %s of cluster %s, which its drain had stopped, %s", refusal.Message, n.ID, c.Config.Name, outcome),
+	}
+}
+
+// beginRestart confirms the roll's lock, and returns the values for the commands of a restart.
+func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (map[string]string, error) {
+	cfg := c.Config
+	m, err := cfg.member(n.ID)
+	if err != nil {
+		return nil, err
+	}
+	if err = c.Holds(ctx, h); err != nil {
+		return nil, roll.NothingDone(err)
+	}
+	texts := cfg.restart.texts()
+	if cfg.drainStops {
+		texts = slices.Concat(cfg.drain.texts(), cfg.drained.texts(), texts)
+	}
+	vars, err := c.valuesFor(ctx, m, texts...)
+	if err != nil {
+		return nil, roll.NothingDone(err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stateLocked(m.id).restarted = true
+	return vars, nil
 }
 
 // stopByDrain runs the drain command, and waits until the process has ended. A failed command may

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,7 +18,7 @@ type secrets []string
 
 func (s secrets) checkNames() error {
 	for _, name := range s {
-		if !regexp.MustCompile(`^[A-Za-z_]\w*$`).MatchString(name) {
+		if !isVariableName(name) {
 			// The entry is not printed: it may be the secret itself.
 			return errors.New("has an entry that is not the name of an environment variable")
 		}

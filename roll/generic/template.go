@@ -13,8 +13,9 @@ import (
 
 // Template is a command with placeholders: an argument list, or a shell command.
 type Template struct {
-	words []string
-	shell bool
+	words     []string
+	shell     bool
+	variables []variable
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.
@@ -79,6 +80,9 @@ func substitute(match string, vars map[string]string) (string, bool) {
 
 // fill replaces the placeholders. A node's values need no quoting; see roll.CheckWord.
 func fill(text string, vars map[string]string) string {
+	if !strings.Contains(text, "{") {
+		return text
+	}
 	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
 		out, _ := substitute(match, vars)
 		return out

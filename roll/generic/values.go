@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 
@@ -21,10 +22,11 @@ var errName = errors.New("is not a valid placeholder name: want lower-case lette
 
 // member is a node of the configuration.
 type member struct {
-	id    string
-	zone  string
-	group string
-	vars  map[string]string // its keys, and the cluster's values
+	id     string
+	zone   string
+	group  string
+	vars   map[string]string // its keys, and the cluster's values
+	served []*url.URL        // the addresses of its certificates
 }
 
 // texts reads a table of placeholders at a key.

@@ -1,0 +1,113 @@
+package probed
+
+import (
+	"strconv"
+	"time"
+)
+
+// State is the condition of a node. The first four are also states of tidal's own nodes.
+type State string
+
+// These are the states. Only the screen of top has Stale, Asking and Restarting.
+const (
+	Serving    State = "serving"
+	NotReady   State = "not-ready"
+	Down       State = "down"       // The probe incarnation fails.
+	Stale      State = "stale"      // The next answer is overdue.
+	Unknown    State = "unknown"    // The probe incarnation or ready cannot run.
+	Asking     State = "asking"     // The first answer has not come yet.
+	Restarting State = "restarting" // A running roll has taken it out of service.
+)
+
+// Probe names a probe by its key in the recipe.
+type Probe string
+
+// These are the probes that a look at a node runs.
+const (
+	Incarnation Probe = "incarnation"
+	Ready       Probe = "ready"
+	Version     Probe = "version"
+	Group       Probe = "group"
+	Leader      Probe = "leader"
+	Lag         Probe = "lag"
+	Safe        Probe = "safe"
+	Certificate Probe = "tls.served"
+)
+
+// Cluster is the state of all nodes at one moment.
+type Cluster struct {
+	Name    string    `json:"cluster"`
+	Time    time.Time `json:"time"`
+	Quorum  int       `json:"quorum"`
+	LagUnit string    `json:"lag_unit,omitempty"` // It is empty if the recipe has no probe lag.
+	Nodes   []Node    `json:"nodes"`
+}
+
+// Node is what the probes have last said about one node.
+//
+// A value can be missing for two reasons. If its probe should have given it, Unknown has the cause,
+// and people see "?". If the recipe has no such probe, or the node is down, they see "-". All texts
+// come from other programs, so they must be escaped for a terminal.
+type Node struct {
+	Node        string     `json:"node"`
+	State       State      `json:"state"`
+	Why         string     `json:"why,omitempty"`
+	Reachable   bool       `json:"reachable"`
+	Address     string     `json:"address"`
+	Zone        string     `json:"zone,omitempty"`
+	Group       string     `json:"group,omitempty"`
+	Role        string     `json:"role,omitempty"`
+	Version     string     `json:"version,omitempty"`
+	Incarnation string     `json:"incarnation,omitempty"`
+	Lag         *float64   `json:"lag,omitempty"`
+	Expires     *time.Time `json:"certificate_expires,omitempty"`
+	// MayStop is nil if the answer is unknown. WhyNotStop explains both nil and false.
+	MayStop    *bool            `json:"may_stop"`
+	WhyNotStop string           `json:"why_not_stop,omitempty"`
+	Unknown    map[Probe]string `json:"unknown,omitempty"`
+
+	ExpiresSoon bool          `json:"-"`
+	Unsafe      bool          `json:"-"` // The probe safe is the one that forbids the stop.
+	Age         time.Duration `json:"-"` // It is the time since the answer that State comes from.
+}
+
+// Serving counts the nodes that are ready.
+func (c *Cluster) Serving() int {
+	count := 0
+	for i := range c.Nodes {
+		if c.Nodes[i].State == Serving {
+			count++
+		}
+	}
+	return count
+}
+
+// Cell returns the text of a probe's value for a table: the value, "?" or "-".
+func (n *Node) Cell(probe Probe, value string) string {
+	switch {
+	case n.Unknown[probe] != "" || (value == "" && n.State == Unknown):
+		return "?"
+	case value == "":
+		return "-"
+	}
+	return value
+}
+
+// LagText returns the exact lag with its unit, such as "12 entries", or "" if there is none.
+func (n *Node) LagText(unit string) string {
+	if n.Lag == nil {
+		return ""
+	}
+	return strconv.FormatFloat(*n.Lag, 'f', -1, 64) + " " + unit
+}
+
+// StopText says whether the node may stop now, with the reason unless it may.
+func (n *Node) StopText() string {
+	switch {
+	case n.MayStop == nil:
+		return "? " + n.WhyNotStop
+	case *n.MayStop:
+		return "yes"
+	}
+	return "no: " + n.WhyNotStop
+}

@@ -1,0 +1,43 @@
+package generic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"strconv"
+)
+
+// lag reads the probe lag, which is a table with the further key unit.
+func (p *problems) lag(c *Config, setting any) {
+	if setting == nil {
+		return
+	}
+	table, _ := setting.(map[string]any)
+	c.lagUnit, _ = table["unit"].(string)
+	if !regexp.MustCompile(`^\pL{1,16}$`).MatchString(c.lagUnit) {
+		p.add("lag", errors.New(`needs a unit of one word, as in lag = { url = "…", jq = ".lag", unit = "bytes" }`))
+		return
+	}
+	table = maps.Clone(table)
+	delete(table, "unit")
+	c.lag = p.probe("lag", c, table, nil)
+}
+
+// probeLag returns a node's lag, or NaN if the probe answers "-" because the node has none.
+func (c *Cluster) probeLag(ctx context.Context, m *member) (float64, error) {
+	text, err := c.prober(ctx, m.vars)(c.Config.lag)
+	if err != nil {
+		return 0, err
+	}
+	if text == "-" {
+		return math.NaN(), nil
+	}
+	lag, err := strconv.ParseFloat(text, 64)
+	if err != nil || lag < 0 || math.IsNaN(lag) || math.IsInf(lag, 0) {
+		return 0, fmt.Errorf("its answer %.40q is not a number of 0 or more", text)
+	}
+	return lag, nil
+}

@@ -1,0 +1,198 @@
+package generic
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"tidal/node/unstable/probed"
+	"tidal/roll"
+)
+
+const (
+	// overdueAfter is the time by which a probe may be slower than its last run, before that run's
+	// answer counts as old.
+	overdueAfter = 3 * time.Second
+	// certificateMargin is the time before its end from which a certificate expires soon. For a
+	// short-lived one it is a fifth of its lifetime.
+	certificateMargin = 14 * 24 * time.Hour
+)
+
+// isOverdue reports whether the probe has been running for so long that its last answer is old.
+func (r *reading[T]) isOverdue(pause time.Duration) bool {
+	usualTime := r.answered.Sub(r.asked)
+	return r.running && !r.answered.IsZero() && time.Since(r.answered) > pause+usualTime+overdueAfter
+}
+
+func (r *reading[T]) ageText() string {
+	return fmt.Sprintf("its last answer is %s old", time.Since(r.answered).Round(time.Second))
+}
+
+// Snapshot returns the latest answers. It runs no probe.
+func (s *Survey) Snapshot() probed.Cluster {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	config := s.cluster.Config
+	view := s.viewLocked()
+	out := probed.Cluster{Name: config.Name, Time: view.At.UTC(), Quorum: config.quorum, LagUnit: config.lagUnit}
+	for i := range s.mu.nodes {
+		out.Nodes = append(out.Nodes, s.mu.nodes[i].describe(s.interval))
+	}
+	for i := range out.Nodes {
+		node := &out.Nodes[i]
+		blocking := s.blockingChecks(view, node.Node)
+		switch {
+		case isUncertain(node.State):
+			node.WhyNotStop = node.Why
+		case !node.Reachable: // It may be serving, and be unreachable only from this machine.
+			node.WhyNotStop = "no answer"
+		case len(blocking) > 0:
+			explainBlock(node, blocking[0], out.Nodes)
+		case config.safe.empty():
+			node.MayStop = new(true)
+		default:
+			s.addSafeLocked(node, &s.mu.nodes[i].safe)
+		}
+	}
+	return out
+}
+
+func isUncertain(state probed.State) bool {
+	return slices.Contains([]probed.State{probed.Asking, probed.Stale, probed.Unknown}, state)
+}
+
+// viewLocked returns the answers as a view for the checks of a roll. An old answer does not count.
+func (s *Survey) viewLocked() *roll.View {
+	view := &roll.View{Kind: roll.KindGeneric, Quorum: s.cluster.Config.quorum, At: time.Now()}
+	for i := range s.mu.nodes {
+		state := &s.mu.nodes[i].state
+		node := state.value.node
+		if state.isOverdue(s.interval) {
+			node.Silent = state.ageText()
+		}
+		view.Nodes = append(view.Nodes, node)
+	}
+	return view
+}
+
+func (s *Survey) blockingChecks(view *roll.View, id string) []roll.Check {
+	return roll.Blocked(roll.Checks(view, roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable}))
+}
+
+// explainBlock says why a check forbids a node's stop. If another node is the cause, it only names
+// that node, whose own row has the details.
+func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
+	node.WhyNotStop = check.Detail
+	if check.Name == "leader" { // Its probe cannot run, so the answer is unknown.
+		return
+	}
+	node.MayStop = new(false)
+	at := slices.IndexFunc(all, func(other probed.Node) bool { return other.Node != node.Node && other.State != probed.Serving })
+	switch {
+	case at < 0 || check.Name == "groups":
+	case isUncertain(all[at].State):
+		node.MayStop = nil
+		node.WhyNotStop = "no answer about " + all[at].Node
+	case all[at].State == probed.Down:
+		node.WhyNotStop = all[at].Node + " is down"
+	default:
+		node.WhyNotStop = all[at].Node + " is not ready"
+	}
+}
+
+func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[struct{}]) {
+	_, unanswered := errors.AsType[noAnswerError](safe.err)
+	switch {
+	case safe.asked.Before(s.mu.changed):
+		node.WhyNotStop = "asking"
+	case safe.isOverdue(max(s.interval, safeInterval)):
+		node.WhyNotStop = safe.ageText()
+	case unanswered:
+		node.WhyNotStop = safe.err.Error()
+		node.Unknown[probed.Safe] = node.WhyNotStop
+	case safe.err != nil:
+		node.MayStop = new(false)
+		node.WhyNotStop = safe.err.Error()
+		node.Unsafe = true
+	default:
+		node.MayStop = new(true)
+	}
+}
+
+// describe returns all that is known of a node, except whether it may stop.
+func (n *surveyedNode) describe(interval time.Duration) probed.Node {
+	node := &n.state.value.node
+	out := probed.Node{
+		Node:        node.ID,
+		Reachable:   node.Live(),
+		Address:     node.Address,
+		Zone:        node.Zone,
+		Group:       node.Group,
+		Version:     node.Version,
+		Incarnation: node.Incarnation,
+		Unknown:     map[probed.Probe]string{},
+	}
+	if n.state.answered.IsZero() {
+		out.State = probed.Asking
+		out.Why = "it has not answered yet"
+		return out
+	}
+	out.Age = time.Since(n.state.answered)
+	if node.Role != roll.RoleUnknown {
+		out.Role = node.Role
+	}
+	for probe, err := range n.state.value.failures {
+		silence, _ := errors.AsType[noAnswerError](err)
+		tellsTheState := probe == probed.Incarnation || probe == probed.Ready
+		if silence.cannotRun || !tellsTheState {
+			out.Unknown[probe] = err.Error()
+		}
+	}
+	out.State, out.Why = n.condition(out.Unknown, interval)
+	n.addLag(&out, interval)
+	n.addCertificate(&out)
+	return out
+}
+
+func (n *surveyedNode) condition(unknown map[probed.Probe]string, interval time.Duration) (_ probed.State, why string) {
+	answers := &n.state.value
+	switch cause := unknown[probed.Incarnation] + unknown[probed.Ready]; {
+	case cause != "":
+		return probed.Unknown, cause
+	case !answers.node.Live():
+		return probed.Down, answers.failures[probed.Incarnation].Error()
+	case n.state.isOverdue(interval):
+		return probed.Stale, n.state.ageText()
+	case answers.failures[probed.Ready] != nil:
+		return probed.NotReady, answers.failures[probed.Ready].Error()
+	case !answers.node.Ready():
+		return probed.NotReady, answers.node.Wrong[0]
+	}
+	return probed.Serving, ""
+}
+
+func (n *surveyedNode) addLag(out *probed.Node, interval time.Duration) {
+	switch {
+	case !out.Reachable || n.lag.answered.IsZero():
+	case n.lag.err != nil:
+		out.Unknown[probed.Lag] = n.lag.err.Error()
+	case n.lag.isOverdue(interval):
+		out.Unknown[probed.Lag] = n.lag.ageText()
+	case !math.IsNaN(n.lag.value):
+		out.Lag = new(n.lag.value)
+	}
+}
+
+func (n *surveyedNode) addCertificate(out *probed.Node) {
+	switch certificate := n.certificate.value; {
+	case n.certificate.answered.IsZero():
+	case certificate != nil:
+		lifetime := certificate.NotAfter.Sub(certificate.NotBefore)
+		out.Expires = &certificate.NotAfter
+		out.ExpiresSoon = time.Until(certificate.NotAfter) < min(certificateMargin, lifetime/5)
+	case out.Reachable:
+		out.Unknown[probed.Certificate] = n.certificate.err.Error()
+	}
+}

@@ -1,0 +1,189 @@
+package generic
+
+import (
+	"context"
+	"crypto/x509"
+	"slices"
+	"sync"
+	"time"
+
+	"tidal/node/unstable/probed"
+	"tidal/node/unstable/sleep"
+	"tidal/roll"
+)
+
+const (
+	scheduleInterval    = 250 * time.Millisecond
+	safeInterval        = 10 * time.Second
+	certificateInterval = time.Minute
+)
+
+// Survey looks at a cluster without changing it. It runs only probes, and never a drain or a canary.
+//
+// It asks four questions about each node: its state, its lag, its certificate, and whether it is
+// safe to stop. Each question has its own schedule, and is not asked again until it has been
+// answered. Probes therefore never pile up, and one that hangs delays no other. Snapshot returns
+// the latest answers at any time. A Survey is safe for concurrent use.
+type Survey struct {
+	cluster        *Cluster
+	interval       time.Duration
+	maxUnavailable int
+
+	mu struct {
+		sync.Mutex
+		nodes []surveyedNode
+		// changed is the last change of any node's readiness, role or incarnation. It voids the
+		// earlier answers of the probe safe.
+		changed time.Time
+	}
+}
+
+type surveyedNode struct {
+	member      *member
+	state       reading[nodeAnswers]
+	lag         reading[float64]
+	certificate reading[*x509.Certificate]
+	safe        reading[struct{}]
+}
+
+// reading is the latest answer to one question.
+type reading[T any] struct {
+	value    T
+	err      error
+	asked    time.Time // When the probe began that gave this answer.
+	answered time.Time // It is zero until the first answer.
+	running  bool
+}
+
+func (r *reading[T]) isDue(interval time.Duration) bool {
+	return !r.running && time.Since(r.answered) >= interval
+}
+
+// refreshLocked runs a probe in the background, and stores its answer under the lock.
+func (r *reading[T]) refreshLocked(tasks *sync.WaitGroup, lock sync.Locker, probe func() (T, error)) {
+	r.running = true
+	tasks.Go(func() {
+		asked := time.Now()
+		value, err := probe()
+		lock.Lock()
+		defer lock.Unlock()
+		*r = reading[T]{value: value, err: err, asked: asked, answered: time.Now()}
+	})
+}
+
+// Survey returns a survey that has asked nothing yet. Its Run pauses for the interval between two
+// looks at a node. maxUnavailable is the number of nodes that may be down at once.
+func (c *Cluster) Survey(interval time.Duration, maxUnavailable int) *Survey {
+	s := &Survey{cluster: c, interval: interval, maxUnavailable: maxUnavailable}
+	for i := range c.Config.members {
+		n := surveyedNode{member: &c.Config.members[i]}
+		n.state.value.node = roll.Node{ID: n.member.id, Address: n.member.vars["host"]}
+		s.mu.nodes = append(s.mu.nodes, n)
+	}
+	return s
+}
+
+// Run keeps the answers current until ctx ends, and then waits for the probes to be killed.
+func (s *Survey) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	for ctx.Err() == nil {
+		s.beginStates(ctx, &tasks, s.interval, nil)
+		s.beginDetails(ctx, &tasks)
+		sleep.For(ctx, min(s.interval, scheduleInterval))
+	}
+}
+
+// AskStates probes the readiness, role and version of some nodes once, or of all if ids is empty.
+func (s *Survey) AskStates(ctx context.Context, ids []string) {
+	var tasks sync.WaitGroup
+	s.beginStates(ctx, &tasks, 0, ids)
+	tasks.Wait()
+}
+
+// AskAll asks every question once.
+func (s *Survey) AskAll(ctx context.Context) {
+	s.AskStates(ctx, nil)
+	var tasks sync.WaitGroup
+	s.beginDetails(ctx, &tasks)
+	tasks.Wait()
+}
+
+func (s *Survey) beginStates(ctx context.Context, tasks *sync.WaitGroup, interval time.Duration, ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.mu.nodes {
+		n := &s.mu.nodes[i]
+		isWanted := len(ids) == 0 || slices.Contains(ids, n.member.id)
+		if isWanted && n.state.isDue(interval) {
+			n.state.refreshLocked(tasks, &s.mu, func() (nodeAnswers, error) { return s.probeState(ctx, n), nil })
+		}
+	}
+}
+
+// probeState probes a node, and discards the other answers that its new state has outdated.
+func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
+	answers := s.cluster.probeNode(ctx, n.member)
+	s.cluster.remember(answers.node)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := &n.state.value.node
+	now := &answers.node
+	hasRestarted := now.Incarnation != before.Incarnation
+	if hasRestarted {
+		n.lag.answered = time.Time{}
+		n.certificate.answered = time.Time{}
+	}
+	if hasRestarted || now.Ready() != before.Ready() || now.Role != before.Role {
+		s.mu.changed = time.Now()
+	}
+	return answers
+}
+
+// beginDetails asks the questions that are due, other than the state.
+func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.cluster
+	view := s.viewLocked()
+	for i := range s.mu.nodes {
+		n := &s.mu.nodes[i]
+		// An expired certificate makes a node look down, so such a node is asked too.
+		mayServeCertificate := len(n.member.served) > 0 && !n.state.answered.IsZero() && !n.hangs(c.Config)
+		if mayServeCertificate && n.certificate.isDue(n.certificatePause()) {
+			n.certificate.refreshLocked(tasks, &s.mu, func() (*x509.Certificate, error) { return c.firstToExpire(ctx, n.member) })
+		}
+		if !n.state.value.node.Live() {
+			continue
+		}
+		if !c.Config.lag.empty() && n.lag.isDue(s.interval) {
+			n.lag.refreshLocked(tasks, &s.mu, func() (float64, error) { return c.probeLag(ctx, n.member) })
+		}
+		// As in a roll, the system is asked only once all other checks pass.
+		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {
+			n.safe.refreshLocked(tasks, &s.mu, func() (struct{}, error) { return struct{}{}, c.probeWithPeer(ctx, c.Config.safe, n.member) })
+		}
+	}
+}
+
+func (s *Survey) safeIsDueLocked(n *surveyedNode) bool {
+	pause := max(s.interval, safeInterval)
+	if n.safe.asked.Before(s.mu.changed) {
+		pause = s.interval
+	}
+	return !s.cluster.Config.safe.empty() && n.safe.isDue(pause)
+}
+
+// hangs reports whether the node has let its probe time out. A further question would only double
+// the wait.
+func (n *surveyedNode) hangs(c *Config) bool {
+	isDown := n.state.value.failures[probed.Incarnation] != nil
+	return isDown && n.state.answered.Sub(n.state.asked) >= c.probeLimit
+}
+
+func (n *surveyedNode) certificatePause() time.Duration {
+	if n.certificate.err != nil {
+		return safeInterval
+	}
+	return certificateInterval
+}

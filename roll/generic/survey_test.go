@@ -1,0 +1,105 @@
+package generic_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/node/unstable/probed"
+	"tidal/node/unstable/sleep"
+	"tidal/roll/generic"
+)
+
+// hangingPages answers every request with a number, except that node c can hang.
+type hangingPages struct {
+	hangs   atomic.Bool
+	hanging atomic.Int32
+}
+
+func (p *hangingPages) RoundTrip(r *http.Request) (*http.Response, error) {
+	if p.hangs.Load() && r.URL.Host == "c" {
+		p.hanging.Add(1)
+		defer p.hanging.Add(-1)
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader("7"))}, nil
+}
+
+func surveyOf(t *testing.T, s *generic.Settings, transport http.RoundTripper) *generic.Survey {
+	t.Helper()
+	s.Nodes = map[string]map[string]any{"a": {}, "b": {}, "c": {}}
+	s.Restart = "false"
+	s.ProbeLimit = "1m"
+	config, err := generic.Read("db", s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster := &generic.Cluster{Config: config, HTTP: &http.Client{Transport: transport}}
+	return cluster.Survey(2*time.Second, 1)
+}
+
+func TestSurveyOfAHangingNodePilesNothingUpAndDelaysNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const page = "http://{node}/"
+		pages := &hangingPages{}
+		survey := surveyOf(t, &generic.Settings{Ready: page, Incarnation: page, Safe: page, Lag: map[string]any{"url": page, "unit": "s"}}, pages)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go survey.Run(ctx)
+		expectAfter := func(wait time.Duration, stateOfC probed.State, stopOfA string) {
+			t.Helper()
+			sleep.For(ctx, wait)
+			nodes := survey.Snapshot().Nodes
+			if a := nodes[0]; a.State != probed.Serving || a.Age > 3*time.Second || a.LagText("s") != "7 s" || a.StopText() != stopOfA {
+				t.Errorf("node a is %+v, want %q", a, stopOfA)
+			}
+			if c := nodes[2]; c.State != stateOfC || (c.Lag != nil) != (stateOfC == probed.Serving) || pages.hanging.Load() > 3 {
+				t.Errorf("node c has %d open requests, and is %+v, want %s", pages.hanging.Load(), c, stateOfC)
+			}
+		}
+		expectAfter(time.Second, probed.Serving, "yes")
+		pages.hangs.Store(true)
+		expectAfter(30*time.Second, probed.Stale, "? no answer about c")
+		expectAfter(time.Minute, probed.Down, "no: c is down")
+		pages.hangs.Store(false)
+		expectAfter(time.Minute, probed.Serving, "yes")
+	})
+}
+
+func TestSurveyKeepsLittleOfHugeAnswersAndNoSecret(t *testing.T) {
+	t.Setenv("DB_PASSWORD", "swordfish-"+strings.Repeat("x", 60))
+	const flood = "head -c 3000000 /dev/zero"
+	survey := surveyOf(t, &generic.Settings{
+		Secrets:     []string{"DB_PASSWORD"},
+		Incarnation: "echo 1",
+		Ready:       flood + "; exit 1",
+		Version:     flood,
+		Leader:      map[string]any{"command": `echo "\"$DB_PASSWORD\""`, "jq": ".leads"},
+		Lag:         map[string]any{"command": "yes 1 | head -c 3000000", "jq": ".", "unit": "s"},
+	}, nil)
+	survey.AskAll(t.Context())
+	n := survey.Snapshot().Nodes[0]
+	if n.State != probed.NotReady || len(n.Why)+len(n.Version) > 1100 || !strings.Contains(n.Unknown[probed.Lag], "too much") {
+		t.Errorf("%s, with %d and %d bytes; unknown: %q", n.State, len(n.Why), len(n.Version), n.Unknown)
+	}
+	if cause := n.Unknown[probed.Leader]; cause == "" || strings.Contains(cause, "swordfish") {
+		t.Errorf("the probe leader fails with %q", cause)
+	}
+}
+
+func TestSurveyReadsACertificateThatTheProbesRefuse(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	survey := surveyOf(t, &generic.Settings{Ready: server.URL, Incarnation: server.URL}, &http.Transport{})
+	survey.AskAll(t.Context())
+	if n := survey.Snapshot().Nodes[0]; n.State != probed.Down || n.Expires == nil || !n.Expires.Equal(server.Certificate().NotAfter) {
+		t.Errorf("%+v", n)
+	}
+}

@@ -1,0 +1,207 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+)
+
+// A reboot also stops the nodes that other clusters have on the machine. Such a cluster is a
+// neighbour, and its node on the machine in hand is a companion.
+//
+// Each neighbour has a Runner and a roll in its own journal. That roll holds the neighbour's lock,
+// runs its canary and records its drains, so a resume or an abort finds them. It takes no step of
+// its own: the main runner leads each companion through the usual steps, beside its own node.
+
+// SharedHost says that the machine of one of a plan's nodes also runs a node of another cluster.
+type SharedHost struct {
+	Node      string `json:"node"`
+	Cluster   string `json:"cluster"` // The name of the other cluster's context.
+	OtherNode string `json:"other_node"`
+}
+
+// MainRoll identifies the roll that a neighbour's roll is a part of.
+type MainRoll struct {
+	Cluster string `json:"cluster"`
+	Roll    uint64 `json:"roll"`
+	// Began tells apart the rolls of two operators whose journals are separate files.
+	Began time.Time `json:"began"`
+}
+
+type companion struct {
+	SharedHost
+
+	runner *Runner
+	node   Node // As it was when it passed its checks.
+}
+
+func (r *Runner) companionsOf(id string) []*companion {
+	var companions []*companion
+	for _, shared := range r.Plan.SharedHosts {
+		if shared.Node == id {
+			companions = append(companions, &companion{SharedHost: shared, runner: r.Neighbours[shared.Cluster]})
+		}
+	}
+	return companions
+}
+
+// forEach takes a step for each companion, and returns the first failure as one of the main roll.
+func forEach(companions []*companion, step func(*companion) error) error {
+	for _, c := range companions {
+		if err := step(c); err != nil {
+			return c.runner.main.neighbourError(c.Cluster, err)
+		}
+	}
+	return nil
+}
+
+// neighbourError names the neighbour in one of its errors. The loss of a neighbour's lock only
+// pauses the main roll, which still has its own.
+func (r *Runner) neighbourError(cluster string, err error) error {
+	if errors.Is(err, ErrTaken) {
+		return &TroubleError{Why: lostLockText(cluster)}
+	}
+	if retry, ok := errors.AsType[*retryError](err); ok {
+		return &retryError{"its machine's node of cluster " + cluster + ": " + retry.why}
+	}
+	trouble, ok := errors.AsType[*TroubleError](err)
+	if !ok {
+		return err
+	}
+	out := &TroubleError{Why: "cluster " + cluster + ": " + trouble.Why, Hint: trouble.Hint, requested: trouble.requested}
+	for _, shared := range r.Plan.SharedHosts {
+		if shared.Cluster == cluster && shared.OtherNode == trouble.Node {
+			out.Node = shared.Node
+		}
+	}
+	return out
+}
+
+func lostLockText(cluster string) string { return "the lock of cluster " + cluster + " was taken away" }
+
+// rollWithNeighbours rolls all nodes while the rolls of the named neighbours run. Those rolls end
+// as the main roll does: they are done, paused or aborted.
+func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return r.withCanary(ctx, r.rollAll)
+	}
+	name := names[0]
+	neighbour := r.Neighbours[name]
+	neighbour.main = r
+	var mainErr error
+	_, err := neighbour.run(ctx, func(locked context.Context) error {
+		defer context.AfterFunc(locked, func() { r.requestStop(api.RollAskPause, lostLockText(name)) })()
+		return neighbour.withCanary(locked, func(context.Context) error {
+			if unknown := neighbour.acceptKnownRestarts(locked); unknown != nil {
+				return neighbour.giveUp(locked, unknown)
+			}
+			mainErr = r.rollWithNeighbours(ctx, names[1:])
+			return neighbour.followMainRoll(locked, name, mainErr)
+		})
+	})
+	if mainErr != nil && !errors.Is(mainErr, ErrAborted) {
+		return mainErr
+	}
+	if untold, ok := errors.AsType[*UntoldError](err); ok { // The pause lets a resume release that lock.
+		err = &TroubleError{Why: untold.Error()}
+	}
+	return r.neighbourError(name, err)
+}
+
+// followMainRoll ends a neighbour's work, and returns the result of its roll.
+func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error) error {
+	switch {
+	case mainErr == nil:
+		return r.watchFinished(ctx, 0)
+	case errors.Is(mainErr, ErrTaken): // The new operator takes this roll over too.
+		return mainErr
+	case errors.Is(mainErr, ErrAborted):
+		r.mu.Lock()
+		r.mu.ask = api.RollAskAbort
+		r.mu.Unlock()
+		return r.giveUp(ctx, errStopRequested)
+	}
+	pause := &TroubleError{Why: fmt.Sprintf("roll %d of cluster %s has paused: %v", r.main.Roll.ID, r.main.Plan.Cluster, mainErr)}
+	if trouble, ok := errors.AsType[*TroubleError](mainErr); ok {
+		pause.requested = trouble.requested
+		for _, c := range r.main.companionsOf(trouble.Node) {
+			if c.Cluster == name {
+				pause.Node = c.OtherNode
+			}
+		}
+	}
+	return r.giveUp(ctx, pause)
+}
+
+// blockedByNeighbours returns the first check of another cluster that forbids the reboot of a
+// node's machine. It is part of the node's own checks, so that all clusters agree at one moment.
+func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
+	for _, c := range r.companionsOf(id) {
+		for _, check := range c.blockingChecks(ctx) {
+			if check.Name != "refused" { // That count never falls, so the companion's own check pauses at once.
+				check.Name = c.Cluster + "/" + check.Name
+				return []Check{check}
+			}
+		}
+	}
+	return nil
+}
+
+func (c *companion) blockingChecks(ctx context.Context) []Check {
+	view, err := c.runner.Cluster.View(ctx)
+	if err != nil {
+		return []Check{{Name: "view", Level: Block, Detail: err.Error(), Hint: "see `tidal status --cluster " + c.Cluster + "`"}}
+	}
+	return c.runner.blockedNow(ctx, view, c.runner.question([]string{c.OtherNode}), c.OtherNode)
+}
+
+func (c *companion) check(ctx context.Context) (err error) {
+	c.node, err = c.runner.checkNode(ctx, c.OtherNode, []string{c.OtherNode})
+	return err
+}
+
+func (c *companion) recheck(ctx context.Context) (err error) {
+	c.node, err = c.runner.recheck(ctx, c.node, []string{c.OtherNode})
+	return err
+}
+
+func (c *companion) recordStop(ctx context.Context) error {
+	return c.runner.record(ctx, c.OtherNode, StateStop, nodeData{Before: c.node.Incarnation}, "")
+}
+
+func (c *companion) awaitRecovery(ctx context.Context) error {
+	e := c.runner.entryOf(c.OtherNode)
+	if e.state == StateDone {
+		return nil
+	}
+	return c.runner.awaitRecovery(ctx, c.OtherNode, e.data)
+}
+
+// around returns a function that takes the companion's last step, and then reboots.
+func (c *companion) around(ctx context.Context, reboot func() error) func() error {
+	return func() error {
+		reached := false
+		err := c.runner.aroundReboot(ctx, c.node, func() error {
+			if err := RenewClaim(ctx, c.runner.Cluster, c.node, c.runner.identity()); err != nil {
+				return err
+			}
+			reached = true
+			return reboot()
+		})
+		canBeRetried := api.CodeOf(err) == api.CodeClaimed || api.CodeOf(err) == api.CodeNotReady
+		if reached || canBeRetried {
+			return err
+		}
+		return &api.Error{Code: api.CodeCheckFailed, Message: fmt.Sprintf("cluster %s: %v", c.Cluster, err)}
+	}
+}
+
+func (r *Runner) aroundReboot(ctx context.Context, n Node, reboot func() error) error {
+	if r.AroundReboot == nil {
+		return reboot()
+	}
+	return r.AroundReboot(ctx, n, r.identity(), reboot)
+}

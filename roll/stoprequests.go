@@ -1,0 +1,50 @@
+package roll
+
+import (
+	"context"
+
+	"tidal/node/api"
+)
+
+// checkStop returns errStopRequested after a request to pause or abort, or the loss of the output.
+func (r *Runner) checkStop(ctx context.Context) error {
+	if r.main != nil {
+		return r.main.checkStop(ctx)
+	}
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-r.Stop:
+		r.requestStop(api.RollAskPause, "")
+	default:
+	}
+	if r.Unheard != nil {
+		if err := r.Unheard(); err != nil {
+			r.requestStop(api.RollAskPause, err.Error())
+		}
+	}
+	r.mu.Lock()
+	ask, news := r.mu.ask, r.mu.ask != r.mu.announced
+	r.mu.announced = ask
+	r.mu.Unlock()
+	if news { // announced here, since the renewal loop must not block on the terminal
+		r.emit(Event{Event: "note", Note: "asked to " + ask + ": a node that was stopped already is finished first"})
+	}
+	if ask != "" {
+		return errStopRequested
+	}
+	return nil
+}
+
+// requestStop records a request to pause or abort. why is "" for an operator's request.
+func (r *Runner) requestStop(what, why string) {
+	if r.main != nil {
+		r.main.requestStop(api.RollAskPause, "asked to "+what+" through cluster "+r.Plan.Cluster)
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.ask == "" || what == api.RollAskAbort {
+		r.mu.ask, r.mu.why = what, why
+	}
+}
