@@ -65,7 +65,10 @@ func (rd renderer) frame(head string, lines []line, st style) []line {
 	return append(out, bottom)
 }
 
-func helpLines() []string {
+func (vs *viewState) helpLines() []string {
+	if vs.o.Prober != nil {
+		return probedHelpLines()
+	}
 	return []string{
 		"1 2 3 4, tab     nodes, tables, events, rolls",
 		"5, !             only the problems; enter goes to the one under the cursor",
@@ -102,7 +105,7 @@ func helpLines() []string {
 
 // helpBox renders the help from its scroll position.
 func (rd renderer) helpBox(h int) []line {
-	all := helpLines()
+	all := rd.helpLines()
 	if rd.th.ascii {
 		for i := range all {
 			all[i] = strings.NewReplacer("●", "*", "✗", "x", "»", ">").Replace(all[i])

@@ -52,6 +52,9 @@ func (rd renderer) nodeDetail(w int) []line {
 }
 
 func (rd renderer) nodeLines(r *nodeRow, w int) []line {
+	if r.probed != nil {
+		return rd.probedLines(r, w)
+	}
 	out := []line{heading("node %s", r.id)}
 	state := fact("state", r.style, "%s %s", r.symbol, stateText(r))
 	out = append(out, state)

@@ -94,6 +94,10 @@ func (m *model) moveKey(name string) bool {
 // viewKey handles the keys for navigation and actions.
 func (m *model) viewKey(name string) tea.Cmd {
 	m.notice = notice{} // a key dismisses the notice
+	if m.o.Prober != nil && needsTidal(name) {
+		m.notify(true, "that key is only for tidal's own clusters: ? lists the keys")
+		return nil
+	}
 	switch name {
 	case "q":
 		return m.quit()
@@ -112,9 +116,9 @@ func (m *model) viewKey(name string) tea.Cmd {
 	case "6":
 		m.show(viewClients)
 	case "tab":
-		m.show((m.top() + 1) % lists)
+		m.showNext(1)
 	case "shift+tab":
-		m.show((m.top() + lists - 1) % lists)
+		m.showNext(lists - 1)
 	case "?", "h", "f1":
 		m.help, m.scroll = true, 0
 	case "esc", "backspace", "left":
@@ -196,6 +200,15 @@ func (m *model) listKey(name string) {
 
 func (m *model) show(v view) { m.view, m.back, m.detailTop = v, nil, 0 }
 
+// showNext moves through the lists by a step, and passes over those that the cluster lacks.
+func (m *model) showNext(step view) {
+	next := (m.top() + step) % lists
+	for !m.offers(next) {
+		next = (next + step) % lists
+	}
+	m.show(next)
+}
+
 func (m *model) enter(v view) {
 	m.back = append(m.back, m.view)
 	m.view, m.detailTop = v, 0
@@ -250,6 +263,9 @@ func (m *model) open() {
 
 // openTables goes to the tables that match a filter.
 func (m *model) openTables(filter string) {
+	if !m.offers(viewTables) {
+		return
+	}
 	m.tables.filter, m.tables.key, m.tables.index = filter, "", 0
 	m.enter(viewTables)
 }
@@ -283,7 +299,7 @@ func (m *model) copySelected() {
 		}
 	case viewEvents:
 		if rows := m.eventRows(); m.events.index < len(rows) {
-			m.yank("event", rows[m.events.index].String())
+			m.yank("event", eventText(&rows[m.events.index]))
 		}
 	case viewRows, viewChanges, viewRow:
 		if e, ok := m.selectedEntry(); ok {
@@ -337,7 +353,7 @@ func (m *model) typeFilter(text string) {
 	var err error
 	switch m.view {
 	case viewNodes:
-		_, err = api.ParseFilter(text, nodeColumnsSorted()[1:])
+		_, err = api.ParseFilter(text, m.nodeFields()[1:])
 	case viewTables:
 		_, err = api.ParseFilter(text, api.TableFields())
 	case viewEvents:
@@ -368,5 +384,5 @@ func (m *model) helpKey(name string) {
 	default:
 		m.help = false
 	}
-	m.scroll = max(0, min(m.scroll, len(helpLines())-1))
+	m.scroll = max(0, min(m.scroll, len(m.helpLines())-1))
 }

@@ -173,10 +173,18 @@ func (m *model) syncTables(height int) {
 	}
 }
 
+// actionLimit returns the time limit of an action. A plan for another system runs many programs.
+func (m *model) actionLimit() time.Duration {
+	if m.o.Prober != nil {
+		return 2 * time.Minute
+	}
+	return actionTimeout
+}
+
 // act returns a command that runs an action outside the event loop.
 func (m *model) act(ctx context.Context, do func(context.Context) (string, error)) tea.Cmd {
 	return func() tea.Msg {
-		limited, cancel := context.WithTimeout(ctx, actionTimeout)
+		limited, cancel := context.WithTimeout(ctx, m.actionLimit())
 		defer cancel()
 		text, err := do(limited)
 		return doneMsg{text, err}

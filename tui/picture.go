@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/probed"
 )
 
 // staleAfter is the age at which a status is shown as stale, at the default polling interval.
@@ -45,6 +46,10 @@ type Picture struct {
 	RollsAt time.Time    // arrival time of Rolls, or zero
 	Balance *api.Balance // nil unless replicas move or nodes leave
 
+	// For a cluster of another system these replace Status, which then has only the name.
+	probed         *probed.Cluster
+	probedFindings []api.Finding
+
 	content  content
 	once     bool      // it is for a script, to which even a planned absence is a loss of redundancy
 	allOwned time.Time // of the last status in which no table lacked an owner, and the metadata had a leader
@@ -68,7 +73,10 @@ func (p *Picture) clock(t time.Time, layout string) string {
 }
 
 // stale reports whether the status is missing or too old to show as current.
-func (p *Picture) stale() bool { return p.Status == nil || p.age() > staleAfter+p.statusSlack }
+// Probed nodes have their own ages.
+func (p *Picture) stale() bool {
+	return p.Status == nil || (p.probed == nil && p.age() > staleAfter+p.statusSlack)
+}
 
 // nodeRow is a row of the node list. Unknown numbers are NaN.
 type nodeRow struct {
@@ -97,6 +105,7 @@ type nodeRow struct {
 	version         string
 	incarnation     string
 	address         string
+	probed          *probed.Node // nil for a node of tidal
 	member          api.Member
 	local           Local
 	answered        bool // local is fresh and from the incarnation that holds the lease
@@ -104,6 +113,9 @@ type nodeRow struct {
 
 // nodes returns a row for each member, including unreachable ones.
 func (p *Picture) nodes(th *theme) []nodeRow {
+	if p.probed != nil {
+		return p.probedRows(th)
+	}
 	if p.Status == nil {
 		return nil
 	}
@@ -193,26 +205,34 @@ func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	if p.stale() {
 		r.state, r.why = api.MemberStale, "this is "+span(p.age())+" old"
 	}
-	switch r.state {
-	case api.MemberServing:
-		r.style, r.symbol = good, th.glyph("●", "*")
-	case api.MemberDraining:
-		r.style, r.symbol = draining, "-"
-	case api.MemberJoining, api.MemberNotReady:
-		r.style, r.symbol = joining, "+"
-	case api.MemberStale:
-		r.style, r.symbol = unsure, "?"
-	case api.MemberDown:
-		r.style, r.symbol = bad, th.glyph("✗", "x")
-	}
+	r.style, r.symbol = stateLook(th, r.state)
 	r.restarting = p.restarting(v)
 	if r.restarting {
 		r.style, r.symbol = draining, "-"
 	}
 }
 
+// stateLook returns the style and the symbol of a node's state.
+func stateLook(th *theme, state api.MemberState) (style, string) {
+	switch state {
+	case api.MemberServing:
+		return good, th.glyph("●", "*")
+	case api.MemberDraining, api.MemberState(probed.Restarting):
+		return draining, "-"
+	case api.MemberJoining, api.MemberNotReady:
+		return joining, "+"
+	case api.MemberDown:
+		return bad, th.glyph("✗", "x")
+	default:
+		return unsure, "?"
+	}
+}
+
 // problems returns the cluster's problems, the worst first.
 func (p *Picture) problems() []api.Finding {
+	if p.probed != nil {
+		return p.probedFindings
+	}
 	if p.Status == nil && p.Tries == 0 {
 		return nil
 	}
@@ -263,7 +283,7 @@ func (r *nodeRow) field(name string) api.Field {
 	switch name {
 	case "state":
 		return api.NoNumber(string(r.state))
-	case "meta":
+	case "meta", "role":
 		return api.NoNumber(r.meta)
 	case "zone":
 		return api.NoNumber(r.zone)
@@ -313,7 +333,11 @@ func (r *nodeRow) number(name string) float64 {
 	return math.NaN()
 }
 
-func nodeColumnsSorted() []string {
+// nodeFields returns the fields by which nodes can be sorted and filtered.
+func (vs *viewState) nodeFields() []string {
+	if vs.o.Prober != nil {
+		return []string{"name", "state", "role", "version", "lag", "cert"}
+	}
 	return []string{
 		"name", "state", "lease", "lag", "owned", "held", "meta", "requests", "p99", "refused", "cpu", "memory", "sync", "rtt", "connections",
 		"disk", "cert", "up", "zone", "version", "incarnation", "address",
@@ -322,8 +346,7 @@ func nodeColumnsSorted() []string {
 
 // sortNodes filters and sorts rows. Unknown values come last, and ties are ordered by name. It fails on an invalid
 // filter or order.
-func sortNodes(rows []nodeRow, by, filter string) ([]nodeRow, error) {
-	names := nodeColumnsSorted()
+func sortNodes(rows []nodeRow, names []string, by, filter string) ([]nodeRow, error) {
 	col, down, err := api.ParseSort(by, names)
 	if err != nil {
 		return rows, err
@@ -357,6 +380,7 @@ func sortNodes(rows []nodeRow, by, filter string) ([]nodeRow, error) {
 // severity orders the states of nodes; the worst is the highest.
 func severity(s api.MemberState) int {
 	return slices.Index([]api.MemberState{
-		api.MemberServing, api.MemberDraining, api.MemberJoining, api.MemberNotReady, api.MemberStale, api.MemberDown,
+		api.MemberServing, api.MemberState(probed.Asking), api.MemberState(probed.Restarting), api.MemberDraining, api.MemberJoining,
+		api.MemberNotReady, api.MemberStale, api.MemberState(probed.Unknown), api.MemberDown,
 	}, s)
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -203,4 +204,38 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	shoot("top-light")
 	m.Update(tea.WindowSizeMsg{Width: 40, Height: 10})
 	shoot("top-light-small")
+}
+
+// This test draws the frame that TestTopSteersARollOfPatroni has saved in the folder TIDAL_FRAMES.
+func TestPictureOfPatroniIsDrawnFromItsFrame(t *testing.T) {
+	frame, err := os.ReadFile(filepath.Join(os.Getenv("TIDAL_FRAMES"), "top-patroni.ansi"))
+	if err != nil {
+		t.Fatalf("run make generate: %v", err)
+	}
+	// tmux writes only the changes of attributes, also from line to line, and svg needs them whole.
+	var now attributes
+	whole := func() string {
+		sgr := "\x1b[0"
+		if now.bold {
+			sgr += ";1"
+		}
+		if now.fg != "" {
+			sgr += ";38;5;" + now.fg
+		}
+		if now.bg != "" {
+			sgr += ";48;5;" + now.bg
+		}
+		return sgr + "m"
+	}
+	var lines []string
+	for line := range strings.SplitSeq(strings.TrimSuffix(string(frame), "\n"), "\n") {
+		start := whole()
+		lines = append(lines, start+regexp.MustCompile(`\x1b\[[\d;]*m`).ReplaceAllStringFunc(line, func(change string) string {
+			now.set(strings.Trim(change, "\x1b[m"))
+			return whole()
+		}))
+	}
+	if err = os.WriteFile("../docs/img/top-patroni.svg", []byte(svg(lines, 80, false)), 0o644); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -1,6 +1,7 @@
 package tui
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -31,6 +32,8 @@ type Roller interface {
 type RollPlan struct {
 	Nodes []string // in restart order
 	Notes []string // warnings
+	// Action completes "The nodes are", as in "rebooted". The default is "restarted in place".
+	Action string
 }
 
 // planMsg carries the result of Roller.Plan.
@@ -55,7 +58,7 @@ func (m *model) askRoll() tea.Cmd {
 		m.notify(false, "making a plan…")
 		ctx := m.o.ctx
 		return func() tea.Msg {
-			limited, cancel := progress.WithTimeout(ctx, actionTimeout)
+			limited, cancel := progress.WithTimeout(ctx, m.actionLimit())
 			defer cancel()
 			plan, err := m.o.Roller.Plan(limited)
 			return planMsg{plan, err}
@@ -93,13 +96,16 @@ func (m *model) planned(msg planMsg) {
 		return // another dialog was opened meanwhile
 	}
 	newest := m.newestRoll()
+	action := cmp.Or(msg.plan.Action, "restarted in place")
 	d := &dialog{
 		title: "roll cluster " + cut(clean(m.p.Status.Cluster), 40), verb: "roll", want: clean(m.p.Status.Cluster), cancelled: "nothing was rolled", pending: "beginning the roll…",
 		text: []string{
-			"id " + m.p.Status.ClusterID.String(),
-			fmt.Sprintf("%s are restarted in place, one after the other: %s.", counted(len(msg.plan.Nodes), "node"), clean(strings.Join(msg.plan.Nodes, ", "))),
+			fmt.Sprintf("%s are %s, one after the other: %s.", counted(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
 			"It is carried out from here: leaving pauses it.",
 		},
+	}
+	if m.p.probed == nil {
+		d.text = append([]string{"id " + m.p.Status.ClusterID.String()}, d.text...)
 	}
 	for _, note := range msg.plan.Notes {
 		d.text = append(d.text, clean(note))

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/roll"
 )
 
 // plannedNode is a node in the plan of a roll.
@@ -155,6 +156,9 @@ func (rd renderer) rollSoFar(r *api.Roll) []line {
 
 // rollReport shows the report of a roll that is paused or over.
 func (rd renderer) rollReport(r *api.Roll, w int) []line {
+	if rd.p.probed != nil {
+		return canaryReport(r)
+	}
 	var report struct {
 		rollFigures
 
@@ -187,6 +191,31 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 			l.add(unsure, "  %s", part)
 			out = append(out, l)
 		}
+	}
+	return out
+}
+
+// canaryReport shows the report of another system's roll, in which only the canary counts requests.
+func canaryReport(r *api.Roll) []line {
+	report, _ := roll.ReportOf(r) // A report that cannot be read is not shown.
+	if report == nil {
+		return nil
+	}
+	if report.Canary == nil {
+		return []line{{}, fact("clients", unsure, "not measured: there was no canary")}
+	}
+	out := []line{{}, fact("CANARY", faint, "%8s %8s %12s", "ATTEMPTS", "FAILED", "LONGEST GAP")}
+	add := func(name string, phase roll.CanaryPhase) {
+		l := fact(name, plain, "%8d", phase.Attempts)
+		l.add(refusedStyle(phase.Failed), " %8d", phase.Failed)
+		l.add(plain, " %12s", secondsText(float64(phase.GapMS)/1000))
+		out = append(out, l)
+	}
+	add("before", report.Canary.Before)
+	add("during", report.Canary.During)
+	add("after", report.Canary.After)
+	if report.Canary.Unknown != "" {
+		out = append(out, fact("not counted", unsure, "%s", clean(report.Canary.Unknown)))
 	}
 	return out
 }

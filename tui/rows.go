@@ -43,9 +43,12 @@ func lagBesideLease[T column | cell](all []T) []T {
 	return slices.Insert(all[:last], afterLease, all[last])
 }
 
-// nodeList renders the list of nodes.
-func (rd renderer) nodeList(w, h int, fill bool) []string {
-	cols, rows := lagBesideLease(nodeColumns()), rd.nodeRows()
+// nodeLayout returns the columns of the list of nodes, and a function that gives a row's cells.
+func (rd renderer) nodeLayout(rows []nodeRow, w int) ([]column, func(*nodeRow) []cell) {
+	if rd.p.probed != nil {
+		return rd.probedColumns(rows, w), rd.probedCells
+	}
+	cols := lagBesideLease(nodeColumns())
 	if versions := rd.versions(); len(versions) > 1 { // an upgrade is under way
 		c := &cols[slices.IndexFunc(cols, func(c column) bool { return c.id == "version" })]
 		c.rank, c.width = 1, len(c.title)
@@ -53,13 +56,20 @@ func (rd renderer) nodeList(w, h int, fill bool) []string {
 			c.width = min(max(c.width, width(v)), 24)
 		}
 	}
+	return cols, func(r *nodeRow) []cell { return lagBesideLease(nodeCells(r)) }
+}
+
+// nodeList renders the list of nodes.
+func (rd renderer) nodeList(w, h int, fill bool) []string {
+	rows := rd.nodeRows()
+	cols, cellsOfRow := rd.nodeLayout(rows, w)
 	chosen, widths := choose(cols, w, rd.nameWidth(rows))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.nodes.sort), w, fill)}
 	if len(rows) == 0 {
 		return append(out, rd.empty(w, "no node matches the filter; esc clears it"))
 	}
 	for i := rd.nodes.top; i < min(len(rows), rd.nodes.top+h-1); i++ {
-		l := rd.th.row(cols, lagBesideLease(nodeCells(&rows[i])), chosen, widths, i == rd.nodes.index)
+		l := rd.th.row(cols, cellsOfRow(&rows[i]), chosen, widths, i == rd.nodes.index)
 		out = append(out, rd.th.draw(l, w, fill))
 	}
 	for _, l := range rd.latest(h - len(out)) {
@@ -172,6 +182,9 @@ func nameStyle(r *nodeRow) style {
 func stateText(r *nodeRow) string {
 	if r.restarting {
 		return "restarting"
+	}
+	if r.state == api.MemberStale && r.probed != nil {
+		return "stale " + span(r.probed.Age)
 	}
 	if r.state == api.MemberStale && r.member.Silent != nil && !strings.HasPrefix(r.why, "this is") {
 		return "stale " + span(time.Duration(*r.member.Silent)*time.Millisecond)

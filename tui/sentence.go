@@ -13,7 +13,7 @@ import (
 func sentence(e *api.Event) string {
 	purpose := purposeOf(e)
 	if purpose == "" {
-		return clean(e.String())
+		return clean(eventText(e))
 	}
 	text := cmp.Or(e.Client, "a client") + " asked to " + purpose
 	if e.Why != "" {
@@ -23,6 +23,13 @@ func sentence(e *api.Event) string {
 		text += fmt.Sprintf(" (%d times)", e.Count)
 	}
 	return clean(text)
+}
+
+func eventText(e *api.Event) string {
+	if e.Kind == eventProbe {
+		return e.Why
+	}
+	return e.String()
 }
 
 // purposeOf returns what an administrative request asks for, or "".

@@ -136,7 +136,7 @@ func (vs *viewState) tableKey(i int) string {
 
 // nodeRows returns the rows of the list of nodes, filtered and sorted.
 func (vs *viewState) nodeRows() []nodeRow {
-	rows, err := sortNodes(vs.p.nodes(&vs.th), vs.nodes.sort, vs.nodes.filter)
+	rows, err := sortNodes(vs.p.nodes(&vs.th), vs.nodeFields(), vs.nodes.sort, vs.nodes.filter)
 	if err != nil {
 		vs.nodes.filter = "" // cannot happen: typeFilter validated it
 	}
@@ -251,7 +251,7 @@ func (vs *viewState) page() int {
 func (vs *viewState) sortable() []string {
 	switch vs.view {
 	case viewNodes:
-		return nodeColumnsSorted()
+		return vs.nodeFields()
 	case viewTables:
 		return api.TableColumns()
 	case viewClients:

@@ -14,6 +14,7 @@ import (
 // Options configure the screen.
 type Options struct {
 	Source   Source
+	Prober   Prober      // replaces Source for a cluster of another system
 	Journal  Journal     // nil: rolls are not shown
 	Roller   Roller      // nil: no roll can be started
 	Stops    StopChecker // nil: the dialog of a drain does not check the quorums
@@ -72,9 +73,13 @@ func Run(ctx context.Context, o Options) error {
 		tea.WithContext(ctx), tea.WithInput(o.In), tea.WithOutput(out), tea.WithAltScreen(), tea.WithFPS(framesPerSecond),
 		tea.WithoutSignalHandler(), tea.WithoutCatchPanics()) // signals end ctx
 	f.changed = func() { program.Send(newMsg{}) }
-	f.run(ctx)
-	f.tasks.Go(func() { f.pollMoves(ctx) })
-	f.tasks.Go(func() { f.followFocus(ctx) })
+	if o.Prober != nil {
+		f.runProbes(ctx, o.Prober)
+	} else {
+		f.run(ctx)
+		f.tasks.Go(func() { f.pollMoves(ctx) })
+		f.tasks.Go(func() { f.followFocus(ctx) })
+	}
 	if o.Journal != nil {
 		f.tasks.Go(func() { f.pollRolls(ctx, o.Journal) })
 	}

@@ -34,7 +34,7 @@ func (vs *viewState) layout() layout {
 	}
 	if n := len(vs.p.problems()); n > 0 && vs.view != viewProblems {
 		room := 1 + vs.h/manyProblems
-		if vs.view == viewNodes && vs.p.Status != nil { // what is under way matters more than the last events
+		if vs.view == viewNodes && vs.p.Status != nil && vs.p.probed == nil { // what is under way matters more than the last events
 			room = max(room, (vs.h-len(vs.p.Status.Members))/3)
 		}
 		l.problems = min(n, room)
@@ -129,6 +129,8 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
+	case rd.p.isAsking():
+		return strong, "asking"
 	case hasKind(problems, finding.RollPaused, finding.RollAbandoned):
 		return moving, "paused"
 	case rd.p.rolling():
@@ -184,7 +186,9 @@ func (rd renderer) headAge() (front, via, tail line) {
 	if rd.p.stale() || rd.frozen {
 		front.add(alarm, "%s ", rd.ageText())
 	}
-	via.add(faint, " via %s", clean(rd.p.Status.Node))
+	if rd.p.probed == nil {
+		via.add(faint, " via %s", clean(rd.p.Status.Node))
+	}
 	tail.add(plain, " %s", rd.ageText())
 	if rd.w >= clockWidth {
 		tail.add(faint, "  %s ", rd.p.Now.Format("15:04:05 MST"))
@@ -282,6 +286,9 @@ func (rd renderer) tabs() line {
 func (rd renderer) tabBar(named bool) line {
 	var l line
 	for i, name := range []string{"nodes", "tables", "events", "rolls", "problems", "clients"} {
+		if !rd.offers(view(i)) {
+			continue
+		}
 		l.add(faint, " %d", i+1)
 		if rd.top() == view(i) {
 			l.add(title, " %s ", name)
@@ -393,6 +400,9 @@ func (rd renderer) footerKeys() []string {
 	}
 	if rd.view != viewProblems && len(rd.p.problems()) > 0 {
 		keys = append([]string{"! problems"}, keys...)
+	}
+	if rd.o.Prober != nil {
+		keys = slices.DeleteFunc(keys, needsTidal)
 	}
 	if rd.o.ReadOnly {
 		keys = withoutActions(keys)

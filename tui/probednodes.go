@@ -1,0 +1,183 @@
+package tui
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/unstable/probed"
+)
+
+// This file has what the list and the details of nodes show for a cluster of another system.
+
+func (p *Picture) probedRows(th *theme) []nodeRow {
+	rows := make([]nodeRow, len(p.probed.Nodes))
+	for i := range rows {
+		n := &p.probed.Nodes[i]
+		row := nodeRow{
+			probed:      n,
+			id:          clean(n.Node),
+			state:       api.MemberState(n.State),
+			why:         clean(n.Why),
+			meta:        clean(n.Role),
+			version:     clean(n.Version),
+			zone:        clean(n.Zone),
+			address:     clean(n.Address),
+			incarnation: clean(n.Incarnation),
+			lag:         orNaN(n.Lag),
+			cert:        math.NaN(),
+		}
+		if n.Expires != nil {
+			row.cert = n.Expires.Sub(p.Now).Seconds()
+		}
+		row.style, row.symbol = stateLook(th, row.state)
+		rows[i] = row
+	}
+	return rows
+}
+
+// isAsking reports whether some node of another system has not answered for the first time yet.
+func (p *Picture) isAsking() bool {
+	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking })
+}
+
+// probedColumns returns the columns for w cells. The reason against a stop gets the spare room.
+func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
+	const leastStopWidth, mostCellWidth = 8, 16
+	cols := []column{
+		{id: "name", title: "NODE", width: rd.nameWidth(rows)},
+		{id: "state", title: "STATE", width: 12},
+		{id: "role", title: "ROLE", width: 8, rank: 1},
+		{id: "version", title: "VERSION", width: 7, rank: 3},
+		{id: "lag", title: "LAG", width: 6, right: true, rank: 2},
+		{id: "cert", title: "CERT", width: 5, right: true, rank: 4},
+		{title: "MAY STOP", width: leastStopWidth},
+	}
+	for i := range rows {
+		for k, c := range rd.probedCells(&rows[i])[:len(cols)-1] {
+			cols[k].width = max(cols[k].width, min(width(c.text), mostCellWidth))
+		}
+	}
+	_, widths := choose(cols, w, cols[0].width)
+	cols[len(cols)-1].width += max(0, w-gutter-tableWidth(widths))
+	return cols
+}
+
+func (rd renderer) probedCells(r *nodeRow) []cell {
+	n := r.probed
+	value := func(probe probed.Probe, text string, st style) cell {
+		if n.Unknown[probe] != "" {
+			st = moving
+		} else if r.style == unsure || r.style == bad {
+			st = faint
+		}
+		return cell{n.Cell(probe, text), st}
+	}
+	roleStyle := plain
+	if r.meta == "leader" {
+		roleStyle = accent
+	}
+	cert := value(probed.Certificate, secondsText(r.cert), plain)
+	if r.cert <= 0 {
+		cert = cell{"over", bad}
+	} else if n.ExpiresSoon {
+		cert.style = moving
+	}
+	return []cell{
+		{r.id, nameStyle(r)},
+		{r.symbol + " " + stateText(r), r.style},
+		value(probed.Leader, r.meta, roleStyle),
+		value(probed.Version, r.version, plain),
+		value(probed.Lag, shortLag(r.lag, rd.p.probed.LagUnit), plain),
+		cert,
+		{clean(n.StopText()), stopStyle(n)},
+	}
+}
+
+func shortLag(lag float64, unit string) string {
+	switch {
+	case math.IsNaN(lag):
+		return ""
+	case unit == "bytes":
+		return bytesText(lag)
+	}
+	return amount(lag) + " " + clean(unit)
+}
+
+func stopStyle(n *probed.Node) style {
+	switch {
+	case n.MayStop == nil:
+		return unsure
+	case *n.MayStop:
+		return good
+	}
+	return draining
+}
+
+// probedLines renders the details of a node, with the whole reasons that its row cuts off.
+func (rd renderer) probedLines(r *nodeRow, w int) []line {
+	n := r.probed
+	out := []line{heading("node %s", r.id)}
+	add := func(name string, st style, text string) {
+		for _, part := range wrap(clean(text), w-17) {
+			out = append(out, fact(name, st, "%s", part))
+			name = ""
+		}
+	}
+	add("state", r.style, r.symbol+" "+stateText(r))
+	add("", plain, n.Why)
+	add("may stop", stopStyle(n), n.StopText())
+	add("role", plain, n.Cell(probed.Leader, n.Role))
+	add("version", plain, n.Cell(probed.Version, n.Version))
+	add("lag", plain, n.Cell(probed.Lag, n.LagText(rd.p.probed.LagUnit)))
+	if n.Expires != nil {
+		add("certificate", plain, "valid until "+rd.p.clock(*n.Expires, time.DateTime))
+	}
+	add("host", plain, n.Address)
+	add("zone", plain, n.Zone)
+	add("group", plain, n.Group)
+	add("incarnation", plain, n.Incarnation)
+	if n.State != probed.Asking {
+		add("probed", faint, span(n.Age.Truncate(time.Second))+" ago")
+	}
+	if len(n.Unknown) > 0 {
+		out = append(out, line{}, heading("probes without an answer"))
+	}
+	for _, probe := range slices.Sorted(maps.Keys(n.Unknown)) {
+		add(string(probe), moving, n.Unknown[probe])
+	}
+	return out
+}
+
+// offers reports whether the cluster has a view. Another system has no tables and no clients.
+func (vs *viewState) offers(v view) bool {
+	return vs.o.Prober == nil || (v != viewTables && v != viewClients)
+}
+
+// needsTidal reports whether a key, or its hint in the footer, is only for tidal's own clusters.
+func needsTidal(hint string) bool {
+	key, _, _ := strings.Cut(hint, " ")
+	return hint == "enter its tables" || slices.Contains([]string{"2", "t", "6", "d", "u", "o"}, key)
+}
+
+func probedHelpLines() []string {
+	return []string{
+		"1 3 4 5, tab     nodes, events, rolls, problems",
+		"j k, arrows      move;  g G first and last",
+		"enter            open a node, with its whole reasons;  esc goes back",
+		"/                filter: db  role=leader  state!=serving  lag>1000",
+		"s S, r           sort by the next, the previous column; reverse",
+		"p                freeze the screen; the probes and a roll go on",
+		"y                copy the incarnation, the event or the problem",
+		"R                start a roll, pause it, resume it; it asks first",
+		"ctrl-z, q        to the background; quit",
+		"",
+		"nodes     ● serving   + not-ready   - restarting   ✗ down",
+		"          ? stale: its probe hangs   ? unknown: its probe cannot run",
+		"values    ? its probe gives no answer   - there is none",
+		"may stop  whether the checks of a roll would let it stop now",
+	}
+}
