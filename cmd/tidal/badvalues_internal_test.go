@@ -177,7 +177,8 @@ func badValues() map[string][]wrong {
 		"roll rollback --only": text, "roll rollback --skip": text, // known wrong only once the nodes have said what they ran before
 		"roll rollback --binary": each("takes no --binary", "text"), "roll rollback --upgrade-to": each("takes no --upgrade-to", "v2"), "--by-zone": text, "--allow-unavailable": text,
 		"--allow-config-change": text,
-		"--max-unavailable":     each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
+		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"), "roll init --shares-hosts": text, "roll init --append": text,
+		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
 		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,

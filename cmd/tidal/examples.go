@@ -178,6 +178,7 @@ func clusterExamples() map[string][]string {
 			"tidal roll --dry-run",
 			"tidal roll --binary ./tidal-new --pause-after 1",
 			"tidal roll --driver exec --command patch-ssh",
+			"tidal roll --cluster pg --command patch-ssh --if reboot-required",
 		},
 		"tidal roll init": {
 			"tidal roll init --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key >etcd.toml",

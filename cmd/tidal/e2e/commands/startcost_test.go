@@ -11,11 +11,11 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 )
 
-// TestStartIsCheap limits the work of package initializers, such as those of the libraries for certificates and S3,
+// TestStartIsCheap limits the work of package initializers, such as those of the libraries for certificates, S3 and jq,
 // since scripts call the command in loops. It counts allocations, which do not depend on the machine.
 func TestStartIsCheap(t *testing.T) {
 	tier.Slow(t)
-	const most = 12_500
+	const most = 14_750
 	cmd := exec.CommandContext(t.Context(), rig.Binary(t), "certs", "--help")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
 	out, err := cmd.CombinedOutput()

@@ -45,6 +45,11 @@ func (a *App) Connect(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return a.ConnectTo(c, t)
+}
+
+// ConnectTo is Connect for a command that has read its target already.
+func (a *App) ConnectTo(c *cli.Context, t Target) (*client.Client, error) {
 	return t.ConnectWith(a.requestOptions(c))
 }
 
@@ -108,7 +113,7 @@ func (t Target) Connect() (*client.Client, error) { return t.ConnectWith(client.
 // ConnectWith is Connect with additional client options.
 func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.Kind == roll.KindGeneric {
-		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal roll` can restart its nodes")
+		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal status`, `check`, `top`, `wait ready` and `roll` work on it")
 	}
 	o.Endpoints, o.Choose, o.Dial = t.Endpoints, true, t.dial
 	if err := t.expectCluster(&o); err != nil {

@@ -141,6 +141,9 @@ func contextKeys(t reflect.Type) (names []string) {
 // kindTidal is the default kind of a cluster.
 const kindTidal = "tidal"
 
+// IsGeneric reports whether the cluster is one of another system, which a recipe describes.
+func (c *ClusterContext) IsGeneric() bool { return c.Kind == roll.KindGeneric }
+
 // CheckKind refuses an unknown kind of cluster, and keys of another kind.
 func (c *ClusterContext) CheckKind(name, path string) error {
 	switch c.Kind {
@@ -151,9 +154,10 @@ func (c *ClusterContext) CheckKind(name, path string) error {
 		}
 		return nil
 	case roll.KindGeneric:
-		if c.Roll.Driver != "" || c.Roll.Command != "" {
+		reboots := c.Roll.Command == roll.PresetPatch || c.Roll.Command == roll.PresetReboot
+		if !reboots && (c.Roll.Driver != "" || c.Roll.Command != "") {
 			return WithHint(WithCode(ExitConfig, fmt.Errorf("%s: cluster %s is of kind generic, and roll.driver and roll.command are only for tidal clusters", path, name)),
-				"set the restart command with the key restart in [clusters."+name+"]")
+				"set the restart command with the key restart in [clusters."+name+"]; only patch-ssh and reboot-ssh can replace it")
 		}
 		if len(c.Endpoints) > 0 {
 			return WithHint(WithCode(ExitConfig, fmt.Errorf("%s: cluster %s is of kind generic and has endpoints, which are only for tidal clusters", path, name)), "its nodes are listed as [clusters."+name+".nodes.ID]")
@@ -165,15 +169,17 @@ func (c *ClusterContext) CheckKind(name, path string) error {
 
 // RollDefaults holds the defaults for the flags of `tidal roll`, from [clusters.NAME.roll].
 type RollDefaults struct {
-	Driver           string `toml:"driver"`
-	Command          string `toml:"command"`
-	MaxUnavailable   int    `toml:"max_unavailable"`
-	ByZone           bool   `toml:"by_zone"`
-	PauseAfter       int    `toml:"pause_after"`
-	Settle           string `toml:"settle"`
-	Stall            string `toml:"stall"`
-	MaxRefusals      uint64 `toml:"max_refusals"`
-	AllowUnavailable bool   `toml:"allow_unavailable"`
-	HookBefore       string `toml:"hook_before"`
-	HookAfter        string `toml:"hook_after"`
+	Driver           string   `toml:"driver"`
+	Command          string   `toml:"command"`
+	MaxUnavailable   int      `toml:"max_unavailable"`
+	ByZone           bool     `toml:"by_zone"`
+	PauseAfter       int      `toml:"pause_after"`
+	Settle           string   `toml:"settle"`
+	Stall            string   `toml:"stall"`
+	MaxRefusals      uint64   `toml:"max_refusals"`
+	AllowUnavailable bool     `toml:"allow_unavailable"`
+	HookBefore       string   `toml:"hook_before"`
+	HookAfter        string   `toml:"hook_after"`
+	If               string   `toml:"if"`
+	SharesHosts      []string `toml:"shares_hosts"`
 }

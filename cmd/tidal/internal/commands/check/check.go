@@ -13,7 +13,6 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/unstable/duration"
-	"tidal/tui"
 )
 
 // app is the receiver of the commands in this package.
@@ -29,7 +28,7 @@ func Command(sh shell.App) *cli.Command {
 			"Without flags, the condition is that nothing is degraded.",
 		UsageText: "tidal check [--max-lag N] [--min-ready N] [--min-cert-ttl DURATION]",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
-			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries", Value: -1, DefaultText: "not checked"},
+			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries, or units of a recipe's probe lag", Value: -1, DefaultText: "not checked"},
 			&cli.IntFlag{Name: "min-ready", Usage: "at least `N` nodes must be ready", Value: -1, DefaultText: "not checked"},
 			&cli.StringFlag{Name: "min-cert-ttl", Usage: "every node's certificate must stay valid for this `DURATION`", DefaultText: "not checked"},
 			&cli.IntFlag{Name: "cert-days", Hidden: true, Usage: "the same as --min-cert-ttl, in days", Value: -1},
@@ -67,18 +66,13 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := t.Connect()
+	r, err := a.gather(c.Context, t)
 	if err != nil {
 		return err
 	}
-	defer cl.Close()
-	r, err := tui.Once(c.Context, cl, tui.Options{Cluster: t.ShortName()})
-	if err != nil {
-		return fmt.Errorf("ask for the status: %w", err)
-	}
 	list := conditions(c, r)
 	if shell.Format(c) == shell.FormatJSON {
-		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.Findings})
+		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.findings})
 	} else {
 		rows := make([][]string, 0, len(list))
 		for _, x := range list {
@@ -96,7 +90,7 @@ func (a *app) check(c *cli.Context) error {
 		}
 	}
 	reasons := strings.Join(failed, "; ")
-	view.NoteFindings(a.App, r.Findings, reasons)
+	view.NoteFindings(a.App, r.findings, reasons)
 	if len(failed) > 0 {
 		return shell.WithCode(shell.ExitDegraded, errors.New("check failed: "+reasons))
 	}
@@ -104,10 +98,10 @@ func (a *app) check(c *cli.Context) error {
 }
 
 // conditions evaluates the conditions of the flags. The default condition is that nothing is degraded.
-func conditions(c *cli.Context, r *tui.Report) []condition {
+func conditions(c *cli.Context, r *facts) []condition {
 	var out []condition
 	if n := c.Int64("max-lag"); n >= 0 {
-		out = append(out, maxLag(r, n))
+		out = append(out, r.maxLag(n))
 	}
 	if n := c.Int("min-ready"); n >= 0 {
 		out = append(out, minReady(r, n))
@@ -122,41 +116,26 @@ func conditions(c *cli.Context, r *tui.Report) []condition {
 		return out
 	}
 	found := "nothing"
-	if r.Degraded {
-		found = strings.Join(view.Degrading(r.Findings), "; ")
+	degraded := api.Degraded(r.findings)
+	if degraded {
+		found = strings.Join(view.Degrading(r.findings), "; ")
 	}
-	return []condition{{"degraded", !r.Degraded, found}}
+	return []condition{{"degraded", !degraded, found}}
 }
 
-func maxLag(r *tui.Report, most int64) condition {
-	x := condition{Name: fmt.Sprintf("max-lag %d", most)}
-	w := r.Status.Window
-	switch {
-	case w == nil || (w.MaxLag == nil && w.Total > 0):
-		x.Found = "no replica reports its lag"
-	case w.Unknown > 0:
-		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"
-	case w.Total == 0:
-		x.Holds, x.Found = true, "there is no table"
-	default:
-		x.Holds, x.Found = *w.MaxLag <= most, "the replica furthest behind lacks "+shell.Quantity(*w.MaxLag, "entry")
-	}
-	return x
-}
-
-func minReady(r *tui.Report, least int) condition {
+func minReady(r *facts, least int) condition {
 	ready := 0
 	var others []string
-	for _, n := range r.Nodes {
-		if n.Local != nil && n.State == string(api.MemberServing) {
+	for _, n := range r.nodes {
+		if n.ready {
 			ready++
 		} else {
-			others = append(others, n.Node)
+			others = append(others, n.id)
 		}
 	}
 	x := condition{
 		Name: fmt.Sprintf("min-ready %d", least), Holds: ready >= least,
-		Found: fmt.Sprintf("%d of %d nodes are ready", ready, len(r.Nodes)),
+		Found: fmt.Sprintf("%d of %d nodes are ready", ready, len(r.nodes)),
 	}
 	if len(others) > 0 {
 		x.Found += ", and not " + strings.Join(others, ", ")
@@ -165,19 +144,22 @@ func minReady(r *tui.Report, least int) condition {
 }
 
 // certsLast is the condition that every node's certificate stays valid for so many days.
-func certsLast(r *tui.Report, name string, days float64) condition {
+func certsLast(r *facts, name string, days float64) condition {
 	x := condition{Name: name, Holds: true}
 	left, who := math.Inf(1), ""
 	var silent []string
-	for _, n := range r.Nodes {
+	for _, n := range r.nodes {
 		switch {
-		case n.Local == nil:
-			silent = append(silent, n.Node)
-		case n.Local.Certificate != nil:
-			if d := time.Until(*n.Local.Certificate).Hours() / 24; d < left {
-				left, who = d, n.Node
+		case n.certificateUnknown:
+			silent = append(silent, n.id)
+		case n.certificateEnd != nil:
+			if d := time.Until(*n.certificateEnd).Hours() / 24; d < left {
+				left, who = d, n.id
 			}
 		}
+	}
+	if len(silent) > 0 && len(silent) == len(r.nodes) {
+		return condition{Name: name, Found: "no certificate is known; no answer from " + strings.Join(silent, ", ")}
 	}
 	x.Found = "no node has a certificate"
 	if who != "" {

@@ -61,5 +61,17 @@ func (a *app) openCluster(t shell.Target, format string) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &session{app: a, format: format, title: t.String(), journal: cl, cluster: tidalCluster{&roll.Tidal{Client: cl}, a}}, nil
+	return a.newSession(t, format, cl, tidalCluster{&roll.Tidal{Client: cl}, a}), nil
+}
+
+func (a *app) newSession(t shell.Target, format string, journal rollJournal, c cluster) *session {
+	return &session{
+		app:      a,
+		format:   format,
+		title:    t.String(),
+		operator: t.Operator(),
+		target:   t,
+		journal:  journal,
+		cluster:  c,
+	}
 }

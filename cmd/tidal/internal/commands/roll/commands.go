@@ -77,7 +77,7 @@ type session struct {
 	brief    bool   // passing checks, routine steps and short waits are not printed
 	title    string // of the cluster, for announce
 	operator string // this process, in the journal
-	defaults shell.RollDefaults
+	target   shell.Target
 	journal  rollJournal
 	cluster  cluster
 }
@@ -92,12 +92,7 @@ func (a *app) openSession(c *cli.Context, args ...string) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	w, err := a.openCluster(t, shell.Format(c))
-	if err != nil {
-		return nil, err
-	}
-	w.defaults, w.operator = t.Roll, t.Operator()
-	return w, nil
+	return a.openCluster(t, shell.Format(c))
 }
 
 // announce prints the cluster that the command is about to change.

@@ -1,6 +1,7 @@
 package roll
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +83,7 @@ func (w *session) resumable(r *api.Roll) (*roll.Plan, error) {
 	if err != nil {
 		return nil, shell.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
 	}
-	return p, w.cluster.checkResume(r.ID, p)
+	return p, cmp.Or(refusePart("resume", r), w.cluster.checkResume(r.ID, p))
 }
 
 func (a *app) pause(c *cli.Context) error {
@@ -112,6 +113,9 @@ func (a *app) abort(c *cli.Context) error {
 		return err
 	}
 	defer w.journal.Close()
+	if err = refusePart("abort", &r); err != nil {
+		return err
+	}
 	if r.Status == api.RollRunning {
 		if r, err = w.askToStop(c.Context, r, api.RollAskAbort); err != nil {
 			return err
@@ -173,6 +177,11 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
 		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, then run `tidal roll abort` again")
 	}
+	if stuck := w.endParts(ctx, &r, func(n *session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
+		r.Status = api.RollPaused
+		r.Why = clip.To("asked to abort by "+by+"; "+stuck.Error(), api.MaxRollText)
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, stuck), "fix the cause, then run `tidal roll abort` again")
+	}
 	if lost := reconcileReport(&r); lost != nil { // a damaged report must not prevent the abort
 		w.app.Notef("the report of the last pause is lost: %v", lost)
 		r.Report = nil
@@ -223,8 +232,19 @@ func (a *app) unlock(c *cli.Context) error {
 	if reason := c.String("reason"); reason != "" {
 		why += ": " + reason
 	}
+	withPlan := r
 	if r, err = w.journal.ChangeRoll(c.Context, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {
 		return lockError(fmt.Errorf("unlock: %w", err))
+	}
+	err = w.endParts(c.Context, &withPlan, func(n *session, part api.Roll) error {
+		_, refused := n.journal.ChangeRoll(c.Context, api.RollUnlock, part.ID, api.RollChange{By: n.operator, Why: why})
+		if refused == nil {
+			a.Notef("cluster %s is unlocked too; %s", n.target.Name, n.cluster.claims().afterUnlock)
+		}
+		return refused
+	})
+	if err != nil {
+		a.Notef("warning: a cluster on the same machines may still be locked, and needs its own `tidal roll unlock`: %v", err)
 	}
 	a.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)
 	return w.printRolls([]api.Roll{r})

@@ -1,22 +1,20 @@
 package roll
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/limited"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -30,77 +28,17 @@ type genericCluster struct {
 
 // openGeneric opens a session for a generic cluster.
 func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
-	conf, err := readGeneric(t)
+	nodes, journal, err := recipe.Open(&a.App, t)
 	if err != nil {
 		return nil, err
 	}
-	journal, err := a.journalOf(t, conf)
-	if err != nil {
-		return nil, err
-	}
-	probes, err := probeClient(t)
-	if err != nil {
-		return nil, err
-	}
-	holds := func(ctx context.Context, h roll.Hold) error {
-		_, err := journal.ChangeRoll(ctx, api.RollRenew, h.Roll, api.RollChange{Epoch: h.Epoch})
-		return err
-	}
-	env := []string{"TIDAL_ROLL_CA=" + t.CA, "TIDAL_ROLL_CERT=" + t.Cert, "TIDAL_ROLL_KEY=" + t.Key}
-	g := genericCluster{&generic.Cluster{Config: conf, HTTP: probes, Env: env, Holds: holds}, a}
-	return &session{app: a, format: format, title: fmt.Sprintf("%s, journal in %s", t, journal), journal: journal, cluster: g}, nil
-}
-
-func readGeneric(t shell.Target) (*generic.Config, error) {
-	conf, err := generic.Read(t.Name, &t.Settings)
-	if err != nil {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: %s", t.Name, strings.ReplaceAll(err.Error(), "\n", "; "))), "a generic cluster is part of the operator's file: "+shell.ContextsHint)
-	}
-	return conf, nil
-}
-
-// probeClient returns the HTTP client for probes. It reuses no connections, so each probe
-// reaches the current process.
-func probeClient(t shell.Target) (*http.Client, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if t.CA != "" {
-		text, err := limited.ReadFile(t.CA, maxPEM)
-		if err != nil {
-			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
-		}
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(text) {
-			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s holds no certificate", t.CA))
-		}
-	}
-	if t.Cert != "" || t.Key != "" {
-		pair, err := readPair(t.Cert, t.Key)
-		if err != nil {
-			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the client certificate: %w", err))
-		}
-		conf.Certificates = []tls.Certificate{pair}
-	}
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
-}
-
-// maxPEM is the size limit of a file of certificates or of a key, in bytes.
-const maxPEM = 4 << 20
-
-// readPair reads a certificate of any system, to which pki's rules for tidal's do not apply.
-func readPair(certPath, keyPath string) (tls.Certificate, error) {
-	cert, err := limited.ReadFile(certPath, maxPEM)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	key, err := limited.ReadFile(keyPath, maxPEM)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return tls.X509KeyPair(cert, key)
+	w := a.newSession(t, format, journal, genericCluster{nodes, a})
+	w.title += ", journal in " + journal.String()
+	return w, nil
 }
 
 func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {
-	for _, flag := range []string{"driver", "command", "binary", "allow-config-change"} {
+	for _, flag := range []string{"binary", "allow-config-change"} {
 		if c.IsSet(flag) {
 			return o, shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, flag), "the commands of "+g.Config.Name+" are in the operator's file")
 		}
@@ -115,8 +53,7 @@ func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options
 	case o.MaxRefusals > 0:
 		return o, noCanary(g.Config.Name)
 	}
-	o.Driver, o.Command = roll.KindGeneric, ""
-	return o, g.checkSecrets()
+	return o, cmp.Or(checkPlaceholders(g.Config, o), recipe.CheckSecrets(g.Config))
 }
 
 const canaryHint = "give the cluster a canary: " + shell.ContextsHint
@@ -125,14 +62,27 @@ func noCanary(name string) error {
 	return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", name)), canaryHint)
 }
 
-func (g genericCluster) checkSecrets() error {
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, g.Config.CheckSecrets()), "export it, or take it out of the cluster's secrets in the operator's file")
+// checkPlaceholders fails if a node lacks a value that the preset or the condition needs.
+func checkPlaceholders(conf *generic.Config, o roll.Options) error {
+	usesSSH := reboots(o) || o.If == roll.ConditionRebootRequired
+	if err := conf.CheckCommand("{host}"); err != nil && usesSSH {
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: the preset %w", conf.Name, err)), "give each node the key host")
+	}
+	if err := conf.CheckCommand(o.If); err != nil {
+		return shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: the condition %w", conf.Name, err))
+	}
+	return nil
 }
 
 // prepare uses the commands and the canary of the current operator's file, and reports
 // differences from the plan.
 func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Driver, r.Canary, r.Safe, r.DrainStops = g.Cluster, g.Canary(), g.CheckSafe, g.Config.DrainStops()
+	r.RunForNode = g.RunForNode
+	if o := r.Plan.Options; reboots(o) {
+		r.Driver = &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: g.Cluster, Limit: o.Limit()}
+		r.AroundReboot = g.AroundReboot
+	}
 	r.Before, r.After = g.hidingSecrets(r.Before), g.hidingSecrets(r.After)
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
@@ -177,6 +127,9 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 	}
 	g.Config.Describe(p)
 	p.Checks = append(p.Checks, g.CheckSafe(ctx, p.Pick(v)))
+	if reboots(o) {
+		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
+	}
 	return p, nil
 }
 
@@ -193,7 +146,7 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
 			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
 	}
-	return g.checkSecrets()
+	return recipe.CheckSecrets(g.Config)
 }
 
 // checkAborted probes the nodes that the roll has drained or stopped, and not finished.

@@ -13,13 +13,14 @@ import (
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll"
 	"tidal/roll/generic"
 )
 
 func (a *app) initCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "init",
-		Usage:     "print an operator's file that rolls etcd, NATS, Valkey or Patroni",
+		Usage:     "print an operator's file to watch and roll etcd, NATS, Valkey or Patroni",
 		UsageText: "tidal roll init --profile etcd --node a=HOST --node b=HOST --node c=HOST [--unit NAME | --statefulset NAME | --command COMMAND]",
 		Description: "The file has comments and a canary, and is yours to edit. By default it restarts a node with systemd over ssh.\n" +
 			"This command contacts no node, and writes no file.",
@@ -32,7 +33,9 @@ func (a *app) initCommand() *cli.Command {
 			&cli.StringFlag{Name: "statefulset", Usage: "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names"},
 			&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`", Value: "default"},
 			&cli.StringFlag{Name: "kube-context", Usage: "`NAME` of the StatefulSet's kubectl context", DefaultText: "the current one"},
-			&cli.StringFlag{Name: "command", Usage: "restart with this shell `COMMAND`, with {node}, {host} and {port}"},
+			&cli.StringFlag{Name: "command", Usage: "restart with this shell `COMMAND`, with {node}, {host} and {port}; or make patch-ssh or reboot-ssh the default"},
+			&cli.StringSliceFlag{Name: "shares-hosts", Usage: "`NAME` of another cluster on the same machines, which reboots must respect (may be repeated)"},
+			&cli.BoolFlag{Name: "append", Usage: "print only the cluster, to be added to an existing file with >>"},
 			&cli.StringFlag{Name: "ca", Usage: "connect with TLS, and trust the authorities in `FILE`"},
 			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate"},
 			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key"},
@@ -72,6 +75,11 @@ func renderProfile(c *cli.Context) (string, error) {
 	if _, err = generic.Read(described.Name, &settings); err != nil {
 		return "", errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
+	if c.Bool("append") {
+		const heading = "\n[clusters."
+		_, cluster, _ := strings.Cut(text, heading)
+		return heading + cluster, nil
+	}
 	return text, nil
 }
 
@@ -82,10 +90,20 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 		Unit: c.String("unit"), Command: c.String("command"),
 		StatefulSet: c.String("statefulset"), Namespace: c.String("namespace"), KubeContext: c.String("kube-context"),
 	}
+	out.SharesHosts = c.StringSlice("shares-hosts")
+	switch out.Command {
+	case roll.PresetPatch, roll.PresetReboot:
+		out.Preset = out.Command
+		out.Command = ""
+	case roll.PresetSystemd: // That is what a recipe does by default.
+		out.Command = ""
+	case roll.PresetFly:
+		return out, errors.New("the preset fly-machines is only for tidal clusters")
+	}
 	switch {
 	case out.Profile == "":
 		return out, fmt.Errorf("--profile is missing: want %s", strings.Join(profile.Names(), ", "))
-	case out.Unit != "" && out.StatefulSet+out.Command != "", out.StatefulSet != "" && out.Command != "":
+	case out.Unit != "" && out.StatefulSet+out.Command != "", out.StatefulSet != "" && c.String("command") != "":
 		return out, errors.New("--unit, --statefulset and --command exclude each other")
 	case out.StatefulSet == "" && (c.IsSet("namespace") || c.IsSet("kube-context")):
 		return out, errors.New("--namespace and --kube-context go with --statefulset")

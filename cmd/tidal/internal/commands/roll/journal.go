@@ -1,19 +1,13 @@
 package roll
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"path/filepath"
-	"slices"
-	"strings"
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/roll"
-	"tidal/roll/generic"
 )
 
 // rollJournal is the store of rolls. For a tidal cluster it is a *client.Client.
@@ -24,60 +18,9 @@ type rollJournal interface {
 	Close()
 }
 
-// namedJournal is a journal with a printable location.
-type namedJournal interface {
-	rollJournal
-	fmt.Stringer
-}
-
 // localJournal is a journal that knows whether the operator's process is running.
 type localJournal interface {
 	Holder() (alive bool, who string)
-}
-
-// journalOf opens the journal of a generic cluster.
-func (a *app) journalOf(t shell.Target, conf *generic.Config) (namedJournal, error) {
-	path, err := a.ContextsPath()
-	if err != nil {
-		return nil, err
-	}
-	place, in, err := a.journalPlace(path, t, conf)
-	if err != nil {
-		return nil, err
-	}
-	if in == nil {
-		f, fileErr := generic.OpenFile(place)
-		return f, shell.WithCode(shell.ExitConfig, fileErr)
-	}
-	cl, err := in.Connect()
-	if err != nil {
-		return nil, err
-	}
-	return &generic.Row{Client: cl, Table: place, Key: t.Name}, nil
-}
-
-// journalPlace returns the file of a generic cluster's journal, or its table and the cluster that
-// holds it. The default is a file beside the operator's file, which is at path.
-func (a *app) journalPlace(path string, t shell.Target, conf *generic.Config) (place string, _ *shell.Target, _ error) {
-	place = cmp.Or(conf.Journal, filepath.Join("rolls", t.Name+".json"))
-	rest, inTidal := strings.CutPrefix(place, "tidal:")
-	if !inTidal {
-		if !filepath.IsAbs(place) {
-			place = filepath.Join(filepath.Dir(path), place)
-		}
-		return place, nil, nil
-	}
-	name, table, _ := strings.Cut(rest, "/")
-	file, err := shell.ReadContexts(path)
-	if err != nil {
-		return "", nil, err
-	}
-	in, err := a.ContextTarget(path, file, name)
-	if err != nil || table == "" {
-		return "", nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: its journal is %q, and %s has no cluster %q", t.Name, conf.Journal, path, name)),
-			"want a file, or tidal:CLUSTER/TABLE with one of "+strings.Join(slices.Sorted(maps.Keys(file.Clusters)), ", "))
-	}
-	return table, &in, nil
 }
 
 // holderNote returns a suffix for a message if the roll's operator is known to be gone.

@@ -2,6 +2,8 @@ package roll
 
 import (
 	"cmp"
+	"flag"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -32,7 +34,9 @@ func planFlags() []cli.Flag {
 		&cli.StringFlag{Name: "upgrade-to", Usage: "`VERSION` that every node must run afterwards; nodes that already run it are skipped"},
 		binaryFlag(),
 		&cli.StringFlag{Name: "driver", Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)", Value: roll.DriverInPlace},
-		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or a preset: systemd-ssh, reboot-ssh, patch-ssh or fly-machines", DefaultText: "none"},
+		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or a preset: systemd-ssh, reboot-ssh, patch-ssh or fly-machines. Another system takes reboot-ssh, patch-ssh, or restart for that of its recipe", DefaultText: "none"},
+		&cli.StringFlag{Name: "if", Usage: "shell `COMMAND` that exits with 0 to restart a node, and with 1 to leave it running; or the preset reboot-required"},
+		&cli.StringSliceFlag{Name: "shares-hosts", Usage: "`NAME` of another cluster on the rebooted machines, whose nodes are checked and drained too (may be repeated)"},
 		&cli.StringFlag{Name: "hook-before", Usage: "shell `COMMAND` to run before each node, with TIDAL_NODE and TIDAL_ROLL set; a failure pauses the roll"},
 		&cli.StringFlag{Name: "hook-after", Usage: "shell `COMMAND` to run after each node"},
 	}
@@ -68,17 +72,18 @@ func refusePlanFlags(c *cli.Context) error {
 }
 
 // flagOr returns the value of a flag that is set, else the file's value, else the flag's default.
-func flagOr[T comparable](c *cli.Context, name string, flag func(string) T, file T) T {
+func flagOr[T comparable](c *cli.Context, name string, valueOf func(string) T, file T) T {
 	var unset T
 	if !c.IsSet(name) && file != unset {
 		return file
 	}
-	return flag(name)
+	return valueOf(name)
 }
 
 // optionsOf merges the flags with the file's defaults, and validates the result.
-func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
-	if c.IsSet("driver") && c.String("driver") != file.Driver {
+func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
+	file := t.Roll
+	if !t.IsGeneric() && c.IsSet("driver") && c.String("driver") != file.Driver {
 		file.Command = "" // it belongs to another driver
 	}
 	commandOrPreset := flagOr(c, "command", c.String, file.Command)
@@ -97,6 +102,9 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 	if o.Command != commandOrPreset {
 		o.Preset = commandOrPreset
 	}
+	if t.IsGeneric() {
+		useRecipe(&o, t)
+	}
 	o.AllowConfigChange = c.Bool("allow-config-change")
 	if reboots(o) {
 		file.Stall = cmp.Or(file.Stall, rebootStall)
@@ -112,13 +120,8 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 			return o, shell.WithHint(shell.Usagef("%s: --%s is %q", c.Command.HelpName, d.flag, text), duration.Units+"; --stall is at least 1s")
 		}
 	}
-	switch o.Driver {
-	case roll.DriverInPlace, roll.DriverExec, roll.DriverKubernetes, roll.DriverManual:
-	default:
-		return o, shell.WithHint(shell.Usagef("%s: unknown driver %q", c.Command.HelpName, o.Driver), "use inplace, exec, kubernetes or manual")
-	}
-	if (o.Driver == roll.DriverExec) != (o.Command != "") {
-		return o, shell.WithHint(shell.Usagef("%s: --driver exec and --command go together", c.Command.HelpName), "as in --driver exec --command systemd-ssh")
+	if err := checkDriver(c, t, o); err != nil {
+		return o, err
 	}
 	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
 		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", c.Command.HelpName, o.MaxUnavailable, o.PauseAfter)
@@ -126,5 +129,87 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 { // in the file, by_zone is a default for larger batches
 		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", c.Command.HelpName), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}
-	return o, nil
+	err := readMachineOptions(c, file, &o)
+	return o, err
+}
+
+// withoutFlags returns the command line of a roll that has only the defaults of the operator's file.
+func withoutFlags(t shell.Target) (*cli.Context, error) {
+	flags := flag.NewFlagSet("", flag.ContinueOnError)
+	for _, f := range planFlags() {
+		if err := f.Apply(flags); err != nil {
+			return nil, err
+		}
+	}
+	c := cli.NewContext(nil, flags, nil)
+	c.Command = &cli.Command{HelpName: "[clusters." + t.Name + ".roll]"}
+	return c, nil
+}
+
+// useRecipe sets the driver of a generic cluster, whose command is either a preset or the recipe's.
+func useRecipe(o *roll.Options, t shell.Target) {
+	o.Driver = roll.KindGeneric
+	if o.Command == "restart" {
+		o.Command = ""
+	}
+	// Up to release 0.5.0, `roll init --command patch-ssh` wrote that word as the restart command.
+	restart, _ := t.Restart.(string)
+	if o.Command == "" && (restart == roll.PresetPatch || restart == roll.PresetReboot) {
+		o.Preset = restart
+		o.Command = roll.Preset(restart)
+	}
+}
+
+func checkDriver(c *cli.Context, t shell.Target, o roll.Options) error {
+	name := c.Command.HelpName
+	if t.IsGeneric() {
+		hint := "the commands of " + t.Name + " are in the operator's file; --command patch-ssh or reboot-ssh replaces its restart"
+		if o.Command != "" && !reboots(o) {
+			return shell.WithHint(shell.Usagef("%s: this --command is only for tidal clusters", name), hint)
+		}
+		driver := flagOr(c, "driver", c.String, cmp.Or(t.Roll.Driver, roll.DriverExec))
+		if driver != roll.DriverExec || (c.IsSet("driver") && !reboots(o)) {
+			return shell.WithHint(shell.Usagef("%s: --driver is only for tidal clusters", name), hint)
+		}
+		return nil
+	}
+	if !slices.Contains([]string{roll.DriverInPlace, roll.DriverExec, roll.DriverKubernetes, roll.DriverManual}, o.Driver) {
+		return shell.WithHint(shell.Usagef("%s: unknown driver %q", name, o.Driver), "use inplace, exec, kubernetes or manual")
+	}
+	if (o.Driver == roll.DriverExec) != (o.Command != "") {
+		return shell.WithHint(shell.Usagef("%s: --driver exec and --command go together", name), "as in --driver exec --command systemd-ssh")
+	}
+	return nil
+}
+
+// readMachineOptions reads the condition and the clusters that share the machines. Defaults that
+// concern reboots do not apply to other rolls, so that a plain restart still restarts every node.
+func readMachineOptions(c *cli.Context, file shell.RollDefaults, o *roll.Options) error {
+	name := c.Command.HelpName
+	if reboots(*o) {
+		named := slices.Concat(file.SharesHosts, c.StringSlice("shares-hosts"))
+		o.SharesHosts = slices.Compact(slices.Sorted(slices.Values(named)))
+	} else if file.If == roll.ConditionRebootRequired {
+		file.If = ""
+	}
+	o.If = flagOr(c, "if", c.String, file.If)
+	switch {
+	case c.IsSet("shares-hosts") && !reboots(*o):
+		return shell.Usagef("%s: --shares-hosts goes with --command patch-ssh or reboot-ssh", name)
+	case len(o.SharesHosts) > 0 && o.MaxUnavailable > 1:
+		return shell.WithHint(shell.Usagef("%s: machines that several clusters share are rebooted one at a time", name), "add --max-unavailable 1")
+	case c.String("binary") != "" || o.Version != "":
+		return dropCondition(c, o)
+	}
+	return nil
+}
+
+// dropCondition keeps the condition out of an upgrade or a rollback, whose success must mean that
+// every node runs the wanted release.
+func dropCondition(c *cli.Context, o *roll.Options) error {
+	if c.IsSet("if") {
+		return shell.WithHint(shell.Usagef("%s: an upgrade or a rollback takes no --if", c.Command.HelpName), "select its nodes with --only or --skip")
+	}
+	o.If = ""
+	return nil
 }

@@ -33,11 +33,14 @@ func (a *app) rollback(c *cli.Context) error {
 		return err
 	}
 	defer w.journal.Close()
-	o, err := optionsOf(c, w.defaults)
+	o, err := optionsOf(c, w.target)
 	if err != nil {
 		return err
 	}
-	if o.Driver != roll.DriverInPlace {
+	if err = dropCondition(c, &o); err != nil {
+		return err
+	}
+	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() { // newWayBack refuses a generic cluster.
 		return shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", c.Command.HelpName, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}

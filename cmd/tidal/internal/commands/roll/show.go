@@ -128,6 +128,9 @@ func (w *session) printReport(r *roll.Report) error {
 	if w.format == shell.FormatJSON {
 		return w.writeLine(r)
 	}
+	if len(r.NotRestarted) > 0 {
+		w.app.Notef("not restarted, because the condition does not hold: %s", strings.Join(r.NotRestarted, ", "))
+	}
 	return w.cluster.printReport(r)
 }
 

@@ -23,6 +23,11 @@ func (w *session) printPlan(p *roll.Plan) error {
 	if err := w.printSection(stepRows(p)); err != nil {
 		return err
 	}
+	if notes := planNotes(p); len(notes) > 0 {
+		if err := w.app.WriteTextf("%s\n\n", strings.Join(notes, "\n")); err != nil {
+			return err
+		}
+	}
 	var rows [][]string
 	for _, c := range p.Checks {
 		if !w.brief || c.Level != roll.OK {
@@ -33,6 +38,35 @@ func (w *session) printPlan(p *roll.Plan) error {
 		return nil
 	}
 	return w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
+}
+
+// actionText completes the sentence "The nodes will be".
+func actionText(o roll.Options) string {
+	switch {
+	case !reboots(o):
+		return "restarted"
+	case o.PresetName() == roll.PresetPatch:
+		return "patched and rebooted"
+	}
+	return "rebooted"
+}
+
+// planNotes returns a sentence on the condition, and one for each cluster that shares the machines.
+func planNotes(p *roll.Plan) []string {
+	var notes []string
+	if p.Options.If != "" {
+		notes = append(notes, "A node stops only if this condition holds: "+p.Options.If)
+	}
+	for _, name := range neighboursOf(p) {
+		var pairs []string
+		for _, shared := range p.SharedHosts {
+			if shared.Cluster == name {
+				pairs = append(pairs, shared.OtherNode+" with "+shared.Node)
+			}
+		}
+		notes = append(notes, fmt.Sprintf("The nodes of cluster %s stop too: %s.", name, strings.Join(pairs, ", ")))
+	}
+	return notes
 }
 
 // printSection prints a table and an empty line.
@@ -49,6 +83,9 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		roll.DriverKubernetes: "replace its pod",
 		roll.KindGeneric:      "restart by commands",
 	}[p.Options.Driver]
+	if p.Kind == roll.KindGeneric && reboots(p.Options) {
+		method = p.Options.Preset
+	}
 	headings = []string{"NODE", "STEP", "READY", "ROLE", "TABLES", "ZONE", "VERSION", "INCARNATION"}
 	if p.Kind == roll.KindGeneric {
 		headings[4] = "GROUP"

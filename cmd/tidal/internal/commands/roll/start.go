@@ -19,7 +19,7 @@ import (
 
 // options returns the options of a new plan, and the binary to upload or nil.
 func (w *session) options(c *cli.Context) (roll.Options, *roll.Binary, error) {
-	o, err := optionsOf(c, w.defaults)
+	o, err := optionsOf(c, w.target)
 	if err != nil {
 		return o, nil, err
 	}
@@ -31,6 +31,16 @@ func (w *session) options(c *cli.Context) (roll.Options, *roll.Binary, error) {
 	}
 	b, err := readBinary(c, &o)
 	return o, b, err
+}
+
+// defaultOptions returns the options of a roll without flags.
+func (w *session) defaultOptions() (roll.Options, error) {
+	c, err := withoutFlags(w.target)
+	if err != nil {
+		return roll.Options{}, err
+	}
+	o, _, err := w.options(c)
+	return o, err
 }
 
 func (a *app) plan(c *cli.Context) error {
@@ -78,7 +88,16 @@ func (w *session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*ro
 	if err != nil {
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
 	}
-	return w.cluster.plan(ctx, v, o, b)
+	return w.planFromView(ctx, v, o, b)
+}
+
+// planFromView makes a plan, which for reboots includes the other clusters on the machines.
+func (w *session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	p, err := w.cluster.plan(ctx, v, o, b)
+	if err != nil || !reboots(o) {
+		return p, err
+	}
+	return p, w.planSharedHosts(ctx, v, p)
 }
 
 // blocked returns an error if a check blocks the plan.
@@ -160,8 +179,8 @@ func (w *session) showAndCheck(p *roll.Plan) error {
 }
 
 func (w *session) confirm(c *cli.Context, p *roll.Plan) error {
-	what := fmt.Sprintf("%d of %s of cluster %s will be restarted, at most %d at a time.",
-		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, max(p.Options.MaxUnavailable, 1))
+	what := fmt.Sprintf("%d of %s of cluster %s will be %s, at most %d at a time.",
+		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), max(p.Options.MaxUnavailable, 1))
 	return w.app.Confirm(c, what, p.Cluster)
 }
 
@@ -204,7 +223,7 @@ func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*r
 		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s", shell.FirstFew(changes))),
 			"make a new plan: tidal roll plan --out "+path)
 	}
-	p, err := w.cluster.plan(c.Context, v, saved.Options, nil) // repeats the checks
+	p, err := w.planFromView(c.Context, v, saved.Options, nil) // repeats the checks
 	if err != nil {
 		return nil, err
 	}
@@ -237,7 +256,7 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	w.app.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
 	runner := w.runner(r, p, shown.message)
 	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), gone.gone
-	report, err := runner.Run(context.WithoutCancel(ctx)) // a signal pauses the roll through Stop
+	report, err := w.execute(context.WithoutCancel(ctx), runner) // a signal pauses the roll through Stop
 	shown.clear()
 	var printErr error
 	worthShowing := len(p.Rolled()) > 0 || w.format == shell.FormatJSON // a rollback may restart nothing

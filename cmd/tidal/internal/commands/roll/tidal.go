@@ -69,10 +69,6 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	if o.Driver == roll.DriverExec {
 		p.Checks = append(p.Checks, t.execDriver(&o).CheckUnit(ctx, p.Pick(v))...)
 	}
-	if reboots(o) {
-		isOwnHost := func(host string) bool { return isThisMachine(ctx, host) }
-		p.Checks = append(p.Checks, checkHosts(v, p.Pick(v), isOwnHost))
-	}
 	p.Checks = append(p.Checks, harm.CheckStart(ctx, t.Tidal, p.Pick(v), o))
 	return p, nil
 }

@@ -3,12 +3,9 @@ package roll
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"strings"
 	"sync"
-
-	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -42,28 +39,20 @@ type topRun struct {
 	}
 }
 
-// NewTopRoller returns a roller for the cluster that the command line names.
-func NewTopRoller(sh shell.App, c *cli.Context, cl *client.Client, operator string) *TopRoller {
+// NewTopRoller returns a roller for a tidal cluster, which uses the screen's client.
+func NewTopRoller(sh shell.App, t shell.Target, cl *client.Client) *TopRoller {
 	a := &app{sh}
-	return &TopRoller{
-		w:     &session{app: a, format: shell.FormatTable, operator: operator, journal: cl, cluster: tidalCluster{&roll.Tidal{Client: cl}, a}},
-		flags: func() (roll.Options, error) { return a.defaultRoll(c) },
-	}
+	w := a.newSession(t, shell.FormatTable, cl, tidalCluster{&roll.Tidal{Client: cl}, a})
+	return &TopRoller{w: w, flags: w.defaultOptions}
 }
 
-// defaultRoll returns the options of tidal roll without a flag.
-func (a *app) defaultRoll(c *cli.Context) (roll.Options, error) {
-	t, err := a.Target(c)
+// OpenTopRoller returns a roller for a generic cluster, and a function that closes its journal.
+func OpenTopRoller(sh shell.App, t shell.Target) (*TopRoller, func(), error) {
+	w, err := (&app{sh}).openGeneric(t, shell.FormatTable)
 	if err != nil {
-		return roll.Options{}, err
+		return nil, nil, err
 	}
-	set := flag.NewFlagSet("roll", flag.ContinueOnError)
-	for _, f := range rollFlags() {
-		if err = f.Apply(set); err != nil {
-			return roll.Options{}, err
-		}
-	}
-	return optionsOf(cli.NewContext(c.App, set, nil), t.Roll)
+	return &TopRoller{w: w, flags: w.defaultOptions}, w.journal.Close, nil
 }
 
 // plan makes a plan, and fails if a check blocks it.
@@ -96,7 +85,10 @@ func (t *TopRoller) Plan(ctx context.Context) (tui.RollPlan, error) {
 	if err != nil {
 		return tui.RollPlan{}, err
 	}
-	out := tui.RollPlan{Nodes: p.Rolled()}
+	out := tui.RollPlan{Nodes: p.Rolled(), Action: actionText(p.Options), Notes: planNotes(p)}
+	if p.Options.Driver == roll.DriverInPlace {
+		out.Action += " in place"
+	}
 	for _, c := range p.Checks {
 		if c.Level == roll.Warn {
 			out.Notes = append(out.Notes, "check "+c.Name+": "+c.Detail)
@@ -125,7 +117,7 @@ func (t *TopRoller) Resume(ctx context.Context, id, epoch uint64) (string, error
 	if err != nil {
 		return "", fmt.Errorf("find the roll: %w", err)
 	}
-	p, err := planOf(&r)
+	p, err := t.w.resumable(&r)
 	if err != nil {
 		return "", err
 	}
@@ -183,14 +175,14 @@ func (t *TopRoller) running() *topRun {
 // begin starts a roll in the background.
 func (t *TopRoller) begin(ctx context.Context, r api.Roll, p *roll.Plan) {
 	run := &topRun{id: r.ID, stop: make(chan struct{}), done: make(chan struct{})}
-	runner := t.w.runner(r, p, nil) // the manual driver was refused
+	runner := t.w.runner(r, p, func(text string) { run.record(roll.Event{Note: text}) })
 	runner.Say, runner.Stop = run.record, run.stop
 	t.mu.Lock()
 	t.mu.run = run
 	t.mu.Unlock()
 	go func() {
 		defer close(run.done)
-		run.report, run.err = runner.Run(context.WithoutCancel(ctx)) // Leave pauses the roll
+		run.report, run.err = t.w.execute(context.WithoutCancel(ctx), runner) // Leave pauses the roll
 	}()
 }
 

@@ -67,7 +67,7 @@ key  = "prod/tls.key"
 [clusters.prod.roll]                          # defaults of tidal roll; the keys are its flags
 settle = "10s"
 
-[clusters.web]                                # a cluster of another program, for tidal roll only
+[clusters.web]                                # a cluster of another program, for roll, status, check, wait and top
 kind = "generic"
 ready = "http://{host}:8080/healthz"          # succeeds when the node may get traffic
 incarnation = ["ssh", "{host}", "systemctl show -p InvocationID web"] # differs from run to run

@@ -28,7 +28,8 @@ func Command(sh shell.App) *cli.Command {
 		Name:  "status",
 		Usage: "show a cluster's nodes, tables and problems",
 		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings go to stderr,\n" +
-			"such as of a certificate that is due, or of an upgrade that is not finalized.",
+			"such as of a certificate that is due, or of an upgrade that is not finalized.\n" +
+			"For another system, such as etcd, it runs the probes of the recipe, and shows whether each node may stop.",
 		Flags:  append(shell.ConnectFlags(), shell.WideOutputFlag()),
 		Action: a.status,
 	}
@@ -48,16 +49,26 @@ type statusReport struct {
 
 func (a *app) status(c *cli.Context) error {
 	a.FitToTerminal(c)
-	o, err := a.Open(c)
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	t, err := a.Target(c)
 	if err != nil {
 		return err
 	}
-	defer o.Client.Close()
-	overview, err := o.Client.Overview(c.Context, view.AllTables())
+	if t.IsGeneric() {
+		return view.ShowProbed(c.Context, a.App, t, shell.Format(c))
+	}
+	cl, err := a.ConnectTo(c, t)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	overview, err := cl.Overview(c.Context, view.AllTables())
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	overview.Balance = movesOf(c.Context, o.Client, &overview.Status)
+	overview.Balance = movesOf(c.Context, cl, &overview.Status)
 	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
 	r.Findings = append([]api.Finding{}, overview.Findings()...)
 	for _, f := range r.Findings {
@@ -66,7 +77,7 @@ func (a *app) status(c *cli.Context) error {
 		}
 	}
 	r.Degraded = api.Degraded(r.Findings)
-	if o.Format == shell.FormatJSON {
+	if shell.Format(c) == shell.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
 		err = a.printStatus(&r)

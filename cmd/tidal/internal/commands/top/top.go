@@ -14,6 +14,7 @@ import (
 
 	"tidal/cmd/tidal/internal/commands/roll"
 	"tidal/cmd/tidal/internal/harm"
+	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/client"
@@ -45,7 +46,7 @@ func Command(sh shell.App, fault func() string) *cli.Command {
 			&cli.BoolFlag{Name: "once", Usage: "print one snapshot and exit"},
 			&cli.StringFlag{Name: "sort", Usage: "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag", DefaultText: "-state on the screen, else name"},
 			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `TEXT`, such as 'owner=a lag>100'"},
-			&cli.StringFlag{Name: "interval", Usage: "`DURATION` between two refreshes", Value: tui.DefaultInterval.String()},
+			&cli.StringFlag{Name: "interval", Usage: "`DURATION` between two refreshes; 2s for the probes of another system", Value: tui.DefaultInterval.String()},
 			&cli.BoolFlag{Name: "read-only", Usage: "disable the actions that change the cluster"},
 			&cli.StringFlag{Name: "theme", Usage: "colour `THEME`: " + strings.Join(tui.Themes(), ", "), Value: "auto"},
 			&cli.BoolFlag{Name: "ascii", Usage: "draw with ASCII only; automatic if the locale is not UTF-8"},
@@ -70,12 +71,16 @@ func (a *topApp) top(c *cli.Context) error {
 	}
 	out, screen := a.Stdout.(*os.File)
 	screen = screen && shell.Format(c) == shell.FormatTable && !c.Bool("once") && term.IsTerminal(int(out.Fd()))
+	o.Out = out
 	if screen && screenProcess && !IsScreen(a.Env) {
 		return a.watchScreen(c.Context, out)
 	}
 	t, err := a.Target(c)
 	if err != nil {
 		return err
+	}
+	if t.IsGeneric() {
+		return a.topOfProbes(c, t, o, screen)
 	}
 	cl, err := t.ConnectWith(client.Options{Follow: true})
 	if err != nil {
@@ -93,11 +98,50 @@ func (a *topApp) top(c *cli.Context) error {
 	if err = cl.Choose(ctx); err != nil {
 		return err
 	}
-	a.detectTerminal(&o)
-	o.In, o.Out, o.Fault = a.Stdin, out, a.fault()
-	r := roll.NewTopRoller(a.App, c, cl, t.Operator())
-	o.Roller = r
 	o.Stops = stopChecker{cl}
+	return a.showScreen(ctx, o, roll.NewTopRoller(a.App, t, cl))
+}
+
+// topOfProbes shows a generic cluster, on the screen or once.
+func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, screen bool) error {
+	if o.Sort != "" || o.Filter != "" {
+		return shell.Usagef("top: --sort and --filter are for tables, and cluster %s has none", t.Name)
+	}
+	if !screen {
+		a.FitToTerminal(c)
+		return view.ShowProbed(c.Context, a.App, t, shell.Format(c))
+	}
+	ctx, err := asScreen(c.Context)
+	if err != nil {
+		return err
+	}
+	interval := recipe.DefaultInterval
+	if c.IsSet("interval") {
+		interval = o.Interval
+	}
+	watch, err := recipe.NewWatch(&a.App, t, interval)
+	if err != nil {
+		return err
+	}
+	defer watch.Journal.Close()
+	roller, closeRoller, err := roll.OpenTopRoller(a.App, t)
+	if err != nil {
+		return err
+	}
+	defer closeRoller()
+	o.Cluster = t.Name
+	o.Prober = watch
+	o.Journal = watch.Journal
+	o.Interval = tui.DefaultInterval
+	return a.showScreen(ctx, o, roller)
+}
+
+// showScreen runs the screen, and then pauses a roll that was started on it.
+func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *roll.TopRoller) error {
+	a.detectTerminal(&o)
+	o.In = a.Stdin
+	o.Fault = a.fault()
+	o.Roller = r
 	return errors.Join(topError(tui.Run(ctx, o)), r.Leave(ctx))
 }
 

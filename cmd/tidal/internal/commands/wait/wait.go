@@ -1,11 +1,13 @@
 package wait
 
 import (
+	"context"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -29,7 +31,7 @@ func Command(sh shell.App) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name:  "ready",
-				Usage: "wait until nodes can take traffic: /health answers 200",
+				Usage: "wait until nodes can take traffic: /health answers 200, or a recipe's probes succeed",
 				Flags: flags(),
 				Action: func(c *cli.Context) error {
 					return a.wait(c, await.Condition{Name: "ready", Missing: await.LacksReady})
@@ -58,11 +60,34 @@ func (a *app) wait(c *cli.Context, w await.Condition) error {
 			return shell.WithCode(shell.ExitUsage, err)
 		}
 	}
-	cl, err := a.Connect(c)
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	if t.IsGeneric() && !w.Replicas {
+		return a.waitForProbes(c, t, wanted)
+	}
+	cl, err := a.ConnectTo(c, t)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	w.Client, w.Nodes = cl, wanted
 	return shell.WaitFor(c.Context, shell.Timeout(c), await.NodeInterval, w.Check)
+}
+
+// waitForProbes waits until the nodes of a generic cluster are ready.
+func (a *app) waitForProbes(c *cli.Context, t shell.Target, wanted []string) error {
+	const interval = 500 * time.Millisecond
+	for _, id := range wanted {
+		if _, known := t.Nodes[id]; !known {
+			return shell.Usagef("%s: there is no node %s in cluster %s", c.Command.HelpName, id, t)
+		}
+	}
+	watch, err := recipe.NewWatch(&a.App, t, interval)
+	if err != nil {
+		return err
+	}
+	defer watch.Journal.Close()
+	return shell.WaitFor(c.Context, shell.Timeout(c), interval, func(ctx context.Context) error { return watch.CheckReady(ctx, wanted) })
 }

@@ -56,6 +56,9 @@ type Cluster struct {
 	Unit                                string // "": the profile's
 	StatefulSet, Namespace, KubeContext string
 	Command                             string // for the shell
+
+	Preset      string   // It makes patch-ssh or reboot-ssh the default of a roll.
+	SharesHosts []string // These are the other clusters on the same machines.
 }
 
 // Render returns the operator's file for a cluster.

@@ -53,6 +53,7 @@ func TestEachProfileIsValidWithEachRestartAndTLS(t *testing.T) {
 			for what, command := range commands {
 				if script, ok := strings.CutPrefix(command, "/bin/sh -c "); ok {
 					script, _, _ = strings.Cut(script, "  finds ")
+					script, _, _ = strings.Cut(script, "  jq ")
 					if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", "/bin/sh -n -c "+script).CombinedOutput(); err != nil {
 						t.Errorf("%+v: %s: %s", c, what, out)
 					}

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/roll"
+	"tidal/roll/generic"
 )
 
 // runWith runs a profile's command with shell scripts as stand-ins for its programs. It returns the output, which
@@ -15,20 +17,41 @@ import (
 // forked child.
 func runWith(t *testing.T, c profile.Cluster, what string, programs map[string]string, env ...string) string {
 	t.Helper()
-	dir := t.TempDir()
-	for name, script := range programs {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
+	dir := writePrograms(t, programs)
 	_, commands := planned(t, c)
-	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", strings.ReplaceAll(commands[what], "{peer.cli}", "peer-cli"))
+	command, _, _ := strings.Cut(commands[what], "  jq ")
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", strings.ReplaceAll(command, "{peer.cli}", "peer-cli"))
 	cmd.Env = append([]string{"PATH=" + dir + ":" + os.Getenv("PATH")}, env...)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		out = append(out, "failed"...)
 	}
 	return strings.TrimSpace(string(out))
+}
+
+func writePrograms(t *testing.T, programs map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for name, script := range programs {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// refusal runs a profile's probe safe with a stand-in for its program, and returns its reason or "".
+func refusal(t *testing.T, name, program, script string) string {
+	t.Helper()
+	t.Setenv("PATH", writePrograms(t, map[string]string{program: script})+":"+os.Getenv("PATH"))
+	context, _ := planned(t, profile.Cluster{Profile: name})
+	conf, err := generic.Read("db", &context.Settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := (&generic.Cluster{Config: conf}).CheckSafe(t.Context(), []roll.Node{{ID: "db-0", Incarnation: "1"}})
+	_, reason, _ := strings.Cut(check.Detail, "may not stop now: ")
+	return reason
 }
 
 func TestProgramsGetCredentialsButNoOtherSettings(t *testing.T) {
@@ -44,7 +67,7 @@ func TestProgramsGetCredentialsButNoOtherSettings(t *testing.T) {
 		{profile.Cluster{Profile: "valkey"}, "safe", "valkey-cli", "FAKETTY", "REDISCLI_AUTH"},
 	} {
 		seen := filepath.Join(t.TempDir(), "seen")
-		var env []string
+		env := []string{"LEADS=1"}
 		for name := range strings.FieldsSeq(tc.drop + " " + tc.keep) {
 			env = append(env, name+"=exported")
 		}
@@ -67,21 +90,51 @@ func TestCurlSkipsItsFileAndProxies(t *testing.T) {
 
 func TestEtcdIsSafeByItsVoters(t *testing.T) {
 	const etcdctl = `case $* in
-*"member list") printf '%b' "$MEMBERS" ;;
-*down*|*learner*) echo "one is unhealthy"; exit 1 ;;
+*"member list") echo "{\"members\": [$MEMBERS]}" ;;
+*--cluster) echo '[{"endpoint": "up", "health": true}, {"endpoint": "down", "health": false}]'; exit 1 ;;
+*) echo '[{"health": true}]' ;;
 esac`
-	const voter = `1, started, a, http://p, http://up,http://up2, false\n`
+	const voter = `{"name": "a", "clientURLs": ["up"]}, `
 	const three = voter + voter + voter
-	const learner = `2, started, b, http://p, http://learner, true\n`
+	const learner = `{"name": "b", "clientURLs": ["down"], "isLearner": true}`
 	for members, want := range map[string]string{
-		three + learner: "",
-		three + `2, unstarted, , http://p, , true\n`:            "",
-		three + `2, unstarted, , http://p, , false\n`:           "a voter has not started\nfailed",
-		three + `2, started, b, http://p, http://down, false\n`: "one is unhealthy\nfailed",
-		voter + voter + learner:                                 "it is one of two voters, and the other has no quorum alone\nfailed",
+		three + learner:               "",
+		three + `{"isLearner": true}`: "",
+		three + `{}`:                  "a voter has not started",
+		three + `{"name": "b", "clientURLs": ["down"]}`: "member b is unhealthy",
+		voter + voter + learner:                         "it is one of two voters, and the other has no quorum alone",
+		"":                                              "etcdctl cannot list the members",
 	} {
-		if got := runWith(t, profile.Cluster{Profile: "etcd"}, "safe", map[string]string{"etcdctl": etcdctl}, "MEMBERS="+members); got != want {
+		t.Setenv("MEMBERS", members)
+		if got := refusal(t, "etcd", "etcdctl", etcdctl); got != want {
 			t.Errorf("%s: %q, want %q", members, got, want)
+		}
+	}
+}
+
+func TestValkeyIsSafeWithoutFailedNodesAndWithAReplica(t *testing.T) {
+	for _, tc := range []struct{ flags, role, want string }{
+		{"slave,nofailover", `["master", 1, [["h", "1", "1"]]]`, ""},
+		{"master", `["slave", "h", 1, "connected", 1]`, ""},
+		{"slave,fail?", `["slave"]`, "exit 1: it cannot reach h:1"},
+		{"slave", `["master", 1, []]`, "it is a primary without a replica that is online"},
+	} {
+		cli := `case $* in *nodes) echo 'id h:1@2 ` + tc.flags + ` - 0 0 1 connected' ;; *) echo '` + tc.role + `' ;; esac`
+		if got := refusal(t, "valkey", "valkey-cli", cli); got != tc.want {
+			t.Errorf("%+v: %q", tc, got)
+		}
+	}
+}
+
+func TestNATSIsSafeWhileAllPeersAreCurrent(t *testing.T) {
+	for page, want := range map[string]string{
+		`{}`: "",
+		`{"meta": {"leader": "a", "replicas": [{"name": "b", "current": true}]}}`:  "",
+		`{"meta": {"leader": "c", "replicas": [{"name": "b", "current": false}]}}`: "", // Only the leader knows.
+		`{"meta": {"leader": "a", "replicas": [{"name": "b", "current": false}]}}`: "JetStream's peer b is offline or behind",
+	} {
+		if got := refusal(t, "nats", "curl", `echo '{"server_name": "a", "jetstream": `+page+`}'`); got != want {
+			t.Errorf("%s: %q, want %q", page, got, want)
 		}
 	}
 }
@@ -103,7 +156,6 @@ func TestValkeyPrefersAReplicaThatMayFailOver(t *testing.T) {
 
 // patroniCurl answers /leader with $STATUS, and fails to connect without one.
 const patroniCurl = `case $* in
-*/cluster) echo "$CLUSTER" ;;
 */leader) [ "$STATUS" ] && printf %s "$STATUS" ;;
 */standby-leader) echo "$CLUSTER" | grep -q standby_leader ;;
 *) echo "Successfully switched over" ;;
@@ -115,21 +167,23 @@ func TestPatroniIsSafeByTheMembersThatMatter(t *testing.T) {
 	}
 	const level, marked = `"timeline": 12, "lag": 0`, `"tags": {"nofailover": true}, `
 	leader, replica := member("leader", "running", `"timeline": 12`), member("replica", "streaming", level)
-	for _, tc := range []struct{ members, status, want string }{
-		{leader + member("sync_standby", "streaming", level), "200", ""},
-		{leader + member("quorum_standby", "streaming", level), "200", ""},
-		{member("standby_leader", "in archive recovery", `"timeline": 12`) + replica, "200", ""},
-		{leader + member("replica", "in archive recovery", marked+`"timeline": 11, "lag": 99000000`) + replica, "200", ""},
-		{leader + member("sync_standby", "streaming", marked+`"lag": 99000000`) + replica, "200", "a replica lags\nfailed"},
-		{leader + member("replica", "starting", level), "200", "a member does not run\nfailed"},
-		{leader + member("replica", "running", `"timeline": 1, "lag": 0`), "200", "the members are on different timelines\nfailed"},
-		{leader + member("replica", "streaming", marked+level), "200", "no member may take over from it\nfailed"},
-		{leader + member("replica", "streaming", `"tags": {"failover_priority": 0}`), "200", "no member may take over from it\nfailed"},
-		{leader + member("replica", "streaming", marked+level), "503", ""},
+	for _, tc := range []struct{ members, role, want string }{
+		{leader + member("sync_standby", "streaming", level), "primary", ""},
+		{leader + member("quorum_standby", "streaming", level), "primary", ""},
+		{member("standby_leader", "in archive recovery", `"timeline": 12`) + replica, "primary", ""},
+		{leader + member("replica", "in archive recovery", marked+`"timeline": 11, "lag": 99000000`) + replica, "primary", ""},
+		{leader + member("sync_standby", "streaming", marked+`"lag": 99000000`) + replica, "primary", "m lags"},
+		{replica + replica, "replica", "no member leads"},
+		{leader + member("replica", "starting", level), "primary", "m does not run"},
+		{leader + member("replica", "running", `"timeline": 1, "lag": 0`), "primary", "the members are on different timelines"},
+		{leader + member("replica", "streaming", marked+level), "primary", "no member may take over from it"},
+		{leader + member("replica", "streaming", `"tags": {"failover_priority": 0}`), "master", "no member may take over from it"},
+		{leader + member("replica", "streaming", marked+level), "replica", ""},
 	} {
-		got := runWith(t, profile.Cluster{Profile: "patroni"}, "safe", map[string]string{"curl": patroniCurl}, "CLUSTER="+tc.members, "STATUS="+tc.status)
+		cluster := `{"members": [` + strings.TrimSuffix(tc.members, ", ") + `]}`
+		got := refusal(t, "patroni", "curl", `case $* in */cluster) echo '`+cluster+`' ;; *) echo '{"role": "`+tc.role+`"}' ;; esac`)
 		if got != tc.want {
-			t.Errorf("%s with status %s: %q, want %q", tc.members, tc.status, got, tc.want)
+			t.Errorf("%s on a %s: %q, want %q", tc.members, tc.role, got, tc.want)
 		}
 	}
 }

@@ -1,0 +1,222 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/unstable/clip"
+	"tidal/roll"
+)
+
+// A roll that reboots shared machines holds the lock of each neighbour through a roll in that
+// cluster's own journal, which is called a part. This file begins, takes over and ends the parts.
+
+// neighbourTarget returns a cluster of shares_hosts from the operator's file at path.
+func neighbourTarget(a *shell.App, path string, main shell.Target, name string) (shell.Target, error) {
+	file, err := shell.ReadContexts(path)
+	if err != nil {
+		return shell.Target{}, err
+	}
+	t, err := a.ContextTarget(path, file, name)
+	if err != nil || name == main.Name {
+		unknown := fmt.Errorf("cluster %s shares its hosts with %q, and %s has no other cluster of that name", main, name, path)
+		return t, shell.WithHint(shell.WithCode(shell.ExitConfig, unknown), "`tidal context list` shows the clusters")
+	}
+	return t, t.CheckKind(name, path)
+}
+
+// openNeighbour opens a session for a cluster of shares_hosts. The caller closes its journal.
+func (w *session) openNeighbour(name string) (*session, error) {
+	path, err := w.app.ContextsPath()
+	if err != nil {
+		return nil, err
+	}
+	quiet := *w.app // A client's notes on slow requests would spoil the screen of top.
+	quiet.Stderr = io.Discard
+	t, err := neighbourTarget(&quiet.App, path, w.target, name)
+	if err != nil {
+		return nil, err
+	}
+	n, err := quiet.openCluster(t, w.format)
+	if err == nil {
+		n.app = w.app
+	}
+	return n, err
+}
+
+// sharedNodes returns the nodes of a neighbour that stop with those of a plan.
+func sharedNodes(p *roll.Plan, cluster string) []string {
+	var nodes []string
+	for _, shared := range p.SharedHosts {
+		if shared.Cluster == cluster {
+			nodes = append(nodes, shared.OtherNode)
+		}
+	}
+	return nodes
+}
+
+// neighboursOf returns the clusters in which a roll has parts.
+func neighboursOf(p *roll.Plan) []string {
+	return slices.DeleteFunc(slices.Clone(p.Options.SharesHosts), func(name string) bool { return len(sharedNodes(p, name)) == 0 })
+}
+
+// optionsAsNeighbour returns the options of this cluster's part in a plan. The cluster keeps its
+// own hooks and its limit of refusals. It needs no time to settle, because the main node's follows.
+func (w *session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
+	defaults := w.target.Roll
+	o := roll.Options{
+		Only:             sharedNodes(main, w.target.Name),
+		MaxUnavailable:   1,
+		Stall:            main.Options.Stall,
+		MaxRefusals:      defaults.MaxRefusals,
+		AllowUnavailable: defaults.AllowUnavailable || main.Options.AllowUnavailable,
+		Driver:           roll.DriverExec,
+		Command:          roll.Preset(roll.PresetReboot),
+		Preset:           roll.PresetReboot,
+		HookBefore:       defaults.HookBefore,
+		HookAfter:        defaults.HookAfter,
+	}
+	if w.target.IsGeneric() {
+		o.Driver = roll.KindGeneric
+	}
+	c, err := withoutFlags(w.target)
+	if err != nil {
+		return o, err
+	}
+	return w.cluster.fitOptions(c, o)
+}
+
+// execute runs a roll with its parts. If it cannot get a neighbour's lock, it pauses at once.
+func (w *session) execute(ctx context.Context, main *roll.Runner) (*roll.Report, error) {
+	main.Neighbours = map[string]*roll.Runner{}
+	for _, name := range neighboursOf(main.Plan) {
+		n, err := w.openNeighbour(name)
+		if err != nil {
+			return nil, pauseUnstarted(ctx, main, err)
+		}
+		defer n.journal.Close()
+		part, p, err := n.lockAsNeighbour(ctx, main, w.target.ShortName())
+		if err != nil {
+			return nil, pauseUnstarted(ctx, main, fmt.Errorf("take the lock of cluster %s: %w", name, err))
+		}
+		main.Neighbours[name] = n.runner(part, p, func(string) {}) // A part's plan lists no commands that could have changed.
+	}
+	return main.Run(ctx)
+}
+
+// pauseUnstarted pauses a roll and the parts that it has so far, and keeps their last reports.
+func pauseUnstarted(ctx context.Context, main *roll.Runner, cause error) error {
+	pause := func(r *roll.Runner) error {
+		end := api.RollChange{Epoch: r.Roll.Epoch, Status: api.RollPaused, Why: clip.To(cause.Error(), api.MaxRollText), Data: r.Roll.Report}
+		_, err := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end)
+		return err
+	}
+	all := []error{&roll.TroubleError{Why: cause.Error(), Hint: "fix the cause, then `tidal roll resume`, or end the roll with `tidal roll abort`"}}
+	for _, part := range main.Neighbours {
+		all = append(all, pause(part))
+	}
+	return errors.Join(append(all, pause(main))...)
+}
+
+// lockAsNeighbour takes over this cluster's part of a roll, or begins it.
+func (w *session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainName string) (api.Roll, *roll.Plan, error) {
+	part, p, err := w.takePart(ctx, &main.Roll)
+	if err != nil || p != nil {
+		return part, p, err
+	}
+	o, err := w.optionsAsNeighbour(main.Plan)
+	if err != nil {
+		return part, nil, err
+	}
+	v, err := w.cluster.View(ctx)
+	if err != nil {
+		return part, nil, err
+	}
+	if p, err = roll.NewPlan(v, o); err != nil {
+		return part, nil, err
+	}
+	p.Cluster = w.target.Name
+	p.PartOf = &roll.MainRoll{Cluster: mainName, Roll: main.Roll.ID, Began: main.Roll.Began}
+	part, err = w.begin(ctx, p)
+	return part, p, err
+}
+
+// takePart takes over this cluster's open part of a roll. The plan is nil if there is no such part.
+// Force is safe, because the caller has the main roll's lock.
+func (w *session) takePart(ctx context.Context, main *api.Roll) (api.Roll, *roll.Plan, error) {
+	last, err := w.journal.Roll(ctx, 0)
+	if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
+		return last, nil, err
+	}
+	p := planOfPart(&last)
+	isOurs := p != nil && p.PartOf.Roll == main.ID && p.PartOf.Began.Equal(main.Began)
+	if !isOurs || !last.Status.Open() {
+		return last, nil, nil
+	}
+	last, err = w.journal.ChangeRoll(ctx, api.RollTake, last.ID, api.RollChange{Epoch: last.Epoch, By: w.operator, Force: true})
+	return last, p, err
+}
+
+// planOfPart returns a roll's plan if the roll is a part, and otherwise nil.
+func planOfPart(r *api.Roll) *roll.Plan {
+	if p, err := planOf(r); err == nil && p.PartOf != nil {
+		return p
+	}
+	return nil
+}
+
+// refusePart keeps a part from being resumed or aborted alone. A resume would reboot machines
+// without the main cluster's checks.
+func refusePart(verb string, r *api.Roll) error {
+	p := planOfPart(r)
+	if p == nil {
+		return nil
+	}
+	err := fmt.Errorf("roll %d is a part of roll %d of cluster %s, which reboots the shared machines", r.ID, p.PartOf.Roll, p.PartOf.Cluster)
+	hint := fmt.Sprintf("tidal roll %s --cluster %s; if that roll is gone, `tidal roll unlock` releases this cluster", verb, shell.Quote(p.PartOf.Cluster))
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
+}
+
+// endParts calls end for each open part of a roll, after it has taken that part over.
+func (w *session) endParts(ctx context.Context, main *api.Roll, end func(n *session, part api.Roll) error) error {
+	p, err := planOf(main)
+	if err != nil {
+		return nil //nolint:nilerr // A plan that cannot be read must not prevent an abort.
+	}
+	var failures []error
+	for _, name := range neighboursOf(p) {
+		if err = w.endPart(ctx, main, name, end); err != nil {
+			failures = append(failures, fmt.Errorf("cluster %s: %w", name, err))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func (w *session) endPart(ctx context.Context, main *api.Roll, name string, end func(n *session, part api.Roll) error) error {
+	n, err := w.openNeighbour(name)
+	if err != nil {
+		return err
+	}
+	defer n.journal.Close()
+	part, p, err := n.takePart(ctx, main)
+	if err != nil || p == nil {
+		return err
+	}
+	return end(n, part)
+}
+
+// abortPart undrains the nodes of a part, ends it, and warns of a node that it leaves down.
+func (w *session) abortPart(ctx context.Context, part api.Roll) error {
+	if err := w.undo(ctx, part); err != nil {
+		return err
+	}
+	if down := w.cluster.checkAborted(ctx, &part); down != nil {
+		w.app.Notef("warning: cluster %s: %v", w.target.Name, down)
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+package recipe
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/limited"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// Open returns the cluster of a generic target, and its journal, which the caller closes. It
+// contacts no node and writes no file.
+func Open(a *shell.App, t shell.Target) (*generic.Cluster, Journal, error) {
+	path, err := a.ContextsPath()
+	if err != nil {
+		return nil, nil, err
+	}
+	conf, err := Read(path, t)
+	if err != nil {
+		return nil, nil, err
+	}
+	probes, err := probeClient(t)
+	if err != nil {
+		return nil, nil, err
+	}
+	journal, err := openJournal(a, path, t)
+	if err != nil {
+		return nil, nil, err
+	}
+	cluster := &generic.Cluster{
+		Config: conf,
+		HTTP:   probes,
+		Env:    []string{"TIDAL_ROLL_CA=" + t.CA, "TIDAL_ROLL_CERT=" + t.Cert, "TIDAL_ROLL_KEY=" + t.Key},
+		Holds: func(ctx context.Context, h roll.Hold) error {
+			_, lost := journal.ChangeRoll(ctx, api.RollRenew, h.Roll, api.RollChange{Epoch: h.Epoch})
+			return lost
+		},
+	}
+	return cluster, journal, nil
+}
+
+// Read validates the recipe of a target, which comes from the operator's file at path.
+func Read(path string, t shell.Target) (*generic.Config, error) {
+	conf, err := generic.Read(t.Name, &t.Settings)
+	if err == nil {
+		return conf, nil
+	}
+	message := fmt.Sprintf("cluster %s: %s", t.Name, strings.ReplaceAll(err.Error(), "\n", "; "))
+	if invalid, ok := errors.AsType[*generic.ExpressionError](err); ok {
+		key := append([]string{"clusters", t.Name}, strings.Split(invalid.Key, ".")...)
+		message = fmt.Sprintf("%s: cluster %s: %v", shell.PlaceOfSetting(path, key, invalid.LinesBefore), t.Name, invalid)
+	}
+	return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New(message)), "a generic cluster is part of the operator's file: "+shell.ContextsHint)
+}
+
+// CheckReferences checks what a recipe refers to: its journal's cluster and, unless fileOnly is
+// set, its certificates.
+func CheckReferences(a *shell.App, path string, t shell.Target, fileOnly bool) error {
+	if _, _, err := journalPlace(a, path, t); err != nil || fileOnly {
+		return err
+	}
+	if _, err := probeClient(t); err != nil {
+		return fmt.Errorf("cluster %s: %w", t.Name, err)
+	}
+	return nil
+}
+
+// CheckSecrets fails if the environment lacks a secret of the recipe.
+func CheckSecrets(conf *generic.Config) error {
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, conf.CheckSecrets()), "export it, or take it out of the cluster's secrets in the operator's file")
+}
+
+// probeClient returns the HTTP client for probes. It reuses no connections, so each probe
+// reaches the current process.
+func probeClient(t shell.Target) (*http.Client, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.CA != "" {
+		text, err := limited.ReadFile(t.CA, maxPEM)
+		if err != nil {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
+		}
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(text) {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s holds no certificate", t.CA))
+		}
+	}
+	if t.Cert != "" || t.Key != "" {
+		pair, err := readPair(t.Cert, t.Key)
+		if err != nil {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the client certificate: %w", err))
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
+}
+
+// maxPEM is the size limit of a file of certificates or of a key, in bytes.
+const maxPEM = 4 << 20
+
+// readPair reads a certificate of any system, to which pki's rules for tidal's do not apply.
+func readPair(certPath, keyPath string) (tls.Certificate, error) {
+	cert, err := limited.ReadFile(certPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := limited.ReadFile(keyPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}

@@ -1,0 +1,220 @@
+package recipe
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/unstable/finding"
+	"tidal/node/unstable/probed"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// kindUnknown is the kind of a finding that a probe or the journal gives no answer. tidal's own
+// clusters have no such finding.
+const kindUnknown = "unknown"
+
+// Report is one look at a generic cluster. It is the JSON of `tidal status` and `tidal top`, and
+// its last three fields mean the same as for tidal's clusters.
+type Report struct {
+	probed.Cluster
+
+	Kind     string        `json:"kind"`
+	Roll     *api.Roll     `json:"roll,omitempty"` // It is set while a roll is running or paused.
+	Problems []string      `json:"problems"`
+	Findings []api.Finding `json:"findings"`
+	Degraded bool          `json:"degraded"`
+
+	journalErr error
+}
+
+// Unreachable returns an error if every node is down. The fault is then probably on this machine.
+func (r *Report) Unreachable() error {
+	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.State != probed.Down }) {
+		return nil
+	}
+	return &generic.SilentError{Nodes: len(r.Nodes), Why: r.Nodes[0].Why}
+}
+
+// NodesInHand returns the journal's records of the nodes that a running roll is working on.
+func (r *Report) NodesInHand() []api.RollNode {
+	if r.Roll == nil || r.Roll.Status != api.RollRunning {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.Roll.Nodes), func(n api.RollNode) bool { return roll.State(n.State) == roll.StateDone })
+}
+
+// reserveForRoll forbids all stops while a roll works on a node, which may go down at any moment.
+func (r *Report) reserveForRoll() {
+	inHand := r.NodesInHand()
+	if len(inHand) == 0 {
+		return
+	}
+	for i := range r.Nodes {
+		n := &r.Nodes[i]
+		if n.Unsafe && roll.State(inHand[0].State) == roll.StateCheck {
+			continue // This is what the roll waits for.
+		}
+		n.MayStop = new(false)
+		n.WhyNotStop = "the roll is at " + inHand[0].Node
+		n.Unsafe = false
+	}
+}
+
+// excuseRestarts marks the nodes that are out of service because a running roll wants that.
+func (r *Report) excuseRestarts() {
+	for _, record := range r.NodesInHand() {
+		_, isAbandoned := r.Roll.Alone()
+		wasDrained := slices.ContainsFunc(record.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
+		at := slices.IndexFunc(r.Nodes, func(n probed.Node) bool { return n.Node == record.Node })
+		if isAbandoned || !wasDrained || at < 0 {
+			continue
+		}
+		if n := &r.Nodes[at]; n.State != probed.Serving || len(n.Unknown) > 0 {
+			n.State = probed.Restarting
+		}
+	}
+}
+
+// addFindings lists what is wrong: first what is severe, then what degrades the cluster, then advice.
+func (r *Report) addFindings() {
+	r.Findings = append([]api.Finding{}, r.clusterFindings()...)
+	for i := range r.Nodes {
+		r.Findings = append(r.Findings, nodeFindings(&r.Nodes[i], r.Time)...)
+	}
+	r.Findings = append(r.Findings, r.probeFindings()...)
+	r.Findings = append(r.Findings, r.rollFindings()...)
+	slices.SortStableFunc(r.Findings, func(a, b api.Finding) int { return cmp.Compare(weight(b), weight(a)) })
+	r.Problems = []string{}
+	for _, f := range r.Findings {
+		if !f.Planned {
+			r.Problems = append(r.Problems, f.Text)
+		}
+	}
+	r.Degraded = api.Degraded(r.Findings)
+}
+
+func weight(f api.Finding) int {
+	switch {
+	case f.Severe:
+		return 2
+	case f.Planned:
+		return 0
+	}
+	return 1
+}
+
+func (r *Report) clusterFindings() []api.Finding {
+	failed := 0
+	followers := 0
+	for _, n := range r.Nodes {
+		if n.State == probed.Down || n.State == probed.NotReady {
+			failed++
+		}
+		if n.Role == roll.RoleFollower {
+			followers++
+		}
+	}
+	var out []api.Finding
+	if len(r.Nodes)-failed < r.Quorum {
+		text := fmt.Sprintf("%d of %d nodes are ready, and the quorum is %d", r.Serving(), len(r.Nodes), r.Quorum)
+		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: text})
+	}
+	if followers == len(r.Nodes) {
+		// As in a plan, this only warns. For example, a healthy NATS without streams has no leader.
+		out = append(out, api.Finding{Kind: finding.NoLeader, Planned: true, Text: "the probe leader finds no node that leads"})
+	}
+	return out
+}
+
+func nodeFindings(n *probed.Node, now time.Time) []api.Finding {
+	var out []api.Finding
+	add := func(f api.Finding, text string) {
+		f.Node = n.Node
+		f.Text = "node " + n.Node + " " + text
+		out = append(out, f)
+	}
+	switch n.State {
+	case probed.Down:
+		add(api.Finding{Kind: finding.NodeDown}, "is down: "+n.Why)
+	case probed.Stale:
+		add(api.Finding{Kind: finding.NotReady}, "does not answer: "+n.Why)
+	case probed.NotReady:
+		add(api.Finding{Kind: finding.NotReady}, "is not ready: "+n.Why)
+	case probed.Restarting:
+		add(api.Finding{Kind: "restart", Planned: true}, "restarts")
+	case probed.Serving, probed.Asking, probed.Unknown:
+	}
+	switch {
+	case n.Expires == nil:
+	case now.After(*n.Expires):
+		add(api.Finding{Kind: finding.NodeCert, Severe: true}, "serves a certificate that expired at "+n.Expires.Format(time.RFC3339))
+	case n.ExpiresSoon:
+		add(api.Finding{Kind: finding.NodeCert, Planned: true}, "serves a certificate that expires at "+n.Expires.Format(time.RFC3339))
+	}
+	return out
+}
+
+// probeFindings reports the probes that give no answer, and the refusals of the probe safe. Nodes
+// with the same cause share a finding, because a missing program affects them all.
+func (r *Report) probeFindings() []api.Finding {
+	type cause struct{ kind, before, after string }
+	nodesByCause := map[cause][]string{}
+	for _, n := range r.Nodes {
+		if n.State == probed.Restarting {
+			continue
+		}
+		for probe, why := range n.Unknown {
+			key := cause{kindUnknown, "the probe " + string(probe) + " of ", " fails: " + why}
+			nodesByCause[key] = append(nodesByCause[key], n.Node)
+		}
+		if n.Unsafe {
+			key := cause{finding.AtRisk, "", " may not stop: " + n.WhyNotStop}
+			nodesByCause[key] = append(nodesByCause[key], n.Node)
+		}
+	}
+	var out []api.Finding
+	for key, nodes := range nodesByCause {
+		f := api.Finding{Kind: key.kind, Text: key.before + shell.Quantity(len(nodes), "node") + key.after}
+		if len(nodes) == 1 {
+			f.Node = nodes[0]
+			f.Text = key.before + "node " + f.Node + key.after
+		}
+		out = append(out, f)
+	}
+	slices.SortFunc(out, func(a, b api.Finding) int { return strings.Compare(a.Text, b.Text) })
+	return out
+}
+
+func (r *Report) rollFindings() []api.Finding {
+	if r.journalErr != nil {
+		return []api.Finding{{Kind: kindUnknown, Planned: true, Text: "it is unknown whether a roll is under way: " + r.journalErr.Error()}}
+	}
+	if r.Roll == nil {
+		return nil
+	}
+	if r.Roll.Status == api.RollPaused {
+		text := fmt.Sprintf("roll %d is paused: %s; %s", r.Roll.ID, r.Roll.Why, r.resumeCommand())
+		return []api.Finding{{Kind: finding.RollPaused, Planned: true, Text: text}}
+	}
+	if _, isAbandoned := r.Roll.Alone(); isAbandoned {
+		text := fmt.Sprintf("roll %d stands still: its operator %s is gone; %s", r.Roll.ID, r.Roll.By, r.resumeCommand())
+		return []api.Finding{{Kind: finding.RollAbandoned, Planned: true, Text: text}}
+	}
+	return nil
+}
+
+func (r *Report) resumeCommand() string {
+	cluster := r.Name
+	var plan roll.Plan
+	if json.Unmarshal(r.Roll.Plan, &plan) == nil && plan.PartOf != nil {
+		cluster = plan.PartOf.Cluster
+	}
+	return "tidal roll resume --cluster " + shell.Quote(cluster)
+}

@@ -1,0 +1,131 @@
+package recipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/unstable/probed"
+	"tidal/node/unstable/sleep"
+	"tidal/roll/generic"
+)
+
+// DefaultInterval is the pause between two looks at a node.
+const DefaultInterval = 2 * time.Second
+
+const (
+	journalInterval = 500 * time.Millisecond
+	journalTimeout  = 5 * time.Second
+)
+
+// Watch joins the probes of a cluster with its journal, and changes neither. It implements tui.Prober.
+type Watch struct {
+	Journal Journal
+
+	survey *generic.Survey
+	mu     struct {
+		sync.Mutex
+		openRoll   *api.Roll // It is nil unless a roll is running or paused.
+		journalErr error
+	}
+}
+
+// NewWatch returns a watch of a generic target. The caller closes its journal.
+func NewWatch(a *shell.App, t shell.Target, interval time.Duration) (*Watch, error) {
+	cluster, journal, err := Open(a, t)
+	if err != nil {
+		return nil, err
+	}
+	if err = CheckSecrets(cluster.Config); err != nil {
+		journal.Close()
+		return nil, err
+	}
+	return &Watch{Journal: journal, survey: cluster.Survey(interval, t.Roll.MaxUnavailable)}, nil
+}
+
+// Run keeps the watch current until ctx ends.
+func (w *Watch) Run(ctx context.Context) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	probes.Go(func() { w.survey.Run(ctx) })
+	for ctx.Err() == nil {
+		w.readJournal(ctx)
+		sleep.For(ctx, journalInterval)
+	}
+}
+
+func (w *Watch) readJournal(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
+	defer cancel()
+	newest, err := w.Journal.Roll(ctx, 0)
+	if api.CodeOf(err) == api.CodeRollNotFound {
+		err = nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.journalErr = err
+	w.mu.openRoll = nil
+	if newest.Status.Open() {
+		w.mu.openRoll = &newest
+	}
+}
+
+// Snapshot returns the latest state for the screen, on which the restarts of a roll are no faults.
+func (w *Watch) Snapshot() (probed.Cluster, []api.Finding) {
+	r := w.newReport()
+	r.excuseRestarts()
+	r.addFindings()
+	return r.Cluster, r.Findings
+}
+
+func (w *Watch) newReport() *Report {
+	cluster := w.survey.Snapshot()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	r := &Report{Cluster: cluster, Kind: "generic", Roll: w.mu.openRoll, journalErr: w.mu.journalErr}
+	r.reserveForRoll()
+	return r
+}
+
+// Look runs every probe of a generic target once, and returns the result.
+func Look(ctx context.Context, a *shell.App, t shell.Target) (*Report, error) {
+	w, err := NewWatch(a, t, DefaultInterval)
+	if err != nil {
+		return nil, err
+	}
+	defer w.Journal.Close()
+	w.survey.AskAll(ctx)
+	w.readJournal(ctx)
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	r := w.newReport()
+	r.addFindings()
+	if r.Roll != nil { // `tidal roll status` has these long parts.
+		r.Roll.Plan = nil
+		r.Roll.Report = nil
+	}
+	return r, nil
+}
+
+// CheckReady probes some nodes once, or all if ids is empty, and lists those that are not ready.
+func (w *Watch) CheckReady(ctx context.Context, ids []string) error {
+	w.survey.AskStates(ctx, ids)
+	var missing []string
+	for _, n := range w.survey.Snapshot().Nodes {
+		isWanted := len(ids) == 0 || slices.Contains(ids, n.Node)
+		if isWanted && n.State != probed.Serving {
+			missing = append(missing, fmt.Sprintf("node %s: %s", n.Node, n.Why))
+		}
+	}
+	if len(missing) > 0 {
+		return errors.New("not ready: " + strings.Join(missing, "; "))
+	}
+	return nil
+}

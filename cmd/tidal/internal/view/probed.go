@@ -1,0 +1,72 @@
+package view
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/probed"
+)
+
+// ShowProbed looks at a generic cluster once and prints the result, for `tidal status` and
+// `tidal top --once`. It fails if the cluster is degraded or unreachable.
+func ShowProbed(ctx context.Context, a shell.App, t shell.Target, format string) error {
+	r, err := recipe.Look(ctx, &a, t)
+	if err != nil {
+		return err
+	}
+	if format == shell.FormatJSON {
+		err = a.WriteJSON(r)
+	} else {
+		err = writeProbed(a, r)
+	}
+	if err != nil {
+		return err
+	}
+	if err = r.Unreachable(); err != nil {
+		return err
+	}
+	reasons := shell.FirstFew(r.Problems)
+	NoteFindings(a, r.Findings, reasons)
+	if r.Degraded {
+		return shell.WithCode(shell.ExitDegraded, errors.New("degraded: "+reasons))
+	}
+	return nil
+}
+
+func writeProbed(a shell.App, r *recipe.Report) error {
+	summary := fmt.Sprintf("cluster %s as this machine sees it: %d of %d nodes serve", r.Name, r.Serving(), len(r.Nodes))
+	if r.Roll != nil {
+		summary += fmt.Sprintf("\nroll %d of %s is %s", r.Roll.ID, r.Roll.By, r.Roll.Status)
+	}
+	for _, record := range r.NodesInHand() {
+		summary += fmt.Sprintf("; node %s: %s", record.Node, record.State)
+	}
+	if err := a.WriteTextf("%s\n\n", summary); err != nil {
+		return err
+	}
+	var rows [][]string
+	for _, n := range r.Nodes {
+		state := string(n.State)
+		if n.State == probed.Unknown {
+			state = "?"
+		}
+		expires := ""
+		if n.Expires != nil {
+			expires = n.Expires.Local().Format(time.DateOnly)
+		}
+		rows = append(rows, []string{
+			n.Node,
+			state,
+			n.Cell(probed.Leader, n.Role),
+			n.Cell(probed.Version, n.Version),
+			n.Cell(probed.Lag, n.LagText(r.LagUnit)),
+			n.Cell(probed.Certificate, expires),
+			n.StopText(),
+		})
+	}
+	return a.WriteTable([]string{"NODE", "STATE", "ROLE", "VERSION", "LAG", "CERT EXPIRES", "MAY STOP"}, rows)
+}
