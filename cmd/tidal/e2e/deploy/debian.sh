@@ -12,7 +12,7 @@ create_machines() {
 	for name in "${!addresses[@]}"; do
 		root=$machines/$name
 		mkdir "$root"{,.upper,.work}
-		mount -t overlay overlay -o "lowerdir=$cache/debian,upperdir=$root.upper,workdir=$root.work" "$root"
+		mount -t overlay overlay -o "lowerdir=$cache/${image:-debian},upperdir=$root.upper,workdir=$root.work" "$root"
 		echo "$name" >"$root/etc/hostname"
 		for other in "${!addresses[@]}"; do echo "${addresses[$other]} $other.example.com $other"; done >"$root/etc/hosts"
 		: >"$root/etc/resolv.conf"
@@ -65,4 +65,56 @@ power_off() {
 # on MACHINE COMMAND...: runs a command as root, in /root.
 on() {
 	nsenter --all --target "$(pgrep -P "${booted[$1]}")" env -iC /root HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin "${@:2}"
+}
+
+# offer_patch MACHINE SCRIPT: the machine's only source of packages is a folder with version 2 of an installed package.
+offer_patch() {
+	local root=$machines/$1 version
+	mkdir -p "$root/srv/patch/DEBIAN"
+	for version in 1 2; do
+		printf 'Package: patched\nVersion: %s\nArchitecture: all\nMaintainer: test\nDescription: test\n' $version >"$root/srv/patch/DEBIAN/control"
+		dpkg-deb --build "$root/srv/patch" "$root/srv/$version.deb"
+		printf '#!/bin/sh\n%s\n' "$2" | install /dev/stdin "$root/srv/patch/DEBIAN/postinst"
+	done
+	echo 'deb [trusted=yes] file:/srv ./' >"$root/etc/apt/sources.list"
+	on "$1" sh -ec 'cd /srv; dpkg --install 1.deb; rm 1.deb; dpkg-scanpackages . >Packages'
+}
+
+# boot_during COMMAND...: boots each machine that goes down while the command runs. The one in `slow` is off for two minutes.
+boot_during() {
+	local command n
+	"$@" &
+	command=$!
+	while kill -0 $command 2>/dev/null; do
+		sleep 1
+		for n in node-{a,b,c}; do
+			if kill -0 "${booted[$n]}" 2>/dev/null; then continue; fi
+			step "$n is off"
+			ip link set $n down
+			if [ $n = "${slow:-}" ]; then sleep 120; fi
+			ip link set $n up
+			boot $n
+		done
+	done
+	wait $command
+}
+
+# create_machines_for_reboots: ssh must reach only the machines of this test, and they must be unable to reboot the kernel.
+create_machines_for_reboots() {
+	local n
+	(($$ == 1)) && [ -z "$(ip -o link show up)" ] || fail 'the scene needs namespaces of its own'
+	create_machines
+	for n in node-{a,b,c}; do
+		(((0x$(on operator ssh $n.example.com grep CapBnd /proc/self/status | cut -f2) >> 22 & 1) == 0)) || fail "$n has CAP_SYS_BOOT"
+		on $n touch /run/first-boot
+	done
+}
+
+# create_workspace: makes the folder `work` and a cgroup, and removes both with all machines when the script ends.
+create_workspace() {
+	((EUID == 0)) || fail 'needs root, for namespaces'
+	work=$(mktemp -d)
+	cgroup=$(mktemp -d "$(findmnt -fnt cgroup2 -o TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/tidal-server-XXXX")
+	export work cgroup
+	trap 'end_namespaces "$cgroup"; rm -rf "$work"; find "$cgroup" -depth -type d -delete' EXIT
 }

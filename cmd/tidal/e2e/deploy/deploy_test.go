@@ -20,6 +20,11 @@ func runScript(t *testing.T, name string, args ...string) {
 	if err := buildPackages(); err != nil {
 		t.Fatal(err)
 	}
+	runWithoutPackages(t, name, args...)
+}
+
+func runWithoutPackages(t *testing.T, name string, args ...string) {
+	t.Helper()
 	cmd := exec.Command("cmd/tidal/e2e/deploy/"+name, args...)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "GOGC=")
@@ -57,6 +62,19 @@ func TestServersUpgradeByPackageUnderLoad(t *testing.T) { runScene(t, "upgrade")
 
 func TestServersGoBackFromBadBinaries(t *testing.T)         { runScene(t, "bad_binaries") }
 func TestServersGoBackAlthoughTheRollIsKilled(t *testing.T) { runScene(t, "bad_binaries_with_kills") }
+
+// runSceneOfOthers runs a function of the script others on Debian systems with Patroni and etcd.
+func runSceneOfOthers(t *testing.T, scene string) {
+	t.Helper()
+	tier.Long(t)
+	rig.NeedRoot(t)
+	rig.Foreign(t, "debian-patroni")
+	t.Parallel()
+	runWithoutPackages(t, "others", "main", scene, rig.Binary(t))
+}
+
+func TestPatroniAndEtcdArePatchedTogether(t *testing.T) { runSceneOfOthers(t, "patroni_with_etcd") }
+func TestEtcdAndTidalAreRebootedTogether(t *testing.T)  { runSceneOfOthers(t, "etcd_with_tidal") }
 
 func TestKubernetesInstallsScalesUpgradesAndRecovers(t *testing.T) {
 	tier.Long(t)

@@ -44,8 +44,9 @@ func startEtcd(t *testing.T) *foreignSystem {
 	}
 	return &foreignSystem{
 		services: c, clients: 15, flags: []string{"--set", "port=" + ports[0]},
-		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/health", "") },
-		client: func(int) foreignClient { return dialEtcd(t, c, ports[0]) },
+		ready:   func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/health", "") },
+		client:  func(int) foreignClient { return dialEtcd(t, c, ports[0]) },
+		ownView: askEtcdctl(t, c, ports[0]),
 	}
 }
 

@@ -47,6 +47,8 @@ type foreignSystem struct {
 	drainMark string
 	// endanger makes the probe safe refuse. nil: a node that is down does.
 	endanger func() error
+	// ownView asks the system's own tool about a node.
+	ownView func(s *service) ownView
 }
 
 func TestProfileRollsEtcd(t *testing.T)    { checkProfile(t, "etcd", startEtcd(t)) }
@@ -58,14 +60,18 @@ func TestProfileRollsPatroni(t *testing.T) { checkProfile(t, "patroni", startPat
 // plain loop. The loop's cost depends on when it meets the leader, so each round has it at another place.
 func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	t.Helper()
-	c.printFile(t, profile)
+	c.printFile(t, rig.Foreign(t, "tidal-0.5.0"), profile)
+	c.withLeaderAt(t, 0)
+	c.checkPlanOfRelease(t)
+	c.checkDrains(t, 1)
+	c.printFile(t, rig.Binary(t), profile)
 	var loop, rolled []clientCost
 	for round := range 3 {
 		order := c.withLeaderAt(t, round*len(c.all)/3%len(c.all))
 		loop = append(loop, c.underLoad(t, func() { c.loop(t, order) }))
 		c.awaitPlan(t)
-		rolled = append(rolled, c.underLoad(t, func() { c.roll(t) }))
-		c.checkDrains(t, round+1)
+		rolled = append(rolled, c.underLoad(t, func() { c.roll(t, "--settle", "2s") }))
+		c.checkDrains(t, round+2)
 		t.Logf("round %d: loop: %s", round+1, loop[round])
 		t.Logf("round %d: roll: %s", round+1, rolled[round])
 	}
@@ -77,6 +83,8 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 		t.Errorf("the roll failed %d requests, and the loop %d", byRoll.failed, byLoop.failed)
 	}
 	c.checkRefusals(t)
+	c.printFile(t, rig.Foreign(t, "tidal-0.5.0"), profile)
+	c.awaitUnsafe(t)
 	journal, err := os.ReadFile(filepath.Join(c.dir, "rolls", profile+".json"))
 	for _, secret := range c.secrets {
 		if name, value, _ := strings.Cut(secret, "="); err != nil || bytes.Contains(journal, []byte(value)) {
@@ -85,22 +93,33 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	}
 }
 
-// tidal runs a command as the operator.
-func (c *foreignSystem) tidal(t *testing.T, args ...string) (code int, stdout, stderr []byte) {
+// environment returns that of the operator.
+func (c *foreignSystem) environment(t *testing.T) []string {
 	t.Helper()
-	cmd := exec.Command(rig.Binary(t), args...)
-	cmd.Env = slices.Concat(harness.Environment(), c.secrets, []string{
+	return slices.Concat(harness.Environment(), c.secrets, []string{
 		"TIDAL_CONFIG=" + filepath.Join(c.dir, "config.toml"),
 		"PATH=" + filepath.Join(c.sshd.dir, "local") + ":" + filepath.Dir(rig.Foreign(t, "etcdctl")) + ":" + os.Getenv("PATH"),
 	})
+}
+
+// tidal runs a command as the operator.
+func (c *foreignSystem) tidal(t *testing.T, args ...string) (code int, stdout, stderr []byte) {
+	t.Helper()
+	return c.run(t, rig.Binary(t), args...)
+}
+
+func (c *foreignSystem) run(t *testing.T, binary string, args ...string) (code int, stdout, stderr []byte) {
+	t.Helper()
+	cmd := exec.Command(binary, args...)
+	cmd.Env = c.environment(t)
 	var out, talk bytes.Buffer
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &out, &talk, harness.DieWithParent()
 	_ = cmd.Run()
 	return cmd.ProcessState.ExitCode(), out.Bytes(), talk.Bytes()
 }
 
-// printFile saves the output of `tidal roll init` unchanged.
-func (c *foreignSystem) printFile(t *testing.T, profile string) {
+// printFile saves the output of a binary's `roll init` unchanged.
+func (c *foreignSystem) printFile(t *testing.T, binary, profile string) {
 	t.Helper()
 	leaf := filepath.Join(c.certs, "clients", "admin", "tls")
 	args := append([]string{"roll", "init", "--profile", profile, "--ca", filepath.Join(c.certs, "bundle.crt"), "--cert", leaf + ".crt", "--key", leaf + ".key"}, c.flags...)
@@ -111,7 +130,7 @@ func (c *foreignSystem) printFile(t *testing.T, profile string) {
 		name, _, _ := strings.Cut(secret, "=")
 		args = append(args, "--secret", name)
 	}
-	code, text, talk := c.tidal(t, args...)
+	code, text, talk := c.run(t, binary, args...)
 	if code != 0 {
 		t.Fatalf("roll init: exit %d\n%s", code, talk)
 	}
@@ -181,17 +200,41 @@ func (c *foreignSystem) awaitReady(t *testing.T, nodes ...*service) {
 }
 
 // roll runs a roll, which must restart each node once.
-func (c *foreignSystem) roll(t *testing.T) {
+func (c *foreignSystem) roll(t *testing.T, flags ...string) {
 	t.Helper()
 	want := c.starts()
 	for i := range want {
 		want[i]++
 	}
-	code, out, talk := c.tidal(t, "roll", "--yes", "--settle", "2s")
+	code, out, talk := c.tidal(t, append([]string{"roll", "--yes"}, flags...)...)
 	if got := c.starts(); code != 0 || !slices.Equal(got, want) {
 		t.Fatalf("roll: exit %d; the nodes were started %v times, want %v\n%s%s", code, got, want, out, talk)
 	}
 	t.Logf("%s", roll.LastLine(string(talk)))
+}
+
+// checkPlanOfRelease looks at the cluster through the recipe of release 0.5.0, and carries out a
+// plan that the release has saved. That plan is refused unless the recipe's fingerprint is the same.
+func (c *foreignSystem) checkPlanOfRelease(t *testing.T) {
+	t.Helper()
+	c.awaitSuccess(t, rig.Binary(t), "status")
+	plan := filepath.Join(c.dir, "plan.json")
+	c.awaitSuccess(t, rig.Foreign(t, "tidal-0.5.0"), "roll", "--dry-run", "--settle", "2s", "--out", plan)
+	c.roll(t, "--plan", plan)
+}
+
+func (c *foreignSystem) awaitSuccess(t *testing.T, binary string, args ...string) (stdout []byte) {
+	t.Helper()
+	rig.Eventually(t, time.Minute, func() error {
+		code, out, talk := c.run(t, binary, args...)
+		stdout = out
+		if code != 0 {
+			<-time.After(time.Second)
+			return fmt.Errorf("%q: exit %d\n%s%s", args, code, out, talk)
+		}
+		return nil
+	})
+	return stdout
 }
 
 // checkDrains demands that each roll has drained each node.
@@ -222,6 +265,11 @@ func (c *foreignSystem) checkRefusals(t *testing.T) {
 	if c.endanger != nil {
 		rig.Eventually(t, time.Minute, c.endanger)
 	}
+	c.awaitUnsafe(t)
+}
+
+func (c *foreignSystem) awaitUnsafe(t *testing.T) {
+	t.Helper()
 	c.planWhen(t, func(p *roll.Plan) bool {
 		at := slices.IndexFunc(p.Checks, func(c roll.Check) bool { return c.Name == "safe" && c.Level == roll.Block })
 		if at >= 0 {

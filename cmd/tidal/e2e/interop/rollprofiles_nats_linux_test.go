@@ -46,6 +46,7 @@ cluster { name: prod, listen: "%[2]s:%[4]s", routes: [%[7]s], %[6]s }
 		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[2]+"/healthz", "") },
 		client: func(int) foreignClient { return &natsWriter{services: c, port: ports[0]} },
 
+		ownView:   askNATS(t, c, ports[0]),
 		drainMark: "Entering lame duck mode",
 	}
 	system.awaitReady(t, c.all...)

@@ -74,8 +74,9 @@ func startPatroni(t *testing.T) *foreignSystem {
 	}
 	system := &foreignSystem{
 		services: c, flags: []string{"--set", "port=" + ports[0], "--set", "pg_port=" + ports[1]}, secrets: []string{"PATRONI_AUTH=" + patroniAuth},
-		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/readiness", "") },
-		client: func(n int) foreignClient { return &postgresWriter{services: c, port: ports[1], at: n} },
+		ready:   func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/readiness", "") },
+		client:  func(n int) foreignClient { return &postgresWriter{services: c, port: ports[1], at: n} },
+		ownView: askPatronictl(c),
 		endanger: func() error {
 			pause := func(s *service) error {
 				return c.https(http.MethodPatch, patroniAuth+"@"+s.host+":"+ports[0]+"/config", `{"pause": true}`)

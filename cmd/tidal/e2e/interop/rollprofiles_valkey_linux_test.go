@@ -61,7 +61,8 @@ func startValkey(t *testing.T) *foreignSystem {
 			}
 			return nil
 		},
-		client: func(n int) foreignClient { return &valkeyWriter{services: c, port: ports[0], seed: n} },
+		client:  func(n int) foreignClient { return &valkeyWriter{services: c, port: ports[0], seed: n} },
+		ownView: askValkeyCLI(t, c, ports[0]),
 	}
 }
 

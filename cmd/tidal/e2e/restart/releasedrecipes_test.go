@@ -16,6 +16,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/roll"
 )
@@ -23,14 +24,12 @@ import (
 // recipeHosts are the hosts of the nodes a, b and c in the recorded recipes.
 var recipeHosts = []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
 
-// probeAnswer has what the probes of the recipes look for: two lines each of etcd, NATS and Patroni,
-// and then those of Valkey. The tests of e2e/interop roll the real systems.
+// jsonAnswer and probeAnswer have what the probes of the recipes look for, in JSON and in other
+// texts. The tests of e2e/interop roll the real systems.
+const jsonAnswer = `{"etcdserver":"3.6.0", "server_id": "NATSSERVERID", "version": "2.11.0",
+"postmaster_start_time": "2026-01-01", "server_version": 170002, "members": [{"role": "leader", "state": "running"}]}`
+
 const probeAnswer = `process_start_time_seconds 1700000000
-"etcdserver":"3.6.0"
-"server_id": "NATSSERVERID"
-"version": "2.11.0"
-"postmaster_start_time": "2026-01-01"
-"server_version": 170002
 cluster_state:ok
 role:slave
 master_link_status:up
@@ -76,6 +75,14 @@ func TestReleasedRecipesGiveTheSamePlans(t *testing.T) {
 	forEachRecord(t, "recipes.zip", checkRecipes)
 }
 
+// The next release records its recipes with the same stand-ins.
+func TestTodaysRecipesCanBeRecorded(t *testing.T) {
+	tier.Slow(t)
+	dir := t.TempDir()
+	recordRecipes(t, dir)
+	checkRecipes(t, filepath.Join(dir, "recipes.zip"))
+}
+
 func checkRecipes(t *testing.T, path string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -111,9 +118,9 @@ func planFromRecipe(t *testing.T, path string) json.RawMessage {
 		t.Fatal(err)
 	}
 	programs := writeStandIns(t, map[string]string{
-		"valkey-cli": "echo '" + probeAnswer + "'",
-		"curl":       "echo 503", // a replica of Patroni answers /leader with this status
-		"etcdctl":    "exit 0",
+		"valkey-cli": "case $* in *--json*) echo [] ;; *) echo '" + probeAnswer + "' ;; esac",
+		"curl":       "case $* in */leader) echo 503 ;; *) echo '" + jsonAnswer + "' ;; esac", // a replica of Patroni answers /leader with this status
+		"etcdctl":    `echo '[{"health": false}]'`,
 		"nats":       "exit 0",
 		"psql":       "exit 0",
 		"ssh":        "exit 0",
@@ -130,12 +137,16 @@ func planFromRecipe(t *testing.T, path string) json.RawMessage {
 	return regexp.MustCompile(`([ :=])`+port+`\b`).ReplaceAll(plan, []byte("${1}PORT"))
 }
 
-// serveProbeAnswer answers every HTTP request at recipeHosts with probeAnswer, and returns the port.
+// serveProbeAnswer answers every HTTP request at recipeHosts, and returns the port.
 func serveProbeAnswer(t *testing.T) (port string) {
 	t.Helper()
 	port = strings.TrimPrefix(rig.FreePorts(t, 1)[0], "127.0.0.1:")
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, probeAnswer)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/metrics" {
+			io.WriteString(w, probeAnswer)
+		} else {
+			io.WriteString(w, jsonAnswer)
+		}
 	})}
 	t.Cleanup(func() { server.Close() })
 	for _, host := range recipeHosts {

@@ -1,0 +1,88 @@
+package interop_test
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+// ownView is what a system's own tool says about a node. The zero value is a node that is gone.
+type ownView struct {
+	up, leads bool
+	lagMiB    int // Only patronictl tells it.
+}
+
+// outputOf returns what a tool prints within the time of a request, also if it fails.
+func outputOf(argv ...string) []byte {
+	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Env = append(harness.Environment(), "REDISCLI_AUTH="+valkeyPassword)
+	out, _ := cmd.Output()
+	return out
+}
+
+func askEtcdctl(t *testing.T, c *services, port string) func(s *service) ownView {
+	t.Helper()
+	etcdctl := rig.Foreign(t, "etcdctl")
+	return func(s *service) ownView {
+		ca, cert, key := c.files(s)
+		var answers []struct {
+			Status struct {
+				Header struct {
+					ID uint64 `json:"member_id"`
+				}
+				Leader uint64
+			}
+		}
+		out := outputOf(etcdctl, "--cacert", ca, "--cert", cert, "--key", key, "--endpoints", "https://"+net.JoinHostPort(s.host, port), "-w", "json", "endpoint", "status")
+		if json.Unmarshal(out, &answers) != nil || len(answers) == 0 {
+			return ownView{}
+		}
+		return ownView{up: true, leads: answers[0].Status.Leader == answers[0].Status.Header.ID}
+	}
+}
+
+func askNATS(t *testing.T, c *services, port string) func(s *service) ownView {
+	t.Helper()
+	nats := rig.Foreign(t, "nats")
+	return func(s *service) ownView {
+		ca, cert, key := c.files(s)
+		var stream struct{ Cluster struct{ Leader string } }
+		out := outputOf(nats, "--no-context", "--tlsca", ca, "--tlscert", cert, "--tlskey", key, "--server", net.JoinHostPort(s.host, port), "stream", "info", "load", "--json")
+		err := json.Unmarshal(out, &stream)
+		return ownView{up: err == nil, leads: stream.Cluster.Leader == "server-"+s.id}
+	}
+}
+
+func askValkeyCLI(t *testing.T, c *services, port string) func(s *service) ownView {
+	t.Helper()
+	cli := rig.Foreign(t, "valkey-cli")
+	return func(s *service) ownView {
+		ca, cert, key := c.files(s)
+		role, _, _ := strings.Cut(string(outputOf(cli, "--tls", "--cacert", ca, "--cert", cert, "--key", key, "-h", s.host, "-p", port, "role")), "\n")
+		return ownView{up: role == "master" || role == "slave", leads: role == "master"}
+	}
+}
+
+func askPatronictl(c *services) func(s *service) ownView {
+	return func(s *service) ownView {
+		var members []map[string]any
+		_ = json.Unmarshal(outputOf("patronictl", "-c", filepath.Join(c.dir, s.id, "patroni.yml"), "list", "-f", "json"), &members)
+		for _, m := range members {
+			if m["Member"] == "member-"+s.id && slices.Contains([]any{"running", "streaming"}, m["State"]) {
+				lag, _ := m["Lag in MB"].(float64)
+				return ownView{up: true, leads: m["Role"] == "Leader", lagMiB: int(lag)}
+			}
+		}
+		return ownView{}
+	}
+}
