@@ -63,7 +63,7 @@ func (n *node) cutStalledTransfers(ctx context.Context) int {
 	}
 	addresses := n.server.CutStalledTransfers()
 	if len(addresses) > 0 {
-		n.log.WarnContext(ctx, "the restart has cut transfers whose clients had stopped sending or reading",
+		n.log.WarnContext(ctx, "the node has cut transfers whose clients had stopped sending or reading",
 			"transfers", len(addresses), "first_address", addresses[0])
 	}
 	return len(addresses)

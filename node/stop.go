@@ -145,6 +145,7 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 	n.flush() // Close waits for it
 	n.server.Draining()
 	n.server.DrainEtcdClients()
+	defer n.cutStalledTransfers(ctx) // or a roll would count them as refused
 	grace := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
@@ -173,7 +174,7 @@ func later(a, b time.Time) time.Time {
 }
 
 // drainForRestart hands all tables over and stops accepting connections, for a restart in place. If stop ends
-// meanwhile, the restart becomes a stop within the remaining time.
+// meanwhile, the restart becomes a stop.
 //
 // It returns false and resumes serving if a group would lose its quorum or the binary is gone. That
 // is impossible once the lease is withdrawn, since this incarnation gets no other.
@@ -218,7 +219,10 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	n.settleConnections(waits)
 	n.awaitPauseInTransfers(waits, transferDeadline)
 	if stop.Err() != nil {
-		return n.stopInstead(ctx, port, nil)
+		// The wait for transfers may have used up ctx, and the time of a stop counts from its signal.
+		afterSignal, endStop := context.WithTimeout(run, drainBudget)
+		defer endStop()
+		return n.stopInstead(afterSignal, port, nil)
 	}
 	n.shutPort(waits, port)
 	return true

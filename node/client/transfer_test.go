@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/inmemory"
+	"tidal/node/api"
 	"tidal/node/client"
 )
 
@@ -82,4 +83,21 @@ func TestRequestThatIsCutHalfwayIsRepeated(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A restore and an import send their rows in this way. The upload outlasts api.Patience.
+func TestLoadPassesASlowLink(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c, _ := s.slowClient(client.Options{})
+		_, _, err := c.PutTable(s.Context(), "restored", api.TableSettings{})
+		s.check(err)
+		s.check(c.BeginLoad(s.Context(), "restored"))
+		row := api.Change{
+			Key:   "k",
+			Value: []byte(strings.Repeat("v", megabyte)),
+			Head:  &api.RowHead{Created: 2, Modified: 2, Writes: 1},
+		}
+		s.check(c.Load(s.Context(), "restored", api.AppendChange(nil, &row)))
+	})
 }

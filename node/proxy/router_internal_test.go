@@ -16,6 +16,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/unstable/progress"
 )
 
 func TestAnswerIsReadOnlyWithMemory(t *testing.T) {
@@ -99,4 +100,18 @@ func TestAnswerAboveTheMemoryLimitIsRefusedWithoutAWait(t *testing.T) {
 			t.Errorf("%v: %v, and it waits for %d bytes", op, err, lacking)
 		}
 	}
+}
+
+func TestWaitBehindSilentRequestsEndsOnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		semaphore := make(chan struct{}, 1)
+		semaphore <- struct{}{}
+		release := time.AfterFunc(api.Patience+time.Second, func() { <-semaphore })
+		defer release.Stop()
+		ctx, cancel := progress.WithTimeout(t.Context(), api.Patience)
+		defer cancel()
+		if newRouter(nil).acquire(ctx, semaphore) {
+			t.Error("the request has outlasted its limit, although no transfer advanced")
+		}
+	})
 }

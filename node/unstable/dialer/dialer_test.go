@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/dialer"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -75,5 +76,24 @@ func TestDialsThroughTheFaultsOfAName(t *testing.T) {
 			}
 			<-time.After(2 * slow)
 		}
+	})
+}
+
+func TestSlowLookupsThatFailDoNotExtendACallForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := dialer.Dialer{Connect: connect}
+		d.Lookup = func(ctx context.Context, _ string) ([]string, error) {
+			sleep.For(ctx, time.Second)
+			return nil, &net.DNSError{IsTimeout: true}
+		}
+		ctx, cancel := progress.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		for range 10 {
+			_, _ = d.DialContext(ctx, "tcp", "node.test:1")
+		}
+		if ctx.Err() == nil {
+			t.Error("the call goes on after ten failed lookups")
+		}
+		<-time.After(time.Minute) // the last lookup outlives its dial
 	})
 }

@@ -58,3 +58,20 @@ func TestCancelledLimitKeepsItsCause(t *testing.T) {
 		t.Errorf("%v, because of %v", ctx.Err(), context.Cause(ctx))
 	}
 }
+
+func TestEveryObserverHearsOfProgress(t *testing.T) {
+	calls := 0
+	count := func() { calls++ }
+	progress.Note(progress.Observe(progress.Observe(t.Context(), count), count))
+	if calls != 2 {
+		t.Errorf("%d of 2 observers were called", calls)
+	}
+}
+
+func TestOutlivedLimitGivesNoDeadline(t *testing.T) {
+	ctx, end := progress.WithTimeout(t.Context(), time.Hour)
+	end()
+	if deadline, ok := progress.Deadline(context.WithoutCancel(ctx)); ok {
+		t.Errorf("the deadline is %s", deadline)
+	}
+}

@@ -106,6 +106,8 @@ func (s *slowScene) send(useHTTP2 bool, method, path, body string) (io.ReadClose
 	config := s.cluster.TLS.Clone()
 	config.NextProtos = nil
 	transport := &http.Transport{TLSClientConfig: config, DialContext: s.link.dial, ForceAttemptHTTP2: useHTTP2}
+	// As with curl, the window is so large that the socket fills first.
+	transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 32 << 20}
 	request, err := http.NewRequestWithContext(s.t.Context(), method, s.cluster.URLs()[0]+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -352,4 +354,48 @@ func TestGracefulStopLetsASlowUploadFinish(t *testing.T) {
 	scene.mustFinish(func() error { return scene.upload(13 * slowRate) })
 	scene.must(c.Nodes[0].Stop(rig.Patience))
 	scene.running.Wait()
+}
+
+// A refusal would pause a roll. The client uses HTTP/2, as curl does.
+func TestPausedReaderCountsAsNoRefusal(t *testing.T) {
+	tier.Slow(t)
+	c := clusterWithLargeRows(t)
+	for _, inPlace := range []bool{true, false} {
+		scene := newSlowScene(t, c)
+		scene.pause(true, http.MethodPost, "/v3/kv/range", "{"+largeRange+"}")
+		if inPlace {
+			restartBesideALease(t, c)
+		} else {
+			scene.must(c.Nodes[0].Stop(rig.Patience))
+			c.StartAndAwait(t, c.Nodes[0])
+		}
+		report, err := c.ClientOf(t, c.Nodes...).Requests(t.Context(), c.URLs()[0])
+		scene.must(err)
+		if refused := report.Before.Total.Refused; len(refused) > 0 {
+			t.Errorf("in place %t: the node reports the refusals %v", inPlace, refused)
+		}
+	}
+}
+
+// The second upload takes 40 s, and holds the restart after its hand-over. The signal comes when
+// the time of that hand-over has run out.
+func TestSignalLateInARestartLetsASlowUploadFinish(t *testing.T) {
+	tier.Long(t)
+	const rate = largeValueSize / 40
+	c := clusterWithLargeRows(t)
+	first := newSlowScene(t, c)
+	first.link.rate = rate
+	first.mustFinish(func() error { return first.upload(10 * rate) })
+	c.Admin(t, 0, "node restart "+c.Nodes[0].ID)
+	second := newSlowScene(t, c)
+	second.link.rate = rate
+	second.mustFinish(func() error { return second.upload(largeValueSize) })
+	rig.Eventually(t, time.Minute, func() error {
+		if second.link.moved.Load() < 32*rate {
+			return errors.New("the upload has not run for 32 s")
+		}
+		return nil
+	})
+	second.must(c.Nodes[0].Stop(rig.Patience))
+	second.running.Wait()
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/archive"
 	"tidal/cmd/tidal/internal/bucket"
@@ -305,6 +306,22 @@ func TestHistoryTableCatchesUpOverASlowLink(t *testing.T) {
 		w.put("h", "k", "v")
 		w.pass(2 * time.Minute)
 		w.expectCurrent()
+	})
+}
+
+func TestLargeChangeCrossesASlowLinkOnce(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 1, func(w *world) {
+		const size = 1_000_000
+		w.link = &inmemory.SlowLink{}
+		w.create("h", api.TableSettings{History: "manual"})
+		w.archive()
+		w.put("h", "k", strings.Repeat("v", size))
+		w.pass(time.Minute)
+		w.expectCurrent()
+		if carried := w.link.Down.Carried.Load(); carried < size || carried > 1.5*size {
+			w.Errorf("the link has carried %d bytes", carried)
+		}
 	})
 }
 

@@ -12,12 +12,14 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 )
 
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout bounds the time for which one request holds up a segment. It doubles for a table whose pages need longer.
+	// pageTimeout bounds the time for which a request without progress holds up a segment. It
+	// doubles for a table whose pages take longer to begin.
 	pageTimeout = 3 * time.Second
 )
 
@@ -38,7 +40,7 @@ func anchorOf(r *api.LogRevision) anchor {
 }
 
 func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptions, limit time.Duration) (api.LogPage, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := progress.WithTimeout(ctx, limit)
 	defer cancel()
 	return a.o.Client.Log(ctx, table, o)
 }

@@ -45,6 +45,8 @@ const (
 type world struct {
 	*testing.T
 
+	link *inmemory.SlowLink // of the archiver; nil: a fast one
+
 	random   *rand.Rand
 	net      *inmemory.Network
 	machines []*machine
@@ -334,7 +336,11 @@ func (w *world) startArchiver() {
 	o.Store = p.store
 	o.Now = func() time.Time { return time.Now().Add(w.skewAt(time.Now()).archiver) }
 	o.Client = w.connect(func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return w.net.DialFrom(relayHost)(ctx, network, relayHost+":1")
+		dial := w.net.DialFrom(relayHost)
+		if w.link != nil {
+			dial = w.link.Over(w.T, dial)
+		}
+		return dial(ctx, network, relayHost+":1")
 	})
 	p.Archiver = archive.New(o)
 	w.archiver = p

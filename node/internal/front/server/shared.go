@@ -143,6 +143,17 @@ func (p *sharedRequest) Close() error {
 	return p.control.SetWriteDeadline(time.Unix(1, 0))
 }
 
+// closeConnectionIfWriting ends a request that Close has not ended. If a client has stopped reading
+// its socket, as a paused curl has, the reset waits behind the answer, and so does everything else.
+func (p *sharedRequest) closeConnectionIfWriting() {
+	p.mu.Lock()
+	isStuck := p.control != nil && p.writing
+	p.mu.Unlock()
+	if isStuck {
+		_ = p.NetConn().Close() // it may be closed already
+	}
+}
+
 // setWriting applies the deadline only during a write, as HTTP/1.1 does. HTTP/2 would also reset an idle stream.
 func (p *sharedRequest) setWriting(writing bool) {
 	p.mu.Lock()

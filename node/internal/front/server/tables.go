@@ -197,12 +197,13 @@ func (x *exchange) adminContext() (context.Context, context.CancelFunc) {
 	return x.contextWithin(adminTimeout)
 }
 
-// contextWithin returns a context limited by maximum and the client's timeout.
+// contextWithin returns a context limited by maximum and the client's timeout. Only the client's
+// timeout includes the time in which the body has arrived, or a slow upload could never succeed.
 func (x *exchange) contextWithin(maximum time.Duration) (context.Context, context.CancelFunc) {
 	if x.timeout > 0 {
-		maximum = min(maximum, x.timeout)
+		maximum = min(maximum, time.Until(x.deadline()))
 	}
-	return context.WithDeadline(x.r.Context(), x.start.Add(maximum))
+	return context.WithTimeout(x.r.Context(), maximum)
 }
 
 // changeError turns the timeout of a change into outcome-unknown. Other errors pass through.

@@ -12,6 +12,9 @@ import (
 // steady client move its bytes in bursts: at 32 KiB a second, they come about 2 s apart.
 const StalledAfter = 5 * time.Second
 
+// resetTimeout is the time in which the reset of an HTTP/2 request must end its write.
+const resetTimeout = 250 * time.Millisecond
+
 // Direction says which way the bytes of a transfer go.
 type Direction uint8
 
@@ -115,6 +118,9 @@ func (s *Server) CutStalledTransfers() (addresses []string) {
 	for _, conn := range stalled {
 		addresses = append(addresses, conn.RemoteAddr().String())
 		abort(conn)
+		if request, isShared := conn.(*sharedRequest); isShared {
+			time.AfterFunc(resetTimeout, request.closeConnectionIfWriting)
+		}
 	}
 	return addresses
 }
