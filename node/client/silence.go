@@ -92,8 +92,8 @@ func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
 	case h.Get(wire.HeaderKeepAlive) != wire.KeepAliveApart:
 		g.apart = time.Time{}
 		// Buffers on the way hide how much of a body has arrived. But a node ends an upload that
-		// stalls, and limits its own work afterwards, so its heartbeats can stand for progress.
-		if g.uploads {
+		// stalls, so its heartbeats can stand for progress until it has the whole body.
+		if g.uploads && h.Get(wire.HeaderKeepAlive) != wire.KeepAliveReceived {
 			g.transfer.advance()
 		}
 	case g.apart.IsZero():

@@ -101,3 +101,24 @@ func TestLoadPassesASlowLink(t *testing.T) {
 		s.check(c.Load(s.Context(), "restored", api.AppendChange(nil, &row)))
 	})
 }
+
+// The client's node is healthy, and sends heartbeats while the write waits for an owner.
+func TestLargeWriteToATableWithoutAQuorumEndsOnTime(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1, 2, 3}, func(s *site) {
+		c := s.client(client.Options{}, 1, 2, 3)
+		_, _, err := c.PutTable(s.Context(), "single", api.TableSettings{Replicas: 1})
+		s.check(err)
+		put(s.T, c, "single")
+		table, err := c.Table(s.Context(), "single")
+		s.check(err)
+		owner, err := strconv.Atoi(strings.TrimPrefix(table.Owner, "n"))
+		s.check(err)
+		s.silence(func(l *link) bool { return l.from == owner || l.to == owner })
+		began := time.Now()
+		_, err = c.Put(s.Context(), "single", "k", make([]byte, 50_000), client.WriteOptions{})
+		if took := time.Since(began); err == nil || took > client.DefaultTimeout+time.Second {
+			s.Errorf("the write ended after %s with %v", took, err)
+		}
+	})
+}

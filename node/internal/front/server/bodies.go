@@ -46,7 +46,7 @@ func (x *exchange) receive(a kv.Arrival, limit int, what string) (buf []byte, er
 	if len(buf) > limit {
 		return nil, tooLarge(what, limit)
 	}
-	x.bodyRead = true
+	x.bodyRead.Store(true)
 	x.held.Arrived(x.r.Context(), len(buf))
 	return buf, nil
 }

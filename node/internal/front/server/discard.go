@@ -45,7 +45,7 @@ func (x *exchange) discardAfterAnswer() {
 }
 
 func (x *exchange) discardBody() {
-	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
+	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead.Load() {
 		return
 	}
 	if len(x.r.Header["Expect"]) > 0 && !x.bodyBegun { // the client waits for 100 Continue

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
@@ -56,12 +57,12 @@ type exchange struct {
 	needs         need
 	status        int
 	code          api.Code
-	refusal       *api.Error // nil unless the answer is an error
-	object        []byte     // the body, if readJSON has read it
-	bodyBegun     bool       // the node has asked for the request's body
-	bodyRead      bool       // the request's body was read to its end
-	wrote         bool       // the response has begun
-	answersFirst  bool       // the body of a refused request is drained after the response
+	refusal       *api.Error  // nil unless the answer is an error
+	object        []byte      // the body, if readJSON has read it
+	bodyBegun     bool        // the node has asked for the request's body
+	bodyRead      atomic.Bool // the request's body was read to its end
+	wrote         bool        // the response has begun
+	answersFirst  bool        // the body of a refused request is drained after the response
 
 	heartbeat *heartbeat // nil unless the client has asked for one
 

@@ -61,6 +61,9 @@ func (x *exchange) sendHeartbeats(nc net.Conn) {
 	x.w.Header()[wire.HeaderKeepAlive] = wish
 	x.heartbeat = startHeartbeat(wire.HeartbeatEvery, func() {
 		state := x.s.heartbeatState()
+		if state == wire.KeepAliveWanted && x.bodyRead.Load() {
+			state = wire.KeepAliveReceived
+		}
 		_ = nc.SetWriteDeadline(time.Now().Add(responseTimeout)) // the response meets any failure too
 		_, _ = io.WriteString(nc, "HTTP/1.1 102 Processing\r\n"+wire.HeaderKeepAlive+": "+state+"\r\n\r\n")
 	})
