@@ -156,7 +156,7 @@ func (m *machine) join(token string) error {
 }
 
 func (m *machine) facts() string {
-	facts := "\n=== release\n" + `{"version":"test","levels":{"min":1,"max":4}}`
+	facts := "\n=== release\n" + fmt.Sprintf(`{"version":"test","levels":{"min":%d,"max":%d}}`, m.w.levels.Min, m.w.levels.Max)
 	if m.powerOff != nil {
 		facts += "\n=== running\n"
 	}

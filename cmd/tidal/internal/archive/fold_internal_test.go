@@ -149,6 +149,7 @@ func TestStoredSentencesAreThoseOfEarlierReleases(t *testing.T) {
 
 func FuzzPointsAndIncidentNames(f *testing.F) {
 	f.Add("20270101T000000Z-abcdefgh/7/2027-01-01T00:01:00.5Z")
+	f.Add("20270101T000000Z-abcdefgh/0")
 	f.Add("loss-went-back-20270101T000000Z-abcdefgh.json")
 	f.Fuzz(func(t *testing.T, text string) {
 		if p, ok := ParsePoint(text); ok && (p.Segments < 1 || p.String() != text) {

@@ -101,7 +101,7 @@ func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) 
 	return found
 }
 
-// vanished returns those of some runs that are gone, and were too young to be pruned. Pruning leaves no
+// vanished returns those of some runs that are gone, and were too young to be pruned. Pruning needs no
 // record, because a full bucket would take none. But pauses do not count towards a run's age, so a run
 // is pruned only if the next one began more than keep ago, or if it is dated in the future.
 func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident) {

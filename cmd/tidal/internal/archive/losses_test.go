@@ -156,3 +156,27 @@ func TestNewestLeavesOutTheRunOfAnArchiverThatWasStoppedAfterItsSuccessorBegan(t
 		}
 	})
 }
+
+func TestPruningBesideAnArchiverThatKeepsMoreIsNoLoss(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 1, func(w *world) {
+		w.options.Keep = 14 * day
+		w.create("t", api.TableSettings{})
+		w.archive()
+		oldest := w.store.names("base.json")[0]
+		w.check(w.stopArchiver(false))
+		w.archive()
+		keepsMore := w.archiver
+
+		// The second archiver prunes between two bases, and is killed before it looks for losses.
+		w.options.Keep = 30 * time.Second
+		w.options.BaseEvery = 25 * time.Second
+		w.archive()
+		w.store.fail(request{"put", "base"}, bucket.ErrRefused)
+		w.await("the pruning", 2*time.Minute, func() bool { return !slices.Contains(w.store.names("base.json"), oldest) })
+		w.stopArchiver(true)
+		w.archiver = keepsMore
+		w.pass(70 * time.Second)
+		w.expectLosses()
+	})
+}

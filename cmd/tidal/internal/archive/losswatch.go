@@ -129,6 +129,29 @@ func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
 	return stored, nil
 }
 
+// announcePruning acknowledges the loss of runs before they are pruned, if a current run was begun
+// with a longer --keep. Its archiver and every reader would otherwise raise the alarm. If the bucket
+// is too full for these records, checkLosses stores them later.
+func (a *Archiver) announcePruning(ctx context.Context, stored *Archive, expired []*storedRun) {
+	keepsLonger := func(r *storedRun) bool {
+		keep := time.Duration(r.manifest.Keep) * time.Second
+		return !r.superseded && (keep == 0 || keep > a.o.Keep)
+	}
+	if !slices.ContainsFunc(stored.order, keepsLonger) {
+		return
+	}
+	for _, r := range expired {
+		incident := Incident{Kind: IncidentVanished, Run: r.name}
+		if stored.top.seen[incident] {
+			continue
+		}
+		if err := stored.Acknowledge(ctx, incident); err != nil {
+			a.o.Log.DebugContext(ctx, "the record of a pruned run is stored later", "error", err)
+			return
+		}
+	}
+}
+
 func (a *Archiver) noteLoss(ctx context.Context, incident Incident) {
 	if a.losses.add(incident) {
 		a.o.Log.WarnContext(ctx, "a loss needs attention", "loss", incident.String(), "hint", "`tidal backup status` says how to acknowledge it")

@@ -57,6 +57,7 @@ func (a *Archiver) prune(ctx context.Context) error {
 	a.mu.Unlock()
 	expired := slices.Concat(stored.expired(a.o.Keep, refusedFor), stored.abandoned())
 	a.losses.excuse(expired)
+	a.announcePruning(ctx, stored, expired)
 	deleted, err := deleteRuns(ctx, expired)
 	for _, name := range deleted {
 		a.o.Log.InfoContext(ctx, "run deleted", "run", name)

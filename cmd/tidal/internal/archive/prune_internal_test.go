@@ -133,3 +133,14 @@ func TestTableWithoutHistoryInARunOfAnEarlierReleaseIsAsOldAsTheBase(t *testing.
 		t.Errorf("%+v, %v", status.Verdict, err)
 	}
 }
+
+func TestUnfinishedBaseIsAbandonedOnlyAfterADay(t *testing.T) {
+	t.Parallel()
+	stored, _ := storeRuns(t, fakeRun{began: 25, ended: -1}, fakeRun{began: 23, ended: -1})
+	for _, r := range stored.runs {
+		r.problem = errMissing
+	}
+	if runs := stored.abandoned(); len(runs) != 1 || !runs[0].began.Equal(hoursAgo(25)) {
+		t.Errorf("%d runs are abandoned, want only the older one", len(runs))
+	}
+}
