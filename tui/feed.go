@@ -174,7 +174,9 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 	for ctx.Err() == nil {
 		f.fetchRolls(ctx, j)
 		rest := rollsEvery
-		if r := f.snapshot(time.Now()).Roll; r != nil && r.Status == api.RollRunning {
+		p := f.snapshot(time.Now())
+		isRunning := p.Roll != nil && p.Roll.Status == api.RollRunning
+		if isRunning || p.probed != nil { // The findings of a Prober show a roll this quickly too.
 			rest = min(rest, f.interval)
 		}
 		sleep.For(ctx, max(rest, leastRest))

@@ -39,9 +39,9 @@ func (p *Picture) probedRows(th *theme) []nodeRow {
 	return rows
 }
 
-// isAsking reports whether some node of another system has not answered for the first time yet.
+// isAsking reports whether an answer about some node of another system is still outstanding.
 func (p *Picture) isAsking() bool {
-	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking })
+	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking || n.MayStop == nil })
 }
 
 // probedColumns returns the columns for w cells. The reason against a stop gets the spare room.

@@ -50,30 +50,38 @@ func (r *Report) NodesInHand() []api.RollNode {
 	return slices.DeleteFunc(slices.Clone(r.Roll.Nodes), func(n api.RollNode) bool { return roll.State(n.State) == roll.StateDone })
 }
 
-// reserveForRoll forbids all stops while a roll works on a node, which may go down at any moment.
+// reserveForRoll forbids all stops while a roll runs, because it may stop a node at any moment.
 func (r *Report) reserveForRoll() {
-	inHand := r.NodesInHand()
-	if len(inHand) == 0 {
+	if r.Roll == nil || r.Roll.Status != api.RollRunning {
 		return
+	}
+	reason := "a roll is running"
+	hasDrained := false
+	for _, record := range r.NodesInHand() {
+		reason = "the roll is at " + record.Node
+		hasDrained = hasDrained || wasDrained(record)
 	}
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
-		if n.Unsafe && roll.State(inHand[0].State) == roll.StateCheck {
-			continue // This is what the roll waits for.
+		if n.Unsafe && !hasDrained {
+			continue // The roll waits for this, and has not caused it by a switchover.
 		}
 		n.MayStop = new(false)
-		n.WhyNotStop = "the roll is at " + inHand[0].Node
+		n.WhyNotStop = reason
 		n.Unsafe = false
 	}
+}
+
+func wasDrained(record api.RollNode) bool {
+	return slices.ContainsFunc(record.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
 }
 
 // excuseRestarts marks the nodes that are out of service because a running roll wants that.
 func (r *Report) excuseRestarts() {
 	for _, record := range r.NodesInHand() {
 		_, isAbandoned := r.Roll.Alone()
-		wasDrained := slices.ContainsFunc(record.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
 		at := slices.IndexFunc(r.Nodes, func(n probed.Node) bool { return n.Node == record.Node })
-		if isAbandoned || !wasDrained || at < 0 {
+		if isAbandoned || !wasDrained(record) || at < 0 {
 			continue
 		}
 		if n := &r.Nodes[at]; n.State != probed.Serving || len(n.Unknown) > 0 {

@@ -1,0 +1,77 @@
+package interop_test
+
+import (
+	"fmt"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+// checkHealthy demands that the generated recipe shows a healthy cluster as such.
+func (c *foreignSystem) checkHealthy(t *testing.T, profile, row string) {
+	t.Helper()
+	c.printFile(t, rig.Binary(t), profile)
+	status := c.awaitSuccess(t, rig.Binary(t), "status")
+	if rows := regexp.MustCompile(row).FindAll(status, -1); len(rows) != len(c.all) {
+		t.Errorf("want %s for each node:\n%s", row, status)
+	}
+}
+
+func TestNATSWithoutJetStreamIsHealthy(t *testing.T) {
+	bin := rig.Foreign(t, "nats-server")
+	c := newServices(t, "nats-server", 3)
+	ports := portsOf(t, 2)
+	for _, s := range c.all {
+		_, cert, key := c.files(s)
+		c.launch(t, s, bin, "--addr", s.host, "--port", ports[0], "--http_port", ports[1], "--tls", "--tlscert", cert, "--tlskey", key)
+	}
+	system := &foreignSystem{services: c, flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[1]}}
+	system.checkHealthy(t, "nats", `serving +follower +\S+ +- +\S+ +yes`)
+}
+
+func TestEtcdWithALearnerIsHealthy(t *testing.T) {
+	bin := rig.Foreign(t, "etcd")
+	c := newServices(t, "etcd", 4)
+	ports := portsOf(t, 2)
+	clientURL := func(s *service) string { return "https://" + net.JoinHostPort(s.host, ports[0]) }
+	peerURL := func(s *service) string { return "http://" + net.JoinHostPort(s.host, ports[1]) }
+	var members []string
+	for _, s := range c.all {
+		members = append(members, s.id+"="+peerURL(s))
+	}
+	learner := c.all[3]
+	launch := func(s *service, known []string) {
+		member := harness.EtcdMember{
+			Name:      s.id,
+			Data:      filepath.Join(c.dir, s.id),
+			ClientURL: clientURL(s),
+			PeerURL:   peerURL(s),
+			Members:   known,
+			Joins:     s == learner,
+			TLS:       harness.Certs(c.certs).Node(s.id),
+		}
+		c.launch(t, s, append([]string{bin}, member.Args()...)...)
+	}
+	for _, s := range c.all[:3] {
+		launch(s, members[:3])
+	}
+	ca, cert, key := c.files(learner)
+	rig.Eventually(t, time.Minute, func() error {
+		<-time.After(time.Second) // etcd admits no member in its first seconds.
+		out, err := exec.Command(rig.Foreign(t, "etcdctl"), "--cacert", ca, "--cert", cert, "--key", key, "--endpoints", clientURL(c.all[0]),
+			"member", "add", learner.id, "--learner", "--peer-urls", peerURL(learner)).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+	launch(learner, members)
+	system := &foreignSystem{services: c, flags: []string{"--set", "port=" + ports[0]}}
+	system.checkHealthy(t, "etcd", `serving .* 0 entries .* yes`)
+}
