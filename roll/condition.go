@@ -56,7 +56,8 @@ func (r *Runner) needsRestart(ctx context.Context, n Node) (bool, error) {
 	return false, &TroubleError{
 		Node: n.ID,
 		Why:  fmt.Sprintf("the condition gave no answer for node %s: %s", n.ID, journalText(cause, outputShown)),
-		Hint: "it must exit with 0 to restart the node, or with 1 to skip it; fix the cause, then `tidal roll resume`",
+		Hint: "it must exit with 0 to restart the node, or with 1 to skip it; fix the cause, then `tidal roll resume`. " +
+			"To change the condition, `tidal roll abort` and start a new roll",
 	}
 }
 

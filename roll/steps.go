@@ -119,15 +119,27 @@ func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (Node
 // comes first, unless there is a patch: only the patch shows whether a reboot is needed.
 func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, error) {
 	if r.patches() {
-		if err := r.prepare(ctx, stop); err != nil {
-			return false, err
-		}
-		return r.needsRestart(ctx, stop.node)
+		return r.patchAndDecide(ctx, stop)
 	}
 	if needed, err := r.needsRestart(ctx, stop.node); !needed {
 		return false, err
 	}
 	return true, r.prepare(ctx, stop)
+}
+
+// patchAndDecide patches a machine, and reports whether it needs a reboot. The condition takes
+// seconds over ssh, in which a node may fail or the operator may pause, so the checks follow it too.
+func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, error) {
+	if err := r.prepare(ctx, stop); err != nil {
+		return false, err
+	}
+	if r.Plan.Options.If == "" {
+		return true, nil
+	}
+	if needed, err := r.needsRestart(ctx, stop.node); !needed {
+		return false, err
+	}
+	return true, r.recheckMachine(ctx, stop)
 }
 
 // prepare runs the hook, the drains and the patch. It then repeats the checks, because the clusters

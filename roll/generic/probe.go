@@ -124,6 +124,9 @@ func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) an
 		return answer{text, err}
 	}
 	text, err := c.run(ctx, p.command, vars, limit, "TIDAL_NODE="+vars["node"])
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return answer{text, noAnswerError{error: errors.New("it did not answer in time")}}
+	}
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
 		err = commandAnswer(failed)
 	}

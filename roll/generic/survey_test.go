@@ -103,3 +103,37 @@ func TestSurveyReadsACertificateThatTheProbesRefuse(t *testing.T) {
 		t.Errorf("%+v", n)
 	}
 }
+
+func TestSurveyShowsOnlyPlausibleLags(t *testing.T) {
+	for answer, want := range map[string]string{"1.5": "1.5 s", "-0.0": "0 s", "-1": "?", "1e300": "?"} {
+		lag := map[string]any{"command": "echo " + answer, "unit": "s"}
+		survey := surveyOf(t, &generic.Settings{Ready: "echo 1", Incarnation: "echo 1", Lag: lag}, nil)
+		survey.AskAll(t.Context())
+		node := survey.Snapshot().Nodes[0]
+		if got := node.Cell(probed.Lag, node.LagText("s")); got != want {
+			t.Errorf("the answer %s shows as %q, want %q", answer, got, want)
+		}
+	}
+}
+
+func TestSurveyForgetsThatAStopWasSafeOnceANodeRestarts(t *testing.T) {
+	// The shell's process id makes each look find a new incarnation.
+	survey := surveyOf(t, &generic.Settings{Ready: "true", Incarnation: "echo $$", Safe: "true"}, nil)
+	survey.AskAll(t.Context())
+	before := survey.Snapshot().Nodes[0].StopText()
+	survey.AskStates(t.Context(), []string{"c"})
+	after := survey.Snapshot().Nodes[0].StopText()
+	if before != "yes" || after != "? asking" {
+		t.Errorf("whether a may stop is %q before the restart of c, and %q after it", before, after)
+	}
+}
+
+func TestSurveyExplainsAProbeThatOutlastsTheCallersDeadline(t *testing.T) {
+	survey := surveyOf(t, &generic.Settings{Ready: "true", Incarnation: "sleep 60"}, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	survey.AskStates(ctx, nil)
+	if why := survey.Snapshot().Nodes[0].Why; why != "it did not answer in time" {
+		t.Errorf("the cause is %q", why)
+	}
+}

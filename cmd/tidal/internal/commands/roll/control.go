@@ -168,6 +168,7 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	if err != nil {
 		return err
 	}
+	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll unlock` ends the roll without an undrain"
 	kept := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status, r.Why = api.RollAborted, "asked for by "+by
 	if pause := lastReport(&r); pause.FailedNode != "" {
@@ -175,12 +176,12 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	}
 	if kept != "" && !w.cluster.claims().expire {
 		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, then run `tidal roll abort` again")
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, "+abortAgain)
 	}
 	if stuck := w.endParts(ctx, &r, func(n *session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
 		r.Status = api.RollPaused
 		r.Why = clip.To("asked to abort by "+by+"; "+stuck.Error(), api.MaxRollText)
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, stuck), "fix the cause, then run `tidal roll abort` again")
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, stuck), "fix the cause, "+abortAgain)
 	}
 	if lost := reconcileReport(&r); lost != nil { // a damaged report must not prevent the abort
 		w.app.Notef("the report of the last pause is lost: %v", lost)

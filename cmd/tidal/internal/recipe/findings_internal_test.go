@@ -1,0 +1,35 @@
+package recipe
+
+import (
+	"testing"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/unstable/probed"
+	"tidal/roll"
+)
+
+func TestCertificateDegradesTheClusterOnlyOnceItHasExpired(t *testing.T) {
+	for remaining, wantDegraded := range map[time.Duration]bool{time.Hour: false, -time.Hour: true} {
+		var report Report
+		report.Time = time.Now()
+		expires := report.Time.Add(remaining)
+		report.Nodes = []probed.Node{{Node: "a", State: probed.Serving, Expires: &expires, ExpiresSoon: true}}
+		report.addFindings()
+		if report.Degraded != wantDegraded || len(report.Findings) != 1 {
+			t.Errorf("with %s left, the findings are %+v", remaining, report.Findings)
+		}
+	}
+}
+
+func TestRollExcusesOnlyANodeThatItHasDrained(t *testing.T) {
+	for step, want := range map[roll.State]probed.State{roll.StateCheck: probed.Down, roll.StateStop: probed.Restarting} {
+		record := api.RollNode{Node: "a", State: string(step), Steps: []api.RollStep{{State: string(step)}}}
+		report := Report{Roll: &api.Roll{Status: api.RollRunning, Nodes: []api.RollNode{record}}}
+		report.Nodes = []probed.Node{{Node: "a", State: probed.Down}}
+		report.excuseRestarts()
+		if got := report.Nodes[0].State; got != want {
+			t.Errorf("at the step %s the node is %s, want %s", step, got, want)
+		}
+	}
+}
