@@ -120,7 +120,7 @@ func planFromRecipe(t *testing.T, path string) json.RawMessage {
 	programs := writeStandIns(t, map[string]string{
 		"valkey-cli": "case $* in *--json*) echo [] ;; *) echo '" + probeAnswer + "' ;; esac",
 		"curl":       "case $* in */leader) echo 503 ;; *) echo '" + jsonAnswer + "' ;; esac", // a replica of Patroni answers /leader with this status
-		"etcdctl":    `echo '[{"health": false}]'`,
+		"etcdctl":    `case $* in *json*) echo '[{"health": false}]'; exit 1 ;; esac`,
 		"nats":       "exit 0",
 		"psql":       "exit 0",
 		"ssh":        "exit 0",
