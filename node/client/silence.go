@@ -49,8 +49,7 @@ func (c *Client) guard(ctx context.Context, address string, q *call, beats bool)
 	g := &guard{c: c, address: address, movable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), sign: time.Now(), limit: q.headerTimeout}
 	g.harmless = true
 	g.uploads = len(q.body) >= largeUpload
-	g.transfer.ctx = ctx
-	g.transfer.began = g.sign
+	g.transfer = transfer{ctx: ctx, began: g.sign}
 	if beats {
 		g.interval = wire.HeartbeatEvery
 	}

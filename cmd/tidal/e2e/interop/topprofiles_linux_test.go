@@ -71,9 +71,13 @@ func (s *topScreen) shows(patterns ...string) time.Duration {
 // rowOf returns the pattern of a node's row, whose state and further cells match rest.
 func rowOf(id, rest string) string { return `(?m)^. ` + id + ` +\S ` + rest }
 
-func TestViewAgreesWithEtcdctl(t *testing.T)   { checkView(t, "etcd", startEtcd(t), freezeProcess) }
-func TestViewAgreesWithNATS(t *testing.T)      { checkView(t, "nats", startNATS(t), freezeProcess) }
-func TestViewAgreesWithValkeyCLI(t *testing.T) { checkView(t, "valkey", startValkey(t), freezeProcess) }
+func TestViewAgreesWithEtcdctl(t *testing.T) { checkView(t, "etcd", startEtcd(t), freezeProcess) }
+func TestViewAgreesWithNATS(t *testing.T)    { checkView(t, "nats", startNATS(t), freezeProcess) }
+
+func TestViewAgreesWithValkeyCLI(t *testing.T) {
+	checkView(t, "valkey", startValkey(t), freezeProcess)
+}
+
 func TestViewAgreesWithPatronictl(t *testing.T) {
 	checkView(t, "patroni", startPatroni(t), freezeReplication)
 }

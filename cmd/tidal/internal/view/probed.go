@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"tidal/cmd/tidal/internal/recipe"
@@ -42,10 +43,11 @@ func writeProbed(a shell.App, r *recipe.Report) error {
 	if r.Roll != nil {
 		summary += fmt.Sprintf("\nroll %d of %s is %s", r.Roll.ID, r.Roll.By, r.Roll.Status)
 	}
+	parts := []string{summary}
 	for _, record := range r.NodesInHand() {
-		summary += fmt.Sprintf("; node %s: %s", record.Node, record.State)
+		parts = append(parts, fmt.Sprintf("node %s: %s", record.Node, record.State))
 	}
-	if err := a.WriteTextf("%s\n\n", summary); err != nil {
+	if err := a.WriteTextf("%s\n\n", strings.Join(parts, "; ")); err != nil {
 		return err
 	}
 	var rows [][]string

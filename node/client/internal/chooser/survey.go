@@ -137,7 +137,15 @@ func (s *survey) run(ctx context.Context) error {
 func (s *survey) worthWaiting() bool {
 	answered := s.ranks[s.order()[0]] > rankFailed
 	for address, rank := range s.ranks {
-		if rank == rankSilent && (!s.overdue || (!answered && (!s.hints.Cluster.IsZero() || !slices.Contains(s.ch.o.Endpoints, address)))) {
+		if rank != rankSilent {
+			continue
+		}
+		if !s.overdue {
+			return true
+		}
+		mustCompareID := !s.hints.Cluster.IsZero()
+		isFallback := !slices.Contains(s.ch.o.Endpoints, address)
+		if !answered && (mustCompareID || isFallback) {
 			return true
 		}
 	}

@@ -154,7 +154,10 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		p.window.Unknown += scan.table(x, i)
 		x.addUsage(positionsOf(newest))
 		x.addActivity(positionsOf(newest))
-		closed := x.table.Restore.Closed || (x.activity != nil && x.activity.Closed)
+		// The owner's report may be from before a restore has opened the table.
+		wasOpened := x.table.Restore.Index != 0
+		reportedClosed := x.activity != nil && x.activity.Closed
+		closed := x.table.Restore.Closed || (reportedClosed && !wasOpened)
 		if closed && x.state.Rank() < api.TableClosed.Rank() {
 			x.state = api.TableClosed
 		}
