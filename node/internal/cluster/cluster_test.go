@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -282,9 +283,9 @@ func TestTablesAreCreatedAndDroppedOnAllNodes(t *testing.T) {
 			})
 		}
 		moves := 0
-		was := fmt.Sprint(b.at("a").cluster.Status().Tables)
+		was := b.at("a").cluster.Status().Tables
 		b.never(30*time.Second, "the owners do not rest", func() bool {
-			if now := fmt.Sprint(b.at("a").cluster.Status().Tables); now != was {
+			if now := b.at("a").cluster.Status().Tables; !reflect.DeepEqual(now, was) {
 				was = now
 				moves++
 			}

@@ -124,7 +124,11 @@ func TestTopFollowsAndOperatesRealCluster(t *testing.T) {
 	loseTwo(t, c, x)
 	rollUnder(t, c, x)
 
-	for _, n := range c.Nodes {
+	// loseTwo has killed the last node already, and a second crash would leave the cluster degraded.
+	if err := c.Nodes[4].Stop(rig.Patience); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range c.Nodes[:4] {
 		n.Kill()
 	}
 	since = x.written()

@@ -32,7 +32,7 @@ func TestErrorsMapToExitCodesAndHints(t *testing.T) {
 		{"unauthorized", fmt.Errorf("w: %w", &api.Error{Code: api.CodeUnauthorized}), ExitAuth, ""},
 		{"not ready", &api.Error{Code: api.CodeNotReady}, ExitNotReady, ""},
 		{"row not found", &api.Error{Code: api.CodeRowNotFound}, ExitFailed, ""},
-		{"table not found", &api.Error{Code: api.CodeTableNotFound, Hint: "GET /v1/tables"}, ExitFailed, "`tidal tables list` lists the tables, `tidal tables create` makes one"},
+		{"table not found", &api.Error{Code: api.CodeTableNotFound, Hint: "GET /v1/tables"}, ExitFailed, "`tidal tables list` lists the tables, `tidal tables create` makes one, and `tidal backup restore` brings a lost one back"},
 		{"node not found", fmt.Errorf("w: %w", &api.Error{Code: api.CodeNodeNotFound, Hint: "GET /v1/nodes"}), ExitFailed, "`tidal node list` lists the nodes"},
 		{"node not found, and why", WithHint(&api.Error{Code: api.CodeNodeNotFound}, "its nodes are a"), ExitFailed, "its nodes are a"},
 		{"unreachable", fmt.Errorf("w: %w", client.ErrUnreachable), ExitUnreachable, "is a node running there, and is that its address? --endpoint and --cluster name others"},
