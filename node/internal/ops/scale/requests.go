@@ -71,7 +71,7 @@ const undrainTime = 2 * time.Second
 // checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
 func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
 	for end := time.Now().Add(undrainTime); ; sleep.For(ctx, minRoundInterval) {
-		in, _ := c.measured(ctx, surveyFresh)
+		in, _ := c.measured(ctx, surveyNow)
 		cmd.Layout = in.View.Layout()
 		after, err := in.View.Try(cmd)
 		if err != nil || after == in.View {
@@ -90,7 +90,7 @@ func (c *Controller) SetReplicas(ctx context.Context, id api.TableID, count api.
 		return err
 	}
 	return c.submit(ctx, wire.MetaPlaceReplicas, func(cmd *wire.MetaCommand) error {
-		in, _ := c.measured(ctx, surveyFresh)
+		in, _ := c.measured(ctx, surveyNow)
 		p, err := balance.Resize(in, id, count.Replicas)
 		cmd.Layout, cmd.Placements = in.View.Layout(), []wire.Placement{p}
 		return err

@@ -19,6 +19,10 @@ const (
 	sizesShare  = 50          // estimating sizes takes one part in so many of a core at most
 )
 
+// surveyNow asks for a new survey. An operator's order needs one: it may answer a full disk that the
+// last survey has just missed, and would then drop a healthy replica instead of the one without room.
+const surveyNow time.Duration = 0
+
 // Disk is this node's storage.
 type Disk interface {
 	// Room returns the bytes that can be written before the disk counts as full.
