@@ -236,7 +236,8 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 			}
 		}
 		if least < 0 || away < least {
-			least, since = away, time.Now()
+			least = away
+			since = time.Now()
 		}
 		return away == 0 || time.Since(since) > ownersStall, "it waits for " + quantity(away, "table") + " to return", nil
 	})

@@ -45,6 +45,7 @@ func (r *Runner) requestStop(what, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.ask == "" || what == api.RollAskAbort {
-		r.mu.ask, r.mu.why = what, why
+		r.mu.ask = what
+		r.mu.why = why
 	}
 }

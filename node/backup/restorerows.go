@@ -112,7 +112,9 @@ func (l *loader) inBatches(rows Rows, write func(batch) error) error {
 		if err := write(b); err != nil {
 			return err
 		}
-		l.last, l.written, b = b.last, l.written+b.rows, batch{}
+		l.last = b.last
+		l.written += b.rows
+		b = batch{}
 		l.progress.report(l.Name, l.present+l.written)
 		return nil
 	}

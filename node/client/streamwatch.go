@@ -7,7 +7,7 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// streamPulse is what the checks of a stream remember from one to the next.
+// streamPulse is the state of a stream at its last check.
 type streamPulse struct {
 	checked time.Time // of the last check
 	prompt  time.Time // of the last check that found no call from before the check before it

@@ -21,7 +21,7 @@ const (
 	prepareEvery = time.Minute
 )
 
-// name is what a Dialer knows of one HOST:PORT. The Dialer's lock guards it.
+// name is a Dialer's record of one HOST:PORT. The Dialer's lock guards it.
 type name struct {
 	targets []string  // the last good answer as IP:PORT, the preferred one first; replaced instead of changed
 	running *lookup   // nil between lookups

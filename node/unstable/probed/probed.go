@@ -43,7 +43,7 @@ type Cluster struct {
 	Nodes   []Node    `json:"nodes"`
 }
 
-// Node is what the probes have last said about one node.
+// Node holds the latest answers of the probes about one node.
 //
 // A value can be missing for two reasons. If its probe should have given it, Unknown has the cause,
 // and people see "?". If the recipe has no such probe, or the node is down, they see "-". All texts

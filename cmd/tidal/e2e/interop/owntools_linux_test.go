@@ -14,7 +14,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-// ownView is what a system's own tool says about a node. The zero value is a node that is gone.
+// ownView is a node's state according to its system's own tool. The zero value is a node that is gone.
 type ownView struct {
 	up, leads bool
 	lagMiB    int // Only patronictl tells it.

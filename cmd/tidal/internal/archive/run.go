@@ -31,7 +31,7 @@ func isUseless(err error) bool {
 
 func endsRun(err error) bool { return isUseless(err) || errors.Is(err, ErrOtherCluster) }
 
-// runScope is what all parts of a run share. It does not change, so their jobs may read it too.
+// runScope is the shared state of a run's parts. It does not change, so their jobs may read it too.
 type runScope struct {
 	folder
 

@@ -22,7 +22,8 @@ func (s *survey) noteEndpointCluster(p *Probe) error {
 		h.Former = append(h.Former, FormerCluster{Cluster: h.Cluster, Members: h.Members, Left: time.Now()})
 		h.Former = h.Former[max(0, len(h.Former)-maxFormer):]
 	}
-	h.Cluster, h.Members = id, nil
+	h.Cluster = id
+	h.Members = nil
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// baseMemory is what a small node needs for its caches and buffers, whatever it answers.
+	// baseMemory is the memory of a small node's caches and buffers, whatever it answers.
 	baseMemory = 128 << 20
 	// answerCopies is the number of forms that an answer has in memory at once: its rows, its
 	// encoding between the layers of a node, and its encoding for the client.

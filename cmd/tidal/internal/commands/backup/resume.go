@@ -20,7 +20,7 @@ import (
 // remembers which restore has filled each.
 const closedTablesLevel = 5
 
-// restoreTarget is what the cluster knows of earlier restores.
+// restoreTarget is the cluster's record of earlier restores.
 type restoreTarget struct {
 	closesTables bool
 	marks        map[string]api.RestoreMark // of the tables that this command may write

@@ -154,7 +154,8 @@ func certsLast(r *facts, name string, days float64) condition {
 			silent = append(silent, n.id)
 		case n.certificateEnd != nil:
 			if d := time.Until(*n.certificateEnd).Hours() / 24; d < left {
-				left, who = d, n.id
+				left = d
+				who = n.id
 			}
 		}
 	}

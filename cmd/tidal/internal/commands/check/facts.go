@@ -13,7 +13,7 @@ import (
 	"tidal/tui"
 )
 
-// facts is what the conditions need to know of a cluster, whether it is tidal or another system.
+// facts is the input of the conditions, whether the cluster is tidal or another system.
 type facts struct {
 	nodes    []nodeFacts
 	findings []api.Finding
@@ -61,9 +61,11 @@ func maxLag(r *tui.Report, most int64) condition {
 	case w.Unknown > 0:
 		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"
 	case w.Total == 0:
-		x.Holds, x.Found = true, "there is no table"
+		x.Holds = true
+		x.Found = "there is no table"
 	default:
-		x.Holds, x.Found = *w.MaxLag <= most, "the replica furthest behind lacks "+shell.Quantity(*w.MaxLag, "entry")
+		x.Holds = *w.MaxLag <= most
+		x.Found = "the replica furthest behind lacks " + shell.Quantity(*w.MaxLag, "entry")
 	}
 	return x
 }
