@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/unstable/finding"
 )
@@ -16,16 +17,27 @@ import (
 const farBehind = 1000
 
 // judgeLag counts a replica's lag for its node. now and before are the table's frontiers in the two samples.
-func (l *tableScan) judgeLag(r indexedReplica, applied, now, before uint64) {
+func (l *tableScan) judgeLag(table *wire.Table, r indexedReplica, applied, now, before uint64) {
 	n := &l.now[r.node]
 	n.lag = max(n.lag, int64(now)-int64(applied))
 	switch {
 	case !r.voter || applied+farBehind >= now:
-	case !l.canJudge:
+	case !l.canJudgeLagOf(table):
 		l.undecided = true
 	case applied+farBehind < before:
 		n.behind++
 	}
+}
+
+// canJudgeLagOf reports whether the samples show if a voter of the table stays behind. They must be
+// far enough apart. The table must also be unchanged since the newest sample, because a replica
+// that was still being copied then may have caught up and become a voter.
+func (l *tableScan) canJudgeLagOf(table *wire.Table) bool {
+	if l.took < rateWindow.Seconds() {
+		return false
+	}
+	sampledTable, _ := l.sampledView.Table(table.ID)
+	return sampledTable == table // a change replaces the table's record
 }
 
 // nodeFindings reports the broken links between live nodes, and the nodes whose voters stay behind.

@@ -25,10 +25,12 @@ func TestVoterIsBehindOnlyIfItLacksOldEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		applied                      uint64
 		learner, oneSample, promoted bool
+		otherChange                  bool // the metadata has changed since the sample, but the table has not
 		want                         string
 	}{
 		"heavy writes":  {applied: 60_000},
 		"stuck":         {applied: 40_000, want: "node c is up to 60000 entries behind in 1 table"},
+		"busy metadata": {applied: 40_000, otherChange: true, want: "node c is up to 60000 entries behind in 1 table"},
 		"a copy":        {applied: 40_000, learner: true},
 		"just promoted": {applied: 0, promoted: true},
 		"no history":    {applied: 40_000, oneSample: true},
@@ -43,6 +45,10 @@ func TestVoterIsBehindOnlyIfItLacksOldEntries(t *testing.T) {
 			c.samples.last = []*sample{newest}
 		}
 		if tc.promoted {
+			c.view = new(*c.view)
+			c.view.Tables = []*wire.Table{new(*c.view.Tables[0])}
+		}
+		if tc.otherChange {
 			c.view = new(*c.view)
 		}
 		w := c.takeSnapshot(time.Now()).window

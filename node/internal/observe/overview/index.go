@@ -128,9 +128,9 @@ type tableScan struct {
 	took     float64 // seconds between the two samples
 	fresh    bool    // a recent sample exists
 
-	canJudge  bool           // the samples are far enough apart, and no learner has become a voter since
-	undecided bool           // see api.Window.LagUndecided
-	vital     map[string]int // the number of tables that the loss of each zone would stop
+	sampledView *meta.View     // the metadata at the time of the newest sample
+	undecided   bool           // see api.Window.LagUndecided
+	vital       map[string]int // the number of tables that the loss of each zone would stop
 }
 
 // nodeScan is a node's state during a tableScan.
@@ -170,7 +170,7 @@ func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
 	}
 	if older != nil {
 		l.was.rest, l.took = older.highest, newest.at.Sub(older.at).Seconds()
-		l.canJudge = l.took >= rateWindow.Seconds() && newest.view == in.view
+		l.sampledView = newest.view
 	}
 	return l
 }
@@ -250,7 +250,7 @@ func (l *tableScan) lag(x *tableRow, all []indexedReplica) (silent int) {
 		}
 		x.confirmed = x.confirmed || r.node == x.owner
 		behind = max(behind, now-min(now, p.applied))
-		l.judgeLag(r, p.applied, now, before)
+		l.judgeLag(x.table, r, p.applied, now, before)
 	}
 	if x.confirmed {
 		x.lag = float64(behind)
