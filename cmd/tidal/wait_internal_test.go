@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -42,20 +43,23 @@ func startReadyPair(t *testing.T, appliedAtB uint64) *fakeNode {
 
 func TestWaitCaughtUpSeesReplicaThatIsBehindOnAReadyNode(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct {
-		line       string
-		appliedAtB uint64
-		code       shell.ExitCode
-		says       string
-	}{
-		{line: "wait caught-up", appliedAtB: 9},
-		{line: "wait caught-up --timeout 3s", appliedAtB: 8, code: shell.ExitNotReady, says: "node b: its replica of table orders is behind"},
-		{line: "wait caught-up --node a", appliedAtB: 8},
-		{line: "wait ready", appliedAtB: 8},
-	} {
-		code, _, stderr := startReadyPair(t, tt.appliedAtB).tidal(t, "", strings.Fields(tt.line)...)
-		if code != int(tt.code) || !strings.Contains(stderr, tt.says) {
-			t.Errorf("%s, with %d entries at b: exit code %d: %s", tt.line, tt.appliedAtB, code, stderr)
+	for line, appliedAtB := range map[string]uint64{"wait caught-up": 9, "wait caught-up --node a": 8, "wait ready": 8} {
+		code, _, stderr := startReadyPair(t, appliedAtB).tidal(t, "", strings.Fields(line)...)
+		if code != 0 {
+			t.Errorf("%s, with %d entries at b: exit code %d: %s", line, appliedAtB, code, stderr)
+		}
+	}
+
+	// On a busy machine, a short timeout can pass before the command has asked every node once.
+	behind := startReadyPair(t, 8)
+	for timeout := time.Second; ; timeout *= 2 {
+		code, _, stderr := behind.tidal(t, "", "wait", "caught-up", "--timeout", timeout.String())
+		namesReplica := strings.Contains(stderr, "node b: its replica of table orders is behind")
+		if code != int(shell.ExitNotReady) || (!namesReplica && timeout > 30*time.Second) {
+			t.Fatalf("wait caught-up, with a replica that is behind: exit code %d: %s", code, stderr)
+		}
+		if namesReplica {
+			return
 		}
 	}
 }

@@ -66,7 +66,9 @@ func WaitFor(ctx context.Context, timeout, every time.Duration, f func(context.C
 		if final, ok := errors.AsType[*FinalError](err); ok {
 			return final.Err
 		}
-		if !short || last == nil {
+		cutOffByTimeout := limited.Err() != nil && errors.Is(err, context.DeadlineExceeded)
+		namesCause := !short && !cutOffByTimeout
+		if namesCause || last == nil {
 			last = err
 		}
 		select {

@@ -36,3 +36,20 @@ func TestWaitReportsLastRealErrorAtDeadline(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitReportsTheLastCauseAndNotItsOwnDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slowCheck := func(ctx context.Context) error {
+			select {
+			case <-time.After(3 * time.Second):
+				return errors.New("node b is behind")
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		err := WaitFor(t.Context(), 5*time.Second, time.Second, slowCheck)
+		if err == nil || err.Error() != "not within 5s: node b is behind" {
+			t.Errorf("the wait ended with %v", err)
+		}
+	})
+}
