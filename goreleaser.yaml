@@ -34,6 +34,7 @@ archives:
       - README.md
       - CHANGELOG.md
       - CONTRIBUTING.md
+      - SECURITY.md
       - docs
       - examples
       - {src: bin/share/man/*, dst: man}
