@@ -79,11 +79,6 @@ func introductoryPages() []page {
 
 func operatorPages() []page {
 	const fourNodes = "tidal dev --dir ./dev --detach --nodes 4\ntidal tables create orders\n"
-	const awaitChangedFiles = `for _ in {1..60}; do
-  test "$(tidal status 2>&1 | grep -c 'differs from')" = 3 && break
-  sleep 1
-done
-`
 	return []page{
 		{
 			name: "docs/operate/restart.md", sections: []string{"When a roll pauses", "Restart all nodes", "Drain", "Restart one node", "Hand a table over"},
@@ -96,7 +91,6 @@ done
 			after:  "tidal status >status.txt 2>&1\nif grep 'differs from' status.txt; then exit 1; fi\n" + stopDev,
 			instead: []string{
 				"ssh node-$n.example.com sudo tee -a /etc/tidal/", "tee -a dev/nodes/$n/",
-				"tidal status", awaitChangedFiles + "tidal status",
 				"tidal roll", "tidal roll --settle 1s",
 			},
 		},
