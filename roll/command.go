@@ -52,6 +52,7 @@ type Process struct {
 	Argv  []string
 	Env   []string // added to the environment of this process
 	Limit time.Duration
+	Input string // The command reads it from stdin.
 }
 
 // Shell runs a command with /bin/sh; see Process.
@@ -63,7 +64,7 @@ func Shell(ctx context.Context, limit time.Duration, command string, env ...stri
 	return err
 }
 
-// Run runs the command without stdin, and returns the end of its stdout. Stderr appears only
+// Run runs the command, and returns the end of its stdout. Stderr appears only
 // in the error, so that warnings do not change a probe's answer. The command has its own
 // process group: Ctrl-C does not reach it, and a timeout kills its children too. The error is
 // a *CommandError.
@@ -73,6 +74,9 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	var out, errOutput lastBytes
 	cmd := groupCommand(ctx, p.Argv)
 	cmd.Stdout, cmd.Stderr, cmd.Env = &out, &errOutput, append(os.Environ(), p.Env...)
+	if p.Input != "" {
+		cmd.Stdin = strings.NewReader(p.Input)
+	}
 	cmd.WaitDelay = killDelay // also bounds the wait for children that keep the pipes open
 	err := cmd.Run()
 	if ctx.Err() != nil {

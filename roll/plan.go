@@ -51,6 +51,8 @@ type Options struct {
 	If string `json:"if,omitempty"`
 	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
 	SharesHosts []string `json:"shares_hosts,omitempty"`
+	// Certificates is the folder whose certificates the roll delivers, through Runner.Change.
+	Certificates string `json:"certificates,omitempty"`
 }
 
 // Limit returns the time limit of an operator's command: a driver's, or a hook.

@@ -133,6 +133,8 @@ type Runner struct {
 	// Neighbours has a runner for each cluster of Plan.SharedHosts, with a roll that is started or
 	// taken over. Run runs them too. Such a plan must stop one node at a time.
 	Neighbours map[string]*Runner
+	// Change is set for a roll that restarts only the nodes that cannot take it while they run.
+	Change Change
 
 	main     *Runner // The runner that has this one among its Neighbours, or nil.
 	counter  counter
@@ -264,7 +266,9 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	r.counter.sample(ctx)
 	report := r.counter.report(r.Roll.ID, r.Plan)
 	report.Epoch = r.Roll.Epoch
-	report.NotRestarted = r.leftRunning()
+	if r.Change == nil {
+		report.NotRestarted = r.leftRunning()
+	}
 	r.addCanary(report)
 	r.earlier.addTo(report)
 	report.noteUnmeasured()
@@ -321,7 +325,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	if slices.Contains(stopped, trouble.Node) {
 		report.FailedNode = trouble.Node
 	}
-	mayWantBack := r.main == nil && len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
+	mayWantBack := r.main == nil && r.Change == nil && len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
 	if mayWantBack || r.Plan.Options.goesBack() {
 		trouble.Hint += ". " + r.Plan.Options.wayBack()
 	}
@@ -395,7 +399,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		}
 		var g errgroup.Group
 		for _, id := range batch {
-			g.Go(func() error { return r.rollNodeDespiteCrashes(ctx, id, batch) })
+			g.Go(func() error { return r.workOnNode(ctx, id, batch) })
 		}
 		if err := g.Wait(); err != nil {
 			return err

@@ -240,7 +240,7 @@ func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, l
 	for i := 0; i < len(argv) && !t.shell; i++ {
 		argv[i] = c.Config.secrets.inArgument(argv[i])
 	}
-	out, err := roll.Process{Argv: argv, Limit: limit, Env: slices.Concat(c.Env, env)}.Run(ctx)
+	out, err := roll.Process{Argv: argv, Limit: limit, Env: slices.Concat(c.Env, env), Input: t.input}.Run(ctx)
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
 		failed.Command = t.verbatim(vars)
 	}

@@ -87,6 +87,7 @@ type Config struct {
 	lagUnit                                      string
 	group, safe, lag                             Probe
 	drain, undrain, restart                      Template
+	install, reload                              Template
 	drainStops                                   bool
 	values                                       map[string]string // those that need no node
 	secrets                                      secrets
@@ -126,6 +127,7 @@ func Read(name string, s *Settings) (*Config, error) {
 	p.probes(c, s)
 	p.lag(c, s.Lag)
 	p.served(c, s.TLS)
+	p.install(c, s.TLS)
 	p.commands(c, s)
 	p.duration("limit", s.Limit, defaultLimit, &c.limit)
 	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)

@@ -1,19 +1,19 @@
 package generic
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/handshake"
 )
 
 // TLSSettings are the keys that describe a node's certificates.
@@ -21,6 +21,24 @@ type TLSSettings struct {
 	// Served lists the addresses at which a node serves a certificate, as HOST:PORT. The prefixes
 	// postgres:// and nats:// select protocols that begin without TLS.
 	Served []string `json:",omitempty" toml:"served"`
+
+	// Install is a command that starts a shell on the node. The shell reads a script from stdin.
+	Install any `json:",omitempty" toml:"install"`
+	// Dir is the folder on the node that holds the files of the next three lists.
+	Dir       string   `json:",omitempty" toml:"dir"`
+	CertFiles []string `json:",omitempty" toml:"cert_files"`
+	KeyFiles  []string `json:",omitempty" toml:"key_files"`
+	CAFiles   []string `json:",omitempty" toml:"ca_files"`
+	// Owner is the USER or USER:GROUP of all files, and Mode the octal mode of the private key.
+	Owner string `json:",omitempty" toml:"owner"`
+	Mode  string `json:",omitempty" toml:"mode"`
+
+	// Reload is a command that makes the node read its files. Without one, the node is restarted.
+	Reload any `json:",omitempty" toml:"reload"`
+	// ReloadLimit is the time within which the node must then serve its new certificate.
+	ReloadLimit string `json:",omitempty" toml:"reload_limit"`
+	// RestartForTrust is set if the system reads its trusted authorities only when it starts.
+	RestartForTrust bool `json:",omitempty" toml:"restart_for_trust"`
 }
 
 // served sets the addresses of each node's certificates. The default is that of an https probe.
@@ -72,70 +90,20 @@ func servedAddress(text string, vars map[string]string) (*url.URL, error) {
 func (c *Cluster) firstToExpire(ctx context.Context, m *member) (*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Config.probeLimit)
 	defer cancel()
+	var own []tls.Certificate
+	if transport, ok := c.HTTP.Transport.(*http.Transport); ok && transport.TLSClientConfig != nil {
+		own = transport.TLSClientConfig.Certificates
+	}
 	var first *x509.Certificate
 	for _, address := range m.served {
-		certificate, err := c.servedCertificate(ctx, address)
-		if err != nil && ctx.Err() != nil {
-			err = errors.New("it did not answer in time")
-		}
+		result, err := handshake.Try(ctx, address, own)
 		if err != nil {
 			return nil, errors.New(c.Config.secrets.hide(address.Host + ": " + err.Error()))
 		}
+		certificate := result.Chain[0]
 		if first == nil || certificate.NotAfter.Before(first.NotAfter) {
 			first = certificate
 		}
 	}
 	return first, nil
-}
-
-// servedCertificate makes a handshake and returns the server's certificate, even if it is invalid.
-// An expired certificate is the one that the operator most needs to see.
-func (c *Cluster) servedCertificate(ctx context.Context, address *url.URL) (*x509.Certificate, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address.Host)
-	if err != nil {
-		return nil, err
-	}
-	hangUp := func() { _ = conn.Close() } // No request is sent, so nothing can be lost.
-	defer hangUp()
-	defer context.AfterFunc(ctx, hangUp)()
-	if err = startTLS(conn, address.Scheme); err != nil {
-		return nil, err
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if transport, ok := c.HTTP.Transport.(*http.Transport); ok && transport.TLSClientConfig != nil {
-		config = transport.TLSClientConfig.Clone()
-	}
-	config.ServerName = address.Hostname()
-	secured := tls.Client(conn, config)
-	defer func() { _ = secured.Close() }() // A server logs an error unless TLS ends in order.
-	err = secured.HandshakeContext(ctx)
-	if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return invalid.UnverifiedCertificates[0], nil
-	}
-	if chain := secured.ConnectionState().PeerCertificates; len(chain) > 0 {
-		return chain[0], nil
-	}
-	return nil, cmp.Or(err, errors.New("it sent no certificate"))
-}
-
-// startTLS carries out the part of a protocol that precedes the handshake.
-func startTLS(conn net.Conn, protocol string) error {
-	switch protocol {
-	case "nats": // The server first sends a line of information.
-		_, err := bufio.NewReader(io.LimitReader(conn, pageMax)).ReadString('\n')
-		return err
-	case "postgres":
-		const sslRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
-		if _, err := io.WriteString(conn, sslRequest); err != nil {
-			return err
-		}
-		reply := make([]byte, 1)
-		if _, err := io.ReadFull(conn, reply); err != nil {
-			return err
-		}
-		if reply[0] != 'S' {
-			return errors.New("the server does not offer TLS")
-		}
-	}
-	return nil
 }

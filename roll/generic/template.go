@@ -16,6 +16,7 @@ type Template struct {
 	words     []string
 	shell     bool
 	variables []variable
+	input     string // The command reads it from stdin.
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.

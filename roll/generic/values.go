@@ -27,6 +27,7 @@ type member struct {
 	group  string
 	vars   map[string]string // its keys, and the cluster's values
 	served []*url.URL        // the addresses of its certificates
+	files  NodeTLS
 }
 
 // texts reads a table of placeholders at a key.

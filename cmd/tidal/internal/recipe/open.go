@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/limited"
+	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -81,25 +82,34 @@ func CheckSecrets(conf *generic.Config) error {
 // probeClient returns the HTTP client for probes. It reuses no connections, so each probe
 // reaches the current process.
 func probeClient(t shell.Target) (*http.Client, error) {
+	conf, err := ClientTLS(t.Files())
+	if err != nil {
+		return nil, err
+	}
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
+}
+
+// ClientTLS reads the files of a client of any system. Each of them is optional.
+func ClientTLS(files pki.Files) (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if t.CA != "" {
-		text, err := limited.ReadFile(t.CA, maxPEM)
+	if files.CA != "" {
+		text, err := limited.ReadFile(files.CA, maxPEM)
 		if err != nil {
 			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
 		}
 		conf.RootCAs = x509.NewCertPool()
 		if !conf.RootCAs.AppendCertsFromPEM(text) {
-			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s holds no certificate", t.CA))
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s holds no certificate", files.CA))
 		}
 	}
-	if t.Cert != "" || t.Key != "" {
-		pair, err := readPair(t.Cert, t.Key)
+	if files.Cert != "" || files.Key != "" {
+		pair, err := readPair(files.Cert, files.Key)
 		if err != nil {
 			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the client certificate: %w", err))
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
+	return conf, nil
 }
 
 // maxPEM is the size limit of a file of certificates or of a key, in bytes.

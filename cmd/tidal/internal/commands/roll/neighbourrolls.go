@@ -93,6 +93,9 @@ func (w *session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 
 // execute runs a roll with its parts. If it cannot get a neighbour's lock, it pauses at once.
 func (w *session) execute(ctx context.Context, main *roll.Runner) (*roll.Report, error) {
+	if err := w.attachDelivery(ctx, main); err != nil {
+		return nil, pauseUnstarted(ctx, main, err)
+	}
 	main.Neighbours = map[string]*roll.Runner{}
 	for _, name := range neighboursOf(main.Plan) {
 		n, err := w.openNeighbour(name)

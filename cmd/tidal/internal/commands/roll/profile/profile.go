@@ -70,7 +70,11 @@ func Render(c Cluster) (string, error) {
 	if c.Command == "" && c.StatefulSet == "" {
 		c.Unit = cmp.Or(c.Unit, d.unit)
 	}
-	if err := c.check(d); err != nil {
+	files, err := c.takeFileSettings()
+	if err != nil {
+		return "", err
+	}
+	if err = c.check(d); err != nil {
 		return "", err
 	}
 	maps.Copy(d.values, c.Values)
@@ -79,6 +83,8 @@ func Render(c Cluster) (string, error) {
 		Funcs(template.FuncMap{
 			"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }, "drainStops": func() bool { return d.drainStops },
 			"sshOptions": func() string { return sshopts.Unattended },
+			"file":       func(key string) string { return files[key] },
+			"quoteList":  quoteList,
 		}).
 		ParseFS(templates, "file.tmpl", c.Profile+".tmpl")
 	if err != nil {

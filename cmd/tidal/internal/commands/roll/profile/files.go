@@ -1,0 +1,48 @@
+package profile
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// takeFileSettings returns the place and the owner of a node's certificates. It takes the user's
+// choices out of the cluster's values, because they become keys of the table tls instead.
+func (c *Cluster) takeFileSettings() (map[string]string, error) {
+	settings := map[string]string{
+		"tls_dir":   "/etc/" + c.Profile + "/tls",
+		"tls_cert":  "tls.crt",
+		"tls_key":   "tls.key",
+		"tls_ca":    "bundle.crt",
+		"tls_owner": c.Profile,
+	}
+	if c.Profile == "patroni" {
+		settings["tls_owner"] = "postgres"
+	}
+	if strings.Contains(c.Unit, "{node}") { // Several nodes may run on one machine.
+		settings["tls_dir"] += "/{node}"
+	}
+	c.Values = maps.Clone(c.Values)
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
+		value, isSet := c.Values[key]
+		if !isSet {
+			continue
+		}
+		if c.CA == "" || c.Unit == "" {
+			return nil, fmt.Errorf("the value %s needs --ca, and nodes that systemd runs", key)
+		}
+		settings[key] = value
+		delete(c.Values, key)
+	}
+	return settings, nil
+}
+
+// quoteList returns names that are separated by commas as the elements of a TOML array.
+func quoteList(names string) string {
+	var quoted []string
+	for name := range strings.SplitSeq(names, ",") {
+		quoted = append(quoted, quote(name))
+	}
+	return strings.Join(quoted, ", ")
+}
