@@ -1,0 +1,164 @@
+package certs
+
+import (
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/delivery"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+func confirmPhaseFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "confirm", Usage: "for another system: its clients are ready for this `PHASE`, issue or drop (may be repeated)"}
+}
+
+func (o *otherSystem) rotate(c *cli.Context) error {
+	choices, err := o.rotationChoices(c)
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		return o.previewRotation(c, choices)
+	}
+	if err = o.system.Rotate(c.Context, choices); err != nil {
+		return err
+	}
+	o.Notef("the rotation is done")
+	return o.reportDelivered(c)
+}
+
+func (o *otherSystem) rollBack(c *cli.Context) error {
+	choices, err := o.rotationChoices(c)
+	if err != nil {
+		return err
+	}
+	if err = o.system.Rollback(c.Context, choices); err != nil {
+		return err
+	}
+	o.Notef("the old authority is restored")
+	return o.reportDelivered(c)
+}
+
+// rotationChoices reads the command line of a rotation or a rollback, and checks the recipe.
+func (o *otherSystem) rotationChoices(c *cli.Context) (delivery.Rotation, error) {
+	choices := delivery.Rotation{Rekey: c.Bool("rekey"), Allow: c.StringSlice("allow")}
+	choices.Confirm = func(next delivery.Phase) bool {
+		if slices.Contains(c.StringSlice("confirm"), string(next)) {
+			return true
+		}
+		return shell.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
+	}
+	if err := checkOtherRotationFlags(c); err != nil {
+		return choices, err
+	}
+	if err := o.checkDeliverable(); err != nil {
+		return choices, err
+	}
+	progress, err := delivery.ReadProgress(o.system.Dir)
+	if err != nil {
+		return choices, err
+	}
+	if progress.Phase == "" && c.IsSet("confirm") { // No client can be ready for an authority that does not exist yet.
+		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.target.Name)
+		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), "this begins one: "+o.system.NextCommand(progress))
+	}
+	return choices, o.checkSoleUserOfFolder()
+}
+
+func checkOtherRotationFlags(c *cli.Context) error {
+	for _, name := range []string{"soak", "force", "timeout"} {
+		if c.IsSet(name) {
+			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
+		}
+	}
+	for _, text := range c.StringSlice("confirm") {
+		if phase := delivery.Phase(text); phase != delivery.PhaseIssue && phase != delivery.PhaseDrop {
+			return shell.Usagef("%s: --confirm is %q: want issue or drop", c.Command.HelpName, text)
+		}
+	}
+	_, err := shell.Args(c)
+	return err
+}
+
+// checkSoleUserOfFolder requires that exactly this cluster's context uses the folder's bundle. Its
+// probes must follow the rotation, and the nodes of any other cluster would be left behind.
+func (o *otherSystem) checkSoleUserOfFolder() error {
+	bundlePath := authority.BundleFile(o.system.Dir)
+	bundle, err := os.Stat(bundlePath)
+	if err != nil {
+		return err
+	}
+	path, err := o.ContextsPath()
+	if err != nil {
+		return err
+	}
+	file, err := shell.ReadContexts(path)
+	if err != nil {
+		return err
+	}
+	for name, context := range file.Clusters {
+		trusted, unreadable := os.Stat(context.CA)
+		usesBundle := unreadable == nil && os.SameFile(trusted, bundle)
+		if name == o.target.Name && !usesBundle {
+			err = fmt.Errorf("the probes of cluster %s would not trust the new authority", name)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), fmt.Sprintf("set ca = %q in its recipe", bundlePath))
+		}
+		if name != o.target.Name && usesBundle {
+			err = fmt.Errorf("cluster %s uses %s too, and a rotation would lock you out of it", name, o.system.Dir)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "copy the folder with `cp -a`, and point that cluster's ca, cert and key at the copy")
+		}
+	}
+	return nil
+}
+
+func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation) error {
+	progress, err := o.system.PlanRotation(c.Context, choices)
+	if err != nil {
+		return err
+	}
+	incoming := "a new authority"
+	if progress.Adopts {
+		incoming = "the authority in " + o.system.Dir
+	}
+	steps := []rotationStep{
+		{Phase: string(delivery.PhaseTrust), Does: "each node also trusts " + incoming, Until: "you confirm that the clients trust it too"},
+		{Phase: string(delivery.PhaseIssue), Does: "each node gets a certificate from it", Until: "you confirm that the clients have theirs"},
+		{Phase: string(delivery.PhaseDrop), Does: "the outgoing authority leaves each node's bundle", Until: "no node trusts it"},
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return o.WriteJSON(map[string][]rotationStep{"steps": steps})
+	}
+	for i, step := range steps {
+		if err = o.WriteTextf("%d. %s: %s; until %s\n", i+1, step.Phase, step.Does, step.Until); err != nil {
+			return err
+		}
+	}
+	if settings := o.target.TLS; settings.Reload == nil || settings.RestartForTrust || progress.Adopts {
+		o.Notef("this rotation restarts the nodes, one at a time and with the checks of a roll")
+	}
+	o.Notef("the command would begin with the phase %s", progress.Phase)
+	return nil
+}
+
+func (o *otherSystem) rotationStatus(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	if err := o.checkDeliverable(); err != nil {
+		return err
+	}
+	progress, err := delivery.ReadProgress(o.system.Dir)
+	switch {
+	case err != nil:
+		return err
+	case shell.Format(c) == shell.FormatJSON:
+		return o.WriteJSON(map[string]delivery.Phase{"phase": progress.Phase})
+	case progress.Phase == "":
+		return o.WriteTextf("no rotation is under way\n")
+	}
+	return o.WriteTextf("phase %s; continue with: %s\n", progress.Phase, o.system.NextCommand(progress))
+}

@@ -1,0 +1,121 @@
+package certs
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/delivery"
+	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+// otherSystem is one run of a command on a cluster that a recipe describes, such as one of etcd.
+type otherSystem struct {
+	*app
+
+	target shell.Target
+	system *delivery.System
+}
+
+// bySystem returns an action that depends on the kind of the selected cluster.
+func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli.Context) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if t, err := a.Target(c); err == nil && t.IsGeneric() {
+			return a.runOnOtherSystem(c, t, forOther)
+		}
+		if c.IsSet("confirm") {
+			return shell.Usagef("%s: --confirm is only for clusters of other systems", c.Command.HelpName)
+		}
+		return forTidal(c)
+	}
+}
+
+func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*otherSystem, *cli.Context) error) error {
+	cluster, journal, err := recipe.Open(&a.App, t)
+	if err != nil {
+		return err
+	}
+	defer journal.Close()
+	system := &delivery.System{
+		Cluster: cluster,
+		Client:  t.Files(),
+		Rolls:   roll.CertificateRolls{App: a.App, Target: t},
+		Notef:   a.Notef,
+	}
+	if dir := cmp.Or(c.String("dir"), folderOfRecipe(t)); dir != "" {
+		if system.Dir, err = filepath.Abs(dir); err != nil {
+			return err
+		}
+	}
+	return action(&otherSystem{app: a, target: t, system: system}, c)
+}
+
+// folderOfRecipe returns the folder of tidal's that has a recipe's trust bundle, or "". A rotation
+// that was killed while it swapped the authorities leaves that folder without an active one.
+func folderOfRecipe(t shell.Target) string {
+	dir := filepath.Dir(t.CA)
+	if progress, _ := delivery.ReadProgress(dir); t.CA != "" && progress.Phase != "" {
+		return dir
+	}
+	return authority.DirectoryOf(t)
+}
+
+// checkDeliverable fails unless the recipe can install certificates, and a folder issues them.
+func (o *otherSystem) checkDeliverable() error {
+	if o.target.TLS == nil || o.target.TLS.Install == nil {
+		return shell.WithHint(shell.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),
+			"copy the table tls from the output of `tidal roll init` with --ca; docs/reference/recipes.md explains its keys")
+	}
+	if _, missing := os.Stat(authority.BundleFile(o.system.Dir)); o.system.Dir == "" || missing != nil {
+		err := fmt.Errorf("there is no folder of `tidal certs gen` for cluster %s", o.target.Name)
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
+			"set the recipe's ca to that folder's bundle.crt; docs/operate/etcd.md shows how to come from another authority")
+	}
+	o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
+	return recipe.CheckSecrets(o.system.Cluster.Config)
+}
+
+func (o *otherSystem) renewAndDeliver(c *cli.Context) error {
+	life, err := lifeOf(c)
+	if err != nil {
+		return err
+	}
+	if err = o.checkDeliverable(); err != nil {
+		return err
+	}
+	renewal := pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}
+	if err = o.system.Renew(c.Context, renewal, c.Bool("force")); err != nil {
+		return err
+	}
+	if renewal.Rekey {
+		o.Notef("warning: a replaced key works until its certificate expires, because this system reads no revocations from tidal. To shut it out now: %s",
+			o.system.NextCommand(delivery.Progress{}))
+	}
+	return o.reportDelivered(c)
+}
+
+// reportDelivered ends a command with what new handshakes show.
+func (o *otherSystem) reportDelivered(c *cli.Context) error {
+	served, err := o.system.Check(c.Context, nil)
+	if err != nil {
+		return err
+	}
+	if err = o.printServed(c, served); err != nil {
+		return err
+	}
+	for _, s := range served {
+		if s.Problem != "" {
+			return shell.WithCode(shell.ExitDegraded, errors.New("the files are delivered, but not every address serves them now"))
+		}
+	}
+	o.Notef("cluster %s: every node serves the certificate that was last issued to it", o.target.Name)
+	return nil
+}

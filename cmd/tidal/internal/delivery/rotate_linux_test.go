@@ -1,0 +1,87 @@
+package delivery_test
+
+import (
+	"testing"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+func TestRotationWaitsBeforeEachStepThatCouldLockClientsOut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	s.tidal(rotate+" --confirm issue", shell.ExitRefused, "nothing to confirm")
+	s.tidal(rotate+" --dry-run", shell.ExitOK, "3. drop")
+	s.wantUntouched()
+	s.sh("cp -a certs before; test ! -e certs/ca-next")
+	s.tidal(rotate+" --rekey", shell.ExitPaused, "every client must trust.*--confirm issue")
+	s.wantRoots(2)
+	s.sh("if cmp before/nodes/a/tls.crt a/loaded/tls.crt; then false; fi") // A new serial number proves the reload.
+	s.tidal(rotate+" --confirm drop", shell.ExitPaused, "--confirm issue")
+	s.tidal(renew, shell.ExitOK, "")
+	s.sh("diff -r before/ca certs/ca")
+	s.tidal(rotate+" --confirm issue", shell.ExitPaused, "clients/admin.*--confirm drop")
+	s.wantRoots(2)
+	s.sh("cp -a certs/clients handed-out")
+	s.tidal(rotate+" --confirm drop", shell.ExitOK, "the rotation is done")
+	s.wantRoots(1)
+	s.wantDelivered(0)
+	s.sh("diff -r handed-out certs/clients; cmp certs/ca/root.crt certs/bundle.crt; ! cmp before/nodes/a/tls.key a/tls/tls.key")
+	s.tidal("certs rotate status --cluster db", shell.ExitOK, "no rotation")
+}
+
+func TestHandshakesShowThatAReloadIgnoresTheBundle(t *testing.T) {
+	t.Parallel()
+	const likeEtcd = `reload = "cp -L {home}/tls/tls.* {home}/loaded"`
+	s := newSite(t, 0)
+	s.editRecipe(reloadLine, likeEtcd)
+	s.tidal(rotate, shell.ExitPaused, "refuses clients of the authority")
+	s.editRecipe(likeEtcd, likeEtcd+"\nrestart_for_trust = true")
+	s.tidal(rotate+" --confirm issue", shell.ExitPaused, "--confirm drop")
+	s.wantDelivered(1)
+	s.editRecipe("trust = true", "trust = false")
+	s.tidal(rotate+" --confirm drop", shell.ExitPaused, "still accepts clients of the authority")
+}
+
+func TestRollbackReturnsToTheOldAuthority(t *testing.T) {
+	t.Parallel()
+	const rollback = "certs rotate rollback --cluster db"
+	s := newSite(t, 0)
+	s.sh("cp certs/bundle.crt before")
+	s.tidal(rotate, shell.ExitPaused, "--confirm issue")
+	s.tidal(rotate+" --confirm issue", shell.ExitPaused, "--confirm drop")
+	s.tidal(rollback, shell.ExitPaused, rollback+" --confirm drop")
+	s.tidal(rotate, shell.ExitRefused, "a rollback is under way")
+	s.tidal(rollback+" --confirm drop", shell.ExitOK, "restored")
+	s.wantDelivered(0)
+	s.sh("cmp before certs/bundle.crt")
+}
+
+func TestRotationTakesOverFromAnotherAuthority(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	s.generate("other", 0, "10.1.2.3")
+	s.copyByHand("other", "a")
+	s.copyByHand("other", "b")
+	s.editRecipe("certs/clients", "other/clients")
+	s.tidal(rotate, shell.ExitRefused, "certs bundle add")
+	s.sh("cat other/bundle.crt >>certs/bundle.crt")
+	s.tidal(rotate, shell.ExitRefused, `valid for "10.1.2.3", and its new one is not`)
+	s.sh("rm -r certs/nodes/b")
+	s.generate("certs", 0, "10.1.2.3")
+	s.tidal(rotate, shell.ExitPaused, "--confirm issue")
+	s.tidal(renew, shell.ExitRefused, "continue the rotation")
+	s.sh("cmp other/nodes/a/tls.crt a/loaded/tls.crt")
+	s.tidal(rotate+" --confirm issue --confirm drop", shell.ExitRefused, "the recipe's own certificate")
+	s.editRecipe("other/clients", "certs/clients")
+	s.tidal(rotate+" --confirm drop", shell.ExitOK, "the rotation is done")
+	s.wantRoots(1)
+	s.wantDelivered(1)
+	s.sh("cmp other/nodes/a/tls.key a/tls/.tidal/original/tls.key")
+}
+
+func TestRotationRefusesAFolderThatAnotherClusterUses(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	s.editRecipe("[clusters.db]", "[clusters.cache]\nca = 'certs/bundle.crt'\n[clusters.db]")
+	s.tidal(rotate, shell.ExitRefused, "cluster cache uses")
+}
