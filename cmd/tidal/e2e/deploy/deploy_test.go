@@ -76,6 +76,10 @@ func runSceneOfOthers(t *testing.T, scene string) {
 func TestPatroniAndEtcdArePatchedTogether(t *testing.T) { runSceneOfOthers(t, "patroni_with_etcd") }
 func TestEtcdAndTidalAreRebootedTogether(t *testing.T)  { runSceneOfOthers(t, "etcd_with_tidal") }
 
+func TestEtcdMovesToTidalsAuthorityAndATimerRenews(t *testing.T) {
+	runSceneOfOthers(t, "etcd_certificates")
+}
+
 func TestKubernetesInstallsScalesUpgradesAndRecovers(t *testing.T) {
 	tier.Long(t)
 	rig.NeedRoot(t)

@@ -29,9 +29,10 @@ func startEtcd(t *testing.T) *foreignSystem {
 	}
 	for _, s := range c.all {
 		member := harness.EtcdMember{
-			Name: s.id, Data: filepath.Join(c.dir, s.id), Members: members, TLS: harness.Certs(c.certs).Node(s.id),
+			Name: s.id, Data: filepath.Join(c.dir, s.id), Members: members,
 			ClientURL: "https://" + net.JoinHostPort(s.host, ports[0]), PeerURL: "https://" + net.JoinHostPort(s.host, ports[1]),
 		}
+		member.TLS.CA, member.TLS.Cert, member.TLS.Key = c.files(s)
 		c.launch(t, s, append([]string{bin}, member.Args()...)...)
 		// Members that start in one tick of the kernel's clock have the same incarnation, and the plan warns of that.
 		rig.Eventually(t, time.Minute, func() error {

@@ -72,6 +72,7 @@ func startPatroni(t *testing.T) *foreignSystem {
 		file(t, conf, fmt.Sprintf(patroniConfig, s.id, s.host, dir, ports[0], ports[1], store[0], programs[len(programs)-1]), 0o644)
 		c.launch(t, s, tool(t, "env"), "HOME="+dir, tool(t, "patroni"), conf)
 	}
+	c.tlsDir = filepath.Join(c.dir, "{node}")
 	system := &foreignSystem{
 		services: c, flags: []string{"--set", "port=" + ports[0], "--set", "pg_port=" + ports[1]}, secrets: []string{"PATRONI_AUTH=" + patroniAuth},
 		ready:   func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/readiness", "") },

@@ -27,7 +27,7 @@ func startValkey(t *testing.T) *foreignSystem {
 	ca, cert, key := c.files(c.all[0])
 	create := []string{"--tls", "--cacert", ca, "--cert", cert, "--key", key, "--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
 	for _, s := range c.all {
-		_, cert, key = c.files(s)
+		ca, cert, key = c.files(s)
 		c.launch(t, s, bin, "--bind", s.host, "--bind-source-addr", s.host, "--port", "0", "--tls-port", ports[0], "--cluster-port", ports[1],
 			"--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-cluster", "yes", "--tls-replication", "yes",
 			"--requirepass", valkeyPassword, "--masterauth", valkeyPassword, "--repl-diskless-sync-delay", "0",

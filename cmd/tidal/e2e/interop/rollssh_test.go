@@ -91,6 +91,7 @@ func startSSHD(t *testing.T, hosts []string, systemctl string) *sshd {
 	_, port, _ := net.SplitHostPort(rig.FreePorts(t, 1)[0])
 	conf := fmt.Sprintf("Port %s\nHostKey %s\nPidFile none\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPasswordAuthentication no\nPermitRootLogin yes\nSetEnv PATH=%s:/usr/bin:/bin TIDAL_NODE_DRAIN_DELAY=0s\n",
 		port, in("host"), in("authorized"), in("remote"))
+	conf += "KexAlgorithms curve25519-sha256\n" // The default takes much more CPU time for each login.
 	known := ""
 	for _, at := range hosts {
 		conf += "ListenAddress " + at + "\n"

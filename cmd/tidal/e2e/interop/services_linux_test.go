@@ -71,6 +71,7 @@ func (s *service) stop() { _ = s.process().Stop(syscall.SIGTERM, 90*time.Second)
 // stand-in for systemctl, which accepts only the exact commands of the profiles.
 type services struct {
 	dir, certs string
+	tlsDir     string // This folder, with {node} in its path, has the copies that a server reads.
 	unit       string
 	all        []*service
 	tls        *tls.Config
@@ -97,6 +98,14 @@ func newServices(t *testing.T, unit string, n int) *services {
 		nodes = append(nodes, s.id+"="+s.host)
 	}
 	rig.GenerateCerts(t, c.certs, "prod", nodes...)
+	c.tlsDir = filepath.Join(dir, "tls", "{node}")
+	for _, s := range c.all {
+		issued := harness.Certs(c.certs).Node(s.id)
+		ca, _, _ := c.files(s)
+		if err = rig.Run("install", "-D", "-m", "600", "-t", filepath.Dir(ca), issued.CA, issued.Cert, issued.Key); err != nil {
+			t.Fatal(err)
+		}
+	}
 	c.tls = rig.AdminTLS(t, c.certs)
 	control := httptest.NewServer(c)
 	t.Cleanup(control.Close)
@@ -121,6 +130,8 @@ func (c *services) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	case "kill --kill-who=main --signal=SIGUSR2":
 		_ = s.process().Signal(syscall.SIGUSR2)
+	case "kill --kill-who=main --signal=SIGHUP":
+		_ = s.process().Signal(syscall.SIGHUP)
 	case "show --property=MainPID --value":
 		fmt.Fprintln(w, s.pid())
 	default:
@@ -155,8 +166,8 @@ func (c *services) starts() (all []int) {
 
 // files returns the paths of the trust bundle, and of a node's certificate and key.
 func (c *services) files(s *service) (ca, cert, key string) {
-	files := harness.Certs(c.certs).Node(s.id)
-	return files.CA, files.Cert, files.Key
+	dir := strings.ReplaceAll(c.tlsDir, "{node}", s.id)
+	return filepath.Join(dir, "bundle.crt"), filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 }
 
 // https sends a request with the client certificate, and fails unless it is answered with 200.
