@@ -94,13 +94,13 @@ func TestANodeThatIsDownBlocksRotationButNotRenewal(t *testing.T) {
 func TestUnsafeDeliveriesCopyNothing(t *testing.T) {
 	t.Parallel()
 	for reason, damage := range map[string]string{
-		"node b does not trust":          "cp other/bundle.crt b/tls",
-		"does not trust the authority":   "cp other/bundle.crt b/loaded",
-		"node b trusts the authority":    "cat other/bundle.crt >>b/tls/bundle.crt",
-		"its clients may not trust":      "cp other/nodes/b/* b/loaded",
-		"node b has no certificate":      "rm -r certs/nodes/b",
-		"would refuse.* not 127.0.0.2":   "sed -i '/^b.address/s/127.0.0.1/127.0.0.2/' config.toml",
-		"neither in .* nor on the node":  "rm certs/nodes/b/tls.key; cp other/nodes/b/* b/tls",
+		"node b does not trust":         "cp other/bundle.crt b/tls",
+		"does not trust the authority":  "cp other/bundle.crt b/loaded",
+		"node b trusts the authority":   "cat other/bundle.crt >>b/tls/bundle.crt",
+		"its clients may not trust":     "cp other/nodes/b/* b/loaded",
+		"node b has no certificate":     "rm -r certs/nodes/b",
+		"would refuse.* not 127.0.0.2":  "sed -i '/^b.address/s/127.0.0.1/127.0.0.2/' config.toml",
+		"neither in .* nor on the node": "rm certs/nodes/b/tls.key; cp other/nodes/b/* b/tls",
 	} {
 		s := newSite(t, 70*day)
 		s.generate("other", 0)

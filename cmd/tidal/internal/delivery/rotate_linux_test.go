@@ -3,6 +3,7 @@ package delivery_test
 import (
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/shell"
 )
 
@@ -30,6 +31,7 @@ func TestRotationWaitsBeforeEachStepThatCouldLockClientsOut(t *testing.T) {
 }
 
 func TestHandshakesShowThatAReloadIgnoresTheBundle(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const likeEtcd = `reload = "cp -L {home}/tls/tls.* {home}/loaded"`
 	s := newSite(t, 0)
@@ -43,6 +45,7 @@ func TestHandshakesShowThatAReloadIgnoresTheBundle(t *testing.T) {
 }
 
 func TestRollbackReturnsToTheOldAuthority(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const rollback = "certs rotate rollback --cluster db"
 	s := newSite(t, 0)
@@ -57,6 +60,7 @@ func TestRollbackReturnsToTheOldAuthority(t *testing.T) {
 }
 
 func TestRotationTakesOverFromAnotherAuthority(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newSite(t, 0)
 	s.generate("other", 0, "10.1.2.3")

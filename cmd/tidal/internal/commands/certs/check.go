@@ -39,7 +39,7 @@ func (a *app) checkCommand() *cli.Command {
 			&cli.StringFlag{Name: "server", Usage: "examine the connection to `HOST[:PORT]`"},
 			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer at --server"},
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument; with --server, an application's folder to connect with"}),
-		Action: a.check,
+		Action: a.checkAnySystem,
 	}
 }
 

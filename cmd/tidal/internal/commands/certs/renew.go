@@ -23,7 +23,8 @@ func (a *app) renewCommand() *cli.Command {
 			"lifetimes stay. Without --rekey the private key stays too, and need not be in DIR. A revoked key gets no\n" +
 			"certificate. The argument ca renews the intermediate authority.\n" +
 			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
-			"copy the files. Nodes load them without a restart.",
+			"copy the files. Nodes load them without a restart.\n" +
+			"For another system, --cluster installs the files as its recipe says, reloads or restarts each node, and checks what it serves.",
 		Flags: append(shell.ConnectFlags(),
 			authorityFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "renew the certificates of all nodes and clients, due or not"},
@@ -32,7 +33,7 @@ func (a *app) renewCommand() *cli.Command {
 			lifeFlag("that of the old ones"), shell.OutputFlag()),
 		Action: func(c *cli.Context) error {
 			if namesCluster(c) {
-				return a.inClusterDir(a.renew)(c)
+				return a.bySystem(a.inClusterDir(a.renew), (*otherSystem).renewAndDeliver)(c)
 			}
 			return a.inAuthority(a.renew)(c)
 		},

@@ -29,24 +29,27 @@ func (a *app) rotateCommand() *cli.Command {
 			"connections under the old authority end; the old root is dropped. Each phase ends when every member has\n" +
 			"confirmed it. The nodes get their files through the API, and clients need theirs from DIR. The cluster\n" +
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
-			"the context's bundle.",
-		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout,
+			"the context's bundle.\n" +
+			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --confirm.",
+		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, confirmPhaseFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
 			&cli.StringFlag{Name: "soak", Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h", Value: "0s"},
 			shell.OutputFlag()),
-		Action: a.rotating((*rotateRun).forward),
+		Action: a.bySystem(a.rotating((*rotateRun).forward), (*otherSystem).rotate),
 		Subcommands: []*cli.Command{
 			{
 				Name: "status", Usage: "show the phase of a rotation and its obstacles",
 				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()), Action: a.rotating((*rotateRun).status),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()),
+				Action:    a.bySystem(a.rotating((*rotateRun).status), (*otherSystem).rotationStatus),
 			},
 			{
 				Name: "rollback", Usage: "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, shell.OutputFlag()), Action: a.rotating((*rotateRun).rollback),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, confirmPhaseFlag(), shell.OutputFlag()),
+				Action:    a.bySystem(a.rotating((*rotateRun).rollback), (*otherSystem).rollBack),
 			},
 		},
 	}

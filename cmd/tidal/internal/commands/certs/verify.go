@@ -67,7 +67,7 @@ func (a *app) checkServer(c *cli.Context) error {
 
 // examineServer prints each step of a connection to a server.
 func (a *app) examineServer(c *cli.Context, server string) error {
-	host, port, err := hostPort(server)
+	address, err := serverAddress(server)
 	if err != nil {
 		return err
 	}
@@ -85,11 +85,7 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 		}
 		files = t.Files()
 	}
-	pair, err := pki.LoadClient(files, time.Now())
-	if err != nil {
-		return shell.WithCode(shell.ExitAuth, fmt.Errorf("this side: %w", err))
-	}
-	exam, err := examine(c.Context, net.JoinHostPort(host, port), host, c.String("node"), pair)
+	exam, err := examineAnyServer(c.Context, address, c.String("node"), files)
 	if err != nil {
 		return err
 	}
@@ -102,7 +98,7 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 		return err
 	}
 	if bad := exam.Failed(); bad != nil {
-		return shell.WithHint(shell.WithCode(shell.ExitAuth, fmt.Errorf("%s: %s is at fault: %s", net.JoinHostPort(host, port), bad.Side, bad.Detail)), bad.Hint)
+		return shell.WithHint(shell.WithCode(shell.ExitAuth, fmt.Errorf("%s: %s is at fault: %s", address.Host, bad.Side, bad.Detail)), bad.Hint)
 	}
 	return nil
 }
