@@ -115,9 +115,9 @@ func badValues() map[string][]wrong {
 		"certs gen --namespace": each("no --statefulset", "n"), "--cluster-domain": each("no --statefulset", "d"),
 		"certs gen --nodes":       each("no --statefulset", "3"),
 		"certs export k8s --node": each("no certificate of node/", "b", "../a"), "certs export k8s --client": each("no certificate of client/", "b", "../a"),
-		"--confirm": each("--confirm", "soon"),
-		"--soak":    durations("soak"),
-		"--reason":  text,
+		"--clients-ready": each("--clients-ready", "soon"),
+		"--soak":          durations("soak"),
+		"--reason":        text,
 
 		// a node and its configuration: see badKeys
 		"--config": {{value: "nowhere.toml", says: "nowhere.toml: no such file", code: shell.ExitConfig}}, "--single": text, "--file-only": text, "--check": text,

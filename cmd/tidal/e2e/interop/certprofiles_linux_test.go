@@ -143,9 +143,9 @@ func (c *certifiedSystem) outliveThreeLifetimes() {
 func (c *certifiedSystem) rotateWithKills() {
 	c.killWhileInstalling("rotate")
 	c.certsCommand(8, "rotate")
-	c.killWhileInstalling("rotate", "--confirm", "issue")
+	c.killWhileInstalling("rotate", "--clients-ready", "issue")
 	c.certsCommand(8, "rotate")
-	c.killWhileInstalling("rotate", "--confirm", "drop")
+	c.killWhileInstalling("rotate", "--clients-ready", "drop")
 	c.certsCommand(0, "rotate")
 	if starts := c.starts(); c.profile != "etcd" && slices.Max(starts) != 1 {
 		c.t.Errorf("the rotation has restarted nodes: %v", starts)

@@ -156,7 +156,7 @@ func (s *System) awaitOperator(next Progress, choices Rotation) error {
 	}
 	if !choices.Confirm(next.Phase) {
 		err := fmt.Errorf("the rotation waits before the phase %s, because tidal cannot see the clients", next.Phase)
-		hint := fmt.Sprintf("when they are ready: %s --confirm %s", s.NextCommand(next), next.Phase)
+		hint := fmt.Sprintf("when they are ready: %s --clients-ready %s", s.NextCommand(next), next.Phase)
 		return shell.WithHint(shell.WithCode(shell.ExitPaused, err), hint)
 	}
 	return s.checkOwnCertificate(next)

@@ -12,8 +12,8 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
-func confirmPhaseFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "confirm", Usage: "for another system: its clients are ready for this `PHASE`, issue or drop (may be repeated)"}
+func clientsReadyFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "clients-ready", Usage: "for another system: its clients are ready for this `PHASE`, issue or drop (may be repeated)"}
 }
 
 func (o *otherSystem) rotate(c *cli.Context) error {
@@ -47,7 +47,7 @@ func (o *otherSystem) rollBack(c *cli.Context) error {
 func (o *otherSystem) rotationChoices(c *cli.Context) (delivery.Rotation, error) {
 	choices := delivery.Rotation{Rekey: c.Bool("rekey"), Allow: c.StringSlice("allow")}
 	choices.Confirm = func(next delivery.Phase) bool {
-		if slices.Contains(c.StringSlice("confirm"), string(next)) {
+		if slices.Contains(c.StringSlice("clients-ready"), string(next)) {
 			return true
 		}
 		return shell.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
@@ -62,7 +62,7 @@ func (o *otherSystem) rotationChoices(c *cli.Context) (delivery.Rotation, error)
 	if err != nil {
 		return choices, err
 	}
-	if progress.Phase == "" && c.IsSet("confirm") { // No client can be ready for an authority that does not exist yet.
+	if progress.Phase == "" && c.IsSet("clients-ready") { // No client can be ready for an authority that does not exist yet.
 		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.target.Name)
 		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), "this begins one: "+o.system.NextCommand(progress))
 	}
@@ -75,9 +75,9 @@ func checkOtherRotationFlags(c *cli.Context) error {
 			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
 		}
 	}
-	for _, text := range c.StringSlice("confirm") {
+	for _, text := range c.StringSlice("clients-ready") {
 		if phase := delivery.Phase(text); phase != delivery.PhaseIssue && phase != delivery.PhaseDrop {
-			return shell.Usagef("%s: --confirm is %q: want issue or drop", c.Command.HelpName, text)
+			return shell.Usagef("%s: --clients-ready is %q: want issue or drop", c.Command.HelpName, text)
 		}
 	}
 	_, err := shell.Args(c)

@@ -31,8 +31,8 @@ func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli
 		if t, err := a.Target(c); err == nil && t.IsGeneric() {
 			return a.runOnOtherSystem(c, t, forOther)
 		}
-		if c.IsSet("confirm") {
-			return shell.Usagef("%s: --confirm is only for clusters of other systems", c.Command.HelpName)
+		if c.IsSet("clients-ready") {
+			return shell.Usagef("%s: --clients-ready is only for clusters of other systems", c.Command.HelpName)
 		}
 		return forTidal(c)
 	}

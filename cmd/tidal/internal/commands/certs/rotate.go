@@ -30,8 +30,8 @@ func (a *app) rotateCommand() *cli.Command {
 			"confirmed it. The nodes get their files through the API, and clients need theirs from DIR. The cluster\n" +
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
 			"the context's bundle.\n" +
-			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --confirm.",
-		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, confirmPhaseFlag(),
+			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --clients-ready.",
+		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
@@ -48,7 +48,7 @@ func (a *app) rotateCommand() *cli.Command {
 			{
 				Name: "rollback", Usage: "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, confirmPhaseFlag(), shell.OutputFlag()),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(), shell.OutputFlag()),
 				Action:    a.bySystem(a.rotating((*rotateRun).rollback), (*otherSystem).rollBack),
 			},
 		},
