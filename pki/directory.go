@@ -83,14 +83,25 @@ type serialRecord struct {
 	Issuer   string    `json:"issuer"` // the issuer's key id, hex
 	// Asked is the requested lifetime in seconds, if the issuer's expiry cut it short.
 	Asked int64 `json:"asked_seconds,omitempty"`
+	// Key is the fingerprint of the certificate's key. Releases up to 0.5.0 did not record it.
+	Key string `json:"key,omitempty"`
+	// FormerSerial and FormerKey describe the certificate whose file was overwritten. They preserve
+	// the key of a certificate that an earlier release has signed.
+	FormerSerial string `json:"former_serial,omitempty"`
+	FormerKey    string `json:"former_key,omitempty"`
 }
 
-func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration) (write, error) {
+func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration, overwritten map[string]*x509.Certificate) (write, error) {
 	var b bytes.Buffer
 	for _, c := range certs {
 		r := serialRecord{
 			Serial: Serial(c), Subject: c.Subject.CommonName, Names: certrules.NamesOf(c),
 			NotAfter: c.NotAfter.UTC(), Issuer: hex.EncodeToString(c.AuthorityKeyId), Asked: int64(asked[Serial(c)] / time.Second),
+		}
+		r.Key = certrules.KeyOf(c)
+		if former := overwritten[r.Serial]; former != nil {
+			r.FormerSerial = Serial(former)
+			r.FormerKey = certrules.KeyOf(former)
 		}
 		for _, u := range c.URIs {
 			r.URI = u.String()

@@ -222,6 +222,8 @@ type run struct {
 	revoked map[string]bool          // keys that the directory does not sign
 	asked   map[string]time.Duration // lifetimes that the issuer cut short, by serial
 
+	overwritten map[string]*x509.Certificate // by the serial of the successor
+
 	ca     authority
 	roots  *x509.CertPool // of the bundle
 	signed []*x509.Certificate
@@ -233,6 +235,7 @@ func newRun(ctx context.Context, d directory, p Plan, now time.Time) *run {
 	return &run{
 		ctx: ctx, dir: d, plan: p, now: now.UTC().Truncate(time.Second),
 		report: Report{Cluster: p.Cluster, Dir: d.path}, asked: map[string]time.Duration{},
+		overwritten: map[string]*x509.Certificate{},
 	}
 }
 
@@ -256,7 +259,7 @@ func (r *run) work(steps ...func() error) (Report, error) {
 	}
 	writes := r.writes
 	if len(r.signed) > 0 {
-		serials, err := writeSerials(r.signed, r.asked)
+		serials, err := writeSerials(r.signed, r.asked, r.overwritten)
 		if err != nil {
 			return Report{}, err
 		}
@@ -377,6 +380,9 @@ func (r *run) prepareRoot() error {
 
 // addSigned queues the write of a new certificate and adds it to the report.
 func (r *run) addSigned(kind, name, path string, chain ...*x509.Certificate) {
+	if former, err := readCerts(r.dir.join(path)); err == nil {
+		r.overwritten[Serial(chain[0])] = former[0]
+	}
 	r.signed = append(r.signed, chain[0])
 	r.writes = append(r.writes, writeCerts(path, chain...))
 	r.add(kind, name, "made", path, chain[0])

@@ -293,7 +293,7 @@ const leavesClustersAlone = `serve, proxy, dev, dev status, dev stop, status, cl
 	access list, node list, cluster level, backup keygen, backup run, backup status, backup create, backup list, backup verify,
 	roll init, roll status, roll watch, roll history, roll show, certs enrolled, certs issuer list, certs names list, certs gen, certs ca init,
 	certs issue node, certs issue client, certs csr, certs sign, certs check, certs bundle show, certs bundle add, certs bundle remove,
-	certs export k8s, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
+	certs export k8s, certs export pem, certs export pkcs12, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
 	config example, config check, config explain, debug bundle, debug identity, debug state, debug log, completion bash, completion zsh, completion fish`
 
 func TestEveryCommandThatChangesAClusterIsWalked(t *testing.T) {

@@ -26,9 +26,10 @@ func groupsOf(called string) []commandGroup {
 		}
 	case "tidal certs":
 		return []commandGroup{
-			{"ANY CLUSTER", "check rotate revoke revoked"},
+			{"EVERYDAY COMMANDS", "gen check issue renew revoke"},
+			{"ANY CLUSTER", "rotate revoked export"},
 			{"AUTOMATIC CERTIFICATES", "token enrol enrolled remove names issuer auto"},
-			{"CERTIFICATES IN FILES", "gen issue renew reload export ca csr sign bundle"},
+			{"CERTIFICATES IN FILES", "reload ca csr sign bundle"},
 		}
 	}
 	return nil

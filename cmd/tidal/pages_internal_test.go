@@ -94,6 +94,16 @@ func operatorPages() []page {
 				"tidal roll", "tidal roll --settle 1s",
 			},
 		},
+		{
+			name: "docs/operate/certificates.md",
+			sections: []string{
+				"Check the cluster", "Give a client a certificate", "Export for Java or HAProxy", "Renew", "Replace a key or a role",
+				"Shut a client out", "Replace the authority", "Switch to automatic certificates",
+			},
+			before:  startDev + "echo sesame >password\n",
+			after:   stopDev,
+			instead: []string{"--cluster prod", "--cluster dev"},
+		},
 		{name: "docs/operate/monitor.md", sections: []string{"Look at a cluster", "In scripts"}, before: startDev, after: stopDev},
 		{
 			name: "docs/operate/scale.md", sections: []string{"Add nodes", "Remove nodes"},

@@ -79,9 +79,18 @@ func (w *world) take(s step) {
 	w.checkWhole()
 }
 
-// live founds a cluster in virtual time, and calls f. After a failure it logs the end of the transcript, and writes all of
-// it into the folder TIDAL_LIFE_LOGS, if that is set.
+// live founds a cluster with automatic certificates, and calls f.
 func live(t *testing.T, seed uint64, f func(*world)) {
+	t.Helper()
+	inWorld(t, seed, func(w *world) {
+		w.found()
+		f(w)
+	})
+}
+
+// inWorld calls f with an empty world in virtual time. After a failure it logs the end of the transcript, and writes all of
+// it into the folder TIDAL_LIFE_LOGS, if that is set.
+func inWorld(t *testing.T, seed uint64, f func(*world)) {
 	t.Helper()
 	log := &transcript{}
 	t.Cleanup(func() {
@@ -94,9 +103,7 @@ func live(t *testing.T, seed uint64, f func(*world)) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, seed, log)
-		w.found()
-		f(w)
+		f(newWorld(t, seed, log))
 	})
 }
 

@@ -83,11 +83,14 @@ type world struct {
 	apps     []*application
 	revoked  []*revokedKey
 	backup   *backupFile // the last one; may be nil
+
+	credentials map[string]credential // all that the directory has ever held, by serial
 }
 
 func newWorld(t *testing.T, seed uint64, log *transcript) *world {
 	t.Helper()
 	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), log: log, net: inmemory.NewNetwork(), levels: node.Levels(), home: t.TempDir()}
+	w.credentials = map[string]credential{}
 	t.Cleanup(w.switchOff)
 	return w
 }
@@ -173,6 +176,17 @@ func (w *world) app(stdout, stderr io.Writer) shell.App {
 
 // tidal runs a command. Its flags must precede its arguments.
 func (w *world) tidal(args ...string) outcome {
+	w.t.Helper()
+	if args[0] != "certs" {
+		return w.execute(args)
+	}
+	before := w.currentCredentials()
+	o := w.execute(args)
+	w.checkCommand(args, before, o)
+	return o
+}
+
+func (w *world) execute(args []string) outcome {
 	w.logf("tidal %.200s", strings.Join(args, " "))
 	var stdout, said transcript
 	sh := w.app(&stdout, io.MultiWriter(&said, w.log))

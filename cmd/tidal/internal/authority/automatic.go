@@ -74,13 +74,7 @@ func MakeAutomatic(ctx context.Context, notes shell.Notes, cl Cluster, dir strin
 	if err = d.Report(ctx, notes, o.Timeout); err != nil {
 		return err
 	}
-	if err = awaitEnrolled(ctx, cl, o.Timeout); err != nil {
-		return err
-	}
-	if slices.ContainsFunc(all, func(m *Member) bool { return m.Answered() && m.Folder() == pki.Shared }) {
-		notes.Notef("each node has a key of its own: once all have followed, revoke the shared one, with `tidal certs revoke %s`", pki.NodeFiles(dir, pki.Shared).Cert)
-	}
-	return nil
+	return awaitEnrolled(ctx, cl, o.Timeout)
 }
 
 // awaitEnrolled waits until the registry has the key of each live node, which only then can miss a rotation.

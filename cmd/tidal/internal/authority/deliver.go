@@ -112,7 +112,7 @@ func (c Courier) DeliverAll(ctx context.Context, notes shell.Notes, mayDrop func
 			"run the command again when these nodes can take their files, or copy the files from "+c.Dir+" by hand")
 	}
 	if count == 0 {
-		notes.Notef("every node uses the files in %s", c.Dir)
+		notes.Notef("no node needs a delivery from %s", c.Dir)
 	}
 	return nil
 }

@@ -60,7 +60,8 @@ func AutomaticRegistry(ctx context.Context, cl Cluster) (api.Registry, error) {
 
 func errNotAutomatic() error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("the certificates of this cluster are not automatic")),
-		"`tidal certs auto on --dir DIR` makes them so")
+		"with certificates in files, use `tidal certs issue client NAME=ROLE`, `tidal certs issue node ID=HOST` and `tidal certs revoke NAME`; "+
+			"`tidal certs auto on` makes them automatic, which cannot be undone")
 }
 
 // DraftTrust returns a draft with the newest record, without the issuers that are retired or revoked. That record is the

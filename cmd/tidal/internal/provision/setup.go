@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -115,10 +116,15 @@ func (j *job) sign(ctx context.Context, h *host, request, dir string) (chain, bu
 	}
 	j.signing.Lock()
 	defer j.signing.Unlock()
+	files := pki.NodeFiles(dir, h.id)
+	former, _ := pki.ReadCert(files.Cert) // A new node has none.
 	if _, err = pki.SignRequest(ctx, dir, file.Name(), pki.Plan{Nodes: []pki.Node{{ID: h.id, Names: h.names}}, Overwrite: true}, time.Now()); err != nil {
 		return nil, nil, err
 	}
-	files := pki.NodeFiles(dir, h.id)
+	if current, _ := pki.ReadCert(files.Cert); former != nil && current != nil && !bytes.Equal(former.RawSubjectPublicKeyInfo, current.RawSubjectPublicKeyInfo) {
+		j.Notef("warning: node %s has a new key, which does not end its former certificate %s; once the node serves, "+
+			"`tidal certs revoke node/%[1]s --replaced --dir %[3]s` revokes that permanently", h.id, pki.Serial(former), shell.Quote(dir))
+	}
 	if chain, err = pki.PublicPEM(files.Cert); err == nil {
 		bundle, err = pki.PublicPEM(files.CA)
 	}

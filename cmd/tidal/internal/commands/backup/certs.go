@@ -93,8 +93,8 @@ func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
 	case registry.Trust != nil:
 	case deferred:
 		notes.Notef("warning: the backup revokes keys that nodes run with, and those keys work until they are replaced\n"+
-			"next: `tidal certs auto on --dir %s`, after which the nodes replace them, and enrolled clients can renew", dir)
+			"next: `tidal certs auto on --dir %s` (it cannot be undone), after which the nodes replace them, and enrolled clients can renew", dir)
 	case len(r.past.Enrolled) > 0:
-		notes.Notef("next: `tidal certs auto on --dir %s`; until then no enrolled client can renew", dir)
+		notes.Notef("next: `tidal certs auto on --dir %s` (it cannot be undone); until then no enrolled client can renew", dir)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
@@ -40,7 +41,7 @@ func (a *app) bundleShow(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	return a.printRoots(c, roots)
+	return a.reportRoots(c, dir, roots)
 }
 
 func (a *app) bundleAdd(c *cli.Context, dir string) error {
@@ -52,7 +53,7 @@ func (a *app) bundleAdd(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	return a.printRoots(c, roots)
+	return a.reportRoots(c, dir, roots)
 }
 
 func (a *app) bundleRemove(c *cli.Context, dir string) error {
@@ -64,7 +65,24 @@ func (a *app) bundleRemove(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	return a.printRoots(c, roots)
+	return a.reportRoots(c, dir, roots)
+}
+
+// reportRoots prints the roots of a directory's bundle, and says whether the nodes trust the same.
+func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
+	if err := a.printRoots(c, roots); err != nil {
+		return err
+	}
+	s, err := a.standingOf(c, dir)
+	if err != nil {
+		return err
+	}
+	s.noteSilence()
+	s.noteBacklog()
+	if !s.Answered() {
+		a.Notef("note: this is the file %s; nodes and clients trust their own copies of it", authority.BundleFile(dir))
+	}
+	return nil
 }
 
 func (a *app) printRoots(c *cli.Context, roots []pki.Root) error {

@@ -43,7 +43,7 @@ func (a *app) caInit(c *cli.Context, dir string) error {
 		return err
 	}
 	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
-		a.Notef("next: tidal certs issue node a=node-a.example.com --dir %s", dir)
+		a.Notef("next: issue a certificate for each node:\n  tidal certs issue node ID=HOST --dir %s", shell.Quote(dir))
 	}
 	return err
 }

@@ -117,11 +117,15 @@ func lifeOf(c *cli.Context) (time.Duration, error) {
 	return d, nil
 }
 
-// printCerts prints the files that a command created, renewed or kept.
-func (a *app) printCerts(r pki.Report, format string) error {
+func (a *app) noteRemarks(r pki.Report) {
 	for _, n := range r.Notes {
 		a.Notef("note: %s", n)
 	}
+}
+
+// printCerts prints the files that a command created, renewed or kept.
+func (a *app) printCerts(r pki.Report, format string) error {
+	a.noteRemarks(r)
 	if format == shell.FormatJSON {
 		return a.WriteJSON(r)
 	}
@@ -141,14 +145,14 @@ func (a *app) printCerts(r pki.Report, format string) error {
 	}
 	made := r.Made()
 	if made == 0 {
-		a.Notef("cluster %s: nothing to do, all %d files are there", r.Cluster, len(r.Files))
+		a.Notef("folder %s: nothing to do, all %d files are there", r.Dir, len(r.Files))
 	} else {
-		a.Notef("cluster %s: %s, %d kept", r.Cluster, madeText(r), len(r.Files)-made)
+		a.Notef("folder %s: %s, %d kept", r.Dir, madeText(r), len(r.Files)-made)
 	}
 	for _, f := range r.Files {
 		if f.State == string(pki.StateRevoked) {
 			holder := certrules.RenewalName(f.Kind, f.Name)
-			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey` gives it a new key", f.Kind, f.Name, holder)
+			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey --dir %s` gives it a new key", f.Kind, f.Name, holder, shell.Quote(r.Dir))
 		}
 	}
 	return nil
@@ -156,7 +160,7 @@ func (a *app) printCerts(r pki.Report, format string) error {
 
 func madeText(r pki.Report) string {
 	var parts []string
-	for _, state := range []string{"made", "renewed"} {
+	for _, state := range []string{"made", "renewed", stateWritten} {
 		n := 0
 		for _, f := range r.Files {
 			if f.State == state {

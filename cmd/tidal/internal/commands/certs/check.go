@@ -14,6 +14,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
 )
@@ -27,8 +28,8 @@ func (a *app) checkCommand() *cli.Command {
 		Usage:     "find out what is wrong with certificates, and when they expire",
 		UsageText: "tidal certs check [DIR-OR-FILE …] [--cluster NAME] [--name NAME-OR-IP …]\ntidal certs check --server HOST[:PORT] [--node ID] [--cluster NAME | --dir DIR | --ca FILE --cert FILE --key FILE]",
 		Description: "Without an argument, it checks the certificate of every node of the current cluster, and lists the last handshake\n" +
-			"of each client and node. With files, it checks their dates, chains, names, key usages and keys. With files and\n" +
-			"--cluster, it also compares the two.\n\n" +
+			"of each client and node. With files, it checks their dates, chains, names, key usages and keys. It compares them with\n" +
+			"the cluster whose context uses their authority, and warns of replaced certificates that are still valid.\n\n" +
 			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
 			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired,\n" +
 			"revoked or unusable, or lacks a --name.\n\n" +
@@ -50,6 +51,9 @@ type checkEntry struct {
 	Served bool `json:"served,omitempty"` // by the server at Path
 	Stale  bool `json:"stale,omitempty"`  // the file of this node holds another certificate
 	Silent bool `json:"silent,omitempty"` // no answer at Path, so that the certificate and its State are unknown
+
+	Unused      bool `json:"unused,omitempty"`      // no running node serves this file
+	Undelivered bool `json:"undelivered,omitempty"` // a running node should serve this file, and does not
 }
 
 func (a *app) check(c *cli.Context) error {
@@ -77,6 +81,10 @@ func (a *app) check(c *cli.Context) error {
 			return err
 		}
 	}
+	standings, err := a.compareWithClusters(c, paths, &report)
+	if err != nil {
+		return err
+	}
 	report.Findings = findMistakes(paths, &report)
 	if report.Names, err = checkNames(c.Context, &report, names); err != nil {
 		return err
@@ -86,6 +94,9 @@ func (a *app) check(c *cli.Context) error {
 	}
 	a.noteFindings(report.Findings)
 	a.noteNames(report.Names)
+	for _, s := range standings {
+		s.noteChecked()
+	}
 	return cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
 }
 
@@ -113,7 +124,10 @@ type checkReport struct {
 	Renewals     []renewal             `json:"renewals,omitempty"`
 	Findings     []pki.Finding         `json:"findings,omitempty"`
 	Names        []checkedName         `json:"names,omitempty"`
+	Replaced     []authority.Former    `json:"replaced,omitempty"`
 
+	members    []*authority.Member
+	revoked    []api.Revocation
 	dueClients []string
 	own        *pki.Keypair // with which this command has connected to the nodes; nil without a cluster
 }
@@ -139,6 +153,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	}
 	files := report.Certificates
 	report.own = pair
+	markForeign(files, pair)
 	var all sync.WaitGroup
 	servers, err := membersServed(c.Context, cl)
 	if err != nil {
@@ -155,17 +170,19 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	all.Wait()
 	report.Certificates = append(files, servers...)
 	if err == nil {
-		a.markRevoked(c.Context, cl, report.Certificates)
+		a.markRevoked(c.Context, cl, report)
 	}
 	return nil
 }
 
 // markRevoked sets the state of the certificates that the cluster refuses.
-func (a *app) markRevoked(ctx context.Context, cl *client.Client, all []checkEntry) {
+func (a *app) markRevoked(ctx context.Context, cl *client.Client, report *checkReport) {
 	list, err := cl.Revoked(ctx)
 	if err != nil {
 		a.Notef("note: the revoked certificates cannot be listed: %v", err)
 	}
+	report.revoked = list
+	all := report.Certificates
 	for i := range all {
 		if authority.IsRevoked(&all[i].Entry, list) {
 			all[i].MarkRevoked()
@@ -227,7 +244,7 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 		if f.Kind == "node" && f.Name == e.Name && f.Serial != "" && f.Serial != e.Serial {
 			e.Stale = true
 			e.Problem = fmt.Sprintf("serves %s, and the file %s holds %s", shortSerial(e.Serial), f.Path, shortSerial(f.Serial))
-			e.Hint = "`tidal certs renew --cluster` delivers the file; or copy the file to the node, where `tidal certs reload` shows errors"
+			e.Hint = "`tidal certs renew --cluster NAME` delivers a certificate, but a new key must be copied to the node"
 		}
 	}
 }
@@ -251,6 +268,10 @@ func (a *app) printChecked(report *checkReport, format string) error {
 			state = "no answer"
 		case e.Stale:
 			state += ", old"
+		case e.Undelivered:
+			state = "undelivered"
+		case e.Unused && e.State == pki.StateOK:
+			state = "unused"
 		}
 		rows = append(rows, []string{e.Kind, shell.OrDash(e.Name), state, expires, left, shell.OrDash(shortSerial(e.Serial)), e.Path})
 	}
@@ -260,7 +281,7 @@ func (a *app) printChecked(report *checkReport, format string) error {
 	if err := a.printRenewals(report.Renewals); err != nil {
 		return err
 	}
-	if err := a.printHandshakes(report.Handshakes); err != nil {
+	if err := a.printHandshakes(report); err != nil {
 		return err
 	}
 	for _, e := range all {
@@ -293,6 +314,7 @@ func checkedVerdict(all []checkEntry) error {
 	entries := make([]pki.Entry, 0, len(all))
 	counts := map[pki.State]int{}
 	served, stale, silent := 0, 0, 0
+	undelivered := 0
 	for _, e := range all {
 		entries = append(entries, e.Entry)
 		counts[e.State]++
@@ -301,6 +323,9 @@ func checkedVerdict(all []checkEntry) error {
 		}
 		if e.Stale {
 			stale++
+		}
+		if e.Undelivered {
+			undelivered++
 		}
 		if e.Silent {
 			silent++
@@ -314,6 +339,8 @@ func checkedVerdict(all []checkEntry) error {
 	}
 	if stale > 0 {
 		parts = append(parts, fmt.Sprintf("%d served from an older file", stale))
+	} else if undelivered > 0 {
+		parts = append(parts, fmt.Sprintf("%d not delivered to the nodes", undelivered))
 	}
 	if silent > 0 {
 		parts = append(parts, fmt.Sprintf("%d not known, since the server does not answer", silent))
@@ -328,7 +355,7 @@ func checkedVerdict(all []checkEntry) error {
 	case served > 0 && silent == served:
 		return shell.WithCode(shell.ExitUnreachable, err)
 	case worst == pki.StateDue:
-		err = shell.WithHint(err, "tidal certs renew --dir DIR renews the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
+		err = shell.WithHint(err, "tidal certs renew --cluster NAME renews and delivers the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
 	}
 	return shell.WithCode(shell.ExitDegraded, err)
 }

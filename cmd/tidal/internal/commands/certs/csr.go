@@ -60,7 +60,12 @@ func (a *app) csr(c *cli.Context, dir string) error {
 		return err
 	}
 	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
-		a.Notef("next: on the machine with the authority, tidal certs sign %s --dir certs with the same --node or --client", r.Files[0].Path)
+		subject := "node"
+		if len(plan.Nodes) == 0 {
+			subject = "client"
+		}
+		a.Notef("next: take the request to the machine with the authority, and sign it there; add --dir unless the context finds the authority:\n"+
+			"  tidal certs sign %s --%s %s", shell.Quote(r.Files[0].Path), subject, shell.Quote(c.StringSlice(subject)[0]))
 	}
 	return err
 }

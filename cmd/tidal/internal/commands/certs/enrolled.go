@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/client"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
@@ -78,7 +79,7 @@ func (a *app) forgetCommand() *cli.Command {
 		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
-		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node"}),
+		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
 		Action: a.forget,
 	}
 }
@@ -99,7 +100,7 @@ func (a *app) forget(c *cli.Context) error {
 	}
 	selected := selectEnrolled(r.Enrolled, args[0])
 	if len(selected) == 0 {
-		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID")
+		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID; `tidal certs revoke NAME` also covers certificates in files")
 	}
 	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
@@ -110,9 +111,23 @@ func (a *app) forget(c *cli.Context) error {
 		}
 	}
 	harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == strings.TrimPrefix(args[0], "client/") })
+	holder := authority.HolderOf(selected[0].Identity)
+	if !holder.IsNode() && slices.ContainsFunc(selected, func(e api.Enrolment) bool { return e.Key != "" }) {
+		if err = a.confirmPermanent(c, "The selected keys of "+holder.String()+" will be revoked.", holder.Name); err != nil {
+			return err
+		}
+	}
+	if err = a.forgetEntries(c, cl, selected); err == nil && !holder.IsNode() {
+		a.noteOwnStanding(c, func(s *standing) { s.noteStillAccepted(holder) })
+	}
+	return err
+}
+
+// forgetEntries removes keys and tokens from the registry, and waits until the nodes refuse them.
+func (a *app) forgetEntries(c *cli.Context, cl *client.Client, selected []api.Enrolment) error {
 	lastKey := ""
 	for _, e := range selected {
-		if err = cl.ForgetKey(c.Context, e.ID); err != nil {
+		if err := cl.ForgetKey(c.Context, e.ID); err != nil {
 			return fmt.Errorf("remove %.16s of %s: %w", e.ID, certrules.Holder(e.Identity), err)
 		}
 		if e.Key == "" {

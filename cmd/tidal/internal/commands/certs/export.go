@@ -3,6 +3,7 @@ package certs
 import (
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
@@ -10,8 +11,8 @@ import (
 func (a *app) exportCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "export",
-		Usage: "export certificates for other systems",
-		Subcommands: []*cli.Command{{
+		Usage: "export certificates for Java, HAProxy, Kubernetes and the like",
+		Subcommands: []*cli.Command{a.exportPKCS12Command(), a.exportPEMCommand(), {
 			Name:      "k8s",
 			Usage:     "print a Kubernetes secret for all nodes, one node or one client",
 			UsageText: "tidal certs export k8s SECRET [--dir DIR] [--namespace NS] [--node ID | --client NAME] | kubectl apply -f -",
@@ -38,6 +39,17 @@ func (a *app) exportK8s(c *cli.Context, dir string) error {
 	text, err := pki.ExportSecret(dir, pki.Secret{Name: args[0], Namespace: c.String("namespace"), Node: c.String("node"), Client: c.String("client")})
 	if err != nil {
 		return err
+	}
+	leaves, err := authority.Leaves(dir)
+	if err != nil {
+		return err
+	}
+	exportsAllNodes := !c.IsSet("node") && !c.IsSet("client")
+	for _, leaf := range leaves {
+		isExported := c.String(leaf.Kind) == leaf.Name || (exportsAllNodes && leaf.Kind == "node")
+		if isExported && leaf.Problem != "" {
+			a.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
+		}
 	}
 	_, err = a.Stdout.Write(text)
 	return err

@@ -18,7 +18,7 @@ func (a *app) genCommand() *cli.Command {
 		UsageText: "tidal certs gen --cluster NAME --wildcard '*.DOMAIN' [--node ID[=HOST] …]\n" +
 			"tidal certs gen --cluster NAME --node ID[=NAME-OR-IP,…] [--node …]\n" +
 			"tidal certs gen --cluster NAME --statefulset S --service SVC --namespace NS --nodes N",
-		Description: "Prints the commands that start the cluster. A --node without a name runs on this machine.\n" +
+		Description: "Prints the commands that start the cluster, or that change a running one. A --node without a name runs on this machine.\n" +
 			"Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
 			"A node's certificate is also valid for localhost, 127.0.0.1 and ::1.",
 		Flags:  genFlags(),
@@ -66,10 +66,11 @@ func (a *app) gen(c *cli.Context) error {
 	if plan.SharedLeaf {
 		report.Notes = append(report.Notes, "all nodes share one key: whoever reads it on one host can act as any node, and shutting that host out takes a new key on all hosts")
 	}
-	if err := a.printCerts(report, shell.Format(c)); err != nil || shell.Format(c) == shell.FormatJSON {
+	s, err := a.reportWritten(c, report)
+	if err != nil || shell.Format(c) == shell.FormatJSON {
 		return err
 	}
-	a.noteNextSteps(c, plan, report)
+	a.noteNextSteps(c, s, plan, report)
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,29 +24,41 @@ func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *ch
 	}
 	report.Handshakes = authority.LastHandshakes(all)
 	report.dueClients = findingTexts(finding.ClientCert, authority.Statuses(all))
+	report.members = all
 	report.Renewals = renewalsOf(all)
 }
 
-func (a *app) printHandshakes(all []authority.Handshake) error {
+func (a *app) printHandshakes(report *checkReport) error {
+	all := report.Handshakes
 	if len(all) == 0 {
 		return nil
 	}
 	var rows [][]string
 	for _, h := range all {
-		state := pki.StateOK
-		if now := time.Now(); now.After(h.NotAfter) {
-			state = pki.StateExpired
-		} else if now.After(h.DueAt) {
-			state = pki.StateDue
-		}
 		rows = append(rows, []string{
-			certrules.Holder(h.Identity), leftText(max(h.Age(), time.Second)) + " ago", h.Node, string(state), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
+			certrules.Holder(h.Identity), leftText(max(h.Age(), time.Second)) + " ago", h.Node, report.handshakeState(&h), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
 		})
 	}
 	if _, err := fmt.Fprintln(a.Stdout); err != nil {
 		return err
 	}
 	return a.WriteTable([]string{"HOLDER", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
+}
+
+// handshakeState says how the nodes would judge the certificate of a past handshake today.
+func (r *checkReport) handshakeState(h *authority.Handshake) string {
+	trustsItsRoot := func(m *authority.Member) bool { return m.Answered() && m.Trusts(h.Root) }
+	switch now := time.Now(); {
+	case authority.IsRevoked(&pki.Entry{Serial: h.Serial, Key: h.Key}, r.revoked):
+		return string(pki.StateRevoked)
+	case now.After(h.NotAfter):
+		return string(pki.StateExpired)
+	case !slices.ContainsFunc(r.members, trustsItsRoot):
+		return "untrusted"
+	case now.After(h.DueAt):
+		return string(pki.StateDue)
+	}
+	return string(pki.StateOK)
 }
 
 // dueClientsVerdict returns an error with an exit code if there are due clients.

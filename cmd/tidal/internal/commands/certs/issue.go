@@ -72,5 +72,9 @@ func (a *app) issue(c *cli.Context, dir string, plan pki.Plan) error {
 	if err != nil {
 		return err
 	}
-	return a.printCerts(r, shell.Format(c))
+	s, err := a.reportWritten(c, r)
+	if err == nil && s.Answered() && !s.runsOnKubernetes() && shell.Format(c) != shell.FormatJSON {
+		s.noteJoins(s.newcomers(plan.Nodes, plan, r), plan, r.Cluster)
+	}
+	return err
 }

@@ -35,8 +35,7 @@ func findMistakes(paths []string, report *checkReport) []pki.Finding {
 // concernsUsableFile reports whether a finding is about a listed file whose entry does not report a worse problem.
 func concernsUsableFile(f pki.Finding, entries []checkEntry) bool {
 	return slices.ContainsFunc(entries, func(e checkEntry) bool {
-		usable := e.State == pki.StateOK || e.State == pki.StateDue
-		return usable && (f.Where == e.Path || strings.HasPrefix(f.Where, e.Path+": "))
+		return e.isUsable() && (f.Where == e.Path || strings.HasPrefix(f.Where, e.Path+": "))
 	})
 }
 

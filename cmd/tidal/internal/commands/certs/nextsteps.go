@@ -3,14 +3,13 @@ package certs
 import (
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
 	"tidal/pki"
@@ -26,23 +25,36 @@ type newNode struct {
 }
 
 // noteNextSteps prints the commands that lead from the certificates to a context.
-func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
+func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Report) {
 	if set := c.String("statefulset"); set != "" {
 		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), c.String("namespace"))
 		return
 	}
 	named, _ := parseNodes(c.StringSlice("node")) // the plan was made from them
-	wildcard := []string{c.String("wildcard")}
-	if endpoints := a.knownEndpoints(r.Cluster); plan.SharedLeaf && r.Files[0].State == "kept" && endpoints != "" {
-		a.noteSharedJoins(named, endpoints, plan, r)
-		return
+	// A context without certificates cannot be asked, but its name shows that the cluster exists.
+	if namesake, err := a.Target(c); err == nil && namesake.CA == "" && !s.hasCluster() && r.Files[0].State == "kept" {
+		s.target = namesake
 	}
+	added := s.newcomers(named, plan, r)
+	extendsEarlierRun := len(added) > 0 && s.earlierNodes(added) > 0
+	leavesShared := slices.ContainsFunc(named, func(n pki.Node) bool { return s.SupersedesShared(authority.NodeHolder(n.ID)) })
+	switch {
+	case s.isOtherSystem(): // reportWritten has printed the only step.
+	case s.hasCluster() && len(named) == 0:
+		a.Notef("note: cluster %s has a context, so new nodes join it; name each with --node ID=HOST", r.Cluster)
+	case s.hasCluster() || extendsEarlierRun || leavesShared:
+		s.noteJoins(added, plan, r.Cluster)
+	default:
+		a.noteFounding(c, named, plan, r)
+	}
+}
+
+// noteFounding prints the commands that start a new cluster.
+func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pki.Report) {
+	wildcard := []string{c.String("wildcard")}
 	if len(named) == 0 {
 		named = []pki.Node{{ID: "a", Names: wildcard}, {ID: "b", Names: wildcard}, {ID: "c", Names: wildcard}}
 		a.Notef("note: the hosts below are examples; for yours, repeat this command with --node ID=HOST for each, or with --node ID for this machine")
-	}
-	if a.noteJoins(named, plan, r) {
-		return
 	}
 	if r.Files[0].State == "kept" {
 		a.Notef("note: the commands below create a cluster; if it runs already, give a new node --cluster-join MEMBER-URL and --node-advertise OWN-URL instead of --cluster-members")
@@ -61,6 +73,9 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 		a.Notef("warning: other hosts cannot reach a node without a name; repeat this command with --node ID=HOST for each node, and --overwrite")
 		return
 	}
+	if c.IsSet("node") {
+		rememberAddresses(r.Dir, nodes...)
+	}
 	join := "--cluster-join " + shell.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
 	for i, node := range nodes {
 		entry := "--cluster-members " + shell.Quote(strings.Join(members, ","))
@@ -76,41 +91,8 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}
-}
-
-// knownEndpoints returns those of the context that has the name of a cluster, separated by commas, or "".
-func (a *app) knownEndpoints(cluster string) string {
-	path, _ := a.ContextsPath() // without contexts, the cluster counts as new
-	file, _ := shell.ReadContexts(path)
-	return strings.Join(file.Clusters[cluster].Endpoints, ",")
-}
-
-// noteSharedJoins prints the steps by which nodes with the shared certificate join a cluster that exists.
-func (a *app) noteSharedJoins(named []pki.Node, endpoints string, plan pki.Plan, r pki.Report) {
-	a.Notef("note: cluster %s has a context, so new nodes join it; name each with --node ID=HOST", r.Cluster)
-	for i, n := range named {
-		node := placeNode(n, strings.Count(endpoints, ",")+1+i, plan, r.Dir)
-		if !strings.Contains(endpoints, node.url) {
-			a.Notef("next: %s", node.start(r.Cluster, "--cluster-join "+shell.Quote(endpoints)+" --node-advertise "+shell.Quote(node.url)))
-		}
-	}
-}
-
-// noteJoins prints the steps for the nodes that a run has added to those of an earlier run, and reports whether there are any.
-func (a *app) noteJoins(named []pki.Node, plan pki.Plan, r pki.Report) bool {
-	added := slices.DeleteFunc(slices.Clone(named), func(n pki.Node) bool {
-		return !slices.ContainsFunc(r.Files, func(f pki.Result) bool { return f.Kind == "node" && f.Name == n.ID && f.State == "made" })
-	})
-	all, _ := os.ReadDir(filepath.Join(r.Dir, "nodes")) // the run has written there
-	earlier := len(all) - len(added)
-	if plan.Overwrite || len(added) == 0 || earlier <= 0 {
-		return false
-	}
-	for i, n := range added {
-		node := placeNode(n, earlier+i, plan, r.Dir)
-		a.Notef("next: with the address of a running member, %s", node.start(r.Cluster, "--cluster-join MEMBER-URL --node-advertise "+shell.Quote(node.url)))
-	}
-	return true
+	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal roll init`, and run `tidal certs renew --cluster %s --dir %s`",
+		r.Cluster, shell.Quote(r.Dir))
 }
 
 // placeNode puts a node on the host of its first name, in which its id replaces a wildcard. Nodes on this machine get

@@ -74,6 +74,9 @@ func (a *app) reload(c *cli.Context) error {
 	if err = a.printReloaded(all, shell.Format(c)); err != nil {
 		return err
 	}
+	if len(wrong) == 0 && !c.Args().Present() {
+		a.noteOwnStanding(c, (*standing).noteBacklog)
+	}
 	if len(wrong) > 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(wrong, "\n"))),
 			"a node with unusable files keeps its previous certificate; each running node reads its files again every few seconds")

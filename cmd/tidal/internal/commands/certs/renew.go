@@ -1,9 +1,9 @@
 package certs
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -23,7 +23,7 @@ func (a *app) renewCommand() *cli.Command {
 			"lifetimes stay. Without --rekey the private key stays too, and need not be in DIR. A revoked key gets no\n" +
 			"certificate. The argument ca renews the intermediate authority.\n" +
 			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
-			"copy the files. Nodes load them without a restart.\n" +
+			"only DIR changes, and the command prints the steps that remain. Nodes load new files without a restart.\n" +
 			"For another system, --cluster installs the files as its recipe says, reloads or restarts each node, and checks what it serves.",
 		Flags: append(shell.ConnectFlags(),
 			authorityFlag(),
@@ -50,21 +50,22 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	renewFiles := func() error {
+	renewFiles := func() (pki.Report, error) {
 		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
 		if renewErr != nil {
-			return enrolledHint(renewErr, dir)
+			return r, enrolledHint(renewErr, dir)
 		}
-		if isAutomatic(dir) && slices.ContainsFunc(c.Args().Slice(), func(name string) bool { return strings.HasPrefix(name, "node/") }) {
-			a.Notef("note: the nodes renew their certificates by themselves, and do not use the files in %s", dir)
-		}
-		return a.printCerts(r, shell.Format(c))
+		return r, nil
 	}
 	if !namesCluster(c) {
 		if c.IsSet("force") {
 			return shell.WithHint(shell.Usagef("certs renew: --force concerns the delivery, and no cluster is named"), "add --cluster NAME")
 		}
-		return renewFiles()
+		report, renewErr := renewFiles()
+		if renewErr == nil {
+			_, renewErr = a.reportWritten(c, report)
+		}
+		return renewErr
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -74,9 +75,16 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	if err = authority.Check(c.Context, cl, dir); err != nil {
 		return offlineHint(err)
 	}
-	if err = renewFiles(); err != nil {
+	report, err := renewFiles()
+	if err != nil {
 		return err
 	}
+	deliveryErr := a.deliverToMembers(c, cl, dir)
+	_, err = a.reportWritten(c, report)
+	return cmp.Or(deliveryErr, err)
+}
+
+func (a *app) deliverToMembers(c *cli.Context, cl authority.Cluster, dir string) error {
 	if r, readErr := authority.ReadRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
 		return readErr // the nodes renew by themselves
 	}
@@ -86,7 +94,7 @@ func (a *app) renew(c *cli.Context, dir string) error {
 // enrolledHint points to `certs enrol`, if the certificate that was not found may be an enrolled one.
 func enrolledHint(err error, dir string) error {
 	_, ownErr := os.Stat(filepath.Join(dir, "tls.crt"))
-	if ownErr == nil || (isAutomatic(dir) && shell.CodeOf(err) == shell.ExitUsage) {
+	if ownErr == nil || (authority.IsAutomatic(dir) && shell.CodeOf(err) == shell.ExitUsage) {
 		return shell.WithHint(err, "an enrolled application renews its certificate on its own machine: `tidal certs enrol --dir DIR`")
 	}
 	return err

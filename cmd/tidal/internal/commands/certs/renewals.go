@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"tidal/cmd/tidal/internal/authority"
@@ -41,13 +39,7 @@ func keyDigits(serial string) string {
 
 // superseded reports whether an entry of a directory is the former certificate of a node that renews itself.
 func superseded(dir string, e *pki.Entry) bool {
-	return e.Kind == "node" && isAutomatic(dir)
-}
-
-// isAutomatic reports whether a directory has the authority of a cluster with automatic certificates.
-func isAutomatic(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, shell.TrustFile))
-	return err == nil
+	return e.Kind == "node" && authority.IsAutomatic(dir)
 }
 
 func (a *app) printRenewals(all []renewal) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -26,10 +27,12 @@ const revokeTimeout = 10 * time.Second
 
 func (a *app) revokeCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "revoke",
-		Usage:     "revoke a certificate and its key, for new and open connections",
-		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]",
+		Name:  "revoke",
+		Usage: "shut out a client, or revoke one certificate and its key",
+		UsageText: "tidal certs revoke CLIENT|node/ID [--replaced] [--reason TEXT] [--dir DIR] [--cluster NAME]\n" +
+			"tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]",
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
+			"A name selects all valid certificates of that client or node, with its enrolled keys and tokens.\n\n" +
 			"The key is revoked too, and the directory of certificates never signs it again. Only the serial number is\n" +
 			"revoked if a renewed certificate uses the same key, or if a SERIAL is not that of a file in the directory.\n" +
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
@@ -41,6 +44,8 @@ func (a *app) revokeCommand() *cli.Command {
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, which records the key", DefaultText: "that of FILE, or of the context's bundle"},
 			&cli.BoolFlag{Name: "list", Hidden: true, Usage: "the same as tidal certs revoked"},
 			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
+			&cli.BoolFlag{Name: "replaced", Usage: "with a name, revoke only the certificates with a former key, role or host name"},
+			yesOnTerminalFlag(),
 			shell.OutputFlag()),
 		Action: a.revoke,
 	}
@@ -58,9 +63,21 @@ func (a *app) revoke(c *cli.Context) error {
 		return err
 	}
 	serial, cert, err := serialOf(args[0])
-	if err != nil {
+	holder, isName := parseHolder(args[0])
+	switch {
+	case err != nil && isName && !isFile(args[0]):
+		return a.revokeHolder(c, holder, err)
+	case err != nil:
 		return err
+	case c.Bool("replaced"):
+		return shell.Usagef("certs revoke: --replaced needs a client or node/ID, not a file or a serial number")
 	}
+	return a.revokeCertificate(c, serial, cert)
+}
+
+// revokeCertificate is `certs revoke` with a file, or with a serial number and no cert.
+func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certificate) error {
+	argument := c.Args().First()
 	t, err := a.Target(c)
 	if err != nil {
 		return err
@@ -72,7 +89,7 @@ func (a *app) revoke(c *cli.Context) error {
 	defer cl.Close()
 	a.Notef("cluster %s", t)
 	if cert != nil && !c.Bool("force") {
-		if err = refuseForeign(t, args[0]); err != nil {
+		if err = refuseForeign(t, argument); err != nil {
 			return err
 		}
 	}
@@ -80,7 +97,10 @@ func (a *app) revoke(c *cli.Context) error {
 		return err
 	}
 	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: c.Bool("force")}
-	if k.dir, err = renewingDir(c.String("dir"), args[0], t); err != nil {
+	if k.dir, err = renewingDir(c.String("dir"), argument, t); err != nil {
+		return err
+	}
+	if err = a.confirmPermanent(c, "Certificate "+serial+" will be revoked.", "revoke"); err != nil {
 		return err
 	}
 	r := api.Revocation{Serial: serial, Reason: c.String("reason")}
@@ -91,13 +111,17 @@ func (a *app) revoke(c *cli.Context) error {
 		return err
 	}
 	if shell.Format(c) == shell.FormatJSON {
-		return a.WriteJSON(r)
+		err = a.WriteJSON(r)
+	} else {
+		err = a.WriteTextf("%s\n", refusalText(&r))
 	}
-	also := ""
-	if r.Key != "" {
-		also = ", and so is every other certificate of its key"
-	}
-	_, err = fmt.Fprintf(a.Stdout, "%s is refused by every live node%s\n", serial, also)
+	a.noteStanding(c, t, k.dir, func(s *standing) {
+		if cert != nil && len(cert.URIs) > 0 {
+			s.noteStillAccepted(authority.HolderOf(cert.URIs[0].String()))
+		} else if issued, found := s.Find(serial); found {
+			s.noteStillAccepted(issued.Holder())
+		}
+	})
 	return err
 }
 
@@ -119,7 +143,7 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	}
 	cert, err := pki.ReadCert(arg)
 	if _, statErr := os.Stat(arg); errors.Is(statErr, fs.ErrNotExist) && api.CheckClient(arg) == nil && !strings.Contains(arg, ".") {
-		return "", nil, shell.WithHint(err, "name a certificate's file or serial number; `tidal certs remove "+arg+"` revokes an enrolled client by its name")
+		return "", nil, shell.WithHint(err, "the selected cluster has no client "+arg+" either; `tidal certs check DIR` and `tidal certs enrolled` list the clients")
 	}
 	if err != nil {
 		return "", nil, err

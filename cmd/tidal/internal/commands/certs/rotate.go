@@ -31,7 +31,7 @@ func (a *app) rotateCommand() *cli.Command {
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
 			"the context's bundle.\n" +
 			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --clients-ready.",
-		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(),
+		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(), yesOnTerminalFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
@@ -65,6 +65,7 @@ type rotateRun struct {
 	rekey    bool
 	soak     time.Duration
 	format   string
+	command  *cli.Context
 }
 
 // rotating returns the action of a rotate command.
@@ -73,7 +74,7 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
-		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), rekey: c.Bool("rekey"), format: shell.Format(c)}
+		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), rekey: c.Bool("rekey"), format: shell.Format(c), command: c}
 		var err error
 		if text := c.String("soak"); text != "" {
 			if r.soak, err = duration.Parse(text); err != nil || r.soak < 0 {
@@ -107,6 +108,12 @@ func (r *rotateRun) forward(ctx context.Context) error {
 	if r.dry {
 		return r.plan(ctx)
 	}
+	if state := r.rotation.State(); !state.Active() {
+		const change = "The last phase will drop the old authority, and lock out every client that still depends on it."
+		if err := r.confirmPermanent(r.command, change, "rotate"); err != nil {
+			return err
+		}
+	}
 	result, err := r.rotation.Forward(ctx)
 	if err != nil {
 		return err
@@ -119,6 +126,8 @@ func (r *rotateRun) rollback(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The old authority is back, and with it the keys that the rotation had replaced.
+	r.noteStanding(r.command, r.clusterOf(r.command, r.dir), r.dir, (*standing).noteRisky) //nolint:contextcheck // ctx is the command's
 	return r.printResult(result)
 }
 

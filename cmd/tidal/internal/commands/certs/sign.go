@@ -40,8 +40,9 @@ func (a *app) sign(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
-		last := r.Files[len(r.Files)-1]
+	s, err := a.reportWritten(c, r)
+	last := r.Files[len(r.Files)-1]
+	if err == nil && shell.Format(c) != shell.FormatJSON && !s.replacesAnother(&last) {
 		a.Notef("next: take %s and bundle.crt to its machine, beside the key", last.Path)
 	}
 	return err

@@ -98,7 +98,23 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if retired != "" {
 			a.Notef("%s", reinstateAdvice(retired))
 		}
+		if !authority.HolderOf(t.Identity).IsNode() {
+			a.noteOwnStanding(c, func(s *standing) { s.noteOutlastsToken(t.Identity) })
+		}
 		return a.printToken(c, &t, redeem)
+	}
+}
+
+// noteOutlastsToken names the credentials that an operator may believe a client's token to replace.
+func (s *standing) noteOutlastsToken(identity string) {
+	holder := authority.HolderOf(identity)
+	for _, certificate := range s.Valid(holder) {
+		s.notes.Notef("note: %s keeps its certificate in files; `%s` revokes it permanently", holder, s.command("revoke "+certificate.Serial))
+	}
+	for _, entry := range enrolmentsOf(s.Inventory, holder) {
+		if entry.Identity != identity {
+			s.notes.Notef("note: %s is also enrolled as %s; `tidal certs remove %.16s %s` ends that permanently", holder, entry.Identity, entry.ID, s.clusterFlags())
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
@@ -108,6 +109,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 	awaitForgotten(c.Context, cl, members, nodes)
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
 	authority.WarnOfFewIssuers(c.Context, a, cl)
+	certs.NoteKeysOfRemovedNodes(c, a.App, t, nodes)
 	a.Notef("%s", disableFirst)
 	return nil
 }

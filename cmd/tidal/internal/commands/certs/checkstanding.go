@@ -1,0 +1,110 @@
+package certs
+
+import (
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+// compareWithClusters marks the certificates of a report that their cluster refuses or does not use
+// yet. It returns the standing of each directory that was checked as a whole.
+func (a *app) compareWithClusters(c *cli.Context, paths []string, report *checkReport) ([]*standing, error) {
+	selected, _ := a.Target(c) // Files can be checked without a context.
+	var standings []*standing
+	for _, dir := range issuingDirectories(paths, selected, report) {
+		s, err := a.standingOf(c, dir)
+		if err != nil {
+			return nil, err
+		}
+		s.noteSilence()
+		for i := range report.Certificates {
+			s.judge(&report.Certificates[i])
+		}
+		if len(paths) == 0 || slices.Contains(paths, dir) {
+			report.Replaced = append(report.Replaced, s.Former()...)
+			standings = append(standings, s)
+		}
+	}
+	return standings, nil
+}
+
+// issuingDirectories returns the directories whose authorities have signed the checked files.
+func issuingDirectories(paths []string, selected shell.Target, report *checkReport) []string {
+	candidates := slices.Clone(paths)
+	own := authority.DirectoryOf(selected)
+	ownInventory, err := authority.ReadInventory(own)
+	for _, entry := range report.Certificates {
+		if entry.Served {
+			candidates = append(candidates, own)
+			continue
+		}
+		candidates = append(candidates, filepath.Join(filepath.Dir(entry.Path), "..", ".."))
+		if err != nil {
+			continue // The operator has not asked about the damaged directory.
+		}
+		if _, isCopy := ownInventory.Find(entry.Serial); isCopy {
+			candidates = append(candidates, own)
+		}
+	}
+	var dirs []string
+	for _, dir := range candidates {
+		listed := slices.ContainsFunc(dirs, func(other string) bool { return isSameFile(dir, other) })
+		if dir != "" && authority.IsIn(dir) && !listed {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// judge corrects the entry of a file that is sound in itself.
+func (s *standing) judge(entry *checkEntry) {
+	if entry.Served || !entry.isUsable() {
+		return
+	}
+	if s.Refuses(entry.Serial, entry.Key) {
+		entry.MarkRevoked()
+		return
+	}
+	holder := authority.HolderOf(entry.Identity)
+	if !s.Answered() || !holder.IsNode() || !isSameFile(entry.Path, s.FilesOf(holder).Cert) {
+		return
+	}
+	backlog := s.Backlog()
+	awaitsIt := func(m *authority.Member) bool { return s.HolderFor(m) == holder }
+	entry.Undelivered = slices.ContainsFunc(slices.Concat(backlog.Certificate, backlog.Key), awaitsIt)
+	entry.Unused = !s.Serves(entry.Serial)
+}
+
+func (e *checkEntry) isUsable() bool { return e.State == pki.StateOK || e.State == pki.StateDue }
+
+// markForeign marks the files of nodes and clients that a named cluster would refuse, because they
+// belong to another cluster or authority.
+func markForeign(files []checkEntry, own *pki.Keypair) {
+	for i := range files {
+		entry := &files[i]
+		if !entry.isUsable() || authority.HolderOf(entry.Identity).Name == "" {
+			continue
+		}
+		if why, _ := own.Foreign(entry.Path); why != "" { // The survey has read the file.
+			entry.State = pki.StateBroken
+			entry.Problem = "the cluster would refuse it: " + why
+		}
+	}
+}
+
+// noteChecked prints what `certs check` has learned about a directory as a whole.
+func (s *standing) noteChecked() {
+	switch {
+	case s.isOtherSystem():
+		s.notes.Notef("note: only the files were checked; `tidal certs check %s` asks the nodes", s.clusterFlags())
+	case !s.hasCluster():
+		s.notes.Notef("note: no context uses the authority in %s, so only its files were checked", s.Dir)
+	}
+	s.noteBacklog()
+	s.noteFormer(s.Former())
+}

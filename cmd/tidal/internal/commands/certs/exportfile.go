@@ -1,0 +1,216 @@
+package certs
+
+import (
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"software.sslmate.com/src/go-pkcs12"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
+	"tidal/pki"
+)
+
+func exportFileFlags() []cli.Flag {
+	return []cli.Flag{
+		authorityFlag(),
+		&cli.StringFlag{Name: "node", Usage: "export the node with this `ID`"},
+		&cli.StringFlag{Name: "client", Usage: "export the client with this `NAME`"},
+		&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE"},
+	}
+}
+
+const exportFileHelp = "Only its owner can read FILE. Without --node and --client, DIR is the folder of one application,\n" +
+	"as tidal certs enrol fills it. Export again after each renewal."
+
+func (a *app) exportPEMCommand() *cli.Command {
+	return &cli.Command{
+		Name:        "pem",
+		Usage:       "write a certificate, its chain and its key into one PEM file, as for HAProxy",
+		UsageText:   "tidal certs export pem FILE [--node ID | --client NAME] [--dir DIR]",
+		Description: exportFileHelp,
+		Flags:       exportFileFlags(),
+		Action:      a.exportingFile(a.encodeCombinedPEM),
+	}
+}
+
+func (a *app) exportPKCS12Command() *cli.Command {
+	return &cli.Command{
+		Name:      "pkcs12",
+		Usage:     "write a PKCS#12 key store or trust store, as for Java",
+		UsageText: "tidal certs export pkcs12 FILE [--node ID | --client NAME | --truststore] [--password-file FILE] [--dir DIR]",
+		Description: "A key store holds a certificate, its chain and its key. A trust store holds the roots of the bundle.\n" +
+			exportFileHelp,
+		Flags: append(exportFileFlags(),
+			&cli.BoolFlag{Name: "truststore", Usage: "export the trusted roots instead of a key"},
+			&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password", DefaultText: "ask on the terminal"}),
+		Action: a.exportingFile(a.encodePKCS12),
+	}
+}
+
+// exportingFile returns the action that writes the result of encode to the command's argument.
+func (a *app) exportingFile(encode func(c *cli.Context, dir string) ([]byte, error)) cli.ActionFunc {
+	return a.inAuthority(func(c *cli.Context, dir string) error {
+		args, err := shell.Args(c, "FILE")
+		if err != nil {
+			return err
+		}
+		path := args[0]
+		if path == "" || path == "-" {
+			return shell.Usagef("%s: FILE is %q, and must name a file", c.Command.HelpName, path)
+		}
+		content, err := encode(c, dir)
+		if err != nil {
+			return err
+		}
+		err = writePrivate(path, content, c.Bool("overwrite"))
+		if errors.Is(err, fs.ErrExist) {
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s exists", path)), "--overwrite replaces it")
+		}
+		if err != nil {
+			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write %s: %w", path, err))
+		}
+		a.Notef("wrote %s, which only its owner can read; export it again after a renewal or a rotation", path)
+		return nil
+	})
+}
+
+// writePrivate writes a file atomically with mode 0600. files.Replace would keep the mode of an
+// existing file, and so could publish a key.
+func writePrivate(path string, content []byte, overwrite bool) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return files.ErrNotRegular
+	}
+	path, err := files.Resolve(path)
+	if err != nil {
+		return err
+	}
+	draft, err := files.NewDraft(filepath.Dir(path), ".tidal-*")
+	if err != nil {
+		return err
+	}
+	if overwrite && isFile(path) {
+		files.InheritOwner(draft.File, path) // The service that reads the file must still be able to.
+	}
+	_, err = draft.Write(content)
+	err = errors.Join(err, draft.Sync())
+	if overwrite {
+		return draft.Finish(path, err)
+	}
+	return draft.FinishNew(path, err)
+}
+
+// exportedFiles returns the files that the flags select.
+func exportedFiles(c *cli.Context, dir string) (pki.Files, error) {
+	selected := pki.Files{
+		CA:   authority.BundleFile(dir),
+		Cert: filepath.Join(dir, certrules.CertFile),
+		Key:  filepath.Join(dir, certrules.KeyFile),
+	}
+	if _, err := pki.ReadCert(selected.CA); err != nil {
+		return selected, err
+	}
+	var name string
+	switch {
+	case c.IsSet("node") && c.IsSet("client"):
+		return selected, shell.Usagef("%s: --node and --client exclude each other", c.Command.HelpName)
+	case c.IsSet("node"):
+		name = "node/" + c.String("node")
+		selected = pki.NodeFiles(dir, c.String("node"))
+	case c.IsSet("client"):
+		name = "client/" + c.String("client")
+		selected = pki.ClientFiles(dir, c.String("client"))
+	case isFile(selected.Cert):
+		return selected, nil
+	default:
+		return selected, shell.Usagef("%s: --node or --client is missing", c.Command.HelpName)
+	}
+	if _, isName := parseHolder(name); !isName || !isFile(selected.Cert) {
+		return selected, shell.WithHint(shell.Usagef("there is no certificate of %s in %s", name, dir), "`tidal certs check "+shell.Quote(dir)+"` lists the certificates")
+	}
+	return selected, nil
+}
+
+// loadExported returns the selected key with its chain. It refuses a certificate that is expired,
+// revoked or not made for the key, because the program that reads the export would not say why.
+func (a *app) loadExported(c *cli.Context, dir string) (crypto.PrivateKey, []*x509.Certificate, error) {
+	selected, err := exportedFiles(c, dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	pair, err := pki.LoadClient(selected, time.Now())
+	if err != nil {
+		return nil, nil, err
+	}
+	s, err := a.standingOf(c, dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	if s.Refuses(pki.Serial(pair.Leaf()), certrules.KeyOf(pair.Leaf())) {
+		return nil, nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s was revoked", selected.Cert)), "`tidal certs renew NAME --rekey` makes a new key")
+	}
+	presented, err := pair.NodeTLS("").GetClientCertificate(&tls.CertificateRequestInfo{})
+	if err != nil {
+		return nil, nil, err
+	}
+	return presented.PrivateKey, authority.ParseCerts(presented.Certificate), nil
+}
+
+func (a *app) encodeCombinedPEM(c *cli.Context, dir string) ([]byte, error) {
+	key, chain, err := a.loadExported(c, dir)
+	if err != nil {
+		return nil, err
+	}
+	encodedKey, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("encode the key: %w", err)
+	}
+	return slices.Concat(certrules.EncodePEM(chain...), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey})), nil
+}
+
+func (a *app) encodePKCS12(c *cli.Context, dir string) ([]byte, error) {
+	if c.Bool("truststore") {
+		return a.encodeTrustStore(c, dir)
+	}
+	key, chain, err := a.loadExported(c, dir)
+	if err != nil {
+		return nil, err
+	}
+	password, err := a.exportPassword(c)
+	if err != nil {
+		return nil, err
+	}
+	return pkcs12.Modern2023.Encode(key, chain[0], chain[1:], password)
+}
+
+func (a *app) encodeTrustStore(c *cli.Context, dir string) ([]byte, error) {
+	if c.IsSet("node") || c.IsSet("client") {
+		return nil, shell.Usagef("%s: --truststore takes neither --node nor --client", c.Command.HelpName)
+	}
+	trust, err := pki.LoadClient(pki.Files{CA: authority.BundleFile(dir)}, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	password, err := a.exportPassword(c)
+	if err != nil {
+		return nil, err
+	}
+	var entries []pkcs12.TrustStoreEntry
+	for _, root := range trust.Roots() {
+		// Java keeps one entry for each alias, and two roots may have the same subject.
+		entries = append(entries, pkcs12.TrustStoreEntry{Cert: root, FriendlyName: fmt.Sprintf("root-%.16s", pki.Fingerprint(root))})
+	}
+	return pkcs12.Modern2023.EncodeTrustStoreEntries(entries, password)
+}

@@ -1,0 +1,142 @@
+package certs
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
+	"tidal/node/limited"
+	"tidal/node/unstable/files"
+	"tidal/pki"
+)
+
+// addressesFile remembers the URL that the printed steps have given to each node, so that a later
+// run gives no port out twice. A shared certificate leaves no other trace of its nodes. The file
+// only improves advice, so it may be missing.
+const addressesFile = "addresses.json"
+
+func readAddresses(dir string) map[string]string {
+	var addresses map[string]string
+	text, err := limited.ReadFile(filepath.Join(dir, addressesFile), config.MaxFile)
+	if err != nil || json.Unmarshal(text, &addresses) != nil || addresses == nil {
+		return map[string]string{}
+	}
+	return addresses
+}
+
+func rememberAddresses(dir string, nodes ...newNode) {
+	addresses := readAddresses(dir)
+	for _, node := range nodes {
+		addresses[node.id] = node.url
+	}
+	if text, err := json.Marshal(addresses); err == nil {
+		_ = files.Replace(filepath.Join(dir, addressesFile), text, files.Private) // See addressesFile.
+	}
+}
+
+// newcomers returns the named nodes that are not part of the cluster yet. Only the cluster knows
+// that for sure. Without its answer, a node is new unless an earlier run has left a trace of it.
+func (s *standing) newcomers(named []pki.Node, plan pki.Plan, report pki.Report) []pki.Node {
+	remembered := readAddresses(s.Dir)
+	var added []pki.Node
+	for i, n := range named {
+		var isKnown bool
+		switch {
+		case s.Answered():
+			isKnown = slices.ContainsFunc(s.Members, func(m *authority.Member) bool { return m.Node == n.ID })
+		case remembered[n.ID] != "":
+			isKnown = true
+		case plan.SharedLeaf:
+			node := placeNode(n, i, plan, s.Dir)
+			repeatsFirstRun := len(remembered) == 0 && len(named) >= len(s.target.Endpoints)
+			isKnown = (node.host != "" || repeatsFirstRun) && slices.Contains(s.target.Endpoints, node.url)
+		default:
+			isKnown = slices.ContainsFunc(report.Files, func(file pki.Result) bool {
+				return file.Kind == "node" && file.Name == n.ID && (file.State == "kept" || s.replacesAnother(&file))
+			})
+		}
+		if !isKnown {
+			added = append(added, n)
+		}
+	}
+	return added
+}
+
+// earlierNodes estimates the number of nodes from before this run, without asking the cluster.
+func (s *standing) earlierNodes(added []pki.Node) int {
+	folders, _ := os.ReadDir(filepath.Join(s.Dir, "nodes")) // The run has written there.
+	folders = slices.DeleteFunc(folders, func(folder os.DirEntry) bool {
+		return folder.Name() == pki.Shared || slices.ContainsFunc(added, func(n pki.Node) bool { return n.ID == folder.Name() })
+	})
+	return max(len(folders), len(readAddresses(s.Dir)))
+}
+
+// memberURLs returns the best knowledge of the addresses at which a new node finds the cluster.
+func (s *standing) memberURLs() []string {
+	var urls []string
+	for _, m := range s.Members {
+		if m.Address != "" {
+			urls = append(urls, m.Address)
+		}
+	}
+	if len(urls) == 0 {
+		urls = s.target.Endpoints
+	}
+	if len(urls) == 0 {
+		urls = slices.Sorted(maps.Values(readAddresses(s.Dir)))
+	}
+	if len(urls) == 0 {
+		return []string{"MEMBER-URL"}
+	}
+	return urls
+}
+
+// noteJoins prints the steps by which new nodes enter a cluster that exists.
+func (s *standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
+	members := s.memberURLs()
+	membersAreLocal := slices.ContainsFunc(members, isLoopbackURL)
+	firstIndex := max(len(s.Members), s.earlierNodes(added))
+	for _, n := range added {
+		node := s.placeNewcomer(n, firstIndex, plan)
+		switch {
+		case s.Automatic():
+			s.next("the cluster's certificates are automatic, so node "+n.ID+" joins with a token",
+				"tidal certs token node "+shell.Quote(n.ID+"="+config.HostPort(node.url))+" "+s.clusterFlags())
+		case s.Answered() && node.host == "" && !membersAreLocal:
+			s.notes.Notef("warning: the members run on other hosts, and cannot reach a node without a name; repeat this command for %s=HOST alone, with --overwrite", n.ID)
+		case node.host != "" && membersAreLocal:
+			s.notes.Notef("warning: the members have loopback addresses, so node %s on %s cannot join them; for a new cluster, choose another --dir", n.ID, node.host)
+		default:
+			entry := "--cluster-join " + shell.Quote(strings.Join(members[:min(len(members), config.MaxMembers)], ","))
+			s.notes.Notef("next: %s", node.start(cluster, entry+" --node-advertise "+shell.Quote(node.url)))
+			rememberAddresses(s.Dir, node)
+		}
+	}
+}
+
+func isLoopbackURL(url string) bool {
+	return strings.Contains(url, "//127.") || strings.Contains(url, "//localhost:") || strings.Contains(url, "//[::1]")
+}
+
+// placeNewcomer gives a node on this machine its earlier port, or else one that no other node has.
+func (s *standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
+	remembered := readAddresses(s.Dir)
+	node := placeNode(n, index, plan, s.Dir)
+	if node.host == "" && isLoopbackURL(remembered[n.ID]) {
+		node.url = remembered[n.ID]
+		node.listen = shell.Quote(config.HostPort(node.url))
+		return node
+	}
+	taken := slices.Concat(s.memberURLs(), s.target.Endpoints, slices.Collect(maps.Values(remembered)))
+	for node.host == "" && slices.Contains(taken, node.url) {
+		index++
+		node = placeNode(n, index, plan, s.Dir)
+	}
+	return node
+}

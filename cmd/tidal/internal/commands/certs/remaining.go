@@ -1,0 +1,276 @@
+package certs
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+// stateWritten stands in a table for "renewed" while the holder is not known to use the new file.
+const stateWritten = "written"
+
+// writtenReport is the JSON output of the commands that sign certificates.
+type writtenReport struct {
+	pki.Report
+
+	Unconfirmed []string           `json:"unconfirmed,omitempty"` // new files that are not known to be in use
+	Replaced    []authority.Former `json:"replaced,omitempty"`
+}
+
+// reportWritten prints the files that a command has written, and what the cluster still lacks.
+func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing, error) {
+	s, err := a.standingOf(c, report.Dir)
+	if err != nil {
+		return nil, err
+	}
+	output := writtenReport{Report: report}
+	report.Files = slices.Clone(report.Files) // Scripts rely on the states in the JSON.
+	var written []authority.Holder
+	for i, file := range report.Files {
+		holder := authority.Holder{Kind: file.Kind, Name: file.Name}
+		if file.Name == "" || (file.State != "made" && file.State != "renewed") {
+			continue
+		}
+		written = append(written, holder)
+		if s.Refuses(file.Serial, s.Current(holder).Key) {
+			report.Files[i].State = string(pki.StateRevoked)
+		} else if s.isInUse(holder) {
+			continue
+		}
+		output.Unconfirmed = append(output.Unconfirmed, file.Path)
+		if report.Files[i].State == "renewed" && s.hasCluster() {
+			report.Files[i].State = stateWritten
+		}
+	}
+	concernsNodes := slices.ContainsFunc(written, authority.Holder.IsNode)
+	output.Replaced = slices.DeleteFunc(s.Former(), func(former authority.Former) bool {
+		isShared := former.Holder().Name == pki.Shared
+		isConcerned := slices.Contains(written, former.Holder()) || (isShared && concernsNodes)
+		return !isConcerned
+	})
+	if shell.Format(c) == shell.FormatJSON {
+		a.noteRemarks(report)
+		err = a.WriteJSON(output)
+	} else {
+		err = a.printCerts(report, shell.FormatTable)
+		s.noteClientFiles(report)
+	}
+	s.noteNodeFiles(report, written)
+	s.noteFormer(output.Replaced)
+	return s, err
+}
+
+// isInUse reports whether all users of a holder's files are known to have the current ones.
+func (s *standing) isInUse(holder authority.Holder) bool {
+	if !holder.IsNode() {
+		return isSameFile(s.FilesOf(holder).Cert, s.target.Cert)
+	}
+	serial := s.Current(holder).Serial
+	lacksIt := func(m *authority.Member) bool {
+		return s.HolderFor(m) == holder && (!m.Answered() || m.Certificates.Serial != serial)
+	}
+	return s.Serves(serial) && !slices.ContainsFunc(s.Members, lacksIt)
+}
+
+// replacesAnother reports whether a file of a report succeeds one that its holder may still use.
+func (s *standing) replacesAnother(file *pki.Result) bool {
+	holder := authority.Holder{Kind: file.Kind, Name: file.Name}
+	if file.State == "made" {
+		return len(s.Valid(holder)) > 1 || s.SupersedesShared(holder)
+	}
+	return file.State == "renewed" || file.State == stateWritten
+}
+
+// filesToCopy names a holder's certificate, and its key unless that was made on its own machine.
+func (s *standing) filesToCopy(holder authority.Holder) string {
+	paths := s.FilesOf(holder)
+	if !isFile(paths.Key) {
+		return paths.Cert
+	}
+	return paths.Cert + " and " + paths.Key
+}
+
+func (s *standing) noteClientFiles(report pki.Report) {
+	for _, file := range report.Files {
+		holder := authority.Holder{Kind: file.Kind, Name: file.Name}
+		if file.Kind == "client" && s.replacesAnother(&file) && !s.isInUse(holder) {
+			s.notes.Notef("next: copy %s to %s, which uses its former files until then", s.filesToCopy(holder), holder)
+		}
+	}
+}
+
+// noteNodeFiles says how the files of a report reach the nodes.
+func (s *standing) noteNodeFiles(report pki.Report, written []authority.Holder) {
+	if !slices.ContainsFunc(report.Files, func(file pki.Result) bool { return file.Kind == "node" }) {
+		return
+	}
+	switch {
+	case s.isOtherSystem():
+		s.next("no node was changed; install the certificates on the nodes", s.command("renew"))
+	case s.Automatic():
+		if slices.ContainsFunc(written, authority.Holder.IsNode) {
+			s.notes.Notef("note: the nodes renew their certificates by themselves, and do not use the files in %s", s.Dir)
+		}
+	case s.Answered():
+		s.noteBacklog()
+	default:
+		s.noteSilence()
+		for _, file := range report.Files {
+			if file.Kind == "node" && s.replacesAnother(&file) {
+				s.noteCopy(authority.NodeHolder(file.Name), file.Name)
+			}
+		}
+	}
+}
+
+func (s *standing) noteSilence() {
+	if s.silence != nil {
+		s.notes.Notef("note: cluster %s could not be asked, so its nodes may use other certificates: %v", s.target, s.silence)
+	}
+}
+
+func (s *standing) noteCopy(holder authority.Holder, node string) {
+	receiver := "node " + node
+	if node == pki.Shared {
+		receiver = "every node"
+	}
+	s.notes.Notef("next: copy %s to %s, over the files in its settings tls.cert and tls.key; it needs no restart", s.filesToCopy(holder), receiver)
+}
+
+// noteBacklog names the members that lack the directory's files, and prints the steps that remain.
+func (s *standing) noteBacklog() {
+	backlog := s.Backlog()
+	outdated := slices.Concat(backlog.Certificate, backlog.Key)
+	for _, m := range backlog.Unknown {
+		s.notes.Notef("note: node %s does not answer, so it may lack the files in %s", m.Node, s.Dir)
+	}
+	for _, m := range outdated {
+		s.notes.Notef("node %s still serves %s, which expires at %s", m.Node, m.Certificates.Serial, shell.TimeText(m.Certificates.NotAfter))
+	}
+	for _, m := range backlog.Bundle {
+		s.notes.Notef("node %s still trusts other roots than those in %s", m.Node, authority.BundleFile(s.Dir))
+	}
+	switch {
+	case len(outdated)+len(backlog.Bundle) == 0:
+	case s.IsRotating():
+		s.next("finish the rotation of the authority", s.command("rotate"))
+	case s.Automatic():
+		s.next("publish the bundle", s.command("auto on"))
+	case s.runsOnKubernetes():
+		s.next("update the Secret of the pods", "tidal certs export k8s SECRET --dir "+shell.Quote(s.Dir)+" --namespace NAMESPACE | kubectl apply -f -")
+	default:
+		s.noteDelivery(&backlog)
+	}
+}
+
+func (s *standing) noteDelivery(backlog *authority.Backlog) {
+	for _, m := range backlog.Key {
+		s.noteCopy(s.HolderFor(m), m.Node)
+	}
+	if len(backlog.Key) > 0 {
+		s.next("see that the nodes have loaded the copies", "tidal certs reload "+s.clusterFlags())
+	}
+	if backlog.DropsRoot {
+		s.next("deliver the bundle, which locks out the clients of the roots that it lacks", s.command("renew --force"))
+	} else if len(backlog.Certificate)+len(backlog.Bundle) > 0 {
+		s.next("deliver the files to the nodes", s.command("renew"))
+	}
+}
+
+func (s *standing) runsOnKubernetes() bool {
+	isPod := func(m *authority.Member) bool {
+		return strings.Contains(m.Address, ".svc.") || strings.Contains(m.Address, ".svc:")
+	}
+	return s.target.KubeContext != "" || slices.ContainsFunc(s.Members, isPod)
+}
+
+// noteFormer names replaced certificates that are still valid, and says how to revoke those that
+// permit more than their successors.
+func (s *standing) noteFormer(all []authority.Former) {
+	validity := "is still valid"
+	if !s.Answered() && !s.isOtherSystem() {
+		validity += ", unless the cluster has revoked it,"
+	}
+	var harmless []string
+	var holders []authority.Holder
+	for _, former := range slices.Backward(all) { // The list of harmless ones may be cut short.
+		holder := former.Holder()
+		if former.Risk == "" {
+			harmless = append(harmless, shortSerial(former.Serial)+" of "+holder.String())
+			continue
+		}
+		s.notes.Notef("warning: the replaced certificate %s of %s %s until %s: %s", former.Serial, holder, validity, shell.TimeText(former.NotAfter), former.Risk)
+		if !slices.Contains(holders, holder) {
+			holders = append(holders, holder)
+		}
+	}
+	if len(harmless) > 0 {
+		s.notes.Notef("note: earlier certificates of the same keys stay valid until they expire: %s", shell.FirstFew(harmless))
+	}
+	if s.isOtherSystem() && len(holders) > 0 {
+		s.next("this system does not know tidal's revocations, so only a new authority ends them sooner", s.command("rotate"))
+		return
+	}
+	for _, holder := range holders {
+		s.next("once the new files are in use, revoke the replaced ones, which cannot be undone", s.command("revoke "+holderArgument(holder)+" --replaced"))
+	}
+}
+
+// noteStillAccepted names the certificates and keys that a holder has left after a revocation.
+func (s *standing) noteStillAccepted(holder authority.Holder) {
+	var left []string
+	for _, certificate := range s.Valid(holder) {
+		left = append(left, "certificate "+certificate.Serial)
+	}
+	for _, entry := range enrolmentsOf(s.Inventory, holder) {
+		left = append(left, "enrolled key or token "+shortSerial(entry.ID))
+	}
+	if len(left) > 0 && s.Answered() {
+		s.notes.Notef("note: the cluster still accepts %s with %s; `%s` revokes them all, permanently",
+			holder, strings.Join(left, ", "), s.command("revoke "+holderArgument(holder)))
+	}
+}
+
+// noteOwnStanding calls note with the standing of the selected cluster's own directory, if any. It
+// follows a change that has succeeded, so a failure is only a warning.
+func (a *app) noteOwnStanding(c *cli.Context, note func(*standing)) {
+	target, _ := a.Target(c) // The command has connected to it.
+	a.noteStanding(c, target, authority.DirectoryOf(target), note)
+}
+
+// noteStanding is noteOwnStanding for a given cluster and directory.
+func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note func(*standing)) {
+	if target.CA == "" {
+		return // A plaintext cluster has no certificates.
+	}
+	s, err := a.standingIn(c.Context, target, dir)
+	if err != nil {
+		a.Notef("warning: the certificates in %s cannot be compared with the cluster: %v", dir, err)
+		return
+	}
+	note(s)
+}
+
+// noteRisky is noteFormer for all replaced certificates that permit more than their successors.
+func (s *standing) noteRisky() {
+	s.noteFormer(slices.DeleteFunc(s.Former(), func(former authority.Former) bool { return former.Risk == "" }))
+}
+
+// NoteKeysOfRemovedNodes names the certificates in files that outlast the removal of their nodes.
+func NoteKeysOfRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes []string) {
+	a := &app{sh}
+	a.noteStanding(c, target, authority.DirectoryOf(target), func(s *standing) {
+		for _, node := range nodes {
+			s.noteStillAccepted(authority.NodeHolder(node))
+		}
+		if s.Serves(s.Current(authority.NodeHolder(pki.Shared)).Serial) {
+			a.Notef("note: a removed host that has the shared key can still act as any node; `tidal certs renew node/%s --rekey --dir %s` begins to replace it",
+				pki.Shared, shell.Quote(s.Dir))
+		}
+	})
+}

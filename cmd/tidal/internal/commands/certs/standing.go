@@ -1,0 +1,138 @@
+package certs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/certrules"
+	"tidal/pki"
+	"tidal/roll"
+)
+
+// askTimeout bounds the look at the cluster by a command that also works without one.
+const askTimeout = 5 * time.Second
+
+// standing is the state of a directory of certificates in its cluster, as far as a command can
+// learn it. The commands use it to say what remains to be done, in command lines that select the
+// same cluster and directory. Reading it never changes the cluster.
+type standing struct {
+	*authority.Inventory
+
+	notes   shell.Notes
+	target  shell.Target // zero if no context belongs to the directory
+	silence error        // the reason why the cluster has not answered
+}
+
+// standingOf finds the cluster of a directory among the contexts, and asks it.
+func (a *app) standingOf(c *cli.Context, dir string) (*standing, error) {
+	return a.standingIn(c.Context, a.clusterOf(c, dir), dir)
+}
+
+// standingIn asks a given cluster. A cluster that does not answer is no error.
+func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (*standing, error) {
+	inventory, err := authority.ReadInventory(dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &standing{Inventory: inventory, notes: a, target: target}
+	if s.hasCluster() && !s.isOtherSystem() {
+		s.silence = s.askBriefly(ctx)
+	}
+	return s, nil
+}
+
+func (s *standing) askBriefly(ctx context.Context) error {
+	cl, err := s.target.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	err = s.Ask(ctx, cl)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errors.New("no answer within " + askTimeout.String())
+	}
+	return err
+}
+
+func (s *standing) hasCluster() bool { return s.target.Name != "" || len(s.target.Endpoints) > 0 }
+
+func (s *standing) isOtherSystem() bool { return s.target.IsGeneric() }
+
+// clusterOf returns the cluster that uses a directory's authority, or the zero target. It prefers
+// the selected context. It decides by files alone, so that no unrelated cluster gets a request.
+func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
+	root, err := pki.ReadCert(authority.RootFile(dir))
+	if err != nil {
+		return shell.Target{}
+	}
+	cluster := certrules.SignsFor(root)
+	selected, _ := a.Target(c) // The commands that work on files need no context.
+	candidates := []shell.Target{selected}
+	path, _ := a.ContextsPath()
+	file, _ := shell.ReadContexts(path)
+	for _, name := range append([]string{cluster}, slices.Sorted(maps.Keys(file.Clusters))...) {
+		if target, missing := a.ContextTarget(path, file, name); missing == nil {
+			candidates = append(candidates, target)
+		}
+	}
+	for _, target := range candidates {
+		bundle, _ := pki.PublicPEM(target.CA)
+		trustsRoot := bytes.Contains(bundle, certrules.EncodePEM(root))
+		if target.IsGeneric() && (trustsRoot || target.Name == cluster) {
+			return target
+		}
+		if trustsRoot && isOfCluster(target.Cert, cluster) {
+			return target
+		}
+	}
+	return shell.Target{}
+}
+
+func isOfCluster(certificateFile, cluster string) bool {
+	certificate, err := pki.ReadCert(certificateFile)
+	return err == nil && len(certificate.URIs) > 0 && certificate.URIs[0].Host == cluster
+}
+
+func isSameFile(one, other string) bool {
+	oneInfo, oneErr := os.Stat(one)
+	otherInfo, otherErr := os.Stat(other)
+	return oneErr == nil && otherErr == nil && os.SameFile(oneInfo, otherInfo)
+}
+
+// clusterFlags returns the flags that select the cluster in a printed command.
+func (s *standing) clusterFlags() string {
+	t := s.target
+	switch {
+	case t.Name != "":
+		return "--cluster " + shell.Quote(t.Name)
+	case s.hasCluster():
+		return roll.Verbatim([]string{"--endpoint", strings.Join(t.Endpoints, ","), "--ca", t.CA, "--cert", t.Cert, "--key", t.Key})
+	}
+	return "--cluster CONTEXT"
+}
+
+// command returns a command line of `tidal certs` for this cluster and directory.
+func (s *standing) command(words string) string {
+	line := "tidal certs " + words + " " + s.clusterFlags()
+	if s.Dir != "" && !isSameFile(s.Dir, authority.DirectoryOf(s.target)) {
+		line += " --dir " + shell.Quote(s.Dir)
+	}
+	return line
+}
+
+// next prints a step, with its command on a line of its own for copying.
+func (s *standing) next(purpose, commandLine string) {
+	s.notes.Notef("next: %s:\n  %s", purpose, commandLine)
+}
