@@ -151,7 +151,7 @@ func (v *Inventory) addFile(file *pki.Entry) {
 		return
 	}
 	i := slices.IndexFunc(v.issued, func(c Issued) bool { return c.Serial == file.Serial })
-	if i < 0 && file.State == pki.StateBroken {
+	if i < 0 && (file.State == pki.StateBroken || file.State == pki.StateRevoked) {
 		return // For example, a rotation has left it behind.
 	}
 	if i < 0 {

@@ -57,6 +57,7 @@ func (o *otherSystem) checkServed(c *cli.Context) error {
 		o.Notef("note: the recipe's ca is in no folder of tidal's, so the certificates that were issued are unknown")
 		return shell.WithHint(checkedVerdict(entries), "ask their authority for new ones, or move to one of tidal's: see docs/operate/etcd.md")
 	}
+	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
 	if progress, _ := delivery.ReadProgress(o.system.Dir); progress.Phase != "" {
 		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
 	}

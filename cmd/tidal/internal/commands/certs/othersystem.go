@@ -95,10 +95,7 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context) error {
 	if err = o.system.Renew(c.Context, renewal, c.Bool("force")); err != nil {
 		return err
 	}
-	if renewal.Rekey {
-		o.Notef("warning: a replaced key works until its certificate expires, because this system reads no revocations from tidal. To shut it out now: %s",
-			o.system.NextCommand(delivery.Progress{}))
-	}
+	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
 	return o.reportDelivered(c)
 }
 

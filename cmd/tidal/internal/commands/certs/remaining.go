@@ -245,7 +245,7 @@ func (a *app) noteOwnStanding(c *cli.Context, note func(*standing)) {
 
 // noteStanding is noteOwnStanding for a given cluster and directory.
 func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note func(*standing)) {
-	if target.CA == "" {
+	if target.CA == "" && !target.IsGeneric() {
 		return // A plaintext cluster has no certificates.
 	}
 	s, err := a.standingIn(c.Context, target, dir)
