@@ -145,14 +145,18 @@ func (c *Cluster) runTLSCommand(ctx context.Context, key string, command Templat
 	}
 	out, err := c.run(ctx, command, m.vars, c.Config.limit, "TIDAL_NODE="+node)
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
-		return "", fmt.Errorf("%s failed for node %s: %s", key, node, shortened(withoutPEM(failed.Exit())))
+		return "", fmt.Errorf("%s failed for node %s: %s", key, node, shortened(withoutPEM(failed.Exit(), command.input)))
 	}
 	return out, err
 }
 
-// withoutPEM removes lines of base64. A shell that traces its script prints the private key too.
-func withoutPEM(text string) string {
-	return regexp.MustCompile(`[A-Za-z0-9+/=]{40,}`).ReplaceAllString(text, "…")
+// withoutPEM removes a script's lines of base64 from a text. A shell that traces its script prints
+// the private key too.
+func withoutPEM(text, script string) string {
+	for _, line := range regexp.MustCompile(`(?m)^[A-Za-z0-9+/=]{16,}`).FindAllString(script, -1) {
+		text = strings.ReplaceAll(text, line, "…")
+	}
+	return text
 }
 
 // Probe runs the probes of a single node.

@@ -25,8 +25,8 @@ import (
 	"tidal/roll"
 )
 
-// shortLifetime is the shortest that tidal signs.
-const shortLifetime = time.Minute
+// shortestLifetime is the shortest that tidal signs.
+const shortestLifetime = time.Minute
 
 func TestEtcdOutlivesItsCertificates(t *testing.T)    { checkCertificates(t, "etcd", startEtcd) }
 func TestNATSOutlivesItsCertificates(t *testing.T)    { checkCertificates(t, "nats", startNATS) }
@@ -41,18 +41,20 @@ type certifiedSystem struct {
 	profile string
 }
 
+// checkCertificates does not run in parallel: its programs keep two cores busy, and the canaries
+// of four clusters would time out.
 func checkCertificates(t *testing.T, profile string, start func(*testing.T) *foreignSystem) {
 	t.Helper()
 	tier.Long(t)
-	t.Parallel()
 	c := &certifiedSystem{foreignSystem: start(t), t: t, profile: profile}
+	c.shareSSHConnections()
 	c.flags = append(c.flags, "--set", "tls_dir="+c.tlsDir, "--set", "tls_owner="+strconv.Itoa(os.Getuid()))
 	if user := c.all[0].user; user != nil {
 		c.flags = append(c.flags, "--set", "tls_owner="+strconv.Itoa(int(user.Uid)))
 	}
 	c.printFile(t, rig.Binary(t), profile)
 	c.editRecipe(`(?m)^stall =`, "settle = \"1s\"\nstall =")
-	c.editRecipe(`(?m)^every = .*`, "every = \"1s\"\naround = \"1s\"")
+	c.editRecipe(`(?m)^every = .*`, "every = \"2s\"\naround = \"1s\"")
 	c.awaitPlan(t)
 
 	c.checkIneffectiveReload()
@@ -74,6 +76,19 @@ func (c *certifiedSystem) must(err error) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+}
+
+// shareSSHConnections saves the CPU time of hundreds of logins.
+func (c *certifiedSystem) shareSSHConnections() {
+	path := filepath.Join(c.sshd.dir, "ssh_config")
+	text, err := os.ReadFile(path)
+	c.must(err)
+	file(c.t, path, string(text)+"ControlMaster auto\nControlPersist 60\nControlPath "+c.dir+"/ssh-%h\n", 0o600)
+	c.t.Cleanup(func() {
+		for _, s := range c.all {
+			_ = rig.Run(filepath.Join(c.sshd.dir, "local", "ssh"), "-O", "exit", s.host) // It may have ended already.
+		}
+	})
 }
 
 // editRecipe returns a function that takes the edit back.
@@ -127,9 +142,13 @@ func (c *certifiedSystem) outliveThreeLifetimes() {
 		}
 		c.certsCommand(0, args...)
 	}
-	c.killWhileInstalling("renew")
+	began := time.Now()
+	c.killWhileInstalling("renew", "--all")
 	c.certsCommand(0, "renew")
-	timer := time.NewTicker(shortLifetime / 3)
+	// A certificate must last through its own roll and the next, however slow the machine is.
+	shortLifetime := max(shortestLifetime, 2*time.Since(began).Round(time.Second))
+	c.t.Logf("the certificates last %s", shortLifetime)
+	timer := time.NewTicker(shortLifetime / 2)
 	defer timer.Stop()
 	for end := time.Now().Add(3 * shortLifetime); time.Now().Before(end); <-timer.C {
 		renewFor(shortLifetime)

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"time"
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/recipe"
@@ -78,6 +79,9 @@ func (f *folder) issuedTo(n node) (wantedFiles, error) {
 	chain, err := readCertificates(paths.Cert)
 	if err != nil {
 		return wantedFiles{}, refusef(issue, "node %s has no certificate: %v", n.Node, err)
+	}
+	if time.Now().After(chain[0].NotAfter) {
+		return wantedFiles{}, refusef(command("tidal", "certs", "renew", "--cluster", n.cluster.Config.Name), "%s has expired", paths.Cert)
 	}
 	for _, address := range n.Served {
 		if err = verifyServer(chain, certrules.Pool(f.bundle...), address.Hostname()); err != nil {

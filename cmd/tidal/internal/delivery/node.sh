@@ -7,13 +7,33 @@
 set -eu
 umask 022
 
+fail() {
+	echo "$1" >&2
+	exit 1
+}
+
+check_owner() {
+	[ ! -L .tidal ] || fail "$PWD/.tidal is a link: remove it"
+	if [ -e .tidal ] && [ ! -O .tidal ]; then
+		fail "$PWD/.tidal belongs to another user; if chown -R did that, run: chown $(id -un) $PWD/.tidal"
+	fi
+}
+
+# A link may lead into a private folder, whose protection a copy of its target would lose.
+check_files() {
+	check_owner
+	for name in $names; do
+		if [ -L "$name" ] && [ "$(readlink "$name")" != ".tidal/current/$name" ]; then
+			fail "$PWD/$name is a link: set tls.dir to the folder of the real files, or replace it with a file"
+		fi
+		[ -f "$name" ] || fail "there is no file $PWD/$name"
+	done
+}
+
 # The script of a command that was killed may still be running.
 lock() {
-	mkdir -p .tidal
-	if [ -L .tidal ] || [ ! -O .tidal ]; then
-		echo "$PWD/.tidal is a link, or belongs to another user" >&2
-		exit 1
-	fi
+	[ -d .tidal ] || mkdir .tidal
+	check_owner
 	exec 9<.tidal
 	flock 9
 }
@@ -24,10 +44,15 @@ point() {
 	mv -fT .tidal/link "$1"
 }
 
-# Copies the files in use to a new folder, whose path is then in $copy.
+# Copies the files in use to a new folder, whose path is then in $copy. It follows no link.
 copy_files() {
 	copy=$(mktemp -d .tidal/files.XXXXXXXX)
-	cp -pL $names "$copy"
+	sources=
+	for name in $names; do
+		if [ -L "$name" ]; then name=.tidal/current/$name; fi
+		sources="$sources $name"
+	done
+	cp -pP $sources "$copy"
 }
 
 use_copy() {
@@ -37,15 +62,23 @@ use_copy() {
 	sync .tidal
 }
 
-# Turns the files into links without changing their content, and prepares the next set.
-begin() {
-	lock
+# Turns the files into links without changing their content.
+make_links() {
 	copy_files
 	use_copy
 	for name in $names; do point "$name" ".tidal/current/$name"; done
 	sync .
-	[ -L .tidal/original ] || point .tidal/original "${copy#.tidal/}"
-	[ -L .tidal/previous ] || point .tidal/previous "${copy#.tidal/}"
+}
+
+# Keeps the present set, and prepares the next. Somebody may have replaced a link with a file.
+begin() {
+	check_files
+	lock
+	for file in $names; do
+		[ "$file" -ef ".tidal/current/$file" ] || make_links
+	done
+	[ -L .tidal/original ] || cp -P .tidal/current .tidal/original
+	[ -L .tidal/previous ] || cp -P .tidal/current .tidal/previous
 	copy_files
 }
 

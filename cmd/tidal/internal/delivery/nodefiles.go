@@ -74,7 +74,7 @@ func (f installedFiles) hasLeaf(want *x509.Certificate) bool {
 }
 
 func (n node) readFiles(ctx context.Context) (installedFiles, error) {
-	commands := []string{"ls -L $names >/dev/null"}
+	commands := []string{"check_files"}
 	for _, name := range n.CertFiles {
 		commands = append(commands, command("show", "leaf", name))
 	}

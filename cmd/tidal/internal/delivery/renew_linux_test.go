@@ -157,3 +157,11 @@ func TestAnotherOpenRollKeepsTheFolderUnchanged(t *testing.T) {
 	s.tidal(renew, shell.ExitLocked, "only one roll")
 	s.sh("cmp certs/nodes/a/tls.crt a/loaded/tls.crt")
 }
+
+func TestALinkIntoAnotherFolderIsNotCopied(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 70*day)
+	s.sh("for n in a b; do ln -sf ../loaded/tls.key $n/tls/tls.key; done")
+	s.tidal(renew, shell.ExitUnreachable, "key is a link: set tls.dir")
+	s.wantUntouched()
+}

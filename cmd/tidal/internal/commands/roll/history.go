@@ -13,7 +13,7 @@ import (
 
 // purpose is what a roll was for, by the options in its plan.
 type purpose struct {
-	What string `json:"what,omitempty"` // restart, patch, reboot, certificates, upgrade or rollback; absent if the plan cannot be read
+	What string `json:"what,omitempty"` // restart, certificates, upgrade or rollback; absent if the plan cannot be read
 	To   string `json:"to,omitempty"`   // the wanted version, or the start of the binary's SHA-256
 	// RolledBackBy is the rollback that has taken all nodes of this upgrade back.
 	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
@@ -34,10 +34,6 @@ func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 		return purpose{What: "upgrade", To: to, RolledBackBy: rolledBackBy(upgrade{p, r.ID, r.Nodes}, history)}
 	case o.Certificates != "":
 		return purpose{What: "certificates"}
-	case o.PresetName() == roll.PresetPatch:
-		return purpose{What: "patch"}
-	case o.PresetName() == roll.PresetReboot:
-		return purpose{What: "reboot"}
 	}
 	return purpose{What: "restart"}
 }
