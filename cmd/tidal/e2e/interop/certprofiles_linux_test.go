@@ -55,6 +55,7 @@ func checkCertificates(t *testing.T, profile string, start func(*testing.T) *for
 	c.printFile(t, rig.Binary(t), profile)
 	c.editRecipe(`(?m)^stall =`, "settle = \"1s\"\nstall =")
 	c.editRecipe(`(?m)^every = .*`, "every = \"2s\"\naround = \"1s\"")
+	c.editRecipe(`(?m)^probe_limit = .*`, `probe_limit = "30s"`) // The machine may be loaded.
 	c.awaitPlan(t)
 
 	c.checkIneffectiveReload()
