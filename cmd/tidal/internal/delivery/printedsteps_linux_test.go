@@ -1,0 +1,65 @@
+package delivery_test
+
+import (
+	"regexp"
+	"testing"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// lastPrintedStep returns the arguments of the last `tidal certs` command in an output.
+func (s *site) lastPrintedStep(output string) string {
+	s.t.Helper()
+	found := regexp.MustCompile("(?s).*tidal (certs [^`\n]+)").FindStringSubmatch(output)
+	if found == nil {
+		s.t.Fatalf("no step is printed:\n%s", output)
+	}
+	return found[1]
+}
+
+func TestPrintedStepsDeliverTheFolder(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 70*day)
+	dir := s.path("certs")
+	renewed := s.tidal("certs renew --dir "+dir, shell.ExitOK, "no node was changed")
+	filesChecked := s.tidal("certs check "+dir, shell.ExitOK, "only the files were checked")
+	nodesChecked := s.tidal(s.lastPrintedStep(filesChecked), shell.ExitDegraded, "instead of")
+	s.sh("mv config.toml later")
+	generated := s.tidal("certs gen --cluster db --node a --node b --dir "+dir, shell.ExitOK, "for etcd")
+	s.sh("mv later config.toml")
+	s.wantUntouched()
+	for _, output := range []string{renewed, nodesChecked, generated} {
+		s.tidal(s.lastPrintedStep(output), shell.ExitOK, "every node serves")
+		s.wantDelivered(0)
+	}
+}
+
+func TestPrintedStepsEndAReplacedKey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	s.sh("cp -a certs/clients/admin former")
+	output := s.tidal(renew+" --rekey admin", shell.ExitOK, "it has a former key")
+	for _, code := range []shell.ExitCode{shell.ExitPaused, shell.ExitPaused, shell.ExitOK} {
+		output = s.tidal(s.lastPrintedStep(output), code, "")
+	}
+	s.editRecipe("certs/clients/admin", "former")
+	s.tidal(check+" --server "+s.address("a"), shell.ExitAuth, "this side")
+}
+
+func TestKeyGetsTheModeOfTheRecipe(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 70*day)
+	s.editRecipe(reloadLine, reloadLine+"\nmode = '0640'")
+	s.tidal(renew, shell.ExitOK, "")
+	s.sh("test $(stat -Lc %a a/tls/tls.key) = 640; test $(stat -Lc %a a/tls/tls.crt) = 644")
+}
+
+// A command that is killed after the reload leaves the link to the former files behind.
+func TestAnUnconfirmedDeliveryIsFinished(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 70*day)
+	s.tidal(renew, shell.ExitOK, "")
+	s.sh("cp -P a/tls/.tidal/original a/tls/.tidal/previous")
+	s.tidal(renew, shell.ExitOK, "")
+	s.wantDelivered(0)
+}
