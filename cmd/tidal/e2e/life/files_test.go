@@ -45,7 +45,7 @@ func TestPrintedStepsKeepFilesAndClusterInAgreement(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			inWorld(t, seed, func(w *world) {
-				w.foundWithSharedKey()
+				w.foundWithFiles(3, "--shared-leaf")
 				all := fileSteps()
 				for _, i := range w.random.Perm(len(all)) {
 					w.logf("STEP %s", all[i].name)
@@ -66,14 +66,6 @@ func genLine(machines []*machine) string {
 	return strings.Join(words, " ")
 }
 
-func (w *world) foundWithSharedKey() {
-	for range 3 {
-		w.newMachine()
-	}
-	w.follow(genLine(w.machines) + " --shared-leaf")
-	w.checkNothingRemains()
-}
-
 // checkNothingRemains checks that the printed steps have finished the procedure.
 func (w *world) checkNothingRemains() {
 	w.t.Helper()
@@ -81,11 +73,14 @@ func (w *world) checkNothingRemains() {
 	defer cl.Close()
 	w.await("not every machine serves", func() error {
 		overview, err := cl.Overview(w.t.Context(), api.TableQuery{})
+		if err != nil {
+			return err
+		}
 		serving := slices.DeleteFunc(overview.Members, func(m api.MemberView) bool { return m.State != api.MemberServing })
-		if err == nil && len(serving) != len(w.machines) {
+		if len(serving) != len(w.machines) {
 			return fmt.Errorf("%d do", len(serving))
 		}
-		return err
+		return nil
 	})
 	if o := w.do("certs", "check", w.dir()); strings.Contains(o.said, "next:") {
 		w.t.Fatalf("a step remains: %s", o.said)

@@ -103,6 +103,11 @@ func (v *Inventory) Refuses(serial, key string) bool {
 	return slices.ContainsFunc(list, func(r api.Revocation) bool { return !r.Deferred && r.Covers(serial, key) })
 }
 
+// HasRecordedRevocation reports whether the directory remembers that a key was revoked.
+func (v *Inventory) HasRecordedRevocation(key string) bool {
+	return key != "" && slices.ContainsFunc(v.recorded, func(r api.Revocation) bool { return r.Key == key })
+}
+
 func (v *Inventory) isValid(c *Issued) bool {
 	return time.Now().Before(c.NotAfter) && !v.Refuses(c.Serial, c.Key)
 }
@@ -169,7 +174,20 @@ func (v *Inventory) sharedIsSuperseded() bool {
 	return someHaveTheirOwn && !someNeedIt
 }
 
-// Former is a certificate that has a successor and is still valid.
+// IgnoresFiles reports whether a holder is a single node with automatic certificates. A member that
+// has been down since the switch is not one yet: it needs its files to return and enrol their key.
+func (v *Inventory) IgnoresFiles(holder Holder) bool {
+	if !holder.IsNode() || holder.Name == pki.Shared || !v.Automatic() {
+		return false
+	}
+	isSilent := slices.ContainsFunc(v.Members, func(m *Member) bool { return m.Node == holder.Name && !m.Answered() })
+	hasEnrolled := slices.ContainsFunc(v.Registry.Enrolled, func(e api.Enrolment) bool {
+		return e.Key != "" && api.NodeOf(e.Identity) == holder.Name
+	})
+	return hasEnrolled || !isSilent
+}
+
+// Former is a certificate that is still valid, although it has a successor or was once revoked.
 type Former struct {
 	Issued
 
@@ -181,16 +199,17 @@ type Former struct {
 // Former returns the certificates that have been replaced and are still valid, the oldest first.
 func (v *Inventory) Former() []Former {
 	sharedIsSuperseded := v.sharedIsSuperseded()
-	automatic := v.Automatic()
 	var all []Former
 	for _, c := range v.issued {
 		holder := c.Holder()
 		current := v.current[holder]
 		switch {
 		case !v.isValid(&c):
+		case v.HasRecordedRevocation(c.Key):
+			all = append(all, Former{Issued: c, Risk: "the cluster does not enforce the revocation, as after a restore"})
 		case holder.Name == pki.Shared && sharedIsSuperseded:
 			all = append(all, Former{Issued: c, Risk: "its shared key can act as any node"})
-		case holder.IsNode() && automatic:
+		case v.IgnoresFiles(holder):
 			// A node keeps its key when it becomes automatic, so only the registry knows the current key.
 			isNodesKey := v.IsEnrolled(c.Key) || v.Serves(c.Serial)
 			if v.Registry.Trust != nil && !isNodesKey {

@@ -34,7 +34,7 @@ type addition struct {
 
 // Add sets up new nodes of a cluster, and returns when they serve. It can be repeated.
 func Add(ctx context.Context, cl Cluster, t shell.Target, o Options) (Result, error) {
-	ad := &addition{job: job{Notes: o.Notes, resolve: o.Resolve}, cl: cl, dir: cmp.Or(o.Dir, authority.DirectoryOf(t))}
+	ad := &addition{job: job{Notes: o.Notes, target: t, resolve: o.Resolve}, cl: cl, dir: cmp.Or(o.Dir, authority.DirectoryOf(t))}
 	if err := ad.askCluster(ctx, t); err != nil {
 		return Result{}, err
 	}

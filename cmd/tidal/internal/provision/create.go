@@ -44,7 +44,8 @@ type creation struct {
 
 func newCreation(o *CreateOptions) *creation {
 	return &creation{
-		job: job{Notes: o.Notes, resolve: o.Resolve}, name: o.Name, hosts: o.Hosts, dir: o.Dir, allow: o.Allow, automatic: o.Automatic, contexts: o.Contexts, connect: o.Connect,
+		job:  job{Notes: o.Notes, target: shell.Target{Name: o.Name}, resolve: o.Resolve},
+		name: o.Name, hosts: o.Hosts, dir: o.Dir, allow: o.Allow, automatic: o.Automatic, contexts: o.Contexts, connect: o.Connect,
 	}
 }
 

@@ -47,6 +47,7 @@ type Node struct {
 type job struct {
 	shell.Notes
 
+	target  shell.Target // Printed commands select this cluster.
 	resolve func(ctx context.Context, host string) ([]string, error)
 
 	talking sync.Mutex // hosts are set up in parallel

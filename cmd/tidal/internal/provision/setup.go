@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/nodefile"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
@@ -123,7 +124,8 @@ func (j *job) sign(ctx context.Context, h *host, request, dir string) (chain, bu
 	}
 	if current, _ := pki.ReadCert(files.Cert); former != nil && current != nil && !bytes.Equal(former.RawSubjectPublicKeyInfo, current.RawSubjectPublicKeyInfo) {
 		j.Notef("warning: node %s has a new key, which does not end its former certificate %s; once the node serves, "+
-			"`tidal certs revoke node/%[1]s --replaced --dir %[3]s` revokes that permanently", h.id, pki.Serial(former), shell.Quote(dir))
+			"`tidal certs revoke node/%[1]s --replaced %[3]s --dir %[4]s` revokes that permanently",
+			h.id, pki.Serial(former), authority.ClusterFlags(j.target), shell.Quote(dir))
 	}
 	if chain, err = pki.PublicPEM(files.Cert); err == nil {
 		bundle, err = pki.PublicPEM(files.CA)

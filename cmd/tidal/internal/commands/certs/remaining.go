@@ -114,7 +114,8 @@ func (s *standing) noteNodeFiles(report pki.Report, written []authority.Holder) 
 		s.next("no node was changed; install the certificates on the nodes", s.command("renew"))
 	case s.Automatic():
 		if slices.ContainsFunc(written, authority.Holder.IsNode) {
-			s.notes.Notef("note: the nodes renew their certificates by themselves, and do not use the files in %s", s.Dir)
+			s.notes.Notef("note: the nodes renew their certificates by themselves, keep their keys, and do not use the files in %s; %s",
+				s.Dir, s.automaticRekeyAdvice())
 		}
 	case s.Answered():
 		s.noteBacklog()
@@ -126,6 +127,11 @@ func (s *standing) noteNodeFiles(report pki.Report, written []authority.Holder) 
 			}
 		}
 	}
+}
+
+// automaticRekeyAdvice says how nodes with automatic certificates get new keys.
+func (s *standing) automaticRekeyAdvice() string {
+	return "`" + s.command("rotate --rekey") + "` replaces the keys of all nodes, and the authority"
 }
 
 func (s *standing) noteSilence() {
@@ -162,7 +168,7 @@ func (s *standing) noteBacklog() {
 	case s.Automatic():
 		s.next("publish the bundle", s.command("auto on"))
 	case s.runsOnKubernetes():
-		s.next("update the Secret of the pods", "tidal certs export k8s SECRET --dir "+shell.Quote(s.Dir)+" --namespace NAMESPACE | kubectl apply -f -")
+		s.noteSecret()
 	default:
 		s.noteDelivery(&backlog)
 	}
@@ -182,13 +188,6 @@ func (s *standing) noteDelivery(backlog *authority.Backlog) {
 	}
 }
 
-func (s *standing) runsOnKubernetes() bool {
-	isPod := func(m *authority.Member) bool {
-		return strings.Contains(m.Address, ".svc.") || strings.Contains(m.Address, ".svc:")
-	}
-	return s.target.KubeContext != "" || slices.ContainsFunc(s.Members, isPod)
-}
-
 // noteFormer names replaced certificates that are still valid, and says how to revoke those that
 // permit more than their successors.
 func (s *standing) noteFormer(all []authority.Former) {
@@ -198,15 +197,18 @@ func (s *standing) noteFormer(all []authority.Former) {
 	}
 	var harmless []string
 	var holders []authority.Holder
+	purposes := map[authority.Holder]string{}
 	for _, former := range slices.Backward(all) { // The list of harmless ones may be cut short.
 		holder := former.Holder()
 		if former.Risk == "" {
 			harmless = append(harmless, shortSerial(former.Serial)+" of "+holder.String())
 			continue
 		}
-		s.notes.Notef("warning: the replaced certificate %s of %s %s until %s: %s", former.Serial, holder, validity, shell.TimeText(former.NotAfter), former.Risk)
+		which, purpose := s.wordsFor(&former)
+		s.notes.Notef("warning: the %s certificate %s of %s %s until %s: %s", which, former.Serial, holder, validity, shell.TimeText(former.NotAfter), former.Risk)
 		if !slices.Contains(holders, holder) {
 			holders = append(holders, holder)
+			purposes[holder] = purpose
 		}
 	}
 	if len(harmless) > 0 {
@@ -217,8 +219,19 @@ func (s *standing) noteFormer(all []authority.Former) {
 		return
 	}
 	for _, holder := range holders {
-		s.next("once the new files are in use, revoke the replaced ones, which cannot be undone", s.command("revoke "+holderArgument(holder)+" --replaced"))
+		s.next(purposes[holder]+", which cannot be undone", s.command("revoke "+holderArgument(holder)+" --replaced"))
 	}
+}
+
+// wordsFor returns an adjective for a risky certificate, and the purpose of the step that ends it.
+func (s *standing) wordsFor(former *authority.Former) (adjective, purpose string) {
+	switch {
+	case s.HasRecordedRevocation(former.Key):
+		return "revoked", "repeat the revocation"
+	case s.IgnoresFiles(former.Holder()):
+		return "unused", "revoke the unused files"
+	}
+	return "replaced", "once the new files are in use, revoke the replaced ones"
 }
 
 // noteStillAccepted names the certificates and keys that a holder has left after a revocation.

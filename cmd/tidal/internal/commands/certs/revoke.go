@@ -142,8 +142,8 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 		return r.Serial, nil, nil
 	}
 	cert, err := pki.ReadCert(arg)
-	if _, statErr := os.Stat(arg); errors.Is(statErr, fs.ErrNotExist) && api.CheckClient(arg) == nil && !strings.Contains(arg, ".") {
-		return "", nil, shell.WithHint(err, "the selected cluster has no client "+arg+" either; `tidal certs check DIR` and `tidal certs enrolled` list the clients")
+	if holder, isName := parseHolder(arg); err != nil && isName && !isFile(arg) && !strings.Contains(arg, ".") {
+		return "", nil, shell.WithHint(err, "the selected cluster has no certificate of "+holder.String()+" either; `tidal certs check DIR` and `tidal certs enrolled` list them")
 	}
 	if err != nil {
 		return "", nil, err

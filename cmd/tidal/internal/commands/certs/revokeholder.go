@@ -98,7 +98,7 @@ func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, unknown erro
 			"name it with --dir; without it, --force revokes those that are enrolled or that the nodes have seen")
 	}
 	r.choose(c.String("reason"), c.Bool("serial-only"))
-	if len(r.revocations)+len(r.enrolments) == 0 && r.Current(holder).Serial == "" {
+	if len(r.Valid(holder))+len(enrolmentsOf(inventory, holder)) == 0 && r.Current(holder).Serial == "" {
 		return unknown
 	}
 	if err = a.approve(c, &r); err != nil {
@@ -256,9 +256,36 @@ func (r *holderRevocation) committed() []api.Revocation {
 	return append(all, r.revocations...)
 }
 
+// keptFromElsewhere describes the keys that --replaced leaves valid because the directory has not
+// issued them. They may be in use beside the directory's own, so only the operator can judge them.
+func (r *holderRevocation) keptFromElsewhere() []string {
+	if !r.onlyReplaced {
+		return nil
+	}
+	var kept []string
+	for _, entry := range enrolmentsOf(r.Inventory, r.holder) {
+		remedy := fmt.Sprintf("`tidal certs remove %.16s %s` ends it permanently", entry.ID, r.clusterFlags())
+		if r.holder.IsNode() && entry.Key != "" {
+			remedy = r.automaticRekeyAdvice()
+		}
+		kept = append(kept, fmt.Sprintf("the enrolled key or token %.16s as %s; %s", entry.ID, entry.Identity, remedy))
+	}
+	for _, certificate := range r.Valid(r.holder) {
+		if _, isOwn := r.Find(certificate.Serial); !isOwn && !r.covers(certificate.Serial, certificate.Key) {
+			kept = append(kept, fmt.Sprintf("a certificate as %s that was signed elsewhere; `%s` ends it permanently",
+				certificate.Identity, r.command("revoke "+certificate.Serial)))
+		}
+	}
+	return kept
+}
+
 func (a *app) printRevoked(c *cli.Context, r *holderRevocation) error {
 	if r.Dir == "" {
 		a.Notef("warning: a certificate of %s that no running node has seen stays valid", r.holder)
+	}
+	kept := r.keptFromElsewhere()
+	for _, description := range kept {
+		a.Notef("note: %s keeps %s", r.holder, description)
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(api.RevocationList{Revoked: r.committed()})
@@ -270,9 +297,12 @@ func (a *app) printRevoked(c *cli.Context, r *holderRevocation) error {
 	for _, revocation := range r.revocations {
 		lines = append(lines, refusalText(&revocation))
 	}
-	if r.onlyReplaced {
+	switch {
+	case len(kept) > 0:
+		lines = append(lines, r.holder.String()+" has no valid replaced certificate from "+r.Dir+", but keeps others")
+	case r.onlyReplaced:
 		lines = append(lines, r.holder.String()+" has no valid certificate with a former key, role or name")
-	} else if r.Dir != "" {
+	case r.Dir != "":
 		lines = append(lines, r.holder.String()+" has no valid certificate left")
 	}
 	return a.WriteTextf("%s\n", strings.Join(lines, "\n"))

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -16,7 +15,6 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
-	"tidal/roll"
 )
 
 // askTimeout bounds the look at the cluster by a command that also works without one.
@@ -111,17 +109,7 @@ func isSameFile(one, other string) bool {
 	return oneErr == nil && otherErr == nil && os.SameFile(oneInfo, otherInfo)
 }
 
-// clusterFlags returns the flags that select the cluster in a printed command.
-func (s *standing) clusterFlags() string {
-	t := s.target
-	switch {
-	case t.Name != "":
-		return "--cluster " + shell.Quote(t.Name)
-	case s.hasCluster():
-		return roll.Verbatim([]string{"--endpoint", strings.Join(t.Endpoints, ","), "--ca", t.CA, "--cert", t.Cert, "--key", t.Key})
-	}
-	return "--cluster CONTEXT"
-}
+func (s *standing) clusterFlags() string { return authority.ClusterFlags(s.target) }
 
 // command returns a command line of `tidal certs` for this cluster and directory.
 func (s *standing) command(words string) string {
