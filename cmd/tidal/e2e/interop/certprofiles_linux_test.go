@@ -28,10 +28,21 @@ import (
 // shortestLifetime is the shortest that tidal signs.
 const shortestLifetime = time.Minute
 
-func TestEtcdOutlivesItsCertificates(t *testing.T)    { checkCertificates(t, "etcd", startEtcd) }
-func TestNATSOutlivesItsCertificates(t *testing.T)    { checkCertificates(t, "nats", startNATS) }
-func TestValkeyOutlivesItsCertificates(t *testing.T)  { checkCertificates(t, "valkey", startValkey) }
-func TestPatroniOutlivesItsCertificates(t *testing.T) { checkCertificates(t, "patroni", startPatroni) }
+func TestEtcdOutlivesItsCertificates(t *testing.T) {
+	checkCertificates(t, "etcd", startEtcd)
+}
+
+func TestNATSOutlivesItsCertificates(t *testing.T) {
+	checkCertificates(t, "nats", startNATS)
+}
+
+func TestValkeyOutlivesItsCertificates(t *testing.T) {
+	checkCertificates(t, "valkey", startValkey)
+}
+
+func TestPatroniOutlivesItsCertificates(t *testing.T) {
+	checkCertificates(t, "patroni", startPatroni)
+}
 
 // certifiedSystem is a real cluster whose certificates tidal delivers with the printed recipe.
 type certifiedSystem struct {

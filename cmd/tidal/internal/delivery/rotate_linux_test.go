@@ -89,3 +89,9 @@ func TestRotationRefusesAFolderThatAnotherClusterUses(t *testing.T) {
 	s.editRecipe("[clusters.db]", "[clusters.cache]\nca = 'certs/bundle.crt'\n[clusters.db]")
 	s.tidal(rotate, shell.ExitRefused, "cluster cache uses")
 }
+
+func TestYesDoesNotVouchForTheClients(t *testing.T) {
+	s := newSite(t, 0)
+	s.tidal("certs rotate --yes", 2, "--clients-ready")
+	s.wantUntouched()
+}

@@ -113,7 +113,7 @@ func (t Target) Connect() (*client.Client, error) { return t.ConnectWith(client.
 // ConnectWith is Connect with additional client options.
 func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.Kind == roll.KindGeneric {
-		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal status`, `check`, `top`, `wait ready` and `roll` work on it")
+		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal status`, `check`, `top`, `wait ready`, `roll` and `certs check|renew|rotate` work on it")
 	}
 	o.Endpoints, o.Choose, o.Dial = t.Endpoints, true, t.dial
 	if err := t.expectCluster(&o); err != nil {

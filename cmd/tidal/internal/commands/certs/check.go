@@ -86,7 +86,7 @@ func (a *app) check(c *cli.Context) error {
 		return err
 	}
 	report.Findings = findMistakes(paths, &report)
-	if report.Names, err = checkNames(c.Context, &report, names); err != nil {
+	if report.Names, err = a.checkNames(c.Context, &report, names); err != nil {
 		return err
 	}
 	if err = a.printChecked(&report, shell.Format(c)); err != nil {
@@ -165,7 +165,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 		all.Go(func() { a.checkHandshakes(c.Context, cl, report) })
 	}
 	for i := range servers { // in parallel, since a silent server takes the whole timeout
-		all.Go(func() { servers[i].probe(c.Context, pair, files) })
+		all.Go(func() { a.probe(c.Context, &servers[i], pair, files) })
 	}
 	all.Wait()
 	report.Certificates = append(files, servers...)
@@ -213,7 +213,7 @@ func membersServed(ctx context.Context, cl *client.Client) ([]checkEntry, error)
 }
 
 // probe fills in the certificate that the server presents.
-func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []checkEntry) {
+func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files []checkEntry) {
 	fail := func(problem, hint string) {
 		e.State, e.Problem, e.Hint = pki.StateBroken, problem, hint
 	}
@@ -222,7 +222,7 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 		fail(err.Error(), "")
 		return
 	}
-	exam, err := examine(ctx, net.JoinHostPort(host, port), host, "", pair)
+	exam, err := a.examine(ctx, net.JoinHostPort(host, port), host, "", pair)
 	if err != nil {
 		e.Silent, e.Problem, e.Hint = true, err.Error(), shell.HintOf(err)
 		return

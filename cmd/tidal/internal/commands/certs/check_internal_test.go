@@ -46,7 +46,7 @@ func TestCheckReportsSilentServerAsUnknown(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), most)
 		defer cancel()
 		e := serverEntry(l.Addr().String(), name)
-		e.probe(ctx, pair, nil)
+		new(app).probe(ctx, &e, pair, nil)
 		return e
 	}
 	good := ask(healthy, "", time.Minute)

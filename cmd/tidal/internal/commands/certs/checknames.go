@@ -33,7 +33,7 @@ func wantedNames(c *cli.Context) ([]string, error) {
 }
 
 // checkNames checks each name against each certificate of a report that a server could present.
-func checkNames(ctx context.Context, report *checkReport, names []string) ([]checkedName, error) {
+func (a *app) checkNames(ctx context.Context, report *checkReport, names []string) ([]checkedName, error) {
 	var all []checkedName
 	servers := 0
 	for _, e := range report.Certificates {
@@ -46,7 +46,7 @@ func checkNames(ctx context.Context, report *checkReport, names []string) ([]che
 		}
 		for _, name := range names {
 			if e.Served {
-				all = append(all, servedName(ctx, e.Path, name, report.own))
+				all = append(all, a.servedName(ctx, e.Path, name, report.own))
 			} else {
 				all = append(all, fileName(e.Path, name))
 			}
@@ -85,10 +85,10 @@ func fileName(path, name string) checkedName {
 }
 
 // servedName connects to a node as a client that has dialled the name, for example through a load balancer.
-func servedName(ctx context.Context, url, name string, own *pki.Keypair) checkedName {
+func (a *app) servedName(ctx context.Context, url, name string, own *pki.Keypair) checkedName {
 	checked := checkedName{Name: name, Where: url, Detail: "the handshake has failed"}
 	host, port, _ := hostPort(url) // it has answered before
-	exam, err := examine(ctx, net.JoinHostPort(host, port), name, "", own)
+	exam, err := a.examine(ctx, net.JoinHostPort(host, port), name, "", own)
 	if err != nil {
 		checked.Detail = err.Error()
 	}

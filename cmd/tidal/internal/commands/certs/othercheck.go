@@ -2,6 +2,7 @@ package certs
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -60,6 +61,9 @@ func (o *otherSystem) checkServed(c *cli.Context) error {
 	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
 	if progress, _ := delivery.ReadProgress(o.system.Dir); progress.Phase != "" {
 		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
+	}
+	if slices.ContainsFunc(entries, func(e checkEntry) bool { return e.Silent }) {
+		return shell.WithHint(checkedVerdict(entries), "this shows which nodes are down: tidal status --cluster "+shell.Quote(o.target.Name))
 	}
 	return shell.WithHint(checkedVerdict(entries), "this renews what is due, and delivers it: tidal certs renew --cluster "+shell.Quote(o.target.Name))
 }

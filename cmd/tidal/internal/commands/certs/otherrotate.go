@@ -75,6 +75,9 @@ func checkOtherRotationFlags(c *cli.Context) error {
 			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
 		}
 	}
+	if c.Bool("yes") { // It would answer both questions before any client could have its new files.
+		return shell.Usagef("%s: --yes cannot vouch for the clients of another system; confirm each phase with --clients-ready", c.Command.HelpName)
+	}
 	for _, text := range c.StringSlice("clients-ready") {
 		if phase := delivery.Phase(text); phase != delivery.PhaseIssue && phase != delivery.PhaseDrop {
 			return shell.Usagef("%s: --clients-ready is %q: want issue or drop", c.Command.HelpName, text)

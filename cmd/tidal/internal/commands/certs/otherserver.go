@@ -24,13 +24,13 @@ import (
 
 // examineAnyServer holds a node of tidal to tidal's rules, and any other server only to those of
 // TLS. A server that must be a certain node counts as tidal's.
-func examineAnyServer(ctx context.Context, address *url.URL, node string, files pki.Files) (pki.Exam, error) {
+func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node string, files pki.Files) (pki.Exam, error) {
 	pair, unfitForTidal := pki.LoadClient(files, time.Now())
 	examineNode := func() (pki.Exam, error) {
 		if unfitForTidal != nil {
 			return pki.Exam{}, shell.WithCode(shell.ExitAuth, fmt.Errorf("this side: %w", unfitForTidal))
 		}
-		return examine(ctx, address.Host, address.Hostname(), node, pair)
+		return a.examine(ctx, address.Host, address.Hostname(), node, pair)
 	}
 	config, err := recipe.ClientTLS(files)
 	if err != nil || node != "" {

@@ -127,7 +127,7 @@ func (r *rotateRun) rollback(ctx context.Context) error {
 		return err
 	}
 	// The old authority is back, and with it the keys that the rotation had replaced.
-	r.noteStanding(r.command, r.clusterOf(r.command, r.dir), r.dir, (*standing).noteRisky) //nolint:contextcheck // ctx is the command's
+	r.noteStanding(r.command, r.clusterOf(r.command, r.dir), r.dir, (*standing).noteRisky)
 	return r.printResult(result)
 }
 

@@ -85,7 +85,7 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 		}
 		files = t.Files()
 	}
-	exam, err := examineAnyServer(c.Context, address, c.String("node"), files)
+	exam, err := a.examineAnyServer(c.Context, address, c.String("node"), files)
 	if err != nil {
 		return err
 	}
@@ -121,10 +121,14 @@ func checkVerify(c *cli.Context) error {
 }
 
 // examine dials a server and checks the certificates of both sides. host is the name that the server must have.
-func examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
+func (a *app) examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	conn, err := new(dialer.Dialer).DialContext(ctx, "tcp", address)
+	dial := a.Dial
+	if dial == nil {
+		dial = new(dialer.Dialer).DialContext
+	}
+	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err

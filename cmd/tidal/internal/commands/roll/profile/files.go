@@ -9,7 +9,7 @@ import (
 
 // takeFileSettings returns the place and the owner of a node's certificates. It takes the user's
 // choices out of the cluster's values, because they become keys of the table tls instead.
-func (c *Cluster) takeFileSettings() (map[string]string, error) {
+func takeFileSettings(c *Cluster) (map[string]string, error) {
 	settings := map[string]string{
 		"tls_dir":   "/etc/" + c.Profile + "/tls",
 		"tls_cert":  "tls.crt",

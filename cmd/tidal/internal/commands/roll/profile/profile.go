@@ -70,7 +70,7 @@ func Render(c Cluster) (string, error) {
 	if c.Command == "" && c.StatefulSet == "" {
 		c.Unit = cmp.Or(c.Unit, d.unit)
 	}
-	files, err := c.takeFileSettings()
+	files, err := takeFileSettings(&c)
 	if err != nil {
 		return "", err
 	}
