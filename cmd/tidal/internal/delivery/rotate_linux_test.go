@@ -92,6 +92,6 @@ func TestRotationRefusesAFolderThatAnotherClusterUses(t *testing.T) {
 
 func TestYesDoesNotVouchForTheClients(t *testing.T) {
 	s := newSite(t, 0)
-	s.tidal("certs rotate --yes", 2, "--clients-ready")
+	s.tidal(rotate+" --yes", shell.ExitUsage, "--clients-ready")
 	s.wantUntouched()
 }

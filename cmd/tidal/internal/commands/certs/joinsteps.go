@@ -21,6 +21,9 @@ import (
 // only improves advice, so it may be missing.
 const addressesFile = "addresses.json"
 
+// unknownMemberURL is the placeholder that the operator must fill in if no member's address is known.
+const unknownMemberURL = "MEMBER-URL"
+
 func readAddresses(dir string) map[string]string {
 	var addresses map[string]string
 	text, err := limited.ReadFile(filepath.Join(dir, addressesFile), config.MaxFile)
@@ -92,7 +95,7 @@ func (s *standing) memberURLs() []string {
 		urls = slices.Sorted(maps.Values(readAddresses(s.Dir)))
 	}
 	if len(urls) == 0 {
-		return []string{"MEMBER-URL"}
+		return []string{unknownMemberURL}
 	}
 	return urls
 }
@@ -101,6 +104,8 @@ func (s *standing) memberURLs() []string {
 func (s *standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
 	members := s.memberURLs()
 	membersAreLocal := slices.ContainsFunc(members, isLoopbackURL)
+	// A loopback address in a context may be the end of a tunnel to members on other hosts.
+	mayBeTunnel := membersAreLocal && s.hasCluster() && !s.Answered()
 	firstIndex := max(len(s.Members), s.earlierNodes(added))
 	for _, n := range added {
 		node := s.placeNewcomer(n, firstIndex, plan)
@@ -110,14 +115,20 @@ func (s *standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
 				"tidal certs token node "+shell.Quote(n.ID+"="+config.HostPort(node.url))+" "+s.clusterFlags())
 		case s.Answered() && node.host == "" && !membersAreLocal:
 			s.notes.Notef("warning: the members run on other hosts, and cannot reach a node without a name; repeat this command for %s=HOST alone, with --overwrite", n.ID)
+		case node.host != "" && mayBeTunnel:
+			s.noteJoin(node, cluster, []string{unknownMemberURL})
 		case node.host != "" && membersAreLocal:
 			s.notes.Notef("warning: the members have loopback addresses, so node %s on %s cannot join them; for a new cluster, choose another --dir", n.ID, node.host)
 		default:
-			entry := "--cluster-join " + shell.Quote(strings.Join(members[:min(len(members), config.MaxMembers)], ","))
-			s.notes.Notef("next: %s", node.start(cluster, entry+" --node-advertise "+shell.Quote(node.url)))
-			rememberAddresses(s.Dir, node)
+			s.noteJoin(node, cluster, members[:min(len(members), config.MaxMembers)])
 		}
 	}
+}
+
+func (s *standing) noteJoin(node newNode, cluster string, members []string) {
+	flags := "--cluster-join " + shell.Quote(strings.Join(members, ",")) + " --node-advertise " + shell.Quote(node.url)
+	s.notes.Notef("next: %s", node.start(cluster, flags))
+	rememberAddresses(s.Dir, node)
 }
 
 func isLoopbackURL(url string) bool {
