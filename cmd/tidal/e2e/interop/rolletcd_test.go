@@ -224,7 +224,7 @@ func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file(t, config, regexp.MustCompile(`(?s)safe = '''.*?'''`).ReplaceAllString(string(text), "quorum = 1"), 0o600)
+	file(t, config, regexp.MustCompile(`(?s)safe\.command = '''.*?'''\nsafe\.jq = '''.*?'''`).ReplaceAllString(string(text), "quorum = 1"), 0o600)
 	stop, down := make(chan struct{}), make(chan int, 1)
 	go func() { down <- e.watchDown(stop) }()
 	code, out, report := e.roll(t, config, "--yes", "--max-unavailable", "2", "--max-refusals", "0", "--settle", "1s", "-o", "json")
@@ -246,7 +246,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	config := e.recipe(t)
 	run := func(args ...string) (int, []byte, roll.Report) { return e.roll(t, config, args...) }
 	code, out, _ := run("plan")
-	if code != 0 || !bytes.Contains(out, []byte("move-leader")) || !bytes.Contains(out, []byte("kill -TERM $(cat ")) || !bytes.Contains(out, []byte("table-quorum  unknown")) {
+	if code != 0 || !bytes.Contains(out, []byte("move-leader")) || !bytes.Contains(out, []byte("kill -TERM $(cat ")) || !bytes.Contains(out, []byte("the system lets each node stop")) {
 		t.Fatalf("plan: exit %d\n%s", code, out)
 	}
 	t.Logf("plan:\n%s", out)

@@ -69,6 +69,9 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	for round := range 3 {
 		order := c.withLeaderAt(t, round*len(c.all)/3%len(c.all))
 		loop = append(loop, c.underLoad(t, func() { c.loop(t, order) }))
+		if profile == "patroni" {
+			cloneReplicasAgain(t, c)
+		}
 		c.awaitPlan(t)
 		rolled = append(rolled, c.underLoad(t, func() { c.roll(t, "--settle", "2s") }))
 		c.checkDrains(t, round+2)

@@ -12,7 +12,9 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -100,6 +102,34 @@ func startPatroni(t *testing.T) *foreignSystem {
 	})
 	system.awaitReady(t, c.all...)
 	return system
+}
+
+// cloneReplicasAgain repairs a cluster after the plain loop. Its failovers can leave a replica on an
+// abandoned timeline without Patroni noticing, and a roll rightly refuses to begin beside that.
+func cloneReplicasAgain(t *testing.T, c *foreignSystem) {
+	t.Helper()
+	portFlag := slices.IndexFunc(c.flags, func(flag string) bool { return strings.HasPrefix(flag, "port=") })
+	port := strings.TrimPrefix(c.flags[portFlag], "port=")
+	for _, s := range c.all {
+		api := patroniAuth + "@" + s.host + ":" + port
+		if c.https(http.MethodGet, api+"/leader", "") == nil {
+			continue
+		}
+		marker := filepath.Join(c.dir, s.id, "data", "before-the-clone")
+		rig.Eventually(t, time.Minute, func() error {
+			if err := os.WriteFile(marker, nil, 0o644); err != nil {
+				return err // Patroni may be cloning the replica by itself.
+			}
+			return c.https(http.MethodPost, api+"/reinitialize", "{}")
+		})
+		rig.Eventually(t, time.Minute, func() error {
+			if _, err := os.Stat(marker); err == nil {
+				return errors.New("the replica still has its former data")
+			}
+			return nil
+		})
+		c.awaitReady(t, s)
+	}
 }
 
 // patroniHome makes a node's folder with its certificates. PostgreSQL refuses to run as root.
