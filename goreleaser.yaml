@@ -34,7 +34,6 @@ archives:
       - README.md
       - CHANGELOG.md
       - CONTRIBUTING.md
-      - SECURITY.md
       - docs
       - examples
       - {src: bin/share/man/*, dst: man}
