@@ -51,7 +51,13 @@ type foreignSystem struct {
 	ownView func(s *service) ownView
 }
 
-func TestProfileRollsEtcd(t *testing.T)    { checkProfile(t, "etcd", startEtcd(t)) }
+func TestProfileRollsEtcd(t *testing.T) {
+	c := startEtcd(t)
+	// A member logs this when it stops as a follower. The leader does so only if the roll has drained it.
+	c.drainMark = "skipped leadership transfer; local server is not leader"
+	checkProfile(t, "etcd", c)
+}
+
 func TestProfileRollsNATS(t *testing.T)    { checkProfile(t, "nats", startNATS(t)) }
 func TestProfileRollsValkey(t *testing.T)  { checkProfile(t, "valkey", startValkey(t)) }
 func TestProfileRollsPatroni(t *testing.T) { checkProfile(t, "patroni", startPatroni(t)) }
@@ -62,8 +68,9 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	t.Helper()
 	c.printFile(t, rig.Foreign(t, "tidal-0.5.0"), profile)
 	c.withLeaderAt(t, 0)
+	drainsBefore := c.countDrains(t)
 	c.checkPlanOfRelease(t)
-	c.checkDrains(t, 1)
+	c.checkOneMoreDrain(t, drainsBefore)
 	c.printFile(t, rig.Binary(t), profile)
 	var loop, rolled []clientCost
 	for round := range 3 {
@@ -73,8 +80,9 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 			cloneReplicasAgain(t, c)
 		}
 		c.awaitPlan(t)
+		drainsBefore = c.countDrains(t)
 		rolled = append(rolled, c.underLoad(t, func() { c.roll(t, "--settle", "2s") }))
-		c.checkDrains(t, round+2)
+		c.checkOneMoreDrain(t, drainsBefore)
 		t.Logf("round %d: loop: %s", round+1, loop[round])
 		t.Logf("round %d: roll: %s", round+1, rolled[round])
 	}
@@ -240,16 +248,29 @@ func (c *foreignSystem) awaitSuccess(t *testing.T, binary string, args ...string
 	return stdout
 }
 
-// checkDrains demands that each roll has drained each node.
-func (c *foreignSystem) checkDrains(t *testing.T, rolls int) {
+// countDrains returns how often each node has logged drainMark. It is empty for a system without one.
+func (c *foreignSystem) countDrains(t *testing.T) map[string]int {
 	t.Helper()
+	drains := map[string]int{}
 	if c.drainMark == "" {
-		return
+		return drains
 	}
 	for _, s := range c.all {
 		text, err := os.ReadFile(s.log)
-		if drains := bytes.Count(text, []byte(c.drainMark)); drains != rolls {
-			t.Fatalf("node %s was drained %d times in %d rolls: %v", s.id, drains, rolls, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		drains[s.id] = bytes.Count(text, []byte(c.drainMark))
+	}
+	return drains
+}
+
+// checkOneMoreDrain demands that a roll has drained each node once.
+func (c *foreignSystem) checkOneMoreDrain(t *testing.T, before map[string]int) {
+	t.Helper()
+	for node, after := range c.countDrains(t) {
+		if drains := after - before[node]; drains != 1 {
+			t.Fatalf("node %s was drained %d times in one roll", node, drains)
 		}
 	}
 }
