@@ -16,6 +16,10 @@ import (
 
 // DiskUsage estimates the compressed bytes of the range from lo to hi. Memtables are not counted.
 func (d *DB) DiskUsage(lo, hi []byte) (uint64, error) {
+	if err := d.readers.begin(); err != nil {
+		return 0, err
+	}
+	defer d.readers.end()
 	n, err := d.db.EstimateDiskUsage(lo, hi)
 	if err != nil {
 		return 0, fmt.Errorf("estimate the size of a range: %w", err)

@@ -89,6 +89,7 @@ type DB struct {
 	bulk     *bulkSpans
 	changes  changeLog
 	skips    skipLog
+	readers  readers
 	dir      string
 	pacer    *pacer
 	side     *sideFiles
@@ -222,7 +223,13 @@ func openPebble(dir string, o *pebble.Options, disk *watchedFS) (db *pebble.DB, 
 }
 
 // Get returns a copy of key's value, and whether the key exists.
-func (d *DB) Get(key []byte) (value []byte, found bool, err error) { return get(d.db, key) }
+func (d *DB) Get(key []byte) (value []byte, found bool, err error) {
+	if err = d.readers.begin(); err != nil {
+		return nil, false, err
+	}
+	defer d.readers.end()
+	return get(d.db, key)
+}
 
 func get(from pebble.Reader, key []byte) (value []byte, found bool, err error) {
 	v, closer, err := from.Get(key)
@@ -242,6 +249,10 @@ func get(from pebble.Reader, key []byte) (value []byte, found bool, err error) {
 // Scan calls f for each key in [lo, hi), in order. The slices are valid only during the call. An error from f ends the
 // scan and is returned, unless it is ErrStop.
 func (d *DB) Scan(lo, hi []byte, f func(key, value []byte) error) error {
+	if err := d.readers.begin(); err != nil {
+		return err
+	}
+	defer d.readers.end()
 	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
 	if err != nil {
 		return fmt.Errorf("scan the database: %w", err)
@@ -283,8 +294,10 @@ func (d *DB) Flush() (done <-chan struct{}, err error) {
 	return done, nil
 }
 
-// Close closes the database. All batches and scans must have ended.
+// Close closes the database. All batches must have ended. Close waits for reads that are in
+// progress, and later reads fail with ErrClosed.
 func (d *DB) Close() error {
+	d.readers.close()
 	close(d.pacer.closed)
 	err := d.db.Close()
 	if d.mark != nil {

@@ -19,13 +19,14 @@ type View struct {
 	// unmetered counts the deleted keys that the view has stepped over, and has not reported yet.
 	unmetered int
 
-	lo, hi []byte
-	skips  *skipLog
+	lo, hi  []byte
+	skips   *skipLog
+	readers *readers
 }
 
 // View opens a view of the range [lo, hi).
 func (d *DB) View(lo, hi []byte) (*View, error) {
-	return openView(&View{skips: &d.skips}, lo, hi, d.db.NewIter)
+	return openView(&View{skips: &d.skips, readers: &d.readers}, lo, hi, d.db.NewIter)
 }
 
 // View opens a view of the range [lo, hi) with the batch's changes so far. It must be closed before the batch ends.
@@ -33,19 +34,23 @@ func (b *Batch) View(lo, hi []byte) (*View, error) {
 	if err := b.index(); err != nil {
 		return nil, err
 	}
-	return openView(&View{meter: b.meter, skips: &b.db.skips}, lo, hi, b.b.NewIter)
+	return openView(&View{meter: b.meter, skips: &b.db.skips, readers: &b.db.readers}, lo, hi, b.b.NewIter)
 }
 
 // View opens another view of the same moment. Its range need not lie within that of v.
 func (v *View) View(lo, hi []byte) (*View, error) {
-	return openView(&View{meter: v.meter, skips: v.skips}, lo, hi, func(o *pebble.IterOptions) (*pebble.Iterator, error) {
+	return openView(&View{meter: v.meter, skips: v.skips, readers: v.readers}, lo, hi, func(o *pebble.IterOptions) (*pebble.Iterator, error) {
 		return v.it.Clone(pebble.CloneOptions{IterOptions: o})
 	})
 }
 
 func openView(v *View, lo, hi []byte, open func(*pebble.IterOptions) (*pebble.Iterator, error)) (*View, error) {
+	if err := v.readers.begin(); err != nil {
+		return nil, err
+	}
 	it, err := open(&pebble.IterOptions{LowerBound: lo, UpperBound: hi, SkipPoint: v.visit})
 	if err != nil {
+		v.readers.end()
 		return nil, fmt.Errorf("view the database: %w", err)
 	}
 	v.it = it
@@ -80,6 +85,7 @@ func (v *View) Err() error { return cmp.Or(v.it.Error(), v.err) }
 
 // Close releases the view, and returns the iteration error.
 func (v *View) Close() error {
+	defer v.readers.end()
 	v.reportSkipped()
 	return cmp.Or(v.it.Close(), v.err)
 }
