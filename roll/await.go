@@ -11,19 +11,22 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// wait holds the options of await. what and node label the wait in messages.
-type wait struct {
-	what          string
-	node          string
-	interruptible bool // a stop request may end the wait
-	judgesStop    bool // the wait decides whether nodes may stop, so its views need the links between the nodes
+// waitOptions holds the options of await. The fields what and node describe the wait in messages.
+type waitOptions struct {
+	what string
+	node string
+	// interruptible is set if a request to pause or abort may end the wait.
+	interruptible bool
+	// judgesStop is set if the wait decides whether nodes may stop. Only such a wait needs views that include the state of the links between the nodes.
+	judgesStop bool
 
-	interval time.Duration // polling interval, at least pollInterval; Runner.Look overrides it
+	// interval is the time between two polls. It is at least pollInterval, and Runner.Look overrides it.
+	interval time.Duration
 }
 
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
 // if that text shows no progress for the plan's stall time.
-func (r *Runner) await(ctx context.Context, w wait, f func(v *View) (done bool, status string, err error)) error {
+func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error {
 	if !w.judgesStop {
 		ctx = withoutLinkProbes(ctx)
 	}
@@ -31,7 +34,7 @@ func (r *Runner) await(ctx context.Context, w wait, f func(v *View) (done bool, 
 	if interval == 0 {
 		interval = max(w.interval, pollInterval)
 	}
-	p := progress{lastProgress: time.Now(), minima: map[string][]float64{}, publishAt: time.Now().Add(publishAfter)}
+	p := stallDetector{lastProgress: time.Now(), minima: map[string][]float64{}, publishAt: time.Now().Add(publishAfter)}
 	reported := time.Now()
 	for {
 		if err := r.checkStop(ctx); err != nil && (w.interruptible || !errors.Is(err, errStopRequested)) {
@@ -50,28 +53,32 @@ func (r *Runner) await(ctx context.Context, w wait, f func(v *View) (done bool, 
 			return &TroubleError{Node: w.node, Why: fmt.Sprintf("waited for %s, and nothing moved for %s: %s", w.what, stall, p.status)}
 		}
 		r.publish(ctx, w, &p)
-		pause, sleepStart := max(interval, time.Since(began)), time.Now() // sleep at least as long as the poll took
+		// Sleep at least as long as the poll took, so that a slow cluster is polled less often.
+		pause, sleepStart := max(interval, time.Since(began)), time.Now()
 		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
-		if overslept := time.Since(sleepStart) - pause; overslept > time.Second { // time that this process was suspended does not count
+		// The time for which this process was suspended does not count as a stall.
+		if overslept := time.Since(sleepStart) - pause; overslept > time.Second {
 			p.lastProgress = p.lastProgress.Add(overslept)
 		}
 	}
 }
 
-// progress detects a stalled wait. A status not seen before (ignoring its numbers) counts as progress,
-// and so does a number that reaches a new minimum.
-// Rising numbers such as times and counters do not.
-type progress struct {
+// stallDetector decides from the status texts of a wait whether the wait makes progress. A text is progress if its words are new, or if one of its numbers is lower than ever before.
+//
+// For example, after "n2 lags by 15", the text "n2 lags by 9" is progress, and "n2 lags by 20" is not. Rising numbers, such as times and counters, therefore cannot keep a wait going for ever.
+type stallDetector struct {
 	status       string // the last status text
 	lastProgress time.Time
-	minima       map[string][]float64 // for each template from splitNumbers: the lowest value of each number
+	// minima maps each template from splitNumbers to the lowest value seen for each of its numbers.
+	minima map[string][]float64
 
-	publishAt time.Time // time at which the status is next written to the roll's journal; zero: never
+	// publishAt is the time at which the status is next written to the roll's journal. If it is zero, the status is not written again.
+	publishAt time.Time
 }
 
-func (p *progress) update(status string) {
+func (p *stallDetector) update(status string) {
 	if status == "" {
 		return
 	}
@@ -115,7 +122,7 @@ type unobservedError struct{ why string }
 func (e *unobservedError) Error() string { return e.why }
 
 // poll calls f with one fresh view.
-func (r *Runner) poll(ctx context.Context, p *progress, f func(v *View) (done bool, status string, err error)) (bool, error) {
+func (r *Runner) poll(ctx context.Context, p *stallDetector, f func(v *View) (done bool, status string, err error)) (bool, error) {
 	call, cancel := context.WithTimeout(ctx, r.Plan.Options.Stall)
 	defer cancel()
 	v, err := r.Cluster.View(call)

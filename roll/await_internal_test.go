@@ -6,7 +6,7 @@ import (
 )
 
 func TestRisingDurationIsNoProgress(t *testing.T) {
-	p := progress{minima: map[string][]float64{}}
+	p := stallDetector{minima: map[string][]float64{}}
 	p.update("n2 is stalled for 58s")
 	p.lastProgress = time.Time{}
 	for _, d := range []string{"59.5s", "1m0s", "1m1.2s", "1h0m3s"} {

@@ -8,15 +8,14 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// crashRetryPause precedes another attempt of a rollback at a node that has crashed.
+// crashRetryPause is the time that a rollback waits before it tries a crashed node again.
 const crashRetryPause = time.Second
 
-// goesBack reports whether the roll removes the binary of an upgrade. Such a roll expects crashes.
+// goesBack reports whether the roll is a rollback that undoes an upgrade. Such a roll expects that nodes may crash.
 func (o *Options) goesBack() bool { return o.Undoes != 0 }
 
-// wayBack returns the sentence that tells how to undo what the roll has done. For a rollback it
-// warns that an abort is no way back.
-func (o *Options) wayBack() string {
+// rollbackHint returns a sentence that tells the operator how to undo the roll. If the roll is itself a rollback, the sentence warns that an abort would keep the newer binary.
+func (o *Options) rollbackHint() string {
 	switch {
 	case o.goesBack():
 		return "An abort would keep the newer binary on the nodes that still run it"
@@ -26,8 +25,7 @@ func (o *Options) wayBack() string {
 	return "To go back: `tidal roll abort`, put the former release or configuration back, and roll the restarted nodes again with --only"
 }
 
-// rollNodeDespiteCrashes is rollNode, except that a rollback starts the node anew after a step
-// that a crash may have spoilt. It does so for up to the stall time.
+// rollNodeDespiteCrashes calls rollNode. If a step of a rollback fails in a way that a crash of the node could explain, it repeats the node's steps from the first one, for up to the stall time.
 func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []string) error {
 	deadline := time.Now().Add(r.Plan.Options.Stall)
 	for {
@@ -41,7 +39,7 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 			return context.Cause(ctx)
 		}
 		r.mu.Lock()
-		r.mu.entries[id] = entry{state: StateCheck} // tryStop records it
+		r.mu.entries[id] = journalEntry{state: StateCheck} // tryStop writes this state to the journal.
 		r.mu.Unlock()
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"tidal/node/api"
 )
 
-// rateReadings is the number of readings before a restart, and after it, that give a node's rate of requests.
+// rateReadings is the number of readings on each side of a restart from which a node's request rate is estimated.
 const rateReadings = 5
 
-// backlog estimates the waits in a node's listen backlog, which the node's own latencies omit.
+// backlog estimates how long requests waited in a node's listen backlog while the node restarted. The node cannot see these waits, so they are missing from the latencies that it reports.
 type backlog struct {
-	recent   []answeredAt // the last rateReadings
+	// recent holds the newest readings, at most rateReadings of them.
+	recent   []answeredAt
 	restarts []restart
 }
 
@@ -23,29 +24,29 @@ type answeredAt struct {
 	count uint64
 }
 
-// restart is a time for which a port was shut, between two readings.
+// restart describes one restart of a node: how long its port was shut, and the readings before and after it from which the request rate is estimated.
 type restart struct {
-	shut     time.Duration
-	from, to answeredAt
-	after    int // readings since
+	shut          time.Duration
+	from, to      answeredAt
+	readingsSince int // the number of readings taken since the restart
 }
 
-// read adds a reading. shut is the time for which the port was shut since the last one, or 0.
+// read adds a reading. shut is how long the node's port was shut since the previous reading. It is 0 if the node has not restarted.
 func (b *backlog) read(now answeredAt, shut time.Duration) {
 	if shut > 0 {
 		b.restarts = append(b.restarts, restart{shut: shut, from: b.recent[0]})
 	}
 	for i := range b.restarts {
-		if r := &b.restarts[i]; r.after < rateReadings {
+		if r := &b.restarts[i]; r.readingsSince < rateReadings {
 			r.to = now
-			r.after++
+			r.readingsSince++
 		}
 	}
 	b.recent = append(b.recent, now)
 	b.recent = b.recent[max(0, len(b.recent)-rateReadings):]
 }
 
-// waits returns the histogram of the waits. It counts no request as answered: the node does that.
+// waits returns a histogram of the estimated waits of all restarts. It leaves the count of answered requests at 0, because the node has counted those requests already.
 func (b *backlog) waits() api.RequestCounts {
 	var all api.RequestCounts
 	for _, r := range b.restarts {
@@ -55,7 +56,7 @@ func (b *backlog) waits() api.RequestCounts {
 	return all
 }
 
-// waits assumes that requests arrived evenly, and that each waited until the port opened.
+// waits returns a histogram of the estimated waits of one restart. It assumes that requests arrived at an even rate, and that each waited until the port opened.
 func (r *restart) waits() api.RequestCounts {
 	span := max(r.to.at.Sub(r.from.at), r.shut)
 	perMicro := float64(r.to.count-r.from.count) / float64(span.Microseconds())
@@ -76,10 +77,9 @@ func (r *restart) waits() api.RequestCounts {
 	return out
 }
 
-// What clients tolerate, according to the manual.
+// These are the delays that clients tolerate, according to the manual.
 const (
-	// leaseTolerance is for the shortest lease that survives a planned change. The Go client renews it
-	// after a third of its TTL, and gives it up when a fifth is left.
+	// leaseTolerance is the longest delay that a lease with the TTL shortestLease survives. That is the shortest TTL that is meant to survive a planned change. The Go client renews a lease after a third of its TTL, and gives it up when a fifth is left.
 	leaseTolerance    = shortestLease - shortestLease/3 - shortestLease/5
 	shortestLease     = 5 * time.Second
 	connectTolerance  = 5 * time.Second
@@ -87,7 +87,7 @@ const (
 	responseTolerance = 10 * time.Second
 )
 
-// shutWarning names the limits of clients that a shut port has passed, or returns "".
+// shutWarning returns a warning that lists the client timeouts which a port exceeds if it is shut for this long. It returns "" if it exceeds none.
 func shutWarning(shut time.Duration) string {
 	if shut <= leaseTolerance {
 		return ""
@@ -106,7 +106,7 @@ func shutWarning(shut time.Duration) string {
 	return text
 }
 
-// noteLongRestarts sets the warnings of the nodes.
+// noteLongRestarts adds a warning to each node whose port was shut for longer than clients tolerate.
 func (r *Report) noteLongRestarts() {
 	for i := range r.Nodes {
 		n := &r.Nodes[i]

@@ -43,8 +43,8 @@ func TestP99CountsTheBacklogForTheRequestsThatMetIt(t *testing.T) {
 			for range tc.busy {
 				pass(1, 100)
 			}
-			var c counter
-			c.mu.by = map[string]*readings{"a": x}
+			var c requestCounter
+			c.mu.byNode = map[string]*readings{"a": x}
 			r := c.report(1, &Plan{Nodes: []Planned{{Node: "a"}}})
 			if math.Abs(r.P99During-tc.want) > tc.want/20 || r.Nodes[0].P99During != r.P99During || r.Requests != x.during.Answered {
 				t.Errorf("%s: the report is %+v, want a p99 of %v ms", tc.what, r, tc.want)

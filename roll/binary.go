@@ -23,7 +23,7 @@ import (
 type Binary struct {
 	Name     string
 	SHA256   string
-	Platform string // such as linux/amd64; "": unknown
+	Platform string // such as linux/amd64, or empty if unknown
 	Content  []byte
 }
 
@@ -112,7 +112,7 @@ func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[s
 			unknown = append(unknown, fmt.Sprintf("%s (%v)", id, err))
 			continue
 		}
-		if why := unfit(all[id], p.Options, b); why != "" {
+		if why := whyUnfit(all[id], p.Options, b); why != "" {
 			wrong = append(wrong, id+" "+why)
 		}
 	}
@@ -152,8 +152,7 @@ func wantedText(o Options, b *Binary) string {
 	return fmt.Sprintf("the binary %.12s", o.Binary)
 }
 
-// unfitHint returns the hint for unfit nodes. Staging does not help --upgrade-to, which uses
-// the installed binary, and a saved plan takes no --binary.
+// unfitHint returns the hint for nodes that cannot get the wanted binary or version. The hint depends on the kind of roll: a saved plan takes no --binary, so it needs a staged binary, whereas --upgrade-to uses the installed binary and ignores a staged one.
 func unfitHint(o Options, b *Binary) string {
 	switch {
 	case b != nil:
@@ -164,8 +163,8 @@ func unfitHint(o Options, b *Binary) string {
 	return "roll with --binary FILE, or install the binary yourself"
 }
 
-// unfit returns the reason that a node cannot get the wanted binary or version, or "".
-func unfit(p api.Programs, o Options, b *Binary) string {
+// whyUnfit returns the reason that a node cannot get the wanted binary or version, or "".
+func whyUnfit(p api.Programs, o Options, b *Binary) string {
 	machine := p.Running.OS + "/" + p.Running.Arch
 	here := slices.Concat([]api.Program{p.Running}, p.Staged)
 	for _, x := range []*api.Program{p.Installed, p.Previous} {
@@ -195,7 +194,8 @@ func unfit(p api.Programs, o Options, b *Binary) string {
 // Staged is the result of sending a binary to a node.
 type Staged struct {
 	Node string
-	Sent bool // the node lacked the binary
+	// Sent is set if the node lacked the binary, so that it had to be uploaded.
+	Sent bool
 	api.Program
 }
 
@@ -214,7 +214,7 @@ func (c *Tidal) CheckInstalled(ctx context.Context, nodes []string, version stri
 		if err != nil {
 			return Staged{Node: id, Program: api.Program{Problem: err.Error()}}, nil //nolint:nilerr // reported as Problem; the node checks again at its restart
 		}
-		if why := unfit(p, Options{Version: version}, nil); why != "" {
+		if why := whyUnfit(p, Options{Version: version}, nil); why != "" {
 			return Staged{Node: id}, errors.New("it " + why)
 		}
 		return c.stage(ctx, id, p.Installed.SHA256, nil)

@@ -13,10 +13,13 @@ import (
 
 // Limits of a canary.
 const (
-	canaryConcurrency = 4   // concurrent attempts, so that a hanging attempt hides no failures
-	canaryTexts       = 10  // distinct failure texts
-	canaryTextBytes   = 200 // bytes of a failure's last line
-	canaryOther       = "other"
+	// canaryConcurrency limits the attempts that run at once. It is above 1 so that an attempt that hangs does not hide the failures of later ones.
+	canaryConcurrency = 4
+	// canaryTexts limits the different failure texts that a report lists for one phase.
+	canaryTexts = 10
+	// canaryTextBytes limits the length of each failure text.
+	canaryTextBytes = 200
+	canaryOther     = "other"
 )
 
 // Canary sends requests like a client and records the results, for clusters that count no
@@ -24,15 +27,17 @@ const (
 type Canary struct {
 	// Attempt makes attempt n, counting from 1. It returns "" or a short description of the failure.
 	Attempt func(ctx context.Context, n uint64) string
-	Every   time.Duration // between two attempts
-	Around  time.Duration // run time before the first node and after the last
+	Every   time.Duration // the interval between two attempts
+	// Around is how long the canary runs before the first node is rolled, and after the last.
+	Around time.Duration
 
 	mu struct {
 		sync.Mutex
-		phase   int
-		began   time.Time // of the phase
-		success time.Time // the last one, of any phase; zero: none yet
-		phases  [3]CanaryPhase
+		phase int
+		began time.Time // the start of the current phase
+		// lastSuccess is the time of the last successful attempt in any phase, or zero if there was none.
+		lastSuccess time.Time
+		phases      [3]CanaryPhase
 	}
 }
 
@@ -42,25 +47,26 @@ type CanaryReport struct {
 	Before  CanaryPhase `json:"before"`
 	During  CanaryPhase `json:"during"`
 	After   CanaryPhase `json:"after"`
-	Unknown string      `json:"unknown,omitempty"` // gaps in the figures
+	// Unknown describes the parts of the roll that are missing from the figures.
+	Unknown string `json:"unknown,omitempty"`
 }
 
 // CanaryPhase is a canary's results in one phase of a roll.
 type CanaryPhase struct {
 	Attempts  uint64          `json:"attempts"`
 	Failed    uint64          `json:"failed"`
-	GapMS     int64           `json:"longest_gap_ms"` // between two successes
-	SlowestMS int64           `json:"slowest_ms"`     // among the successes
+	GapMS     int64           `json:"longest_gap_ms"` // the longest time between two successes
+	SlowestMS int64           `json:"slowest_ms"`     // the duration of the slowest success
 	Failures  []CanaryFailure `json:"failures,omitempty"`
 }
 
 // CanaryFailure counts the attempts that failed with one text.
 type CanaryFailure struct {
-	How   string `json:"how"` // exit code and last line
+	How   string `json:"how"` // the exit code and the last line of output
 	Count uint64 `json:"count"`
 }
 
-// The phases.
+// A canary keeps separate results for the time before, during and after the work on the nodes.
 const (
 	canaryBefore = iota
 	canaryDuring
@@ -100,13 +106,13 @@ func (c *Canary) run(ctx context.Context) {
 func (c *Canary) enter(phase int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.gapLocked(time.Now())
+	c.updateGapLocked(time.Now())
 	c.mu.phase, c.mu.began = phase, time.Now()
 }
 
-// gapLocked updates the current phase's longest gap between successes.
-func (c *Canary) gapLocked(now time.Time) {
-	since := c.mu.success
+// updateGapLocked updates the current phase's longest gap between successes.
+func (c *Canary) updateGapLocked(now time.Time) {
+	since := c.mu.lastSuccess
 	if since.IsZero() {
 		since = c.mu.began
 	}
@@ -125,13 +131,13 @@ func (c *Canary) record(began time.Time, how string) {
 	p := &c.mu.phases[c.mu.phase]
 	p.Attempts++
 	if how == "" {
-		c.gapLocked(now)
-		c.mu.success = now
+		c.updateGapLocked(now)
+		c.mu.lastSuccess = now
 		p.SlowestMS = max(p.SlowestMS, now.Sub(began).Milliseconds())
 		return
 	}
 	p.Failed++
-	p.failed(journalText(how, canaryTextBytes), 1)
+	p.countFailures(journalText(how, canaryTextBytes), 1)
 }
 
 // failed returns the number of failed attempts since the roll began.
@@ -145,16 +151,16 @@ func (c *Canary) failed() uint64 {
 func (c *Canary) report() *CanaryReport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.gapLocked(time.Now())
+	c.updateGapLocked(time.Now())
 	var out [3]CanaryPhase
 	for i, p := range c.mu.phases {
-		p.Failures = mostFirst(p.Failures)
+		p.Failures = mostFrequentFirst(p.Failures)
 		out[i] = p
 	}
 	return &CanaryReport{EveryMS: c.Every.Milliseconds(), Before: out[canaryBefore], During: out[canaryDuring], After: out[canaryAfter]}
 }
 
-// canaryInterval is the polling interval for the end of a canary's first attempt.
+// canaryInterval is how often the runner wakes up while it waits for the canary, before the first node and after the last.
 const canaryInterval = 50 * time.Millisecond
 
 // refused returns the number of refused requests and failed canary attempts.
@@ -202,7 +208,8 @@ func (r *Runner) withCanary(ctx context.Context, work func(context.Context) erro
 		return err
 	}
 	for began := time.Now(); time.Since(began) < c.Around; {
-		if r.checkStop(ctx) != nil && ctx.Err() == nil { // all nodes are done, so the roll ends instead of pausing
+		// All nodes are done, so a request to stop ends the roll instead of pausing it.
+		if r.checkStop(ctx) != nil && ctx.Err() == nil {
 			r.emit(Event{Event: "note", Note: fmt.Sprintf("the canary ran for %s after the last node instead of %s: asked to stop",
 				time.Since(began).Round(canaryInterval), c.Around)})
 			return nil
@@ -214,8 +221,7 @@ func (r *Runner) withCanary(ctx context.Context, work func(context.Context) erro
 	return nil
 }
 
-// addCanary adds the kind and the canary's results to a report, and marks nodes that count no
-// requests.
+// addCanary adds the cluster's kind and the canary's results to a report. If nodes of that kind count no requests, it marks their figures as unknown.
 func (r *Runner) addCanary(report *Report) {
 	report.Kind = r.Plan.Kind
 	if !r.Plan.traits().countsRequests {

@@ -11,7 +11,7 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// Times for releasing the claims of a roll that stops.
+// These are the timeout and the retry interval for undraining nodes when a roll pauses or is aborted.
 const (
 	undrainTimeout = 10 * time.Second
 	undrainRetry   = 500 * time.Millisecond
@@ -23,28 +23,28 @@ type NotYetError struct{ How string }
 // Error returns the progress.
 func (e *NotYetError) Error() string { return e.How }
 
-// notYet reports whether err is a *NotYetError.
-func notYet(err error) bool {
+// isNotYet reports whether err is a *NotYetError.
+func isNotYet(err error) bool {
 	_, ok := errors.AsType[*NotYetError](err)
 	return ok
 }
 
-// hold starts or stops the renewal of a node's claim.
-func (r *Runner) hold(node string, on bool) {
+// setClaimHeld records whether the roll holds the claim on a node's drain. The runner renews the claims that it holds, and releases them when the roll pauses or is aborted.
+func (r *Runner) setClaimHeld(node string, on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if on {
-		r.mu.held[node] = true
+		r.mu.heldClaims[node] = true
 	} else {
-		delete(r.mu.held, node)
+		delete(r.mu.heldClaims, node)
 	}
 }
 
-func (r *Runner) holding() []string {
+func (r *Runner) claimedNodes() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []string
-	for id := range r.mu.held {
+	for id := range r.mu.heldClaims {
 		out = append(out, id)
 	}
 	slices.Sort(out)
@@ -57,12 +57,13 @@ func (r *Runner) renewClaims(ctx context.Context) {
 	}
 	r.renewing.Lock()
 	defer r.renewing.Unlock()
-	for _, id := range r.holding() {
+	for _, id := range r.claimedNodes() {
 		r.mu.Lock()
 		e := r.mu.entries[id]
 		r.mu.Unlock()
 		if e.state.stopped() && !r.answersAs(ctx, id, e.data.Before) {
-			continue // the next incarnation must not be drained
+			// The node may have restarted already, and a renewal would drain its new incarnation.
+			continue
 		}
 		call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 		_, err := r.Cluster.Drain(call, id, r.identity())
@@ -86,17 +87,17 @@ func (r *Runner) answersAs(ctx context.Context, id, incarnation string) bool {
 func (r *Runner) stopRenewing(id string) {
 	r.renewing.Lock()
 	defer r.renewing.Unlock()
-	r.hold(id, false)
+	r.setClaimHeld(id, false)
 }
 
 // undrainRestarted undrains a restarted node, and retries a failed command. A tidal claim ends with
 // the old incarnation, unless a late renewal reached the new one.
 func (r *Runner) undrainRestarted(ctx context.Context, id string) error {
 	err := r.Cluster.Undrain(ctx, id, r.identity())
-	if notYet(err) {
-		err = r.await(ctx, wait{what: fmt.Sprintf("node %s to be undrained", id), node: id}, func(v *View) (bool, string, error) {
+	if isNotYet(err) {
+		err = r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to be undrained", id), node: id}, func(v *View) (bool, string, error) {
 			again := r.Cluster.Undrain(ctx, id, r.identity())
-			if n, ok := v.Node(id); ok && notYet(again) {
+			if n, ok := v.Node(id); ok && isNotYet(again) {
 				return false, again.Error() + "; " + n.why(), nil
 			}
 			return true, "", again
@@ -111,8 +112,7 @@ func (r *Runner) undrainRestarted(ctx context.Context, id string) error {
 	return nil
 }
 
-// undrainUnstopped undrains a node that was not stopped. A claim that expires gets one short attempt;
-// a failed command is retried for the plan's stall time.
+// undrainUnstopped undrains a node that was not stopped. If the claim would expire by itself, it tries only briefly. Otherwise it retries a failed undrain command for the plan's stall time.
 func (r *Runner) undrainUnstopped(ctx context.Context, id string) error {
 	if r.Plan.traits().claimsExpire {
 		var cancel context.CancelFunc
@@ -121,7 +121,7 @@ func (r *Runner) undrainUnstopped(ctx context.Context, id string) error {
 	}
 	for began := time.Now(); ; {
 		err := r.Cluster.Undrain(ctx, id, r.identity())
-		if !notYet(err) || time.Since(began) > r.Plan.Options.Stall || !sleep.For(ctx, undrainRetry) {
+		if !isNotYet(err) || time.Since(began) > r.Plan.Options.Stall || !sleep.For(ctx, undrainRetry) {
 			return err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	killDelay   = 2 * time.Second // between SIGTERM and SIGKILL
+	killDelay   = 2 * time.Second // the time between SIGTERM and SIGKILL
 	outputKept  = 64 << 10        // bytes kept from the end of the output
 	outputShown = 500             // bytes shown in an error
 )
@@ -77,7 +77,8 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	if p.Input != "" {
 		cmd.Stdin = strings.NewReader(p.Input)
 	}
-	cmd.WaitDelay = killDelay // also bounds the wait for children that keep the pipes open
+	// WaitDelay also limits the wait for child processes that keep the pipes open.
+	cmd.WaitDelay = killDelay
 	err := cmd.Run()
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -124,7 +125,7 @@ func Verbatim(argv []string) string {
 	words := make([]string, len(argv))
 	for i, w := range argv {
 		words[i] = w
-		if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !plain(r) }) {
+		if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !needsNoQuoting(r) }) {
 			words[i] = quoted(w)
 		}
 	}
@@ -133,8 +134,8 @@ func Verbatim(argv []string) string {
 
 func quoted(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// plain reports whether a character needs no quoting in any shell.
-func plain(r rune) bool {
+// needsNoQuoting reports whether a character needs no quoting in any shell.
+func needsNoQuoting(r rune) bool {
 	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("@%_+=:,./-", r)
 }
 
@@ -149,7 +150,7 @@ func CheckWord(what, word string) error {
 		return fmt.Errorf("%s is %q: it would be taken for an option", what, word)
 	}
 	for _, r := range word {
-		if !plain(r) {
+		if !needsNoQuoting(r) {
 			return fmt.Errorf("%s is %q: a shell would interpret %q; only letters, digits and @%%_+=:,./- are allowed", what, word, r)
 		}
 	}

@@ -37,7 +37,7 @@ func (o *Options) conditionCommand() string {
 		`; case $? in 10) exit 0;; 11) exit 1;; 255) exit 255;; *) exit 2;; esac`
 }
 
-// needsRestart runs the roll's condition for a node. Without a condition every node needs one.
+// needsRestart runs the roll's condition, Options.If, and reports whether it asks for a restart of the node. Without a condition, every node needs a restart.
 func (r *Runner) needsRestart(ctx context.Context, n Node) (bool, error) {
 	if r.Plan.Options.If == "" {
 		return true, nil
@@ -75,9 +75,9 @@ func (r *Runner) runCondition(ctx context.Context, n Node) error {
 
 // leaveRunning ends the work on a machine that needs no restart. Nodes that were never drained are
 // done at once. The others go on like restarted nodes: they are undrained, and must become ready.
-func (r *Runner) leaveRunning(ctx context.Context, at Node, companions []*companion) (entry, error) {
-	wasTouched := r.patches() || r.drainedEarlier(at.ID) || slices.Contains(r.holding(), at.ID)
-	err := forEach(companions, func(c *companion) error { return c.runner.recordLeftRunning(ctx, c.node, wasTouched) })
+func (r *Runner) leaveRunning(ctx context.Context, at Node, companions []*companion) (journalEntry, error) {
+	wasTouched := r.patches() || r.drainedEarlier(at.ID) || slices.Contains(r.claimedNodes(), at.ID)
+	err := forEachCompanion(companions, func(c *companion) error { return c.runner.recordLeftRunning(ctx, c.node, wasTouched) })
 	if err == nil {
 		err = r.recordLeftRunning(ctx, at, wasTouched)
 	}
@@ -92,12 +92,12 @@ func (r *Runner) recordLeftRunning(ctx context.Context, at Node, wasTouched bool
 	return r.record(ctx, at.ID, StateStarted, nodeData{After: at.Incarnation, LeftRunning: true}, notNeededNote)
 }
 
-// wasSkipped reports whether the condition has spared the node even its drain.
-func (e entry) wasSkipped() bool {
+// wasSkipped reports whether the node is done without having been drained or restarted, for example because the roll's condition did not hold.
+func (e journalEntry) wasSkipped() bool {
 	return e.state == StateDone && e.data.LeftRunning && e.data.After == ""
 }
 
-// leftRunning returns the nodes that the condition has spared a restart.
+// leftRunning returns the nodes that were not restarted because the roll's condition did not hold.
 func (r *Runner) leftRunning() []string {
 	ids := slices.DeleteFunc(r.Plan.Rolled(), func(id string) bool { return !r.entryOf(id).data.LeftRunning })
 	return slices.Sorted(slices.Values(ids))

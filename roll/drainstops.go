@@ -16,7 +16,7 @@ func (r *Runner) drainedEarlier(id string) bool {
 	})
 }
 
-// mustAnswer reports whether a silent node may still be serving, so that it must not be restarted.
+// mustAnswer reports whether a node has to answer before it may be restarted. A node that answered when the plan was made, and is silent now, may still be serving clients. The exception is a node that was drained by a command that ends its process.
 func (r *Runner) mustAnswer(id string) bool {
 	return r.Plan.answered(id) && (!r.DrainStops || !r.drainedEarlier(id))
 }
@@ -28,7 +28,7 @@ func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
 	if !paused || !drains || r.DrainStops {
 		return err
 	}
-	if v, blind := r.Cluster.View(ctx); blind == nil {
+	if v, viewErr := r.Cluster.View(ctx); viewErr == nil {
 		if n, ok := v.Node(id); ok && n.Silent != "" {
 			t.Why = fmt.Sprintf("node %s does not answer since its drain, which may have stopped it: %s", id, t.Why)
 			t.Hint = "if the drain command ends the process, set drain_stops = true, and `tidal roll resume` starts the node; " +

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 )
 
-// The drivers.
+// These are the values of Options.Driver, which says how a node is restarted.
 const (
 	DriverInPlace = "inplace" // the node restarts itself, and keeps its port open
 	DriverExec    = "exec"    // a command restarts it
@@ -23,23 +23,24 @@ const (
 // for the URL, {host} for the URL's host, and {label} for the host's first label.
 type Exec struct {
 	Command string
-	Cluster Cluster       // renews the claim before the command runs
+	// Cluster is used to renew the claim on the node's drain before the command runs.
+	Cluster Cluster
 	Limit   time.Duration // timeout of the command
 	// Preset is the name of the preset that Command comes from, such as PresetPatch, or "".
 	Preset string
 }
 
-func (d *Exec) is(preset string) bool { return presetName(d.Preset, d.Command) == preset }
+func (d *Exec) isPreset(preset string) bool { return presetName(d.Preset, d.Command) == preset }
 
-func (d *Exec) reboots() bool { return d.is(PresetReboot) || d.is(PresetPatch) }
+func (d *Exec) reboots() bool { return d.isPreset(PresetReboot) || d.isPreset(PresetPatch) }
 
-func (d *Exec) usesSystemd() bool { return d.is(PresetSystemd) || d.reboots() }
+func (d *Exec) usesSystemd() bool { return d.isPreset(PresetSystemd) || d.reboots() }
 
-// Restart implements Driver. The cluster cannot fence an external command, so the claim is
-// renewed first: a node grants that only to the roll's current epoch.
+// Restart implements Driver. The cluster cannot block the external command of an operator who has lost the roll. Restart therefore renews the claim on the node's drain first, which succeeds only for the roll's current operator.
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	command := d.Command
-	if d.is(PresetPatch) { // the Runner has patched the machine
+	// The Runner has already patched the machine, so only the reboot is left.
+	if d.isPreset(PresetPatch) {
 		command = rebootCommand
 	}
 	line, err := expandCommand(command, n)
@@ -49,7 +50,7 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	if err = RenewClaim(ctx, d.Cluster, n, h); err != nil {
 		return err
 	}
-	// A cancelled command could leave the node stopped, so it continues after a takeover.
+	// Cancelling the command could leave the node stopped, so the command runs to its end even if another operator takes the roll over.
 	err = Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
 	if d.reboots() {
 		return rebootError(err)
@@ -83,7 +84,7 @@ func expandCommand(command string, n Node) (string, error) {
 	label, _, _ := strings.Cut(host, ".")
 	words := []string{}
 	for _, w := range []struct{ name, word string }{{"node", n.ID}, {"host", host}, {"label", label}, {"address", n.Address}} {
-		// A URL needs the brackets of an IPv6 address.
+		// CheckWord would refuse the brackets of an IPv6 address, which a URL needs.
 		if err := CheckWord("the "+w.name+" of node "+n.ID, strings.NewReplacer("[", "", "]", "").Replace(w.word)); err != nil {
 			return "", err
 		}

@@ -10,17 +10,16 @@ import (
 	"tidal/node/api"
 )
 
-// earlier holds the results of a roll's previous runs. The report of the last pause includes
-// all earlier reports. A run whose operator died leaves a gap.
-type earlier struct {
-	report *Report // nil: none
+// earlierRuns holds the results from before a roll was resumed. Each pause stores a report that includes all earlier reports, so only the last one is needed. If an operator's process died without a report, the figures of its run are missing.
+type earlierRuns struct {
+	report *Report // the report of the last pause, or nil
 	gap    string  // description of the missing figures, or ""
-	epoch  uint64  // of the current run
+	epoch  uint64  // the epoch of the current run
 }
 
 // earlierOf returns the results from before the roll's current epoch.
-func earlierOf(r *api.Roll) earlier {
-	e := earlier{epoch: r.Epoch}
+func earlierOf(r *api.Roll) earlierRuns {
+	e := earlierRuns{epoch: r.Epoch}
 	var err error
 	switch e.report, err = readReport(r); {
 	case err != nil:
@@ -36,13 +35,14 @@ func earlierOf(r *api.Roll) earlier {
 // readReport decodes the report in the journal, or returns nil if there is none.
 func readReport(r *api.Roll) (*Report, error) {
 	if len(r.Report) == 0 {
-		return nil, nil //nolint:nilnil // none is no error
+		return nil, nil //nolint:nilnil // a missing report is not an error
 	}
 	out := &Report{}
 	if err := json.Unmarshal(r.Report, out); err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
-	out.noteUnmeasured() // releases before 0.3.0 do not store it
+	// Releases before 0.3.0 did not store this note in the report.
+	out.noteUnmeasured()
 	return out, nil
 }
 
@@ -51,7 +51,7 @@ func readReport(r *api.Roll) (*Report, error) {
 // of that pause.
 func ReportOf(r *api.Roll) (*Report, error) {
 	if r.Status == api.RollRunning {
-		return nil, nil //nolint:nilnil // none is no error
+		return nil, nil //nolint:nilnil // a missing report is not an error
 	}
 	out, err := readReport(r)
 	if out == nil || out.Status == string(r.Status) {
@@ -69,7 +69,7 @@ func ReportOf(r *api.Roll) (*Report, error) {
 }
 
 // addTo adds the earlier results to the report of a run.
-func (e *earlier) addTo(r *Report) {
+func (e *earlierRuns) addTo(r *Report) {
 	if e.report == nil && e.gap == "" {
 		return
 	}
@@ -90,12 +90,13 @@ func (e *earlier) addTo(r *Report) {
 	r.Refused += was.Refused
 	r.ByReason = sums(was.ByReason, r.ByReason)
 	r.LongestMS, r.P99During = max(r.LongestMS, was.LongestMS), max(r.P99During, was.P99During)
-	r.P99Before = was.P99Before // the minute before this run was part of the roll or its pause
+	// Keep the first run's baseline, because the minute before this run was part of the roll or its pause.
+	r.P99Before = was.P99Before
 	e.addCanary(r, was.Canary)
 }
 
-// mergeGaps merges the earlier and the current gaps in a node's figures.
-func (e *earlier) mergeGaps(was, now string) string {
+// mergeGaps combines the descriptions of what is missing from a node's figures in the earlier runs and in the current run.
+func (e *earlierRuns) mergeGaps(was, now string) string {
 	switch {
 	case was == neverAnswered && now == neverAnswered:
 		return neverAnswered
@@ -107,7 +108,7 @@ func (e *earlier) mergeGaps(was, now string) string {
 	return joinGaps(joinGaps(was, e.gap), now)
 }
 
-func (e *earlier) addCanary(r *Report, was *CanaryReport) {
+func (e *earlierRuns) addCanary(r *Report, was *CanaryReport) {
 	switch {
 	case r.Canary == nil:
 		r.Canary = was
@@ -149,13 +150,13 @@ func (p *CanaryPhase) add(was *CanaryPhase) {
 	p.Failed += was.Failed
 	p.GapMS, p.SlowestMS = max(p.GapMS, was.GapMS), max(p.SlowestMS, was.SlowestMS)
 	for _, f := range was.Failures {
-		p.failed(f.How, f.Count)
+		p.countFailures(f.How, f.Count)
 	}
-	p.Failures = mostFirst(p.Failures)
+	p.Failures = mostFrequentFirst(p.Failures)
 }
 
-// failed counts failures by text. Beyond canaryTexts texts, they count as "other".
-func (p *CanaryPhase) failed(how string, count uint64) {
+// countFailures adds to the count of failures with this text. Once the phase has canaryTexts different texts, failures with a new text are counted as "other".
+func (p *CanaryPhase) countFailures(how string, count uint64) {
 	find := func() int { return slices.IndexFunc(p.Failures, func(f CanaryFailure) bool { return f.How == how }) }
 	i := find()
 	if i < 0 && len(p.Failures) >= canaryTexts {
@@ -168,7 +169,7 @@ func (p *CanaryPhase) failed(how string, count uint64) {
 	p.Failures[i].Count += count
 }
 
-func mostFirst(all []CanaryFailure) []CanaryFailure {
+func mostFrequentFirst(all []CanaryFailure) []CanaryFailure {
 	return slices.SortedFunc(slices.Values(all), func(a, b CanaryFailure) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.How, b.How))
 	})

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// finishedNode is a node that the roll has restarted and found well.
+// finishedNode is a node that the roll has restarted and found healthy.
 type finishedNode struct {
 	id   string
 	data nodeData
@@ -25,8 +25,7 @@ func (r *Runner) finished() []finishedNode {
 	return nodes
 }
 
-// checkNoneRestarted fails if a finished node has restarted since. The restart that the roll made
-// is then under suspicion, and must not be repeated on further nodes.
+// checkNoneRestarted fails if a node has restarted again after the roll finished it. The roll may have caused that crash, so it must not go on to further nodes.
 func (r *Runner) checkNoneRestarted(v *View) error {
 	for _, done := range r.finished() {
 		now, member := v.Node(done.id)
@@ -52,14 +51,13 @@ func (r *Runner) checkFinishedAnswer(v *View) error {
 	return nil
 }
 
-// watchFinished requires that the finished nodes stay up for a period. With a period of 0 it
-// takes one look, which a request to pause does not prevent.
+// watchFinished watches the finished nodes for a period, and fails unless they stay up. With a period of 0 it checks them once, even if the operator has asked for a pause.
 func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error {
 	finished := r.finished()
 	if len(finished) == 0 {
 		return nil
 	}
-	watch := wait{what: "the finished nodes to stay up"}
+	watch := waitOptions{what: "the finished nodes to stay up"}
 	if period > 0 {
 		watch.interruptible = true
 		watch.interval = min(period/10, settleInterval/2)
@@ -83,9 +81,9 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 	})
 }
 
-// acceptKnownRestarts begins a run that follows a pause. It accepts the restarts that the operator
-// knows of: those after a pause for a failed node, and graceful ones. A node that has fallen back
-// to its old binary is rolled again. After the death of an operator it accepts nothing.
+// acceptKnownRestarts is called when a paused roll is resumed. A finished node that has restarted again would normally pause the roll, so this records the restarts that the operator knows about: every restart if a failed node caused the pause, and otherwise only graceful ones. A node that has fallen back to its old binary is rolled again.
+//
+// If the previous operator's process died instead of pausing, no restart is accepted.
 func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
 	pause := r.earlier.report
 	if pause == nil || pause.Epoch+1 != r.Roll.Epoch {
@@ -103,20 +101,20 @@ func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
 	return nil
 }
 
-func (r *Runner) acceptRestart(ctx context.Context, id string, e entry) error {
+func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) error {
 	if r.runsTrials() {
 		if binaries, err := r.programs(ctx, id); err == nil && binaries.Running.SHA256 != r.Plan.Options.Binary {
 			return r.record(ctx, id, StateCheck, nodeData{}, "it runs its old binary, and is upgraded again")
 		}
 	}
 	if e.state != StateDone {
-		return nil // awaitRecovery follows it
+		return nil // awaitRecovery deals with a node that is not done yet.
 	}
 	incarnation := e.data.After
-	err := r.await(ctx, wait{what: "node " + id + " to answer", node: id, interruptible: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: "node " + id + " to answer", node: id, interruptible: true}, func(v *View) (bool, string, error) {
 		now, member := v.Node(id)
 		switch {
-		case !member: // the check members reports that
+		case !member: // The check "members" reports a missing node.
 			return true, "", nil
 		case !now.Live():
 			return false, "", &unobservedError{now.why()}
@@ -131,8 +129,7 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e entry) error {
 	return r.record(ctx, id, StateDone, e.data, "it has restarted since, and is "+incarnation)
 }
 
-// stoppedGracefully reports whether an incarnation was the node's previous one, and has passed
-// its counts on. A crash passes nothing on.
+// stoppedGracefully reports whether the given incarnation was the node's previous one, and stopped gracefully. Only a graceful stop passes the request counts on to the next incarnation, so their presence is the proof.
 func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) bool {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -151,7 +148,7 @@ func (r *Runner) stoppedNodes() []string {
 	return ids
 }
 
-func (r *Runner) entryOf(id string) entry {
+func (r *Runner) entryOf(id string) journalEntry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.entries[id]

@@ -12,14 +12,14 @@ import (
 // Level is the severity of a check.
 type Level string
 
-// The levels.
+// These are the levels of a check. Only Block keeps a node from being stopped.
 const (
 	OK    Level = "ok"
 	Warn  Level = "warn"
 	Block Level = "block"
 )
 
-// Check is one named finding of the gate.
+// Check is the result of one named safety check, such as "meta-quorum".
 type Check struct {
 	Name   string `json:"check"`
 	Level  Level  `json:"level"`
@@ -27,22 +27,28 @@ type Check struct {
 	Hint   string `json:"hint,omitempty"`
 }
 
-// Question is the input of the gate: the nodes to restart, and the limits.
+// Question is the input of Checks. It names the nodes that are to be restarted, and the limits that apply.
 type Question struct {
-	Nodes            []string          // to go down together
-	Expected         []string          // required members; empty: those of the view
-	After            time.Time         // the view must not be older
-	MaxUnavailable   int               // limit for nodes that are down or not ready, including Nodes
-	ByZone           bool              // all unavailable nodes must be in one zone
-	Zones            map[string]string // fallback for nodes without a zone in the view
-	AllowUnavailable bool              // tables with a single replica may be unavailable
-	Refused          uint64            // requests refused since the roll began
+	Nodes []string // the nodes that would be down together
+	// Expected lists the members that the cluster must have. If it is empty, any members are accepted.
+	Expected []string
+	// After is the earliest time at which the view may have been taken.
+	After time.Time
+	// MaxUnavailable limits the nodes that are down or not ready, including those in Nodes.
+	MaxUnavailable int
+	// ByZone requires that all unavailable nodes are in one zone.
+	ByZone bool
+	// Zones gives the zone of each node for which the view has none.
+	Zones map[string]string
+	// AllowUnavailable permits a restart that makes a table with a single replica unavailable.
+	AllowUnavailable bool
+	Refused          uint64 // requests refused since the roll began
 	MaxRefusals      uint64
-	Kind             string // of the cluster; "": tidal
-	Canary           bool   // a canary counts the failures
+	Kind             string // KindGeneric, or empty for a tidal cluster
+	Canary           bool   // whether a canary counts the failures
 }
 
-// shownNames is the number of names that a finding lists.
+// shownNames limits the names that one message lists.
 const shownNames = 5
 
 // Checks runs all checks in a fixed order. Information that is missing from the view never
@@ -111,14 +117,14 @@ func checkMembers(v *View, q Question) Check {
 func checkBudget(v *View, q Question) Check {
 	limit := max(q.MaxUnavailable, 1)
 	c := Check{Name: "budget", Level: OK, Detail: fmt.Sprintf("all other nodes are ready; %d may be down at once", limit)}
-	var down, apart []string
+	var down, inOtherZones []string
 	for i := range v.Nodes {
 		n, rolled := &v.Nodes[i], slices.Contains(q.Nodes, v.Nodes[i].ID)
 		if !n.Ready() && !rolled {
 			down = append(down, fmt.Sprintf("%s (%s)", n.ID, n.why()))
 		}
 		if (!n.Ready() || rolled) && q.ByZone && len(q.Nodes) > 0 && q.zone(v, n.ID) != q.zone(v, q.Nodes[0]) {
-			apart = append(apart, n.ID)
+			inOtherZones = append(inOtherZones, n.ID)
 		}
 	}
 	if len(down) > 0 {
@@ -128,9 +134,9 @@ func checkBudget(v *View, q Question) Check {
 	case len(down) > 0 && len(down)+len(q.Nodes) > limit:
 		c.Level = Block
 		c.Detail += fmt.Sprintf("; with %s that would be %d, and %d may be down at once", strings.Join(q.Nodes, ", "), len(down)+len(q.Nodes), limit)
-	case len(apart) > 0:
+	case len(inOtherZones) > 0:
 		c.Level = Block
-		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], names(apart))
+		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], names(inOtherZones))
 	}
 	if c.Level == Block {
 		c.Hint = "bring it back, or roll it first; the node's /health shows why it is not ready"
@@ -256,7 +262,7 @@ func checkTables(v *View, q Question) Check {
 	available := v.availableNodes()
 	for i := range v.Tables {
 		t := &v.Tables[i]
-		if !t.on(q.Nodes) || len(t.Replicas) == 1 {
+		if !t.hasReplicaOn(q.Nodes) || len(t.Replicas) == 1 {
 			continue
 		}
 		held++
@@ -281,7 +287,7 @@ func checkSingles(v *View, q Question) Check {
 	c := Check{Name: "table-single", Level: OK, Detail: "no table depends on this node alone"}
 	var alone []string
 	for i := range v.Tables {
-		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.on(q.Nodes) {
+		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.hasReplicaOn(q.Nodes) {
 			alone = append(alone, t.Name)
 		}
 	}
@@ -301,7 +307,7 @@ func checkOwners(v *View, q Question) Check {
 	for i := range v.Tables {
 		switch t := &v.Tables[i]; {
 		case t.Owner != "":
-		case t.on(q.Nodes) && len(t.Replicas) > 1:
+		case t.hasReplicaOn(q.Nodes) && len(t.Replicas) > 1:
 			here = append(here, t.Name)
 		default:
 			elsewhere = append(elsewhere, t.Name)
@@ -320,7 +326,7 @@ func checkMoves(v *View, q Question) Check {
 	c := Check{Name: "moves", Level: OK, Detail: "no replica is moving"}
 	var moving []string
 	for i := range v.Tables {
-		if t := &v.Tables[i]; t.Moving && t.on(q.Nodes) {
+		if t := &v.Tables[i]; t.Moving && t.hasReplicaOn(q.Nodes) {
 			moving = append(moving, t.Name)
 		}
 	}
@@ -352,8 +358,8 @@ func (q *Question) zone(v *View, id string) string {
 	return q.Zones[id]
 }
 
-// on reports whether the table has a replica on one of the nodes.
-func (t *Table) on(nodes []string) bool {
+// hasReplicaOn reports whether the table has a replica on one of the nodes.
+func (t *Table) hasReplicaOn(nodes []string) bool {
 	return slices.ContainsFunc(t.Replicas, func(r Replica) bool { return slices.Contains(nodes, r.Node) })
 }
 

@@ -10,7 +10,7 @@ import (
 // that it is not mistaken for OK.
 const Unknown Level = "unknown"
 
-// genericChecks returns the checks of a generic cluster, whose quorum is a count of ready nodes.
+// genericChecks returns the checks of a generic cluster. Such a cluster has its quorum as long as a configured number of nodes is ready.
 func genericChecks(v *View, q Question) []Check {
 	view, members := checkView(v, q), checkMembers(v, q)
 	if view.Level == OK {

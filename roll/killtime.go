@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	killTimeQueryLimit = 20 * time.Second // for the command that queries the supervisor
+	killTimeQueryLimit = 20 * time.Second // the timeout of a query to a node's supervisor
 	forEver            = time.Duration(1<<63 - 1)
 )
 

@@ -6,36 +6,37 @@ import "fmt"
 // readiness and incarnation of its nodes, and nothing of tables, owners or refused requests.
 const KindGeneric = "generic"
 
-// traits holds everything in which kinds of cluster differ for the gate and the runner. A
-// Cluster selects its traits with View.Kind, which the plan keeps for a resumed roll.
-type traits struct {
-	claimsExpire   bool // a drain ends unless it is renewed; otherwise only Undrain ends it
-	countsRequests bool // Cluster.Requests works
+// clusterTraits holds everything that the checks and the runner do differently for tidal clusters and for generic ones. A Cluster selects its traits with View.Kind. The plan stores that kind, so that a resumed roll has the same traits.
+type clusterTraits struct {
+	// claimsExpire is set if a drain ends by itself unless it is renewed. Otherwise only Undrain ends it.
+	claimsExpire bool
+	// countsRequests is set if the nodes count their requests, so that Cluster.Requests works.
+	countsRequests bool
 
 	checks       func(*View, Question) []Check
 	checkRefused func(Question) Check
 
-	// Texts of the steps.
+	// The remaining fields are the messages that describe a node's steps.
 	drainNote      func(owned int) string
 	handOverStatus func(owned int, leads bool) string
 	peersAckedNote string
 	ownersBackNote string
-	oldIncarnation string // format: the incarnation, the node's state
-	undrainFailed  string // format: the error
+	oldIncarnation string // a format that takes the incarnation and the node's state
+	undrainFailed  string // a format that takes the error
 }
 
 // traitsOf returns the traits of a kind of cluster.
-func traitsOf(kind string) traits {
+func traitsOf(kind string) clusterTraits {
 	if kind == KindGeneric {
 		return genericTraits()
 	}
 	return tidalTraits()
 }
 
-func (p *Plan) traits() traits { return traitsOf(p.Kind) }
+func (p *Plan) traits() clusterTraits { return traitsOf(p.Kind) }
 
-func tidalTraits() traits {
-	return traits{
+func tidalTraits() clusterTraits {
+	return clusterTraits{
 		claimsExpire:   true,
 		countsRequests: true,
 		checks:         tidalChecks,
@@ -49,8 +50,8 @@ func tidalTraits() traits {
 	}
 }
 
-func genericTraits() traits {
-	return traits{
+func genericTraits() clusterTraits {
+	return clusterTraits{
 		checks:       genericChecks,
 		checkRefused: checkCanary,
 		drainNote:    func(int) string { return "" },

@@ -15,9 +15,7 @@ import (
 
 type skipLinksKey struct{}
 
-// withoutLinkProbes marks the context of a view that judges no stop. The probes take a call for each
-// pair of nodes, which a roll need not pay while it only waits. A context carries the mark because
-// Cluster.View is a released method, which other types wrap.
+// withoutLinkProbes returns a context that tells View not to probe the links between the nodes. The probes take a call for each pair of nodes, and are needed only to decide whether a node may stop. The option travels in the context because Cluster.View is a released method, which other types wrap, so it cannot get another parameter.
 func withoutLinkProbes(ctx context.Context) context.Context {
 	return context.WithValue(ctx, skipLinksKey{}, true)
 }

@@ -9,12 +9,9 @@ import (
 	"tidal/node/api"
 )
 
-// A reboot also stops the nodes that other clusters have on the machine. Such a cluster is a
-// neighbour, and its node on the machine in hand is a companion.
+// A reboot also stops the nodes that other clusters have on the machine. This file calls such a cluster a neighbour, and calls its node on the rebooted machine a companion.
 //
-// Each neighbour has a Runner and a roll in its own journal. That roll holds the neighbour's lock,
-// runs its canary and records its drains, so a resume or an abort finds them. It takes no step of
-// its own: the main runner leads each companion through the usual steps, beside its own node.
+// Each neighbour has a Runner, and a roll in its own journal. That roll holds the neighbour's lock, runs its canary and records its drains, so that a resume or an abort finds them. It takes no step of its own: the main runner leads each companion through the usual steps, together with its own node.
 
 // SharedHost says that the machine of one of a plan's nodes also runs a node of another cluster.
 type SharedHost struct {
@@ -31,11 +28,12 @@ type MainRoll struct {
 	Began time.Time `json:"began"`
 }
 
+// companion is a node of another cluster that runs on the same machine as the node being rolled.
 type companion struct {
 	SharedHost
 
 	runner *Runner
-	node   Node // As it was when it passed its checks.
+	node   Node // the node as it was when it passed its checks
 }
 
 func (r *Runner) companionsOf(id string) []*companion {
@@ -48,8 +46,8 @@ func (r *Runner) companionsOf(id string) []*companion {
 	return companions
 }
 
-// forEach takes a step for each companion, and returns the first failure as one of the main roll.
-func forEach(companions []*companion, step func(*companion) error) error {
+// forEachCompanion calls step for each companion. It stops at the first failure, and converts that into an error of the main roll.
+func forEachCompanion(companions []*companion, step func(*companion) error) error {
 	for _, c := range companions {
 		if err := step(c); err != nil {
 			return c.runner.main.neighbourError(c.Cluster, err)
@@ -58,8 +56,7 @@ func forEach(companions []*companion, step func(*companion) error) error {
 	return nil
 }
 
-// neighbourError names the neighbour in one of its errors. The loss of a neighbour's lock only
-// pauses the main roll, which still has its own.
+// neighbourError converts an error of a neighbour's roll into an error of the main roll that names the neighbour. If the neighbour's lock was lost, the main roll only pauses, because it still holds its own lock.
 func (r *Runner) neighbourError(cluster string, err error) error {
 	if errors.Is(err, ErrTaken) {
 		return &TroubleError{Why: lostLockText(cluster)}
@@ -105,13 +102,14 @@ func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 	if mainErr != nil && !errors.Is(mainErr, ErrAborted) {
 		return mainErr
 	}
-	if untold, ok := errors.AsType[*UntoldError](err); ok { // The pause lets a resume release that lock.
+	// If the end of the neighbour's roll was not recorded, its lock is still held. Pause the main roll, so that a resume can release that lock.
+	if untold, ok := errors.AsType[*UntoldError](err); ok {
 		err = &TroubleError{Why: untold.Error()}
 	}
 	return r.neighbourError(name, err)
 }
 
-// followMainRoll ends a neighbour's work, and returns the result of its roll.
+// followMainRoll ends a neighbour's roll in the same way as the main roll has ended, and returns the neighbour's result.
 func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error) error {
 	switch {
 	case mainErr == nil:
@@ -120,7 +118,7 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 		return mainErr
 	case errors.Is(mainErr, ErrAborted):
 		r.mu.Lock()
-		r.mu.ask = api.RollAskAbort
+		r.mu.stopRequest = api.RollAskAbort
 		r.mu.Unlock()
 		return r.giveUp(ctx, errStopRequested)
 	}
@@ -141,7 +139,8 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
 	for _, c := range r.companionsOf(id) {
 		for _, check := range c.blockingChecks(ctx) {
-			if check.Name != "refused" { // That count never falls, so the companion's own check pauses at once.
+			// The count of refused requests never falls, so waiting for that check is useless. The companion's own checks pause the roll at once instead.
+			if check.Name != "refused" {
 				check.Name = c.Cluster + "/" + check.Name
 				return []Check{check}
 			}
@@ -180,8 +179,8 @@ func (c *companion) awaitRecovery(ctx context.Context) error {
 	return c.runner.awaitRecovery(ctx, c.OtherNode, e.data)
 }
 
-// around returns a function that takes the companion's last step, and then reboots.
-func (c *companion) around(ctx context.Context, reboot func() error) func() error {
+// wrapReboot returns a function that prepares the companion for the reboot, by running its AroundReboot and renewing its claim, and then calls reboot.
+func (c *companion) wrapReboot(ctx context.Context, reboot func() error) func() error {
 	return func() error {
 		reached := false
 		err := c.runner.aroundReboot(ctx, c.node, func() error {

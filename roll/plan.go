@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// These are the formats of a plan. Releases up to 0.5.0 would ignore a condition, shared hosts and
-// the preset of a generic cluster, so a plan with one of those has a number that they refuse.
+// These are the versions of a plan's format. Releases up to 0.5.0 would silently ignore a condition, shared hosts and the preset of a generic cluster. A plan that uses one of those gets guardedPlanVersion, which those releases refuse.
 const (
 	planVersion        = 1
 	guardedPlanVersion = 2
@@ -23,28 +22,30 @@ type Options struct {
 	Skip             []string      `json:"skip,omitempty"`
 	MaxUnavailable   int           `json:"max_unavailable"`
 	ByZone           bool          `json:"by_zone,omitempty"`
-	PauseAfter       int           `json:"pause_after,omitempty"` // nodes; 0: never
+	PauseAfter       int           `json:"pause_after,omitempty"` // a number of nodes, or 0 for no pause
 	Settle           time.Duration `json:"settle"`
 	Stall            time.Duration `json:"stall"`
 	MaxRefusals      uint64        `json:"max_refusals"`
 	AllowUnavailable bool          `json:"allow_unavailable,omitempty"`
 	Driver           string        `json:"driver"`
-	Command          string        `json:"command,omitempty"`     // of the driver exec
+	Command          string        `json:"command,omitempty"`     // the shell command of DriverExec
 	HookBefore       string        `json:"hook_before,omitempty"` // hooks run on the operator's machine
 	HookAfter        string        `json:"hook_after,omitempty"`
-	Binary           string        `json:"binary,omitempty"`  // SHA-256 of the wanted binary; "": the installed one
-	Version          string        `json:"version,omitempty"` // wanted version; "": any
-	Back             bool          `json:"back,omitempty"`    // the roll is a rollback to Binary
+	// Binary is the SHA-256 of the binary that the nodes must run afterwards. If it is empty, they restart with their installed binary.
+	Binary string `json:"binary,omitempty"`
+	// Version is the version that the nodes must run afterwards. If it is empty, any version is accepted.
+	Version string `json:"version,omitempty"`
+	// Back is set if the roll is a rollback to Binary.
+	Back bool `json:"back,omitempty"`
 	// Preset is the name of the preset that Command comes from. Read it with PresetName.
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check config.
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
-	// Trial is the time, including Settle, for which the first node must stay up before the second
-	// stops, and the last node before the roll ends.
+	// Trial is how long the first node must stay up before the second one is stopped. The last node must stay up equally long before the roll ends. The time includes Settle.
 	Trial time.Duration `json:"trial,omitempty"`
 	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
 	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
-	// Undoes is the upgrade that a rollback takes back. Its nodes install Binary as soon as it begins.
+	// Undoes is the id of the upgrade that this rollback undoes, or 0. The nodes install Binary as soon as such a rollback begins.
 	Undoes uint64 `json:"undoes,omitempty"`
 	// If is a shell command or ConditionRebootRequired. It runs for each node: exit code 0 restarts
 	// the node, 1 leaves it running, and anything else pauses the roll.
@@ -65,10 +66,14 @@ type Plan struct {
 	ClusterID string    `json:"cluster_id"`
 	Made      time.Time `json:"made"`
 	Options   Options   `json:"options"`
-	Nodes     []Planned `json:"nodes"`          // in rolling order, followed by skipped nodes
-	Tables    string    `json:"tables"`         // hash of the tables with their replicas
-	Checks    []Check   `json:"checks"`         // all for the first set; for other sets those that block or warn
-	Kind      string    `json:"kind,omitempty"` // of the cluster; "": tidal
+	// Nodes lists the nodes in the order in which they are rolled, followed by the skipped nodes.
+	Nodes []Planned `json:"nodes"`
+	// Tables is a hash of the tables and of the nodes that hold their replicas.
+	Tables string `json:"tables"`
+	// Checks holds all checks for the nodes that stop first. For later nodes it holds only checks that block or warn.
+	Checks []Check `json:"checks"`
+	// Kind is KindGeneric, or empty for a tidal cluster.
+	Kind string `json:"kind,omitempty"`
 	// Commands are the commands run in a generic cluster, in order.
 	Commands []PlannedCommand `json:"commands,omitempty"`
 	// Canary is the canary's command, or "".
@@ -94,13 +99,17 @@ type Planned struct {
 	Version     string `json:"version"`
 	Zone        string `json:"zone,omitempty"`
 	Owned       int    `json:"tables_owned"`
-	Binary      string `json:"binary,omitempty"` // SHA-256 of the running binary, for an upgrade
-	Silent      string `json:"silent,omitempty"` // error of a node that did not answer during planning
-	Skip        string `json:"skip,omitempty"`   // reason for skipping the node; "": it is rolled
-	Set         int    `json:"set,omitempty"`    // nodes of one set stop together; from 1
-	Ready       bool   `json:"ready"`
-	Role        string `json:"role,omitempty"`
-	Group       string `json:"group,omitempty"`
+	// Binary is the SHA-256 of the running binary. It is set only for an upgrade.
+	Binary string `json:"binary,omitempty"`
+	// Silent is the error of a node that did not answer when the plan was made.
+	Silent string `json:"silent,omitempty"`
+	// Skip is the reason for skipping the node. It is empty if the node is rolled.
+	Skip string `json:"skip,omitempty"`
+	// Set numbers the steps of the plan, starting at 1. Nodes with the same number stop together.
+	Set   int    `json:"set,omitempty"`
+	Ready bool   `json:"ready"`
+	Role  string `json:"role,omitempty"`
+	Group string `json:"group,omitempty"`
 }
 
 // NewPlan makes the plan of a roll. It fails if the options name an unknown node.
@@ -122,7 +131,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		n, _ := v.Node(id)
 		x := Planned{
 			Node: id, Disk: n.Disk, Incarnation: n.Incarnation, Version: n.Version, Zone: n.Zone, Owned: n.Owned, Binary: n.Binary, Silent: n.Silent,
-			Skip: o.skips(n), Ready: n.Ready(), Role: v.role(n), Group: n.Group,
+			Skip: o.skipReason(n), Ready: n.Ready(), Role: v.role(n), Group: n.Group,
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {
@@ -143,7 +152,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// addChecks adds the checks of a set. Only the first set shows all.
+// addChecks adds the checks for a set of nodes that stop together. The plan keeps all checks of the first set, and of later sets only those that block or warn.
 func (p *Plan) addChecks(set []string, all []Check) {
 	if len(p.Checks) == 0 {
 		p.Checks = all
@@ -165,8 +174,8 @@ func (p *Plan) addChecks(set []string, all []Check) {
 	}
 }
 
-// skips returns the reason for skipping a node, or "".
-func (o *Options) skips(n *Node) string {
+// skipReason returns the reason for skipping a node, or "".
+func (o *Options) skipReason(n *Node) string {
 	switch {
 	case len(o.Only) > 0 && !slices.Contains(o.Only, n.ID):
 		return "not selected by --only"
@@ -207,7 +216,7 @@ func (p *Plan) Pick(v *View) []Node {
 	return out
 }
 
-// question returns the gate's input for some of the plan's nodes.
+// question returns the input of Checks for stopping some of the plan's nodes.
 func (p *Plan) question(nodes []string) Question {
 	zones := map[string]string{}
 	for _, n := range p.Nodes {

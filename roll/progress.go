@@ -9,15 +9,14 @@ import (
 	"tidal/node/api"
 )
 
-// Times at which a wait is recorded in the journal.
+// A wait is first recorded in the journal after publishAfter, and then at intervals of publishEvery.
 const (
 	publishAfter = time.Second // shorter waits are not recorded
 	publishEvery = 2 * time.Second
 )
 
-// change returns the journal's record of a node, with the roll's figures so far and the condition
-// that it waits for. A generic cluster counts no requests, and its records have no progress.
-func (r *Runner) change(node string, e entry, waiting string) (api.RollChange, error) {
+// journalChange builds the journal's record of a node. For a tidal cluster, the record includes the roll's request counts so far, and what the roll is waiting for. A generic cluster counts no requests, so its records have neither.
+func (r *Runner) journalChange(node string, e journalEntry, waiting string) (api.RollChange, error) {
 	record := struct {
 		nodeData
 
@@ -40,7 +39,7 @@ func (r *Runner) change(node string, e entry, waiting string) (api.RollChange, e
 
 // publish records a wait in the journal when that is due, and leaves the node's state as it is.
 // The record only serves observers: after a failure the wait goes on without further records.
-func (r *Runner) publish(ctx context.Context, w wait, p *progress) {
+func (r *Runner) publish(ctx context.Context, w waitOptions, p *stallDetector) {
 	if p.publishAt.IsZero() || time.Now().Before(p.publishAt) || !r.Plan.traits().countsRequests {
 		return
 	}
@@ -51,7 +50,7 @@ func (r *Runner) publish(ctx context.Context, w wait, p *progress) {
 	if !begun {
 		return
 	}
-	if c, err := r.change(w.node, e, w.what+": "+p.status); err == nil && r.recordOnce(ctx, c) == nil {
+	if c, err := r.journalChange(w.node, e, w.what+": "+p.status); err == nil && r.recordOnce(ctx, c) == nil {
 		p.publishAt = time.Now().Add(publishEvery)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"tidal/node/unstable/sshopts"
 )
 
-// The commands of the presets that reboot. Keep-alives end ssh if the machine goes down without closing the connection.
+// These are the commands of the presets that reboot. Keep-alives end ssh if the machine goes down without closing the connection.
 const (
 	sshAsRoot     = "ssh " + sshopts.Unattended + " -o ServerAliveInterval=10 -o ServerAliveCountMax=3 -- {host} sudo "
 	rebootCommand = sshAsRoot + "systemctl reboot"
@@ -22,18 +22,18 @@ const (
 		`apt-get -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold --with-new-pkgs upgrade'"`
 )
 
-// patchLimit is the least time limit of a patch. It is long because an interrupted package manager needs repair.
+// patchLimit is the minimum timeout for patching a machine. It is long because an interrupted package manager needs repair.
 const patchLimit = time.Hour
 
 func (r *Runner) patches() bool {
 	d, ok := r.Driver.(*Exec)
-	return ok && d.is(PresetPatch)
+	return ok && d.isPreset(PresetPatch)
 }
 
-// patch runs the first half of PresetPatch. It is apart from the reboot so that the checks are repeated in between.
+// patch upgrades the packages on a node's machine, if the roll uses PresetPatch. The reboot is a separate step, so that the checks can be repeated between the two.
 func (r *Runner) patch(ctx context.Context, n Node) error {
 	d, ok := r.Driver.(*Exec)
-	if !ok || !d.is(PresetPatch) {
+	if !ok || !d.isPreset(PresetPatch) {
 		return nil
 	}
 	line, err := expandCommand(patchCommand, n)
@@ -78,8 +78,7 @@ func (r *Runner) runPatch(ctx context.Context, node, line string, limit time.Dur
 	}
 }
 
-// rebootError marks the exit code 1, with which sudo and systemctl refuse, and a login that has failed. A session that
-// breaks off is the usual end of a reboot.
+// rebootError interprets the error of a reboot command. If sudo or systemctl refused with exit code 1, or if ssh could not log in, the machine was not rebooted, and the result has the code api.CodeCheckFailed. A session that breaks off is the usual end of a reboot, so the result is then nil.
 func rebootError(err error) error {
 	ended, ok := errors.AsType[*exec.ExitError](err)
 	if !ok {

@@ -14,7 +14,7 @@ import (
 // the node is not draining, and its incarnation is unchanged or was never known: the restart
 // may not have happened.
 func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
 		n, ok := v.Node(id)
 		switch {
 		case !ok:
@@ -37,7 +37,8 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		d.After = n.Incarnation
 		return true, "", nil
 	})
-	if err == nil || !r.answersAs(ctx, id, d.Before) { // otherwise the pause releases the claim
+	// If the old incarnation still answers, keep its claim, so that the pause undrains it.
+	if err == nil || !r.answersAs(ctx, id, d.Before) {
 		r.stopRenewing(id)
 		for _, c := range r.companionsOf(id) { // A pause cannot undrain the nodes of a machine that is off.
 			c.runner.stopRenewing(c.OtherNode)
@@ -45,7 +46,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 	}
 	if t, ok := errors.AsType[*TroubleError](err); ok {
 		r.mu.Lock()
-		if failed := r.mu.failed[id]; failed != nil {
+		if failed := r.mu.commandErrors[id]; failed != nil {
 			t.Why += "; its command had failed: " + failed.Error()
 		}
 		r.mu.Unlock()
@@ -99,8 +100,8 @@ func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
 	return n, nil
 }
 
-// answering is sameIncarnation that also requires an answer from the node.
-func answering(v *View, id string, d nodeData) (*Node, error) {
+// answeringNode is like sameIncarnation, but also fails if the node did not answer.
+func answeringNode(v *View, id string, d nodeData) (*Node, error) {
 	n, err := sameIncarnation(v, id, d)
 	if err == nil && n.Silent != "" {
 		err = &unobservedError{n.Silent}
@@ -118,12 +119,12 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	if err := r.undrainRestarted(ctx, id); err != nil {
 		return err
 	}
-	if err := forEach(r.companionsOf(id), func(c *companion) error { return c.awaitRecovery(ctx) }); err != nil {
+	if err := forEachCompanion(r.companionsOf(id), func(c *companion) error { return c.awaitRecovery(ctx) }); err != nil {
 		return err
 	}
-	runs := &rejoin{id: id, d: &d, checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) }}
+	rejoining := &rejoin{id: id, data: &d, checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) }}
 	if r.resumedOn(id) {
-		runs.others = maxFlaps
+		rejoining.restartsTolerated = maxFlaps
 	}
 	for _, s := range []struct {
 		state State
@@ -131,11 +132,11 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 		is    func(v *View, n *Node) (bool, string)
 		hint  string
 	}{
-		{StateJoined, "to have its lease and answer", runs.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
+		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
 		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`"},
 	} {
-		err := r.await(ctx, wait{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
-			return runs.check(v, s.is)
+		err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
+			return rejoining.check(v, s.is)
 		})
 		if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" {
 			t.Hint = s.hint
@@ -166,10 +167,11 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 
 // rejoin follows a restarted node until it has caught up.
 type rejoin struct {
-	id           string
-	d            *nodeData
-	others       int // further incarnations that are tolerated
-	checkRelease func(n *Node) error
+	id   string
+	data *nodeData
+	// restartsTolerated is the number of further restarts that do not count as a failure.
+	restartsTolerated int
+	checkRelease      func(n *Node) error
 }
 
 // resumedOn reports whether the roll was resumed after this node's stop. The operator may then
@@ -182,15 +184,16 @@ func (r *Runner) resumedOn(id string) bool {
 
 // check evaluates a condition on the node, and then checks its binary and version.
 func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done bool, how string, _ error) {
-	if n, ok := v.Node(x.id); ok && x.others > 0 && n.Incarnation != "" && n.Incarnation != x.d.Before && n.Incarnation != x.d.After {
-		x.d.After = n.Incarnation
-		x.others--
+	if n, ok := v.Node(x.id); ok && x.restartsTolerated > 0 && n.Incarnation != "" && n.Incarnation != x.data.Before && n.Incarnation != x.data.After {
+		x.data.After = n.Incarnation
+		x.restartsTolerated--
 	}
-	n, err := answering(v, x.id, *x.d)
+	n, err := answeringNode(v, x.id, *x.data)
 	if err != nil {
 		return false, "", err
 	}
-	done, how = is(v, n) // also after a resume
+	// The release is checked here so that a resumed roll checks it too.
+	done, how = is(v, n)
 	if done {
 		err = x.checkRelease(n)
 	}
@@ -200,7 +203,7 @@ func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done 
 // joined requires a lease and an answer. After a resume, a draining node does not count: the
 // operator may be restarting it.
 func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
-	if n.Draining && x.others > 0 {
+	if n.Draining && x.restartsTolerated > 0 {
 		return false, "it drains"
 	}
 	return n.Live(), n.why()
@@ -221,11 +224,10 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 	return len(behind) == 0, "not level in " + names(behind)
 }
 
-// awaitOwners waits until a node owns the tables whose place it is. Tables that do not return
-// are no error.
+// awaitOwners waits until a node owns the tables for which it is the preferred owner. If no table returns for the time ownersStall, the roll goes on without an error.
 func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	away, least, since := 0, -1, time.Now()
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
 		if _, err := sameIncarnation(v, id, d); err != nil {
 			return false, "", err
 		}
@@ -256,8 +258,8 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 	began, ready, lost := time.Now(), true, 0
 	// Poll slowly: each view queries every node, and most of a roll is spent here.
-	calm := min(r.Plan.Options.Settle/10, settleInterval)
-	err := r.await(ctx, wait{what: fmt.Sprintf("node %s to stay ready", id), node: id, interval: calm}, func(v *View) (bool, string, error) {
+	interval := min(r.Plan.Options.Settle/10, settleInterval)
+	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to stay ready", id), node: id, interval: interval}, func(v *View) (bool, string, error) {
 		n, err := sameIncarnation(v, id, d)
 		if err != nil {
 			return false, "", err

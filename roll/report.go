@@ -40,16 +40,18 @@ type Report struct {
 	P99Before float64             `json:"p99_before_ms"`
 	P99During float64             `json:"p99_during_ms"`
 	Nodes     []NodeReport        `json:"nodes"`
-	Kind      string              `json:"kind,omitempty"`   // of the cluster; "": tidal
-	Canary    *CanaryReport       `json:"canary,omitempty"` // its failures count as refused
-	Epoch     uint64              `json:"epoch,omitempty"`  // of the run that wrote the report, which includes earlier runs
+	Kind      string              `json:"kind,omitempty"` // KindGeneric, or empty for a tidal cluster
+	// Canary holds the canary's results, if there was one. Its failures are included in Refused.
+	Canary *CanaryReport `json:"canary,omitempty"`
+	// Epoch is the epoch of the run that wrote the report. The figures include all earlier runs.
+	Epoch uint64 `json:"epoch,omitempty"`
 	// Unknown is set if clients were not measured, so that Refused means nothing.
 	Unknown string `json:"unknown,omitempty"`
 	// Caveats say what the counts cannot show, for example because no client sent a request.
 	Caveats []string `json:"caveats,omitempty"`
-	// Failed is set if a problem has paused the roll, and not a request or Options.PauseAfter.
+	// Failed is set if a problem has paused the roll. It is not set for a pause that the operator asked for, directly or with Options.PauseAfter.
 	Failed bool `json:"failed,omitempty"`
-	// FailedNode is the node that has caused that problem after its restart, or "".
+	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
 	// GoesBack is set for a finished rollback, and for a roll that was ended to make way for one.
 	// The end of any other roll confirms the binaries that run on trial.
@@ -58,7 +60,7 @@ type Report struct {
 	NotRestarted []string `json:"not_restarted,omitempty"`
 }
 
-// noteUnmeasured marks the report of a generic cluster without a canary.
+// noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and had no canary.
 func (r *Report) noteUnmeasured() {
 	if !traitsOf(r.Kind).countsRequests && r.Canary == nil {
 		r.Unknown = "clients were not measured: there was no canary, so requests may have failed"
@@ -67,65 +69,68 @@ func (r *Report) noteUnmeasured() {
 
 // NodeReport is the summary of client requests at one node.
 type NodeReport struct {
-	Node      string              `json:"node"`
-	Requests  uint64              `json:"requests"`
-	Refused   uint64              `json:"refused"`
-	ByReason  map[api.Code]uint64 `json:"refused_by,omitempty"`
-	LongestMS float64             `json:"longest_ms"`        // of a request, or of the time that the port was shut
-	ShutMS    int64               `json:"shut_ms,omitempty"` // time for which the port was closed
-	P99Before float64             `json:"p99_before_ms"`
-	P99During float64             `json:"p99_during_ms"`
-	Unknown   string              `json:"unknown,omitempty"` // gaps in the figures
-	Warning   string              `json:"warning,omitempty"` // the limits of clients that ShutMS has passed
+	Node     string              `json:"node"`
+	Requests uint64              `json:"requests"`
+	Refused  uint64              `json:"refused"`
+	ByReason map[api.Code]uint64 `json:"refused_by,omitempty"`
+	// LongestMS is the duration of the slowest request, or ShutMS if that is longer.
+	LongestMS float64 `json:"longest_ms"`
+	ShutMS    int64   `json:"shut_ms,omitempty"` // time for which the port was closed
+	P99Before float64 `json:"p99_before_ms"`
+	P99During float64 `json:"p99_during_ms"`
+	// Unknown describes the requests that are missing from the figures.
+	Unknown string `json:"unknown,omitempty"`
+	// Warning lists the client timeouts that ShutMS has exceeded.
+	Warning string `json:"warning,omitempty"`
 }
 
-// counter sums the nodes' request counts during a roll.
-type counter struct {
+// requestCounter sums the nodes' request counts during a roll.
+type requestCounter struct {
 	cluster Cluster
 	nodes   []string
 	emit    func(Event)
 
 	mu struct {
 		sync.Mutex
-		by map[string]*readings
+		byNode map[string]*readings
 	}
 }
 
-// neverAnswered describes the gap in the figures of a node without a reading.
+// neverAnswered is the value of NodeReport.Unknown for a node whose counts could never be read.
 const neverAnswered = "everything: it never answered"
 
 // readings holds the readings of one node's counts.
 type readings struct {
-	seen    bool
-	silent  bool              // the last reading failed
-	at      time.Time         // time of the last successful reading, or of the start
-	missed  bool              // the first reading failed
-	last    api.RequestReport // the newest reading
-	before  api.RequestCounts
-	during  api.RequestCounts
-	shut    int64
-	backlog backlog
-	unknown string
+	seen        bool
+	lastFailed  bool              // the last reading failed
+	at          time.Time         // time of the last successful reading, or of the start
+	firstFailed bool              // the first reading failed
+	last        api.RequestReport // the newest reading
+	before      api.RequestCounts
+	during      api.RequestCounts
+	shut        int64
+	backlog     backlog
+	unknown     string
 }
 
 // begin takes the baseline readings.
-func (c *counter) begin(ctx context.Context) {
+func (c *requestCounter) begin(ctx context.Context) {
 	c.mu.Lock()
-	c.mu.by = map[string]*readings{}
+	c.mu.byNode = map[string]*readings{}
 	for _, id := range c.nodes {
-		c.mu.by[id] = &readings{at: time.Now()}
+		c.mu.byNode[id] = &readings{at: time.Now()}
 	}
 	c.mu.Unlock()
 	c.sample(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, x := range c.mu.by {
-		x.missed = !x.seen
+	for _, x := range c.mu.byNode {
+		x.firstFailed = !x.seen
 	}
 }
 
 // run reads the counts until ctx ends.
-func (c *counter) run(ctx context.Context) {
+func (c *requestCounter) run(ctx context.Context) {
 	t := time.NewTicker(sampleEvery)
 	defer t.Stop()
 	for {
@@ -139,7 +144,7 @@ func (c *counter) run(ctx context.Context) {
 }
 
 // sample reads the counts of all nodes that answer.
-func (c *counter) sample(ctx context.Context) {
+func (c *requestCounter) sample(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var g errgroup.Group
@@ -156,41 +161,42 @@ func (c *counter) sample(ctx context.Context) {
 }
 
 // sampleNode reads the counts of a node, and returns the time for which its port was shut since the last reading.
-func (c *counter) sampleNode(ctx context.Context, id string) time.Duration {
+func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duration {
 	asked := time.Now()
 	now, err := c.cluster.Requests(ctx, id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x := c.mu.by[id]
+	x := c.mu.byNode[id]
 	if err != nil {
-		x.silent = true
+		x.lastFailed = true
 		return 0
 	}
 	return x.read(asked, &now)
 }
 
-// read is take for a reading that was requested at the given time. It records a gap before it.
+// read adds a reading that was requested at the given time, and returns how long the port was shut since the previous one. If the node has not answered before, it notes that its earlier requests are missing.
 func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
-	if x.missed && !x.seen {
+	if x.firstFailed && !x.seen {
 		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))
 	}
-	shut := x.take(now)
+	shut := x.addReading(now)
 	x.backlog.read(answeredAt{time.Now(), x.during.Answered}, shut)
-	x.silent, x.at = false, asked
+	x.lastFailed, x.at = false, asked
 	return shut
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// take adds a reading, and returns the time for which the port was shut since the last one.
-func (x *readings) take(now *api.RequestReport) (shut time.Duration) {
+// addReading adds a reading, and returns the time for which the port was shut since the last one.
+func (x *readings) addReading(now *api.RequestReport) (shut time.Duration) {
 	if now.Incarnation == x.last.Incarnation && now.Total.Answered < x.last.Total.Answered {
 		return 0 // a stale reading
 	}
 	switch {
 	case !x.seen:
 		x.seen = true
-		if !x.missed { // otherwise the last minute overlaps the roll
+		// The node's last minute is the baseline, unless the reading is so late that this minute overlaps the roll.
+		if !x.firstFailed {
 			x.before = now.Recent
 		}
 	case now.Incarnation == x.last.Incarnation:
@@ -218,7 +224,7 @@ func (x *readings) gaps() string {
 	switch {
 	case !x.seen:
 		return neverAnswered
-	case x.silent:
+	case x.lastFailed:
 		return joinGaps(x.unknown, fmt.Sprintf("requests of %s since %s: it does not answer", x.last.Incarnation, stamp(x.at)))
 	}
 	return x.unknown
@@ -238,11 +244,11 @@ func joinGaps(was, more string) string {
 	return journalText(was+"; "+more, maxUnknown)
 }
 
-func (c *counter) refused() uint64 {
+func (c *requestCounter) refused() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var n uint64
-	for _, x := range c.mu.by {
+	for _, x := range c.mu.byNode {
 		n += x.during.RefusedSum()
 	}
 	return n
@@ -251,13 +257,13 @@ func (c *counter) refused() uint64 {
 func millis(micros int64) float64 { return float64(micros/10) / 100 }
 
 // report returns the counts so far.
-func (c *counter) report(roll uint64, p *Plan) *Report {
+func (c *requestCounter) report(roll uint64, p *Plan) *Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := &Report{Event: "report", Roll: roll, Nodes: []NodeReport{}}
 	var before, during api.RequestCounts
 	for _, id := range slices.Sorted(slices.Values(p.Expected())) {
-		x := c.mu.by[id]
+		x := c.mu.byNode[id]
 		seen := x.backlog.waits()
 		seen.Add(&x.during)
 		n := NodeReport{

@@ -37,7 +37,7 @@ func TestCountsAddUpOverIncarnations(t *testing.T) {
 			Before: &api.RequestsBefore{Incarnation: run(3), Total: counts(100, 0), ShutMillis: 90},
 		}, 13, 1, "the last requests of a.2.00000001"},
 	} {
-		x.take(&s.now)
+		x.addReading(&s.now)
 		if x.during.Answered != s.answered || x.during.RefusedSum() != s.refused || !strings.HasPrefix(x.unknown, s.unknown) {
 			t.Errorf("%s: %d answered, %d refused, unknown %q; want %d, %d, %q", s.what, x.during.Answered, x.during.RefusedSum(), x.unknown, s.answered, s.refused, s.unknown)
 		}

@@ -22,9 +22,9 @@ import (
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
 type State string
 
-// The states.
+// These are the states, in the order in which a node passes through them.
 const (
-	StateCheck      State = "check"       // the gate checks the cluster
+	StateCheck      State = "check"       // the safety checks run
 	StateClaim      State = "claim"       // its drain is claimed
 	StateDrain      State = "drain"       // the node hands over its tables
 	StateHandedOver State = "handed-over" // it owns nothing
@@ -89,26 +89,35 @@ type Driver interface {
 
 // Times and limits of a run.
 const (
-	pollInterval   = 150 * time.Millisecond // between two views
-	settleInterval = time.Second            // the maximum while a node settles
-	renewInterval  = 2 * time.Second        // for the lock and the claims
-	statusInterval = 5 * time.Second        // for the events of a wait
-	ownersStall    = 2 * time.Second        // the wait for tables to return ends after this time without progress
-	maxAttempts    = 3                      // to drain and stop a node
-	maxCheckAge    = 5 * time.Second        // older checks are repeated before a stop
-	maxFlaps       = 3                      // losses of readiness while a node settles
+	pollInterval   = 150 * time.Millisecond // the pause between two views
+	settleInterval = time.Second            // the longest such pause while a node settles
+	renewInterval  = 2 * time.Second        // how often the lock and the claims are renewed
+	statusInterval = 5 * time.Second        // how often a wait reports its status
+	// ownersStall ends the wait for a node's tables to return, if none has returned for this long.
+	ownersStall = 2 * time.Second
+	// maxAttempts limits the attempts to drain and stop a node.
+	maxAttempts = 3
+	// maxCheckAge is the age above which the checks are repeated before a node is stopped.
+	maxCheckAge = 5 * time.Second
+	// maxFlaps is how often a node may lose its readiness while it settles.
+	maxFlaps = 3
 )
 
-// Runner executes a roll.
+// Runner executes a roll. It takes each node of the plan through the states from StateCheck to StateDone: it waits until the checks allow the node to stop, drains it, has the Driver restart it, and waits until it has caught up and stays ready.
+//
+// The runner records each step in the Journal before it takes the step, so another process can resume the roll. For example, if the operator's machine dies after StateStop was recorded, the next runner looks at the node's incarnation to learn whether the restart has happened. Each takeover raises the roll's epoch. The journal refuses writes with an older epoch, so the previous runner ends with ErrTaken. On any other problem the runner pauses the roll, and begins no further node.
+//
+// Set the exported fields, and call Run once. Nodes that stop together are rolled in separate goroutines, so the Driver and all callbacks except Say may be called concurrently.
 type Runner struct {
 	Cluster Cluster
 	Journal Journal
 	Driver  Driver
 	Plan    *Plan
-	Roll    api.Roll      // started or taken over: its epoch belongs to this runner
-	By      string        // the operator
-	Look    time.Duration // polling interval; 0: the default
-	Say     func(Event)   // receives the events; calls are serialized
+	// Roll is the roll that the caller has started or taken over. Its epoch belongs to this runner.
+	Roll api.Roll
+	By   string        // the operator
+	Look time.Duration // the polling interval, or 0 for the default
+	Say  func(Event)   // receives the events; calls are serialized
 	// Before and After are called before a node is claimed and after it is done.
 	Before, After func(ctx context.Context, node string) error
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
@@ -117,44 +126,47 @@ type Runner struct {
 	Programs func(ctx context.Context, node string) (api.Programs, error)
 	// Stop is closed to request a pause at the next safe point.
 	Stop <-chan struct{}
-	// Unheard returns an error once the output of Say is lost, which pauses the roll. It may be nil.
+	// Unheard returns an error once the output of Say no longer reaches the operator, for example because the terminal was closed. The roll then pauses. Unheard may be nil.
 	Unheard func() error
 	// Canary counts failures for a cluster that counts no requests. It may be nil.
 	Canary *Canary
-	// Safe asks the system whether nodes may stop now. It may be nil.
+	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now. It may be nil.
 	Safe func(ctx context.Context, nodes []Node) Check
 	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
 	// is silent after its drain.
 	DrainStops bool
 	// RunForNode runs the command of Options.If. If it is nil, the placeholders are those of Exec.
 	RunForNode func(ctx context.Context, node, command string, limit time.Duration) error
-	// AroundReboot takes a node's last step before its machine reboots, and calls reboot. It may be nil.
+	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by stopping its process, and then calls reboot. It may be nil.
 	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
 	// Neighbours has a runner for each cluster of Plan.SharedHosts, with a roll that is started or
 	// taken over. Run runs them too. Such a plan must stop one node at a time.
 	Neighbours map[string]*Runner
-	// Change is set for a roll that restarts only the nodes that cannot take it while they run.
+	// Change is applied to each node, if it is set. The roll then restarts only the nodes that cannot apply it while they run.
 	Change Change
 
 	main     *Runner // The runner that has this one among its Neighbours, or nil.
-	counter  counter
-	earlier  earlier
+	counter  requestCounter
+	earlier  earlierRuns
 	emitting sync.Mutex // held while Say is called
-	renewing sync.Mutex // held during renewals, so that none follows the undrain of its node
+	// renewing is held while claims are renewed, so that stopRenewing can wait for a renewal in flight. A late renewal would drain a node again after it was undrained.
+	renewing sync.Mutex
 	mu       struct {
 		sync.Mutex
-		held      map[string]bool // nodes whose claims are to be renewed
-		ask       string
-		announced string // the last ask that was announced
-		why       string // cause of ask; "": an operator's request
-		entries   map[string]entry
-		last      time.Time        // start of the last view that passed the gate
-		failed    map[string]error // driver's commands that failed, by node
+		heldClaims  map[string]bool // nodes whose claims are to be renewed
+		stopRequest string          // a request to pause or abort, or empty
+		announced   string          // the last request that was announced in an event
+		stopReason  string          // empty if an operator has made the request
+		entries     map[string]journalEntry
+		// lastPassedView is the time of the newest view that passed the checks.
+		lastPassedView time.Time
+		// commandErrors holds the error of each node whose restart command has failed.
+		commandErrors map[string]error
 	}
 }
 
-// entry is the journal's record of a node.
-type entry struct {
+// journalEntry is the journal's record of a node.
+type journalEntry struct {
 	state State
 	note  string
 	data  nodeData
@@ -164,20 +176,20 @@ type entry struct {
 type nodeData struct {
 	Before string `json:"before"`          // incarnation before the restart
 	After  string `json:"after,omitempty"` // incarnation after the restart
-	// Trial asks the node to run the new binary on trial. The node reads it when it gets its order.
+	// Trial asks the node to run the new binary on trial. The node reads it from the journal when it is told to restart.
 	Trial trial.Terms `json:"trial,omitzero"`
-	// LeftRunning is set if the condition has spared the node its restart.
+	// LeftRunning is set if the node needed no restart, for example because the roll's condition did not hold.
 	LeftRunning bool `json:"left_running,omitempty"`
 }
 
 // TroubleError is the reason that a roll paused.
 type TroubleError struct {
-	Node string // "": no particular node
+	Node string // empty if no particular node is the cause
 	Why  string
 	Hint string // advice for the operator
 
 	requested bool // the operator wanted this pause
-	byCrash   bool // a crash of the node explains it
+	byCrash   bool // a crash of the node could explain the problem
 }
 
 // Error implements error.
@@ -222,9 +234,9 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 
 // run does some work while it holds the roll's lock, and records the result in the journal.
 func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
-	r.mu.held, r.mu.entries, r.mu.failed = map[string]bool{}, map[string]entry{}, map[string]error{}
+	r.mu.heldClaims, r.mu.entries, r.mu.commandErrors = map[string]bool{}, map[string]journalEntry{}, map[string]error{}
 	for _, n := range r.Roll.Nodes {
-		e := entry{state: State(n.State), note: n.Note}
+		e := journalEntry{state: State(n.State), note: n.Note}
 		if len(n.Data) > 0 {
 			if err := json.Unmarshal(n.Data, &e.data); err != nil {
 				return nil, fmt.Errorf("read the journal of node %s: %w", n.Node, err)
@@ -233,7 +245,7 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 		r.mu.entries[n.Node] = e
 		// A run that was killed has left its drain behind, and a pause or an abort must end that too.
 		if !e.state.stopped() && !r.Plan.traits().claimsExpire && r.drainedEarlier(n.Node) {
-			r.hold(n.Node, true)
+			r.setClaimHeld(n.Node, true)
 		}
 	}
 	r.earlier = earlierOf(&r.Roll)
@@ -303,7 +315,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		return report, errors.Join(err, fmt.Errorf("write the report: %w", encodeErr))
 	}
 	end.Data, end.Why = data, journalText(end.Why, api.MaxRollText)
-	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); notHeld(endErr) {
+	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); isLockLost(endErr) {
 		err = ErrTaken // the new operator deals with the original error
 	} else if endErr != nil {
 		untold := &UntoldError{Err: endErr, Hint: untoldHint(end.Status)}
@@ -327,13 +339,13 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	}
 	mayWantBack := r.main == nil && r.Change == nil && len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
 	if mayWantBack || r.Plan.Options.goesBack() {
-		trouble.Hint += ". " + r.Plan.Options.wayBack()
+		trouble.Hint += ". " + r.Plan.Options.rollbackHint()
 	}
 }
 
-// notHeld reports whether a journal error means that this runner has lost the roll: its epoch
+// isLockLost reports whether a journal error means that this runner has lost the roll: its epoch
 // is stale, or the roll has ended or left the history.
-func notHeld(err error) bool {
+func isLockLost(err error) bool {
 	return slices.Contains([]api.Code{api.CodeStaleEpoch, api.CodeConflict, api.CodeRollNotFound}, api.CodeOf(err))
 }
 
@@ -355,7 +367,7 @@ func (r *Runner) rollAll(ctx context.Context) error {
 	if err := r.rollBatches(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
-	// The metadata leader goes last, so a new release may not have led before now.
+	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now have begun to lead the metadata.
 	if err := r.watchFinished(ctx, r.Plan.Options.trialAfterSettling()); err != nil {
 		return r.giveUp(ctx, err)
 	}
@@ -368,32 +380,32 @@ func (r *Runner) rollAll(ctx context.Context) error {
 func (r *Runner) rollBatches(ctx context.Context) error {
 	options := &r.Plan.Options
 	done := 0
-	proven := options.Trial == 0 || len(r.stoppedNodes()) > 1
+	trialPassed := options.Trial == 0 || len(r.stoppedNodes()) > 1
 	for rest := r.remaining(); len(rest) > 0; rest = r.remaining() {
 		if err := r.checkStop(ctx); err != nil {
 			return err
 		}
-		most := max(options.MaxUnavailable, 1)
+		batchLimit := max(options.MaxUnavailable, 1)
 		if options.PauseAfter > 0 {
-			most = min(most, options.PauseAfter-done)
+			batchLimit = min(batchLimit, options.PauseAfter-done)
 		}
-		if most <= 0 {
+		if batchLimit <= 0 {
 			return &TroubleError{
 				Why:       fmt.Sprintf("--pause-after: %s done, %d left", quantity(done, "node"), len(rest)),
 				Hint:      "continue with `tidal roll resume`",
 				requested: true,
 			}
 		}
-		if !proven && len(r.finished()) > 0 {
+		if !trialPassed && len(r.finished()) > 0 {
 			if err := r.watchFinished(ctx, options.trialAfterSettling()); err != nil {
 				return err
 			}
-			proven = true
+			trialPassed = true
 		}
-		if !proven {
-			most = 1
+		if !trialPassed {
+			batchLimit = 1
 		}
-		batch, err := r.nextBatch(ctx, rest, most)
+		batch, err := r.nextBatch(ctx, rest, batchLimit)
 		if err != nil {
 			return err
 		}
@@ -412,7 +424,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 // reportLateRequest reports a stop request that arrived during the last node.
 func (r *Runner) reportLateRequest() {
 	r.mu.Lock()
-	ask := r.mu.ask
+	ask := r.mu.stopRequest
 	r.mu.Unlock()
 	if ask != "" {
 		r.emit(Event{Event: "note", Note: "asked to " + ask + " when no node was left to roll: all are done"})
@@ -424,12 +436,12 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
-	kept := "" // the last failure to release a claim
-	for _, id := range r.holding() {
-		r.hold(id, false)
-		if undone := r.undrainUnstopped(ctx, id); undone != nil {
-			note := fmt.Sprintf(r.Plan.traits().undrainFailed, undone)
-			kept = "node " + id + ": " + note
+	undrainFailure := "" // the last failure to release a claim
+	for _, id := range r.claimedNodes() {
+		r.setClaimHeld(id, false)
+		if undrainErr := r.undrainUnstopped(ctx, id); undrainErr != nil {
+			note := fmt.Sprintf(r.Plan.traits().undrainFailed, undrainErr)
+			undrainFailure = "node " + id + ": " + note
 			r.emit(Event{Event: "note", Node: id, Note: note})
 		}
 	}
@@ -439,13 +451,13 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case r.mu.ask == api.RollAskAbort && kept != "" && !r.Plan.traits().claimsExpire:
-		return &TroubleError{Why: "asked to abort, but a node is still drained: " + kept, Hint: "fix the undrain command, then run `tidal roll abort` again"}
-	case r.mu.ask == api.RollAskAbort:
+	case r.mu.stopRequest == api.RollAskAbort && undrainFailure != "" && !r.Plan.traits().claimsExpire:
+		return &TroubleError{Why: "asked to abort, but a node is still drained: " + undrainFailure, Hint: "fix the undrain command, then run `tidal roll abort` again"}
+	case r.mu.stopRequest == api.RollAskAbort:
 		return ErrAborted
 	}
 	return &TroubleError{
-		Why:       cmp.Or(r.mu.why, "asked to pause"),
+		Why:       cmp.Or(r.mu.stopReason, "asked to pause"),
 		Hint:      "continue with `tidal roll resume`, or end the roll with `tidal roll abort`",
 		requested: true,
 	}
@@ -470,7 +482,7 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 		return begun, nil
 	}
 	var batch []string
-	err := r.await(ctx, wait{what: "a view of the cluster", interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: "a view of the cluster", interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
 		batch = r.batch(v, rest, most)
 		return true, "", nil
 	})
@@ -499,12 +511,12 @@ func (r *Runner) inProgress(rest []string) []string {
 	return drained
 }
 
-// question returns the gate's input with the current state of the run.
+// question returns the input of Checks for stopping some nodes, with the run's current count of refusals.
 func (r *Runner) question(nodes []string) Question {
 	q := r.Plan.question(nodes)
 	q.Expected, q.Refused = r.Plan.Expected(), r.refused()
 	r.mu.Lock()
-	q.After = r.mu.last
+	q.After = r.mu.lastPassedView
 	r.mu.Unlock()
 	return q
 }
@@ -523,14 +535,14 @@ func (r *Runner) emit(e Event) {
 	r.Say(e)
 }
 
-// recordAttempts is the number of attempts to record a state within the plan's stall time, or a minute if that is shorter.
+// recordAttempts limits the attempts to record a state. Together they may take the plan's stall time, but at most a minute.
 const recordAttempts = 4
 
 // record records a node's state in the journal, and then emits an event. A step is taken only
 // after this succeeds.
 func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, text string) error {
-	e := entry{state: s, note: text, data: d}
-	c, err := r.change(node, e, "")
+	e := journalEntry{state: s, note: text, data: d}
+	c, err := r.journalChange(node, e, "")
 	if err != nil {
 		return err
 	}
@@ -540,7 +552,7 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 		}
 	}
 	switch {
-	case notHeld(err):
+	case isLockLost(err):
 		return ErrTaken
 	case err != nil:
 		return &TroubleError{Node: node, Why: fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err), byCrash: true}
@@ -569,7 +581,7 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 		now, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
 		cancel()
 		switch {
-		case notHeld(err):
+		case isLockLost(err):
 			taken(ErrTaken)
 			return
 		case err == nil && now.Ask != "":
@@ -584,7 +596,7 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 	}
 }
 
-// journalText returns a program's output as valid UTF-8 of at most so many bytes.
+// journalText makes a text fit for the journal: it replaces invalid UTF-8, and clips the text to the given number of bytes.
 func journalText(text string, most int) string {
 	return clip.To(strings.ToValidUTF8(text, "\ufffd"), most)
 }

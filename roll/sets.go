@@ -2,7 +2,7 @@ package roll
 
 import "slices"
 
-// nextSet returns the first node of order, and up to most-1 further nodes that may be down with it.
+// nextSet chooses the nodes that stop together next. It takes the first node of order, and adds further nodes that the checks allow to be down with it, until the set has the size most.
 func nextSet(v *View, order []string, most int, question func(nodes []string) Question) []string {
 	set := order[:1:1]
 	for _, id := range order[1:] {
@@ -54,7 +54,7 @@ func (p *Plan) StopsWith(id string) []string {
 	return out
 }
 
-// batch returns the first node in rolling order, with those of its planned set that may be down now.
+// batch returns the nodes to stop next. These are the first node in rolling order, and those nodes of its set in the plan that the checks currently allow to be down with it.
 func (r *Runner) batch(v *View, rest []string, most int) []string {
 	order := Order(v, rest)
 	first, planned := order[0], r.Plan.StopsWith(order[0])

@@ -45,7 +45,7 @@ func (e *retryError) Error() string { return e.why + ": it is checked again" }
 
 // stopNode drains a node and initiates its restart. It starts over after a *retryError, such as an
 // expired claim.
-func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry, error) {
+func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (journalEntry, error) {
 	var retry *retryError
 	for range maxAttempts {
 		e, err := r.tryStop(ctx, id, batch)
@@ -56,25 +56,25 @@ func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry
 		}
 		r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
 	}
-	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why), byCrash: true}
+	return journalEntry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why), byCrash: true}
 }
 
 // tryStop makes one attempt to check, drain and restart a node. The nodes that other clusters have
 // on its machine take each step with it.
-func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry, error) {
-	e := entry{}
-	at, err := r.checkNode(ctx, id, batch)
+func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journalEntry, error) {
+	e := journalEntry{}
+	node, err := r.checkNode(ctx, id, batch)
 	if err != nil {
 		return e, err
 	}
-	if r.isBackAlready(ctx, &at) {
+	if r.isBackAlready(ctx, &node) {
 		r.stopRenewing(id)
-		e.data.After = at.Incarnation
+		e.data.After = node.Incarnation
 		r.emit(Event{Event: "note", Node: id, Note: "it runs the old binary already, and needs no restart"})
-		return e, r.record(ctx, id, StateStarted, e.data, "it is "+at.Incarnation)
+		return e, r.record(ctx, id, StateStarted, e.data, "it is "+node.Incarnation)
 	}
-	stop := &pendingStop{node: at, batch: batch, companions: r.companionsOf(id)}
-	if err = forEach(stop.companions, func(c *companion) error { return c.check(ctx) }); err != nil {
+	stop := &pendingStop{node: node, batch: batch, companions: r.companionsOf(id)}
+	if err = forEachCompanion(stop.companions, func(c *companion) error { return c.check(ctx) }); err != nil {
 		return e, err
 	}
 	needed, err := r.prepareIfNeeded(ctx, stop)
@@ -84,11 +84,11 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 	if !needed {
 		return r.leaveRunning(ctx, stop.node, stop.companions)
 	}
-	if err = forEach(stop.companions, func(c *companion) error { return c.recordStop(ctx) }); err != nil {
+	if err = forEachCompanion(stop.companions, func(c *companion) error { return c.recordStop(ctx) }); err != nil {
 		return e, err
 	}
 	e.state = StateStop
-	e.data = nodeData{Before: at.Incarnation, Trial: r.trialTerms()}
+	e.data = nodeData{Before: node.Incarnation, Trial: r.trialTerms()}
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
 		return e, err
 	}
@@ -97,8 +97,8 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 
 // pendingStop is a node between its first checks and its restart.
 type pendingStop struct {
-	node       Node      // As it was when it last passed the checks.
-	passed     time.Time // When that was.
+	node       Node      // the node as it was when it last passed the checks
+	passed     time.Time // the time of those checks
 	batch      []string
 	companions []*companion
 }
@@ -115,8 +115,7 @@ func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (Node
 	return at, err
 }
 
-// prepareIfNeeded prepares a stop, and reports whether the condition asks for it. The condition
-// comes first, unless there is a patch: only the patch shows whether a reboot is needed.
+// prepareIfNeeded reports whether the roll's condition asks for a restart of the node, and if so prepares the stop. A roll that patches machines prepares first and runs the condition afterwards, because only the patch shows whether a reboot is needed.
 func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, error) {
 	if r.patches() {
 		return r.patchAndDecide(ctx, stop)
@@ -127,8 +126,7 @@ func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, 
 	return true, r.prepare(ctx, stop)
 }
 
-// patchAndDecide patches a machine, and reports whether it needs a reboot. The condition takes
-// seconds over ssh, in which a node may fail or the operator may pause, so the checks follow it too.
+// patchAndDecide patches a machine, and reports whether it needs a reboot. Running the condition over ssh takes seconds, in which a node may fail or the operator may ask for a pause. The checks are therefore repeated afterwards.
 func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, error) {
 	if err := r.prepare(ctx, stop); err != nil {
 		return false, err
@@ -149,7 +147,7 @@ func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 	if err := r.takeOutOfService(ctx, before); err != nil {
 		return err
 	}
-	if err := forEach(stop.companions, func(c *companion) error { return c.runner.takeOutOfService(ctx, c.node) }); err != nil {
+	if err := forEachCompanion(stop.companions, func(c *companion) error { return c.runner.takeOutOfService(ctx, c.node) }); err != nil {
 		return err
 	}
 	if err := r.patch(ctx, before); err != nil {
@@ -162,7 +160,7 @@ func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 	return err
 }
 
-// takeOutOfService runs the hook before a node, and drains the node if it answers.
+// takeOutOfService runs the hook Before for a node, and drains the node if it answers.
 func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
 	if r.Before != nil {
 		if err := r.Before(ctx, n.ID); err != nil {
@@ -178,7 +176,7 @@ func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
 // recheckMachine repeats the checks of a node and its companions. The node comes last, because its
 // checks include the quorums of all clusters.
 func (r *Runner) recheckMachine(ctx context.Context, stop *pendingStop) error {
-	if err := forEach(stop.companions, func(c *companion) error { return c.recheck(ctx) }); err != nil {
+	if err := forEachCompanion(stop.companions, func(c *companion) error { return c.recheck(ctx) }); err != nil {
 		return err
 	}
 	at, err := r.recheck(ctx, stop.node, stop.batch)
@@ -193,7 +191,7 @@ func (r *Runner) recheckMachine(ctx context.Context, stop *pendingStop) error {
 // restart calls the driver, and retries failures that certainly had no effect. It repeats
 // checks that have become stale while the journal, the terminal or the node was blocking.
 func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) error {
-	at := stop.node
+	node := stop.node
 	began := time.Now()
 	for {
 		if time.Since(stop.passed) > maxCheckAge {
@@ -201,9 +199,9 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 				return err
 			}
 		}
-		err := r.callDriver(ctx, at, stop.companions)
+		err := r.callDriver(ctx, node, stop.companions)
 		if failed, ok := errors.AsType[*CommandError](err); ok {
-			return r.commandFailed(at, failed)
+			return r.commandFailed(node, failed)
 		}
 		switch code := api.CodeOf(err); {
 		case err == nil, code == api.CodeOutcomeUnknown:
@@ -213,12 +211,12 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 		case code == api.CodeClaimed:
 			return &retryError{"its claim had expired"}
 		case code == api.CodeCheckFailed, code == api.CodeNotFound: // the node certainly did not restart
-			if lost := r.record(ctx, at.ID, StateCheck, d, "it was not restarted"); lost != nil {
-				return lost
+			if recordErr := r.record(ctx, node.ID, StateCheck, d, "it was not restarted"); recordErr != nil {
+				return recordErr
 			}
-			return notRestarted(at.ID, err)
+			return notRestarted(node.ID, err)
 		case code != api.CodeNotReady || time.Since(began) > r.Plan.Options.Stall:
-			return notRestarted(at.ID, err)
+			return notRestarted(node.ID, err)
 		}
 		if !sleep.For(ctx, 500*time.Millisecond) {
 			return context.Cause(ctx)
@@ -226,20 +224,20 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 	}
 }
 
-// callDriver renews the roll's lock before the restart, since not every driver is fenced by the epoch.
+// callDriver renews the roll's lock, and then has the driver restart the node. The renewal proves that no other operator has taken the roll over, which not every driver would notice.
 func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
 	switch {
-	case notHeld(err):
+	case isLockLost(err):
 		return ErrTaken
 	case err != nil:
 		return NothingDone(err)
 	}
 	restartMachine := func() error { return r.Driver.Restart(ctx, at, r.identity()) }
 	for _, c := range companions {
-		restartMachine = c.around(ctx, restartMachine)
+		restartMachine = c.wrapReboot(ctx, restartMachine)
 	}
 	return r.aroundReboot(ctx, at, restartMachine)
 }
@@ -265,7 +263,7 @@ func (r *Runner) commandFailed(at Node, failed *CommandError) error {
 	r.emit(Event{Event: "note", Node: at.ID, Note: "its command failed; checking whether it restarted anyway: " + failed.Exit()})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.failed[at.ID] = failed
+	r.mu.commandErrors[at.ID] = failed
 	return nil
 }
 
@@ -274,19 +272,18 @@ func notRestarted(id string, err error) error {
 	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err), byCrash: !refused}
 }
 
-// awaitGate waits until the batch passes the gate, and returns the node from that view. It also
-// waits for a node that has stopped answering: the node may be serving, and be unreachable
-// only from this machine.
+// awaitGate waits until the checks allow the batch to stop, and returns the node as it was in that view. If answered is set and the node has stopped answering, it waits for the node too: the node may still be serving, and be unreachable only from this machine.
 func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answered bool) (Node, error) {
-	var at Node
+	var node Node
 	var blocked []Check
-	hidden := false
-	err := r.await(ctx, wait{what: "the checks before node " + id, node: id, interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
+	stoppedAnswering := false
+	err := r.await(ctx, waitOptions{what: "the checks before node " + id, node: id, interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
 		if err := r.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
 		q := r.question(batch)
-		if c := r.Plan.traits().checkRefused(q); c.Level == Block { // the count never falls
+		// The count of refusals never falls, so pause at once instead of waiting.
+		if c := r.Plan.traits().checkRefused(q); c.Level == Block {
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
 		blocked = r.blockedNow(ctx, v, q, id)
@@ -301,30 +298,31 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 			return false, "", err
 		}
 		n, _ := v.Node(id)
-		if r.Plan.Options.goesBack() && !n.Live() { // its supervisor is about to start the old binary
+		// In a rollback, wait for a crashed node: its supervisor is about to start the old binary.
+		if r.Plan.Options.goesBack() && !n.Live() {
 			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.why())}
 		}
-		at, hidden = *n, answered && n.Silent != ""
-		if hidden {
+		node, stoppedAnswering = *n, answered && n.Silent != ""
+		if stoppedAnswering {
 			return false, "", &unobservedError{fmt.Sprintf("node %s has stopped answering: %s", id, n.Silent)}
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if v.At.After(r.mu.last) {
-			r.mu.last = v.At
+		if v.At.After(r.mu.lastPassedView) {
+			r.mu.lastPassedView = v.At
 		}
 		return true, "", nil
 	})
 	if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" && len(blocked) > 0 {
 		t.Why = fmt.Sprintf("check %s blocks node %s: %s", blocked[0].Name, id, blocked[0].Detail)
 		t.Hint = blocked[0].Hint + "; then `tidal roll resume`"
-	} else if ok && hidden && t.Node == id {
+	} else if ok && stoppedAnswering && t.Node == id {
 		t.Hint = "check that the node runs and is reachable from here, then `tidal roll resume`. To restart it in this state, `tidal roll abort` and start a new roll"
 	}
-	return at, err
+	return node, err
 }
 
-// blockedNow returns the checks that block a node. The system is asked only once all others pass.
+// blockedNow returns the checks that forbid stopping a node. It calls Runner.Safe only if the built-in checks pass, and asks the neighbouring clusters last.
 func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string) []Check {
 	blocked := Blocked(Checks(v, q))
 	if n, ok := v.Node(id); ok && len(blocked) == 0 && r.Safe != nil {
@@ -354,14 +352,14 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	switch code := api.CodeOf(err); {
 	case code == api.CodeStaleEpoch:
 		return ErrTaken
-	case err != nil && !notYet(err):
+	case err != nil && !isNotYet(err):
 		return &TroubleError{Node: id, Why: fmt.Sprintf("the drain of node %s cannot be claimed: %v", id, err), byCrash: true}
 	}
-	r.hold(id, true)
+	r.setClaimHeld(id, true)
 	if err = r.record(ctx, id, StateDrain, d, r.Plan.traits().drainNote(owned)); err != nil {
 		return err
 	}
-	err = r.await(ctx, wait{what: fmt.Sprintf("node %s to hand over its work", id), node: id, interruptible: true}, func(v *View) (bool, string, error) {
+	err = r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to hand over its work", id), node: id, interruptible: true}, func(v *View) (bool, string, error) {
 		return r.drainProgress(ctx, id, v)
 	})
 	if err != nil {
@@ -370,10 +368,10 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	if err = r.record(ctx, id, StateHandedOver, d, ""); err != nil {
 		return err
 	}
-	err = r.await(ctx, wait{what: fmt.Sprintf("all nodes to know that node %s owns nothing", id), node: id, interruptible: true}, func(*View) (bool, string, error) {
-		routes, blind := r.Cluster.Routes(ctx, id)
-		if blind != nil {
-			return false, "", &unobservedError{blind.Error()}
+	err = r.await(ctx, waitOptions{what: fmt.Sprintf("all nodes to know that node %s owns nothing", id), node: id, interruptible: true}, func(*View) (bool, string, error) {
+		routes, routesErr := r.Cluster.Routes(ctx, id)
+		if routesErr != nil {
+			return false, "", &unobservedError{routesErr.Error()}
 		}
 		return len(routes) == 0, "requests are still routed there by " + strings.Join(routes, ", "), nil
 	})
@@ -390,16 +388,16 @@ func (r *Runner) drainProgress(ctx context.Context, id string, v *View) (done bo
 	switch {
 	case api.CodeOf(err) == api.CodeStaleEpoch:
 		return false, "", ErrTaken
-	case known && n.Silent != "": // its leadership is unknown too
+	case known && n.Silent != "": // Without an answer, it is also unknown whether the node still leads.
 		return false, "", &unobservedError{n.Silent}
-	case notYet(err):
+	case isNotYet(err):
 		return false, err.Error(), nil
 	case err != nil:
 		return false, "", &unobservedError{"it does not answer: " + err.Error()}
 	}
 	alone := 0 // tables that no other node can own
 	for i := range v.Tables {
-		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.on([]string{id}) {
+		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.hasReplicaOn([]string{id}) {
 			alone++
 		}
 	}

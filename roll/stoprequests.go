@@ -24,10 +24,11 @@ func (r *Runner) checkStop(ctx context.Context) error {
 		}
 	}
 	r.mu.Lock()
-	ask, news := r.mu.ask, r.mu.ask != r.mu.announced
+	ask, isNewRequest := r.mu.stopRequest, r.mu.stopRequest != r.mu.announced
 	r.mu.announced = ask
 	r.mu.Unlock()
-	if news { // announced here, since the renewal loop must not block on the terminal
+	// The request is announced here, and not by the renewal loop that receives it, because that loop must not block on the terminal.
+	if isNewRequest {
 		r.emit(Event{Event: "note", Note: "asked to " + ask + ": a node that was stopped already is finished first"})
 	}
 	if ask != "" {
@@ -44,8 +45,8 @@ func (r *Runner) requestStop(what, why string) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.ask == "" || what == api.RollAskAbort {
-		r.mu.ask = what
-		r.mu.why = why
+	if r.mu.stopRequest == "" || what == api.RollAskAbort {
+		r.mu.stopRequest = what
+		r.mu.stopReason = why
 	}
 }

@@ -22,10 +22,10 @@ const (
 	queryConcurrency = 10
 	nodeTimeout      = 3 * time.Second
 
-	// quorumTimeout is the wait for a confirmed status, after which the cause of the delay is looked up.
+	// quorumTimeout limits the wait for a status that a quorum has confirmed. After it, freshStatus looks for the cause of the delay.
 	quorumTimeout = 6 * time.Second
 
-	// endpointTimeout is the part of that wait after which the metadata leader is asked directly.
+	// endpointTimeout is how long the endpoints get to return a confirmed status, before the metadata leader is also asked directly.
 	endpointTimeout = 1500 * time.Millisecond
 
 	// A follower learns the commit index one heartbeat late, so a lagging replica is polled again.
@@ -33,14 +33,15 @@ const (
 	catchUpInterval = 150 * time.Millisecond
 )
 
-// Tidal is a cluster of tidal nodes, which are restarted in place.
+// Tidal implements Cluster for a cluster of tidal nodes. It is also the Driver that restarts them in place.
 type Tidal struct {
 	Client *client.Client
-	Binary string // SHA-256 of the binary to restart with; "": the installed one
+	// Binary is the SHA-256 of the binary to restart the nodes with. If it is empty, they use their installed binary.
+	Binary string
 
 	mu struct {
 		sync.Mutex
-		addresses map[string]string // of the last view
+		addresses map[string]string // each node's address in the last view
 	}
 }
 
@@ -56,19 +57,19 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	v.At = at
 	c.remember(v)
 	c.addLinks(ctx, v)
-	ends, held := frontiers{}, c.locals(ctx, v, &s)
+	targets, held := catchUpTargets{}, c.queryNodes(ctx, v, &s)
 	for n := range catchUpPolls {
 		if n > 0 && !sleep.For(ctx, catchUpInterval) {
 			break
 		}
-		if n > 0 && len(ends) < len(s.Tables) { // a table has just changed its owner
+		if n > 0 && len(targets) < len(s.Tables) { // a table has just changed its owner
 			if now, again := c.confirmedStatus(ctx); again == nil {
 				s.Tables = now.Tables
 			}
 		}
 		adoptOwners(s.Tables, held)
-		ends.note(s.Tables, held)
-		held = c.locals(ctx, v, &s)
+		targets.addMissing(s.Tables, held)
+		held = c.queryNodes(ctx, v, &s)
 		if ctx.Err() != nil {
 			if n == 0 {
 				return nil, fmt.Errorf("not every node could be asked: %w", ctx.Err())
@@ -77,9 +78,9 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 		}
 		v.Tables = v.Tables[:0]
 		for _, t := range s.Tables {
-			v.Tables = append(v.Tables, tableOf(&t, ends, held))
+			v.Tables = append(v.Tables, tableOf(&t, targets, held))
 		}
-		if !slices.ContainsFunc(v.Tables, func(t Table) bool { return behind(v, &t) }) {
+		if !slices.ContainsFunc(v.Tables, func(t Table) bool { return hasLaggingReplica(v, &t) }) {
 			break
 		}
 	}
@@ -93,8 +94,8 @@ func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 	if err == nil {
 		return s, nil
 	}
-	o, unseen := c.Client.Overview(ctx, api.TableQuery{})
-	if unseen != nil {
+	o, overviewErr := c.Client.Overview(ctx, api.TableQuery{})
+	if overviewErr != nil {
 		return s, err
 	}
 	var causes []string
@@ -167,8 +168,8 @@ func membersOf(s *api.Status) *View {
 	return v
 }
 
-// behind reports whether the table has a lagging replica on a live node.
-func behind(v *View, t *Table) bool {
+// hasLaggingReplica reports whether the table has a lagging replica on a live node.
+func hasLaggingReplica(v *View, t *Table) bool {
 	return slices.ContainsFunc(t.Replicas, func(r Replica) bool {
 		n, ok := v.Node(r.Node)
 		return ok && n.Live() && !r.Level
@@ -196,8 +197,8 @@ func (c *Tidal) address(node string) (string, error) {
 	return a, nil
 }
 
-// locals queries each node that has a lease, updates it in the view, and returns its tables.
-func (c *Tidal) locals(ctx context.Context, v *View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
+// queryNodes asks each node that has a lease for its local status, and updates the node in the view. It returns the tables that each node holds.
+func (c *Tidal) queryNodes(ctx context.Context, v *View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
 	out := make([]map[api.TableID]api.LocalTable, len(v.Nodes))
 	var g errgroup.Group
 	g.SetLimit(queryConcurrency)
@@ -208,7 +209,7 @@ func (c *Tidal) locals(ctx context.Context, v *View, s *api.Status) map[string]m
 		}
 		g.Go(func() error {
 			var err error
-			if out[i], err = c.local(ctx, n, s); err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
+			if out[i], err = c.queryNode(ctx, n, s); err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
 				n.Silent = err.Error()
 			}
 			return nil
@@ -222,7 +223,7 @@ func (c *Tidal) locals(ctx context.Context, v *View, s *api.Status) map[string]m
 	return all
 }
 
-func (c *Tidal) local(ctx context.Context, n *Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
+func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
 	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	l, err := c.Client.LocalStatus(ctx, n.Address)
@@ -246,7 +247,8 @@ func (c *Tidal) local(ctx context.Context, n *Node, s *api.Status) (map[api.Tabl
 		return slices.Contains([]string{"stalled", "disk-full", "meta-behind", "draining", "stopping"}, r.Code)
 	})
 	n.Claim = ""
-	if l.Claim != nil && l.Claim.Roll == 0 { // the lock covers the claims of rolls
+	// A roll's claim is no obstacle, because the roll lock already keeps two rolls apart.
+	if l.Claim != nil && l.Claim.Roll == 0 {
 		n.Claim = l.Claim.By
 	}
 	n.Owned = 0
@@ -268,7 +270,8 @@ func notReady(v *api.MemberView) []string {
 		return nil
 	}
 	var out []string
-	if v.State != api.MemberDraining || len(v.Local.Reasons) == 0 { // the countdown of a claim would pass for progress
+	// Leave out the description of a drain if there are other reasons. It counts down the time left of the claim, which a wait would mistake for progress.
+	if v.State != api.MemberDraining || len(v.Local.Reasons) == 0 {
 		out = append(out, v.Why)
 	}
 	for _, r := range v.Local.Reasons {
@@ -293,11 +296,11 @@ func adoptOwners(tables []api.Table, held map[string]map[api.TableID]api.LocalTa
 	}
 }
 
-// frontiers holds each table's commit index at the first query.
-type frontiers map[api.TableID]uint64
+// catchUpTargets holds the commit index of each table at the first query. A replica has caught up once it has applied that index.
+type catchUpTargets map[api.TableID]uint64
 
-// note records the commit index of each new table whose owner confirms its ownership.
-func (f frontiers) note(tables []api.Table, held map[string]map[api.TableID]api.LocalTable) {
+// addMissing records the commit index of each table that has no target yet, provided that its owner confirms that it owns the table.
+func (f catchUpTargets) addMissing(tables []api.Table, held map[string]map[api.TableID]api.LocalTable) {
 	for _, t := range tables {
 		if l, ok := held[t.Owner][t.ID]; ok && l.Owns {
 			if _, known := f[t.ID]; !known {
@@ -307,42 +310,43 @@ func (f frontiers) note(tables []api.Table, held map[string]map[api.TableID]api.
 	}
 }
 
-// tableOf converts a table for the view. A replica has caught up if it has applied the table's frontier.
-func tableOf(t *api.Table, ends frontiers, held map[string]map[api.TableID]api.LocalTable) Table {
+// tableOf converts a table for the view, and marks the replicas that have caught up.
+func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.TableID]api.LocalTable) Table {
 	out := Table{Name: t.Name, Owner: t.Owner, Place: t.Place}
-	frontier, known := ends[t.ID]
+	target, known := targets[t.ID]
 	for _, r := range t.Replicas {
 		out.Moving = out.Moving || r.Leaving || !r.Voter
 		if !r.Voter {
 			continue
 		}
 		l, ok := held[r.Node][t.ID]
-		present := ok && l.Replica == r.ID // after the loss of its disk, the node holds another replica
-		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && present && l.Applied >= frontier})
+		// A node that has lost its disk holds a replica with another id, which does not count.
+		present := ok && l.Replica == r.ID
+		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && present && l.Applied >= target})
 	}
 	return out
 }
 
-func order(h Hold) api.NodeOrder {
+func nodeOrder(h Hold) api.NodeOrder {
 	return api.NodeOrder{TTL: api.DefaultClaim.String(), Roll: h.Roll, Epoch: h.Epoch, By: h.By}
 }
 
 // Drain implements Cluster.
 func (c *Tidal) Drain(ctx context.Context, node string, h Hold) (int, error) {
-	r, err := c.Client.DrainNode(ctx, node, order(h))
+	r, err := c.Client.DrainNode(ctx, node, nodeOrder(h))
 	return r.Owned, err
 }
 
 // Undrain implements Cluster.
 func (c *Tidal) Undrain(ctx context.Context, node string, h Hold) error {
-	_, err := c.Client.UndrainNode(ctx, node, order(h))
+	_, err := c.Client.UndrainNode(ctx, node, nodeOrder(h))
 	return err
 }
 
 // Restart implements Driver: the node execs its binary and rereads its configuration, with its
 // port open.
 func (c *Tidal) Restart(ctx context.Context, n Node, h Hold) error {
-	o := order(h)
+	o := nodeOrder(h)
 	o.Binary = c.Binary
 	_, err := c.Client.RestartNode(ctx, n.ID, o)
 	if errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrTLS) {
@@ -386,9 +390,9 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 // its first view.
 func (c *Tidal) discover(ctx context.Context) error {
 	c.mu.Lock()
-	met := c.mu.addresses != nil
+	knowsAddresses := c.mu.addresses != nil
 	c.mu.Unlock()
-	if met {
+	if knowsAddresses {
 		return nil
 	}
 	s, err := c.Client.Status(ctx)

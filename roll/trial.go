@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// minTrialPatience is the least time without progress after which a binary on trial is killed.
+	// minTrialPatience is the minimum time that a binary on trial may go without progress before it is killed.
 	minTrialPatience = 10 * time.Second
 	// supervisorTime is the wait for a node's old binary to answer after a failed trial.
 	supervisorTime = 15 * time.Second
@@ -26,8 +26,7 @@ func (r *Runner) runsTrials() bool {
 	return r.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
 }
 
-// trialTerms returns the terms that a node finds in its record of the journal. Its guard gives up
-// after half of the stall time, so that the old binary is back before the roll gives up.
+// trialTerms returns the terms of a trial, which the node reads from its record in the journal. The process that guards the trial gives up after half of the stall time, so that the old binary is back before the roll itself gives up.
 func (r *Runner) trialTerms() trial.Terms {
 	if !r.runsTrials() {
 		return trial.Terms{}
@@ -56,9 +55,9 @@ func (r *Runner) blameTrial(ctx context.Context, err error) error {
 	}
 	deadline := time.Now().Add(supervisorTime)
 	for _, id := range r.stoppedNodes() {
-		binaries, silent := r.programs(ctx, id)
-		for silent != nil && time.Now().Before(deadline) && sleep.For(ctx, pollInterval) {
-			binaries, silent = r.programs(ctx, id)
+		binaries, askErr := r.programs(ctx, id)
+		for askErr != nil && time.Now().Before(deadline) && sleep.For(ctx, pollInterval) {
+			binaries, askErr = r.programs(ctx, id)
 		}
 		failed := binaries.FailedTrial
 		if failed == nil || failed.Roll != r.Roll.ID {

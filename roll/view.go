@@ -7,19 +7,22 @@ import (
 	"tidal/node/unstable/quorum"
 )
 
-// View is a snapshot of a cluster, from a quorum and from each node.
+// View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each node's own report.
 type View struct {
-	Kind       string    // KindGeneric, or "" for tidal
-	Quorum     int       // generic only: the number of nodes that must be ready
-	Canary     string    // generic only: the canary's command, or ""
-	At         time.Time // start of the queries
+	Kind string // KindGeneric, or "" for tidal
+	// Quorum is the number of nodes of a generic cluster that must be ready.
+	Quorum int
+	// Canary is the command of a generic cluster's canary, if it has one.
+	Canary     string
+	At         time.Time // the time at which the queries began
 	Cluster    string
 	ClusterID  string
-	MetaLeader string // tidal only
+	MetaLeader string // set only for a tidal cluster
 	Nodes      []Node // every member, in the order of their ids
 	Tables     []Table
 
-	linksSkipped bool // see withoutLinkProbes
+	// linksSkipped is set if the links between the nodes were not probed. See withoutLinkProbes.
+	linksSkipped bool
 }
 
 // The roles of a node. In a tidal cluster they refer to the metadata.
@@ -29,35 +32,42 @@ const (
 	RoleUnknown  = "unknown" // the node or its leader probe does not answer
 )
 
-// GroupUnknown is the group of a node that has never told it. The node may belong to any group.
+// GroupUnknown is the group of a node whose group probe has never answered. The node may belong to any group.
 const GroupUnknown = "?"
 
 // Node is a member in a view.
 type Node struct {
-	ID          string
-	Address     string
-	Zone        string
-	Version     string
-	Disk        string
-	Incarnation string // as its peers know it; "": it has no lease
-	Binary      string // SHA-256 of the running binary; "": not queried
-	Draining    bool
-	MetaVoter   bool
-	Leads       bool   // generic only
-	Role        string // generic only: by its leader probe; "": it has none
-	RoleError   string // generic only: the reason that its leader probe cannot run
-	Group       string // generic only: nodes of one group are never down together; "": none
+	ID      string
+	Address string
+	Zone    string
+	Version string
+	Disk    string
+	// Incarnation identifies the node's current process, as its peers know it. It is empty if the node has no lease.
+	Incarnation string
+	// Binary is the SHA-256 of the running binary. It is empty unless the node was asked for it.
+	Binary    string
+	Draining  bool
+	MetaVoter bool
+	// Leads is set if a node of a generic cluster counts as a leader.
+	Leads bool
+	// Role is the result of a generic node's leader probe. It is empty if there is no such probe.
+	Role string
+	// RoleError is the reason why a generic node's leader probe cannot run.
+	RoleError string
+	// Group is a generic node's group, if it has one. Two nodes of one group are never stopped together.
+	Group string
 
 	Silent string   // error of a node that did not answer
-	Owned  int      // number of tables, by its own report
+	Owned  int      // the number of tables that it reports to own
 	Wrong  []string // reasons that it is not ready
-	Claim  string   // holder of its drain claim, other than a roll
+	Claim  string   // who has claimed its drain, unless that is a roll
 	CutOff bool     // it answers, but its peers cannot reach it or reject it
 
 	unreached     []string // the live peers that it cannot reach
 	linksUnprobed bool     // its release cannot probe links, so unreached may be incomplete
-	unfit         bool     // by its own report it acknowledges no writes, or is about to stop
-	crashing      bool     // it has crashed repeatedly in the last minutes
+	// unfit is set if the node reports that it acknowledges no writes, or that it is about to stop.
+	unfit    bool
+	crashing bool // it has crashed repeatedly in the last minutes
 }
 
 // Live reports whether the node has a lease and answered.
@@ -88,8 +98,8 @@ func (n *Node) why() string {
 type Table struct {
 	Name     string
 	Owner    string
-	Place    string
-	Moving   bool // a replica is being added or removed
+	Place    string // the preferred owner
+	Moving   bool   // a replica is being added or removed
 	Replicas []Replica
 }
 
@@ -184,7 +194,7 @@ func (v *View) groupsOn(nodes []string) []quorum.Group {
 		groups = append(groups, metadata)
 	}
 	for i := range v.Tables {
-		if t := &v.Tables[i]; t.on(nodes) {
+		if t := &v.Tables[i]; t.hasReplicaOn(nodes) {
 			groups = append(groups, t.group())
 		}
 	}
