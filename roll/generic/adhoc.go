@@ -19,7 +19,7 @@ func (c *Config) Value(node, placeholder string) string {
 // CheckCommand fails if some node lacks the value of a placeholder in a command for RunForNode.
 func (c *Config) CheckCommand(command string) error {
 	var p problems
-	p.each("", c, nil, shellTemplate(command).check)
+	p.checkForEachNode("", c, nil, shellTemplate(command).check)
 	if len(p.all) > 0 {
 		return p.all[0]
 	}

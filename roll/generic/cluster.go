@@ -21,9 +21,9 @@ import (
 
 const (
 	probeConcurrency = 10              // nodes that are probed concurrently
-	drainRetry       = 2 * time.Second // after a failed drain command
-	maxLabel         = 80              // bytes of an incarnation or a group
-	maxVersion       = 500             // bytes of a version
+	drainRetry       = 2 * time.Second // the pause after a failed drain command
+	maxLabel         = 80              // the size limit of an incarnation or a group, in bytes
+	maxVersion       = 500             // the size limit of a version, in bytes
 )
 
 // errCountsNothing is the error for the request counts of a generic node.
@@ -40,7 +40,11 @@ func (e *SilentError) Error() string {
 	return fmt.Sprintf("none of the %d nodes answers: %s", e.Nodes, e.Why)
 }
 
-// Cluster implements roll.Cluster and roll.Driver with configured commands and probes.
+// Cluster implements roll.Cluster and roll.Driver for another system, such as etcd, with the commands and probes of its Config. For example, Drain runs the configured drain command, and View runs the probes of every node.
+//
+// Such a system knows nothing of rolls, so Cluster itself remembers which nodes it has drained and restarted, and a drain lasts until Undrain. The system also cannot refuse an operator who has lost the roll, so Cluster calls Holds before it drains, restarts or undrains a node.
+//
+// Its methods are safe for concurrent use. No lock is held while a command or a probe runs.
 type Cluster struct {
 	Config *Config
 	HTTP   *http.Client // for probes
@@ -67,15 +71,16 @@ type observed struct {
 type nodeState struct {
 	observed
 
-	drained   bool
-	drainedAs string // the incarnation that was drained
-	claimed   bool
-	restarted bool
-	failed    string    // error of the last drain command
-	at        time.Time // time of that command
-	failures  int       // of the drain command
-	peer      *member   // the last one selected
-	until     time.Time // deadline of a restart that an earlier operator began
+	drained       bool
+	drainedAs     string // the incarnation that was drained
+	claimed       bool
+	restarted     bool
+	drainError    string    // error of the last drain command
+	lastDrainAt   time.Time // when the last drain command ended
+	drainFailures int       // how often the drain command has failed
+	peer          *member   // the peer that was last selected for its commands
+	// restartingUntil is the time until which an earlier operator's restart command may still be running.
+	restartingUntil time.Time
 }
 
 func (c *Cluster) stateLocked(id string) *nodeState {
@@ -92,7 +97,7 @@ func (c *Cluster) stateLocked(id string) *nodeState {
 func (c *Cluster) Begun(id string, stall time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stateLocked(id).until = time.Now().Add(min(c.Config.limit, stall/2))
+	c.stateLocked(id).restartingUntil = time.Now().Add(min(c.Config.limit, stall/2))
 }
 
 func (c *Config) member(id string) (*member, error) {
@@ -123,8 +128,9 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 			return nil
 		})
 	}
-	_ = g.Wait()                                // the functions return no errors
-	if errors.Is(ctx.Err(), context.Canceled) { // after a deadline, slow nodes count as silent instead
+	_ = g.Wait() // the functions return no errors
+	// Only a cancellation fails the view. After a deadline, the slow nodes count as silent instead.
+	if errors.Is(ctx.Err(), context.Canceled) {
 		return nil, context.Cause(ctx)
 	}
 	c.remember(v.Nodes...)
@@ -140,7 +146,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	return v, nil
 }
 
-// remember keeps what the selection of a peer needs from a view.
+// remember stores the readiness and the group of each node, which peerOf needs to select a peer.
 func (c *Cluster) remember(nodes ...roll.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +158,7 @@ func (c *Cluster) remember(nodes ...roll.Node) {
 	}
 }
 
-// nodeAnswers is the result of one look at a node.
+// nodeAnswers is the result of running a node's probes once.
 type nodeAnswers struct {
 	node     roll.Node
 	failures map[probed.Probe]error
@@ -162,16 +168,16 @@ type nodeAnswers struct {
 func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	cfg := c.Config
 	n := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
-	// This makes the runner wait until the drain has moved the leadership.
+	// Marking the node as a voter makes the runner wait until the drain has moved its leadership away.
 	n.MetaVoter = !cfg.leader.empty() && !cfg.drain.empty() && !cfg.drainStops
 	if !cfg.leader.empty() {
 		n.Role = roll.RoleUnknown
 	}
 	c.mu.Lock()
-	w := c.stateLocked(m.id)
-	n.Draining = w.claimed || time.Now().Before(w.until)
+	state := c.stateLocked(m.id)
+	n.Draining = state.claimed || time.Now().Before(state.restartingUntil)
 	if !cfg.group.empty() {
-		n.Group = cmp.Or(w.group, roll.GroupUnknown)
+		n.Group = cmp.Or(state.group, roll.GroupUnknown)
 	}
 	c.mu.Unlock()
 	ask := c.prober(ctx, m.vars)
@@ -183,9 +189,9 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 		return nodeAnswers{n, failures}
 	}
 	c.mu.Lock()
-	w.incarnation = n.Incarnation
-	if w.drained && w.drainedAs != w.incarnation {
-		w.drained = false
+	state.incarnation = n.Incarnation
+	if state.drained && state.drainedAs != state.incarnation {
+		state.drained = false
 	}
 	c.mu.Unlock()
 	if _, err = ask(cfg.ready); err != nil {
@@ -209,7 +215,7 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	}
 	if !cfg.leader.empty() {
 		_, err = ask(cfg.leader)
-		c.setRole(&n, w, err)
+		c.setRole(&n, state, err)
 		if n.Role == roll.RoleUnknown {
 			failures[probed.Leader] = err
 		}
@@ -217,9 +223,8 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	return nodeAnswers{n, failures}
 }
 
-// setRole interprets the result of the leader probe. Without an answer the last answer holds,
-// and a node that never answered counts as a leader.
-func (c *Cluster) setRole(n *roll.Node, w *nodeState, err error) {
+// setRole sets a node's role from the result of its leader probe. If the probe got no answer, the previous answer decides whether the node leads. A node that has never answered counts as a leader.
+func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch silent, unanswered := errors.AsType[noAnswerError](err); {
@@ -227,14 +232,14 @@ func (c *Cluster) setRole(n *roll.Node, w *nodeState, err error) {
 		n.RoleError = err.Error()
 	case unanswered:
 	case err == nil:
-		w.follows, n.Role = false, roll.RoleLeader
+		state.follows, n.Role = false, roll.RoleLeader
 	default:
-		w.follows, n.Role = true, roll.RoleFollower
+		state.follows, n.Role = true, roll.RoleFollower
 	}
-	n.Leads = !w.follows
+	n.Leads = !state.follows
 }
 
-// run runs a template. A shell expands secrets itself, which keeps their characters from being parsed.
+// run fills a template and runs it. Secrets are inserted only into a list of arguments. A shell command expands them from its environment instead, so the shell does not parse their characters as syntax.
 func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
 	argv := t.argv(vars)
 	for i := 0; i < len(argv) && !t.shell; i++ {
@@ -269,30 +274,30 @@ func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h 
 	return c.command(ctx, t, vars, h)
 }
 
-func exit(err error) string {
+// failureText returns a short description of the error of a command.
+func failureText(err error) string {
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
-		return stable(shortened(failed.Exit()))
+		return withoutTimesAndIDs(shortened(failed.Exit()))
 	}
 	return err.Error()
 }
 
-// Drain implements roll.Cluster. It runs the drain command until that succeeds once, and then
-// the probe drained. The drain lasts until Undrain. A drain that ends the process is left to Restart.
+// Drain implements roll.Cluster. Each call runs the drain command, until that has succeeded once. From then on it runs the probe "drained". The drain lasts until Undrain. If the drain command ends the node's process, Restart runs it instead.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {
 		return 0, err
 	}
 	c.mu.Lock()
-	w := c.stateLocked(id)
-	w.claimed = true
-	drained, of, failed, at := w.drained || c.Config.drain.empty(), w.incarnation, w.failed, w.at
+	state := c.stateLocked(id)
+	state.claimed = true
+	drained, incarnation, failed, lastDrainAt := state.drained || c.Config.drain.empty(), state.incarnation, state.drainError, state.lastDrainAt
 	c.mu.Unlock()
 	if c.Config.drainStops {
 		return 0, nil
 	}
 	if !drained {
-		if failed != "" && time.Since(at) < drainRetry {
+		if failed != "" && time.Since(lastDrainAt) < drainRetry {
 			return 0, &roll.NotYetError{How: failed}
 		}
 		if err = c.Holds(ctx, h); err != nil {
@@ -300,12 +305,12 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 		}
 		err = c.commandWithPeer(ctx, c.Config.drain, m, h)
 		c.mu.Lock()
-		w.drained, w.drainedAs, w.failed, w.at = err == nil, of, "", time.Now()
+		state.drained, state.drainedAs, state.drainError, state.lastDrainAt = err == nil, incarnation, "", time.Now()
 		if err != nil {
-			w.failed = "its drain failed: " + exit(err)
-			w.failures++
+			state.drainError = "its drain failed: " + failureText(err)
+			state.drainFailures++
 		}
-		failed = w.failed
+		failed = state.drainError
 		c.mu.Unlock()
 		if err != nil {
 			return 0, &roll.NotYetError{How: failed}
@@ -333,7 +338,7 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 			return &roll.NotYetError{How: "the journal cannot confirm the roll's lock: " + err.Error()}
 		}
 		if err = c.commandWithPeer(ctx, c.Config.undrain, m, h); err != nil {
-			return &roll.NotYetError{How: "its undrain failed: " + exit(err)}
+			return &roll.NotYetError{How: "its undrain failed: " + failureText(err)}
 		}
 	}
 	c.mu.Lock()
@@ -362,6 +367,6 @@ func (c *Cluster) Canary() *roll.Canary {
 		if err == nil {
 			return ""
 		}
-		return exit(err)
+		return failureText(err)
 	}}
 }

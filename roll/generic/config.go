@@ -19,23 +19,25 @@ import (
 // lists of words, or texts for the shell; probes are URLs, commands, or tables of
 // {url or command, jq, find}.
 type Settings struct {
-	Kind        string                    `toml:"kind"`
-	Nodes       map[string]map[string]any `toml:"nodes"`       // by id; a node's keys are the placeholders of its commands
-	Quorum      int                       `toml:"quorum"`      // nodes that must be ready; 0: more than half
-	Journal     string                    `toml:"journal"`     // a file, or tidal:CLUSTER/TABLE
-	Ready       any                       `toml:"ready"`       // a probe
-	Incarnation any                       `toml:"incarnation"` // a probe whose result changes with each restart
-	Version     any                       `toml:"version"`     // a probe that finds the version
-	Leader      any                       `toml:"leader"`      // a probe that succeeds on the node that leads
-	Drain       any                       `toml:"drain"`       // a command
-	Drained     any                       `toml:"drained"`     // a probe that succeeds once the node is empty
-	Undrain     any                       `toml:"undrain"`     // a command
-	Restart     any                       `toml:"restart"`     // a command
-	Limit       string                    `toml:"limit"`       // of a command
-	ProbeLimit  string                    `toml:"probe_limit"` // of a probe
-	Canary      *CanarySettings           `toml:"canary"`
+	Kind string `toml:"kind"`
+	// Nodes maps each node's id to its keys, which are the placeholders of its commands.
+	Nodes map[string]map[string]any `toml:"nodes"`
+	// Quorum is the number of nodes that must be ready. 0 means more than half of them.
+	Quorum      int             `toml:"quorum"`
+	Journal     string          `toml:"journal"`     // a file, or tidal:CLUSTER/TABLE
+	Ready       any             `toml:"ready"`       // a probe that succeeds if the node may get traffic
+	Incarnation any             `toml:"incarnation"` // a probe whose result changes with each restart
+	Version     any             `toml:"version"`     // a probe that finds the version
+	Leader      any             `toml:"leader"`      // a probe that succeeds on the node that leads
+	Drain       any             `toml:"drain"`       // a command
+	Drained     any             `toml:"drained"`     // a probe that succeeds once the node is empty
+	Undrain     any             `toml:"undrain"`     // a command
+	Restart     any             `toml:"restart"`     // a command
+	Limit       string          `toml:"limit"`       // the timeout of a command
+	ProbeLimit  string          `toml:"probe_limit"` // the timeout of a probe
+	Canary      *CanarySettings `toml:"canary"`
 
-	// Unset keys below are left out of the fingerprint, so that plans of earlier releases still match.
+	// The keys below are left out of the settings' hash while they are unset, so that plans saved by earlier releases still match.
 
 	Values     map[string]any `json:",omitempty" toml:"values"`      // placeholders for all nodes and the canary
 	Secrets    []string       `json:",omitempty" toml:"secrets"`     // names of environment variables
@@ -62,11 +64,12 @@ func (s *Settings) Keys() []string {
 type CanarySettings struct {
 	Command any    `toml:"command"` // {attempt} is the number of the attempt
 	Every   string `toml:"every"`
-	Limit   string `toml:"limit"`  // of one attempt
-	Around  string `toml:"around"` // run time before the first node and after the last
+	Limit   string `toml:"limit"` // the timeout of one attempt
+	// Around is how long the canary runs before the first node is rolled, and after the last.
+	Around string `toml:"around"`
 }
 
-// The defaults.
+// These defaults apply to the durations that the settings leave out.
 const (
 	defaultLimit       = 2 * time.Minute
 	defaultProbeLimit  = 5 * time.Second
@@ -78,10 +81,10 @@ const (
 // Config is the validated configuration of a generic cluster.
 type Config struct {
 	Name    string
-	Journal string // "": the caller's default
+	Journal string // empty if the caller's default applies
 
 	id                                           string
-	members                                      []member // by id
+	members                                      []member // sorted by id
 	quorum                                       int
 	ready, incarnation, version, leader, drained Probe
 	lagUnit                                      string
@@ -89,9 +92,10 @@ type Config struct {
 	drain, undrain, restart                      Template
 	install, reload                              Template
 	drainStops                                   bool
-	values                                       map[string]string // those that need no node
-	secrets                                      secrets
-	limit, probeLimit                            time.Duration
+	// values holds those of the cluster's placeholders that do not depend on a node.
+	values            map[string]string
+	secrets           secrets
+	limit, probeLimit time.Duration
 
 	canary                           Template
 	every, canaryLimit, canaryAround time.Duration
@@ -141,7 +145,8 @@ func (p *problems) probes(c *Config, s *Settings) {
 		from any
 		to   *Probe
 		must bool
-		peer map[string]string // nil for the probes of a view, which selects the peers
+		// peer is nil for the probes that make up a view. They cannot name a peer, because peers are selected from the view.
+		peer map[string]string
 	}{
 		{"ready", s.Ready, &c.ready, true, nil},
 		{"incarnation", s.Incarnation, &c.incarnation, true, nil},
@@ -158,14 +163,14 @@ func (p *problems) probes(c *Config, s *Settings) {
 	}
 }
 
-// probe reads the probe at a key. peer is nil if the probe may not name a peer.
+// probe parses and checks the probe that is configured under a key. peer is nil if the probe may not name a peer.
 func (p *problems) probe(key string, c *Config, setting any, peer map[string]string) Probe {
 	probe, err := probeOf(setting, withPeer(c.anyPeer(), peer))
 	p.add(key, err)
 	if err == nil && probe.empty() && setting != nil {
 		p.add(key, errors.New("is empty: it needs a url or a command"))
 	}
-	p.each(key, c, peer, func(vars map[string]string) error { return probe.check(vars, c.secrets) })
+	p.checkForEachNode(key, c, peer, func(vars map[string]string) error { return probe.check(vars, c.secrets) })
 	return probe
 }
 
@@ -191,8 +196,8 @@ func fingerprint(s *Settings) string {
 	return hex.EncodeToString(h[:])[:16]
 }
 
-// each checks a command or probe with the values of each node and of a peer, and records the first error.
-func (p *problems) each(key string, c *Config, peer map[string]string, check func(map[string]string) error) {
+// checkForEachNode checks a command or probe with the values of each node and of a peer, and records the first error.
+func (p *problems) checkForEachNode(key string, c *Config, peer map[string]string, check func(map[string]string) error) {
 	for i := range c.members {
 		if err := check(withPeer(c.members[i].vars, peer)); err != nil {
 			p.add(key, fmt.Errorf("%w, for node %s", err, c.members[i].id))

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	holderTimeout = 5 * time.Second  // for readers to release the holder's lock
-	lockTimeout   = 10 * time.Second // for another change of the journal, which takes milliseconds
+	// holderTimeout limits the wait for the lock on PATH.holder, which readers take briefly.
+	holderTimeout = 5 * time.Second
+	// lockTimeout limits the wait for another process's change of the journal, which normally takes milliseconds.
+	lockTimeout = 10 * time.Second
 )
 
 // BusyError is returned when another process keeps a short-lived lock, probably because it is
@@ -39,13 +41,13 @@ func (*BusyError) Is(target error) bool { return target == context.DeadlineExcee
 // PATH.lock serializes changes. The rolling process locks PATH.holder, so that other processes
 // detect its death at once.
 type File struct {
-	path   string
-	target string   // of path if that is a link; the locks are named after it
+	path string
+	// target is path with its symbolic links resolved. The lock files are named after it.
+	target string
 	holder *os.File // open while this process holds a roll
 }
 
-// OpenFile writes nothing, so that a user who may only read can look at a cluster. The first roll
-// creates the file and its folder.
+// OpenFile returns the journal at a path. It writes nothing, so that a user who may only read can look at a cluster. The first roll creates the file and its folder.
 func OpenFile(path string) (*File, error) {
 	if _, err := os.Stat(filepath.Dir(path) + "/."); errors.Is(err, syscall.ENOTDIR) {
 		return nil, fmt.Errorf("find the folder of the journal: %w", err)
@@ -92,7 +94,7 @@ func (f *File) Rolls(context.Context) ([]api.Roll, error) {
 	return b.list(), nil
 }
 
-// Roll returns a roll; 0 is the newest.
+// Roll returns the roll with that id, or the newest roll if id is 0.
 func (f *File) Roll(_ context.Context, id uint64) (api.Roll, error) {
 	b, err := f.read()
 	if err != nil {
@@ -108,8 +110,7 @@ func (f *File) Roll(_ context.Context, id uint64) (api.Roll, error) {
 	return *r, nil
 }
 
-// silence returns the holder's silence in milliseconds: 0 while its process runs, else the age
-// of the journal, but at least api.RollSilence, which allows a takeover.
+// silence returns how long the roll's operator has been silent, in milliseconds. That is 0 while the operator's process runs. Afterwards it is the time since the journal's last change, but at least api.RollSilence, so that another operator may take over at once.
 func (f *File) silence() *int64 {
 	var silent time.Duration
 	if alive, _ := f.Holder(); !alive {
@@ -129,32 +130,32 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 		return api.Roll{}, err
 	}
 	defer func() { _ = files.Unlock(mutex) }() // nothing was written to it
-	b, err := f.read()
+	journal, err := f.read()
 	if err != nil {
 		return api.Roll{}, err
 	}
 	// Without a running roll, a held lock is the leftover of an interrupted unlock.
-	free := b.last() == nil || b.last().Status != api.RollRunning
-	r, err := b.change(time.Now().UTC(), a, id, &c, f.Holder)
+	noneIsRunning := journal.last() == nil || journal.last().Status != api.RollRunning
+	r, err := journal.change(time.Now().UTC(), a, id, &c, f.Holder)
 	if err != nil {
 		return r, err
 	}
 	if a == api.RollStart || a == api.RollTake {
-		if err = f.hold(ctx, c.By, c.Force || free); err != nil {
+		if err = f.hold(ctx, c.By, c.Force || noneIsRunning); err != nil {
 			return r, err
 		}
 	}
 	if a == api.RollRenew {
 		return r, nil // the file lock serves as the heartbeat
 	}
-	text, err := b.text()
+	text, err := journal.text()
 	if err == nil {
 		err = files.Replace(f.path, text, files.Private)
 	}
 	if err != nil {
 		return r, fmt.Errorf("write the journal: %w", err)
 	}
-	switch a { //nolint:exhaustive // the others leave the lock where it is
+	switch a { //nolint:exhaustive // the other actions do not release the lock
 	case api.RollEnd:
 		f.Close()
 	case api.RollUnlock:
@@ -211,8 +212,7 @@ func (f *File) Holder() (alive bool, who string) {
 	return files.IsLocked(held), who
 }
 
-// hold takes the holder's lock, with force even from a running process. Changes are
-// serialized, so only readers compete for it.
+// hold locks PATH.holder to show that this process runs the roll. With force, it takes the lock even from a running process. The caller has locked PATH.lock, so only readers compete for the lock.
 func (f *File) hold(ctx context.Context, by string, force bool) error {
 	if f.holder != nil {
 		return nil

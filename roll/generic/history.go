@@ -12,8 +12,7 @@ import (
 	"tidal/node/api"
 )
 
-// The format version of a journal, and its limits for rolls and for steps per node, which
-// match those of a tidal cluster.
+// These are the version of a journal's format, the number of rolls that it keeps, and the number of steps that it keeps for each node. The limits match those of a tidal cluster.
 const (
 	journalFormat = 1
 	keepRolls     = 20
@@ -22,9 +21,10 @@ const (
 
 // history is the content of a journal: the last rolls, oldest first. Only the newest may hold the lock.
 type history struct {
-	Format int        `json:"format"`
-	Write  string     `json:"write,omitempty"` // changes with each write of a Row, as the holder's heartbeat
-	Rolls  []api.Roll `json:"rolls"`
+	Format int `json:"format"`
+	// Write is a random text that changes with each write of a Row. It serves as the operator's heartbeat.
+	Write string     `json:"write,omitempty"`
+	Rolls []api.Roll `json:"rolls"`
 }
 
 func readHistory(text []byte) (*history, error) {
@@ -32,7 +32,8 @@ func readHistory(text []byte) (*history, error) {
 	if len(text) == 0 {
 		return b, nil
 	}
-	if bytes.Count(text, []byte("{")) > 200_000 { // each may take a hundred times its size in memory
+	// A decoded object may take a hundred times as much memory as its text.
+	if bytes.Count(text, []byte("{")) > 200_000 {
 		return nil, errors.New("it is not a journal of rolls: it has more than 200,000 objects")
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -58,7 +59,7 @@ func (b *history) last() *api.Roll {
 	return &b.Rolls[len(b.Rolls)-1]
 }
 
-// roll returns the roll with that id; 0 is the newest.
+// roll returns the roll with that id, or the newest roll if id is 0.
 func (b *history) roll(id uint64) (*api.Roll, error) {
 	i := slices.IndexFunc(b.Rolls, func(r api.Roll) bool { return r.ID == id })
 	switch {
@@ -102,36 +103,36 @@ func (b *history) change(now time.Time, a api.RollAction, id uint64, c *api.Roll
 	if r != b.last() {
 		return api.Roll{}, refuse(api.CodeConflict, "roll %d is over: roll %d came after it", r.ID, b.last().ID)
 	}
-	switch a { //nolint:exhaustive // to start was handled above
+	switch a { //nolint:exhaustive // RollStart was handled above
 	case api.RollTake:
-		err = take(now, r, c, holder)
+		err = applyTake(now, r, c, holder)
 	case api.RollNote:
-		err = note(now, r, c)
+		err = applyNote(now, r, c)
 	case api.RollEnd:
-		err = end(now, r, c)
+		err = applyEnd(now, r, c)
 	case api.RollAsk:
-		err = ask(r, c)
+		err = applyAsk(r, c)
 	case api.RollUnlock:
-		err = unlock(now, r, c)
+		err = applyUnlock(now, r, c)
 	case api.RollRenew:
-		err = holds(r, c.Epoch)
+		err = checkHolder(r, c.Epoch)
 	}
 	return *r, err
 }
 
-func stale(r *api.Roll, epoch uint64) error {
+func staleEpochError(r *api.Roll, epoch uint64) error {
 	return refuse(api.CodeStaleEpoch, "roll %d has epoch %d now and is held by %s (%s): epoch %d is over", r.ID, r.Epoch, r.By, r.Status, epoch)
 }
 
-func holds(r *api.Roll, epoch uint64) error {
+func checkHolder(r *api.Roll, epoch uint64) error {
 	if epoch != r.Epoch || r.Status != api.RollRunning {
-		return stale(r, epoch)
+		return staleEpochError(r, epoch)
 	}
 	return nil
 }
 
-// locked returns the error for a held lock, with the state of its holder.
-func locked(r *api.Roll, holder func() (bool, string)) error {
+// lockedError returns the error for a held lock, with the state of its holder.
+func lockedError(r *api.Roll, holder func() (bool, string)) error {
 	text := fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time", r.ID, r.By, r.Status)
 	if r.Status == api.RollRunning {
 		alive, who := holder()
@@ -149,7 +150,7 @@ func (b *history) start(now time.Time, c *api.RollChange, holder func() (bool, s
 	r := api.Roll{ID: 1, Epoch: 1, By: c.By, Status: api.RollRunning, Began: now, Changed: now, Plan: c.Data}
 	if last := b.last(); last != nil {
 		if last.Status.Open() {
-			return *last, locked(last, holder)
+			return *last, lockedError(last, holder)
 		}
 		r.ID, r.Epoch = last.ID+1, last.Epoch+1
 	}
@@ -158,12 +159,12 @@ func (b *history) start(now time.Time, c *api.RollChange, holder func() (bool, s
 	return r, nil
 }
 
-func take(now time.Time, r *api.Roll, c *api.RollChange, holder func() (bool, string)) error {
+func applyTake(now time.Time, r *api.Roll, c *api.RollChange, holder func() (bool, string)) error {
 	switch {
 	case !r.Status.Open():
 		return refuse(api.CodeConflict, "roll %d is %s", r.ID, r.Status)
 	case c.Epoch != r.Epoch:
-		return stale(r, c.Epoch)
+		return staleEpochError(r, c.Epoch)
 	case r.Status == api.RollRunning && !c.Force:
 		if alive, who := holder(); alive {
 			return refuse(api.CodeRollLocked, "roll %d is held by %s, which is still running (%s)", r.ID, r.By, who)
@@ -173,8 +174,8 @@ func take(now time.Time, r *api.Roll, c *api.RollChange, holder func() (bool, st
 	return nil
 }
 
-func note(now time.Time, r *api.Roll, c *api.RollChange) error {
-	if err := holds(r, c.Epoch); err != nil {
+func applyNote(now time.Time, r *api.Roll, c *api.RollChange) error {
+	if err := checkHolder(r, c.Epoch); err != nil {
 		return err
 	}
 	i, known := slices.BinarySearchFunc(r.Nodes, c.Node, func(n api.RollNode, id string) int { return strings.Compare(n.Node, id) })
@@ -190,9 +191,9 @@ func note(now time.Time, r *api.Roll, c *api.RollChange) error {
 	return nil
 }
 
-func end(now time.Time, r *api.Roll, c *api.RollChange) error {
+func applyEnd(now time.Time, r *api.Roll, c *api.RollChange) error {
 	if c.Epoch != r.Epoch {
-		return stale(r, c.Epoch)
+		return staleEpochError(r, c.Epoch)
 	}
 	if r.Status != api.RollRunning {
 		return refuse(api.CodeConflict, "roll %d is %s", r.ID, r.Status)
@@ -201,7 +202,7 @@ func end(now time.Time, r *api.Roll, c *api.RollChange) error {
 	return nil
 }
 
-func ask(r *api.Roll, c *api.RollChange) error {
+func applyAsk(r *api.Roll, c *api.RollChange) error {
 	if r.Status != api.RollRunning {
 		return refuse(api.CodeConflict, "roll %d is %s: no operator is running", r.ID, r.Status)
 	}
@@ -211,7 +212,7 @@ func ask(r *api.Roll, c *api.RollChange) error {
 	return nil
 }
 
-func unlock(now time.Time, r *api.Roll, c *api.RollChange) error {
+func applyUnlock(now time.Time, r *api.Roll, c *api.RollChange) error {
 	if !r.Status.Open() {
 		return refuse(api.CodeConflict, "roll %d is %s: it holds no lock", r.ID, r.Status)
 	}

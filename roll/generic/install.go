@@ -85,7 +85,7 @@ func (p *problems) install(c *Config, s *TLSSettings) {
 func (p *problems) plainCommand(key string, c *Config, setting any) Template {
 	command, err := templateOf(setting)
 	p.add(key, err)
-	p.each(key, c, nil, command.check)
+	p.checkForEachNode(key, c, nil, command.check)
 	return command
 }
 

@@ -6,8 +6,7 @@ import (
 	"slices"
 )
 
-// valuesFor returns the values for a node's command or probe, which consists of texts. It adds
-// those of a peer if the texts name one.
+// valuesFor returns the values of the placeholders for a node's command or probe. texts are the parts of that command or probe. If they have a placeholder such as {peer.host}, it selects a peer and adds the peer's values.
 func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (map[string]string, error) {
 	if !namesPeer(texts...) {
 		return m.vars, nil
@@ -15,7 +14,8 @@ func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (ma
 	c.mu.Lock()
 	viewed := c.mu.viewed
 	c.mu.Unlock()
-	if !viewed { // as in an abort
+	// Selecting a peer needs a view, and an abort, for example, has not taken one yet.
+	if !viewed {
 		if _, err := c.View(ctx); err != nil {
 			return nil, err
 		}
@@ -27,28 +27,28 @@ func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (ma
 	return withPeer(m.vars, peer.vars), nil
 }
 
-// peerOf returns another node of the same group that was ready in the last view and is not being
-// rolled. It prefers one that does not lead, and then one that was restarted, so that the
-// leadership moves once. Each failed drain selects the next; a successful one keeps its peer.
+// peerOf selects the peer for a node's commands, such as the node that is to take over its leadership. The peer is in the same group, was ready in the last view, and is not being rolled.
+//
+// Nodes that do not lead are preferred, and among them those that were restarted already, so that the leadership moves only once. After a failed drain, the next candidate is tried. After a successful drain, the peer stays the same.
 func (c *Cluster) peerOf(m *member) (*member, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := c.stateLocked(m.id)
-	if w.drained && w.peer != nil {
-		return w.peer, nil
+	state := c.stateLocked(m.id)
+	if state.drained && state.peer != nil {
+		return state.peer, nil
 	}
 	var ranked [4][]*member
 	for i := range c.Config.members {
 		other := &c.Config.members[i]
-		o := c.stateLocked(other.id)
-		if other.id == m.id || !o.ready || o.claimed || o.group != w.group {
+		otherState := c.stateLocked(other.id)
+		if other.id == m.id || !otherState.ready || otherState.claimed || otherState.group != state.group {
 			continue
 		}
 		rank := 0
-		if !o.follows && !c.Config.leader.empty() {
+		if !otherState.follows && !c.Config.leader.empty() {
 			rank += 2
 		}
-		if !o.restarted {
+		if !otherState.restarted {
 			rank++
 		}
 		ranked[rank] = append(ranked[rank], other)
@@ -56,9 +56,9 @@ func (c *Cluster) peerOf(m *member) (*member, error) {
 	all := slices.Concat(ranked[:]...)
 	switch {
 	case len(all) > 0:
-		w.peer = all[w.failures%len(all)]
-		return w.peer, nil
-	case w.group != "":
+		state.peer = all[state.drainFailures%len(all)]
+		return state.peer, nil
+	case state.group != "":
 		return nil, errors.New("it needs a peer, and no other node of its group is ready")
 	}
 	return nil, errors.New("it needs a peer, and no other node is ready")

@@ -18,21 +18,21 @@ import (
 	"tidal/roll/internal/jq"
 )
 
-// pageMax is the read limit for a page.
+// pageMax limits the bytes that a probe reads of an HTTP response.
 const pageMax = 4 << 20
 
 // Probe queries a node with a URL, which must answer 2xx, or with a command, which must exit with 0.
 type Probe struct {
-	url     string
-	find    string // regular expression for the body or the output; "": any
+	url string
+	// find is a regular expression that the body or the output must match. If it is empty, any text is accepted.
+	find    string
 	command Template
 
-	jq         string         // It is applied before find.
-	expression *jq.Expression // It is nil without jq.
+	jq         string         // an expression that is applied to the answer before find
+	expression *jq.Expression // the compiled form of jq, or nil
 }
 
-// probeOf parses a probe: a URL, a command, or a table with one of these, jq and find.
-// vars are those of any node, since a URL may begin with a placeholder.
+// probeOf parses a probe. The setting is a URL, a command, or a table that has one of the two and may also have the keys "jq" and "find". vars are the values of any one node. They are needed to recognise a URL that begins with a placeholder.
 func probeOf(v any, vars map[string]string) (Probe, error) {
 	table, ok := v.(map[string]any)
 	if !ok {
@@ -120,7 +120,7 @@ func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) an
 	if p.url != "" {
 		call, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		text, err := page(call, c.HTTP, fill(p.url, vars), c.Config.secrets)
+		text, err := fetchPage(call, c.HTTP, fill(p.url, vars), c.Config.secrets)
 		return answer{text, err}
 	}
 	text, err := c.run(ctx, p.command, vars, limit, "TIDAL_NODE="+vars["node"])
@@ -133,11 +133,10 @@ func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) an
 	return answer{text, err}
 }
 
-// prober runs a probe. It returns the pattern's first group, else the whole match, else the
-// whole answer.
+// prober runs a probe, and returns its value. That is the first group that the probe's pattern captures, or the whole match if the pattern has no group, or the whole answer if there is no pattern.
 type prober func(Probe) (string, error)
 
-// prober returns a prober for one look at a node: probes with the same URL or command share an answer.
+// prober returns a prober for one round of a node's probes. It caches the answers, so probes with the same URL or command query the node only once.
 func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
 	answers := map[string]answer{}
 	return func(p Probe) (string, error) {
@@ -174,7 +173,7 @@ func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error
 	}
 	found := pattern.FindStringSubmatch(text)
 	if found == nil {
-		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, stable(shortened(roll.LastLine(s.hide(text)))))
+		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, withoutTimesAndIDs(shortened(roll.LastLine(s.hide(text)))))
 	}
 	return s.hide(found[min(1, len(found)-1)]), nil
 }
@@ -192,7 +191,8 @@ func (c *Cluster) probeWithPeer(ctx context.Context, p Probe, m *member) error {
 type noAnswerError struct {
 	error
 
-	cannotRun bool // its program is missing or not executable, or its jq expression fails
+	// cannotRun is set if the probe's program is missing or not executable, or if its jq expression fails.
+	cannotRun bool
 }
 
 // The exit codes of a shell for a program that it cannot run.
@@ -204,7 +204,7 @@ const (
 // commandAnswer converts the error of a probe's command. A command that was killed or could not run
 // counts as no answer.
 func commandAnswer(failed *roll.CommandError) error {
-	err := errors.New(exit(failed))
+	err := errors.New(failureText(failed))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
 		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
 			return err
@@ -216,9 +216,9 @@ func commandAnswer(failed *roll.CommandError) error {
 	return noAnswerError{error: err, cannotRun: notInPath || notStarted}
 }
 
-// page fetches a URL. Errors omit the local port, which changes each time. Redirects are not
+// fetchPage fetches a URL. Errors omit the local port, which changes each time. Redirects are not
 // followed, since they may lead to another node.
-func page(ctx context.Context, from *http.Client, address string, s secrets) (string, error) {
+func fetchPage(ctx context.Context, from *http.Client, address string, s secrets) (string, error) {
 	client := *from
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.inURL(address), http.NoBody)
@@ -243,7 +243,7 @@ func page(ctx context.Context, from *http.Client, address string, s secrets) (st
 		return "", fmt.Errorf("GET %s: %s to %.120s, which is not followed: it may be another node's", address, res.Status, s.hide(to))
 	}
 	if res.StatusCode/100 != 2 {
-		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, stable(shortened(roll.LastLine(s.hide(string(b))))))
+		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, withoutTimesAndIDs(shortened(roll.LastLine(s.hide(string(b))))))
 	}
 	return string(b), nil
 }
@@ -254,8 +254,8 @@ func shortened(text string) string {
 	return strings.ReplaceAll(clip.To(text, maxBytes), "\n", " ")
 }
 
-// stable takes times and ids out of a text, so that the same failure reads the same.
-func stable(text string) string {
+// withoutTimesAndIDs replaces the times and ids in a text, so that a repeated failure always has the same text.
+func withoutTimesAndIDs(text string) string {
 	text = regexp.MustCompile(`\d{4}-\d\d-\d\d([T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:?\d\d)?)?|\d\d:\d\d:\d\d(\.\d+)?`).ReplaceAllString(text, "…")
 	return regexp.MustCompile(`\b[0-9a-fA-F-]{8,}\b`).ReplaceAllStringFunc(text, func(word string) string {
 		if strings.ContainsAny(word, "0123456789") && strings.Trim(word, "0123456789") != "" {

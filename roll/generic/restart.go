@@ -29,8 +29,7 @@ func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	return c.command(ctx, c.Config.restart, vars, h)
 }
 
-// AroundReboot is Restart with a reboot in place of the restart command. If the drain has ended
-// the process and the machine then refuses to reboot, that command starts the node again.
+// AroundReboot is like Restart, but calls reboot instead of running the restart command. If the drain has ended the node's process and the machine then refuses to reboot, it runs the restart command to bring the node back.
 func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, reboot func() error) error {
 	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
@@ -40,7 +39,7 @@ func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, re
 		return reboot()
 	}
 	if err = c.stopByDrain(context.WithoutCancel(ctx), n, vars, h); err != nil {
-		return &api.Error{Code: api.CodeCheckFailed, Message: "its drain failed: " + exit(err)}
+		return &api.Error{Code: api.CodeCheckFailed, Message: "its drain failed: " + failureText(err)}
 	}
 	err = reboot()
 	refusal, isRefused := errors.AsType[*api.Error](err)
@@ -49,7 +48,7 @@ func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, re
 	}
 	outcome := "was started again"
 	if err = c.command(ctx, c.Config.restart, vars, h); err != nil {
-		outcome = "stays down: " + exit(err)
+		outcome = "stays down: " + failureText(err)
 	}
 	return &api.Error{
 		Code:    api.CodeCheckFailed,
@@ -81,8 +80,7 @@ func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (m
 	return vars, nil
 }
 
-// stopByDrain runs the drain command, and waits until the process has ended. A failed command may
-// have ended it too, as a shutdown does that closes its own connection.
+// stopByDrain runs the drain command, and waits until the node's process has ended. It waits briefly even if the command fails, because a successful shutdown may close the command's own connection.
 func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]string, h roll.Hold) error {
 	cfg := c.Config
 	patience, failed := cfg.limit, c.command(ctx, cfg.drain, vars, h)
@@ -92,7 +90,7 @@ func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]
 	tick := time.NewTicker(stopInterval)
 	defer tick.Stop()
 	for began := time.Now(); time.Since(began) < patience; <-tick.C {
-		if c.ended(ctx, n, vars) {
+		if c.processHasEnded(ctx, n, vars) {
 			return nil
 		}
 	}
@@ -102,9 +100,8 @@ func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]
 	return &roll.CommandError{Command: cfg.drain.verbatim(vars), Err: fmt.Errorf("the node's process did not end within %s of this drain", patience)}
 }
 
-// ended reports whether the process that a drain stops is gone: by the probe drained, or else by the
-// loss of its incarnation.
-func (c *Cluster) ended(ctx context.Context, n roll.Node, vars map[string]string) bool {
+// processHasEnded reports whether a drain has ended the node's process. The probe "drained" decides that if there is one. Otherwise the process has ended once its incarnation no longer answers.
+func (c *Cluster) processHasEnded(ctx context.Context, n roll.Node, vars map[string]string) bool {
 	ask := c.prober(ctx, vars)
 	if !c.Config.drained.empty() {
 		_, err := ask(c.Config.drained)

@@ -19,9 +19,11 @@ type Row struct {
 	Table  string
 	Key    string
 
-	looks time.Duration // polling interval for the holder's writes; 0: a second
-	rests time.Duration // 0: api.RollSilence
-	mine  uint64        // epoch that this process holds
+	// pollInterval is how often the row is read to see the operator's heartbeat. 0 means every second.
+	pollInterval time.Duration
+	// maxSilence is the time without a heartbeat after which the operator counts as dead. 0 means api.RollSilence.
+	maxSilence time.Duration
+	ownEpoch   uint64 // epoch that this process holds
 
 	seen struct {
 		sync.Mutex
@@ -61,7 +63,7 @@ func (r *Row) Rolls(ctx context.Context) ([]api.Roll, error) {
 	return b.list(), nil
 }
 
-// Roll returns a roll; 0 is the newest.
+// Roll returns the roll with that id, or the newest roll if id is 0.
 func (r *Row) Roll(ctx context.Context, id uint64) (api.Roll, error) {
 	b, _, err := r.read(ctx)
 	if err != nil {
@@ -77,8 +79,7 @@ func (r *Row) Roll(ctx context.Context, id uint64) (api.Roll, error) {
 	return *x, nil
 }
 
-// silence returns the holder's silence in milliseconds, or nil on the first call. It counts
-// only time that this process has observed, since clocks differ between machines.
+// silence returns how long the roll's operator has not written the row, in milliseconds, or nil on the first call. It counts only time that this process has observed, since clocks differ between machines.
 func (r *Row) silence(b *history) *int64 {
 	r.seen.Lock()
 	defer r.seen.Unlock()
@@ -111,7 +112,7 @@ func (r *Row) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api
 			return x, fmt.Errorf("write the journal: %w", err)
 		}
 		if a == api.RollStart || a == api.RollTake {
-			r.mine = x.Epoch
+			r.ownEpoch = x.Epoch
 		}
 		return x, nil
 	}
@@ -122,7 +123,7 @@ func (r *Row) write(ctx context.Context, b *history, o client.WriteOptions) erro
 	b.Write = rand.Text()
 	text, err := b.text()
 	for err == nil && len(text) > api.MaxValue && len(b.Rolls) > 1 {
-		b.Rolls = b.Rolls[1:] // the size limit of a row
+		b.Rolls = b.Rolls[1:] // Drop the oldest roll, so that the journal fits into a row.
 		text, err = b.text()
 	}
 	if err != nil {
@@ -142,19 +143,19 @@ func (r *Row) wrote(ctx context.Context, write string) bool {
 
 // alive polls the row to find out whether the holder still writes it.
 func (r *Row) alive(ctx context.Context, was *history) (alive bool, who string) {
-	looks, rests := r.looks, r.rests
-	if looks == 0 {
-		looks = time.Second
+	interval, maxSilence := r.pollInterval, r.maxSilence
+	if interval == 0 {
+		interval = time.Second
 	}
-	if rests == 0 {
-		rests = api.RollSilence
+	if maxSilence == 0 {
+		maxSilence = api.RollSilence
 	}
-	if last := was.last(); last != nil && last.Epoch == r.mine {
+	if last := was.last(); last != nil && last.Epoch == r.ownEpoch {
 		return false, "this process"
 	}
-	t := time.NewTicker(looks)
+	t := time.NewTicker(interval)
 	defer t.Stop()
-	for began := time.Now(); time.Since(began) < rests; {
+	for began := time.Now(); time.Since(began) < maxSilence; {
 		select {
 		case <-t.C:
 		case <-ctx.Done():
@@ -168,5 +169,5 @@ func (r *Row) alive(ctx context.Context, was *history) (alive bool, who string) 
 			return true, "it still writes the journal"
 		}
 	}
-	return false, fmt.Sprintf("it was silent for %s", rests)
+	return false, fmt.Sprintf("it was silent for %s", maxSilence)
 }

@@ -83,7 +83,7 @@ func TestRowJournalUsesCompareAndSwap(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(cl.Close)
-			return &Row{Client: cl, Table: "t", Key: "roll/db", looks: 10 * time.Millisecond, rests: 300 * time.Millisecond}
+			return &Row{Client: cl, Table: "t", Key: "roll/db", pollInterval: 10 * time.Millisecond, maxSilence: 300 * time.Millisecond}
 		}
 		do := func(r *Row, a api.RollAction, c api.RollChange) (api.Roll, error) {
 			return r.ChangeRoll(t.Context(), a, 0, c)

@@ -9,8 +9,7 @@ import (
 	"tidal/roll"
 )
 
-// CheckSafe asks the system with the probe safe whether each of the nodes may stop now, and returns
-// the first refusal. Nodes that do not answer are not asked: they have stopped already.
+// CheckSafe runs the probe "safe" for each of the nodes, to ask the system whether the node may stop now. It returns the first refusal. Nodes that do not answer are not asked, because they have stopped already.
 func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 	if c.Config.safe.empty() {
 		return roll.Check{Name: "safe", Level: roll.Unknown, Detail: "not checked: whether the system lets a node stop, since there is no probe safe"}

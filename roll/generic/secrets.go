@@ -62,7 +62,8 @@ func (s secrets) hide(text string) string {
 			forms = append(forms, [2]string{strings.TrimSpace(value), name}, [2]string{escaped(value), name})
 		}
 	}
-	slices.SortStableFunc(forms, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) }) // one may begin another
+	// Longer secrets are replaced first, because one secret may be a prefix of another.
+	slices.SortStableFunc(forms, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) })
 	var pairs []string
 	for _, f := range forms {
 		pairs = append(pairs, f[0], "${"+f[1]+"}")

@@ -12,11 +12,9 @@ import (
 )
 
 const (
-	// overdueAfter is the time by which a probe may be slower than its last run, before that run's
-	// answer counts as old.
+	// overdueAfter is how much longer a probe may take than it took the last time. After that, its previous answer counts as out of date.
 	overdueAfter = 3 * time.Second
-	// certificateMargin is the time before its end from which a certificate expires soon. For a
-	// short-lived one it is a fifth of its lifetime.
+	// certificateMargin is the remaining validity below which a certificate is reported as expiring soon. For a short-lived certificate, the margin is a fifth of its lifetime instead.
 	certificateMargin = 14 * 24 * time.Hour
 )
 

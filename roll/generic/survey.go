@@ -32,8 +32,7 @@ type Survey struct {
 	mu struct {
 		sync.Mutex
 		nodes []surveyedNode
-		// changed is the last change of any node's readiness, role or incarnation. It voids the
-		// earlier answers of the probe safe.
+		// changed is the time at which any node last changed its readiness, role or incarnation. Answers of the probe "safe" from before that time no longer count.
 		changed time.Time
 	}
 }
@@ -159,7 +158,7 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 		if !c.Config.lag.empty() && n.lag.isDue(s.interval) {
 			n.lag.refreshLocked(tasks, &s.mu, func() (float64, error) { return c.probeLag(ctx, n.member) })
 		}
-		// As in a roll, the system is asked only once all other checks pass.
+		// As in a roll, the probe "safe" runs only if all other checks pass.
 		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {
 			n.safe.refreshLocked(tasks, &s.mu, func() (struct{}, error) { return struct{}{}, c.probeWithPeer(ctx, c.Config.safe, n.member) })
 		}

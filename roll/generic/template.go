@@ -28,7 +28,8 @@ func templateOf(v any) (Template, error) {
 		if strings.TrimSpace(v) == "" {
 			return Template{}, errors.New("is empty: give a command, or leave out an optional key")
 		}
-		return Template{words: []string{strings.ReplaceAll(v, "\r\n", "\n")}, shell: true}, nil // a shell keeps the \r of a line end
+		// A shell would take the \r of a Windows line end as a part of the command.
+		return Template{words: []string{strings.ReplaceAll(v, "\r\n", "\n")}, shell: true}, nil
 	case []any:
 		t := Template{}
 		for _, w := range v {
@@ -48,10 +49,10 @@ func templateOf(v any) (Template, error) {
 
 func (t Template) empty() bool { return len(t.words) == 0 }
 
-// peerPrefix begins the placeholders for the values of a ready other node.
+// peerPrefix begins the placeholders that refer to another, ready node, as in {peer.host}.
 const peerPrefix = "peer."
 
-// placeholder matches {name}, with the forms that can be literal: {{name}}, ${name} and %{name}.
+// placeholder returns a pattern that matches {name}. It also matches {{name}}, ${name} and %{name}, which may be meant literally. See substitute.
 func placeholder() *regexp.Regexp {
 	const name = `\{(?:peer\.)?[a-z][a-z0-9_]*\}`
 	return regexp.MustCompile(`\{` + name + `\}|[$%]?` + name)
@@ -62,9 +63,9 @@ func validName(key string) bool {
 	return key != "node" && regexp.MustCompile(`^[a-z][a-z0-9_]*$`).MatchString(key)
 }
 
-// substitute returns the text for a match of placeholder, or false if it lacks a value. The shell's
-// ${name} always stays. Other forms are literal only if the name has no value, since releases
-// before 0.3.0 fill them.
+// substitute returns the replacement for one match of the pattern placeholder. It returns false for a {name} that has no value.
+//
+// The shell's ${name} always stays as it is. The forms {{name}} and %{name} are taken literally only if the name has no value, because releases before 0.3.0 filled them in.
 func substitute(match string, vars map[string]string) (string, bool) {
 	name := strings.Trim(match, "$%{}")
 	value, known := vars[name]

@@ -12,7 +12,7 @@ import (
 	"tidal/roll"
 )
 
-// Limits of the cluster's values, which may include each other.
+// These limits apply to the cluster's values, which can grow large because they may include each other.
 const (
 	maxValues    = 100
 	maxValueSize = 16 << 10 // bytes, with its placeholders filled
@@ -25,7 +25,7 @@ type member struct {
 	id     string
 	zone   string
 	group  string
-	vars   map[string]string // its keys, and the cluster's values
+	vars   map[string]string // the node's own keys, and the cluster's values
 	served []*url.URL        // the addresses of its certificates
 	files  NodeTLS
 }
@@ -60,7 +60,8 @@ func (p *problems) members(c *Config, s *Settings) {
 		values = nil
 	}
 	c.values = map[string]string{}
-	_ = resolve(c.values, values) // the canary has only those that need no node
+	// The canary gets only the values that do not depend on a node, so it is no error if others remain unresolved.
+	_ = resolve(c.values, values)
 	var unresolved error
 	for _, id := range slices.Sorted(maps.Keys(s.Nodes)) {
 		p.add("nodes."+id, api.CheckNode(id))
@@ -81,8 +82,7 @@ func (p *problems) members(c *Config, s *Settings) {
 	p.add("", unresolved)
 }
 
-// resolve adds to vars the values that it lacks, with their placeholders filled. The error names a
-// value that needs an unknown one, or itself.
+// resolve adds the cluster's values to vars, and fills in the placeholders that they contain. A key that vars has already is kept. It fails if a value refers to an unknown value or to itself, or becomes too long.
 func resolve(vars, values map[string]string) error {
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(key string) bool { _, own := vars[key]; return own })
 	for len(rest) > 0 {
@@ -110,7 +110,7 @@ func withPeer(vars, peer map[string]string) map[string]string {
 	return out
 }
 
-// anyPeer returns the keys that every node has, with the first node's values.
+// anyPeer returns stand-in values for validating the placeholders of a peer. It has the keys that all nodes have in common, with the first node's values.
 func (c *Config) anyPeer() map[string]string {
 	if len(c.members) == 0 {
 		return nil
@@ -122,7 +122,7 @@ func (c *Config) anyPeer() map[string]string {
 	return out
 }
 
-// attempt returns the values of the canary's command.
+// attempt returns the values of the placeholders for the canary's attempt number n.
 func (c *Config) attempt(n string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, c.values)

@@ -25,7 +25,7 @@ func (p *problems) command(key string, c *Config, setting any) Template {
 	}
 	command, err := templateOf(setting)
 	p.add(key, err)
-	p.each(key, c, c.anyPeer(), command.check)
+	p.checkForEachNode(key, c, c.anyPeer(), command.check)
 	if !isTable {
 		return command
 	}
