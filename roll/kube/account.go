@@ -18,13 +18,13 @@ import (
 
 const (
 	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
-	maxObject  = 4 << 20 // bytes of an answer
+	maxObject  = 4 << 20 // the size limit of a response, in bytes
 )
 
 // account calls the API server from inside a pod.
 type account struct {
-	server string // URL
-	dir    string // of token and ca.crt
+	server string // the URL of the API server
+	dir    string // the folder with the files token and ca.crt
 }
 
 func (a account) get(ctx context.Context, o object) ([]byte, error) {
@@ -46,7 +46,7 @@ func (a account) delete(ctx context.Context, o object) error {
 // maxCredential is the size limit of the account's token and of its authorities, in bytes.
 const maxCredential = 4 << 20
 
-// call reads the token each time, since the kubelet rotates it.
+// call sends a request about a pod to the API server. It reads the token each time, because the kubelet rotates it.
 func (a account) call(ctx context.Context, method string, o object, query string) ([]byte, error) {
 	token, err := limited.ReadFile(filepath.Join(a.dir, "token"), maxCredential)
 	if err != nil {
@@ -57,7 +57,8 @@ func (a account) call(ctx context.Context, method string, o object, query string
 		return nil, err
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: x509.NewCertPool()}
-	secure.RootCAs.AppendCertsFromPEM(authority) // with none, the handshake fails
+	// If the file holds no certificate, the handshake fails and reports that.
+	secure.RootCAs.AppendCertsFromPEM(authority)
 	req, err := http.NewRequestWithContext(ctx, method, a.server+"/api/v1/namespaces/"+o.namespace+"/pods/"+o.name+query, nil)
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 type pods interface {
 	get(ctx context.Context, o object) ([]byte, error)
 	mayDelete(ctx context.Context, o object) error
-	// delete fails with a *roll.CommandError: the pod may be gone all the same.
+	// delete deletes a pod. It fails with a *roll.CommandError, because the pod may have been deleted despite the error.
 	delete(ctx context.Context, o object) error
 }
 
@@ -34,15 +34,16 @@ type (
 )
 
 // Driver restarts a node by deleting its pod, which the StatefulSet replaces.
+//
+// Before each deletion it checks that the pod belongs to a StatefulSet, and that its grace period is long enough for the node to stop. It also renews the claim on the node's drain, which fails if another operator has taken the roll over. A Driver is safe for concurrent use.
 type Driver struct {
 	cluster roll.Cluster
 	pods    pods
-	// resolve is set where kubectl may point at another Kubernetes cluster than the nodes run in.
+	// resolve looks up a node's host, so that its addresses can be compared with those of the pod. It is set only if kubectl may point at another Kubernetes cluster than the one that the nodes run in.
 	resolve func(ctx context.Context, host string) ([]string, error)
 }
 
-// NewDriver returns a driver that uses the kubectl of the client's Tunnel; without one, the service
-// account of the pod that it runs in; outside a pod, the current context of kubectl.
+// NewDriver returns a driver for a cluster. If the client has a Tunnel, the driver uses the same kubectl context. Otherwise it uses the service account if it runs inside a pod, and the current context of kubectl if it does not.
 func NewDriver(c *roll.Tidal, env func(string) (string, bool)) *Driver {
 	if t, ok := c.Client.Tunnel().(*Tunnel); ok {
 		return &Driver{cluster: c, pods: &t.kubectl}

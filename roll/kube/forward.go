@@ -14,15 +14,15 @@ const startLimit = 15 * time.Second
 
 // forward is one process of `kubectl port-forward`.
 type forward struct {
-	first bool // for its address
-	stop  context.CancelFunc
-	ready chan struct{} // closed when local is set
-	local string        // HOST:PORT
-	ended chan struct{} // closed when err is set
-	err   error
+	isFirst bool // whether this is the first forward to its address
+	stop    context.CancelFunc
+	ready   chan struct{} // closed when local is set
+	local   string        // HOST:PORT
+	ended   chan struct{} // closed when err is set
+	err     error
 }
 
-// run returns the reason why the process has ended.
+// run runs `kubectl port-forward` until the process ends, and returns the reason why it ended.
 func (f *forward) run(ctx context.Context, k *kubectl, o object, port string) error {
 	argv, err := k.command(ctx, "port-forward", o, "--address=127.0.0.1", ":"+port)
 	if err != nil {
@@ -35,24 +35,25 @@ func (f *forward) run(ctx context.Context, k *kubectl, o object, port string) er
 		return err
 	}
 	cmd.Stderr = cmd.Stdout
-	cmd.Cancel = func() error { return errors.Join(cmd.Process.Kill(), out.Close()) } // a credential plugin may hold the pipe
+	// Close the pipe too, because a credential plugin may keep it open after kubectl is killed.
+	cmd.Cancel = func() error { return errors.Join(cmd.Process.Kill(), out.Close()) }
 	if err = cmd.Start(); err != nil {
 		return fmt.Errorf("port-forward to %s: %w", o, err)
 	}
-	late := time.AfterFunc(startLimit, f.stop)
-	defer late.Stop()
-	last := "no answer"
+	startTimer := time.AfterFunc(startLimit, f.stop)
+	defer startTimer.Stop()
+	lastLine := "no answer"
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		last = lines.Text()
+		lastLine = lines.Text()
 		var local string
-		if _, err = fmt.Sscanf(last, "Forwarding from %s", &local); err == nil && late.Stop() {
+		if _, err = fmt.Sscanf(lastLine, "Forwarding from %s", &local); err == nil && startTimer.Stop() {
 			f.local = local
 			close(f.ready)
 		}
 	}
 	f.stop()
-	_ = cmd.Wait() // its last line has the cause
-	return fmt.Errorf("kubectl port-forward to %s: %s", o, last)
+	_ = cmd.Wait() // The last line of the output has the cause.
+	return fmt.Errorf("kubectl port-forward to %s: %s", o, lastLine)
 }
 
 // wait returns nil once the local port is open.
@@ -67,7 +68,7 @@ func (f *forward) wait(ctx context.Context) error {
 	}
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true

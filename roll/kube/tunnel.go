@@ -10,15 +10,15 @@ import (
 	"tidal/node/unstable/dialer"
 )
 
-// Forwarded reports whether all endpoints may be local ends of a port-forward: TLS on loopback.
+// Forwarded reports whether every endpoint is an https URL on a loopback address, and so could be the local end of a port-forward.
 func Forwarded(endpoints []string) bool {
 	return !slices.ContainsFunc(endpoints, func(endpoint string) bool {
 		u, err := url.Parse(endpoint)
-		return err != nil || u.Scheme != "https" || !loopback(u.Hostname())
+		return err != nil || u.Scheme != "https" || !isLoopback(u.Hostname())
 	})
 }
 
-func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 // Tunnel implements client.Tunnel with one `kubectl port-forward` for each pod or Service. Other
 // hosts are dialed directly.
@@ -27,11 +27,12 @@ type Tunnel struct {
 	dialer  dialer.Dialer
 	running sync.WaitGroup
 
-	mu       sync.Mutex
-	forwards map[string]*forward // by HOST:PORT; nil after Close
+	mu sync.Mutex
+	// forwards maps each HOST:PORT to its forward. It is nil after Close.
+	forwards map[string]*forward
 }
 
-// NewTunnel returns a tunnel through that context of kubectl; "" is the current one. It starts nothing yet.
+// NewTunnel returns a tunnel that uses the given context of kubectl, or the current one if kubeContext is empty. It starts no process yet.
 func NewTunnel(kubeContext string) *Tunnel {
 	t := &Tunnel{forwards: map[string]*forward{}}
 	if kubeContext != "" {
@@ -49,14 +50,13 @@ func (t *Tunnel) Open(ctx context.Context, urls []string) {
 		if err != nil {
 			continue
 		}
-		if f := t.forwardTo(ctx, u.Host); f != nil && f.first {
+		if f := t.forwardTo(ctx, u.Host); f != nil && f.isFirst {
 			all.Go(func() { _ = f.wait(ctx) }) // a dial reports the error
 		}
 	}
 }
 
-// DialContext connects to HOST:PORT. The user's own port-forward ends with its pod, as in every
-// roll: a failed connect on loopback therefore goes to another pod, if one is known.
+// DialContext connects to HOST:PORT. If a connection to a loopback address fails, it connects to any pod that has an open forward instead. The address is probably the user's own port-forward, which ends when its pod is replaced, as happens in every roll.
 func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if f := t.forwardTo(ctx, address); f != nil {
 		if err := f.wait(ctx); err != nil {
@@ -65,7 +65,7 @@ func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.
 		return t.dialer.DialContext(ctx, network, f.local)
 	}
 	conn, err := t.dialer.DialContext(ctx, network, address)
-	if host, _, _ := net.SplitHostPort(address); err != nil && loopback(host) {
+	if host, _, _ := net.SplitHostPort(address); err != nil && isLoopback(host) {
 		if f := t.anyForward(); f != nil {
 			return t.dialer.DialContext(ctx, network, f.local)
 		}
@@ -84,11 +84,11 @@ func (t *Tunnel) forwardTo(ctx context.Context, address string) *forward {
 		return nil
 	}
 	old := t.forwards[address]
-	if old != nil && !closed(old.ended) {
+	if old != nil && !isClosed(old.ended) {
 		return old
 	}
 	life, stop := context.WithCancel(context.WithoutCancel(ctx))
-	f := &forward{first: old == nil, stop: stop, ready: make(chan struct{}), ended: make(chan struct{})}
+	f := &forward{isFirst: old == nil, stop: stop, ready: make(chan struct{}), ended: make(chan struct{})}
 	t.forwards[address] = f
 	t.running.Go(func() {
 		defer stop()
@@ -102,7 +102,7 @@ func (t *Tunnel) anyForward() *forward {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range t.forwards {
-		if closed(f.ready) && !closed(f.ended) {
+		if isClosed(f.ready) && !isClosed(f.ended) {
 			return f
 		}
 	}
