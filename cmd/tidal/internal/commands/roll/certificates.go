@@ -21,7 +21,8 @@ type CertificateRolls struct {
 
 func (c CertificateRolls) open() (*session, error) {
 	a := &app{c.App}
-	a.Stdout = a.Stderr // The data of `tidal certs` is its list of certificates.
+	// The roll prints to stderr, because `tidal certs` keeps stdout for its list of certificates.
+	a.Stdout = a.Stderr
 	w, err := a.openGeneric(c.Target, shell.FormatTable)
 	if err != nil {
 		return nil, err
@@ -41,8 +42,7 @@ func (c CertificateRolls) CheckFree(ctx context.Context, dir string) error {
 	return err
 }
 
-// unfinishedDelivery returns the open roll that delivers a folder. The plan is nil if no roll is
-// open. Any other open roll is an error, and so is one that is known to be running.
+// unfinishedDelivery returns the open roll that delivers the certificates in dir, and its plan. The plan is nil if no roll is open. It fails if the open roll has another purpose, or if its operator is known to be still running.
 func (w *session) unfinishedDelivery(ctx context.Context, dir string) (api.Roll, *roll.Plan, error) {
 	last, err := w.journal.Roll(ctx, 0)
 	if api.CodeOf(err) == api.CodeRollNotFound {
@@ -106,7 +106,7 @@ func (c CertificateRolls) Start(ctx context.Context, dir string, nodes []string,
 		HookBefore:       defaults.HookBefore,
 		HookAfter:        defaults.HookAfter,
 	}
-	other, _ := w.cluster.(genericCluster) // The method open makes no other kind.
+	other, _ := w.cluster.(genericCluster) // open always returns a generic cluster.
 	view, err := delivery.Unverifiable{Cluster: other.Cluster}.View(ctx)
 	if err != nil {
 		return err

@@ -45,10 +45,10 @@ type executor interface {
 	claims() claimRules
 }
 
-// claimRules describes the fate of a drain that a roll leaves behind.
+// claimRules describes what happens to a node that a roll leaves drained, and holds the messages about that.
 type claimRules struct {
 	expire        bool
-	undrainFailed string // format: the node, the error
+	undrainFailed string // a format that takes the node and the error
 	afterUnlock   string
 }
 

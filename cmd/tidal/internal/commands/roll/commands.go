@@ -18,7 +18,7 @@ type app struct{ shell.App }
 // Command returns `tidal roll`.
 func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
-	id := func() []cli.Flag { return append(shell.ConnectFlags(), shell.WideOutputFlag()) }
+	commonFlags := func() []cli.Flag { return append(shell.ConnectFlags(), shell.WideOutputFlag()) }
 	return &cli.Command{
 		Name:      "roll",
 		Usage:     "restart or upgrade the nodes one by one, and report the effect on clients",
@@ -38,17 +38,17 @@ func Command(sh shell.App) *cli.Command {
 				Action: a.plan,
 			},
 			a.initCommand(),
-			{Name: "status", Usage: "show the progress of the newest roll", Flags: id(), Action: a.status},
+			{Name: "status", Usage: "show the progress of the newest roll", Flags: commonFlags(), Action: a.status},
 			{
-				Name: "watch", Usage: "follow the newest roll until it ends", Flags: id(), Action: a.watch,
+				Name: "watch", Usage: "follow the newest roll until it ends", Flags: commonFlags(), Action: a.watch,
 				Description: "The exit code is 0 if the roll is done, 8 if it is paused, and 11 if it was aborted.",
 			},
-			{Name: "pause", Usage: "pause the running roll at the next safe point", Flags: id(), Action: a.pause},
+			{Name: "pause", Usage: "pause the running roll at the next safe point", Flags: commonFlags(), Action: a.pause},
 			{
 				Name: "resume", Usage: "continue a roll that is paused, or whose operator is gone", Action: a.resume,
-				Flags: append(id(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
+				Flags: append(commonFlags(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
 			},
-			{Name: "abort", Usage: "end a roll: nodes that were not restarted yet take their tables back", Flags: id(), Action: a.abort},
+			{Name: "abort", Usage: "end a roll: nodes that were not restarted yet take their tables back", Flags: commonFlags(), Action: a.abort},
 			{
 				Name: "rollback", Usage: "roll the nodes back to the binary that they ran before the last --binary", Action: a.rollback,
 				Flags: startFlags(),
@@ -58,25 +58,28 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name: "stage", Usage: "upload a binary to every node and check it there, without a restart", Action: a.stage,
-				Flags: append(id(), binaryFlag()),
+				Flags: append(commonFlags(), binaryFlag()),
 			},
-			{Name: "history", Usage: "list the last rolls", Flags: id(), Action: a.history},
-			{Name: "show", Usage: "show a roll's plan, journal and report", UsageText: "tidal roll show [ID]", Flags: id(), Action: a.show},
+			{Name: "history", Usage: "list the last rolls", Flags: commonFlags(), Action: a.history},
+			{Name: "show", Usage: "show a roll's plan, journal and report", UsageText: "tidal roll show [ID]", Flags: commonFlags(), Action: a.show},
 			{
 				Name: "unlock", Usage: "end a roll in any state and release its lock", Action: a.unlock,
-				Flags: append(id(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
+				Flags: append(commonFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
 			},
 		},
 	}
 }
 
-// session is a roll command's open cluster and journal.
+// session holds the cluster and the journal that a roll command has opened. A command opens it with openSession, makes a plan, takes the roll's lock with begin, hands the plan to a roll.Runner with run, and finally closes the journal. The interfaces cluster and rollJournal hide the differences between tidal and other systems.
+//
+// A session has no lock, and run changes its fields, so nothing else may use it during that call.
 type session struct {
-	app      *app
-	format   string
-	brief    bool   // passing checks, routine steps and short waits are not printed
-	title    string // of the cluster, for announce
-	operator string // this process, in the journal
+	app    *app
+	format string
+	// brief is set if passing checks, routine steps and short waits are not printed.
+	brief    bool
+	title    string // the cluster's name, as announce prints it
+	operator string // the name of this process in the journal
 	target   shell.Target
 	journal  rollJournal
 	cluster  cluster

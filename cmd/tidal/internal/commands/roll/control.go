@@ -43,7 +43,7 @@ func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bo
 }
 
 func nothingTo(verb string, r api.Roll) error {
-	// The command may have died just before it could report that the upgrade has failed.
+	// If the last roll was an automatic rollback, report the failed upgrade. The original command may have died just before it could do so.
 	p, unreadable := planOf(&r)
 	if verb == "resume" && r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p) {
 		return rolledBackError(p.Options.Undoes)
@@ -100,7 +100,8 @@ func (a *app) pause(c *cli.Context) error {
 	if r, err = w.journal.ChangeRoll(c.Context, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskPause}); err != nil {
 		return lockError(fmt.Errorf("pause the roll: %w", err))
 	}
-	r.Silent = before.Silent // the request is no heartbeat of the roll's operator
+	// Keep the operator's time of silence, because this request is not a heartbeat of the operator.
+	r.Silent = before.Silent
 	if _, alone := r.Alone(); !alone {
 		a.Notef("roll %d pauses as soon as that is safe: `tidal roll watch` shows when%s", r.ID, w.livenessNote(&r))
 	}
@@ -169,14 +170,14 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 		return err
 	}
 	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll unlock` ends the roll without an undrain"
-	kept := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
+	stillDrained := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status, r.Why = api.RollAborted, "asked for by "+by
 	if pause := lastReport(&r); pause.FailedNode != "" {
 		r.Why = clip.To(r.Why+" after a failure: "+pause.Why, api.MaxRollText)
 	}
-	if kept != "" && !w.cluster.claims().expire {
-		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, "+abortAgain)
+	if stillDrained != "" && !w.cluster.claims().expire {
+		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+stillDrained
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", stillDrained)), "fix the undrain command, "+abortAgain)
 	}
 	if stuck := w.endParts(ctx, &r, func(n *session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
 		r.Status = api.RollPaused
@@ -206,17 +207,17 @@ func (w *session) releaseClaims(ctx context.Context, r *api.Roll, by string) []s
 		ctx, cancel = context.WithTimeout(ctx, 2*shell.AnswerTime)
 		defer cancel()
 	}
-	var kept []string
+	var stillDrained []string
 	for _, n := range r.Nodes {
 		if roll.State(n.State) == roll.StateDone {
 			continue
 		}
 		if err := w.cluster.Undrain(ctx, n.Node, roll.Hold{Roll: r.ID, Epoch: r.Epoch, By: by}); err != nil {
 			w.app.Notef(w.cluster.claims().undrainFailed, n.Node, err)
-			kept = append(kept, n.Node)
+			stillDrained = append(stillDrained, n.Node)
 		}
 	}
-	return kept
+	return stillDrained
 }
 
 func (a *app) unlock(c *cli.Context) error {

@@ -19,7 +19,7 @@ import (
 	"tidal/roll/generic"
 )
 
-// genericCluster is the rolledCluster of another program, driven by commands and probes.
+// genericCluster implements cluster for another system, with the commands and probes of its recipe.
 type genericCluster struct {
 	*generic.Cluster
 
@@ -97,11 +97,11 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	}
 	if now.Canary != r.Plan.Canary {
 		tell(canaryChange(r.Plan.Canary, now.Canary))
-		r.Plan.Canary = now.Canary // the gate must count the canary that runs
+		r.Plan.Canary = now.Canary // The checks must refer to the canary that really runs.
 	}
 }
 
-// hidingSecrets returns a hook whose errors have no secrets, or nil for nil.
+// hidingSecrets wraps a hook so that the cluster's secrets are removed from its errors. It returns nil if hook is nil.
 func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) func(context.Context, string) error {
 	if hook == nil {
 		return nil
@@ -140,7 +140,7 @@ func (genericCluster) binaries(c *cli.Context) (*roll.Tidal, error) {
 	return nil, shell.WithHint(shell.Usagef("%s: only tidal nodes accept binaries", c.Command.HelpName), "install the binary yourself, then roll")
 }
 
-// checkResume compares the names, since two clusters may be configured with one journal.
+// checkResume refuses a plan that has another cluster's name, which can happen if two clusters are configured with the same journal.
 func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 	if p.Cluster != g.Config.Name {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),

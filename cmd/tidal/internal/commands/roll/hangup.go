@@ -17,20 +17,21 @@ type hangupWatcher struct {
 	done func()
 }
 
-// watch starts watching, and returns a copy of a whose failed writes are recorded.
+// watch starts watching. It returns a copy of the app whose stdout and stderr report failed writes to the watcher.
 func (l *hangupWatcher) watch(a *app) *app {
 	// The signals are caught rather than ignored, since child processes inherit ignored signals.
 	// Network connections raise SIGPIPE too, so only a failed write proves a broken output.
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)
 	hangups, ended := make(chan os.Signal, 1), make(chan struct{})
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+	// Under nohup the signal is ignored, and must stay so.
+	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
 	go func() {
 		select {
 		case <-hangups:
-			l.lost(errors.New("its terminal was closed"))
+			l.noteLostOutput(errors.New("its terminal was closed"))
 		case <-ended:
 		}
 	}()
@@ -47,15 +48,15 @@ func (l *hangupWatcher) watch(a *app) *app {
 // end restores the default handling of the signals.
 func (l *hangupWatcher) end() { l.done() }
 
-// gone returns the reason that the output was lost, or nil.
-func (l *hangupWatcher) gone() error {
+// outputError returns the reason that the output was lost, or nil.
+func (l *hangupWatcher) outputError() error {
 	if why := l.why.Load(); why != nil {
 		return *why
 	}
 	return nil
 }
 
-func (l *hangupWatcher) lost(why error) { l.why.CompareAndSwap(nil, &why) }
+func (l *hangupWatcher) noteLostOutput(why error) { l.why.CompareAndSwap(nil, &why) }
 
 // watchedWriter reports failed writes to a hangupWatcher.
 type watchedWriter struct {
@@ -67,7 +68,7 @@ type watchedWriter struct {
 func (h watchedWriter) Write(p []byte) (int, error) {
 	n, err := h.to.Write(p)
 	if err != nil {
-		h.l.lost(fmt.Errorf("its output was closed: %w", err))
+		h.l.noteLostOutput(fmt.Errorf("its output was closed: %w", err))
 	}
 	return n, err
 }

@@ -11,15 +11,16 @@ import (
 	"tidal/roll"
 )
 
-// purpose is what a roll was for, by the options in its plan.
+// purpose describes why a roll was made. It is derived from the options in the roll's plan.
 type purpose struct {
-	What string `json:"what,omitempty"` // restart, certificates, upgrade or rollback; absent if the plan cannot be read
-	To   string `json:"to,omitempty"`   // the wanted version, or the start of the binary's SHA-256
+	// What is "restart", "certificates", "upgrade" or "rollback". It is empty if the plan cannot be read.
+	What string `json:"what,omitempty"`
+	To   string `json:"to,omitempty"` // the wanted version, or the start of the binary's SHA-256
 	// RolledBackBy is the rollback that has taken all nodes of this upgrade back.
 	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
 }
 
-// purposeOf describes a roll. history has the rolls, with their plans, that may have undone it.
+// purposeOf returns the purpose of a roll. history lists other rolls with their plans, and is searched for a rollback that has undone this one.
 func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	p, err := planOf(r)
 	if err != nil {
@@ -38,7 +39,7 @@ func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	return purpose{What: "restart"}
 }
 
-// rolledBackBy returns the finished rollback that has left no node of an upgrade on its binary, or 0.
+// rolledBackBy returns the id of the finished rollback that has undone an upgrade on all its nodes, or 0 if there is none.
 func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
 	leftOut := func(n roll.Planned) bool {
 		mayRunIt := n.Binary == undone.Options.Binary || n.Binary == ""
@@ -75,7 +76,8 @@ func (w *session) printHistory(ctx context.Context, list []api.Roll) error {
 	entries := make([]historyEntry, len(list))
 	for i := range list {
 		whole, err := w.journal.Roll(ctx, list[i].ID)
-		if err != nil && api.CodeOf(err) != api.CodeRollNotFound { // a new roll may have pushed it out
+		// A new roll may have pushed this one out of the history since it was listed.
+		if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
 			return fmt.Errorf("read roll %d: %w", list[i].ID, err)
 		}
 		entries[i] = historyEntry{list[i], purposeOf(&whole, list[:i]...)} // the newer rolls come first

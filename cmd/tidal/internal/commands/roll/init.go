@@ -57,7 +57,7 @@ func (a *app) printProfile(c *cli.Context) error {
 	return err
 }
 
-// renderProfile returns the file for the flags, once a roll would accept it.
+// renderProfile returns the operator's file that the flags describe. It fails if a roll would not accept that file.
 func renderProfile(c *cli.Context) (string, error) {
 	described, err := profileCluster(c)
 	if err != nil {

@@ -57,7 +57,7 @@ func binaryFlag() cli.Flag {
 	return &cli.StringFlag{Name: "binary", Usage: "`FILE` of the new binary; uploaded and checked on every node before the first restart"}
 }
 
-// refusePlanFlags refuses planFlags together with --plan, which has its own values for them.
+// refusePlanFlags fails if --plan is combined with a flag whose value the saved plan already holds.
 func refusePlanFlags(c *cli.Context) error {
 	if c.String("plan") == "" {
 		return nil
@@ -71,7 +71,7 @@ func refusePlanFlags(c *cli.Context) error {
 	return nil
 }
 
-// flagOr returns the value of a flag that is set, else the file's value, else the flag's default.
+// flagOr chooses between a flag and the operator's file. A flag that was given wins, then a value in the file, and then the flag's default.
 func flagOr[T comparable](c *cli.Context, name string, valueOf func(string) T, file T) T {
 	var unset T
 	if !c.IsSet(name) && file != unset {
@@ -84,7 +84,7 @@ func flagOr[T comparable](c *cli.Context, name string, valueOf func(string) T, f
 func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	file := t.Roll
 	if !t.IsGeneric() && c.IsSet("driver") && c.String("driver") != file.Driver {
-		file.Command = "" // it belongs to another driver
+		file.Command = "" // The file's command belongs to another driver.
 	}
 	commandOrPreset := flagOr(c, "command", c.String, file.Command)
 	o := roll.Options{
@@ -126,7 +126,8 @@ func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
 		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", c.Command.HelpName, o.MaxUnavailable, o.PauseAfter)
 	}
-	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 { // in the file, by_zone is a default for larger batches
+	// Only the flag is refused. In the file, by_zone is a default for the rolls that do stop several nodes at once.
+	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 {
 		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", c.Command.HelpName), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}
 	err := readMachineOptions(c, file, &o)

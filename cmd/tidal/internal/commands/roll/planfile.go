@@ -25,14 +25,16 @@ func parsePlan(text []byte) (*roll.Plan, error) {
 	case len(bytes.TrimSpace(text)) == 0:
 		return nil, errors.New("the file is empty")
 	}
-	if bytes.Count(text, []byte(",")) > 500_000 { // each may take a hundred times its size in memory
+	// A decoded value may take a hundred times as much memory as its text.
+	if bytes.Count(text, []byte(",")) > 500_000 {
 		return nil, errors.New("the file has more than 500,000 values")
 	}
 	var p roll.Plan
 	err := json.Unmarshal(text, &p)
 	lineAt := func(offset int64) int { return 1 + bytes.Count(text[:min(int(offset), len(text))], []byte{'\n'}) }
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		if r, size := utf8.DecodeRune(text[max(e.Offset-1, 0):]); size > 1 { // the decoder names its first byte
+		// The decoder's own message would show only the first byte of a multi-byte character.
+		if r, size := utf8.DecodeRune(text[max(e.Offset-1, 0):]); size > 1 {
 			return nil, fmt.Errorf("line %d: %#U is not allowed here in JSON", lineAt(e.Offset), r)
 		}
 		return nil, fmt.Errorf("line %d: %w", lineAt(e.Offset), err)

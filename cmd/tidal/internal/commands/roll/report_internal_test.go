@@ -89,7 +89,7 @@ func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 			t.Fatal(err)
 		}
 		out.Reset()
-		if err = w.ended(&r); shell.CodeOf(err) != shell.ExitAborted {
+		if err = w.reportEnd(&r); shell.CodeOf(err) != shell.ExitAborted {
 			t.Errorf("watched it ends with %v", err)
 		}
 		if format == shell.FormatJSON {

@@ -40,82 +40,81 @@ func (a *app) rollback(c *cli.Context) error {
 	if err = dropCondition(c, &o); err != nil {
 		return err
 	}
-	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() { // newWayBack refuses a generic cluster.
+	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() { // newRollback refuses a generic cluster.
 		return shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", c.Command.HelpName, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}
 	if !c.IsSet("max-refusals") && o.MaxRefusals == 0 {
 		o.MaxRefusals = anyRefusals
 	}
-	way, err := w.newWayBack(c, o)
+	pending, err := w.newRollback(c, o)
 	if err != nil {
 		return err
 	}
 	if !c.Bool("dry-run") {
 		w.brief = !c.Bool("verbose")
 		w.announce()
-		return way.confirmAndTake(c)
+		return pending.confirmAndRun(c)
 	}
-	p, err := way.plan(c.Context)
+	p, err := pending.plan(c.Context)
 	if err != nil {
 		return err
 	}
 	if err = w.preview(c, p); err != nil {
 		return err
 	}
-	return way.checkTarget(c.Context, p)
+	return pending.checkTarget(c.Context, p)
 }
 
-// wayBack is a rollback that has not begun. Its steps are retried for up to --stall, because the
-// nodes may be crashing.
-type wayBack struct {
+// pendingRollback is a rollback that has not begun. Its steps are retried for up to --stall, because the nodes may be crashing.
+type pendingRollback struct {
 	*session
 
 	nodes    *roll.Tidal
 	options  roll.Options
-	view     *roll.View              // the last one
+	view     *roll.View              // the newest view of the cluster
 	answers  map[string]api.Programs // the last answer of each node
-	problems map[string]error        // of the nodes that did not answer the last time
+	problems map[string]error        // the errors of the nodes that did not answer the last time
 }
 
-func (w *session) newWayBack(c *cli.Context, o roll.Options) (*wayBack, error) {
+func (w *session) newRollback(c *cli.Context, o roll.Options) (*pendingRollback, error) {
 	nodes, err := w.cluster.binaries(c)
-	return &wayBack{session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
+	return &pendingRollback{session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
 }
 
-// confirmAndTake asks the operator once, and takes the way back. A running upgrade has to pause
-// before there can be a plan, so in that case the question comes first.
-func (b *wayBack) confirmAndTake(c *cli.Context) error {
+// confirmAndRun asks the operator for confirmation once, and runs the rollback. Normally it shows the plan first. A running upgrade has to pause before there can be a plan, so in that case the question comes first.
+func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 	last, err := b.newestRoll(c.Context)
 	if err != nil {
 		return b.notBegun(err)
 	}
 	running, unreadable := planOf(&last)
 	if last.Status.Open() && unreadable == nil && running.Options.Binary == "" {
-		// The operator may well mean this roll, and would lose an earlier upgrade that works.
+		// Refuse, because the operator probably wants to undo this open roll. A rollback would instead undo an earlier upgrade that works.
 		err = fmt.Errorf("roll %d is %s, and has sent no binary that a rollback could take back", last.ID, last.Status)
 		hint := "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary"
 		return b.notBegun(shell.WithHint(shell.WithCode(shell.ExitLocked, err), hint))
 	}
 	upgradeIsRunning := last.Status == api.RollRunning && unreadable == nil && running.Options.Undoes == 0
 	if !upgradeIsRunning {
-		return b.take(c.Context, func(p *roll.Plan) error { return b.confirm(c, p) })
+		return b.planAndRun(c.Context, func(p *roll.Plan) error { return b.confirm(c, p) })
 	}
 	what := fmt.Sprintf("Roll %d of %s will be stopped, and the nodes of cluster %s that it has upgraded will be restarted.", last.ID, last.By, running.Cluster)
 	if err = b.app.Confirm(c, what, running.Cluster); err != nil {
 		return b.notBegun(err)
 	}
-	if _, err = b.askToStop(c.Context, last, api.RollAskPause); err != nil { // an abort would confirm the trials
+	// Ask for a pause, because an abort would make the nodes install the binary that they run on trial.
+	if _, err = b.askToStop(c.Context, last, api.RollAskPause); err != nil {
 		return b.notBegun(err)
 	}
-	return b.take(c.Context, alreadyConfirmed)
+	return b.planAndRun(c.Context, alreadyConfirmed)
 }
 
 func alreadyConfirmed(*roll.Plan) error { return nil }
 
-// take plans the rollback, ends an open roll, and runs the rollback. The open roll stays as it is
+// planAndRun plans the rollback, ends an open roll, and runs the rollback. The open roll stays as it is
 // if the rollback is refused.
-func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) error {
+func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Plan) error) error {
 	last, err := b.awaitIdleRoll(ctx)
 	if err != nil {
 		return b.notBegun(err)
@@ -151,7 +150,7 @@ func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) erro
 
 // beginAfter ends the previous roll if it is open, and begins the rollback. It can be repeated,
 // because a crash may swallow the answer to a step that has taken effect.
-func (b *wayBack) beginAfter(ctx context.Context, previous uint64, p *roll.Plan) (api.Roll, error) {
+func (b *pendingRollback) beginAfter(ctx context.Context, previous uint64, p *roll.Plan) (api.Roll, error) {
 	newest, err := b.journal.Roll(ctx, 0)
 	if err != nil {
 		return newest, fmt.Errorf("find the last roll: %w", err)
@@ -169,7 +168,7 @@ func (b *wayBack) beginAfter(ctx context.Context, previous uint64, p *roll.Plan)
 }
 
 // newestRoll returns the newest roll, or the zero roll if there is none.
-func (b *wayBack) newestRoll(ctx context.Context) (api.Roll, error) {
+func (b *pendingRollback) newestRoll(ctx context.Context) (api.Roll, error) {
 	var newest api.Roll
 	err := b.retry(ctx, func() (err error) {
 		newest, err = b.journal.Roll(ctx, 0)
@@ -182,7 +181,7 @@ func (b *wayBack) newestRoll(ctx context.Context) (api.Roll, error) {
 }
 
 // approve shows the plan, asks the operator, and has the nodes check the binary.
-func (b *wayBack) approve(ctx context.Context, p *roll.Plan, confirm func(*roll.Plan) error) error {
+func (b *pendingRollback) approve(ctx context.Context, p *roll.Plan, confirm func(*roll.Plan) error) error {
 	if err := b.showAndCheck(p); err != nil {
 		return err
 	}
@@ -194,7 +193,7 @@ func (b *wayBack) approve(ctx context.Context, p *roll.Plan, confirm func(*roll.
 
 // awaitIdleRoll returns the newest roll, or the zero roll if there is none. If that roll is
 // running, it waits until the operator counts as gone, and fails at the operator's next heartbeat.
-func (b *wayBack) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
+func (b *pendingRollback) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	var last api.Roll
 	var longestSilence time.Duration
 	err := shell.WaitFor(ctx, api.RollSilence+b.options.Stall, retryInterval, func(ctx context.Context) (err error) {
@@ -215,8 +214,8 @@ func (b *wayBack) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	return last, err
 }
 
-// endToGoBack aborts an open roll. Unlike `tidal roll abort`, it confirms no trial.
-func (b *wayBack) endToGoBack(ctx context.Context, r api.Roll) error {
+// endToGoBack aborts an open roll to make way for the rollback. Unlike `tidal roll abort`, it does not make the nodes install the binary that they run on trial.
+func (b *pendingRollback) endToGoBack(ctx context.Context, r api.Roll) error {
 	why := "ended for a rollback by " + b.operator
 	report := lastReport(&r)
 	if report.Failed {
@@ -226,7 +225,7 @@ func (b *wayBack) endToGoBack(ctx context.Context, r api.Roll) error {
 	if err != nil {
 		return err
 	}
-	b.releaseClaims(ctx, &r, b.operator) // those that it cannot release expire
+	b.releaseClaims(ctx, &r, b.operator) // Claims that cannot be released expire by themselves.
 	report.Status = string(api.RollAborted)
 	report.Why = why
 	report.GoesBack = true
@@ -239,8 +238,7 @@ func (b *wayBack) endToGoBack(ctx context.Context, r api.Roll) error {
 	return err
 }
 
-// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If
-// there is none, the result says so.
+// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If there is none, it returns an empty report with a caveat that nothing was counted.
 func lastReport(r *api.Roll) *roll.Report {
 	report := &roll.Report{}
 	if json.Unmarshal(r.Report, report) != nil {
@@ -277,15 +275,15 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 	w.app.Notef("roll %d has failed, and is rolled back: %s", failure.Roll, failure.Why)
 	o.PauseAfter = 0
 	o.MaxRefusals = anyRefusals
-	way, err := w.newWayBack(c, o)
+	pending, err := w.newRollback(c, o)
 	if err != nil {
 		return err
 	}
-	err = way.take(c.Context, alreadyConfirmed)
+	err = pending.planAndRun(c.Context, alreadyConfirmed)
 	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
 		return cmp.Or(err, rolledBackError(failure.Roll))
 	}
-	// Exit code 7 would say that nothing has changed.
+	// Replace the rollback's exit code, because the code 7 of a refusal would say that nothing has changed.
 	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
 }
 

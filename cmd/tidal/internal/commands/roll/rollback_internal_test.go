@@ -163,7 +163,7 @@ func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
 		{"bad", 1, 2},
 		{"fix", 1, 2},
 	} {
-		way := wayBack{session: &session{journal: rolledBefore{plans: plans, aborted: tc.aborted}}}
+		way := pendingRollback{session: &session{journal: rolledBefore{plans: plans, aborted: tc.aborted}}}
 		answers := map[string]api.Programs{
 			"a": {Running: api.Program{SHA256: "bad"}},
 			"b": {Running: api.Program{SHA256: tc.otherNodeRuns}},

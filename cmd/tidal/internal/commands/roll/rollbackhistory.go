@@ -12,8 +12,7 @@ import (
 	"tidal/roll"
 )
 
-// lastUpgrade returns the last roll that changed the binary. Rollbacks are skipped, so that the
-// next one continues them, unless the newest of these rolls is a rollback that can be reversed.
+// lastUpgrade returns the roll that a rollback should undo, which is the last one that changed the binary. Earlier rollbacks are skipped, so that repeating the command continues an unfinished one. The exception is a complete rollback that is the newest change of the binary: it is returned if it can be reversed.
 func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Programs) (upgrade, error) {
 	history, err := w.journal.Rolls(ctx)
 	if err != nil {
@@ -37,7 +36,7 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 			installedByHand = append(installedByHand, p.Options.Version)
 			continue
 		}
-		complete := r.Status == api.RollDone && everywhere(answers, p.Options.Binary)
+		complete := r.Status == api.RollDone && allNodesRun(answers, p.Options.Binary)
 		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
 			return upgrade{p, r.ID, r.Nodes}, checkNotSuperseded(p, installedByHand, answers)
 		}
@@ -47,11 +46,11 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
 }
 
-// earlierUnfinishedUpgrade returns last, unless nothing is left of it and the upgrade before it was
-// aborted half way. For example, a bad release has reached one node, and its fix has failed its
-// trial. The operator who asks for a rollback then means the bad release.
-func (b *wayBack) earlierUnfinishedUpgrade(ctx context.Context, last upgrade, answers map[string]api.Programs) (upgrade, error) {
-	if b.options.RollbackOnFailure || anywhere(answers, last.Options.Binary) {
+// earlierUnfinishedUpgrade chooses between the last upgrade and an earlier one. It returns the earlier one if that was aborted half way, and no node runs the binary of the last one. Otherwise it returns last.
+//
+// For example, a bad release has reached one node, and its fix has failed its trial. The operator who asks for a rollback then means the bad release.
+func (b *pendingRollback) earlierUnfinishedUpgrade(ctx context.Context, last upgrade, answers map[string]api.Programs) (upgrade, error) {
+	if b.options.RollbackOnFailure || anyNodeRuns(answers, last.Options.Binary) {
 		return last, nil
 	}
 	for id := last.id - 1; id > 0; id-- {
@@ -66,10 +65,10 @@ func (b *wayBack) earlierUnfinishedUpgrade(ctx context.Context, last upgrade, an
 		if err != nil {
 			return last, err
 		}
-		if p.Options.Binary == "" || p.Options.Back || !anywhere(answers, p.Options.Binary) {
+		if p.Options.Binary == "" || p.Options.Back || !anyNodeRuns(answers, p.Options.Binary) {
 			continue
 		}
-		if r.Status == api.RollAborted && !everywhere(answers, p.Options.Binary) {
+		if r.Status == api.RollAborted && !allNodesRun(answers, p.Options.Binary) {
 			return upgrade{p, r.ID, r.Nodes}, nil
 		}
 		break
@@ -90,15 +89,14 @@ func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string
 	return nil
 }
 
-// isReversible reports whether a second rollback may undo a complete one. It never leads to the
-// binary of an upgrade that did not succeed.
+// isReversible reports whether a complete rollback may itself be rolled back. It may not if it restarted no node, or if that would bring back the binary of an upgrade that did not succeed.
 func isReversible(rollback *roll.Plan, history []api.Roll) bool {
 	upgradeFailed := slices.ContainsFunc(history, func(r api.Roll) bool { return r.ID == rollback.Options.Undoes && r.Status != api.RollDone })
 	return !upgradeFailed && len(rollback.Rolled()) > 0
 }
 
-// anywhere reports whether some node runs the binary with that hash.
-func anywhere(answers map[string]api.Programs, sum string) bool {
+// anyNodeRuns reports whether some node runs the binary with that hash.
+func anyNodeRuns(answers map[string]api.Programs, sum string) bool {
 	for _, p := range answers {
 		if p.Running.SHA256 == sum {
 			return true
@@ -107,8 +105,8 @@ func anywhere(answers map[string]api.Programs, sum string) bool {
 	return false
 }
 
-// everywhere reports whether every node runs the binary with that hash.
-func everywhere(answers map[string]api.Programs, sum string) bool {
+// allNodesRun reports whether every node runs the binary with that hash.
+func allNodesRun(answers map[string]api.Programs, sum string) bool {
 	for _, p := range answers {
 		if p.Running.SHA256 != sum {
 			return false

@@ -34,7 +34,7 @@ type upgrade struct {
 }
 
 // plan returns the plan of the rollback.
-func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
+func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 	last, err := b.findUpgrade(ctx)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 		b.app.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)
 		o.Skip = append(o.Skip, id)
 	}
-	// Skipped nodes that are down must not use up the budget. The checks of the quorums still count them.
+	// Skipped nodes that are down must not count against --max-unavailable. The quorum checks still count them as down.
 	o.MaxUnavailable += max(len(b.view.Nodes)-len(b.answers), 0)
 	deadline := time.Now().Add(recoveryTime)
 	for {
@@ -67,7 +67,7 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 }
 
 // planFromAnswers makes a plan from the last view and the last answer of each node.
-func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, error) {
+func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, error) {
 	unstable := false // a node that has just answered is not ready
 	for i := range b.view.Nodes {
 		node := &b.view.Nodes[i]
@@ -83,8 +83,7 @@ func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, err
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
-	// The start of the rollback is what cures crashing nodes, so they must not prevent it. The
-	// runner repeats these checks before each stop.
+	// Crashing nodes return to the old binary as soon as the rollback begins, so the checks that they fail must not keep it from beginning. The runner repeats these checks before each stop.
 	for i := range p.Checks {
 		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == roll.Block {
 			check.Level = roll.Warn
@@ -98,9 +97,8 @@ func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, err
 	return p, nil
 }
 
-// findUpgrade returns the upgrade to undo. It asks for the nodes' binaries until each node that
-// the upgrade has reached has answered once, because nodes that keep crashing may never be up together.
-func (b *wayBack) findUpgrade(ctx context.Context) (last upgrade, _ error) {
+// findUpgrade returns the upgrade to undo. It needs to know the binaries of every node that the upgrade has reached. Nodes that keep crashing may never be up at the same time, so it asks repeatedly and collects their answers.
+func (b *pendingRollback) findUpgrade(ctx context.Context) (last upgrade, _ error) {
 	err := b.retry(ctx, func() (err error) {
 		if err = b.askNodes(ctx); err != nil {
 			return err
@@ -126,7 +124,7 @@ func (b *wayBack) findUpgrade(ctx context.Context) (last upgrade, _ error) {
 }
 
 // askNodes takes a view, and asks each node for its binaries.
-func (b *wayBack) askNodes(ctx context.Context) error {
+func (b *pendingRollback) askNodes(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	view, err := b.cluster.View(ctx)
@@ -141,7 +139,7 @@ func (b *wayBack) askNodes(ctx context.Context) error {
 }
 
 // unanswered returns the nodes that have never answered, except those of --skip.
-func (b *wayBack) unanswered() []string {
+func (b *pendingRollback) unanswered() []string {
 	return slices.DeleteFunc(b.view.IDs(), func(id string) bool {
 		_, answered := b.answers[id]
 		return answered || slices.Contains(b.options.Skip, id)
@@ -158,7 +156,7 @@ func (u upgrade) reached(id string) bool {
 }
 
 // checkTarget has each node of the plan check that it can run the plan's binary.
-func (b *wayBack) checkTarget(ctx context.Context, p *roll.Plan) error {
+func (b *pendingRollback) checkTarget(ctx context.Context, p *roll.Plan) error {
 	var problems []string
 	hint := ""
 	for _, node := range p.Pick(b.view) {
@@ -180,7 +178,7 @@ func (b *wayBack) checkTarget(ctx context.Context, p *roll.Plan) error {
 }
 
 // retry repeats a step for up to --stall, unless a node has refused it or its error is final.
-func (b *wayBack) retry(ctx context.Context, step func() error) error {
+func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 	refusals := []api.Code{api.CodeConflict, api.CodeCheckFailed, api.CodeNotFound, api.CodeForbidden, api.CodeBadRequest}
 	deadline := time.Now().Add(b.options.Stall)
 	for attempt := 0; ; attempt++ {
@@ -200,7 +198,7 @@ func (b *wayBack) retry(ctx context.Context, step func() error) error {
 	}
 }
 
-// finalUnlessOutage lets retry repeat only an error that crashing nodes explain.
+// finalUnlessOutage marks an error as final, so that retry gives up, unless crashing nodes could have caused it.
 func finalUnlessOutage(err error) error {
 	noNodeServes := shell.CodeOf(err) == shell.ExitUnreachable || api.CodeOf(err) == api.CodeNotReady
 	answerIsLost := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
@@ -221,15 +219,16 @@ func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options
 	o.Back = true
 	o.Undoes = last.id
 	o.Trial = 0
-	// The rollbacks of releases up to 0.5.0 have only Back. A reversal has Back and a trial period.
+	// Releases up to 0.5.0 marked a rollback only with Back, without Undoes. A roll that reverses a rollback looks the same, except that it has a trial period.
 	isOldRollback := last.Options.Back && last.Options.Trial == 0
-	if last.Options.Undoes != 0 || isOldRollback { // the reversal of a rollback is as risky as the upgrade was
+	// Reversing a rollback is as risky as the upgrade was, so it gets a trial too.
+	if last.Options.Undoes != 0 || isOldRollback {
 		o.Undoes = 0
 		o.Trial = defaultTrial(o.Settle)
 	}
 	o.Skip = slices.Clone(o.Skip)
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		// Such a node was no part of the upgrade, for example because it has another platform.
+		// A node that runs neither binary was no part of the upgrade, for example because it has another platform.
 		if running := answers[id].Running.SHA256; running != last.Options.Binary && running != target.SHA256 {
 			o.Skip = append(o.Skip, id)
 		}
@@ -295,9 +294,9 @@ func (u upgrade) binaryOf(id string) string {
 	return ""
 }
 
-// previousBinary returns the binary that a node ran before, or nil. planned is its hash by the
-// upgrade's plan. That binary is still installed during a trial, and it is installed again if a
-// node that shares the path has rolled back.
+// previousBinary returns the binary that a node ran before the upgrade, or nil. planned is the hash that the upgrade's plan recorded for it.
+//
+// Usually that is p.Previous. It is p.Installed during a trial, and also after another node that shares the binary's path has rolled back.
 func previousBinary(p *api.Programs, planned string) *api.Program {
 	candidates := []*api.Program{p.Previous, p.Installed}
 	if p.Installed != nil && p.Installed.SHA256 == planned {

@@ -20,9 +20,12 @@ import (
 )
 
 const (
-	watchInterval    = 500 * time.Millisecond // for polling in `tidal roll watch`
-	silenceThreshold = 5 * time.Second        // shorter silence of an operator is not shown; heartbeats come every 2 s
-	briefWait        = 20 * time.Second       // without --verbose, the time without a line after which a wait gets a line
+	// watchInterval is how often `tidal roll watch` reads the journal.
+	watchInterval = 500 * time.Millisecond
+	// silenceThreshold is the shortest silence of an operator that is shown. Heartbeats come every 2 s.
+	silenceThreshold = 5 * time.Second
+	// briefWait is how long the output must have been quiet before a wait is printed without --verbose.
+	briefWait = 20 * time.Second
 )
 
 // display prints a line for each event of a roll. On a terminal, the line of a wait is overwritten.
@@ -31,9 +34,9 @@ type display struct {
 
 	terminal bool
 	mu       struct {
-		sync.Mutex           // drivers print from other goroutines
-		line       bool      // the last line is to be overwritten
-		printed    time.Time // of the last event that has a lasting line
+		sync.Mutex            // drivers print from other goroutines
+		hasWaitLine bool      // the last line is to be overwritten
+		printed     time.Time // the time of the last event whose line is not overwritten
 	}
 }
 
@@ -59,7 +62,7 @@ func (s *display) event(e roll.Event) {
 	defer s.mu.Unlock()
 	s.clearLocked()
 	if s.terminal && e.Event == "wait" {
-		s.mu.line = true
+		s.mu.hasWaitLine = true
 		s.app.WriteUnfinishedLine(text)
 		return
 	}
@@ -75,7 +78,7 @@ func (s *display) routineLocked(e roll.Event) bool {
 	switch {
 	case e.Event == "wait":
 		return e.Time.Sub(s.mu.printed) < briefWait
-	case e.State == roll.StateOwnersBack: // any other note counts the tables that have not returned
+	case e.State == roll.StateOwnersBack: // Only a note about tables that have not returned is worth showing.
 		return e.Note == "" || strings.HasPrefix(e.Note, "not checked")
 	}
 	return e.Event == "state" && e.State != roll.StateStop && e.State != roll.StateDone
@@ -97,9 +100,9 @@ func (s *display) clear() {
 }
 
 func (s *display) clearLocked() {
-	if s.mu.line {
+	if s.mu.hasWaitLine {
 		_, _ = fmt.Fprint(s.app.Stderr, "\r\x1b[K") // hangupWatcher handles failures
-		s.mu.line = false
+		s.mu.hasWaitLine = false
 	}
 }
 
@@ -287,7 +290,7 @@ func (a *app) watch(c *cli.Context) error {
 		return fmt.Errorf("read the roll: %w", err)
 	}
 	shown := &display{session: w}
-	seen, wasAlone, blind := map[string]api.RollStep{}, false, false
+	seen, operatorWasGone, journalUnreachable := map[string]api.RollStep{}, false, false
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	ctx := c.Context
@@ -296,9 +299,9 @@ func (a *app) watch(c *cli.Context) error {
 			shown.event(e)
 		}
 		if r.Status != api.RollRunning {
-			return w.ended(&r)
+			return w.reportEnd(&r)
 		}
-		wasAlone = w.noteOperator(&r, wasAlone)
+		operatorWasGone = w.noteOperator(&r, operatorWasGone)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -308,20 +311,19 @@ func (a *app) watch(c *cli.Context) error {
 		switch {
 		case err == nil:
 			r = now
-			if blind {
+			if journalUnreachable {
 				a.Notef("the roll's journal is reachable again")
 			}
 		case api.CodeOf(err) == api.CodeRollNotFound:
 			return rollNotFound(r.ID, fmt.Errorf("read the roll: %w", err))
-		case ctx.Err() == nil && !blind:
+		case ctx.Err() == nil && !journalUnreachable:
 			a.Notef("the roll's journal is unreachable; still trying: %v", err)
 		}
-		blind = err != nil
+		journalUnreachable = err != nil
 	}
 }
 
-// newSteps returns the unseen steps of a roll in order, and updates last, the last seen step
-// of each node. Indexes would not work, since the journal drops old steps.
+// newSteps returns the steps of a roll that have not been shown yet, in order of time. The map last holds the last step shown for each node, and is updated. It cannot hold indexes instead, because the journal drops old steps.
 func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 	var out []roll.Event
 	for _, n := range r.Nodes {
@@ -343,8 +345,8 @@ func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 	return out
 }
 
-// ended prints the report of a watched roll, and returns the error for its status.
-func (w *session) ended(r *api.Roll) error {
+// reportEnd prints the report of a watched roll, and returns the error for its status.
+func (w *session) reportEnd(r *api.Roll) error {
 	report, err := roll.ReportOf(r)
 	if report != nil {
 		err = w.printReport(report)

@@ -12,8 +12,7 @@ import (
 	"tidal/roll"
 )
 
-// printPlan prints the commands first: they are long, and the steps and checks belong next to the
-// confirmation.
+// printPlan prints a plan. The commands come first because they are long, and the steps and checks should be next to the request for confirmation.
 func (w *session) printPlan(p *roll.Plan) error {
 	if rows := commandRows(p); len(rows) > 0 {
 		if err := w.printSection([]string{"NODE", "WHAT", "COMMAND"}, rows); err != nil {

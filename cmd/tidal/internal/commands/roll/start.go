@@ -230,7 +230,7 @@ func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*r
 	return p, checkSets(saved, p, path)
 }
 
-// checkSets refuses a repeated plan that stops nodes together which the saved plan keeps apart.
+// checkSets compares a saved plan with the plan that was just made from its options. It fails if the new plan would stop two nodes together that the saved plan stops separately.
 func checkSets(saved, now *roll.Plan, path string) error {
 	for _, id := range now.Rolled() {
 		for _, other := range now.StopsWith(id) {
@@ -246,17 +246,19 @@ func checkSets(saved, now *roll.Plan, path string) error {
 // run executes a roll, and prints its events and its report. The report may be nil.
 func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Report, error) {
 	terminal := shell.IsTerminal(w.app.Stderr)
-	gone := &hangupWatcher{}
+	hangups := &hangupWatcher{}
 	unwatched := w.app
-	w.app = gone.watch(unwatched)
-	defer func() { w.app = unwatched }() // a rollback may follow
-	defer gone.end()
+	w.app = hangups.watch(unwatched)
+	// Restore the output afterwards, because a rollback may follow in the same session.
+	defer func() { w.app = unwatched }()
+	defer hangups.end()
 	shown := &display{session: w, terminal: terminal}
 	shown.mu.printed = time.Now()
 	w.app.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
 	runner := w.runner(r, p, shown.message)
-	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), gone.gone
-	report, err := w.execute(context.WithoutCancel(ctx), runner) // a signal pauses the roll through Stop
+	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), hangups.outputError
+	// A signal must not cancel the run. It pauses the roll through Stop instead.
+	report, err := w.execute(context.WithoutCancel(ctx), runner)
 	shown.clear()
 	var printErr error
 	worthShowing := len(p.Rolled()) > 0 || w.format == shell.FormatJSON // a rollback may restart nothing
@@ -300,7 +302,8 @@ func rollError(id uint64, err error) error {
 		return shell.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
 	case errors.Is(err, roll.ErrAborted):
 		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err))
-	case api.CodeOf(err) == api.CodeCheckFailed: // a binary was not installed; exit code 7 would say that nothing has changed
+	// A node has not installed its binary. The usual exit code 7 would wrongly say that nothing has changed.
+	case api.CodeOf(err) == api.CodeCheckFailed:
 		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d: %w", id, err))
 	case errors.Is(err, roll.ErrTaken):
 		return shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "tidal roll status")

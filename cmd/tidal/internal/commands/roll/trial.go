@@ -17,7 +17,7 @@ import (
 	"tidal/roll"
 )
 
-// The default trial period follows --settle, so that a roll that was made quick stays quick.
+// The default trial period is a multiple of --settle, so that a short --settle also shortens the trial.
 const (
 	trialInSettleTimes = 3
 	maxDefaultTrial    = 30 * time.Second
@@ -57,7 +57,8 @@ func readUpgradeFlags(c *cli.Context, o *roll.Options) error {
 	if err != nil || period < 0 {
 		return shell.WithHint(shell.Usagef("%s: --trial is %q", c.Command.HelpName, c.String("trial")), duration.Units)
 	}
-	o.Trial = period // also without an upgrade, since a restart command may install a release
+	// The flag applies even without an upgrade, because a restart command may install a new release.
+	o.Trial = period
 	return nil
 }
 
@@ -80,8 +81,7 @@ func checkTrial(p *roll.Plan, binaries map[string]api.Programs) roll.Check {
 	}
 }
 
-// countTrialsAsOld gives a node that runs the wanted binary only on trial its installed binary in
-// the view. A plan would otherwise skip the node, and leave it on trial.
+// countTrialsAsOld changes the view for each node that runs the wanted binary only on trial, so that the view shows the node's installed binary instead. A plan would otherwise skip the node, and leave it on trial.
 func countTrialsAsOld(v *roll.View, wanted string, binaries map[string]api.Programs) {
 	for i := range v.Nodes {
 		node := &v.Nodes[i]
@@ -91,8 +91,7 @@ func countTrialsAsOld(v *roll.View, wanted string, binaries map[string]api.Progr
 	}
 }
 
-// checkAborted waits until the nodes have installed the binaries that they run. It leaves nodes
-// that are down to `tidal status`.
+// checkAborted waits until the nodes have installed the binaries that they run. A node that is down is no error here, because `tidal status` shows it.
 func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	if p, err := planOf(r); err != nil || p.Options.Binary == "" {
 		return nil //nolint:nilerr // a plan that cannot be read must not prevent an abort
@@ -122,7 +121,7 @@ func (t tidalCluster) warnOfFailedTrials(ctx context.Context, id uint64) {
 	answers, _ := t.Ask(ctx, view) // The caller warns of the nodes that do not answer.
 	for _, node := range view.IDs() {
 		failed := answers[node].FailedTrial
-		if failed != nil && failed.Roll == id && anywhere(answers, failed.SHA256) {
+		if failed != nil && failed.Roll == id && anyNodeRuns(answers, failed.SHA256) {
 			t.app.Notef("warning: the new binary has failed its trial on node %s (%s), and other nodes keep it: `tidal roll rollback` takes them back", node, failed.Why)
 		}
 	}
