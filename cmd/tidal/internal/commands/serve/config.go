@@ -26,7 +26,7 @@ func configFlags() []cli.Flag {
 	return flags
 }
 
-// sources returns the sources that the command line and the environment name.
+// sources returns the sources of a node's configuration: its file, the environment and the flags.
 func (a *app) sources(c *cli.Context) config.Sources {
 	return config.Sources{
 		File: c.String("config"),
@@ -38,7 +38,7 @@ func (a *app) sources(c *cli.Context) config.Sources {
 	}
 }
 
-// nextConfig returns node.Options.NextConfig, or nil without a file that can be read twice.
+// nextConfig returns a function that reads the configuration again, for node.Options.NextConfig. It returns nil if there is no regular file, because a pipe, for example, cannot be read twice.
 func nextConfig(s config.Sources) func() (config.Config, error) {
 	if info, err := os.Stat(s.File); err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -58,7 +58,8 @@ func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
 	if err != nil || c.Command.Name != "serve" {
 		return e, err
 	}
-	if c.Bool("check") && e.Validate() == nil { // the caller reports the other errors
+	// The caller reports the errors of Validate, so only the further ones of Check are returned here.
+	if c.Bool("check") && e.Validate() == nil {
 		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
 	}
 	log, err := a.Logger(c)

@@ -7,11 +7,9 @@ import (
 	"sync"
 )
 
-// By default the collector runs when garbage equals the live heap. A node's heap is usually
-// small, so under load that is many times a second, and costs 3 % of a write. The pacer allows
-// gcMinGarbage instead. A fixed higher percentage would also multiply the memory of a large
-// heap. A heap is large because of large answers, which are cheap to mark, so the pacer allows
-// it only gcMaxGarbage.
+// These constants limit the garbage that may build up between two collections.
+//
+// By default, the collector runs when the garbage equals the live heap. A node's heap is usually small, so under load that happens many times a second, and makes up 3 % of the cost of a write. The pacer therefore lets a small heap gather up to gcMinGarbage. A fixed higher percentage would also multiply the memory of a large heap. A large heap consists mostly of large responses, which are cheap to mark, so the pacer aims at only gcMaxGarbage for it.
 const (
 	gcMinGarbage = 64 << 20 // bytes
 	gcMaxGarbage = 256 << 20
@@ -42,17 +40,18 @@ func paceGC(env func(string) (string, bool)) (stop func()) {
 	}
 }
 
+// gcPacer adjusts the GC percentage to the size of the live heap after each collection.
 type gcPacer struct {
 	mu struct {
 		sync.Mutex
 		stopped bool
-		now     int // percent
+		percent int // the GC percentage that was last set
 	}
 }
 
 // watch schedules adapt for after the next collection.
 func (p *gcPacer) watch() {
-	sentinel := new([64]byte) // unreachable at once
+	sentinel := new([64]byte) // Nothing keeps it alive, so the next collection frees it.
 	runtime.AddCleanup(sentinel, func(p *gcPacer) { p.adapt() }, p)
 }
 
@@ -64,10 +63,11 @@ func (p *gcPacer) adapt() {
 	}
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	want, now := percentFor(live[0].Value.Uint64()), p.mu.now
-	if max(want-now, now-want) > now/8 { // setting it stops the world
+	want, now := percentFor(live[0].Value.Uint64()), p.mu.percent
+	// Setting the percentage stops the world, so small changes are ignored.
+	if max(want-now, now-want) > now/8 {
 		debug.SetGCPercent(want)
-		p.mu.now = want
+		p.mu.percent = want
 	}
 	p.watch()
 }

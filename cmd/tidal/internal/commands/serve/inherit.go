@@ -28,10 +28,10 @@ const (
 	systemdPort = 3
 )
 
-// inheritance holds the descriptors that another process passed to this one.
+// inheritance holds the descriptors that this process got from systemd, or from the node's previous incarnation in a restart in place. Because the listener stays open across the restart, clients wait in its backlog instead of being refused. The method listen hands the listener to the node at most once. An inheritance is not safe for concurrent use.
 type inheritance struct {
-	port    net.Listener // nil: none
-	lock    *os.File     // nil: none
+	port    net.Listener // nil if no listener was passed
+	lock    *os.File     // the lock of the data directory, or nil
 	systemd bool         // the port is systemd's
 }
 
@@ -124,8 +124,8 @@ func sameAddress(have net.Addr, address string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("node.listen %s: %w", address, err)
 	}
-	every := func(ip net.IP) bool { return len(ip) == 0 || ip.IsUnspecified() }
-	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || (every(bound.IP) && every(want.IP))), nil
+	isWildcard := func(ip net.IP) bool { return len(ip) == 0 || ip.IsUnspecified() }
+	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || (isWildcard(bound.IP) && isWildcard(want.IP))), nil
 }
 
 // close closes an unused listener.
@@ -178,7 +178,7 @@ func ownProgram(argv0 string) (string, error) {
 	a, err1 := os.Stat(called) //nolint:gosec // this program, as it was called
 	b, err2 := os.Stat(file)
 	if err1 != nil || err2 != nil || !os.SameFile(a, b) {
-		return file, nil //nolint:nilerr // likewise
+		return file, nil //nolint:nilerr // the name does not lead to this executable
 	}
 	return called, nil
 }

@@ -23,8 +23,10 @@ import (
 type app struct{ shell.App }
 
 const (
-	configSettleTime    = time.Second            // a file that is unchanged for this long counts as complete
-	configRetryInterval = 100 * time.Millisecond // for rereading a younger file
+	// configSettleTime is how long a configuration file must be unchanged to count as completely written.
+	configSettleTime = time.Second
+	// configRetryInterval is the pause before an invalid file that may be incomplete is read again.
+	configRetryInterval = 100 * time.Millisecond
 )
 
 // Command returns `tidal serve`. In a build for tests, faults injects defects into the node.
@@ -71,7 +73,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 	if err != nil {
 		return err
 	}
-	given, err := inherit(a.Env)
+	inherited, err := inherit(a.Env)
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
@@ -90,9 +92,9 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 		Version: a.Version,
 		Levels:  levels,
 		Log:     log,
-		Listen:  given.listen,
+		Listen:  inherited.listen,
 		Dial:    new(dialer.Dialer).DialContext,
-		Lock:    given.lock,
+		Lock:    inherited.lock,
 		Program: trials,
 		Trials:  trials,
 		Notice:  reportFailedTrial(c.Context, log, trials, a.notifier(c.Context)),
@@ -100,21 +102,21 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 		Alive:   a.watchdogNotifier(c.Context),
 		Reload:  reload,
 
-		PortInherited: given.port != nil,
-		PortFixed:     given.systemd,
+		PortInherited: inherited.port != nil,
+		PortFixed:     inherited.systemd,
 		NextConfig:    nextConfig(a.sources(c)),
 	}
 	if err = faults(&o); err != nil {
-		return shell.WithCode(shell.ExitConfig, errors.Join(err, given.close()))
+		return shell.WithCode(shell.ExitConfig, errors.Join(err, inherited.close()))
 	}
-	err = errors.Join(node.Run(c.Context, stopNow, o), given.close())
+	err = errors.Join(node.Run(c.Context, stopNow, o), inherited.close())
 	select {
 	case <-stopNow:
 		return shell.WithCode(shell.ExitInterrupted, errors.Join(errors.New("stopped at once by a second signal"), err))
 	default:
 	}
 	if next, ok := errors.AsType[*node.RestartError](err); ok {
-		return restartInPlace(c.Context, log, trials, next, given.systemd)
+		return restartInPlace(c.Context, log, trials, next, inherited.systemd)
 	}
 	return exitError(err)
 }
@@ -171,11 +173,13 @@ func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Tria
 		return files.Close()
 	}
 	log.InfoContext(ctx, "restarting in place", "program", trials.NextProgram())
-	signal.Ignore(syscall.SIGHUP) // it would kill the next incarnation before that installs its handler
+	// SIGHUP would kill the next incarnation if it arrived before that has installed its handler.
+	signal.Ignore(syscall.SIGHUP)
 	err := trials.Exec(func(program string, more ...string) error {
 		return execSelf(program, os.Args, append(cleanEnviron(os.Environ()), more...), files, systemd)
 	})
-	return shell.WithCode(shell.ExitFailed, errors.Join(err, files.Close())) // so that the supervisor starts the node
+	// The exec has failed. Exit with a code after which the supervisor starts the node again.
+	return shell.WithCode(shell.ExitFailed, errors.Join(err, files.Close()))
 }
 
 // secondSignal returns a channel that is closed when a second signal asks the

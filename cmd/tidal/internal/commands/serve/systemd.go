@@ -64,14 +64,14 @@ func (a *app) watchdogNotifier(ctx context.Context) func() {
 	path, _ := a.Env("NOTIFY_SOCKET")
 	text, _ := a.Env("WATCHDOG_USEC")
 	micros, err := strconv.ParseInt(text, 10, 64)
-	pid, ofOne := a.Env("WATCHDOG_PID")
-	if path == "" || err != nil || micros <= 0 || (ofOne && pid != strconv.Itoa(os.Getpid())) {
+	pid, namesProcess := a.Env("WATCHDOG_PID")
+	if path == "" || err != nil || micros <= 0 || (namesProcess && pid != strconv.Itoa(os.Getpid())) {
 		return nil
 	}
-	var fed atomic.Pointer[time.Time]
+	var lastPing atomic.Pointer[time.Time]
 	return func() {
-		now, last := time.Now(), fed.Load()
-		if (last == nil || now.Sub(*last) >= time.Duration(micros)*time.Microsecond/4) && fed.CompareAndSwap(last, &now) {
+		now, last := time.Now(), lastPing.Load()
+		if (last == nil || now.Sub(*last) >= time.Duration(micros)*time.Microsecond/4) && lastPing.CompareAndSwap(last, &now) {
 			a.NotifySystemd(ctx, "WATCHDOG=1")
 		}
 	}

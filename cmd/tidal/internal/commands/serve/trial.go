@@ -69,9 +69,7 @@ func installedPath(onTrial *binaries.Running) (string, error) {
 	return ownProgram(os.Args[0])
 }
 
-// reportFailedTrial wraps a node's Notice, which may be nil. If the previous process was a failed
-// trial, the first notice logs that. By then the node holds its data directory, which proves that
-// the trial is over.
+// reportFailedTrial wraps a node's Notice callback, which may be nil. If the previous process was a binary that failed its trial, the wrapper logs the failure at its first call. By then the node has locked its data directory, which proves that the trial is over.
 func reportFailedTrial(ctx context.Context, log *slog.Logger, trials *binaries.Trials, notice func(node.Notice)) func(node.Notice) {
 	failed := trials.NoteFailure()
 	if failed == nil {
