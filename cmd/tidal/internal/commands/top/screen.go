@@ -28,15 +28,15 @@ import (
 // The other carries no data: it closes when the parent is signalled or exits.
 
 const (
-	screenEnv   = "TIDAL_SCREEN" // the parent's pid
+	screenEnv   = "TIDAL_SCREEN" // the variable that holds the parent's pid
 	screenCrash = 3              // the child's descriptor for crash output
 	screenLife  = 4              // the child's descriptor whose EOF requests an exit
 
 	maxCrashBytes = 64 << 10 // limit for the printed crash output
 )
 
-// screenProcess is false on Windows, which passes no further pipes to a child: there one process does all.
-const screenProcess = runtime.GOOS != "windows"
+// usesScreenProcess says whether a child process shows the screen. It is false on Windows, which cannot pass extra pipes to a child, so a single process does everything there.
+const usesScreenProcess = runtime.GOOS != "windows"
 
 // IsScreen reports whether this process is the screen process of `tidal top`.
 func IsScreen(env func(string) (string, bool)) bool {
@@ -46,7 +46,7 @@ func IsScreen(env func(string) (string, bool)) bool {
 
 // asScreen redirects crash output to the parent. The returned context ends at the parent's request.
 func asScreen(ctx context.Context) (context.Context, error) {
-	if !screenProcess {
+	if !usesScreenProcess {
 		return ctx, nil
 	}
 	syscall.CloseOnExec(screenCrash)
@@ -96,13 +96,13 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 		errOutput <- string(text)
 	}()
 	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }() // likewise
-	asked := ctx.Done()
+	go func() { ended <- cmd.Wait() }() // This goroutine also ends with the child.
+	cancelled := ctx.Done()
 	for first := true; ; {
 		select {
-		case <-asked:
-			asked, _ = nil, life.Close()
-		case s := <-signals: // the first signal has cancelled ctx
+		case <-cancelled:
+			cancelled, _ = nil, life.Close()
+		case s := <-signals: // The first signal has cancelled ctx, so only later ones are passed on.
 			if !first {
 				_ = cmd.Process.Signal(s) // fails if the child has just exited
 			}
@@ -148,14 +148,14 @@ const leaveScreen = "\x1b[?2004l\x1b[?1049l\x1b[?25h\x1b[m"
 // restore resets the terminals that have changed, and skips closed terminals.
 func (ts terminals) restore(out io.Writer) error {
 	var err error
-	wild := false
+	anyChanged := false
 	for fd, before := range ts {
-		if now, gone := term.GetState(fd); gone == nil && *now != before {
-			wild = true
+		if now, stateErr := term.GetState(fd); stateErr == nil && *now != before {
+			anyChanged = true
 			err = errors.Join(err, term.Restore(fd, &before))
 		}
 	}
-	if wild {
+	if anyChanged {
 		_, werr := io.WriteString(out, leaveScreen)
 		err = errors.Join(err, werr)
 	}

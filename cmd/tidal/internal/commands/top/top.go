@@ -22,7 +22,7 @@ import (
 	"tidal/tui"
 )
 
-// topApp is the receiver of `tidal top`.
+// topApp runs `tidal top`. Without a terminal, or with --once, it prints one snapshot. Otherwise it starts the same command line as a child process that shows the screen, and waits, so that it can restore the terminal even after a crash. See screen.go.
 type topApp struct {
 	app
 
@@ -72,7 +72,7 @@ func (a *topApp) top(c *cli.Context) error {
 	out, screen := a.Stdout.(*os.File)
 	screen = screen && shell.Format(c) == shell.FormatTable && !c.Bool("once") && term.IsTerminal(int(out.Fd()))
 	o.Out = out
-	if screen && screenProcess && !IsScreen(a.Env) {
+	if screen && usesScreenProcess && !IsScreen(a.Env) {
 		return a.watchScreen(c.Context, out)
 	}
 	t, err := a.Target(c)
@@ -145,7 +145,7 @@ func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *roll.TopRolle
 	return errors.Join(topError(tui.Run(ctx, o)), r.Leave(ctx))
 }
 
-// stopChecker gives the dialogs the warnings of `tidal node drain`.
+// stopChecker lets the screen's dialogs show the same warnings as `tidal node drain`.
 type stopChecker struct{ cl *client.Client }
 
 // StopWarnings implements tui.StopChecker.
@@ -209,7 +209,7 @@ func topError(err error) error {
 	return err
 }
 
-// writeSnapshot prints a snapshot as text. It fits a terminal, and has all columns in a pipe.
+// writeSnapshot prints a snapshot as text. On a terminal it fits the text to the width, and in a pipe it prints all columns.
 func (a *app) writeSnapshot(r *tui.Report) error {
 	width := shell.TerminalWidth(a.Stdout)
 	if width == 0 {
