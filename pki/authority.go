@@ -26,28 +26,31 @@ import (
 // Certificate lifetimes and backdating. Backdating lets a machine with a slow clock accept a new certificate. An
 // authority is backdated further than the certificates that it signs.
 const (
-	rootLife    = 10 * 365 * 24 * time.Hour
-	interLife   = 2 * 365 * 24 * time.Hour
-	leafLife    = 397 * 24 * time.Hour
-	caBackdate  = 25 * time.Hour
-	minLife     = time.Minute
-	minIssuer   = 4 // an issuer needs at least 1/minIssuer of the requested lifetime left
-	rootPathLen = 2 // allows this root to sign its successor in a rotation
+	rootLife   = 10 * 365 * 24 * time.Hour
+	interLife  = 2 * 365 * 24 * time.Hour
+	leafLife   = 397 * 24 * time.Hour
+	caBackdate = 25 * time.Hour
+	minLife    = time.Minute
+	// An issuer signs only while it has at least a quarter of the requested lifetime left.
+	minIssuerLifeDivisor = 4
+	// rootPathLen allows two CA certificates below a root, so that the root can sign its successor in a rotation.
+	rootPathLen = 2
 )
 
 // authority is the root and the intermediate of a directory. A key is nil if its file is missing.
 type authority struct {
 	root, inter       *x509.Certificate
 	rootKey, interKey crypto.Signer
-	shortens          bool // it signs until its own end, however near that is
+	// mayShorten lets the authority sign even if it expires soon. The new certificate then expires with its issuer.
+	mayShorten bool
 }
 
-// expiry is clamp for the root or the intermediate.
+// expiry returns the expiry of a new certificate, whose issuer is a.root or a.inter. It applies the rules of clampExpiry, except that a.mayShorten permits an issuer that expires soon.
 func (a *authority) expiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
-	if a.shortens {
+	if a.mayShorten {
 		life = min(life, issuer.NotAfter.Sub(now))
 	}
-	return clamp(issuer, now, life)
+	return clampExpiry(issuer, now, life)
 }
 
 func newKey() (crypto.Signer, error) { return keyutil.GenerateSigner("EC", "P-256", 0) }
@@ -77,7 +80,7 @@ func sign(ctx context.Context, t, issuer *x509.Certificate, key crypto.Signer) (
 	if err != nil {
 		return nil, err
 	}
-	// Lifetime must be given but has no effect: the template has both dates.
+	// softcas requires a Lifetime, but ignores it here because the template has both dates.
 	made, err := ca.CreateCertificate(&apiv1.CreateCertificateRequest{Template: t, Lifetime: t.NotAfter.Sub(t.NotBefore)})
 	if err != nil {
 		return nil, err
@@ -135,9 +138,8 @@ func newIntermediate(ctx context.Context, cluster string, key crypto.Signer, a *
 	return sign(ctx, t, a.root, a.rootKey)
 }
 
-// clamp returns the expiry of a new certificate: now plus life, but no later than its issuer's. It refuses an issuer
-// that is not valid, or that would cut the lifetime unexpectedly short.
-func clamp(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
+// clampExpiry returns the expiry of a new certificate: now plus life, but no later than the issuer's expiry. It refuses an issuer that is not valid now, or that has less than a quarter of life left.
+func clampExpiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
 	name := issuer.Subject.CommonName
 	left := issuer.NotAfter.Sub(now)
 	switch {
@@ -145,7 +147,7 @@ func clamp(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Ti
 		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now)), Hint: "check this machine's clock"}
 	case left <= 0:
 		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter)), Hint: issuerHint(issuer)}
-	case left < life/minIssuer:
+	case left < life/minIssuerLifeDivisor:
 		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour)), Hint: issuerHint(issuer)}
 	case left < life:
 		return issuer.NotAfter, nil
@@ -177,7 +179,7 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 		NotBefore: now.Add(-certrules.Backdate), NotAfter: until, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(), SerialNumber: l.serial,
 	}
-	t.DNSNames, t.IPAddresses = split(l.names)
+	t.DNSNames, t.IPAddresses = splitNames(l.names)
 	c, err := sign(ctx, t, a.inter, a.interKey)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", l, err)
@@ -195,7 +197,7 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 	if errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName {
 		return &Error{
 			Kind: KindRefused, Err: err,
-			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, permitted(a.root)),
+			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, describeConstraints(a.root)),
 			Hint:    "an authority's name constraints are fixed: " + widenHint + "; without a running cluster, " + newDirHint,
 		}
 	}
@@ -207,28 +209,30 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 
 // scope is the set of names that a new root may sign, besides its cluster's identities.
 type scope struct {
-	like    *x509.Certificate // if set, permit the domains of this root
-	leaves  []leaf            // permit their names and parent domains
-	anyName bool              // every host name
+	// predecessor is the root that is being replaced, or nil. Its domains stay permitted.
+	predecessor *x509.Certificate
+	// leaves are the planned certificates. Their names and parent domains are permitted.
+	leaves []leaf
+	// anyName permits every host name.
+	anyName bool
 }
 
-// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits localhost and the parent
-// domains of the given names. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no useful
-// parent domain, so it leaves DNS names unconstrained. Identities are limited by signerID. Verifiers disagree on excluded
-// names, and BoringSSL refuses every chain with a constraint on addresses, so neither is used.
+// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits localhost and the parent domains of the scope's names, so a.db.example.com permits db.example.com. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no useful parent domain, so it leaves DNS names unconstrained.
+//
+// No other kind of constraint is used. Verifiers disagree on excluded names, and BoringSSL refuses every chain with a constraint on IP addresses. Identities are limited by signerID.
 func (s scope) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = true
-	if s.anyName || (s.like != nil && len(s.like.PermittedDNSDomains) == 0) {
+	if s.anyName || (s.predecessor != nil && len(s.predecessor.PermittedDNSDomains) == 0) {
 		return
 	}
 	domains, limited := []string{"localhost"}, true
-	if s.like != nil {
-		domains = slices.Clone(s.like.PermittedDNSDomains)
+	if s.predecessor != nil {
+		domains = slices.Clone(s.predecessor.PermittedDNSDomains)
 	}
 	for _, l := range s.leaves {
 		domains = append(domains, l.within...)
 		for _, n := range l.names {
-			if n.DNS != "" && !slices.ContainsFunc(domains, func(d string) bool { return inside(n.DNS, d) }) {
+			if n.DNS != "" && !slices.ContainsFunc(domains, func(d string) bool { return inDomain(n.DNS, d) }) {
 				_, parent, _ := strings.Cut(n.DNS, ".")
 				limited = limited && strings.Contains(parent, ".")
 				domains = append(domains, parent)
@@ -240,10 +244,10 @@ func (s scope) constrain(t *x509.Certificate) {
 	}
 }
 
-func inside(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
+func inDomain(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
 
-// permitted formats a root's name constraints for a message.
-func permitted(root *x509.Certificate) string {
+// describeConstraints formats a root's name constraints for a message.
+func describeConstraints(root *x509.Certificate) string {
 	var all []string
 	if len(root.PermittedDNSDomains) == 0 {
 		all = append(all, "every host name")

@@ -17,7 +17,7 @@ type Root struct {
 	Fingerprint string    `json:"fingerprint"` // SHA-256 of the certificate, hex
 	Subject     string    `json:"subject"`
 	NotAfter    time.Time `json:"not_after"`
-	State       string    `json:"state"`         // a State, or added or removed
+	State       string    `json:"state"`         // a State, "added" or "removed"
 	Use         []string  `json:"use,omitempty"` // nodes and clients whose certificates chain to this root
 }
 
@@ -35,7 +35,7 @@ func Bundle(dir string, now time.Time) ([]Root, error) {
 }
 
 func (d directory) describe(certs []*x509.Certificate, now time.Time) ([]Root, error) {
-	uses, err := d.uses(certs)
+	uses, err := d.usersOfRoots(certs)
 	if err != nil {
 		return nil, err
 	}
@@ -47,8 +47,8 @@ func (d directory) describe(certs []*x509.Certificate, now time.Time) ([]Root, e
 	return out, nil
 }
 
-// uses maps each root's fingerprint to the nodes and clients whose certificates chain to it.
-func (d directory) uses(roots []*x509.Certificate) (map[string][]string, error) {
+// usersOfRoots maps each root's fingerprint to the nodes and clients whose certificates chain to it. Those with revoked keys are left out.
+func (d directory) usersOfRoots(roots []*x509.Certificate) (map[string][]string, error) {
 	all, err := d.leaves()
 	if err != nil {
 		return nil, err
@@ -149,6 +149,7 @@ func refusedTrust(path, format string, args ...any) error {
 	}
 }
 
+// bundleChange adds roots to a trust bundle or removes some. It returns the new bundle, and the list to show to the user.
 type bundleChange func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error)
 
 func changeBundle(ctx context.Context, dir string, now time.Time, change bundleChange) ([]Root, error) {

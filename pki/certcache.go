@@ -12,7 +12,8 @@ import (
 // certCache lets the connections of a client share its parsed certificates, which saves 5 KB per connection. crypto/tls
 // does this only for server certificates.
 type certCache struct {
-	certs sync.Map // SHA-256 of the DER -> weak.Pointer[x509.Certificate]
+	// certs maps the SHA-256 of a certificate's DER to a weak.Pointer[x509.Certificate].
+	certs sync.Map
 }
 
 // internAll replaces a connection's certificates with the cached ones. This works because the state shares its slices
@@ -38,14 +39,14 @@ func (s *certCache) intern(c *x509.Certificate) *x509.Certificate {
 			runtime.AddCleanup(c, func(weak.Pointer[x509.Certificate]) { s.certs.CompareAndDelete(key, pointer) }, pointer)
 			return c
 		}
-		if there := value(have); there != nil {
+		if there := cachedCertificate(have); there != nil {
 			return there
 		}
 		s.certs.CompareAndDelete(key, have)
 	}
 }
 
-func value(have any) *x509.Certificate {
+func cachedCertificate(have any) *x509.Certificate {
 	if p, ok := have.(weak.Pointer[x509.Certificate]); ok {
 		return p.Value()
 	}

@@ -50,14 +50,14 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 	for _, have := range out.Names {
 		got, err := ParseName(have)
 		if err != nil || got.String() != strings.ToLower(have) {
-			continue // clients disagree about such a name
+			continue // clients disagree on names that are invalid or not normalized
 		}
 		if (got.IP == n.IP && got.DNS == "" && n.DNS == "") || (got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS)) {
 			out.Covers, out.By = true, have
 			return out, nil
 		}
 	}
-	out.Why = uncovered(c, n, out.Names)
+	out.Why = whyNotCovered(c, n, out.Names)
 	return out, nil
 }
 
@@ -69,7 +69,7 @@ func matches(pattern, host string) bool {
 	return pattern == host
 }
 
-func uncovered(c *x509.Certificate, n Name, names []string) string {
+func whyNotCovered(c *x509.Certificate, n Name, names []string) string {
 	for _, have := range names {
 		rest, wild := strings.CutPrefix(strings.ToLower(have), "*.")
 		switch {

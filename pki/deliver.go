@@ -15,17 +15,17 @@ import (
 	"tidal/pki/internal/pemfile"
 )
 
-// A node usually cannot write its configured files. A delivered file is therefore stored elsewhere, under a name with
-// the hash of the configured file that it stands in for. It has no effect once that file changes, so a copy by hand
-// always repairs a node.
+// deliveredName returns the name under which a delivered file is stored. kind is "bundle" or "tls", and configured is the content of the configured file that it overrides.
+//
+// A node usually cannot write its configured files, so it stores deliveries in another folder. The name includes a hash of the configured file, so the delivery is ignored once that file changes. An operator can therefore always repair a node by copying files to it.
 
-// standIn returns the name of the delivered file that stands in for a configured one. kind is "bundle" or "tls".
-func standIn(kind string, configured []byte) string {
+// deliveredName returns the name of the delivered file that stands in for a configured one. kind is "bundle" or "tls".
+func deliveredName(kind string, configured []byte) string {
 	sum := sha256.Sum256(configured)
 	return fmt.Sprintf("%s-%x.crt", kind, sum[:8])
 }
 
-// inEffect returns the files with the delivered ones in the place of those that they stand in for.
+// inEffect returns the paths to load. They are the configured ones, except where a delivered file overrides one.
 func (f Files) inEffect() Files {
 	if f.Delivered == "" {
 		return f
@@ -33,9 +33,9 @@ func (f Files) inEffect() Files {
 	for kind, path := range map[string]*string{"bundle": &f.CA, "tls": &f.Cert} {
 		configured, err := readPEM(*path, anyMode)
 		if err != nil {
-			continue // the load reports it
+			continue // loading the file will report this error
 		}
-		delivered := filepath.Join(f.Delivered, standIn(kind, configured))
+		delivered := filepath.Join(f.Delivered, deliveredName(kind, configured))
 		if _, err = os.Lstat(delivered); err == nil {
 			*path = delivered
 		}
@@ -55,9 +55,7 @@ func PublicPEM(path string) ([]byte, error) {
 	return writeCerts(path, certs...).data, nil
 }
 
-// Deliver stores a new trust bundle, and then a new certificate chain for the same key. Both are PEM, and either may be
-// empty. Each must be valid together with the other files as they are then, or it is not stored. The next Reload takes
-// them into use. They stand in for the configured files until those change.
+// Deliver stores a new trust bundle, and then a new certificate chain for the same key. Both are PEM, and either may be empty. Each is stored only if it is valid together with the other files in effect at that point. The next Reload activates them. They override the configured files until those change.
 func (k *Keypair) Deliver(bundle, chain []byte, now time.Time) error {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -102,25 +100,25 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	}
 	*tried = d.join(staged)
 	if _, err = k.read(trial, now); err != nil {
-		_ = os.Remove(*tried) // else the next delivery removes it
+		_ = os.Remove(*tried) // if this fails, the next delivery removes the file
 		return &Error{Kind: KindRefused, Message: strings.ReplaceAll(err.Error(), *tried, what), Err: err}
 	}
-	return d.rename(staged, standIn(kind, configured))
+	return d.rename(staged, deliveredName(kind, configured))
 }
 
-// refuseDelivery returns an error if nothing may stand in for a configured file.
+// refuseDelivery returns an error if a delivery must not override the given configured file.
 func (f Files) refuseDelivery(configured string) error {
 	if f.Delivered == "" {
 		return &Error{Kind: KindRefused, Message: "this process takes no delivered certificates"}
 	}
-	// The kubelet links the files of a volume through ..data. A new pod would start with the old Secret.
+	// A ..data link marks a volume that Kubernetes has mounted. A delivery would not last there, because a new pod would start with the old Secret.
 	if _, err := os.Lstat(filepath.Join(filepath.Dir(configured), "..data")); err == nil {
 		return &Error{Kind: KindRefused, Message: configured + " is mounted from a Kubernetes Secret", Hint: "update the Secret: tidal certs export k8s"}
 	}
 	return nil
 }
 
-// removeAllBut removes the delivered files of a kind that are not in effect, and those that a killed process left.
+// removeAllBut removes all delivered files of a kind except keep, including temporary files that a killed process left behind.
 func (d directory) removeAllBut(kind, keep string) error {
 	entries, err := os.ReadDir(d.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -22,7 +22,7 @@ import (
 	"tidal/node/unstable/files"
 )
 
-// The layout of a directory, relative to it.
+// These are the paths within a certificate directory, and the permissions of its files.
 const (
 	bundleFile   = certrules.BundleFile
 	rootCert     = "ca/root.crt"
@@ -117,8 +117,9 @@ func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration, ove
 
 // directory is a certificate directory. Its files are replaced atomically and durably.
 type directory struct {
-	path  string
-	wrote func(path string) error // test hook, called after each write; may be nil
+	path string
+	// afterWriteHook, if set, is called after each write. It is for tests.
+	afterWriteHook func(path string) error
 }
 
 // exists reports whether a file exists, readable or not.
@@ -138,8 +139,8 @@ func (d directory) join(name string) string { return filepath.Join(d.path, filep
 // commit writes all files under temporary names and then renames them in order, so a full disk is detected before
 // anything changes. Each file is created with its final mode, so a key is never readable by other users.
 func (d directory) commit(writes []write) (err error) {
-	staged := make([]string, len(writes))  // temporary names; "" once renamed
-	targets := make([]string, len(writes)) // after any links
+	staged := make([]string, len(writes))  // temporary paths, cleared after the rename
+	targets := make([]string, len(writes)) // final paths, with symlinks resolved
 	defer func() { err = errors.Join(err, removeFiles(staged)) }()
 	for i, w := range writes {
 		if w.appends {
@@ -154,7 +155,8 @@ func (d directory) commit(writes []write) (err error) {
 		}
 		targets[i] = path
 		temp := filepath.Join(filepath.Dir(path), fmt.Sprintf(".%s.%d%s", filepath.Base(path), i, tempSuffix))
-		_ = os.Remove(temp) // sweep does not reach the folder behind a link
+		// A killed run may have left this file behind, in a symlink's target folder that sweep does not visit.
+		_ = os.Remove(temp)
 		f, openErr := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, w.mode)
 		if openErr != nil {
 			return stagingError(path, openErr)
@@ -201,10 +203,10 @@ func removeFiles(paths []string) (err error) {
 }
 
 func (d directory) afterWrite(path string) error {
-	if d.wrote == nil {
+	if d.afterWriteHook == nil {
 		return nil
 	}
-	return d.wrote(path)
+	return d.afterWriteHook(path)
 }
 
 // tempSuffix marks temporary files.

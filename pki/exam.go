@@ -32,7 +32,7 @@ const ClockSkew = 30 * time.Second
 type Check struct {
 	Name   string `json:"name"` // handshake, dates, chain, name, identity, accepted, role or clock
 	OK     bool   `json:"ok"`
-	Side   string `json:"side,omitempty"` // the side at fault; "" if OK
+	Side   string `json:"side,omitempty"` // the side at fault, if the check failed
 	Detail string `json:"detail"`
 	Hint   string `json:"hint,omitempty"`
 }
@@ -41,7 +41,7 @@ type Check struct {
 type Exam struct {
 	Host      string    `json:"host"`
 	Checks    []Check   `json:"checks"`
-	Serial    string    `json:"serial,omitempty"` // of the server's certificate
+	Serial    string    `json:"serial,omitempty"` // the server certificate's serial number
 	Identity  string    `json:"identity,omitempty"`
 	State     State     `json:"state,omitempty"`
 	NotBefore time.Time `json:"not_before,omitzero"`
@@ -144,7 +144,8 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 
 func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) {
 	inter := certrules.Pool(chain[1:]...)
-	at := now // dates are checked separately
+	// The leaf's dates are checked separately, so verify the chain at a time when the leaf is valid.
+	at := now
 	if now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
 		at = chain[0].NotAfter
 	}

@@ -11,10 +11,14 @@ import (
 
 // Secret selects the certificates for ExportSecret and names the Kubernetes secret.
 type Secret struct {
-	Name      string // of the secret
-	Namespace string // "": kubectl's current namespace
-	Node      string // export only this node
-	Client    string // export only this client; without Node and Client, all nodes
+	// Name is the name of the secret.
+	Name string
+	// Namespace may be empty, in which case kubectl uses its current namespace.
+	Namespace string
+	// Node selects a single node.
+	Node string
+	// Client selects a single client. If neither Node nor Client is set, all nodes are exported.
+	Client string
 }
 
 // ExportSecret returns a Kubernetes secret in YAML, including private keys. For one node or client it has type
@@ -30,7 +34,7 @@ func ExportSecret(dir string, s Secret) ([]byte, error) {
 		return nil, err
 	}
 	var kind string
-	var data [][2]string // field and file
+	var data [][2]string // pairs of a field's name and the file with its content
 	if s.Node != "" || s.Client != "" {
 		kind = "kubernetes.io/tls"
 		data, err = s.leafFields(d, all)
@@ -95,7 +99,8 @@ func (s Secret) nodeFields(d directory, all []subject) ([][2]string, error) {
 		}
 		names := []string{o.name}
 		if o.name == Shared {
-			names = append(names, "tls") // release 0.1.0 used both names, one in export and one in gen
+			// Release 0.1.0 used both _shared and tls as the name, one in export and one in gen.
+			names = append(names, "tls")
 		}
 		for _, name := range names {
 			data = append(data, [2]string{name + ".crt", o.folder() + "/tls.crt"}, [2]string{name + ".key", o.folder() + "/tls.key"})

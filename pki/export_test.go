@@ -12,7 +12,7 @@ var ErrStopped = errors.New("stopped")
 
 // GenStop is Gen, interrupted after a number of writes as if by kill -9.
 func GenStop(ctx context.Context, dir string, p Plan, now time.Time, after int) (Report, error) {
-	return gen(ctx, directory{path: dir, wrote: func(string) error {
+	return gen(ctx, directory{path: dir, afterWriteHook: func(string) error {
 		after--
 		if after == 0 {
 			return ErrStopped
@@ -23,7 +23,7 @@ func GenStop(ctx context.Context, dir string, p Plan, now time.Time, after int) 
 
 // RenewStop is Renew, interrupted after a number of writes.
 func RenewStop(ctx context.Context, dir string, w Renewal, now time.Time, after int) (Report, error) {
-	return renew(ctx, directory{path: dir, wrote: func(string) error {
+	return renew(ctx, directory{path: dir, afterWriteHook: func(string) error {
 		after--
 		if after == 0 {
 			return ErrStopped
@@ -34,7 +34,7 @@ func RenewStop(ctx context.Context, dir string, w Renewal, now time.Time, after 
 
 // RotateStop runs a numbered step of a rotation, interrupted after a number of writes and renames.
 func RotateStop(ctx context.Context, dir string, now time.Time, step, after int) error {
-	d := directory{path: dir, wrote: func(string) error {
+	d := directory{path: dir, afterWriteHook: func(string) error {
 		after--
 		if after == 0 {
 			return ErrStopped

@@ -20,26 +20,28 @@ const maxNodes = 200
 
 // Plan is the desired content of a certificate directory.
 type Plan struct {
-	Cluster   string
-	Nodes     []Node
-	Clients   []Client // besides the admin, which is always made
-	Overwrite bool     // replace the keys and certificates of these nodes and clients, but not the authority
+	Cluster string
+	Nodes   []Node
+	// Clients need not list the client admin, which Gen always creates.
+	Clients []Client
+	// Overwrite replaces the existing keys and certificates of these nodes and clients. It never replaces the authority.
+	Overwrite bool
 
 	// SharedLeaf creates a single certificate with the names of all nodes. Its key can impersonate any node.
 	SharedLeaf bool
 
-	// Life is the lifetime of node and client certificates; 0: 397 days.
+	// Life is the lifetime of node and client certificates. Zero means 397 days.
 	Life time.Duration
 }
 
-// Node is a node's certificate. It is also valid for localhost, 127.0.0.1 and ::1.
+// Node describes the certificate to issue for a node. The certificate is always valid for localhost, 127.0.0.1 and ::1 too.
 type Node struct {
 	ID     string
 	Names  []string // host names and IP addresses by which it is dialled
 	Within []string // additional domains for the name constraints of a new authority
 }
 
-// Client is a client's certificate.
+// Client describes the certificate to issue for a client.
 type Client struct {
 	Name string
 	Role string // one of Roles
@@ -56,9 +58,9 @@ type Report struct {
 // Result is one certificate of a Report.
 type Result struct {
 	Kind     string    `json:"kind"`  // root, intermediate, bundle, node or client
-	Name     string    `json:"name"`  // node id or client name; "" for the others
+	Name     string    `json:"name"`  // the node id or client name, if any
 	State    string    `json:"state"` // made, renewed, removed, revoked or kept
-	Path     string    `json:"path"`  // of the certificate
+	Path     string    `json:"path"`  // the certificate's file
 	NotAfter time.Time `json:"not_after"`
 	Serial   string    `json:"serial"` // hex
 	Names    []string  `json:"names,omitempty"`
@@ -106,7 +108,7 @@ type leaf struct {
 	names  []Name
 	within []string
 	life   time.Duration
-	serial *big.Int // nil: a random one
+	serial *big.Int // chosen at random if nil
 }
 
 func (l leaf) isNode() bool { return l.id.Node != "" }
@@ -166,13 +168,13 @@ func (p Plan) leaves(always ...Client) ([]leaf, error) {
 		}
 	}
 	if p.SharedLeaf {
-		return share(p.Cluster, out), nil
+		return mergeNodeLeaves(p.Cluster, out), nil
 	}
 	return out, nil
 }
 
-// share replaces the node leaves with a single leaf that has all their names.
-func share(cluster string, leaves []leaf) []leaf {
+// mergeNodeLeaves replaces the node leaves with a single leaf that has all their names.
+func mergeNodeLeaves(cluster string, leaves []leaf) []leaf {
 	all := leaf{id: Identity{Cluster: cluster, Node: AnyNode}}
 	out := []leaf{all}
 	for _, l := range leaves {
@@ -210,22 +212,27 @@ func leafLifeOf(life time.Duration) (time.Duration, error) {
 	return life, nil
 }
 
-// run is one operation on a directory. Its steps inspect the files and queue writes.
+// run is one operation that changes a certificate directory, such as Gen or Renew. One goroutine uses it, for one call.
+//
+// The method work locks the directory and calls a list of steps. A step reads files, signs certificates in memory, and queues writes. The writes are made only after all steps have succeeded. For example, Gen prepares the root, the intermediate, the bundle and the leaves. If the last leaf has a name that the root may not sign, no file is written. The writes are ordered so that repeating an interrupted operation completes it.
 type run struct {
 	ctx    context.Context //nolint:containedctx // a run lives inside one call
 	dir    directory
 	plan   Plan
 	leaves []leaf
-	scope  scope // of a new root
+	scope  scope // the names that a new root may sign
 	now    time.Time
 
-	revoked map[string]bool          // keys that the directory does not sign
-	asked   map[string]time.Duration // lifetimes that the issuer cut short, by serial
+	// revoked holds the fingerprints of the keys that must never be signed again.
+	revoked map[string]bool
+	// requestedLife holds, by serial number, the requested lifetime of each new certificate that its issuer's expiry cut short.
+	requestedLife map[string]time.Duration
 
-	overwritten map[string]*x509.Certificate // by the serial of the successor
+	// overwritten maps a new certificate's serial number to the certificate that it replaces.
+	overwritten map[string]*x509.Certificate
 
 	ca     authority
-	roots  *x509.CertPool // of the bundle
+	roots  *x509.CertPool // the roots in the trust bundle
 	signed []*x509.Certificate
 	writes []write
 	report Report
@@ -234,7 +241,7 @@ type run struct {
 func newRun(ctx context.Context, d directory, p Plan, now time.Time) *run {
 	return &run{
 		ctx: ctx, dir: d, plan: p, now: now.UTC().Truncate(time.Second),
-		report: Report{Cluster: p.Cluster, Dir: d.path}, asked: map[string]time.Duration{},
+		report: Report{Cluster: p.Cluster, Dir: d.path}, requestedLife: map[string]time.Duration{},
 		overwritten: map[string]*x509.Certificate{},
 	}
 }
@@ -259,7 +266,7 @@ func (r *run) work(steps ...func() error) (Report, error) {
 	}
 	writes := r.writes
 	if len(r.signed) > 0 {
-		serials, err := writeSerials(r.signed, r.asked, r.overwritten)
+		serials, err := writeSerials(r.signed, r.requestedLife, r.overwritten)
 		if err != nil {
 			return Report{}, err
 		}
@@ -275,7 +282,7 @@ func (r *run) issue(l leaf, pub crypto.PublicKey) (*x509.Certificate, error) {
 	}
 	c, err := r.ca.issue(r.ctx, l, pub, r.now)
 	if err == nil && Lifetime(c) < l.life {
-		r.asked[Serial(c)] = l.life
+		r.requestedLife[Serial(c)] = l.life
 	}
 	return c, err
 }
@@ -464,7 +471,7 @@ func (r *run) makeLeaf(l leaf) error {
 	if r.plan.Overwrite {
 		return r.replaceLeaf(l)
 	}
-	key, err := r.keyOrNew(l.folder() + "/tls.key") // a killed run may have left one
+	key, err := r.keyOrNew(l.folder() + "/tls.key") // reuse a key that a killed run left behind
 	if err != nil {
 		return err
 	}

@@ -11,11 +11,12 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// Held is a node's certificate and roots in memory, which a full disk cannot keep from use.
+// Held is a node's certificate chain and roots in memory. The node can use them even if its disk is too full to store them.
 type Held struct {
-	Files        Files // only the key is read; the other paths are for messages
+	// Files names the private key to read. Its other paths appear only in messages.
+	Files        Files
 	Roots, Chain []*x509.Certificate
-	// Bridge is a further certificate that the node sends as a server, from RootKey.CertifySuccessor. It may be nil.
+	// Bridge is an extra certificate that the node sends as a server, so that clients that trust only the previous root accept it. It comes from RootKey.CertifySuccessor, and may be nil.
 	Bridge *x509.Certificate
 }
 
@@ -32,8 +33,7 @@ func HoldServer(h Held, cluster, node string, now time.Time) (*Keypair, error) {
 	return k, err
 }
 
-// Hold checks certificates as LoadServer does, and makes the next Reload take them into use. Later reloads read no
-// files. It reports whether the certificates differ from those of the last call.
+// Hold checks certificates as LoadServer does, and has the next Reload activate them. Later reloads read no files. It reports whether the certificates differ from those of the last call.
 func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -71,8 +71,8 @@ func (h *Held) sum() [sha256.Size]byte {
 	return sha256.Sum256(certrules.EncodePEM(all...))
 }
 
-// takeHeld activates the material of Hold, and reports whether it is new. The caller holds the lock of the loads.
-func (k *Keypair) takeHeld(now time.Time) bool {
+// activateHeld activates the certificates that were given to Hold, and reports whether they are new. The caller must have locked k.loads.
+func (k *Keypair) activateHeld(now time.Time) bool {
 	k.loads.Problem = nil
 	if k.current.Swap(k.held) == k.held {
 		return false

@@ -122,7 +122,7 @@ func ParseIdentity(s string) (Identity, error) {
 	return id, nil
 }
 
-// identityOf returns a certificate's identity. More than one is ambiguous, and an error.
+// identityOf returns a certificate's identity. It fails unless the certificate has exactly one.
 func identityOf(c *x509.Certificate) (Identity, error) {
 	found := certrules.Identities(c)
 	switch len(found) {
@@ -135,9 +135,8 @@ func identityOf(c *x509.Certificate) (Identity, error) {
 		clip.Input(c.Subject.CommonName), len(found), clip.Input(strings.Join(found, ", ")))
 }
 
-// peer returns the identity of a connection's peer, which must belong to cluster unless that is "". It uses only
-// verified chains.
-func peer(cs *tls.ConnectionState, cluster string) (Identity, error) {
+// peerIdentity returns the identity of a connection's peer, using only verified chains. If cluster is not empty, the peer must belong to that cluster.
+func peerIdentity(cs *tls.ConnectionState, cluster string) (Identity, error) {
 	if cs == nil || len(cs.VerifiedChains) == 0 || len(cs.VerifiedChains[0]) == 0 {
 		return Identity{}, ErrNoCertificate
 	}
@@ -159,7 +158,7 @@ func peer(cs *tls.ConnectionState, cluster string) (Identity, error) {
 // PeerNode returns the node id in the peer's verified certificate, or AnyNode. It returns ErrNoCertificate without such
 // a certificate, and a descriptive error for a client certificate, another cluster or a missing identity.
 func PeerNode(cs *tls.ConnectionState, cluster string) (string, error) {
-	id, err := peer(cs, cluster)
+	id, err := peerIdentity(cs, cluster)
 	if err != nil {
 		return "", err
 	}
@@ -173,7 +172,7 @@ func PeerNode(cs *tls.ConnectionState, cluster string) (string, error) {
 // ErrNoCertificate without such a certificate, and a descriptive error for a node certificate, another cluster or a
 // missing identity.
 func ClientRole(cs *tls.ConnectionState, cluster string) (name, role string, err error) {
-	id, err := peer(cs, cluster)
+	id, err := peerIdentity(cs, cluster)
 	if err != nil {
 		return "", "", err
 	}

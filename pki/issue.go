@@ -12,9 +12,12 @@ import (
 // Scope is the set of names that a new authority may sign, besides its cluster's identities,
 // localhost and all addresses.
 type Scope struct {
-	Allow   []string // domains; addresses and networks have no effect
-	Nodes   []string // names of the first nodes, which permit their parent domains, as in Gen
-	AnyName bool     // permit every host name; Allow must be empty
+	// Allow lists the permitted domains. IP addresses and networks in it are ignored.
+	Allow []string
+	// Nodes lists the host names of the first nodes. Their parent domains are permitted, as in Gen.
+	Nodes []string
+	// AnyName permits every host name. Allow must then be empty.
+	AnyName bool
 }
 
 // InitCA creates an authority and its trust bundle, without leaves. It keeps an existing authority of the same cluster.

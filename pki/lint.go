@@ -29,7 +29,7 @@ type Finding struct {
 // maxServerLife is the longest lifetime of a server certificate that Apple's clients accept.
 const maxServerLife = 825 * 24 * time.Hour
 
-// findings collects lint results. New ones get the location in where.
+// findings collects lint results. Each new finding gets the current value of where as its location.
 type findings struct {
 	where string
 	all   []Finding
@@ -136,8 +136,7 @@ func LintConstraints(authority *x509.Certificate) []Finding {
 	return f.all
 }
 
-// lintConstraints warns of the name constraints that a library does not implement: on addresses for BoringSSL, and on
-// URIs for rustls-webpki since 0.103.12.
+// lintConstraints warns of name constraints that some TLS libraries refuse. BoringSSL refuses those on IP addresses, and rustls-webpki since 0.103.12 refuses those on URIs.
 func (f *findings) lintConstraints(c *x509.Certificate, what string) {
 	if len(c.PermittedIPRanges)+len(c.ExcludedIPRanges) > 0 {
 		f.warn("tidal certs rotate puts an authority without one in its place",

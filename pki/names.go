@@ -12,9 +12,12 @@ import (
 
 // Name is one host name or address in a certificate.
 type Name struct {
-	DNS  string     // lower case, without a trailing dot; "" for an address
-	IP   netip.Addr // never an IPv4 address in IPv6 form; invalid for a DNS name
-	Note string     // a warning if the name was normalized or is not portable
+	// DNS is the host name in lower case, without a trailing dot. It is empty for an address.
+	DNS string
+	// IP is the address, and is zero for a host name. It is never an IPv4 address in IPv6 form.
+	IP netip.Addr
+	// Note is a warning if the name was normalized or is not portable.
+	Note string
 }
 
 // String returns the name as certificates show it.
@@ -172,10 +175,10 @@ func parseNames(in []string) ([]Name, error) {
 
 // StatefulSet describes the pods of a Kubernetes StatefulSet.
 type StatefulSet struct {
-	Name      string // of the set; its pods are NAME-0, NAME-1, …
+	Name      string // the set's name; its pods are NAME-0, NAME-1, …
 	Service   string // the headless service that gives the pods their names
 	Namespace string
-	Domain    string // the cluster's domain; "" is cluster.local
+	Domain    string // the Kubernetes cluster's domain, by default cluster.local
 	Nodes     int    // number of pods that get a certificate
 }
 

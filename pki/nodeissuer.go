@@ -18,11 +18,10 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// nodeIssuerUnit is the organizational unit of a node's issuer. The root has signed it, so the node cannot hide it.
+// nodeIssuerUnit is the organizational unit that marks the certificate of a NodeIssuer. The root's signature covers this mark, so a node cannot remove it.
 const nodeIssuerUnit = "node issuer"
 
-// checkNodeIssuer returns an error if a node's issuer has signed an identity that only the operator may grant.
-// Otherwise one stolen disk could upload a binary to every node.
+// checkNodeIssuer returns an error if a node's issuer has signed an admin or a shared node certificate, which only the operator may grant. Otherwise, whoever steals one node's disk could become an admin and upload a binary to every node.
 func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
 	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
 		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip.Input(ca.Subject.SerialNumber))
@@ -36,8 +35,7 @@ type RootKey struct {
 	ca  authority
 }
 
-// OpenRoot loads a root of a directory by its fingerprint, which may be that of either authority of a rotation. An empty
-// fingerprint selects the active one.
+// OpenRoot loads the root with the given fingerprint from a directory. During a rotation, that may be the old or the new root. An empty fingerprint selects the active one.
 func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 	if _, err := clusterOf(dir, ""); err != nil {
 		return nil, err
@@ -67,15 +65,14 @@ func (k *RootKey) Sign(message []byte) ([]byte, error) {
 	return k.ca.rootKey.Sign(rand.Reader, sum[:], crypto.SHA256)
 }
 
-// CertifyIssuer certifies the issuer key of a node, given in DER, until the root's own end. The subject's serial number
-// attribute holds the node's id.
+// CertifyIssuer signs a CA certificate for a node's issuer key, which is given in DER. The certificate expires with the root. Its subject's serial number attribute holds the node's id.
 func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []byte, now time.Time) (*x509.Certificate, error) {
 	root, cluster := k.ca.root, certrules.SignsFor(k.ca.root)
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, fmt.Errorf("the issuer key of node %s: %w", node, err)
 	}
-	if _, err = clamp(root, now, minLife); err != nil {
+	if _, err = clampExpiry(root, now, minLife); err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, KeyFingerprint(publicKey))
@@ -93,8 +90,7 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	return c, err
 }
 
-// CertifySuccessor signs the name and the key of another root until this root's end. A client that trusts only this root
-// then accepts the certificates under the other one, if the server sends the result with them.
+// CertifySuccessor cross-signs the root that replaces this one. If a server sends the result with its chain, a client that trusts only this root accepts certificates under the new one. The result expires with this root.
 func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) (*x509.Certificate, error) {
 	return sign(ctx, &x509.Certificate{
 		RawSubject: next.RawSubject, PublicKey: next.PublicKey, SubjectKeyId: next.SubjectKeyId, URIs: next.URIs,
@@ -103,7 +99,7 @@ func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) 
 	}, k.ca.root, k.ca.rootKey)
 }
 
-// NodeIssuer is the issuer key of a node with its certificate.
+// NodeIssuer is the intermediate CA with which a node signs automatic certificates.
 type NodeIssuer struct {
 	Root, Cert *x509.Certificate
 	Key        crypto.Signer
@@ -138,7 +134,7 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	for _, n := range parsed {
 		if !permits(root, n) {
 			return nil, &Error{
-				Kind: KindRefused, Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, permitted(root)),
+				Kind: KindRefused, Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, describeConstraints(root)),
 				Hint: "use one of those names, or another authority: " + widenHint,
 			}
 		}
@@ -149,7 +145,7 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 
 func permits(root *x509.Certificate, n Name) bool {
 	if n.DNS != "" {
-		return len(root.PermittedDNSDomains) == 0 || slices.ContainsFunc(root.PermittedDNSDomains, func(d string) bool { return inside(n.DNS, d) })
+		return len(root.PermittedDNSDomains) == 0 || slices.ContainsFunc(root.PermittedDNSDomains, func(d string) bool { return inDomain(n.DNS, d) })
 	}
 	return len(root.PermittedIPRanges) == 0 || slices.ContainsFunc(root.PermittedIPRanges, func(r *net.IPNet) bool { return r.Contains(n.IP.AsSlice()) })
 }

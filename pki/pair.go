@@ -7,10 +7,10 @@ import (
 
 // pair is the certificate and the key in the folder of a node or client.
 type pair struct {
-	certs []*x509.Certificate // of tls.crt
-	key   crypto.Signer       // nil if the key is kept on another machine
-	leaf  *x509.Certificate   // the certificate that matches key, or else certs[0]
-	fits  bool                // whether leaf matches key
+	certs      []*x509.Certificate // all certificates in tls.crt
+	key        crypto.Signer       // nil if the key is kept on another machine
+	leaf       *x509.Certificate   // the certificate that matches key, or else certs[0]
+	keyMatches bool                // whether leaf matches key
 }
 
 func (r *run) pair(folder string) (pair, error) {
@@ -23,23 +23,23 @@ func (r *run) pair(folder string) (pair, error) {
 		return p, err
 	}
 	if leaf := leafOf(certs, p.key); leaf != nil {
-		p.leaf, p.fits = leaf, true
+		p.leaf, p.keyMatches = leaf, true
 	}
 	return p, nil
 }
 
 // broken reports whether there is a key without its certificate.
-func (p pair) broken() bool { return p.key != nil && !p.fits }
+func (p pair) broken() bool { return p.key != nil && !p.keyMatches }
 
-// rekey queues the replacement of a pair's key. The caller must queue the new certificate next. Two files cannot change
-// atomically, and a node may load them at any time. A node selects the certificate that matches the key, so tls.crt
-// holds both certificates in between.
+// rekey queues the replacement of a pair's key. The caller must queue the new certificate next.
+//
+// The key and the certificate are two files, which cannot change atomically, and a node may load them at any time. So rekey first writes both the old and the new certificate to tls.crt, and then replaces the key. A node selects whichever certificate matches the key that it finds.
 func (r *run) rekey(folder string, old pair, key crypto.Signer, next *x509.Certificate) error {
 	w, err := writeKey(folder+"/tls.key", key)
 	if err != nil {
 		return err
 	}
-	if old.fits {
+	if old.keyMatches {
 		r.writes = append(r.writes, writeCerts(folder+"/tls.crt", append(chainOf(old.leaf, old.certs), next, r.ca.inter)...))
 	}
 	r.writes = append(r.writes, w)
@@ -55,7 +55,7 @@ func (r *run) keep(o subject, p pair) {
 		}
 	}
 	path := o.folder() + "/tls.crt"
-	if leaves > 1 && p.fits {
+	if leaves > 1 && p.keyMatches {
 		r.writes = append(r.writes, writeCerts(path, chainOf(p.leaf, p.certs)...))
 	}
 	r.add(o.kind, o.name, "kept", path, p.leaf)

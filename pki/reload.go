@@ -15,10 +15,11 @@ import (
 
 // Loads holds the results of a Keypair's reloads.
 type Loads struct {
-	Taken   uint64    // successful loads, including the first
-	Failed  uint64    // failed loads
-	Since   time.Time // time of the last successful load
-	Problem error     // error of the last reload; nil if the files match the set in use
+	Taken  uint64    // successful loads, including the first
+	Failed uint64    // failed loads
+	Since  time.Time // time of the last successful load
+	// Problem is the error of the last reload. It is nil if the files match those in use.
+	Problem error
 }
 
 // loads guards Loads and serializes reloads.
@@ -47,7 +48,7 @@ func (k *Keypair) Reload(now time.Time) (changed bool, err error) {
 func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 	k.loads.checked = now
 	if k.held != nil {
-		return k.takeHeld(now), nil
+		return k.activateHeld(now), nil
 	}
 	if m := k.current.Load(); m != nil && m.sum == k.files.sum() {
 		k.loads.Problem = nil
@@ -79,7 +80,7 @@ func (k *Keypair) reloadIfDue(every time.Duration) {
 	k.loads.Lock()
 	defer k.loads.Unlock()
 	if now := time.Now(); now.Sub(k.loads.checked) >= every {
-		_, _ = k.reloadLocked(now) // kept in Problem
+		_, _ = k.reloadLocked(now) // the error is kept in Loads.Problem
 	}
 }
 
@@ -127,7 +128,7 @@ func (k *Keypair) Issuers() []*x509.Certificate {
 // Roots returns the trust bundle that is in use.
 func (k *Keypair) Roots() []*x509.Certificate { return k.current.Load().trusted }
 
-// Shown is implemented by connections that record the server certificate presented on them.
+// Shown is implemented by connections that want to know which certificate the server presented in their handshake.
 type Shown interface {
 	Show(leaf *x509.Certificate)
 }

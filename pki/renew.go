@@ -18,11 +18,15 @@ import (
 
 // Renewal holds the options of Renew.
 type Renewal struct {
-	What  []string      // node/ID, client/NAME or ca (the intermediate); empty: all that are due
-	All   bool          // all nodes and clients, due or not
-	Rekey bool          // with new private keys
-	Life  time.Duration // of the new certificates; 0: as long as the old ones
-	// Shorten accepts an authority that ends long before the new certificates would.
+	// What selects certificates as node/ID, client/NAME or ca (the intermediate). If it is empty, those that are due are renewed.
+	What []string
+	// All selects all nodes and clients, whether they are due or not.
+	All bool
+	// Rekey also replaces the private keys.
+	Rekey bool
+	// Life is the lifetime of the new certificates. Zero keeps that of the old ones.
+	Life time.Duration
+	// Shorten renews even if the authority expires long before the new certificates would. They then expire with it.
 	Shorten bool
 }
 
@@ -33,8 +37,7 @@ const renewHint = "renew it where it was made: tidal certs renew, then bring the
 // life is left.
 func Due(c *x509.Certificate, now time.Time) bool { return c.NotAfter.Sub(now) < Lifetime(c)/3 }
 
-// Lifetime returns the time from the signing of a certificate to its end: without the hour by which
-// tidal backdates those of nodes and clients.
+// Lifetime returns the time from the signing of a certificate to its expiry. It does not count the hour by which tidal backdates the certificates of nodes and clients.
 func Lifetime(c *x509.Certificate) time.Duration {
 	life := c.NotAfter.Sub(c.NotBefore)
 	if id, err := identityOf(c); err == nil && issuedByTidal(c, id.Cluster) {
@@ -43,15 +46,16 @@ func Lifetime(c *x509.Certificate) time.Duration {
 	return life
 }
 
-// keptLife returns the lifetime that was asked for a pair's certificate, for its successor.
-func (r *run) keptLife(p pair) (time.Duration, error) {
+// renewalLife returns the lifetime for the renewal of a certificate, which is the lifetime that was originally requested.
+func (r *run) renewalLife(p pair) (time.Duration, error) {
 	life := Lifetime(p.leaf)
-	if chain := chainOf(p.leaf, p.certs); len(chain) > 1 && chain[1].NotAfter.Equal(p.leaf.NotAfter) { // cut short
+	// A certificate that expires with its issuer was cut short, so look up the request in the log.
+	if chain := chainOf(p.leaf, p.certs); len(chain) > 1 && chain[1].NotAfter.Equal(p.leaf.NotAfter) {
 		signed, err := readLog[serialRecord](r.dir.join(serialsFile))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
-		life = max(life, leafLife) // release 0.2.0 did not record what was asked
+		life = max(life, leafLife) // a fallback, because release 0.2.0 did not log the request
 		if i := slices.IndexFunc(signed, func(s serialRecord) bool { return s.Serial == Serial(p.leaf) && s.Asked > 0 }); i >= 0 {
 			life = time.Duration(signed[i].Asked) * time.Second
 		}
@@ -78,12 +82,11 @@ func renew(ctx context.Context, d directory, w Renewal, now time.Time) (Report, 
 		return Report{}, err
 	}
 	r := newRun(ctx, d, Plan{Cluster: cluster}, now)
-	r.ca.shortens = w.Shorten
+	r.ca.mayShorten = w.Shorten
 	return r.work(r.prepareRoot, func() error { return r.renewIntermediate(w) }, r.prepareBundle, func() error { return r.renewLeaves(w) })
 }
 
-// renewIntermediate renews the intermediate if it is selected, or if it is due and there is no selection. It keeps the
-// key, so existing leaves stay valid.
+// renewIntermediate renews the intermediate if w selects it. If w selects nothing, the intermediate is renewed when it is due. It keeps its key, so existing leaves stay valid.
 func (r *run) renewIntermediate(w Renewal) error {
 	if err := r.prepareIntermediate(); err != nil {
 		return err
@@ -133,7 +136,7 @@ func (r *run) renewLeaves(w Renewal) error {
 	return nil
 }
 
-// renewLeaf renews a certificate if it is selected or, without a selection, due or broken.
+// renewLeaf renews a certificate if w selects it. If w selects nothing, the certificate is renewed when it is due or does not match its key.
 func (r *run) renewLeaf(o subject, w Renewal) error {
 	p, err := r.pair(o.folder())
 	if err != nil {
@@ -153,7 +156,7 @@ func (r *run) renewLeaf(o subject, w Renewal) error {
 	}
 	l.life = w.Life
 	if l.life == 0 {
-		if l.life, err = r.keptLife(p); err != nil {
+		if l.life, err = r.renewalLife(p); err != nil {
 			return err
 		}
 	}
@@ -226,7 +229,7 @@ type subject struct{ kind, name string }
 func (o subject) String() string { return o.kind + "/" + o.name }
 func (o subject) folder() string { return o.kind + "s/" + o.name }
 
-// Shared is the name of the AnyNode certificate and of its folder: no node can have that id.
+// Shared is the name of the AnyNode certificate and of its folder. It is not a valid node id, so it cannot clash with one.
 const Shared = "_shared"
 
 func subjectOf(id Identity) subject {

@@ -44,13 +44,13 @@ func (r *run) prepareRequest() error {
 		return err
 	}
 	if there && !r.plan.Overwrite {
-		if err = r.sameRequest(path, l); err != nil {
+		if err = r.checkSameRequest(path, l); err != nil {
 			return err
 		}
 		r.report.Files = append(r.report.Files, Result{Kind: "request", Name: l.name(), State: "kept", Path: r.dir.join(path)})
 		return nil
 	}
-	if err = r.keyIsElsewhere(l); err != nil {
+	if err = r.refuseIfKeyMoved(l); err != nil {
 		return err
 	}
 	key, err := r.keyOrNew(l.folder() + "/tls.key")
@@ -58,7 +58,7 @@ func (r *run) prepareRequest() error {
 		return err
 	}
 	t := &x509.CertificateRequest{Subject: l.subjectName(), URIs: []*url.URL{l.id.uri()}}
-	t.DNSNames, t.IPAddresses = split(l.names)
+	t.DNSNames, t.IPAddresses = splitNames(l.names)
 	der, err := x509.CreateCertificateRequest(rand.Reader, t, key)
 	if err != nil {
 		return fmt.Errorf("%s: %w", l, err)
@@ -69,9 +69,8 @@ func (r *run) prepareRequest() error {
 	return nil
 }
 
-// keyIsElsewhere refuses to create a key in the authority's directory next to a certificate whose key was moved away.
-// The two would not match, and later renewals would fail.
-func (r *run) keyIsElsewhere(l leaf) error {
+// refuseIfKeyMoved refuses to create a key in the authority's directory next to a certificate whose key was moved away. The two would not match, and later renewals would fail.
+func (r *run) refuseIfKeyMoved(l leaf) error {
 	var there [3]bool
 	for i, name := range []string{rootCert, l.folder() + "/tls.crt", l.folder() + "/tls.key"} {
 		var err error
@@ -88,8 +87,8 @@ func (r *run) keyIsElsewhere(l leaf) error {
 	}
 }
 
-// sameRequest fails if the existing request has a different identity or names.
-func (r *run) sameRequest(path string, l leaf) error {
+// checkSameRequest fails if the existing request has a different identity or different names than l.
+func (r *run) checkSameRequest(path string, l leaf) error {
 	csr, err := readRequest(r.dir.join(path))
 	if err != nil {
 		return err
@@ -107,8 +106,8 @@ func (r *run) sameRequest(path string, l leaf) error {
 	return nil
 }
 
-// split separates DNS names from IP addresses.
-func split(names []Name) (dns []string, ips []net.IP) {
+// splitNames separates DNS names from IP addresses.
+func splitNames(names []Name) (dns []string, ips []net.IP) {
 	for _, n := range names {
 		if n.DNS != "" {
 			dns = append(dns, n.DNS)
@@ -177,8 +176,8 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 		return Report{}, err
 	}
 	l := leaves[0]
-	allowed := len(p.Nodes) == 1 && len(p.Nodes[0].Names) > 0
-	if l.names, err = agreedNames(csr, csrPath, l, allowed); err != nil {
+	planListsNames := len(p.Nodes) == 1 && len(p.Nodes[0].Names) > 0
+	if l.names, err = agreedNames(csr, csrPath, l, planListsNames); err != nil {
 		return Report{}, err
 	}
 	r := newRun(ctx, directory{path: dir}, p, now)
@@ -186,7 +185,7 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 }
 
 // agreedNames checks a request against the plan and returns the names for its certificate.
-func agreedNames(csr *x509.CertificateRequest, path string, l leaf, listed bool) ([]Name, error) {
+func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNames bool) ([]Name, error) {
 	if ids := uriTexts(csr.URIs); ids != "" && ids != l.id.String() {
 		return nil, &Error{
 			Kind: KindRefused, Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),
@@ -205,7 +204,7 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, listed bool)
 	}
 	local := []string{"localhost", "127.0.0.1", "::1"}
 	for _, n := range names {
-		if listed && !slices.Contains(nameTexts(l.names), n.String()) {
+		if planListsNames && !slices.Contains(nameTexts(l.names), n.String()) {
 			return nil, &Error{
 				Kind: KindRefused, Message: fmt.Sprintf("%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", ")),
 				Hint: "allow it behind --node " + l.name() + "=, or have the request made again",

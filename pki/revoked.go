@@ -32,8 +32,7 @@ func setOf(all []string) *map[string]bool {
 // revokes all certificates that it signed.
 func (k *Keypair) Revoke(serials []string) { k.revoked.Store(setOf(serials)) }
 
-// RevokeKeys replaces the list of revoked public keys, given as by KeyFingerprint. It revokes every certificate of
-// these keys, as Revoke does.
+// RevokeKeys replaces the list of revoked public keys, given as fingerprints (see KeyFingerprint). Every certificate for one of these keys is then revoked, as with Revoke.
 func (k *Keypair) RevokeKeys(keys []string) { k.revokedKeys.Store(setOf(keys)) }
 
 // Refuses reports whether a serial number or a key is revoked.
@@ -56,7 +55,7 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough, unless it includes
 	// another cluster's authority.
 	id, err := identityOf(cs.PeerCertificates[0])
-	var gone string
+	var revokedSerial string
 	for _, chain := range cs.VerifiedChains {
 		if err == nil && checkSigners(id, chain) != nil {
 			continue
@@ -65,22 +64,21 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 		if i < 0 {
 			return nil
 		}
-		gone = Serial(chain[i])
+		revokedSerial = Serial(chain[i])
 	}
-	if gone != "" {
-		return fmt.Errorf("an issuer of the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), gone)
+	if revokedSerial != "" {
+		return fmt.Errorf("an issuer of the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), revokedSerial)
 	}
 	return nil
 }
 
 // revokedRecord is a line of revoked.jsonl, the keys that a directory never signs again.
 type revokedRecord struct {
-	Key  string    `json:"key"` // as by KeyFingerprint
+	Key  string    `json:"key"` // see KeyFingerprint
 	Time time.Time `json:"time"`
 }
 
-// RecordRevoked notes in a directory that keys, given as by KeyFingerprint, are revoked. The directory never signs them
-// again, and Survey reports their certificates as revoked. It is idempotent.
+// RecordRevoked records in a directory that the keys with these fingerprints are revoked (see KeyFingerprint). They are never signed there again, and Survey reports their certificates as revoked. It is idempotent.
 func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time) error {
 	r := newRun(ctx, directory{path: dir}, Plan{}, now)
 	_, err := r.work(func() error {
@@ -142,7 +140,7 @@ func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
 	return &Error{Kind: KindRefused, Message: "the key of " + o.String() + " was revoked, and gets no new certificate", Hint: rekeyHint(o)}
 }
 
-// skipRevoked reports a certificate as revoked, if its key is.
+// skipRevoked reports whether a certificate's key is revoked. If so, it lists the certificate as revoked in the run's report.
 func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
 	if !r.revoked[certrules.KeyOf(c)] {
 		return false

@@ -23,6 +23,8 @@ const (
 )
 
 // Rotation describes the replacement of one authority by another.
+//
+// A rotation has three steps, so that nodes trust each other throughout. StartRotation adds the new root to the trust bundle, SwitchAuthority reissues the certificates under it, and EndTrust removes the old root. These functions change only the directory. The caller must bring the files to all nodes before it takes the next step.
 type Rotation struct {
 	Old, New  string // fingerprints of the roots
 	OldIssuer string // fingerprints of the intermediates
@@ -36,7 +38,7 @@ type rotating struct {
 	*run
 	old, next authority
 	switched  bool     // the new authority is in caDir, the old one in oldDir
-	domains   []string // further ones for a new authority
+	domains   []string // additional domains that the new authority may sign for
 }
 
 // StartRotation creates a new authority with the name constraints of the active one, and adds its root to the trust
@@ -45,8 +47,7 @@ func StartRotation(ctx context.Context, dir string, now time.Time) (Rotation, er
 	return rotate(ctx, directory{path: dir}, now, (*rotating).start)
 }
 
-// StartWiderRotation is StartRotation for a new authority that may also sign for the given domains. It refuses if a new
-// authority without them exists.
+// StartWiderRotation is like StartRotation, but the new authority may also sign for the given domains. It fails if a rotation has already created a new authority that may not.
 func StartWiderRotation(ctx context.Context, dir string, domains []string, now time.Time) (Rotation, error) {
 	names, err := parseNames(domains)
 	if err != nil {
@@ -90,7 +91,7 @@ func (r *rotating) takeOver() error {
 			return err
 		}
 	}
-	return r.sign(r.next)
+	return r.reissueAll(r.next)
 }
 
 // EndTrust takes the old root out of the trust bundle.
@@ -117,7 +118,7 @@ func UndoRotation(ctx context.Context, dir string, now time.Time) (Rotation, err
 				return err
 			}
 		}
-		return r.sign(r.old)
+		return r.reissueAll(r.old)
 	})
 }
 
@@ -223,13 +224,13 @@ func (d directory) rename(from, to string) error {
 	return d.afterWrite(to)
 }
 
-// swap moves the active authority to the folder aside, and activates the one in the folder in.
-func (r *rotating) swap(aside, in string) error {
-	if err := r.dir.rename(caDir, aside); err != nil {
+// swap renames the active authority's folder to moveTo, and activates the authority in the folder takeFrom.
+func (r *rotating) swap(moveTo, takeFrom string) error {
+	if err := r.dir.rename(caDir, moveTo); err != nil {
 		return err
 	}
 	r.switched = !r.switched
-	return r.dir.rename(in, caDir)
+	return r.dir.rename(takeFrom, caDir)
 }
 
 // readBoth loads the old and the new authority, and detects which is active.
@@ -265,7 +266,7 @@ func (r *rotating) prepareNext() error {
 		if r.next.rootKey, err = r.keyOrNew(nextDir + "/root.key"); err != nil {
 			return err
 		}
-		if r.next.root, err = newRoot(r.ctx, r.plan.Cluster, r.next.rootKey, scope{like: r.old.root, leaves: []leaf{{within: r.domains}}}, r.now); err != nil {
+		if r.next.root, err = newRoot(r.ctx, r.plan.Cluster, r.next.rootKey, scope{predecessor: r.old.root, leaves: []leaf{{within: r.domains}}}, r.now); err != nil {
 			return err
 		}
 		r.addSigned("root", "", nextDir+"/root.crt", r.next.root)
@@ -307,8 +308,8 @@ func (r *rotating) trust(roots ...*x509.Certificate) error {
 	return nil
 }
 
-// sign reissues every certificate that the given authority has not signed, except those of revoked keys.
-func (r *rotating) sign(by authority) error {
+// reissueAll reissues every certificate that the given authority has not signed, except those of revoked keys.
+func (r *rotating) reissueAll(by authority) error {
 	all, err := r.dir.leaves()
 	if err != nil {
 		return err
@@ -331,7 +332,7 @@ func (r *rotating) sign(by authority) error {
 		if err != nil {
 			return err
 		}
-		if l.life, err = r.keptLife(p); err != nil {
+		if l.life, err = r.renewalLife(p); err != nil {
 			return err
 		}
 		next, err := r.issue(l, c.PublicKey)

@@ -40,8 +40,7 @@ func checkSigners(id Identity, chain []*x509.Certificate) error {
 	return nil
 }
 
-// verify is x509's Verify, without the chains whose authorities may not sign for the cluster
-// of the certificate's identity.
+// verify calls x509's Verify, and drops each chain in which an authority may not sign the certificate's identity. It fails if no chain remains.
 func verify(c *x509.Certificate, o x509.VerifyOptions) ([][]*x509.Certificate, error) {
 	chains, err := c.Verify(o)
 	if err != nil {
@@ -50,7 +49,7 @@ func verify(c *x509.Certificate, o x509.VerifyOptions) ([][]*x509.Certificate, e
 	id, idErr := identityOf(c)
 	var good [][]*x509.Certificate
 	for _, chain := range chains {
-		// Callers that need an identity report its absence.
+		// A certificate without an identity passes here. Callers that need one report its absence.
 		if err = checkSigners(id, chain); err == nil || idErr != nil {
 			good = append(good, chain)
 		}

@@ -35,7 +35,7 @@ type Entry struct {
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
 	Serial    string    `json:"serial"`        // hex; "" if it cannot be read
-	Key       string    `json:"key,omitempty"` // as by KeyFingerprint
+	Key       string    `json:"key,omitempty"` // see KeyFingerprint
 	Issuer    string    `json:"issuer,omitempty"`
 	Identity  string    `json:"identity,omitempty"`
 	Path      string    `json:"path"`
@@ -94,7 +94,7 @@ func Survey(path string, now time.Time) ([]Entry, error) {
 	for _, o := range all {
 		add(surveyLeaf(leafFiles(d.path, o.folder()), o, roots, now))
 	}
-	loose, err := d.loose(bundle)
+	loose, err := d.topLevelCerts(bundle)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (d directory) files() ([]string, error) {
 	for _, o := range all {
 		files = append(files, d.join(o.folder()+"/tls.crt"))
 	}
-	loose, looseErr := d.loose(bundle)
+	loose, looseErr := d.topLevelCerts(bundle)
 	for _, name := range loose {
 		files = append(files, d.join(name))
 	}
@@ -189,9 +189,8 @@ func (d directory) files() ([]string, error) {
 	return files, err
 }
 
-// loose returns the names of the top-level certificate files, except the trust bundle. A node's own folder has this
-// layout.
-func (d directory) loose(bundle string) ([]string, error) {
+// topLevelCerts returns the names of the certificate files directly in the directory, except the trust bundle. A node's own folder has this layout.
+func (d directory) topLevelCerts(bundle string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
 		return nil, fileError(d.path, err)

@@ -25,29 +25,34 @@ type Files struct {
 	// Dialled is the node's advertised host, which its certificate must cover. Empty skips the check.
 	Dialled string
 
-	// Delivered is the folder in which Keypair.Deliver stores files. Empty: the process takes no deliveries.
+	// Delivered is the folder in which Keypair.Deliver stores files. If it is empty, deliveries are refused.
 	Delivered string
 }
 
-// Keypair is the certificate, key and trust bundle of one process. Reload replaces them without restarting listeners or
-// dialers. It is safe for concurrent use.
+// Keypair is the certificate, key and trust bundle of one process. It is safe for concurrent use.
+//
+// The three are validated together and replaced together, so Reload needs no restart of listeners or dialers. For example, if an operator has copied a new key but not yet its certificate, Reload fails and handshakes go on with the old pair. Once both files are there, the next Reload activates them for new handshakes.
 type Keypair struct {
-	files   Files
-	cluster string // required cluster of peers; "" (any) for a client without a certificate
-	node    string // required node id in our certificate; "" for a client
+	files Files
+	// cluster is the cluster to which peers must belong. It is empty for a client without a certificate, which accepts any cluster.
+	cluster string
+	// node is the node id that our own certificate must have. It is empty for a client.
+	node    string
 	current atomic.Pointer[material]
 	loads   loads
-	held    *material // from Hold, in the place of the files; the lock of loads guards it
-	cache   certCache // client certificates, shared between connections
+	// held is set by Hold, and is then used instead of the files. The mutex in loads guards it.
+	held  *material
+	cache certCache // client certificates, shared between connections
 
-	revoked, revokedKeys atomic.Pointer[map[string]bool] // serial numbers and keys; may be nil
+	// These are the sets of revoked serial numbers and key fingerprints. Either may be nil.
+	revoked, revokedKeys atomic.Pointer[map[string]bool]
 }
 
 // material is an immutable set of loaded files.
 type material struct {
 	files   Files
-	sum     [sha256.Size]byte // of the files
-	cert    *tls.Certificate  // nil: a client without a certificate
+	sum     [sha256.Size]byte // a hash of the content, to detect changes
+	cert    *tls.Certificate  // nil for a client without a certificate
 	bridged *tls.Certificate  // cert with Held.Bridge, or nil
 	chain   []*x509.Certificate
 	roots   *x509.CertPool
@@ -136,7 +141,7 @@ func (k *Keypair) checkIdentity(f Files, leaf *x509.Certificate) error {
 	return nil
 }
 
-// identityHint returns the remedy for a certificate without an identity. want may lack parts.
+// identityHint returns the remedy for a certificate without an identity. It shows placeholders for the unknown parts of want.
 func identityHint(want Identity) string {
 	want.Cluster, want.Role, want.Name = cmp.Or(want.Cluster, "CLUSTER"), "ROLE", "NAME"
 	return "it needs the URI " + want.String() + " among its subject alternative names; tidal certs gen and tidal certs csr add it"
@@ -184,7 +189,7 @@ func (k *Keypair) ServerTLS() *tls.Config {
 func (k *Keypair) serverConfig(m *material) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// The server's order decides. A node's listener reverses it for a client that prefers HTTP/2.
+		// In ALPN, the server's order of preference wins. A node's listener reverses this list for a client that prefers HTTP/2.
 		NextProtos: []string{"http/1.1", "h2"},
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  m.roots,
@@ -200,7 +205,7 @@ func (k *Keypair) serverConfig(m *material) *tls.Config {
 			if len(cs.PeerCertificates) == 0 {
 				return nil
 			}
-			if _, err := peer(&cs, k.cluster); err != nil {
+			if _, err := peerIdentity(&cs, k.cluster); err != nil {
 				return err
 			}
 			k.cache.internAll(&cs)
