@@ -42,12 +42,11 @@ func activityCells(a *api.TableActivity, st style) []cell {
 	return []cell{revision, number(a.Watches), behind, number(a.Leases), number(a.Locks), number(a.Waiters)}
 }
 
-// shownTableColumns returns the columns of the list of tables. No screen has room for all, so those of history tables
-// appear in place of the others on request, or while the list is sorted by one.
+// shownTableColumns returns the columns of the list of tables. No screen has room for all of them, so the activity columns appear only if the user asks for them or sorts by one. They then take priority over the other columns.
 func (vs *viewState) shownTableColumns() []column {
 	cols := tableColumns()
 	sorted := slices.ContainsFunc(activityColumns(), func(c column) bool { return c.id == strings.TrimPrefix(vs.tables.sort, "-") })
-	if !vs.activity && !sorted {
+	if !vs.showActivity && !sorted {
 		return cols
 	}
 	for i := range cols {
@@ -56,7 +55,7 @@ func (vs *viewState) shownTableColumns() []column {
 	return append(cols, activityColumns()...)
 }
 
-// activityLines renders the facts of a history table.
+// activityLines renders a history table's retention, revision, watches, leases and locks.
 func activityLines(t *api.Table) (out []line) {
 	if t.History != "" {
 		out = append(out, fact("history", plain, "%s", clean(string(t.History))))
@@ -90,7 +89,7 @@ func (rd renderer) lockLines(w int) []line {
 	cols := []column{
 		{title: "LOCK", width: 24}, {title: "WAITERS", width: 7, right: true}, {title: "TOKEN", width: 11, right: true, rank: 2}, {title: "HOLDER", width: 26, rank: 1},
 	}
-	chosen, widths := choose(cols, w, 12)
+	chosen, widths := chooseColumns(cols, w, 12)
 	out := []line{{}, rd.th.heading(cols, chosen, widths, "")}
 	for _, l := range locks[:min(len(locks), locksShown)] {
 		holder := "lease " + l.Holder.Lease.String()

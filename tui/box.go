@@ -112,7 +112,7 @@ func (rd renderer) helpBox(h int) []line {
 		}
 	}
 	room := max(h-2, 1)
-	from := max(0, min(rd.scroll, len(all)-room))
+	from := max(0, min(rd.helpScroll, len(all)-room))
 	var lines []line
 	for _, text := range all[from:min(len(all), from+room)] {
 		var l line

@@ -10,20 +10,21 @@ import (
 type browser struct {
 	list // its filter is the prefix of the keys
 
-	table  string
-	starts []string // the keys before the pages that were turned to
-	row    entry    // of viewRow
+	table string
+	// pageStarts has an entry for each page turn so far, which is the key after which that page begins. It is empty on the first page.
+	pageStarts []string
+	row        entry // the entry that viewRow shows
 }
 
-// focus returns the content that the view needs. An open row keeps that of its list.
+// focus returns which content the feed must read for the current view. While a single row is open, the feed goes on reading the list from which it was opened.
 func (vs *viewState) focus() focus {
 	v, b := vs.view, &vs.browser
 	if v == viewRow {
 		v = vs.back[len(vs.back)-1]
 	}
 	switch t := vs.selectedTable(); {
-	case v == viewRows && len(b.starts) > 0:
-		return focus{view: v, table: b.table, prefix: b.filter, after: b.starts[len(b.starts)-1]}
+	case v == viewRows && len(b.pageStarts) > 0:
+		return focus{view: v, table: b.table, prefix: b.filter, after: b.pageStarts[len(b.pageStarts)-1]}
 	case v == viewRows, v == viewChanges:
 		return focus{view: v, table: b.table, prefix: b.filter}
 	case v == viewTable && t != nil && t.Activity != nil && t.Activity.Locks > 0:
@@ -34,7 +35,7 @@ func (vs *viewState) focus() focus {
 	return focus{}
 }
 
-// content returns what has been read for the view.
+// content returns the data that the feed has read for the current view. It is empty if the feed's data still belongs to another view.
 func (vs *viewState) content() content {
 	if vs.p.content.focus != vs.focus() {
 		return content{}
@@ -42,7 +43,7 @@ func (vs *viewState) content() content {
 	return vs.p.content
 }
 
-// entries returns the rows by their keys, or the changes with the newest first.
+// entries returns a table's rows in key order, or its changes with the newest first.
 func (vs *viewState) entries() []entry {
 	all := vs.content().entries
 	if vs.view == viewChanges {
@@ -68,7 +69,7 @@ func (m *model) syncEntries(height int) {
 	}, func(i int) string { return all[i].id() })
 }
 
-// browse shows the rows or the changes of the selected table, or changes between the two.
+// browse shows the rows or the changes of the selected table, or switches between those two views.
 func (m *model) browse(v view) {
 	switch t := m.selectedTable(); {
 	case m.view == viewRows || m.view == viewChanges:
@@ -85,9 +86,9 @@ func (m *model) turnPage(by int) {
 	case m.view != viewRows:
 		return
 	case by > 0 && m.content().next != "":
-		b.starts = append(b.starts, m.content().next)
-	case by < 0 && len(b.starts) > 0:
-		b.starts = b.starts[:len(b.starts)-1]
+		b.pageStarts = append(b.pageStarts, m.content().next)
+	case by < 0 && len(b.pageStarts) > 0:
+		b.pageStarts = b.pageStarts[:len(b.pageStarts)-1]
 	default:
 		return
 	}
@@ -105,7 +106,7 @@ func (vs *viewState) selectedEntry() (entry, bool) {
 	return entry{}, false
 }
 
-// excerpt escapes no more of a text than w cells can show.
+// excerpt returns the escaped beginning of a text, for a column of w cells. It cuts the text first, so that a long value is not escaped in full.
 func excerpt(text string, w int) string { return clean(text[:min(len(text), 8*max(w, 1))]) }
 
 // entryList renders the rows or the changes of a table.
@@ -119,7 +120,7 @@ func (rd renderer) entryList(w, h int) []string {
 	if rd.view == viewChanges {
 		cols = append(cols, column{title: "TIME", width: 8, rank: 1})
 	}
-	chosen, widths := choose(cols, w-w/4, key)
+	chosen, widths := chooseColumns(cols, w-w/4, key)
 	rest := w - gutter
 	for _, n := range widths {
 		rest -= n + gap
@@ -147,7 +148,7 @@ func (rd renderer) entryList(w, h int) []string {
 	return out
 }
 
-// entryStatus renders the end of the list: an error, the reason for an empty list, or the page.
+// entryStatus renders the line below the list, which shows an error, the reason why the list is empty, or the current page.
 func (rd renderer) entryStatus(c *content, w int) []line {
 	var text string
 	switch {
@@ -164,8 +165,8 @@ func (rd renderer) entryStatus(c *content, w int) []line {
 	case len(c.entries) == 0:
 		text = "no row"
 	case c.next != "":
-		text = "page " + strconv.Itoa(len(rd.browser.starts)+1) + "; ] shows the next"
-	case len(rd.browser.starts) > 0:
+		text = "page " + strconv.Itoa(len(rd.browser.pageStarts)+1) + "; ] shows the next"
+	case len(rd.browser.pageStarts) > 0:
 		text = "the last page; [ shows the previous"
 	}
 	var l line

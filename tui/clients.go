@@ -12,7 +12,7 @@ import (
 // busiestFirst is the default order of clients.
 const busiestFirst = "-load"
 
-// idleShown is the time for which the list keeps a client of a table after its last request.
+// idleShown is how long an idle client stays in the list after its last request.
 const idleShown = time.Minute
 
 func clientColumns() []column {
@@ -42,7 +42,7 @@ func (vs *viewState) clientRows() []api.ClientTraffic {
 	if !f.Empty() {
 		t.Clients = slices.DeleteFunc(t.Clients, func(c api.ClientTraffic) bool { return !f.Match(c.Client, c.Field) })
 	}
-	_ = t.Sort(vs.clients.sort) // only its own columns are offered
+	_ = t.Sort(vs.clients.sort) // cannot fail, because the user can select only valid columns
 	return t.Clients
 }
 
@@ -50,7 +50,7 @@ func isIdle(c *api.ClientTraffic) bool { return c.Requests == 0 && c.Watches == 
 
 func clientKey(c *api.ClientTraffic) string { return c.Client + "/" + c.Table }
 
-// clientsHeight returns the lines of a body that the clients get. The slow requests get up to a third.
+// clientsHeight returns how many of the body's lines go to the list of clients. Up to a third are reserved for the slow requests.
 func (vs *viewState) clientsHeight(body int) int {
 	const headLines, leastBody = 2, 9
 	slow := len(vs.p.content.traffic.Slow)
@@ -60,7 +60,7 @@ func (vs *viewState) clientsHeight(body int) int {
 	return body - min(slow+headLines, body/3)
 }
 
-// syncClients keeps the cursor on its client.
+// syncClients keeps the cursor on the same client when the rows move.
 func (m *model) syncClients(body int) {
 	rows := m.clientRows()
 	m.clients.sync(len(rows), m.clientsHeight(body)-1-len(m.trafficNotes()), func(key string) (int, bool) {
@@ -69,7 +69,7 @@ func (m *model) syncClients(body int) {
 	}, func(i int) string { return clientKey(&rows[i]) })
 }
 
-// trafficNotes returns the line about the nodes whose clients are missing, if there are any.
+// trafficNotes returns a note that names the nodes that did not report their clients, or nil if all did.
 func (vs *viewState) trafficNotes() []string {
 	c := &vs.p.content
 	if c.err == nil {
@@ -94,7 +94,7 @@ func (rd renderer) clientList(w, h int) []string {
 		name, table = max(name, width(clean(rows[i].Client))), max(table, width(clean(rows[i].Table)))
 	}
 	cols[0].width, cols[1].width = min(name+1, cols[0].width), min(table, max(cols[1].width, w/6))
-	chosen, widths := choose(cols, w, min(name, max(12, w/6)))
+	chosen, widths := chooseColumns(cols, w, min(name, max(12, w/6)))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.clients.sort), w, false)}
 	for _, note := range rd.trafficNotes() {
 		out = append(out, rd.empty(w, note))
@@ -164,7 +164,7 @@ func (rd renderer) slowList(w, h int) []string {
 		cols[1].width = min(max(cols[1].width, width(clean(slow[i].Client))), max(12, w/8))
 		cols[2].width = min(max(cols[2].width, width(clean(slow[i].Table))), max(12, w/8))
 	}
-	chosen, widths := choose(cols, w, cols[0].width)
+	chosen, widths := chooseColumns(cols, w, cols[0].width)
 	out := []string{"", rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
 	for i := range slow {
 		r := &slow[i]

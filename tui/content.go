@@ -12,12 +12,12 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// Limits of the content of a table that the dashboard reads.
+// These constants limit how often the dashboard reads a table's content, and how much it keeps.
 const (
 	contentEvery = time.Second // polling interval
 	pageRows     = 200
 	changesHeld  = 500
-	valueHeld    = 16 << 10 // bytes of a value
+	valueHeld    = 16 << 10 // bytes kept of each value
 )
 
 // rowSource is a Source that also reads the content of tables. *client.Client is one.
@@ -27,21 +27,23 @@ type rowSource interface {
 	Locks(ctx context.Context, table string) (api.LockList, error)
 }
 
-// focus is the content that the screen shows. The zero value is none, and nothing is read.
+// focus tells the feed which extra data the current view needs, such as one page of a table's rows. With the zero value, the feed reads no extra data.
 type focus struct {
 	view   view // viewTable for the locks, viewRows, viewChanges or viewClients
 	table  string
 	prefix string
-	after  string // the key before the page
+	after  string // the page begins after this key
 }
 
 // content holds the data read for a focus.
 type content struct {
-	focus   focus
-	read    bool    // a request has succeeded
-	err     error   // of the last request
-	entries []entry // a page by its keys, or changes with the oldest first
-	next    string  // the key before the next page; "": there is none
+	focus focus
+	read  bool  // a request has succeeded
+	err   error // the error of the last request
+	// entries holds a page of rows in key order, or changes with the oldest first.
+	entries []entry
+	// next is the key after which the next page begins. It is empty on the last page.
+	next    string
 	locks   []api.Lock
 	traffic traffic
 }
@@ -53,7 +55,7 @@ type entry struct {
 	size    int
 	version api.Version
 	deleted bool
-	at      time.Time // arrival of a change
+	at      time.Time // when the change arrived; zero for a row
 }
 
 func newEntry(key string, value []byte, version api.Version) entry {
@@ -73,7 +75,7 @@ func (f *feed) setFocus(to focus) {
 	}
 }
 
-// followFocus reads the content of each focus in turn, until ctx ends.
+// followFocus polls the content for the current focus, and starts over whenever the focus changes. It returns when ctx ends.
 func (f *feed) followFocus(ctx context.Context) {
 	rows, hasRows := f.src.(rowSource)
 	clients, hasClients := f.src.(trafficSource)
@@ -94,7 +96,7 @@ func (f *feed) followFocus(ctx context.Context) {
 }
 
 func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
-	// update drops what arrives after the screen has moved on.
+	// update stores the result of a request, unless the focus has changed in the meantime.
 	update := func(err error, change func(*content)) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -105,7 +107,8 @@ func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
 			}
 		}
 	}
-	if of.view == viewChanges { // a new watch would hide the gap after one that has ended
+	// If the watch ends, it is not restarted. A new one would hide that changes were missed in between.
+	if of.view == viewChanges {
 		o := client.WatchOptions{Prefix: of.prefix, Interrupted: func(err error) { update(err, nil) }}
 		for r, err := range src.Watch(ctx, of.table, o) {
 			update(err, func(c *content) { c.addChanges(r.Changes, time.Now()) })
@@ -132,7 +135,7 @@ func (c *content) setPage(p *api.Page) {
 	}
 }
 
-// addChanges only appends, so the entries of earlier pictures stay as they are.
+// addChanges records new changes. It never overwrites an entry, because earlier Pictures share the slice.
 func (c *content) addChanges(changes []api.RowChange, now time.Time) {
 	for _, change := range changes[max(0, len(changes)-changesHeld):] {
 		e := newEntry(change.Key, change.Value, change.Version)

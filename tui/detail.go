@@ -297,13 +297,13 @@ func (rd renderer) replicaLine(t *api.Table, r *api.Replica) line {
 			late = "~" + secondsText(float64(*r.Lag)/rate)
 		}
 	}
-	l.add(strong, "  %s", fit(clean(r.Node), 12, false, rd.th.more()))
+	l.add(strong, "  %s", fit(clean(r.Node), 12, false, rd.th.ellipsis()))
 	l.add(plain, "  %s  %s  ", fit(lag, 6, true, ""), fit(late, 7, true, ""))
 	l.add(st, "%s", what)
 	return l
 }
 
-// Minimum sizes for two charts side by side, and stacked.
+// Two charts need besideWidth cells to stand side by side, or belowHeight lines to be stacked.
 const (
 	besideWidth = 100
 	belowHeight = 12
@@ -358,7 +358,7 @@ func (rd renderer) chart(c chartData, w, h int) []line {
 		}
 	}
 	how := "up to"
-	if rd.fixed {
+	if rd.scalesFixed {
 		how = "fixed at"
 		if *c.scale == 0 {
 			*c.scale = top

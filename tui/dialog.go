@@ -12,15 +12,16 @@ import (
 
 // dialog is a confirmation prompt. It stays bound to the item that was selected when it opened, even if rows move.
 type dialog struct {
-	title     string
-	text      []string
-	choices   []string // options to select from; may be empty
-	choice    int
-	want      string // text to type for confirmation; "": y confirms
-	typed     string
-	verb      string // name of the action
-	cancelled string // prefix of the notice if the action is cancelled
-	pending   string // notice while the action runs
+	title   string
+	text    []string
+	choices []string // options to select from; may be empty
+	choice  int
+	// textToType is the text that the user must type to confirm. If it is empty, the key y confirms.
+	textToType string
+	typed      string
+	verb       string // name of the action
+	cancelled  string // prefix of the notice if the action is cancelled
+	pending    string // notice while the action runs
 	// recheck returns the reason why the action has become invalid, or "".
 	recheck func(p *Picture) string
 	do      func(ctx context.Context, choice int) (string, error)
@@ -41,7 +42,7 @@ func (m *model) askDrain() tea.Cmd {
 		fmt.Sprintf("It hands its %s over to other nodes, and owns none", counted(int(r.owned), "table")),
 		fmt.Sprintf("until it is undrained, for at most %s.", span(drainTTL)))
 	if r.owned > 1 {
-		d.want = r.id
+		d.textToType = r.id
 	}
 	node := r.member.Node
 	d.do = func(ctx context.Context, _ int) (string, error) {
@@ -86,12 +87,12 @@ func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 	return &dialog{
 		title: verb + " node " + r.id, verb: verb, text: []string{"incarnation " + r.incarnation},
 		cancelled: fmt.Sprintf("node %s was not %s", r.id, done), pending: "asking node " + r.id + "…",
-		recheck: func(p *Picture) string { return p.changed(was) },
+		recheck: func(p *Picture) string { return p.incarnationChange(was) },
 	}
 }
 
-// changed describes how an incarnation ended, or returns "" if it still has its lease.
-func (p *Picture) changed(was api.Incarnation) string {
+// incarnationChange describes how a node's incarnation has ended, or returns "" if it still has its lease.
+func (p *Picture) incarnationChange(was api.Incarnation) string {
 	var now *api.Lease
 	for _, x := range p.Status.Members {
 		if x.Node == was.Node {
@@ -134,9 +135,9 @@ func (m *model) readOnly(verb string) bool {
 // dialogKey handles a key while a dialog is open.
 func (m *model) dialogKey(name, text string) tea.Cmd {
 	d := m.dialog
-	asksYesOrNo := d.want == ""
+	asksYesOrNo := d.textToType == ""
 	saidYes := asksYesOrNo && (name == "y" || name == "Y")
-	enteredName := !asksYesOrNo && name == "enter" && d.typed == d.want
+	enteredName := !asksYesOrNo && name == "enter" && d.typed == d.textToType
 	switch {
 	case saidYes || enteredName:
 		return m.confirm()
@@ -150,7 +151,7 @@ func (m *model) dialogKey(name, text string) tea.Cmd {
 		m.dialog = nil
 		m.notify(false, "nothing was done")
 	case name == "enter":
-		m.notify(true, "type %s, or press esc", d.want)
+		m.notify(true, "type %s, or press esc", d.textToType)
 	case name == "backspace":
 		d.typed = cut(d.typed, width(d.typed)-1)
 	case text != "":
@@ -220,7 +221,7 @@ func (rd renderer) dialogBox() []line {
 func (rd renderer) dialogPrompt() line {
 	d := rd.dialog
 	var ask line
-	if d.want == "" {
+	if d.textToType == "" {
 		ask.add(accent, "y")
 		ask.add(plain, " %s   ", d.verb)
 		ask.add(accent, "n")
@@ -228,7 +229,7 @@ func (rd renderer) dialogPrompt() line {
 		return ask
 	}
 	ask.add(plain, "type ")
-	ask.add(strong, "%s", d.want)
+	ask.add(strong, "%s", d.textToType)
 	ask.add(plain, " and enter, or esc: ")
 	ask.add(accent, "%s%s", d.typed, rd.th.glyph("▏", "_"))
 	return ask
@@ -287,7 +288,7 @@ func (m *model) askHandOver() {
 	}
 	name, id, was := t.Name, t.ID, owner.Incarnation
 	d.recheck = func(p *Picture) string {
-		if why := p.changed(was); why != "" {
+		if why := p.incarnationChange(was); why != "" {
 			return "its owner " + clean(was.Node) + ": " + why
 		}
 		for i := range p.Status.Tables {

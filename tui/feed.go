@@ -14,8 +14,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// leastRest keeps a loop whose requests fail at once from spinning.
-const leastRest = 20 * time.Millisecond
+// minPollPause is the shortest pause between two polls. It keeps a loop from spinning when its requests fail at once.
+const minPollPause = 20 * time.Millisecond
 
 // Source provides the dashboard's data. *client.Client implements it.
 type Source interface {
@@ -36,7 +36,7 @@ type Orders interface {
 // Journal provides the history of rolls. *client.Client implements it.
 type Journal interface {
 	Rolls(ctx context.Context) ([]api.Roll, error)
-	Roll(ctx context.Context, id uint64) (api.Roll, error) // 0: the newest
+	Roll(ctx context.Context, id uint64) (api.Roll, error) // id 0 selects the newest roll
 }
 
 // Intervals and limits of a feed.
@@ -56,7 +56,9 @@ const (
 	rateSpan        = 3 * time.Second // window for request rates
 )
 
-// feed polls the nodes and stores their responses. It is safe for concurrent use.
+// feed polls the nodes in the background, and keeps their latest responses in a Picture. It is safe for concurrent use.
+//
+// One goroutine polls the cluster's status, and each member has two more, for its local status and its events. None of them holds mu during a request, so a node that hangs cannot block the screen. The feed never modifies data that snapshot has handed out. For example, it copies the map Locals to store a new local status, so the model can draw its Picture without a lock.
 type feed struct {
 	src      Source
 	interval time.Duration
@@ -69,7 +71,7 @@ type feed struct {
 		picture  Picture // Locals, Events, Writes and Tables are copy-on-write
 		nodes    map[string]*polledNode
 		reports  []api.Event // the events of all nodes
-		unmerged bool        // the picture lacks some of the reports
+		unmerged bool        // reports has events that are not in the picture yet
 	}
 }
 
@@ -86,7 +88,7 @@ type counts struct {
 	at  time.Time
 	inc api.Incarnation
 	req api.RequestCounts
-	cpu float64 // seconds; NaN: not known
+	cpu float64 // CPU time in seconds, or NaN if unknown
 }
 
 func newFeed(src Source, name string, interval time.Duration) *feed {
@@ -147,7 +149,7 @@ func (f *feed) run(ctx context.Context) {
 			if failures > 0 {
 				rest = min(maxBackoff, 250*time.Millisecond<<min(failures, 4))
 			}
-			sleep.OrWake(ctx, max(rest-time.Since(begun), leastRest), f.wake)
+			sleep.OrWake(ctx, max(rest-time.Since(begun), minPollPause), f.wake)
 		}
 	})
 }
@@ -176,10 +178,11 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 		rest := rollsEvery
 		p := f.snapshot(time.Now())
 		isRunning := p.Roll != nil && p.Roll.Status == api.RollRunning
-		if isRunning || p.probed != nil { // The findings of a Prober show a roll this quickly too.
+		// With a Prober, poll quickly even without a roll, to keep up with the rolls that its findings report.
+		if isRunning || p.probed != nil {
 			rest = min(rest, f.interval)
 		}
-		sleep.For(ctx, max(rest, leastRest))
+		sleep.For(ctx, max(rest, minPollPause))
 	}
 }
 
@@ -227,9 +230,9 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 	}
 	hedge := time.NewTimer(0)
 	defer hedge.Stop()
-	last := context.DeadlineExceeded
+	lastErr := context.DeadlineExceeded
 	var best *answer
-	var enough <-chan time.Time
+	var stopWaiting <-chan time.Time
 	for started, ended := 0, 0; ended < len(endpoints); {
 		select {
 		case <-hedge.C:
@@ -243,20 +246,20 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 			hedge.Reset(0)
 			switch {
 			case a.err != nil:
-				last = a.err
+				lastErr = a.err
 			case a.status.HearsQuorum() && a.status.Waiting == "":
 				best, ended = &a, len(endpoints)
 			case best == nil:
-				best, enough = &a, time.After(hedgeAfter)
+				best, stopWaiting = &a, time.After(hedgeAfter)
 			}
-		case <-enough:
+		case <-stopWaiting:
 			ended = len(endpoints)
 		case <-ctx.Done():
 			ended = len(endpoints)
 		}
 	}
 	if best == nil {
-		f.recordFailure(last)
+		f.recordFailure(lastErr)
 		return false
 	}
 	f.recordStatus(*best)
@@ -264,8 +267,7 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 	return true
 }
 
-// endpoints returns the addresses in order of preference: the metadata leader, which alone knows when leases expire,
-// the last node that responded, then the rest.
+// endpoints returns the addresses to ask for the status, and the query to send. The metadata leader comes first, because only it knows when leases expire. Next is the node that responded last, and then the rest.
 func (f *feed) endpoints() ([]string, api.TableQuery) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -312,7 +314,7 @@ func (f *feed) recordStatus(a answer) {
 		return
 	}
 	if s.MetaLeader != "" && s.Window.States[api.TableNoOwner] == 0 {
-		p.allOwned = p.At
+		p.allOwnedAt = p.At
 	}
 	p.Writes = sample(p.Writes, s.Window.Writes)
 	held := make(map[api.TableID]Series, len(p.Tables))
@@ -387,7 +389,7 @@ func (f *feed) pollNode(ctx context.Context, node, address string) {
 			err = fmt.Errorf("%s answers at its address", s.Node)
 		}
 		rest := f.recordLocal(node, s, err)
-		sleep.For(ctx, max(rest-time.Since(begun), leastRest))
+		sleep.For(ctx, max(rest-time.Since(begun), minPollPause))
 	}
 }
 
@@ -437,11 +439,11 @@ func (l *Local) setRates(past []counts) {
 	if d <= 0 {
 		return
 	}
-	came := newest.req.Since(&oldest.req)
-	if came.Answered > 0 {
-		l.P99 = float64(came.Quantile(0.99)) / 1e6
+	recent := newest.req.Since(&oldest.req)
+	if recent.Answered > 0 {
+		l.P99 = float64(recent.Quantile(0.99)) / 1e6
 	}
-	l.Rate, l.Refused, l.CPU = float64(came.Answered)/d, float64(came.RefusedSum())/d, (newest.cpu-oldest.cpu)/d
+	l.Rate, l.Refused, l.CPU = float64(recent.Answered)/d, float64(recent.RefusedSum())/d, (newest.cpu-oldest.cpu)/d
 }
 
 // followEvents streams a node's events and reconnects when the stream ends.
@@ -455,7 +457,7 @@ func (f *feed) followEvents(ctx context.Context, node, address string) {
 		}
 		f.mu.Unlock()
 		_ = f.src.Events(ctx, address, last, func(e api.Event) { f.event(node, e) }) // the loop retries
-		sleep.For(ctx, max(f.interval*2, leastRest))
+		sleep.For(ctx, max(f.interval*2, minPollPause))
 	}
 }
 
@@ -474,7 +476,7 @@ func (f *feed) event(node string, e api.Event) {
 	}
 }
 
-// mergeEventsLocked derives the picture's events from all reports, because an earlier report can arrive later.
+// mergeEventsLocked rebuilds the picture's events from the reports of all nodes. It cannot just append, because reports may arrive out of order.
 func (f *feed) mergeEventsLocked() {
 	slices.SortStableFunc(f.mu.reports, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
 	f.mu.reports = f.mu.reports[max(0, len(f.mu.reports)-eventsHeld*len(f.mu.nodes)):]

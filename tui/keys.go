@@ -120,7 +120,7 @@ func (m *model) viewKey(name string) tea.Cmd {
 	case "shift+tab":
 		m.showNext(lists - 1)
 	case "?", "h", "f1":
-		m.help, m.scroll = true, 0
+		m.help, m.helpScroll = true, 0
 	case "esc", "backspace", "left":
 		m.leave()
 	case "enter", "right", "l":
@@ -129,7 +129,7 @@ func (m *model) viewKey(name string) tea.Cmd {
 		m.frozen = !m.frozen
 		m.refresh()
 	case "f":
-		m.fixed, m.scales = !m.fixed, [2]float64{}
+		m.scalesFixed, m.scales = !m.scalesFixed, [2]float64{}
 	case "y":
 		m.copySelected()
 	case "d":
@@ -150,7 +150,7 @@ func (m *model) viewKey(name string) tea.Cmd {
 func (m *model) tableViewKey(name string) {
 	switch name {
 	case "c":
-		m.activity = m.activity != (m.view == viewTables)
+		m.showActivity = m.showActivity != (m.view == viewTables)
 	case "b":
 		m.browse(viewRows)
 	case "F":
@@ -200,9 +200,9 @@ func (m *model) listKey(name string) {
 
 func (m *model) show(v view) { m.view, m.back, m.detailTop = v, nil, 0 }
 
-// showNext moves through the lists by a step, and passes over those that the cluster lacks.
+// showNext moves forward by step tabs, skipping the tabs that this cluster does not have.
 func (m *model) showNext(step view) {
-	next := (m.top() + step) % lists
+	next := (m.currentTab() + step) % lists
 	for !m.offers(next) {
 		next = (next + step) % lists
 	}
@@ -222,7 +222,7 @@ func (m *model) leave() {
 	case l != nil && l.filter != "":
 		l.filter = ""
 	case m.view == viewNode || m.view == viewTable:
-		m.view = m.top()
+		m.view = m.currentTab()
 	}
 }
 
@@ -361,7 +361,7 @@ func (m *model) typeFilter(text string) {
 	case viewClients:
 		_, err = api.ParseFilter(text, api.TrafficColumns())
 	case viewRows, viewChanges: // any text is a prefix
-		m.browser.starts, l.key, l.index = nil, "", 0
+		m.browser.pageStarts, l.key, l.index = nil, "", 0
 	case viewRolls, viewProblems, viewNode, viewTable, viewRow:
 	}
 	if err != nil {
@@ -374,15 +374,15 @@ func (m *model) typeFilter(text string) {
 func (m *model) helpKey(name string) {
 	switch name {
 	case "up", "k":
-		m.scroll--
+		m.helpScroll--
 	case "down", "j":
-		m.scroll++
+		m.helpScroll++
 	case "pgup", "ctrl+u":
-		m.scroll -= max(m.h/2, 1)
+		m.helpScroll -= max(m.h/2, 1)
 	case "pgdown", "ctrl+d", " ":
-		m.scroll += max(m.h/2, 1)
+		m.helpScroll += max(m.h/2, 1)
 	default:
 		m.help = false
 	}
-	m.scroll = max(0, min(m.scroll, len(m.helpLines())-1))
+	m.helpScroll = max(0, min(m.helpScroll, len(m.helpLines())-1))
 }

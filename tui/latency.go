@@ -8,16 +8,16 @@ import (
 	"tidal/node/api"
 )
 
-// Times from which a disk and a network count as slow, in seconds.
+// A disk sync or a network round trip counts as slow if it takes this many seconds.
 const (
 	slowSync      = 0.1
 	slowRoundTrip = 0.1
 )
 
-// doublingsShown covers the durations from below 128 µs to over 2 s.
+// doublingsShown is the number of buckets in a latency histogram. Their bounds double, from 128 µs to about 2 s.
 const doublingsShown = 16
 
-// syncP99 returns a node's p99 of its syncs in seconds, or NaN.
+// syncP99 returns the 99th percentile of a node's disk syncs in seconds, or NaN if it is unknown.
 func syncP99(s *api.LocalStatus) float64 {
 	if s.Syncs == nil {
 		return math.NaN()
@@ -37,7 +37,7 @@ func roundTripP99(s *api.LocalStatus) float64 {
 	return float64(slowest) / 1e6
 }
 
-// latencyCell renders a time, and marks one from a limit on.
+// latencyCell renders a latency, and highlights it if it reaches the threshold slow.
 func latencyCell(seconds, slow float64, st style) cell {
 	if seconds >= slow {
 		st = moving
@@ -55,7 +55,7 @@ func (rd renderer) latencyLines(s *api.LocalStatus, st style) []line {
 		counts := slices.Repeat([]float64{math.NaN()}, doublingsShown)
 		for i, count := range l.Doublings {
 			if at := &counts[min(i, doublingsShown-1)]; count > 0 {
-				*at = math.Log1p(float64(count)) // the few slow ones matter most
+				*at = math.Log1p(float64(count)) // a logarithmic scale keeps the rare slow samples visible
 			}
 		}
 		text := func(micros int64) string { return fit(secondsText(float64(micros)/1e6), 5, true, "") }

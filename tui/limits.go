@@ -7,10 +7,10 @@ import (
 	"tidal/node/api"
 )
 
-// nearLimit is the share of its size limit from which a table is marked, as in the alert.
+// nearLimit is the fraction of the size limit at which a table is highlighted. The alert rule uses the same threshold.
 const nearLimit = 0.9
 
-// limitCell renders the share of its size limit that a table uses.
+// limitCell renders a table's size as a percentage of its limit.
 func limitCell(t *api.Table, st style) cell {
 	if t.InForce.Size == 0 || t.Usage == nil || t.Usage.Used == nil {
 		return cell{none, st}

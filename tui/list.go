@@ -3,8 +3,9 @@ package tui
 // list is the cursor, order and filter of a list whose rows change. The cursor stays at the top until it is moved, and
 // then follows its row by key.
 type list struct {
-	key    string // key of the selected row; "": the first row
-	index  int    // of the cursor
+	// key identifies the selected row. It is empty if the cursor is on the first row, or on one that is not loaded.
+	key    string
+	index  int    // position of the cursor
 	top    int    // first row shown
 	height int    // rows shown
 	sort   string // sort column; a leading minus reverses the order
@@ -48,7 +49,7 @@ func (l *list) move(by, n int, keyOf func(int) string) {
 
 // column is one column of a list.
 type column struct {
-	id    string // sort key; "": not sortable
+	id    string // the sort key, or "" if the column is not sortable
 	title string
 	width int  // in cells; a maximum for the first column
 	right bool // align right
@@ -65,12 +66,12 @@ const (
 	gutter = 2 // cells before the first column, for the cursor
 	gap    = 2 // cells between columns
 
-	neverShown = 10 // as the rank of a column
+	// neverShown is a rank that hides a column on screens of any width.
+	neverShown = 10
 )
 
-// choose returns the columns that fit into w cells, and their widths. The first column gets the remaining space,
-// between narrowest and its own width.
-func choose(cols []column, w, narrowest int) (chosen, widths []int) {
+// chooseColumns returns the indexes of the columns that fit into w cells, and their widths. The first column gets the remaining space, which is at least narrowest and at most the column's own width.
+func chooseColumns(cols []column, w, narrowest int) (chosen, widths []int) {
 	used := gutter + narrowest
 	take := make([]bool, len(cols))
 	take[0] = true
@@ -132,7 +133,7 @@ func (t *theme) row(cols []column, cells []cell, chosen, widths []int, selected 
 		if n > 0 {
 			l.add(plain, "  ")
 		}
-		l.add(cells[i].style, fit(cells[i].text, widths[n], cols[i].right, t.more()))
+		l.add(cells[i].style, fit(cells[i].text, widths[n], cols[i].right, t.ellipsis()))
 	}
 	return l
 }

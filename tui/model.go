@@ -166,14 +166,15 @@ func (m *model) syncTables(height int) {
 		if i := m.tableIndex(key); i >= 0 {
 			return i, true
 		}
-		return m.tables.index, m.p.Query.Follow != nil && !sameQuery(m.p.Query, m.query(height)) // the row has been requested
+		// A table outside the window counts as found while a new query for it is pending.
+		return m.tables.index, m.p.Query.Follow != nil && !sameQuery(m.p.Query, m.query(height))
 	}, m.tableKey)
 	if !m.frozen {
 		m.pictures.setQuery(m.query(height))
 	}
 }
 
-// actionLimit returns the time limit of an action. A plan for another system runs many programs.
+// actionLimit returns the time limit of an action. It is longer for another system, where planning a roll runs many external programs.
 func (m *model) actionLimit() time.Duration {
 	if m.o.Prober != nil {
 		return 2 * time.Minute

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	movesEvery = time.Second // between two requests for the balance, while replicas move
+	movesEvery = time.Second // polling interval for the balance while replicas move
 	movesShown = 10
 )
 
@@ -21,8 +21,7 @@ type balancer interface {
 	Balance(ctx context.Context) (api.Balance, error)
 }
 
-// balanceOf returns the balance while a status shows moves or leaving nodes, and otherwise nil.
-// A node of release 0.1.0 and a cluster without a metadata leader have none.
+// balanceOf fetches the balancer's report if the status shows moving replicas or leaving nodes. It returns nil otherwise, and also if the request fails, as it does with release 0.1.0 or without a metadata leader.
 func balanceOf(ctx context.Context, src Source, s *api.Status) *api.Balance {
 	from, ok := src.(balancer)
 	if !ok || s == nil || !s.Rescaling() {
@@ -48,7 +47,7 @@ func (f *feed) pollMoves(ctx context.Context) {
 	}
 }
 
-// moves lists the nodes that fill or empty, and the largest moves.
+// moves returns findings for the nodes that are gaining or losing replicas, and for the largest moves.
 func (p *Picture) moves() []api.Finding {
 	b := p.Balance
 	if b == nil || p.stale() {

@@ -20,7 +20,7 @@ type Report struct {
 	Nodes    []NodeNow  `json:"nodes"` // every member, also those that do not answer
 	Problems []string   `json:"problems"`
 	Degraded bool       `json:"degraded"`
-	// Findings are those of `tidal status`. Problems lacks most of the advice, and adds the progress of moves.
+	// Findings are the same as in `tidal status`. In comparison, Problems leaves out most of the advice, and adds the progress of moves.
 	Findings []api.Finding `json:"findings"`
 
 	picture Picture
@@ -51,7 +51,7 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}, once: true}
+	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}, forScript: true}
 	p.Balance = balanceOf(ctx, src, p.Status)
 	r := &Report{Status: view.Status, Problems: []string{}, Findings: []api.Finding{}}
 	for i := range view.Members {
@@ -125,12 +125,11 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	return err
 }
 
-// writeColumns writes a table with columns sized to fit. It omits the charts and the columns in slow, which need more
-// than one sample.
-func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, slow ...string) {
+// writeColumns writes a table with columns sized to fit. It leaves out the charts and the columns named in omitted, which need more than one sample.
+func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, omitted ...string) {
 	var kept, widths []int
 	for i, c := range cols {
-		if c.id == "" || slices.Contains(slow, c.id) {
+		if c.id == "" || slices.Contains(omitted, c.id) {
 			continue
 		}
 		w := width(c.title)

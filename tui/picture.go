@@ -16,15 +16,15 @@ import (
 // staleAfter is the age at which a status is shown as stale, at the default polling interval.
 const staleAfter = time.Second
 
-// Local is a node's local status, with its time.
+// Local is a node's latest local status, and the rates derived from it. Unknown figures are NaN.
 type Local struct {
 	Status  api.LocalStatus
-	At      time.Time // zero: it never answered
+	At      time.Time // arrival time of Status, or zero if the node never answered
 	Err     string    // error of the last poll, or ""
-	Rate    float64   // client requests per second; NaN: not known
+	Rate    float64   // client requests per second
 	Refused float64   // refused requests per second
-	P99     float64   // seconds; NaN: not known
-	CPU     float64   // cores in use; NaN: not known
+	P99     float64   // request latency in seconds
+	CPU     float64   // cores in use
 }
 
 // Picture is an immutable snapshot of the dashboard's data.
@@ -50,15 +50,17 @@ type Picture struct {
 	probed         *probed.Cluster
 	probedFindings []api.Finding
 
-	content  content
-	once     bool      // it is for a script, to which even a planned absence is a loss of redundancy
-	allOwned time.Time // of the last status in which no table lacked an owner, and the metadata had a leader
+	content content
+	// forScript is set by Once. Planned restarts are then reported as problems, because a script must learn of every loss of redundancy.
+	forScript bool
+	// allOwnedAt is the last time at which every table had an owner and the metadata had a leader.
+	allOwnedAt time.Time
 
-	// Time by which the polling intervals of Status and Locals exceed the default. Data stays current that much longer.
+	// If Status or Locals are polled less often than by default, these hold the difference. The data may be that much older before it counts as stale.
 	statusSlack, localSlack time.Duration
 }
 
-// Series is the history of a table's figures, newest last; NaN where they were not known.
+// Series is the history of a table's figures, with the newest last. Unknown values are NaN.
 type Series struct {
 	Writes []float64 // per second
 	P99    []float64 // write latency in seconds
@@ -72,8 +74,7 @@ func (p *Picture) clock(t time.Time, layout string) string {
 	return t.In(p.Now.Location()).Format(layout)
 }
 
-// stale reports whether the status is missing or too old to show as current.
-// Probed nodes have their own ages.
+// stale reports whether the status is missing or too old to show as current. Data from a Prober is never stale as a whole, because each of its nodes has its own age.
 func (p *Picture) stale() bool {
 	return p.Status == nil || (p.probed == nil && p.age() > staleAfter+p.statusSlack)
 }
@@ -95,7 +96,7 @@ type nodeRow struct {
 	cpu             float64 // percent of one core
 	memory, conns   float64
 	sync, roundTrip float64   // p99, in seconds
-	down            time.Time // last heartbeat of a node that is down; zero: not known
+	down            time.Time // last heartbeat of a node that is down, if known
 	downFor         time.Duration
 	space           float64 // free fraction of the disk
 	low             bool    // the disk is nearly full

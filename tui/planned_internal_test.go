@@ -90,7 +90,7 @@ func TestTableWithoutOwnerIsTroubleOnlyAfterAHandOversTime(t *testing.T) {
 	f := healthyCluster()
 	f.p.Status.Window.States[api.TableNoOwner] = 1
 	for since, want := range map[time.Duration]string{time.Second: "all well", 3 * time.Second: "TROUBLE"} {
-		f.p.allOwned = f.p.At.Add(-since)
+		f.p.allOwnedAt = f.p.At.Add(-since)
 		screenOf(t, f, "none", true, 80, 24).matches(t, want)
 	}
 }

@@ -62,7 +62,7 @@ func TestProbedScreensFitAndStayTextAfterEveryKey(t *testing.T) {
 			for _, next := range []string{key, "enter", key} {
 				m.press(next)
 				for text := range strings.SplitSeq(m.View(), "\n") {
-					if strings.Contains(text, "\x1b") || width(text) > size[0] || !m.offers(m.top()) {
+					if strings.Contains(text, "\x1b") || width(text) > size[0] || !m.offers(m.currentTab()) {
 						t.Fatalf("at %v after %s: %q", size, key, text)
 					}
 				}

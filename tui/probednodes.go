@@ -11,7 +11,7 @@ import (
 	"tidal/node/unstable/probed"
 )
 
-// This file has what the list and the details of nodes show for a cluster of another system.
+// This file renders the list and the details of nodes for a cluster of another system, such as etcd.
 
 func (p *Picture) probedRows(th *theme) []nodeRow {
 	rows := make([]nodeRow, len(p.probed.Nodes))
@@ -44,7 +44,7 @@ func (p *Picture) isAsking() bool {
 	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking || n.MayStop == nil })
 }
 
-// probedColumns returns the columns for w cells. The reason against a stop gets the spare room.
+// probedColumns returns the columns for a width of w cells. Any spare width goes to the column MAY STOP, which explains why a node must not stop.
 func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
 	const leastStopWidth, mostCellWidth = 8, 16
 	cols := []column{
@@ -61,7 +61,7 @@ func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
 			cols[k].width = max(cols[k].width, min(width(c.text), mostCellWidth))
 		}
 	}
-	_, widths := choose(cols, w, cols[0].width)
+	_, widths := chooseColumns(cols, w, cols[0].width)
 	cols[len(cols)-1].width += max(0, w-gutter-tableWidth(widths))
 	return cols
 }
@@ -117,7 +117,7 @@ func stopStyle(n *probed.Node) style {
 	return draining
 }
 
-// probedLines renders the details of a node, with the whole reasons that its row cuts off.
+// probedLines renders the details of a node, including the full text of reasons that the list truncates.
 func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	n := r.probed
 	out := []line{heading("node %s", r.id)}

@@ -48,7 +48,7 @@ func (vs *viewState) problemRows() []problemRow {
 	return out
 }
 
-// brokenTables returns a row for each table of a finding that is in the window, and one for the rest.
+// brokenTables expands a finding about tables into rows. Each affected table that is loaded gets a row, and one more row counts the rest.
 func (vs *viewState) brokenTables(f api.Finding) []problemRow {
 	var out []problemRow
 	for i := range vs.p.Status.Tables {
@@ -64,7 +64,7 @@ func (vs *viewState) brokenTables(f api.Finding) []problemRow {
 	return out
 }
 
-// syncProblems keeps the cursor on its problem.
+// syncProblems keeps the cursor on the same problem when the rows move.
 func (m *model) syncProblems(height int) {
 	rows := m.problemRows()
 	m.problems.sync(len(rows), height, func(key string) (int, bool) {
@@ -129,7 +129,8 @@ func (m *model) openProblem() {
 	case viewNode:
 		m.node = clean(r.Node)
 	case viewTable:
-		m.table, m.scales, m.tables.filter = r.table, [2]float64{}, "" // a filter could hide it
+		// Clear the filter, which could hide the table.
+		m.table, m.scales, m.tables.filter = r.table, [2]float64{}, ""
 	case viewTables:
 		m.tables.filter, m.tables.key, m.tables.index = "state="+string(r.Tables), "", 0
 	default:

@@ -9,8 +9,10 @@ import (
 )
 
 const (
-	restartTime  = 10 * time.Second // for which a node that has shut down in order is expected back, unless a roll waits for it
-	handOverTime = 2 * time.Second  // for which tables may be between two owners
+	// restartTime is how long a node counts as restarting after a clean shutdown. There is no limit while a roll waits for the node.
+	restartTime = 10 * time.Second
+	// handOverTime is how long a table may lack an owner before that is shown as a problem.
+	handOverTime = 2 * time.Second
 )
 
 // rolling reports whether an operator is running a roll.
@@ -21,7 +23,7 @@ func (p *Picture) rolling() bool {
 // restarting reports whether a node is out of service for a planned restart.
 func (p *Picture) restarting(v *api.MemberView) bool {
 	inService := v.State == api.MemberServing || (v.State == api.MemberDraining && v.Live)
-	if p.once || p.stale() || inService || v.Leaving {
+	if p.forScript || p.stale() || inService || v.Leaving {
 		return false
 	}
 	awaited := func(n api.RollNode) bool {
@@ -42,9 +44,9 @@ func (p *Picture) isRecentShutdown(e api.Event) bool {
 	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 
-// excusePlanned returns the findings without the effects of restarts and hand-overs, unless a node has failed.
+// excusePlanned returns the findings, without those that a planned restart or a hand-over explains. If any node is out of service for another reason, it returns all findings.
 func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
-	if p.once {
+	if p.forScript {
 		return o.Findings()
 	}
 	var restarts []api.Finding
@@ -59,8 +61,9 @@ func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
 	rest := slices.DeleteFunc(o.Findings(), func(f api.Finding) bool {
 		switch {
 		case f.Tables == api.TableNoOwner, f.Kind == finding.NoLeader:
-			return p.At.Sub(p.allOwned) < handOverTime
-		case f.Tables == api.TableDegraded, f.Kind == finding.AtRisk: // the states of tables trail those of nodes
+			return p.At.Sub(p.allOwnedAt) < handOverTime
+		// A table may still be reported as degraded shortly after its node is back.
+		case f.Tables == api.TableDegraded, f.Kind == finding.AtRisk:
 			return p.rolling() || slices.ContainsFunc(p.Events, p.isRecentShutdown)
 		case f.Kind == finding.Zone:
 			return len(restarts) > 0

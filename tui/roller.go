@@ -98,7 +98,7 @@ func (m *model) planned(msg planMsg) {
 	newest := m.newestRoll()
 	action := cmp.Or(msg.plan.Action, "restarted in place")
 	d := &dialog{
-		title: "roll cluster " + cut(clean(m.p.Status.Cluster), 40), verb: "roll", want: clean(m.p.Status.Cluster), cancelled: "nothing was rolled", pending: "beginning the roll…",
+		title: "roll cluster " + cut(clean(m.p.Status.Cluster), 40), verb: "roll", textToType: clean(m.p.Status.Cluster), cancelled: "nothing was rolled", pending: "beginning the roll…",
 		text: []string{
 			fmt.Sprintf("%s are %s, one after the other: %s.", counted(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
 			"It is carried out from here: leaving pauses it.",
@@ -140,7 +140,7 @@ func (m *model) askPause(r *api.Roll) {
 func (m *model) askResume(r *api.Roll) {
 	id, epoch := r.ID, r.Epoch
 	d := &dialog{
-		title: fmt.Sprintf("resume roll %d", id), verb: "resume", want: strconv.FormatUint(id, 10), pending: "taking the roll…",
+		title: fmt.Sprintf("resume roll %d", id), verb: "resume", textToType: strconv.FormatUint(id, 10), pending: "taking the roll…",
 		cancelled: fmt.Sprintf("roll %d was not resumed", id), recheck: sameRoll(r),
 		text: []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + clean(r.By)},
 		do:   func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Resume(ctx, id, epoch) },

@@ -87,7 +87,7 @@ func rollHeadline(r *api.Roll) string {
 	return fmt.Sprintf("%s %d/%d%s", text, done, len(rolled), at)
 }
 
-// plannedNodes returns the nodes of a roll in the order of its plan; without one, those of the journal.
+// plannedNodes returns the nodes of a roll in the order of its plan. If the roll has no readable plan, it returns the nodes in the journal.
 func plannedNodes(r *api.Roll) []plannedNode {
 	var plan struct {
 		Nodes []plannedNode `json:"nodes"`
@@ -117,8 +117,8 @@ func (rd renderer) rollNodeLines(n *api.RollNode, w int) []line {
 		note = "waits for " + p.Waiting
 	}
 	out := []line{{}}
-	out[0].add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.more()))
-	out[0].add(st, " %s", fit(clean(n.State), 12, false, rd.th.more()))
+	out[0].add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
+	out[0].add(st, " %s", fit(clean(n.State), 12, false, rd.th.ellipsis()))
 	out[0].add(faint, " %-10s", took)
 	indent := out[0].width()
 	for i, text := range wrap(clean(note), max(w-indent, 40)) {
@@ -176,7 +176,7 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 	}
 	for _, n := range append([]rollFigures{report.rollFigures}, report.Nodes...) {
 		var l line
-		l.add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.more()))
+		l.add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
 		l.add(plain, " %8d", n.Requests)
 		l.add(refusedStyle(n.Refused), " %8d", n.Refused)
 		l.add(plain, " %8s %11s %11s", millisText(n.Longest), millisText(n.P99Before), millisText(n.P99During))

@@ -45,7 +45,7 @@ func rollStyle(s api.RollStatus) style {
 // rollList renders the rolls, the newest first, followed by the newest roll's progress per node.
 func (rd renderer) rollList(w, h int) []string {
 	cols := rollColumns()
-	chosen, widths := choose(cols, w, 6)
+	chosen, widths := chooseColumns(cols, w, 6)
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
 	switch {
 	case rd.p.RollsAt.IsZero():

@@ -36,7 +36,7 @@ func nodeColumns() []column {
 	}
 }
 
-// lagBesideLease orders the columns or cells of a node for the screen. In a pipe the lag comes last.
+// lagBesideLease moves the last column or cell, the lag, next to the lease. Only the screen uses this order. In output for scripts the lag stays last.
 func lagBesideLease[T column | cell](all []T) []T {
 	const afterLease = 3
 	last := len(all) - 1
@@ -63,7 +63,7 @@ func (rd renderer) nodeLayout(rows []nodeRow, w int) ([]column, func(*nodeRow) [
 func (rd renderer) nodeList(w, h int, fill bool) []string {
 	rows := rd.nodeRows()
 	cols, cellsOfRow := rd.nodeLayout(rows, w)
-	chosen, widths := choose(cols, w, rd.nameWidth(rows))
+	chosen, widths := chooseColumns(cols, w, rd.nameWidth(rows))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.nodes.sort), w, fill)}
 	if len(rows) == 0 {
 		return append(out, rd.empty(w, "no node matches the filter; esc clears it"))
@@ -241,7 +241,7 @@ func (rd renderer) tableList(w, h int, fill bool) []string {
 		}
 		name = max(name, width(clean(rd.p.Status.Tables[i].Name)))
 	}
-	chosen, widths := choose(cols, w, min(name, max(10, w/4)))
+	chosen, widths := chooseColumns(cols, w, min(name, max(10, w/4)))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.tables.sort), w, fill)}
 	n := rd.matched()
 	if n == 0 {
@@ -254,7 +254,7 @@ func (rd renderer) tableList(w, h int, fill bool) []string {
 	for i := rd.tables.top; i < min(n, rd.tables.top+h-1); i++ {
 		t := rd.tableAt(i)
 		if t == nil {
-			out = append(out, rd.empty(w, rd.th.more()))
+			out = append(out, rd.empty(w, rd.th.ellipsis()))
 			continue
 		}
 		l := rd.th.row(cols, rd.tableCells(t), chosen, widths, i == rd.tables.index)
@@ -313,7 +313,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		{rows, rest},
 		{size, rest},
 		limitCell(t, rest),
-		{bars(minute(rd.p.Tables[t.ID].Writes, rd.o.Interval, 12), 12, rd.th.bars()), good},
+		{bars(lastMinute(rd.p.Tables[t.ID].Writes, rd.o.Interval, 12), 12, rd.th.bars()), good},
 		{rd.holders(t), rest},
 		{orNone(clean(t.Place)), rest},
 		{amount(float64(t.Term)), rest},
@@ -391,7 +391,7 @@ func eventColumns() []column {
 // eventList renders the list of events, the newest first.
 func (rd renderer) eventList(w, h int) []string {
 	rows, cols := rd.eventRows(), eventColumns()
-	chosen, widths := choose(cols, w, min(60, max(10, w-2)))
+	chosen, widths := chooseColumns(cols, w, min(60, max(10, w-2)))
 	if len(chosen) > 1 { // move the description to the last column
 		chosen, widths = append(chosen[1:], chosen[0]), append(widths[1:], widths[0])
 	}

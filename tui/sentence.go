@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 )
 
-// sentence describes an event, with the purpose of an administrative request in place of its route and body.
+// sentence describes an event in words. For an administrative request it gives the purpose, such as "asked to drop table t", instead of the route and the body.
 func sentence(e *api.Event) string {
 	purpose := purposeOf(e)
 	if purpose == "" {
@@ -57,7 +57,7 @@ func purposeOf(e *api.Event) string {
 // third segment of the path.
 type purpose struct{ prefix, text string }
 
-// purposes returns the longer prefixes first.
+// purposes returns the known requests. The first match wins, so more specific patterns come first.
 func purposes() []purpose {
 	return []purpose{
 		{"POST/tables/*/replicas", "move a replica of table NAME"},
@@ -88,7 +88,7 @@ func purposes() []purpose {
 	}
 }
 
-// isDetail reports whether an event is a step that other events sum up. The lists of nodes and tables omit it.
+// isDetail reports whether an event is a minor step that other events sum up. Such events are left out of the recent events below a list.
 func isDetail(e *api.Event) bool {
 	orderOfRoll := e.Kind == api.EventAdmin && (strings.Contains(e.Request, `"roll":`) || strings.Contains(e.Request, "/binary"))
 	election := e.Kind == api.EventMetaLeader && e.To == ""

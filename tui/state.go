@@ -19,8 +19,8 @@ const (
 	viewClients
 	viewNode    // one node
 	viewTable   // one table
-	viewRows    // of a table
-	viewChanges // of a table
+	viewRows    // the rows of a table
+	viewChanges // the changes of a table
 	viewRow     // one row or change
 )
 
@@ -33,31 +33,31 @@ type viewState struct {
 	th  theme
 	now func() time.Time
 
-	p        Picture
-	frozen   bool
-	w, h     int
-	view     view
-	back     []view // navigation stack for Escape
-	nodes    list
-	tables   list
-	events   list
-	rolls    list
-	problems list
-	clients  list
-	node     string      // of viewNode
-	table    api.TableID // of viewTable
-	browser  browser
-	activity bool // the list of tables has the columns of history tables
+	p            Picture
+	frozen       bool
+	w, h         int
+	view         view
+	back         []view // navigation stack for Escape
+	nodes        list
+	tables       list
+	events       list
+	rolls        list
+	problems     list
+	clients      list
+	node         string      // the node that viewNode shows
+	table        api.TableID // the table that viewTable shows
+	browser      browser
+	showActivity bool // the list of tables includes the activityColumns
 
 	detailTop int // scroll position of a detail view
 
-	input  *input
-	dialog *dialog
-	help   bool
-	scroll int // scroll position of the help
-	notice notice
-	fixed  bool       // the chart scales are fixed
-	scales [2]float64 // fixed maxima of the write rate and latency charts
+	input       *input
+	dialog      *dialog
+	help        bool
+	helpScroll  int // scroll position of the help
+	notice      notice
+	scalesFixed bool       // the chart scales are fixed
+	scales      [2]float64 // fixed maxima of the write rate and latency charts
 }
 
 // notice is a temporary message in the footer.
@@ -79,7 +79,7 @@ func (vs *viewState) query(height int) api.TableQuery {
 	height = max(height, 1)
 	q.Offset = max(0, vs.tables.top-height/2)
 	q.Limit = min(2*height, api.MaxWindow)
-	if vs.top() != viewTables {
+	if vs.currentTab() != viewTables {
 		q.Offset, q.Limit = 0, 0
 	}
 	follow := vs.tables.key
@@ -261,8 +261,8 @@ func (vs *viewState) sortable() []string {
 	return nil
 }
 
-// top returns the list that the view belongs to.
-func (vs *viewState) top() view {
+// currentTab returns the top-level list to which the current view belongs.
+func (vs *viewState) currentTab() view {
 	switch vs.view {
 	case viewNode:
 		return viewNodes

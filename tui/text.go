@@ -174,8 +174,8 @@ func span(d time.Duration) string {
 	return strconv.FormatInt(int64(d.Hours()/24), 10) + "d"
 }
 
-// minute downsamples the last minute to at most n means. A bucket without valid samples is NaN.
-func minute(values []float64, every time.Duration, n int) []float64 {
+// lastMinute downsamples the last minute of a series to at most n averages. A bucket without valid samples is NaN.
+func lastMinute(values []float64, every time.Duration, n int) []float64 {
 	per := max(1, int(time.Minute/max(every, time.Millisecond))/max(n, 1))
 	values = values[max(0, len(values)-per*n):]
 	var out []float64

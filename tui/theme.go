@@ -50,7 +50,7 @@ func newTheme(name string, ascii bool) (theme, error) {
 			draining: "38;5;94", unsure: "38;5;240", bad: "1;38;5;160", alarm: "1;38;5;231;48;5;160", accent: "38;5;25",
 		}
 		t.selected = "48;5;254"
-	case "colour-blind": // blue and orange, and brightness: no red beside green
+	case "colour-blind": // uses blue, orange and brightness instead of red and green
 		t.sgr = [styles]string{
 			faint: "38;5;246", strong: "1", title: "1;38;5;117", good: "38;5;39", moving: "38;5;222", joining: "38;5;153",
 			draining: "38;5;222", unsure: "38;5;250", bad: "1;38;5;208", alarm: "1;38;5;16;48;5;208", accent: "38;5;117",
@@ -89,7 +89,7 @@ func (t *theme) glyph(fancy, ascii string) string {
 	return fancy
 }
 
-func (t *theme) more() string { return t.glyph("…", "~") }
+func (t *theme) ellipsis() string { return t.glyph("…", "~") }
 
 // bars returns the sparkline glyphs, lowest first. The highest leaves a gap to the line above.
 func (t *theme) bars() []string {
@@ -150,7 +150,7 @@ func (t *theme) draw(l line, w int, fill bool) string {
 	var b strings.Builder
 	left, mark := w, ""
 	if w >= narrowMark && width(strings.TrimRight(l.text(), " ")) > w {
-		mark = t.more()
+		mark = t.ellipsis()
 		left -= width(mark)
 	}
 	for _, p := range l.parts {

@@ -15,9 +15,9 @@ import (
 type Options struct {
 	Source   Source
 	Prober   Prober      // replaces Source for a cluster of another system
-	Journal  Journal     // nil: rolls are not shown
-	Roller   Roller      // nil: no roll can be started
-	Stops    StopChecker // nil: the dialog of a drain does not check the quorums
+	Journal  Journal     // if nil, rolls are not shown
+	Roller   Roller      // if nil, no roll can be started
+	Stops    StopChecker // if nil, the drain dialog does not check quorums
 	Cluster  string      // display name
 	By       string      // operator name recorded in claims
 	Theme    string      // one of Themes
@@ -27,7 +27,7 @@ type Options struct {
 	ReadOnly bool // disables actions
 	Sort     string
 	Filter   string
-	Interval time.Duration // polling interval; 0: DefaultInterval
+	Interval time.Duration // polling interval, by default DefaultInterval
 	In       io.Reader
 	Out      *os.File
 	// Fault injects a crash for tests; "" in a release.

@@ -34,7 +34,8 @@ func (vs *viewState) layout() layout {
 	}
 	if n := len(vs.p.problems()); n > 0 && vs.view != viewProblems {
 		room := 1 + vs.h/manyProblems
-		if vs.view == viewNodes && vs.p.Status != nil && vs.p.probed == nil { // what is under way matters more than the last events
+		// Below a short list of nodes, problems may take lines from the recent events, which matter less.
+		if vs.view == viewNodes && vs.p.Status != nil && vs.p.probed == nil {
 			room = max(room, (vs.h-len(vs.p.Status.Members))/3)
 		}
 		l.problems = min(n, room)
@@ -239,7 +240,7 @@ func (rd renderer) headPieces() []line {
 		piece("meta", plain, "%s", clean(leader)).add(faint, " term %d", rd.p.Status.MetaTerm)
 	}
 	if w.Writes != nil && rd.w >= 110 {
-		piece("", good, "%s", bars(minute(rd.p.Writes, rd.o.Interval, 16), 16, rd.th.bars()))
+		piece("", good, "%s", bars(lastMinute(rd.p.Writes, rd.o.Interval, 16), 16, rd.th.bars()))
 	}
 	return out
 }
@@ -264,22 +265,22 @@ func (rd renderer) problem(list []api.Finding, i, shown int) line {
 	l.add(st, " %s %s", mark, list[i].Text)
 	if more := len(list) - shown; i == shown-1 && more > 0 {
 		tail := fmt.Sprintf("  (+%d more: !)", more)
-		l.parts[0].text = strings.TrimRight(fit(l.parts[0].text, max(rd.w-len(tail), 1), false, rd.th.more()), " ")
+		l.parts[0].text = strings.TrimRight(fit(l.parts[0].text, max(rd.w-len(tail), 1), false, rd.th.ellipsis()), " ")
 		l.add(faint, "%s", tail)
 	} else {
-		l.parts[0].text = strings.TrimRight(fit(l.parts[0].text, rd.w, false, rd.th.more()), " ")
+		l.parts[0].text = strings.TrimRight(fit(l.parts[0].text, rd.w, false, rd.th.ellipsis()), " ")
 	}
 	return l
 }
 
 // tabs renders the tab bar with the breadcrumb and the filter. If these need the room, the other tabs lose their names.
 func (rd renderer) tabs() line {
-	place := rd.place()
+	breadcrumb := rd.breadcrumb()
 	bar := rd.tabBar(true)
-	if bar.width()+place.width() > rd.w {
+	if bar.width()+breadcrumb.width() > rd.w {
 		bar = rd.tabBar(false)
 	}
-	bar.parts = append(bar.parts, place.parts...)
+	bar.parts = append(bar.parts, breadcrumb.parts...)
 	return bar
 }
 
@@ -290,7 +291,7 @@ func (rd renderer) tabBar(named bool) line {
 			continue
 		}
 		l.add(faint, " %d", i+1)
-		if rd.top() == view(i) {
+		if rd.currentTab() == view(i) {
 			l.add(title, " %s ", name)
 		} else if named {
 			l.add(plain, " %s ", name)
@@ -299,8 +300,8 @@ func (rd renderer) tabBar(named bool) line {
 	return l
 }
 
-// place renders the breadcrumb and the filter.
-func (rd renderer) place() line {
+// breadcrumb renders the path to the current view, and its filter.
+func (rd renderer) breadcrumb() line {
 	var l line
 	switch rd.view {
 	case viewNode:
