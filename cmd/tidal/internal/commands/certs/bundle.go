@@ -68,7 +68,7 @@ func (a *app) bundleRemove(c *cli.Context, dir string) error {
 	return a.reportRoots(c, dir, roots)
 }
 
-// reportRoots prints the roots of a directory's bundle, and says whether the nodes trust the same.
+// reportRoots prints the roots in a directory's bundle, and notes any node that trusts different ones.
 func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
 	if err := a.printRoots(c, roots); err != nil {
 		return err

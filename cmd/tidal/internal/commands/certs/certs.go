@@ -72,8 +72,7 @@ func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	}
 }
 
-// inClusterDir is inDir for a command that talks to a cluster. --dir defaults to the directory with the context's
-// bundle, if that has an authority.
+// inClusterDir is like inDir, for a command that talks to a cluster. --dir defaults to the directory that holds the context's trust bundle, if that directory has an authority.
 func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.IsSet("dir") {
@@ -86,8 +85,7 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 	}
 }
 
-// inAuthority is inDir for a command that works on an authority's files. --dir defaults to the directory of the selected
-// context, whose cluster is then named.
+// inAuthority is like inDir, for a command that works on an authority's files. --dir defaults to the directory of the selected context. In that case a note tells the user which cluster and directory were chosen.
 func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		t, err := a.Target(c)

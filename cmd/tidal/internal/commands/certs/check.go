@@ -48,9 +48,12 @@ func (a *app) checkCommand() *cli.Command {
 type checkEntry struct {
 	pki.Entry
 
-	Served bool `json:"served,omitempty"` // by the server at Path
-	Stale  bool `json:"stale,omitempty"`  // the file of this node holds another certificate
-	Silent bool `json:"silent,omitempty"` // no answer at Path, so that the certificate and its State are unknown
+	// Served is set if the certificate comes from a server, whose address is in Path.
+	Served bool `json:"served,omitempty"`
+	// Stale is set if the node serves a different certificate than its file holds.
+	Stale bool `json:"stale,omitempty"`
+	// Silent is set if the server did not answer, so that the certificate and its State are unknown.
+	Silent bool `json:"silent,omitempty"`
 
 	Unused      bool `json:"unused,omitempty"`      // no running node serves this file
 	Undelivered bool `json:"undelivered,omitempty"` // a running node should serve this file, and does not
@@ -129,10 +132,11 @@ type checkReport struct {
 	members    []*authority.Member
 	revoked    []api.Revocation
 	dueClients []string
-	own        *pki.Keypair // with which this command has connected to the nodes; nil without a cluster
+	// own holds the credentials with which this command has connected to the nodes. It is nil if only files were checked.
+	own *pki.Keypair
 }
 
-// checkCluster adds what the nodes serve, refuse and have seen to a report of files.
+// checkCluster asks the nodes for their certificates, revocations and recent handshakes, and adds them to the report.
 func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	t, err := a.Target(c)
 	if err != nil {

@@ -32,7 +32,7 @@ func wantedNames(c *cli.Context) ([]string, error) {
 	return names, nil
 }
 
-// checkNames checks each name against each certificate of a report that a server could present.
+// checkNames checks that each server certificate in a report is valid for each of the names.
 func (a *app) checkNames(ctx context.Context, report *checkReport, names []string) ([]checkedName, error) {
 	var all []checkedName
 	servers := 0
@@ -48,7 +48,7 @@ func (a *app) checkNames(ctx context.Context, report *checkReport, names []strin
 			if e.Served {
 				all = append(all, a.servedName(ctx, e.Path, name, report.own))
 			} else {
-				all = append(all, fileName(e.Path, name))
+				all = append(all, checkNameInFile(e.Path, name))
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func mayServe(e *checkEntry) bool {
 	return err != nil || (!cert.IsCA && pki.Serial(cert) == e.Serial)
 }
 
-func fileName(path, name string) checkedName {
+func checkNameInFile(path, name string) checkedName {
 	checked := checkedName{Name: name, Where: path}
 	cert, err := pki.ReadCert(path)
 	if err != nil {
@@ -84,10 +84,10 @@ func fileName(path, name string) checkedName {
 	return checked
 }
 
-// servedName connects to a node as a client that has dialled the name, for example through a load balancer.
+// servedName checks a name against the certificate that a node serves. It connects as if a client had dialled that name, for example through a load balancer.
 func (a *app) servedName(ctx context.Context, url, name string, own *pki.Keypair) checkedName {
 	checked := checkedName{Name: name, Where: url, Detail: "the handshake has failed"}
-	host, port, _ := hostPort(url) // it has answered before
+	host, port, _ := hostPort(url) // probe has already parsed this address
 	exam, err := a.examine(ctx, net.JoinHostPort(host, port), name, "", own)
 	if err != nil {
 		checked.Detail = err.Error()

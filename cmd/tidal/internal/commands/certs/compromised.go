@@ -17,7 +17,7 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// issuerRevoke revokes the keys on a stolen disk.
+// issuerRevoke implements `certs issuer remove --compromised`. It revokes a node's issuer key and its own key, for example after its disk was stolen.
 func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	ctx := c.Context
 	node, cl, err := a.connectForNode(c)
@@ -63,7 +63,7 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	return nil
 }
 
-// refuseLossOfQuorum returns an error if the metadata needs a node. The cluster would refuse only the last of the steps.
+// refuseLossOfQuorum returns an error if the metadata would lose its quorum without the node. The cluster checks this too, but only at the last step, when the earlier steps have already been taken.
 func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cutOff []string) error {
 	s, err := cl.FreshStatus(ctx)
 	if err != nil {
@@ -79,7 +79,7 @@ func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cut
 		"first bring it to three nodes that serve, with `tidal node add`; nothing was done")
 }
 
-// evacuate makes the other nodes independent of a node's issuer.
+// evacuate retires a node's issuer, and waits for the nodes to get their certificates from other issuers. If it is the last issuer, others are added first.
 func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string, issues bool) error {
 	r, err := authority.AutomaticRegistry(ctx, cl)
 	if err != nil {
@@ -95,13 +95,13 @@ func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string,
 			return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 		}
 	}
-	if _, err = authority.AwaitNodes(ctx, cl, evacuation, func(m *authority.Member) bool { return m.Renewal.IssuedBy != node }); err != nil {
+	if _, err = authority.AwaitNodes(ctx, cl, evacuationTimeout, func(m *authority.Member) bool { return m.Renewal.IssuedBy != node }); err != nil {
 		a.Notef("warning: going on, although %v", err) // a stolen node need not cooperate
 	}
 	return nil
 }
 
-// revokeStolen lists keys in the trust record, for the clients, and revokes them in the cluster.
+// revokeStolen revokes keys in the cluster. It first lists them in the trust record, so that clients refuse them too.
 func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys []string) error {
 	d, rotation, err := authority.EditTrust(ctx, cl, dir)
 	if err != nil {
@@ -112,7 +112,8 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	if err = d.Publish(ctx, rotation); err != nil {
 		return err
 	}
-	for _, key := range keys { // the node's own key last: this client may be connected to it
+	// The node's own key comes last, because this client may be connected to that node.
+	for _, key := range keys {
 		if err = cl.Revoke(ctx, api.Revocation{Key: key, Reason: "node " + node + " was compromised"}); err != nil {
 			return fmt.Errorf("revoke key %.16s: %w", key, err)
 		}
@@ -120,7 +121,7 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	return nil
 }
 
-// clientsWith returns the clients that the live nodes have seen with a valid certificate that matches.
+// clientsWith returns the names of the clients for which a live node has recorded a matching handshake. Expired certificates are ignored.
 func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handshake) bool) (clients []string) {
 	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
 	for _, n := range nodes {
@@ -134,5 +135,5 @@ func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handsh
 	return slices.Compact(clients)
 }
 
-// evacuation is the longest wait for the nodes to leave a stolen issuer before it is revoked.
-const evacuation = 20 * time.Second
+// evacuationTimeout is how long the nodes get to replace the certificates from a stolen issuer before it is revoked.
+const evacuationTimeout = 20 * time.Second

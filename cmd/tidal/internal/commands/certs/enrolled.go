@@ -17,7 +17,7 @@ import (
 	"tidal/pki"
 )
 
-// minIDPrefix is the number of digits by which an entry of the registry can be named.
+// minIDPrefix is the minimum length of an abbreviated id of a key or token.
 const minIDPrefix = 8
 
 func (a *app) enrolledCommand() *cli.Command {
@@ -32,7 +32,7 @@ func (a *app) enrolledCommand() *cli.Command {
 type enrolledKey struct {
 	api.Enrolment
 
-	LastHandshake time.Time `json:"last_handshake,omitzero"` // at a live node
+	LastHandshake time.Time `json:"last_handshake,omitzero"` // as far as the live nodes know
 }
 
 func (a *app) enrolled(c *cli.Context) error {

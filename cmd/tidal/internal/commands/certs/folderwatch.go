@@ -23,13 +23,12 @@ import (
 // execTimeout keeps a command that hangs from stopping the renewals.
 const execTimeout = 5 * time.Minute
 
-// folderWatch runs a command when the files of a folder have changed, whichever process has renewed them. The folder
-// remembers the files for which each command has last succeeded, so that a later run repeats one that has failed.
+// folderWatch runs the --exec command when a folder's certificate or bundle has changed, whichever process changed it. After the command succeeds, a hash of those files is stored in the folder. If it fails, the old hash stays, so a later run of tidal tries again.
 type folderWatch struct {
-	a       *app
-	folder  client.Folder
-	command string // may be ""
-	seen    string // hash of the files that the program has been told of
+	a            *app
+	folder       client.Folder
+	command      string // may be ""
+	notifiedHash string // hash of the files when the command last succeeded
 }
 
 func newFolderWatch(a *app, folder client.Folder, command string) *folderWatch {
@@ -37,21 +36,22 @@ func newFolderWatch(a *app, folder client.Folder, command string) *folderWatch {
 	if command == "" {
 		return f
 	}
-	f.seen = string(readRegular(f.memory()))
-	if f.seen == "" {
+	f.notifiedHash = string(readRegular(f.hashFile()))
+	if f.notifiedHash == "" {
 		f.remember(f.publicFiles())
 	}
 	return f
 }
 
-// memory returns the path of the file that holds seen.
-func (f *folderWatch) memory() string {
+// hashFile returns the path of the file that stores notifiedHash. Each command has its own.
+func (f *folderWatch) hashFile() string {
 	return filepath.Join(f.folder.Dir, fmt.Sprintf(".exec-%.8x", sha256.Sum256([]byte(f.command))))
 }
 
 func (f *folderWatch) remember(seen string) {
-	f.seen = seen
-	_ = files.Replace(f.memory(), []byte(seen), files.Public) // the folder may not exist yet; a full one gets no new certificate either
+	f.notifiedHash = seen
+	// The error is ignored. The folder may not exist yet, and if the disk is full, no new certificate can be stored either.
+	_ = files.Replace(f.hashFile(), []byte(seen), files.Public)
 }
 
 // publicFiles returns the hash of the certificate and the bundle.
@@ -72,10 +72,10 @@ func readRegular(path string) []byte {
 // notify runs the command if the files have changed since it last succeeded.
 func (f *folderWatch) notify(ctx context.Context) error {
 	now := f.publicFiles()
-	if f.command == "" || now == f.seen {
+	if f.command == "" || now == f.notifiedHash {
 		return nil
 	}
-	f.remember(f.seen) // the folder may be new
+	f.remember(f.notifiedHash) // store it again, in case the folder did not exist before
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", f.command) //nolint:gosec // the user's own command

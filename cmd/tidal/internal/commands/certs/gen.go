@@ -121,11 +121,12 @@ func addWildcard(plan *pki.Plan, wildcard string) error {
 		return err
 	}
 	if len(plan.Nodes) == 0 {
-		plan.Nodes = []pki.Node{{ID: "any"}} // a shared certificate has no node's id
+		plan.Nodes = []pki.Node{{ID: "any"}} // a placeholder, since a shared certificate names no node
 	}
 	plan.SharedLeaf = true
 	for i, n := range plan.Nodes {
-		others := slices.DeleteFunc(slices.Clone(n.Names), func(text string) bool { // an existing certificate need not list them
+		// Drop the names that the wildcard covers, so that an existing certificate need not list them.
+		others := slices.DeleteFunc(slices.Clone(n.Names), func(text string) bool {
 			name, err := pki.ParseName(text)
 			_, domain, _ := strings.Cut(name.DNS, ".")
 			return err == nil && "*."+domain == pattern.DNS

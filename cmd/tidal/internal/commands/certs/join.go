@@ -21,7 +21,7 @@ import (
 	"tidal/pki"
 )
 
-// The paths of the packages.
+// These are the paths that tidal's Linux packages use.
 const (
 	packageConfig = "/etc/tidal/tidal.toml"
 	packageData   = "/var/lib/tidal/data"
@@ -64,7 +64,8 @@ func (a *app) join(c *cli.Context) error {
 		prepared := conf
 		if conf, err = joinConfig(id, &o, c.String("data")); err == nil {
 			nodefile.KeepTuning(&conf, &prepared)
-			err = writeConfig(path, conf) // first: a token must not be spent on a machine that cannot be set up
+			// Write the file before enrolling, so that the token is not spent on a machine that cannot be set up.
+			err = writeConfig(path, conf)
 		}
 	}
 	if err != nil {
@@ -137,7 +138,7 @@ func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config,
 	return c, c.Validate()
 }
 
-// writeConfig writes a file that the node's user can read, and keeps the former one.
+// writeConfig writes a configuration file that the node's user can read. An existing file is renamed to PATH.old.
 func writeConfig(path string, c config.Config) error {
 	path, err := files.Resolve(path)
 	if err != nil {

@@ -16,9 +16,7 @@ import (
 	"tidal/pki"
 )
 
-// addressesFile remembers the URL that the printed steps have given to each node, so that a later
-// run gives no port out twice. A shared certificate leaves no other trace of its nodes. The file
-// only improves advice, so it may be missing.
+// addressesFile records the URL that the printed instructions have proposed for each node, so that a later run does not propose the same port again. With a shared certificate, it is the directory's only record of the nodes. The file only improves advice, so it may be missing.
 const addressesFile = "addresses.json"
 
 // unknownMemberURL is the placeholder that the operator must fill in if no member's address is known.
@@ -80,7 +78,7 @@ func (s *standing) earlierNodes(added []pki.Node) int {
 	return max(len(folders), len(readAddresses(s.Dir)))
 }
 
-// memberURLs returns the best knowledge of the addresses at which a new node finds the cluster.
+// memberURLs returns the addresses at which a new node can reach the cluster. It takes them from the members if possible, then from the context, and then from addressesFile.
 func (s *standing) memberURLs() []string {
 	var urls []string
 	for _, m := range s.Members {
@@ -135,7 +133,7 @@ func isLoopbackURL(url string) bool {
 	return strings.Contains(url, "//127.") || strings.Contains(url, "//localhost:") || strings.Contains(url, "//[::1]")
 }
 
-// placeNewcomer gives a node on this machine its earlier port, or else one that no other node has.
+// placeNewcomer chooses the address of a joining node. A node on this machine keeps the port from an earlier run, or else gets one that no other node has.
 func (s *standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
 	remembered := readAddresses(s.Dir)
 	node := placeNode(n, index, plan, s.Dir)

@@ -66,7 +66,7 @@ func (a *app) namesList(c *cli.Context) error {
 	return a.WriteTable([]string{"NODE", "NAMES"}, rows)
 }
 
-// changeNames returns the action that makes a change of its arguments.
+// changeNames returns the action of `certs names add` or `certs names remove`. changeOf turns the command's arguments into the request.
 func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		names, err := nameArguments(c)
@@ -106,7 +106,7 @@ func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.Acti
 	}
 }
 
-// nameArguments returns the arguments as certificates spell them.
+// nameArguments returns the command's arguments as normalized host names and addresses.
 func nameArguments(c *cli.Context) (names []string, _ error) {
 	if !c.Args().Present() {
 		return nil, shell.WithHint(shell.Usagef("%s: NAME-OR-IP is missing", c.Command.HelpName), "usage: "+c.Command.UsageText)

@@ -24,13 +24,13 @@ type newNode struct {
 	files           pki.Files
 }
 
-// noteNextSteps prints the commands that lead from the certificates to a context.
+// noteNextSteps prints the commands to run after `certs gen`, which start a new cluster or add nodes to an existing one.
 func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Report) {
 	if set := c.String("statefulset"); set != "" {
 		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), c.String("namespace"))
 		return
 	}
-	named, _ := parseNodes(c.StringSlice("node")) // the plan was made from them
+	named, _ := parseNodes(c.StringSlice("node")) // genPlan has already validated them
 	// A context without certificates cannot be asked, but its name shows that the cluster exists.
 	if namesake, err := a.Target(c); err == nil && namesake.CA == "" && !s.hasCluster() && r.Files[0].State == "kept" {
 		s.target = namesake
@@ -95,8 +95,7 @@ func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pk
 		r.Cluster, shell.Quote(r.Dir))
 }
 
-// placeNode puts a node on the host of its first name, in which its id replaces a wildcard. Nodes on this machine get
-// ports by their index.
+// placeNode chooses a node's address for the printed commands. The host is the node's first name, with its id in place of a wildcard, so node a with *.example.com runs on a.example.com. A node on this machine gets the port firstPort+index.
 func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 	node := newNode{id: n.ID, files: pki.NodeFiles(dir, n.ID)}
 	if plan.SharedLeaf {
@@ -107,7 +106,7 @@ func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 		node.url = "https://" + node.listen
 		return node
 	}
-	name, _ := pki.ParseName(n.Names[0]) // the certificate has it
+	name, _ := pki.ParseName(n.Names[0]) // pki has already validated the name
 	port := strconv.Itoa(firstPort)
 	address := net.JoinHostPort(strings.Replace(name.String(), "*", n.ID, 1), port)
 	node.host = strings.TrimSuffix(address, ":"+port)

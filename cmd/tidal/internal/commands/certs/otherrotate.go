@@ -87,8 +87,7 @@ func checkOtherRotationFlags(c *cli.Context) error {
 	return err
 }
 
-// checkSoleUserOfFolder requires that exactly this cluster's context uses the folder's bundle. Its
-// probes must follow the rotation, and the nodes of any other cluster would be left behind.
+// checkSoleUserOfFolder fails unless this cluster's context, and no other, uses the folder's trust bundle. This cluster's probes need that bundle to trust the new authority. Another cluster's nodes would keep the old authority, which the rotation removes from the bundle.
 func (o *otherSystem) checkSoleUserOfFolder() error {
 	bundlePath := authority.BundleFile(o.system.Dir)
 	bundle, err := os.Stat(bundlePath)

@@ -22,8 +22,7 @@ import (
 	"tidal/pki"
 )
 
-// examineAnyServer holds a node of tidal to tidal's rules, and any other server only to those of
-// TLS. A server that must be a certain node counts as tidal's.
+// examineAnyServer checks the connection to a server. A tidal node gets all of tidal's checks, and any other server only the general checks of TLS. If node is not empty, the server is taken to be a tidal node.
 func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node string, files pki.Files) (pki.Exam, error) {
 	pair, unfitForTidal := pki.LoadClient(files, time.Now())
 	examineNode := func() (pki.Exam, error) {
@@ -66,9 +65,7 @@ func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
 	return pki.Exam{Host: address.Hostname(), Checks: []pki.Check{check}}, nil
 }
 
-// mayBeTidal reports whether nothing shows that a server is another system. Its certificate is not
-// enough, since tidal issues those for other systems too. Only a server that announces HTTP gets a
-// request, because Valkey would log that as an attack.
+// mayBeTidal reports whether a server could be a tidal node, and returns true in case of doubt. The certificate alone does not tell, since tidal issues certificates for other systems too, so it also sends an HTTP request. It does so only if the server announces HTTP, because Valkey would log the request as an attack.
 func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first handshake.Result) bool {
 	hasIdentity := slices.ContainsFunc(certrules.Identities(first.Chain[0]), func(uri string) bool {
 		_, err := pki.ParseIdentity(uri)
@@ -176,7 +173,7 @@ func judgeAcceptance(result handshake.Result, hasCertificate bool) pki.Check {
 	return check
 }
 
-// serverAddress parses the value of --server. It keeps only a scheme that changes the handshake.
+// serverAddress parses the value of --server. It drops the scheme, except for postgres and nats, which need their own handshakes.
 func serverAddress(server string) (*url.URL, error) {
 	host, port, err := hostPort(server)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"tidal/pki"
 )
 
-// stateWritten stands in a table for "renewed" while the holder is not known to use the new file.
+// stateWritten replaces the state "renewed" in the printed table until the node or client is known to use the new file.
 const stateWritten = "written"
 
 // writtenReport is the JSON output of the commands that sign certificates.
@@ -77,7 +77,7 @@ func (s *standing) isInUse(holder authority.Holder) bool {
 	return s.Serves(serial) && !slices.ContainsFunc(s.Members, lacksIt)
 }
 
-// replacesAnother reports whether a file of a report succeeds one that its holder may still use.
+// replacesAnother reports whether a new certificate replaces one that its node or client may still be using.
 func (s *standing) replacesAnother(file *pki.Result) bool {
 	holder := authority.Holder{Kind: file.Kind, Name: file.Name}
 	if file.State == "made" {
@@ -135,8 +135,8 @@ func (s *standing) automaticRekeyAdvice() string {
 }
 
 func (s *standing) noteSilence() {
-	if s.silence != nil {
-		s.notes.Notef("note: cluster %s could not be asked, so its nodes may use other certificates: %v", s.target, s.silence)
+	if s.askErr != nil {
+		s.notes.Notef("note: cluster %s could not be asked, so its nodes may use other certificates: %v", s.target, s.askErr)
 	}
 }
 
@@ -256,7 +256,7 @@ func (a *app) noteOwnStanding(c *cli.Context, note func(*standing)) {
 	a.noteStanding(c, target, authority.DirectoryOf(target), note)
 }
 
-// noteStanding is noteOwnStanding for a given cluster and directory.
+// noteStanding is like noteOwnStanding, for a given cluster and directory.
 func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note func(*standing)) {
 	if target.CA == "" && !target.IsGeneric() {
 		return // A plaintext cluster has no certificates.
@@ -269,12 +269,12 @@ func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note
 	note(s)
 }
 
-// noteRisky is noteFormer for all replaced certificates that permit more than their successors.
+// noteRisky warns of each replaced certificate that is still valid and permits more than its successor.
 func (s *standing) noteRisky() {
 	s.noteFormer(slices.DeleteFunc(s.Former(), func(former authority.Former) bool { return former.Risk == "" }))
 }
 
-// NoteKeysOfRemovedNodes names the certificates in files that outlast the removal of their nodes.
+// NoteKeysOfRemovedNodes tells the user which certificates of removed nodes are still valid, and how to revoke them.
 func NoteKeysOfRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes []string) {
 	a := &app{sh}
 	a.noteStanding(c, target, authority.DirectoryOf(target), func(s *standing) {

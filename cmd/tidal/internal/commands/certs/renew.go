@@ -100,7 +100,7 @@ func enrolledHint(err error, dir string) error {
 	return err
 }
 
-// offlineHint points to the repair by hand, if an error may come from an expired certificate.
+// offlineHint adds a hint to copy the files by hand, if the error may come from an expired certificate.
 func offlineHint(err error) error {
 	if shell.Expired(err) {
 		return shell.WithHint(err, "renew without --cluster, and copy the files to the nodes whose certificates have expired")
@@ -108,7 +108,7 @@ func offlineHint(err error) error {
 	return err
 }
 
-// renewedNames returns the arguments as package pki names certificates.
+// renewedNames converts the arguments to the form that pki.Renewal expects. For example, "app" becomes "client/app".
 func renewedNames(args []string) []string {
 	var names []string
 	for _, name := range args {

@@ -75,7 +75,7 @@ func (a *app) revoke(c *cli.Context) error {
 	return a.revokeCertificate(c, serial, cert)
 }
 
-// revokeCertificate is `certs revoke` with a file, or with a serial number and no cert.
+// revokeCertificate implements `certs revoke` for a file or a serial number. cert is nil if only a serial number was given.
 func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certificate) error {
 	argument := c.Args().First()
 	t, err := a.Target(c)
@@ -129,8 +129,7 @@ func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certif
 // from a serial number. Shorter input is a prefix copied from a table.
 const droppedZeros = 8
 
-// serialOf returns the serial number for an argument in hex or a certificate file, and the
-// file's certificate.
+// serialOf returns the serial number that an argument names, either in hex or as a certificate file. For a file it also returns the certificate.
 func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	serial = strings.ToLower(strings.ReplaceAll(arg, ":", "")) // other programs print colons
 	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}

@@ -34,8 +34,7 @@ func parseHolder(argument string) (authority.Holder, bool) {
 	return authority.Holder{Kind: "client", Name: name}, api.CheckClient(name) == nil
 }
 
-// holderArgument returns the argument of `certs revoke` for a holder. A client keeps its kind if
-// its name could be taken for a file or a serial number.
+// holderArgument returns the argument of `certs revoke` that selects a node or client. A client gets the prefix client/ only if its name could be mistaken for a file or a serial number.
 func holderArgument(holder authority.Holder) string {
 	if holder.IsNode() || isFile(holder.Name) || len(holder.Name) >= api.MinSerial-droppedZeros {
 		return holder.Kind + "/" + holder.Name
@@ -62,14 +61,14 @@ type holderRevocation struct {
 	enrolments  []api.Enrolment
 }
 
-// revokeHolder is `certs revoke` with a name. unknown is the error for a name that nobody has.
-func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, unknown error) error {
+// revokeHolder implements `certs revoke` for the name of a node or client. It returns errUnknown if nothing is known of that name.
+func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, errUnknown error) error {
 	target, err := a.Target(c)
 	if err != nil {
 		return err
 	}
 	if target.CA == "" {
-		return unknown
+		return errUnknown
 	}
 	dir, err := renewingDir(c.String("dir"), "", target)
 	if err != nil {
@@ -99,7 +98,7 @@ func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, unknown erro
 	}
 	r.choose(c.String("reason"), c.Bool("serial-only"))
 	if len(r.Valid(holder))+len(enrolmentsOf(inventory, holder)) == 0 && r.Current(holder).Serial == "" {
-		return unknown
+		return errUnknown
 	}
 	if err = a.approve(c, &r); err != nil {
 		return err
@@ -168,7 +167,7 @@ func (a *app) approve(c *cli.Context, r *holderRevocation) error {
 	return a.confirmPermanent(c, fmt.Sprintf("%s of %s will be revoked.", which, r.holder), r.holder.Name)
 }
 
-// obstacle names somebody whom the revocation would cut off by accident, or returns "".
+// obstacle explains how the revocation would cut off this command or a node. It returns "" if it would not.
 func (r *holderRevocation) obstacle() string {
 	if own, err := pki.ReadCert(r.target.Cert); err == nil && r.covers(pki.Serial(own), certrules.KeyOf(own)) {
 		return "this command uses one of the certificates, so the cluster would refuse you"
@@ -231,8 +230,7 @@ func (r *holderRevocation) submit(ctx context.Context, revocation *api.Revocatio
 	}
 }
 
-// awaitEnforced waits for the last revocation, since the nodes apply them in order. A repeated
-// command has made none, and waits for the list as it is.
+// awaitEnforced waits until every live node enforces the revocations. Nodes apply them in order, so it is enough to wait for the last. If this run has revoked nothing, as when the command is repeated, it waits for the last one in the cluster's list.
 func (r *holderRevocation) awaitEnforced(ctx context.Context) error {
 	awaited, err := r.cl.Revoked(ctx)
 	if err != nil {

@@ -46,8 +46,7 @@ type keyRevocation struct {
 	force  bool
 }
 
-// commit stores a revocation in the cluster. With withKey it adds the key where it can, also in the directory, and says
-// where it could not.
+// commit stores a revocation in the cluster. If withKey is set, it also revokes the certificate's key and records that in the directory. It prints a note if either is not possible.
 func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey bool) error {
 	var key string
 	var level api.ClusterLevel
@@ -89,7 +88,8 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 // key returns the key to revoke. It returns "", and says why, if the key is unknown or the operator still uses it.
 func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
-		return "", nil // a renewed intermediate keeps its key, and no node reports that one
+		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do not report that key, so it may still be in use.
+		return "", nil
 	}
 	leaves, err := authority.Leaves(k.dir)
 	if err != nil {
@@ -124,7 +124,7 @@ func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authorit
 		}
 	}
 	for _, m := range all {
-		if m.Answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.isCurrent(leaves) {
+		if m.Answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.forcesCurrentCert(leaves) {
 			return "the certificate of node " + m.Node
 		}
 	}
@@ -134,14 +134,12 @@ func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authorit
 	return ""
 }
 
-// isCurrent reports whether --force names the directory's certificate, whose key is then meant even if a node still
-// uses its predecessor.
-func (k *keyRevocation) isCurrent(leaves []pki.Entry) bool {
+// forcesCurrentCert reports whether the directory's current certificate is being revoked with --force. Its key is then revoked even if a node still uses an older certificate for that key.
+func (k *keyRevocation) forcesCurrentCert(leaves []pki.Entry) bool {
 	return k.force && slices.ContainsFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial })
 }
 
-// refuseRenewed makes the operator decide if the nodes have seen a later certificate of the key. Its owner may have
-// renewed it, or a thief.
+// refuseRenewed returns an error if the nodes have seen a later certificate for the same key, unless --force is given. Either the owner or a thief may have renewed it, so the operator must decide.
 func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*authority.Member) error {
 	for _, m := range all {
 		for _, h := range m.Handshakes {

@@ -176,7 +176,7 @@ type rotationStep struct {
 
 // plan prints the phases and current obstacles, for --dry-run.
 func (r *rotateRun) plan(ctx context.Context) error {
-	open, err := r.rotation.Obstacles(ctx)
+	obstacles, err := r.rotation.Obstacles(ctx)
 	if err != nil {
 		return err
 	}
@@ -196,17 +196,17 @@ func (r *rotateRun) plan(ctx context.Context) error {
 
 			Steps   []rotationStep `json:"steps"`
 			Waiting []string       `json:"waiting"`
-		}{r.rotation.State(), steps, append([]string{}, open...)})
+		}{r.rotation.State(), steps, append([]string{}, obstacles...)})
 	} else {
-		err = r.printPlan(steps, open)
+		err = r.printPlan(steps, obstacles)
 	}
-	if err == nil && len(open) > 0 {
-		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("the rotation is blocked; obstacles: %d", len(open)))
+	if err == nil && len(obstacles) > 0 {
+		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("the rotation is blocked; obstacles: %d", len(obstacles)))
 	}
 	return err
 }
 
-func (r *rotateRun) printPlan(steps []rotationStep, open []string) error {
+func (r *rotateRun) printPlan(steps []rotationStep, obstacles []string) error {
 	for i, s := range steps {
 		if _, err := fmt.Fprintf(r.Stdout, "%d. %s: %s; until %s\n", i+1, s.Phase, s.Does, s.Until); err != nil {
 			return err
@@ -215,7 +215,7 @@ func (r *rotateRun) printPlan(steps []rotationStep, open []string) error {
 	if state := r.rotation.State(); state.Active() {
 		r.Notef("a rotation is in phase %s, and would go on from there", state.Phase)
 	}
-	for _, o := range open {
+	for _, o := range obstacles {
 		r.Notef("in the way: %s", o)
 	}
 	return nil
@@ -224,10 +224,10 @@ func (r *rotateRun) printPlan(steps []rotationStep, open []string) error {
 // status prints the progress of a rotation.
 func (r *rotateRun) status(ctx context.Context) error {
 	state := r.rotation.State()
-	var open []string
+	var obstacles []string
 	if state.Active() {
 		var err error
-		if open, err = r.rotation.Obstacles(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if obstacles, err = r.rotation.Obstacles(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -236,7 +236,7 @@ func (r *rotateRun) status(ctx context.Context) error {
 			api.Rotation
 
 			Waiting []string `json:"waiting"`
-		}{state, append([]string{}, open...)})
+		}{state, append([]string{}, obstacles...)})
 	}
 	if state.Phase == "" {
 		_, err := fmt.Fprintln(r.Stdout, "there never was a rotation")
@@ -245,7 +245,7 @@ func (r *rotateRun) status(ctx context.Context) error {
 	if _, err := fmt.Fprintf(r.Stdout, "phase %s, from root %.16s to root %.16s, by %s\n", state.Phase, state.Old, state.New, shell.OrDash(state.By)); err != nil {
 		return err
 	}
-	for _, o := range open {
+	for _, o := range obstacles {
 		r.Notef("waiting: %s", o)
 	}
 	if state.Phase == api.RotateIssue || state.Phase == api.RotateSoak {

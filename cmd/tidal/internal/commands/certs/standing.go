@@ -17,18 +17,18 @@ import (
 	"tidal/pki"
 )
 
-// askTimeout bounds the look at the cluster by a command that also works without one.
+// askTimeout limits how long a command waits for the cluster if it can also do its work without an answer.
 const askTimeout = 5 * time.Second
 
-// standing is the state of a directory of certificates in its cluster, as far as a command can
-// learn it. The commands use it to say what remains to be done, in command lines that select the
-// same cluster and directory. Reading it never changes the cluster.
+// standing compares a directory of certificates with what its cluster really uses. The commands use it to tell the operator what remains to be done. For example, after `certs renew` has written a new file, the standing shows that node a still serves the old certificate, and prints the command that delivers the new one.
+//
+// The printed commands select the same cluster and directory. A standing never changes the cluster. If the cluster is unknown or does not answer, it goes by the directory alone.
 type standing struct {
 	*authority.Inventory
 
-	notes   shell.Notes
-	target  shell.Target // zero if no context belongs to the directory
-	silence error        // the reason why the cluster has not answered
+	notes  shell.Notes
+	target shell.Target // zero if no context belongs to the directory
+	askErr error        // the reason why the cluster has not answered
 }
 
 // standingOf finds the cluster of a directory among the contexts, and asks it.
@@ -36,7 +36,7 @@ func (a *app) standingOf(c *cli.Context, dir string) (*standing, error) {
 	return a.standingIn(c.Context, a.clusterOf(c, dir), dir)
 }
 
-// standingIn asks a given cluster. A cluster that does not answer is no error.
+// standingIn returns the standing of a directory in the given cluster. If the cluster does not answer, it records the reason in askErr and still succeeds.
 func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (*standing, error) {
 	inventory, err := authority.ReadInventory(dir)
 	if err != nil {
@@ -44,7 +44,7 @@ func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (
 	}
 	s := &standing{Inventory: inventory, notes: a, target: target}
 	if s.hasCluster() && !s.isOtherSystem() {
-		s.silence = s.askBriefly(ctx)
+		s.askErr = s.askBriefly(ctx)
 	}
 	return s, nil
 }

@@ -54,7 +54,7 @@ func (a *app) tokenCommand() *cli.Command {
 	}
 }
 
-// orderFunc turns an argument into the order of a token.
+// orderFunc builds the request for a token from the command's argument.
 type orderFunc func(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error)
 
 func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionFunc {
@@ -79,7 +79,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 			return err
 		}
 		defer cl.Close()
-		retired := "" // the issuer that the token's use ends
+		retired := "" // the node whose issuer is retired when the token is used
 		t, err := createToken(c.Context, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) {
 			o, orderErr := order(args[0], s, r)
 			node := api.NodeOf(o.Identity)
@@ -92,7 +92,8 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if err != nil {
 			return err
 		}
-		if err = a.confine(c.Context, cl, t.Identity, grant); err != nil { // before anybody knows the token
+		// Confine the client before the token is printed, so that nobody can use it with wider rights.
+		if err = a.confine(c.Context, cl, t.Identity, grant); err != nil {
 			return err
 		}
 		if retired != "" {
@@ -105,7 +106,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 	}
 }
 
-// noteOutlastsToken names the credentials that an operator may believe a client's token to replace.
+// noteOutlastsToken lists a client's existing credentials. They stay valid, although an operator may expect the new token to replace them.
 func (s *standing) noteOutlastsToken(identity string) {
 	holder := authority.HolderOf(identity)
 	for _, certificate := range s.Valid(holder) {
@@ -127,7 +128,7 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 	return err
 }
 
-// grantOf returns the grant of --table, without its role. It has no tables if the flag is missing.
+// grantOf returns the grant that --table asks for, which has no tables if the flag is missing. Its role is a placeholder that confine replaces.
 func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
 	switch {
@@ -139,13 +140,14 @@ func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	return g, nil
 }
 
-// confine gives the client of a token its grant. Without one, it warns if the client would reach no table.
+// confine restricts a token's client to the tables of the grant. If the grant has no tables, it only warns if the client cannot reach any table.
 func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g api.AccessGrant) error {
 	id, err := pki.ParseIdentity(identity)
 	if err != nil || id.Node != "" {
 		return err
 	}
-	list, _ := cl.Access(ctx) // an older release has none, and refuses the grant below
+	// An older release has no access list. The error is ignored, because such a release also refuses the grant below.
+	list, _ := cl.Access(ctx)
 	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
 	writes := func(t api.TableGrant) bool { return t.Role == api.RoleWriter.String() }
 	if existing >= 0 && id.Role == api.RoleReader.String() && slices.ContainsFunc(list.Clients[existing].Grants, writes) {
@@ -193,7 +195,7 @@ func reinstateAdvice(node string) string {
 	return fmt.Sprintf("the token retires the issuer of node %[1]s: when the node serves again, run `tidal certs issuer add %[1]s`", node)
 }
 
-// wholeSeconds rounds up, because 0 selects a default.
+// wholeSeconds converts a duration to seconds. It rounds up, because a result of 0 would select the default.
 func wholeSeconds(d time.Duration) int64 { return int64(d/time.Second) + min(int64(d%time.Second), 1) }
 
 func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
@@ -263,8 +265,7 @@ func membersPort(s *api.Status) string {
 	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
 }
 
-// OfferToken says how a member gets a new key, if certificates are automatic. Only a script gets a token, which released
-// scripts read.
+// OfferToken tells the user how a member gets a new key, if certificates are automatic. If stdout is not a terminal, it also creates and prints a token, because scripts for earlier releases expect one.
 func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
 	r, err := cl.Registry(ctx)
 	if err != nil || r.Trust == nil {
