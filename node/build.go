@@ -129,7 +129,7 @@ func (n *node) buildServices() {
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = certwatch.New(certwatch.Options{
 		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
-		Handshakes: &n.seen, Events: n.events.Emit,
+		Handshakes: &n.seenHandshakes, Events: n.events.Emit,
 	})
 	n.registry = registry.New(registry.Options{
 		Setup: n.certSetup(), Keys: n.keys, Metadata: n.cluster.Metadata, Leased: n.cluster.Lease.Held,
@@ -162,10 +162,10 @@ func (n *node) buildFront() {
 	})
 	n.rows = kv.New(kv.Options{
 		Answers: answers, Memory: memory, Meter: &n.budgets,
-		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
+		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequestID, Access: n.accessOf, HasHistory: n.hasHistory,
 		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Traffic: n.traffic,
 		Serializable: n.router.DoSerializable, ReplicaIsBehind: n.router.ReplicaIsBehind,
-		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
+		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.snapshotPace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
 		n.o.frontEnd(n.rows)
@@ -195,7 +195,7 @@ func (n *node) buildFront() {
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Traffic: n.traffic, Host: n.host,
-		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
+		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.snapshotPace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
 		Reasons: status.Reasons, MaxConnections: n.files.Connections, Budgets: &n.budgets, Survey: survey,
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
@@ -255,12 +255,12 @@ type watch struct {
 	*events.Feed
 }
 
-func newDisk() (id api.DiskID) {
+func newDiskID() (id api.DiskID) {
 	_, _ = crand.Read(id[:]) // never fails
 	return id
 }
 
-func newRequest() (id api.RequestID) {
+func newRequestID() (id api.RequestID) {
 	_, _ = crand.Read(id[:]) // never fails
 	return id
 }
@@ -271,7 +271,7 @@ func (n *node) observeRow(e router.Event) {
 	n.events.Request(e)
 }
 
-// observeGroup distributes a group's change of state. The host's loop calls it.
+// observeGroup passes a raft group's change of state to the parts that track it. It is called from the raft loop.
 func (n *node) observeGroup(e rafthost.Event) {
 	n.tables.Observe(e)
 	n.cluster.Observe(e)

@@ -14,7 +14,7 @@ import (
 	"tidal/pki"
 )
 
-// certSetup returns where the certificates of a configuration are. It has no dialer.
+// certSetup returns the certificate settings of a configuration. It leaves the dialer unset, which the node's method of the same name adds.
 func certSetup(c config.Config) registry.Setup {
 	var host string
 	if u, err := url.Parse(c.Node.Advertise); err == nil { // the configuration was checked

@@ -4,7 +4,7 @@ import (
 	"tidal/node/config"
 )
 
-// configStatus implements health.Options.Config. Any client may poll it, so it tries no address.
+// configStatus implements health.Options.Config. It returns the keys whose values would change at the next start, and any problem that this start would have. Any client may poll it, so unlike checkNextConfig it does not bind or dial any address.
 func (n *node) configStatus() (changed []string, problem string) {
 	if n.o.NextConfig == nil {
 		return nil, ""
@@ -22,8 +22,7 @@ func (n *node) configStatus() (changed []string, problem string) {
 	if err == nil && len(changed) > 0 {
 		err = n.checkIdentity(next)
 	}
-	// The keys can become unusable although no file's content has changed, for example by chmod 644.
-	// Files that have failed to reload are a finding of their own.
+	// Check the TLS files even if the configuration is unchanged: they can become unusable without a change of their content, for example by chmod 644. Files that have failed to reload are already reported by a separate finding.
 	certificates := n.certs.Report()
 	reported := len(changed) == 0 && certificates != nil && certificates.Problem != ""
 	if err == nil && !reported {

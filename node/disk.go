@@ -57,15 +57,15 @@ func (n *node) diskError(err error) error {
 	return e
 }
 
-// isDisk reports whether the disk caused an error.
-func isDisk(err error) bool {
+// isDiskError reports whether the disk caused an error.
+func isDiskError(err error) bool {
 	return errors.As(err, new(*store.DiskError)) || errors.Is(err, store.ErrDamaged) || isFull(err) || api.CodeOf(err) == api.CodeWrongDisk
 }
 
 // isFull reports whether an error is a lack of space or quota.
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// checkEmptied returns an error if the database has lost its identity. The format file proves that it had one.
+// checkEmptied detects a database that has lost its content. The format file is written only after the node's identity is stored, so a format file beside a database without an identity means damage.
 func (n *node) checkEmptied() error {
 	_, found, err := n.db.Get(store.NodeKey(store.NodeIdentity))
 	if err != nil || found {

@@ -77,7 +77,7 @@ func newFront(t *testing.T) *front {
 	t.Cleanup(func() { _ = f.lock.Close() })
 	f.server = server.New(server.Options{
 		Node: "a", Log: log,
-		Rows:     kv.New(kv.Options{Router: stuck{}, Level: func() uint64 { return 1 }, NewID: newRequest, Report: f.requests.Count}),
+		Rows:     kv.New(kv.Options{Router: stuck{}, Level: func() uint64 { return 1 }, NewID: newRequestID, Report: f.requests.Count}),
 		Identify: func(*tls.ConnectionState) (api.Principal, error) { return api.Principal{Role: api.RoleAdmin}, nil },
 	})
 	f.web = f.server.HTTPServer()

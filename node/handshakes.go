@@ -23,17 +23,17 @@ func (s recordingServer) HandshakeDone(c *tls.Conn) {
 	s.seen.Record(c.ConnectionState(), time.Now())
 }
 
-// handshakesSave is the interval at which the record of handshakes is saved. A crash loses no more of it.
-const handshakesSave = 5 * time.Minute
+// handshakesSaveInterval is the interval at which the record of TLS handshakes is saved. A crash loses at most the handshakes of one interval.
+const handshakesSaveInterval = 5 * time.Minute
 
 func (n *node) handshakesFile() string { return filepath.Join(n.o.Config.Node.Data, "HANDSHAKES") }
 
 // keepHandshakes loads the handshakes of earlier runs, and saves the record until ctx ends.
 func (n *node) keepHandshakes(ctx context.Context) error {
-	if err := n.seen.Load(n.handshakesFile()); err != nil {
+	if err := n.seenHandshakes.Load(n.handshakesFile()); err != nil {
 		n.log.WarnContext(ctx, "handshakes of the previous run are unreadable", "error", err)
 	}
-	tick := time.NewTicker(handshakesSave)
+	tick := time.NewTicker(handshakesSaveInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -49,7 +49,7 @@ func (n *node) saveHandshakes() {
 	if n.lock.Moved(n.o.Config.Node.Data) {
 		return
 	}
-	if err := n.seen.Save(n.handshakesFile()); err != nil {
+	if err := n.seenHandshakes.Save(n.handshakesFile()); err != nil {
 		n.log.Warn("handshakes not saved", "error", err)
 	}
 }

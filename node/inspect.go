@@ -91,16 +91,18 @@ func DataLayout() Layout {
 
 // DiskIdentity is the identity stored on a disk.
 type DiskIdentity struct {
-	Node      string           `json:"node"`
-	Disk      api.DiskID       `json:"disk"`
-	Start     uint64           `json:"start"`  // number of starts
-	Pass      uint64           `json:"pass"`   // number of the last synced batch
-	Format    uint64           `json:"format"` // of the layout; this binary reads up to ReadsUpTo
+	Node  string     `json:"node"`
+	Disk  api.DiskID `json:"disk"`
+	Start uint64     `json:"start"` // number of starts
+	Pass  uint64     `json:"pass"`  // number of the last synced batch
+	// Format is the version of the storage format. This binary reads the formats up to ReadsUpTo.
+	Format    uint64           `json:"format"`
 	ReadsUpTo uint64           `json:"reads_up_to"`
 	Cluster   string           `json:"cluster,omitempty"` // absent if the node has no cluster
 	ClusterID *api.ClusterID   `json:"cluster_id,omitempty"`
 	Founders  []api.DiskMember `json:"founders,omitempty"`
-	Admitted  string           `json:"admitted_as,omitempty"` // raft id of a node that came later, in hex
+	// Admitted is the node's raft id in hex, if the node joined after the cluster was founded.
+	Admitted string `json:"admitted_as,omitempty"`
 }
 
 // Identity returns the disk's identity.

@@ -19,7 +19,7 @@ import (
 	"tidal/pki"
 )
 
-// addressTimeout limits the trial of changed addresses.
+// addressTimeout limits the time for binding and dialling changed addresses to test them.
 const addressTimeout = 3 * time.Second
 
 // checkNextConfig returns an error if the configuration of the next start would take this node out of its cluster.
@@ -51,7 +51,7 @@ func (n *node) nextConfigHasUnknownKey() bool {
 	return isAboutKey && problem.Unknown
 }
 
-// checkDisk requires the node's open data directory, and room for a changed reserve.
+// checkDisk returns an error if the next configuration does not point to the data directory that the node has open, or if it changes the disk reserve to more than the free space.
 func (n *node) checkDisk(next config.Config) error {
 	running := n.o.Config
 	_, missing := os.Stat(next.Node.Data)
@@ -72,11 +72,11 @@ func (n *node) checkDisk(next config.Config) error {
 	return nil
 }
 
-// checkIdentity requires the names and the authority with which the node is a member.
+// checkIdentity returns an error if the next configuration changes the node's id or the cluster's name, or has TLS settings that the node's peers would not accept.
 func (n *node) checkIdentity(next config.Config) error {
 	running := n.o.Config
 	switch {
-	case !n.cluster.Formed(): // the running configuration may be the mistake
+	case !n.cluster.Formed(): // the change may be a correction that lets the node join
 		return nil
 	case next.Node.ID != running.Node.ID:
 		return fmt.Errorf("node.id is %s, and the data belongs to node %s", next.Node.ID, running.Node.ID)
@@ -141,7 +141,7 @@ func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 	return n.checkAdvertised(ctx, next)
 }
 
-// checkAdvertised requires that the advertised address leads to this node.
+// checkAdvertised returns an error if the next advertised address would not lead to this node.
 func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 	running := n.o.Config
 	advertised := config.HostPort(next.Node.Advertise)
@@ -167,13 +167,13 @@ func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 	return conn.Close()
 }
 
-// isLoopback resolves no names: a machine's own name often has a loopback address there, and another address elsewhere.
+// isLoopback reports whether the host of an address is localhost or a loopback IP. It does not resolve other names, because a machine's own name often resolves to a loopback address on that machine and to a reachable address elsewhere.
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address) // the address is valid
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// accepts reports whether a socket that is bound to listen gets the connections to an address of its machine.
+// accepts reports whether a socket that is bound to listen would receive connections to address, assuming that address belongs to the same machine. For example, ":7000" accepts "10.0.0.1:7000", and "127.0.0.1:7000" does not.
 func accepts(listen, address string) bool {
 	bound, boundErr := net.ResolveTCPAddr("tcp", listen)
 	dialled, dialledErr := net.ResolveTCPAddr("tcp", address)

@@ -62,6 +62,9 @@ const databaseFolder = "db"
 
 var errDone = errors.New("the node has stopped")
 
+// node holds the parts of one running node, from the start of Run until it returns.
+//
+// prepare opens the storage and creates the parts. Then one goroutine, which runs lifecycle, takes the node through its phases and carries out a stop or a restart. Other goroutines only ask for these, through contexts and channels. The port answers health probes before the storage is open, so code that can run that early must not assume that the parts exist.
 type node struct {
 	o        Options
 	log      *slog.Logger
@@ -92,11 +95,12 @@ type node struct {
 	port           port
 	handshakes     *pace.Turnstile       // for the TLS handshakes of clients
 	listener       *listener.Inheritable // nil until the port is bound
-	drained        time.Time             // start of the drain of a serving node; only lifecycle's goroutine uses it
-	meters         *metrics.Meters
-	events         *events.Feed
-	started        time.Time
-	identity       identity.Identity
+	// drainBegan is the time at which the node last went from serving to draining, or zero if it never has. Only the goroutine of lifecycle uses it.
+	drainBegan time.Time
+	meters     *metrics.Meters
+	events     *events.Feed
+	started    time.Time
+	identity   identity.Identity
 
 	requests  *requests.Counter
 	crashes   *crashes.History
@@ -106,14 +110,15 @@ type node struct {
 	logTail   *logtail.Tail
 	certs     *certwatch.Watcher
 	registry  *registry.Service
-	seen      certwatch.Handshakes // the port accepts connections before certs exists
-	checker   *compare.Checker
-	rows      *kv.Service
-	exporter  *export.Exporter
-	handler   peerHandler
+	// seenHandshakes records the TLS handshakes. It is kept outside certs, because the port accepts connections before certs is created.
+	seenHandshakes certwatch.Handshakes
+	checker        *compare.Checker
+	rows           *kv.Service
+	exporter       *export.Exporter
+	handler        peerHandler
 
-	receiver *rafthost.Receiver
-	pace     *pace.Limiter // of snapshots, in both directions
+	receiver     *rafthost.Receiver
+	snapshotPace *pace.Limiter // limits the rate of sent and received snapshots
 }
 
 // Run runs a node. When ctx ends, the node hands over its tables, serves until requests cease, and
@@ -123,8 +128,8 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	n := newNode(&o)
 	n.enter(ready.Prepare)
 	defer n.reportTrialProgress(ctx)()
-	start, begun := until(ctx, stopNow)
-	defer begun()
+	start, cancelStart := until(ctx, stopNow)
+	defer cancelStart()
 	defer n.closePort()
 	if failed, err := n.guarded(func() error { return watchdog.WhileAlive(n.alive, func() error { return n.prepare(start) }) }); err != nil {
 		if failed {
@@ -226,7 +231,7 @@ func (n *node) currentPhase() ready.Phase { return *n.phase.Load() }
 func (n *node) enter(p ready.Phase) {
 	if was := n.phase.Swap(&p); was == nil || *was != p {
 		if p == ready.Drain && *was == ready.Serving {
-			n.drained = time.Now()
+			n.drainBegan = time.Now()
 		}
 		n.log.Info("phase", "phase", string(p))
 		if n.events != nil {
@@ -271,7 +276,8 @@ func (n *node) prepare(ctx context.Context) error {
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
 		Full: n.space.Full, OpenFiles: n.files.Database, CacheBytes: c.Disk.CacheBytes(), Synced: n.latencies.Synced,
-		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
+		// The database yields while TLS handshakes queue up, because clients keep opening more connections until they are connected.
+		Yield: n.handshakes.Crowded,
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
 		},
@@ -283,7 +289,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if err = n.checkEmptied(); err != nil {
 		return err
 	}
-	if n.identity, err = identity.Load(n.db, c.Cluster.Name, c.Node.ID, newDisk(), suffix); err != nil {
+	if n.identity, err = identity.Load(n.db, c.Cluster.Name, c.Node.ID, newDiskID(), suffix); err != nil {
 		return err
 	}
 	if err = store.WriteNote(n.o.Disk, formatFile(c), n.db.Format()); err != nil {
@@ -310,8 +316,8 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 	n.certs.RefuseRevoked(run) // from the stored metadata
 	sleep.For(run, n.o.Faults.ListenDelay)
 	n.enter(ready.Listen)
-	start, begun := until(ctx, run.Done())
-	defer begun()
+	start, cancelStart := until(ctx, run.Done())
+	defer cancelStart()
 	err := n.retryTransient(start, func() error { return n.listen(run) })
 	switch {
 	case errors.Is(err, errDone):

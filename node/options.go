@@ -19,7 +19,7 @@ import (
 // Options configure a node and connect it to its environment.
 type Options struct {
 	Config  config.Config
-	Version string // of the release, as peers and users see it
+	Version string // the release's version, as shown to peers and users
 	// Levels are the supported feature levels; zero means those of the release.
 	Levels api.Levels
 	Log    *slog.Logger
@@ -39,11 +39,9 @@ type Options struct {
 	PortFixed bool
 	// NextConfig reads and validates the configuration that the next start would use. Optional.
 	NextConfig func() (config.Config, error)
-	// Program is the binary that runs after a restart in place. Nil: this node cannot be restarted in
-	// place.
+	// Program is the binary that runs after a restart in place. If it is nil, this node cannot be restarted in place.
 	Program Program
-	// Trials runs a new Program on trial; only tidal's own command sets it. Nil: a restart installs
-	// its binary at once.
+	// Trials runs a new binary on trial before it is installed. Only tidal's own command sets it. If it is nil, a restart installs its binary at once.
 	Trials trial.Process
 	// Notice receives state changes for a supervisor. Optional.
 	Notice func(Notice)
@@ -57,7 +55,8 @@ type Options struct {
 	Faults Faults
 	Limits Limits
 
-	frontEnd func(*kv.Service) // a test's own protocol; may be nil
+	// frontEnd gives a test the row service, so that it can add a protocol of its own. It may be nil.
+	frontEnd func(*kv.Service)
 }
 
 // Program manages the node's binary and its possible replacements, identified by SHA-256. Errors
@@ -80,15 +79,22 @@ type Program interface {
 
 // Limits bound the resources spent on lagging replicas, and the duration of stalls. Zero means the default.
 type Limits struct {
-	LogBytes      int64 // log that one table retains for a lagging replica; 64 MiB
-	NodeLogBytes  int64 // of all logs together; 1 GiB
-	SnapshotRate  int64 // maximum snapshot traffic in bytes a second; 64 MiB
-	SideloadBytes int   // size from which a log entry gets a file of its own; 256 KiB
+	// LogBytes is the amount of raft log that one table retains for a lagging replica. The default is 64 MiB.
+	LogBytes int64
+	// NodeLogBytes is the same limit for all of the node's logs together. The default is 1 GiB.
+	NodeLogBytes int64
+	// SnapshotRate is the maximum snapshot traffic, in bytes a second. The default is 64 MiB.
+	SnapshotRate int64
+	// SideloadBytes is the size from which a log entry gets a file of its own. The default is 256 KiB.
+	SideloadBytes int
 
-	CompareEvery time.Duration // interval between comparisons of a table's replicas; 1 h
+	// CompareEvery is the interval between comparisons of a table's replicas. The default is 1 h.
+	CompareEvery time.Duration
 
-	StallAfter time.Duration // time without a pass of the raft loop until the node reports a stall; 1 s
-	StallEnd   time.Duration // stall duration at which the node exits; 30 s
+	// StallAfter is how long the raft loop may be blocked before the node reports a stall. The default is 1 s.
+	StallAfter time.Duration
+	// StallEnd is how long a stall may last before the node exits. The default is 30 s.
+	StallEnd time.Duration
 }
 
 // Notice is a state change reported to the process's supervisor.
@@ -107,9 +113,9 @@ const (
 //
 // Deprecated: internal to tidal.
 type Faults struct {
-	ListenDelay       time.Duration // between opening storage and serving requests
+	ListenDelay       time.Duration // pause between opening storage and serving requests
 	LeaseBeforeListen bool          // publish the lease before anything listens
-	NoPatience        bool          // answer the first routing error
+	NoPatience        bool          // return the first routing error instead of retrying
 	HandOverHold      time.Duration // time without an owner in each hand-over
 	AdvertiseMember   bool          // put the member list's address into the lease
 	NoAddressProof    bool          // grant leases without dialling their address
@@ -129,9 +135,8 @@ type Faults struct {
 
 	IssuerClock time.Duration // error of the clock with which the node dates certificates
 
-	// Overrides for slow machines: the silence and the stall after which a node counts as down, and the
-	// uptime that a crashed node needs to get tables. Zero means the default.
+	// These override timeouts for slow machines. A node counts as down once it has been silent for SuspectAfter or stalled for StallAfter. A node that has crashed gets tables again once it has been up for ReturnAfter. Zero means the default.
 	SuspectAfter, StallAfter, ReturnAfter time.Duration
-	// SettleAfter is the balancer's pause after a node has started or stopped; 0: 30 s.
+	// SettleAfter is the balancer's pause after a node has started or stopped. Zero means 30 s.
 	SettleAfter time.Duration
 }

@@ -17,7 +17,7 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// startupHold bounds the time from the start in which requests wait for storage to open.
+// startupHold is how long after the node's start requests may be held back to wait for the storage to open.
 const startupHold = 5 * time.Second
 
 // port is the node's HTTP server. It runs before storage is open, so that probes get an answer.
@@ -26,7 +26,7 @@ type port struct {
 	served chan struct{} // closed when web has stopped serving
 	err    error         // the result of Serve
 
-	step atomic.Pointer[string] // of the start, for /health/startup
+	step atomic.Pointer[string] // the current startup step, as /health/startup shows it
 }
 
 // report names the current step of the start.
@@ -41,8 +41,7 @@ func (p *port) wait() error {
 	return fmt.Errorf("serve: %w", p.err)
 }
 
-// newServer returns the server in its startup state. Clients of an inherited port were
-// promised that it refuses nothing, so they wait without a bound.
+// newServer returns the server in its startup state. An inherited port must not refuse any request during a restart, so there requests wait for the storage without a time limit.
 func (n *node) newServer() *server.Server {
 	o := server.Startup{Node: n.o.Config.Node.ID, Health: n.startupHealth, Log: n.log}
 	if !n.o.PortInherited {
@@ -77,7 +76,7 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = listener.NewInheritable(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seen}, n.log)
+		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seenHandshakes}, n.log)
 	}
 	n.port.web, n.port.served = n.server.HTTPServer(), make(chan struct{})
 	n.setBaseContext(ctx, n.port.web)
@@ -99,8 +98,7 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 	return socket.Direct(c), nil
 }
 
-// listenEarly binds the port before the disk is touched. If the port is in use, the wait comes
-// later: its holder may be another process of this node, which the directory lock detects.
+// listenEarly tries to bind the port before the disk is touched. If the port is in use, it does not wait but leaves the retries to lifecycle. The port may be held by another process of this same node, and the directory lock should report that first.
 func (n *node) listenEarly(ctx context.Context) error {
 	if n.o.Faults.LeaseBeforeListen {
 		return nil
@@ -118,8 +116,7 @@ func (n *node) setBaseContext(run context.Context, web *http.Server) {
 	web.BaseContext = func(net.Listener) context.Context { return clients }
 }
 
-// brakeHandshakes reports whether the clients' handshakes must wait for the raft loop. Earlier phases may have no loop,
-// and later ones must finish their connections.
+// brakeHandshakes reports whether the TLS handshakes of clients must be slowed down because the raft loop lacks processor time. This applies only while the node serves: earlier the loop may not exist, and a node that stops must finish its connections.
 func (n *node) brakeHandshakes() bool {
 	return n.currentPhase() == ready.Serving && n.cluster.Peers.LoopStarves()
 }

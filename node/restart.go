@@ -37,22 +37,24 @@ func (e *RestartError) Close() error { return errors.Join(e.Port.Close(), e.Lock
 
 // restartTarget is the target binary of a restart in place.
 type restartTarget struct {
-	binary  string      // its SHA-256; "": the one at the node's path
-	checked string      // SHA-256 of the binary that passed the check
-	trial   trial.Terms // zero: the binary is installed before it runs
+	// binary is the SHA-256 of the binary, or "" for the one at the node's path.
+	binary  string
+	checked string // SHA-256 of the binary that passed the check
+	// trial holds the terms of the binary's trial. If it is zero, the binary is installed before it runs.
+	trial trial.Terms
 }
 
 // restart is the state of a restart in place. stop.go carries the restart out.
 type restart struct {
-	wanted   chan restartTarget            // capacity 1
-	ordered  atomic.Pointer[restartTarget] // the pending order, or nil
-	last     restartTarget                 // the last order begun; only lifecycle's goroutine uses it
-	port     *os.File                      // set once the node has stopped accepting
-	failed   error                         // set if the port could not be kept
-	shut     time.Time                     // time at which port was set
-	timedOut chan struct{}                 // closed when closing has taken too long
+	wanted     chan restartTarget            // capacity 1
+	ordered    atomic.Pointer[restartTarget] // the pending order, or nil
+	last       restartTarget                 // the last order begun; only lifecycle's goroutine uses it
+	port       *os.File                      // set once the node has stopped accepting
+	failed     error                         // set if the port could not be kept
+	portShutAt time.Time                     // when the node stopped accepting
+	timedOut   chan struct{}                 // closed when closing has taken too long
 
-	// onlyClientsAreSlow is set once the port is shut and the cluster works on no request any more.
+	// onlyClientsAreSlow is set if the node has stopped accepting and the cluster has finished all requests, so that any remaining connection waits only for its client.
 	onlyClientsAreSlow bool
 }
 
@@ -121,7 +123,7 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	return nil
 }
 
-// mayOrder returns an error if the claims forbid a restart. A roll claims no node that lacks a lease.
+// mayOrder returns an error if the order conflicts with the claim on this node's drain. A node that still waits for its lease may be restarted without a claim, because a roll does not claim such a node.
 func (n *node) mayOrder(o api.NodeOrder) error {
 	if n.currentPhase() == ready.Start && n.cluster.Drain.Claim() == nil {
 		return nil

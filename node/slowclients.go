@@ -18,17 +18,17 @@ const (
 	// transferLimit bounds the steps 1 and 2 together. It is enough for the largest value at 40 KB
 	// a second, and leaves time for the restart within the minute after which a roll pauses.
 	transferLimit = 40 * time.Second
-	// slowAfter is the age from which a transfer is slow. A busy node always has younger ones.
+	// slowAfter is the duration after which a transfer counts as slow. The restart cannot wait for a moment without any transfer, because a busy node always has some that have just begun.
 	slowAfter = 250 * time.Millisecond
-	// tailTime lets the last bytes of a slow answer leave the buffers of the system.
+	// tailTime is a pause that lets the last bytes of a slow response leave the kernel's buffers.
 	tailTime = 2 * time.Second
-	// shutGrace and answerGrace together are the time for which a client can keep the port shut.
+	// shutGrace is how long the node waits for slow clients after it has shut the port. A client can delay the restart by at most shutGrace plus answerGrace.
 	shutGrace = 750 * time.Millisecond
 	// answerGrace is the time for writing an answer that the cluster has just given.
 	answerGrace = 100 * time.Millisecond
 )
 
-// awaitRunningTransfers is step 1.
+// awaitRunningTransfers waits, at most until the deadline, for the uploads and downloads that are already under way. This is step 1 above.
 func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
 	begun := time.Now()
 	haveEnded := func(time.Duration) bool { return n.server.MovingTransfers(begun) == 0 }
@@ -44,7 +44,7 @@ func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
 	}
 }
 
-// awaitPauseInTransfers is step 2. An overloaded node skips it, because all its transfers are slow.
+// awaitPauseInTransfers waits for a moment in which no slow transfer is under way. This is step 2 above. An overloaded node does not wait, because all its transfers are slow.
 func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
 	begun := time.Now()
 	n.await(ctx, time.Until(deadline), func(time.Duration) bool {
@@ -55,8 +55,7 @@ func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
 	n.cutStalledTransfers(ctx)
 }
 
-// cutStalledTransfers returns the number of transfers that it has cut. An overloaded node cuts none,
-// because it may be the cause of the silence: it leaves large bodies unread until it has room.
+// cutStalledTransfers cuts off the transfers whose clients have stopped sending or reading, and returns their number. An overloaded node cuts none, because it may have stalled them itself: it leaves large bodies unread until it has room.
 func (n *node) cutStalledTransfers(ctx context.Context) int {
 	if n.isOverloaded() {
 		return 0
@@ -69,7 +68,7 @@ func (n *node) cutStalledTransfers(ctx context.Context) int {
 	return len(addresses)
 }
 
-// awaitLastRequests is step 3. It reports whether anything that is left waits only for its client.
+// awaitLastRequests waits for the remaining requests after the port is shut. This is step 3 above. It reports whether all requests that are still open wait only for their clients, and not for the cluster.
 func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) {
 	wasOverloaded := false
 	var lastWork time.Time
@@ -79,7 +78,7 @@ func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) 
 		if !onlyClientsAreSlow {
 			lastWork = time.Now()
 		}
-		graceIsOver := time.Since(n.restart.shut) >= shutGrace && time.Since(lastWork) >= answerGrace
+		graceIsOver := time.Since(n.restart.portShutAt) >= shutGrace && time.Since(lastWork) >= answerGrace
 		return graceIsOver || n.server.Quiet(silence)
 	})
 	return onlyClientsAreSlow

@@ -29,7 +29,8 @@ func (n *node) watchSpace(ctx context.Context) error {
 	}
 	n.space.SetLargest(func() (tables, remedy string) { return n.tables.Largest(nil) })
 	if err := n.space.Watch(ctx, verify, n.cluster.Drain.SetDiskFull); err != nil {
-		n.reportFatal(err) // an error of the group would stop the node in order, with further writes
+		// Returning the error would stop the node gracefully, which writes to the directory.
+		n.reportFatal(err)
 		<-ctx.Done()
 	}
 	return nil
@@ -54,7 +55,8 @@ func (n *node) admitSnapshot(group uint64, received, total int64) error {
 		return nil
 	}
 	x := space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total}
-	if !n.space.Fits(x) { // this runs for each part, and measuring the present copy reads files
+	// Measuring the replica that the snapshot replaces reads files, and this function runs for each part of a snapshot. So measure it only if the snapshot does not fit otherwise.
+	if !n.space.Fits(x) {
 		present, err := n.db.DiskUsage(store.GroupRange(group))
 		if err != nil {
 			return err

@@ -19,26 +19,34 @@ import (
 const (
 	drainBudget = 20 * time.Second
 	graceQuiet  = 500 * time.Millisecond     // time without requests that ends the grace period
-	maxGrace    = 3 * time.Second            // even if requests keep arriving
-	ackTimeout  = 5 * time.Second            // for peers to acknowledge the new owners
-	closeBudget = api.StopMost - drainBudget // for the last requests in flight
+	maxGrace    = 3 * time.Second            // ends the grace period even if requests keep arriving
+	ackTimeout  = 5 * time.Second            // wait for peers to acknowledge the new owners
+	closeBudget = api.StopMost - drainBudget // wait for the last requests in flight
 )
 
 // Timeouts of a restart in place.
 const (
-	idleAfter       = time.Second             // silence after which a connection may be closed
-	oldConnsTimeout = 1500 * time.Millisecond // for old connections to end while new ones are served, and for a flush
-	settleTimeout   = 3 * time.Second         // for all connections to end while the port still accepts
-	closeTimeout    = 10 * time.Second        // for closing; the process then exits instead of restarting
-	connectionPoll  = 2 * time.Millisecond    // between checks of the connections
-	endTimeout      = 5 * time.Second         // part of closeTimeout, until connections are cut
-	lastAnswers     = 500 * time.Millisecond  // part of endTimeout, reserved for the last responses
+	idleAfter = time.Second // silence after which a connection may be closed
+	// oldConnsTimeout limits the wait for old connections to end while new ones are served. It also limits the wait for the database's flush.
+	oldConnsTimeout = 1500 * time.Millisecond
+	// settleTimeout limits the wait for all connections to end while the port still accepts.
+	settleTimeout = 3 * time.Second
+	// closeTimeout limits the time from shutting the port until the node has closed. After it, the process exits instead of restarting.
+	closeTimeout = 10 * time.Second
+	// connectionPoll is the interval at which the node checks its connections.
+	connectionPoll = 2 * time.Millisecond
+	// endTimeout is the time from shutting the port until the remaining connections are cut.
+	endTimeout = 5 * time.Second
+	// lastAnswers is the final part of endTimeout, which is reserved for the last responses.
+	lastAnswers = 500 * time.Millisecond
 )
 
 // Timeouts for requests that shutdown cuts off.
 const (
-	cutAnswerTimeout = 250 * time.Millisecond // for writing their error responses
-	cutCountTimeout  = 500 * time.Millisecond // for counting the rest after their connections are closed
+	// cutAnswerTimeout limits the wait for their error responses to be written.
+	cutAnswerTimeout = 250 * time.Millisecond
+	// cutCountTimeout limits the wait for the remaining requests to end and be counted, after their connections are closed.
+	cutCountTimeout = 500 * time.Millisecond
 )
 
 // serveUntilStop waits for a reason to stop or restart, drains the node, and ends its requests.
@@ -70,7 +78,7 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 	}
 	n.endRequests(end, run, n.port.web)
 	if !n.lock.Moved(n.o.Config.Node.Data) {
-		n.requests.Save(n.restart.shut)
+		n.requests.Save(n.restart.portShutAt)
 	}
 	n.saveHandshakes()
 }
@@ -99,7 +107,7 @@ func (n *node) drainForStop(run context.Context) {
 // handOver transfers all tables, waits for peers to confirm the new owners, and calls last. If last
 // succeeds, it withdraws the lease as soon as no quorum depends on this node, which is irreversible.
 //
-// The steps share ctx's time, less maxGrace. The error comes from last or from the stop request.
+// All steps must end maxGrace before the deadline of ctx, which leaves time for the grace period. The error comes from last, or from the request for approval of the stop.
 func (n *node) handOver(ctx context.Context, last func() error) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		limited, cancel := context.WithDeadline(ctx, deadline.Add(-maxGrace))
@@ -127,7 +135,7 @@ func (n *node) handOver(ctx context.Context, last func() error) error {
 // linger keeps serving until /health has returned 503 long enough for load balancers to leave. It
 // subtracts graceQuiet, which the grace period adds anyway.
 func (n *node) linger(ctx context.Context) {
-	left := n.o.Config.Node.Delay() - time.Since(n.drained) - graceQuiet
+	left := n.o.Config.Node.Delay() - time.Since(n.drainBegan) - graceQuiet
 	if left <= 0 {
 		return
 	}
@@ -145,7 +153,7 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 	n.flush() // Close waits for it
 	n.server.Draining()
 	n.server.DrainEtcdClients()
-	defer n.cutStalledTransfers(ctx) // or a roll would count them as refused
+	defer n.cutStalledTransfers(ctx) // otherwise a roll would count them as refused requests
 	grace := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
@@ -176,8 +184,7 @@ func later(a, b time.Time) time.Time {
 // drainForRestart hands all tables over and stops accepting connections, for a restart in place. If stop ends
 // meanwhile, the restart becomes a stop.
 //
-// It returns false and resumes serving if a group would lose its quorum or the binary is gone. That
-// is impossible once the lease is withdrawn, since this incarnation gets no other.
+// If a group would lose its quorum or the binary is gone, it cancels the restart and returns false, and the node serves again. Once the lease is withdrawn the restart cannot be cancelled, because this incarnation never gets a second lease.
 func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bool {
 	n.notice(NoticeRestarting)
 	n.enter(ready.Drain) // further restart orders are refused
@@ -186,9 +193,9 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	if err != nil {
 		return n.abortRestart(run, err)
 	}
-	waits, ended := context.WithCancel(run)
-	defer ended()
-	defer context.AfterFunc(stop, ended)()
+	waits, cancelWaits := context.WithCancel(run)
+	defer cancelWaits()
+	defer context.AfterFunc(stop, cancelWaits)()
 	transferDeadline := time.Now().Add(transferLimit)
 	n.awaitRunningTransfers(waits, transferDeadline)
 	ctx, cancel := context.WithTimeout(run, drainBudget)
@@ -205,14 +212,14 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	case stop.Err() != nil:
 		return n.stopInstead(ctx, port, err)
 	case err == nil || run.Err() != nil:
-	case n.drained.IsZero(): // the node has never served, so it cannot resume
+	case n.drainBegan.IsZero(): // the node has never served, so it cannot resume
 	case n.cluster.Lease.ConfirmWithdrawn(run):
 		n.log.WarnContext(run, "the lease is withdrawn: the restart goes on", "error", err)
 	default:
 		n.cancelRestart(run, errors.Join(err, port.Close()))
 		return false
 	}
-	// The process now ends in any case. Switch first, so that a supervisor starts the intended binary too.
+	// From here on the process ends in any case. Switch to the new binary now, so that it also runs if the restart in place fails and the supervisor starts the node.
 	if err = n.trials.Switch(next.binary, next.trial); err != nil {
 		n.log.ErrorContext(run, "binary not installed: restarting with the one at the node's path", "binary", next.binary, "error", err)
 	}
@@ -234,7 +241,7 @@ func (n *node) settleConnections(ctx context.Context) {
 	n.db.PrepareClose()
 	flushed := n.flush()
 	if n.router.Congested() {
-		// Its clients would queue up twice to reconnect, and a large write could outlast endTimeout.
+		// A congested node does not close its old connections early, because its clients would have to queue up twice to reconnect. It refuses large writes, which could take longer than endTimeout.
 		n.router.RefuseLargeWrites()
 		n.await(ctx, api.Patience, func(time.Duration) bool { return !n.router.HasLargeWrites() })
 		n.await(ctx, oldConnsTimeout, func(time.Duration) bool { return flushed() })
@@ -265,17 +272,17 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 		n.restart.failed = errors.Join(fmt.Errorf("%w: %w", ErrPort, err), port.Close())
 		return
 	}
-	n.restart.port, n.restart.shut = port, time.Now()
+	n.restart.port, n.restart.portShutAt = port, time.Now()
 	n.server.DrainEtcdClients()
 	time.AfterFunc(closeTimeout, func() { close(n.restart.timedOut) })
 	n.restart.onlyClientsAreSlow = n.awaitLastRequests(waits)
-	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.shut))
+	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.portShutAt))
 }
 
 // abortRestart cancels a restart whose port cannot be kept. It returns true if the lease is already
 // withdrawn or the node has never served, so that the process must exit.
 func (n *node) abortRestart(run context.Context, err error) bool {
-	if n.cluster.Lease.Withdrawn() || n.drained.IsZero() {
+	if n.cluster.Lease.Withdrawn() || n.drainBegan.IsZero() {
 		n.restart.failed = fmt.Errorf("%w: %w", ErrPort, err)
 		return true
 	}
@@ -331,13 +338,13 @@ func (n *node) await(run context.Context, limit time.Duration, done func(silence
 // endBudget returns the time limit for requests in flight at shutdown. In a restart, new clients
 // wait in the backlog meanwhile, so a slow request is cut off before they time out.
 func (n *node) endBudget() time.Duration {
-	if n.restart.shut.IsZero() {
+	if n.restart.portShutAt.IsZero() {
 		return closeBudget
 	}
 	if n.restart.onlyClientsAreSlow {
-		return max(time.Until(n.restart.shut.Add(shutGrace)), answerGrace)
+		return max(time.Until(n.restart.portShutAt.Add(shutGrace)), answerGrace)
 	}
-	return min(closeBudget, time.Until(n.restart.shut.Add(endTimeout)))
+	return min(closeBudget, time.Until(n.restart.portShutAt.Add(endTimeout)))
 }
 
 // endRequests lets requests in flight finish until end expires, then cuts them off; if run has ended
@@ -464,7 +471,7 @@ func (n *node) abortStart(err error) error {
 	switch {
 	case errors.Is(err, errDone):
 		return n.closeStorage()
-	case isDisk(err):
+	case isDiskError(err):
 		return errors.Join(n.diskError(err), n.closeStorage())
 	}
 	return errors.Join(fmt.Errorf("%w: %w", ErrSetup, err), n.closeStorage())
@@ -473,7 +480,7 @@ func (n *node) abortStart(err error) error {
 // exitError converts the error of a part into Run's error.
 func (n *node) exitError(err error) error {
 	switch {
-	case isDisk(err):
+	case isDiskError(err):
 		return n.diskError(err)
 	case errors.Is(err, wire.ErrNewer):
 		return fmt.Errorf("%w: %w", ErrSetup, err)

@@ -55,7 +55,7 @@ func (n *node) startPosition(reasons []api.Reason) string {
 	for _, reason := range reasons {
 		switch {
 		case reason.Code != "table-behind":
-		case reason.Table == "": // it counts the tables that are not listed
+		case reason.Table == "": // this reason sums up the tables that are not listed by name
 			parts = append(parts, reason.Detail)
 		case reason.Snapshot != nil:
 			parts = append(parts, fmt.Sprintf("%s has %g of a snapshot", reason.Table, *reason.Snapshot))
