@@ -8,13 +8,13 @@ import (
 	"tidal/node/api"
 )
 
-// Access lists the clients that grants confine. A caller that is one of them, and no admin, sees only itself.
+// Access lists the clients whose access is restricted by grants. A restricted caller sees only its own entry, unless it is an admin.
 func (c *Client) Access(ctx context.Context) (list api.AccessList, err error) {
 	err = c.get(ctx, "/v1/access", &list)
 	return list, err
 }
 
-// AccessAt is Access as the node at an endpoint has it. It needs no quorum, and may be stale.
+// AccessAt is like Access, but reads the local state of the node at an endpoint. It needs no quorum, and may be stale.
 func (c *Client) AccessAt(ctx context.Context, endpoint string) (list api.AccessList, err error) {
 	err = c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/access?consistency=local"}, &list)
 	return list, err
@@ -26,14 +26,13 @@ func (c *Client) Grant(ctx context.Context, client string, g api.AccessGrant) (r
 	return result, err
 }
 
-// RevokeGrants takes grants from a client. Without any, the client reaches no table.
+// RevokeGrants removes grants from a client. A client that has lost its last grant cannot access any table.
 func (c *Client) RevokeGrants(ctx context.Context, client string, r api.AccessRevocation) (result api.AccessResult, err error) {
 	err = c.doJSON(ctx, accessCall(http.MethodPost, client, "/revoke"), r, &result)
 	return result, err
 }
 
-// PutAccess confines a client with all of its grants at once. The error has the code precondition-failed if the
-// client already has other grants.
+// PutAccess restricts a client to the given grants, all in one step. The error has the code precondition-failed if the client already has other grants.
 func (c *Client) PutAccess(ctx context.Context, a api.Access) (result api.AccessResult, err error) {
 	err = c.doJSON(ctx, accessCall(http.MethodPut, a.Client, ""), a, &result)
 	return result, err

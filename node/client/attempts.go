@@ -12,25 +12,25 @@ import (
 	"tidal/node/client/internal/chooser"
 )
 
-// errFollowed ends the attempts of a write whose position is of the cluster that the client has just left.
-var errFollowed = errors.New("another cluster has taken the place of the client's cluster during the call, and nothing was done")
+// errClusterReplaced ends a write if the client has switched to a recovered or restored cluster during the call. The write's position is valid only in the previous cluster.
+var errClusterReplaced = errors.New("another cluster has taken the place of the client's cluster during the call, and nothing was done")
 
 // attempts records the failed attempts of a call.
 type attempts struct {
-	positioned  bool                 // the write has a position
-	cluster     *chooser.Identity    // to which a write is bound; nil: none yet
-	stranger    *ChangedClusterError // the last answer of another cluster
-	unsupported int                  // answers of a release that serves no proxy
-	strangers   []string             // the addresses of such answers
-	unknown     error                // of an attempt whose outcome is unknown
-	refusal     error                // the last error response
-	silent      []*EndpointError     // transport failures since the last response
+	hasPosition      bool                 // the write has a position
+	cluster          *chooser.Identity    // the cluster to which a write is bound, or nil if there is none yet
+	foreignCluster   *ChangedClusterError // the last answer of another cluster
+	unsupported      int                  // the number of answers from nodes that are too old to serve a proxy
+	foreignAddresses []string             // the addresses at which another cluster has answered
+	unknownOutcome   error                // the error of a write that may or may not have been applied
+	refusal          error                // the last error response
+	unanswered       []*EndpointError     // transport failures since the last response
 }
 
-// bind returns the cluster of the next attempt. No other cluster knows the position of a write, or whether it was applied.
+// bind returns the cluster to which the next attempt goes. If the client's cluster has changed, it fails for a write that has a position or an unknown outcome: the new cluster knows neither that position nor whether the write was applied.
 func (t *attempts) bind(current *chooser.Identity) (*chooser.Identity, error) {
-	if (t.positioned || t.unknown != nil) && t.cluster != nil && t.cluster != current {
-		return nil, errFollowed
+	if (t.hasPosition || t.unknownOutcome != nil) && t.cluster != nil && t.cluster != current {
+		return nil, errClusterReplaced
 	}
 	t.cluster = current
 	return current, nil
@@ -39,20 +39,20 @@ func (t *attempts) bind(current *chooser.Identity) (*chooser.Identity, error) {
 // failed records a failed attempt, and returns the retry delay and whether to retry.
 func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bool) {
 	if other, ok := errors.AsType[*ChangedClusterError](err); ok {
-		t.stranger = other
-		t.strangers = append(t.strangers, endpoint)
-		t.silent = append(t.silent, &EndpointError{Endpoint: endpoint, Err: errors.New("it belongs to another cluster, with id " + other.Got.String())})
+		t.foreignCluster = other
+		t.foreignAddresses = append(t.foreignAddresses, endpoint)
+		t.unanswered = append(t.unanswered, &EndpointError{Endpoint: endpoint, Err: errors.New("it belongs to another cluster, with id " + other.Got.String())})
 		return 0, true
 	}
 	if silent, ok := errors.AsType[*transportError](err); ok {
-		t.silent = append(t.silent, &EndpointError{Endpoint: endpoint, Err: silent.err})
+		t.unanswered = append(t.unanswered, &EndpointError{Endpoint: endpoint, Err: silent.err})
 		if silent.sent && q.writes {
-			t.unknown = outcomeUnknown(t.silent[len(t.silent)-1])
+			t.unknownOutcome = outcomeUnknown(t.unanswered[len(t.unanswered)-1])
 		}
 		return 0, !silent.sent || q.idempotent
 	}
-	t.silent = nil
-	t.strangers = nil
+	t.unanswered = nil
+	t.foreignAddresses = nil
 	t.refusal = err
 	var e *api.Error
 	if !errors.As(err, &e) {
@@ -66,25 +66,25 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	case q.proxied && e.Code == api.CodeNotFound: // another node may have a later release
 		t.unsupported++
 		return wait, true
-	case q.proxied && t.unknown == nil && (e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull):
+	case q.proxied && t.unknownOutcome == nil && (e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull):
 		return 0, false
-	case e.Code == api.CodeTableFull && t.unknown == nil: // it lasts until somebody acts
+	case e.Code == api.CodeTableFull && t.unknownOutcome == nil: // a retry is useless until somebody makes room
 		return 0, false
 	case kind.Outcome == api.OutcomeNone:
 		return wait, true
 	case kind.Route && kind.Outcome == api.OutcomeUnknown:
 		if q.writes {
-			t.unknown = err
+			t.unknownOutcome = err
 		}
 		return wait, q.idempotent
 	}
 	return 0, false
 }
 
-// mayReachAnotherNode reports whether endpoints that have all failed are worth another round.
+// mayReachAnotherNode reports whether to try the endpoints again after all of them have failed. If there are only a few, they may be load balancers, which can pick another node next time. That does not help with TLS errors or unknown host names.
 func (t *attempts) mayReachAnotherNode(endpoints int) bool {
-	return endpoints < manyEndpoints && len(t.silent) < balancedAttempts &&
-		slices.ContainsFunc(t.silent, func(e *EndpointError) bool {
+	return endpoints < manyEndpoints && len(t.unanswered) < balancedAttempts &&
+		slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool {
 			dns, lookup := errors.AsType[*net.DNSError](e.Err)
 			return !errors.Is(e.Err, ErrTLS) && (!lookup || !dns.IsNotFound)
 		})
@@ -92,7 +92,7 @@ func (t *attempts) mayReachAnotherNode(endpoints int) bool {
 
 // causes returns the first failure of each endpoint. A later one may only tell that the time ran out.
 func (t *attempts) causes() (first []*EndpointError) {
-	for _, e := range t.silent {
+	for _, e := range t.unanswered {
 		if !slices.ContainsFunc(first, func(f *EndpointError) bool { return f.Endpoint == e.Endpoint }) {
 			first = append(first, e)
 		}
@@ -100,8 +100,8 @@ func (t *attempts) causes() (first []*EndpointError) {
 	return first
 }
 
-func (t *attempts) metOnlyStrangers() bool {
-	return len(t.strangers) > 0 && !slices.ContainsFunc(t.silent, func(e *EndpointError) bool { return !slices.Contains(t.strangers, e.Endpoint) })
+func (t *attempts) metOnlyForeignClusters() bool {
+	return len(t.foreignAddresses) > 0 && !slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool { return !slices.Contains(t.foreignAddresses, e.Endpoint) })
 }
 
 // final is the call's error after the last attempt.
@@ -109,19 +109,20 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	var e *api.Error
 	decided := errors.As(last, &e) && e.Outcome() == api.OutcomeDone
 	switch {
-	case decided && t.unknown != nil && slices.Contains([]api.Code{api.CodeForbidden, api.CodeUnauthorized, api.CodeTableNotFound}, e.Code):
-		return fmt.Errorf("%w; its repeat was refused: %s", t.unknown, e.Message) // before the table was asked
+	case decided && t.unknownOutcome != nil && slices.Contains([]api.Code{api.CodeForbidden, api.CodeUnauthorized, api.CodeTableNotFound}, e.Code):
+		// These refusals happen before the request reaches the table, so they do not tell whether the earlier attempt was applied.
+		return fmt.Errorf("%w; its repeat was refused: %s", t.unknownOutcome, e.Message)
 	case decided:
 		return last
-	case t.unknown != nil:
-		return t.unknown
+	case t.unknownOutcome != nil:
+		return t.unknownOutcome
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
-	case errors.Is(last, errFollowed):
+	case errors.Is(last, errClusterReplaced):
 		return last
-	case t.metOnlyStrangers():
-		return t.stranger
-	case len(t.silent) > 0 && t.refusal == nil:
+	case t.metOnlyForeignClusters():
+		return t.foreignCluster
+	case len(t.unanswered) > 0 && t.refusal == nil:
 		return &UnreachableError{Causes: t.causes()}
 	case t.refusal != nil:
 		return t.refusal

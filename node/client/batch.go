@@ -46,9 +46,7 @@ func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Ver
 	return answer.Version, err
 }
 
-// ImportAfter is Import into a table that is closed for a restore. A write needs a recent position of
-// its table, which the client cannot read from a closed one. So pass that of an export at first, and
-// then the result of the previous call.
+// ImportAfter is like Import, for a table that is closed for a restore. A write needs a recent position of its table, which the client cannot read from a closed table. So the caller passes it as recent: in the first call the position of an export of the table, and afterwards the result of the previous call.
 func (c *Client) ImportAfter(ctx context.Context, table string, body []byte, recent api.Position) (api.Position, error) {
 	request := importCall(table, body)
 	request.position = recent

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// A client earns a retry for every successesPerRetry calls that succeed, and for each retryEvery. It saves up to savedRetries.
+	// A client earns one retry for every successesPerRetry successful calls, and one more in each interval of retryEvery. It can save up at most savedRetries.
 	successesPerRetry = 10
 	retryEvery        = 100 * time.Millisecond
 	savedRetries      = 200
@@ -16,29 +16,28 @@ const (
 
 // retryBudget keeps the retries of all calls from feeding an overload. The zero value is full.
 type retryBudget struct {
-	mu   sync.Mutex
-	full time.Time // at which the budget is full again
+	mu     sync.Mutex
+	fullAt time.Time // when the budget will be full again
 }
 
 func (b *retryBudget) take() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	owed := max(time.Until(b.full), 0) + retryEvery
+	owed := max(time.Until(b.fullAt), 0) + retryEvery
 	if owed > savedRetries*retryEvery {
 		return false
 	}
-	b.full = time.Now().Add(owed)
+	b.fullAt = time.Now().Add(owed)
 	return true
 }
 
 func (b *retryBudget) noteSuccess() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.full = b.full.Add(-retryEvery / successesPerRetry)
+	b.fullAt = b.fullAt.Add(-retryEvery / successesPerRetry)
 }
 
-// pause returns the time to wait before a retry, of which wanted is the least. The step to another node after a broken
-// connection is free.
+// pause returns the time to wait before a retry. That is wanted, or at least slowRetryPause if the budget is used up. A wanted pause of 0, as for the move to another node after a broken connection, is always granted and costs no budget.
 func (b *retryBudget) pause(wanted time.Duration) time.Duration {
 	if wanted == 0 || wanted >= slowRetryPause || b.take() {
 		return wanted

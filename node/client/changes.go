@@ -25,23 +25,20 @@ const (
 // WatchOptions select the changes of a watch. The zero value selects all changes from now on.
 type WatchOptions struct {
 	Prefix   string      // only keys that begin with it
-	Key      string      // only this key; it excludes Prefix
+	Key      string      // only this key; cannot be combined with Prefix
 	After    api.Version // begin with the changes after this version
 	Previous bool        // each change has the row as it was before
-	// Interrupted is told the cause whenever the watch has tried to resume for as long as a call may take, or has found
-	// no node. The watch keeps trying. It may be nil.
+	// Interrupted is called with the cause whenever an attempt to resume the watch has timed out or has found no node. The watch keeps trying. Interrupted may be nil.
 	Interrupted func(error)
 }
 
-// Watch iterates over the changes of a history table: in order, each once, and without a gap. The first revision has
-// no changes, and the version that the watch begins after. Later ones without changes report progress.
+// Watch iterates over the changes of a history table: in order, each once, and without a gap. The first revision that it yields has no changes, and only tells the version after which the watch begins. Later revisions without changes report progress.
 //
-// Once it has begun, a watch resumes by itself at any node, however long that takes. It ends with an error that
-// another attempt would get too, or that of ctx. After api.CodeCompacted, read the rows again and start a new watch.
+// Once it has begun, a watch resumes by itself at any node, however long that takes. It fails only when ctx ends, or with an error that a retry cannot fix. After api.CodeCompacted, read the rows again and start a new watch.
 func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.Seq2[api.Revision, error] {
 	return func(yield func(api.Revision, error) bool) {
 		w := watch{c: c, table: table, o: o}
-		// This call finds a node, or fails like any other.
+		// Begin with an ordinary call, so that a watch fails as other calls do if no node can be reached.
 		now, err := c.CurrentVersion(ctx, table)
 		w.cluster = c.nodes.Cluster()
 		if err == nil {
@@ -61,22 +58,22 @@ type watch struct {
 	c       *Client
 	table   string
 	o       WatchOptions
-	cluster *chooser.Identity // whose versions it has
+	cluster *chooser.Identity // the cluster to which the watch's versions belong
 	begun   bool              // the first revision is delivered
 }
 
-// run delivers revisions until f returns false, which gives nil, or the watch fails.
+// run passes revisions to f, and resumes after interruptions. It returns nil once f returns false, or the error that ends the watch.
 func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
 		address, opened := w.c.nodes.Route()[0], time.Now()
 		err := w.read(ctx, address, f)
-		if err == nil || isDecided(err) {
+		if err == nil || isFinal(err) {
 			return err
 		}
 		if time.Since(opened) > maxResumePause {
 			pause = retryPause
 		}
-		// The node may be stopping, and still answer other calls.
+		// Prefer another node from now on. This one may be stopping, even though it still answers other calls.
 		if ctx.Err() == nil {
 			w.c.nodes.Avoid(address)
 		}
@@ -89,7 +86,8 @@ func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 // awaitNode returns once the preferred endpoint reaches the table's owner.
 func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 	for ; ; pause = maxResumePause {
-		select { // at random, so that the watchers of a stopped node do not all come back at once
+		// Wait for a random time, so that the watchers of a stopped node do not all come back at once.
+		select {
 		case <-time.After(pause/2 + rand.N(pause/2)): //nolint:gosec // no secret
 		case <-ctx.Done():
 			return ctx.Err()
@@ -104,7 +102,7 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 			}
 		case refusal != nil:
 			return refusal
-		case err == nil, isDecided(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
+		case err == nil, isFinal(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
 			return err
 		case ctx.Err() == nil && w.o.Interrupted != nil:
 			w.o.Interrupted(err)
@@ -112,8 +110,8 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// isDecided reports whether every node would give an error again. A new connection may have a renewed certificate.
-func isDecided(err error) bool {
+// isFinal reports whether a retry at any node would fail with the same error. An authentication failure is not final, because a new connection may use a renewed certificate.
+func isFinal(err error) bool {
 	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Outcome() == api.OutcomeDone && e.Code != api.CodeUnauthorized
 }

@@ -21,13 +21,13 @@ const DefaultTimeout = 30 * time.Second
 
 // Options configure a Client.
 type Options struct {
-	Endpoints []string    // URLs of nodes, https://host:port or http://host:port
-	TLS       *tls.Config // for https; nil: the system's roots and no client certificate
+	Endpoints []string // URLs of nodes, https://host:port or http://host:port
+	// TLS configures https. If it is nil, the client trusts the system's roots and presents no certificate.
+	TLS *tls.Config
 	// Renewed returns a counter that changes when the certificates or roots of TLS change. The client then replaces its
 	// connections. It may be nil.
 	Renewed func() uint64
-	// Credentials is a folder that Enrol or `tidal certs enrol` has filled. The client uses its certificate in place of
-	// TLS, and renews it by itself, in memory if it cannot write there. Endpoints default to those in the folder.
+	// Credentials is a folder that Enrol or `tidal certs enrol` has filled. The client uses the certificate in it instead of the option TLS, and renews it automatically. If the folder is not writable, the renewed certificate is kept in memory. Endpoints default to those in the folder.
 	Credentials string
 	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be renewed or stored. It
 	// may be nil.
@@ -37,8 +37,7 @@ type Options struct {
 	Timeout time.Duration
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
-	// Conns is the number of idle connections kept to each node; default 64. With Streams, it also limits the calls that
-	// use HTTP while a stream is slow to open, except for those with less than 3 s left.
+	// Conns is the number of idle connections kept to each node. The default is 64. With Streams, it also limits how many calls fall back to HTTP at a time while a stream is slow to open. Calls with less than 3 s left are exempt from that limit.
 	Conns int
 	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn, and writes get no
 	// automatic Idempotency-Key.
@@ -50,25 +49,25 @@ type Options struct {
 	Streams bool
 	// Choose probes all endpoints before the first call and prefers a ready node. Otherwise they are tried in order.
 	Choose bool
-	// Follow, for a client that runs for long, prefers a ready node, probes it every second, and uses the members that are not
-	// among the endpoints whenever it needs one. Other clients use those only once an endpoint has left the cluster.
+	// Follow is for long-running clients. The client prefers a ready node and probes it every second. When necessary, it also uses members of the cluster that are not among the endpoints. Without Follow, it uses such members only after one of the endpoints has left the cluster.
 	Follow bool
 	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
 	// client. Members are used when no endpoint is ready. It may be nil.
 	Hints HintStore
-	// Cluster is the id that the nodes must answer with. Zero: the id in Hints, or else that of the first answer; the client
-	// then follows a recovery or a restore.
+	// Cluster is the cluster id that the nodes must answer with. If it is zero, the client takes the id from Hints or else from the first answer, and switches to the new id after the cluster is recovered or restored.
 	Cluster api.ClusterID
 	// Changed is notified, possibly from another goroutine, before the client follows its cluster to another id. It must not
 	// wait for calls, and may be nil.
 	Changed func(from, to api.ClusterID)
 	// Slow is notified, once and from another goroutine, when a call has taken 3 s. It may be nil.
 	Slow func(reason string)
-	// Dial connects to a node; nil: by TCP.
+	// Dial connects to a node. If it is nil, the client uses TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Client is a client of a cluster. It is safe for concurrent use.
+// Client sends requests to a cluster. It is safe for concurrent use, and an application should share one Client and close it at the end.
+//
+// A call goes to the preferred node first, and moves on to others if that node fails or falls silent. A request that may have arrived is repeated only if that is safe. For example, if the connection breaks during a Put, the client sends it again with the same Idempotency-Key, and the table applies it once. If the call's time runs out first, the error has the code api.CodeOutcomeUnknown.
 type Client struct {
 	endpoints       []string
 	o               Options
@@ -82,7 +81,7 @@ type Client struct {
 	owners          ownerCache  // for Options.Direct
 	sawHistory      atomic.Bool // checkExpiry has found a history table
 	dial            dialFunc
-	names           *dialer.Dialer // knows no name if Options.Dial is set
+	names           *dialer.Dialer // caches the addresses of host names; empty if Options.Dial is set
 	firstLookups    sync.Once
 	hasFixedTimeout bool     // the caller has set Options.Timeout
 	renewer         *renewer // nil without Options.Credentials
@@ -94,7 +93,7 @@ type dialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // New returns a client. Connections are opened on demand.
 func New(o Options) (*Client, error) { return newClient(o, new(dialer.Dialer)) }
 
-// newClient connects with names, unless the options have a Dial.
+// newClient is New with a given dialer, which it uses unless Options.Dial is set.
 func newClient(o Options, names *dialer.Dialer) (*Client, error) {
 	dial := o.Dial
 	if dial == nil {
@@ -157,9 +156,10 @@ func (c *Client) newHTTPClient(pooled bool) *http.Client {
 			TLSClientConfig:     c.o.TLS,
 			TLSHandshakeTimeout: maxSilence,
 			MaxIdleConnsPerHost: c.o.Conns,
-			IdleConnTimeout:     90 * time.Second, // below the server's, so that its close never races with a request
-			DisableKeepAlives:   !pooled,
-			DisableCompression:  true, // values are opaque bytes
+			// This is shorter than the server's idle timeout, so that the server never closes a connection just as a request is sent on it.
+			IdleConnTimeout:    90 * time.Second,
+			DisableKeepAlives:  !pooled,
+			DisableCompression: true, // values are opaque bytes
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

@@ -17,27 +17,27 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// Credentials describe the automatic certificate in a folder, which has it in tls.crt, tls.key and bundle.crt.
+// Credentials describe the automatically renewed certificate in a folder. Its files are tls.crt, tls.key and bundle.crt.
 type Credentials struct {
-	Identity  string        `json:"identity"`
-	Endpoints []string      `json:"endpoints"`
-	NotAfter  time.Time     `json:"not_after,omitzero"`
-	RenewAt   time.Time     `json:"renew_at,omitzero"`
-	Interval  time.Duration `json:"-"` // between two calls of Renew, to follow a rotation of the authority in time
-	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster revokes it, except that
-	// Unrevoked is set if a node of release 0.3.0 has redeemed the token.
+	Identity  string    `json:"identity"`
+	Endpoints []string  `json:"endpoints"`
+	NotAfter  time.Time `json:"not_after,omitzero"`
+	RenewAt   time.Time `json:"renew_at,omitzero"`
+	// Interval says how often to call Renew in order to keep up with a rotation of the certificate authority.
+	Interval time.Duration `json:"-"`
+	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster normally revokes that key. A node of release 0.3.0 does not, and Unrevoked is set if such a node has redeemed the token.
 	Replaced  string `json:"replaced,omitempty"`
 	Unrevoked bool   `json:"unrevoked,omitempty"`
 	// Unanswered means that Renew has reached no node, so the folder may have missed a rotation.
 	Unanswered bool `json:"unanswered,omitempty"`
 }
 
-// Folder is a folder for an automatic certificate, with the way to its cluster.
+// Folder names the directory of an automatic certificate, and says how to reach the cluster that issues it.
 type Folder struct {
 	Dir string
 	// Endpoints are further URLs for Renew, for a cluster whose addresses have all changed. The folder learns the new ones.
 	Endpoints []string
-	// Dial connects to a node; nil: by TCP.
+	// Dial connects to a node. If it is nil, TCP is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
@@ -60,7 +60,7 @@ func Enrol(ctx context.Context, token, dir string) (Credentials, error) {
 	return Folder{Dir: dir}.Enrol(ctx, token)
 }
 
-// Enrol is the function Enrol for this folder.
+// Enrol is like the package-level Enrol, but uses the folder's settings.
 func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	t, err := renew.ParseToken(token)
 	if err != nil {
@@ -83,7 +83,7 @@ func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 // with Options.Credentials needs no such call.
 func Renew(ctx context.Context, dir string) (Credentials, error) { return Folder{Dir: dir}.Renew(ctx) }
 
-// Renew is the function Renew for this folder.
+// Renew is like the package-level Renew, but uses the folder's settings.
 func (f Folder) Renew(ctx context.Context) (Credentials, error) {
 	h, err := renew.Open(f.options())
 	if err != nil {
@@ -107,7 +107,7 @@ func describe(h *renew.Holder) Credentials {
 	return c
 }
 
-// renewalError adds the sentinels of this package.
+// renewalError wraps an error of package renew in ErrTLS or ErrUnreachable, where one of them applies.
 func renewalError(err error) error {
 	switch {
 	case errors.Is(err, renew.ErrUntrusted):
@@ -185,8 +185,7 @@ func (r *renewer) report(err error) {
 	}
 }
 
-// connect is the client's dialer. The first connection, and the first after a pause or a failed handshake, waits for
-// a check.
+// connect dials a node for the client. Before the first connection, and after a pause or a failed handshake, it first checks whether the certificate must be renewed.
 func (r *renewer) connect(ctx context.Context, network, address string) (net.Conn, error) {
 	if err := r.holder.Refresh(ctx, renew.Sources{Endpoints: r.nodes()}); err != nil && ctx.Err() == nil {
 		if !r.holder.Valid() {

@@ -118,8 +118,7 @@ func outcomeUnknown(cause error) error {
 	}, cause)
 }
 
-// explainOlderRelease rewords the errors with which a node rejects a path, a method, a setting or a forwarded call that it
-// does not know. This client sends only those of its own release. The code stays, since callers test it.
+// explainOlderRelease rewords the errors with which a node rejects an unknown path, method, setting or forwarded call. This client sends only requests that its own release knows, so such a node must be older. The error's code is kept, because callers test it.
 func explainOlderRelease(endpoint string, e *api.Error) {
 	peer, _, unknownCall := strings.Cut(e.Message, " does not know method ")
 	switch {

@@ -21,7 +21,7 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// sendVerified is send for a call that may go to any node.
+// sendVerified is like send, but first verifies that the endpoint belongs to the client's cluster. If the attempt fails without an API error, later calls avoid the endpoint.
 func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *answer, err error) {
 	q.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
 	if err = c.verify(ctx, endpoint, &q); err == nil {
@@ -103,15 +103,15 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 	resp.Body = g.body(resp, cmp.Or(q.bodyGap, answerGap))
 	c.nodes.Observe(endpoint, resp)
 	if resp.StatusCode == http.StatusMisdirectedRequest && q.cluster != nil {
-		_ = resp.Body.Close()           // the header says all
+		_ = resp.Body.Close()           // only the header is needed
 		web.http.CloseIdleConnections() // a load balancer may have other nodes
 		c.nodes.Avoid(endpoint)
-		return nil, strangerError(endpoint, q.cluster, resp.Header)
+		return nil, foreignClusterError(endpoint, q.cluster, resp.Header)
 	}
 	return resp, nil
 }
 
-// newRequest also fills in the cluster of the call.
+// newRequest builds the HTTP request of an attempt. It sets q.cluster to the client's cluster if that field is nil.
 func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats bool) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, q.method, endpoint+q.path, bytes.NewReader(q.body))
 	if err != nil {
@@ -119,7 +119,8 @@ func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats
 	}
 	isLarge := len(q.body) >= largeUpload
 	deadline, ok := progress.Deadline(ctx)
-	if isLarge { // the node's time includes the upload, so it gets only a deadline that cannot move
+	// The node's timeout includes the upload. So for a large body, send only a fixed deadline, and not one that progress would extend.
+	if isLarge {
 		deadline, ok = ctx.Deadline()
 	}
 	if ok && q.bodyGap == 0 {

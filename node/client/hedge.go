@@ -9,7 +9,7 @@ import (
 	"tidal/node/unstable/dialer"
 )
 
-// hedgeResult is the end of one attempt of hedge.
+// hedgeResult is the outcome of one of the concurrent attempts that hedge makes.
 type hedgeResult struct {
 	sent    time.Time
 	address string
@@ -24,9 +24,7 @@ func (r hedgeResult) deliver(ctx context.Context, results chan<- hedgeResult) {
 	}
 }
 
-// hedge sends a request that may be applied any number of times, until it is answered or ctx ends. A slow node may be a frozen
-// one, or may wait for an owner like all others. So after each interval the next node is asked too, and the first answer
-// counts. hedge also returns when that answer's request was sent.
+// hedge sends a request that is safe to apply any number of times, until it is answered or ctx ends. After each interval it also asks the next node, and the first answer wins. Earlier attempts keep running, because the client cannot tell a frozen node from one that waits for the table's owner. hedge also returns the time at which the winning request was sent.
 func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*answer, time.Time, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -64,12 +62,12 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 			if r.err == nil && n > 1 {
 				c.nodes.Prefer(r.address)
 			}
-			if r.err == nil || isDecided(r.err) {
+			if r.err == nil || isFinal(r.err) {
 				return r.answer, r.sent, r.err
 			}
 			failure = asUnreachable(r.address, r.err)
 			failures[r.address] = failure
-			// A session goes on, as its certificate may be renewed within the TTL. The caller of a proxy decides that itself.
+			// If all nodes refuse the certificate, a proxied request fails, so that the proxy's caller can decide what to do. A session keeps trying, because its certificate may be renewed before its lease expires.
 			if q.proxied && c.allRefuseCertificate(failures) {
 				return nil, time.Time{}, failure
 			}

@@ -22,7 +22,7 @@ func (c *Client) RenewLease(ctx context.Context, table string, id api.LeaseID) (
 	return fetch[api.TableLease](ctx, c, renewCall(table, id))
 }
 
-// renewCall is no write to the client: a renewal may be applied any number of times.
+// renewCall returns the call that renews a lease. It is not marked as a write, because a renewal may be applied any number of times.
 func renewCall(table string, id api.LeaseID) call {
 	return call{method: http.MethodPost, path: leasePath(table, id) + "/renew", table: table}
 }

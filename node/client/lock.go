@@ -23,7 +23,7 @@ var ErrLocked = errors.New("the lock is held")
 
 // LockOptions are the options of a lock.
 type LockOptions struct {
-	TTL    time.Duration // of the holder's lease; 0: DefaultLockTTL
+	TTL    time.Duration // the TTL of the holder's lease; 0 means DefaultLockTTL
 	Value  []byte        // describes the holder to others, such as a leader's address
 	NoWait bool          // fail with ErrLocked instead of waiting
 }
@@ -55,7 +55,7 @@ func (c *Client) Lock(ctx context.Context, table, name string, o LockOptions) (*
 	return l, nil
 }
 
-// acquire joins the queue and waits for its turn. A task of the session follows the lock until running ends.
+// acquire joins the queue of contenders and waits until it holds the lock. It starts a goroutine in the session that keeps watching the lock until the context running ends.
 func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) error {
 	s := l.session
 	ctx, cancel := s.Context(ctx)
@@ -149,9 +149,9 @@ func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.
 	}
 }
 
-// queue is the contenders of a lock at one version. A transaction cannot select rows by their age, so it has them all.
+// queue lists the contenders for a lock, as of one version of the table. It holds all of them, because a transaction cannot ask for the oldest row alone.
 type queue struct {
-	cluster     *chooser.Identity // whose version it has
+	cluster     *chooser.Identity // the cluster to which version belongs
 	c           *Client
 	table, name string
 	keysOnly    bool
@@ -177,11 +177,11 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 	return nil
 }
 
-// reload is load for a queue that is being followed: it outlasts an outage.
+// reload reads the queue again. Unlike load, it keeps trying during an outage of the cluster.
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if _, refusal := q.c.outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
+		if _, refusal := q.c.outlook(); err == nil || refusal != nil || isFinal(err) || !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}
@@ -211,7 +211,7 @@ func (q *queue) awaitDelete(ctx context.Context, key string) error {
 	})
 }
 
-// follow calls f now and after each change of a loaded queue, until f returns false, which gives nil.
+// follow calls f at once, and again after each change of the queue, which must be loaded. It returns nil when f returns false.
 func (q *queue) follow(ctx context.Context, f func() bool) error {
 	for f() {
 		w := watch{c: q.c, table: q.table, cluster: q.cluster, o: WatchOptions{Prefix: q.name + "/", After: q.version}}

@@ -11,10 +11,11 @@ import (
 
 // LogOptions select a page of a table's log. The zero value selects the first page of all changes.
 type LogOptions struct {
-	Prefix   string // only keys that begin with it
-	Key      string // only this key; it excludes Prefix
-	After    string // a version, or Next of the page before; "": the oldest version
-	KeysOnly bool   // the changes have no values
+	Prefix string // only keys that begin with it
+	Key    string // only this key; cannot be combined with Prefix
+	// After is a version, or the field Next of the previous page. If it is empty, the page begins at the oldest version.
+	After    string
+	KeysOnly bool // the changes have no values
 }
 
 // Log reads a page of a history table's past changes, with their times and clients. It needs feature level 4.
@@ -37,7 +38,7 @@ func (c *Client) MomentAt(ctx context.Context, table string, at time.Time) (api.
 	return c.moment(ctx, table, url.Values{"time": {at.UTC().Format(time.RFC3339Nano)}})
 }
 
-// MomentAgo is MomentAt for a time before the present of the cluster's clocks.
+// MomentAgo returns the version that a history table had the given time ago, measured by the cluster's clocks. See MomentAt.
 func (c *Client) MomentAgo(ctx context.Context, table string, age time.Duration) (api.Moment, error) {
 	return c.moment(ctx, table, url.Values{"age": {age.String()}})
 }

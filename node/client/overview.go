@@ -13,7 +13,7 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// Timeouts of an overview. Those of a request measure the time without progress.
+// These are the timeouts of an overview. A timeout for a request counts only the time without progress.
 const (
 	nextAfter   = 200 * time.Millisecond  // delay before a hedged request to the next node
 	statusLimit = 8 * time.Second         // for the status of one node
@@ -36,12 +36,11 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 	return Look(ctx, c, q)
 }
 
-// Look returns an overview of the cluster. It requests the status from the endpoints, and from the members named in
-// responses, 200 ms apart, until a node in contact with a quorum and the metadata leader responds. Failing that, it
-// uses the best response. Refusals of the responding nodes are kept. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
+// Look returns an overview of the cluster.
 //
-// A query for tables asks for the whole picture. It also reads the newest roll if src is a *Client, and it is repeated
-// after 2 s if a lag is undecided.
+// It asks the endpoints for the cluster's status, 200 ms apart, and then the members that their responses name. It stops at the first node that is in contact with a quorum and the metadata leader, or else uses the best response. If a responding node is refused by its peers, the overview includes that. Finally Look fetches each member's local status. The query's limit may exceed api.MaxWindow.
+//
+// If the query asks for tables, Look does two more things. It reads the newest roll, provided that src is a *Client. And if it is too early to tell whether a replica lags, it asks again after 2 s.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	best, err := bestStatus(ctx, src, q)
 	if err != nil {
@@ -130,7 +129,7 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 		return nil, err
 	}
 	a = leaderStatus(ctx, src, first, a)
-	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return overcome(&r, &a.status) })
+	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return isObsoleteRefusal(&r, &a.status) })
 	for _, r := range refusals { // a node lists only the refusals that it takes part in
 		same := func(x api.Refusal) bool { return x.Incarnation == r.Incarnation && x.By == r.By }
 		if !slices.ContainsFunc(a.status.Refusals, same) {
@@ -140,9 +139,8 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 	return a, moreTables(ctx, src, a, q)
 }
 
-// overcome reports whether a refused incarnation has become a member, and is not being refused. Release 0.1.0 lists
-// such a refusal, which a race at the cluster's formation can cause, for another ten minutes.
-func overcome(r *api.Refusal, s *api.Status) bool {
+// isObsoleteRefusal reports whether a node that was refused has since become a member, and is no longer being refused. A race during the cluster's formation can cause such a refusal, and release 0.1.0 keeps listing it for ten minutes.
+func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
 	const redialed = 3 * time.Second // a refused node tries again every second
 	return s.Time.Sub(r.Last) > redialed && slices.ContainsFunc(s.Members, func(m api.Member) bool {
 		return m.Live && m.Lease != nil && m.Lease.Incarnation == r.Incarnation && m.Disk == r.Disk
@@ -265,7 +263,7 @@ const (
 	knowsAll           // the node leads the metadata
 )
 
-// ownRefusals returns the refusals of the node that gave the status.
+// ownRefusals returns the refusals in which the node that gave the status is the one being refused.
 func ownRefusals(s *api.Status) []api.Refusal {
 	return slices.DeleteFunc(slices.Clone(s.Refusals), func(r api.Refusal) bool { return r.Node != s.Node })
 }

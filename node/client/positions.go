@@ -14,14 +14,13 @@ import (
 )
 
 const (
-	// positionLife is well below the 15 minutes after which a table may refuse a position.
+	// positionLife is how long the client uses a cached position. It is well below the 15 minutes after which a table may refuse a position.
 	positionLife = 5 * time.Minute
 	// positionKey names the row whose read fetches a position. It need not exist.
 	positionKey = "tidal-position"
 )
 
-// positions has a recent position of each table that the client writes to. A write that carries one is applied once, however
-// late a copy of it arrives.
+// positions caches a recent log position of each table that the client writes to. A write carries this position, so that the table can refuse a copy that arrives too late to be deduplicated. The write is therefore never applied twice.
 type positions struct {
 	mu      sync.Mutex
 	tables  map[string]knownPosition
@@ -36,7 +35,7 @@ type knownPosition struct {
 	asked   time.Time
 }
 
-// isRecent asks the wall clock too, because the monotonic one stands still while a machine sleeps.
+// isRecent reports whether the position is younger than positionLife. It checks the wall clock too, because the monotonic clock stands still while a machine is suspended.
 func (k knownPosition) isRecent() bool {
 	return time.Since(k.asked) < positionLife && time.Since(k.asked.Round(0)) < positionLife
 }
@@ -57,7 +56,7 @@ func (ps *positions) set(table string, k knownPosition) {
 	ps.tables[table] = k
 }
 
-// beginFetch announces a fetch, which endFetch must end. If another is under way, it returns that fetch's channel instead.
+// beginFetch returns nil if the caller is to fetch the table's position, and the caller must then call endFetch. If another call is already fetching it, beginFetch returns a channel that is closed when that fetch ends.
 func (ps *positions) beginFetch(table string) (other <-chan struct{}) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -75,8 +74,7 @@ func (ps *positions) endFetch(table string) {
 	delete(ps.fetches, table)
 }
 
-// awaitFetch waits for the fetch of another call. It leaves half of the time, in which this call can fetch a position
-// itself, or learn why there is none.
+// awaitFetch waits while another call fetches a position, for at most half of this call's remaining time. In the other half, this call can fetch the position itself or learn why that fails.
 func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 	deadline, _ := progress.Deadline(ctx) // every call has one
 	select {
@@ -86,7 +84,7 @@ func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 	}
 }
 
-// fetchPosition returns the zero position if the node has none to give, and the write is to tell why.
+// fetchPosition gets a table's current position by reading a row, and caches it. If the node refuses the read or answers without a position, the result is the zero position and no error. The write is then sent anyway, and its own answer reports any problem.
 func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
 	k, t := knownPosition{asked: time.Now()}, &attempts{}
 	a, err := c.doAfter(ctx, call{method: http.MethodGet, path: rowPath(table, positionKey), table: table, idempotent: true, forPosition: true}, t)
@@ -107,8 +105,7 @@ func (c *Client) storedPosition(table string, id api.TableID) (k knownPosition, 
 	return k, k.isRecent() && k.cluster == c.nodes.Cluster() && (id == 0 || id == k.Table)
 }
 
-// positionFor returns the position for a write to a table, whose id may be 0 for any. Concurrent writes share one fetch,
-// or each would open a connection for it.
+// positionFor returns the position for a write to a table, from the cache if possible. If id is not 0, the position must belong to the table with that id. Concurrent writes share one fetch, because otherwise each would open a connection for it.
 func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) (k knownPosition, fetched bool, err error) {
 	k, usable := c.storedPosition(table, id)
 	if usable {
@@ -124,16 +121,15 @@ func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) 
 		k, err = c.fetchPosition(ctx, table)
 	}
 	if id != 0 && id != k.Table {
-		k.Position = api.Position{Table: id} // the node refuses it
+		k.Position = api.Position{Table: id} // the name now belongs to another table, so the node will refuse the write
 	}
 	return k, !usable, err
 }
 
-// positioned runs a write with a position, unless its caller has given one. given may name only the table's id. write returns
-// the position of its answer.
-func (c *Client) positioned(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
+// withPosition calls write with the given position, or with a recent one if given has no index. In that case, given may still name the id that the table must have. write must return the position in its response, which refreshes the cache.
+func (c *Client) withPosition(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
 	if given.Index != 0 || c.o.Once {
-		_, err := write(given, &attempts{positioned: true})
+		_, err := write(given, &attempts{hasPosition: true})
 		return err
 	}
 	for {
@@ -141,16 +137,16 @@ func (c *Client) positioned(ctx context.Context, table string, given api.Positio
 		if err != nil {
 			return err
 		}
-		t, asked := &attempts{positioned: true, cluster: k.cluster}, time.Now()
+		t, asked := &attempts{hasPosition: true, cluster: k.cluster}, time.Now()
 		reached, err := write(k.Position, t)
 		if err == nil && reached.Table == k.Table && reached.Index > k.Index {
 			c.positions.set(table, knownPosition{reached, k.cluster, asked})
 		}
-		outdated := errors.Is(err, errFollowed) || (api.CodeOf(err) == api.CodeTableNotFound && !fetched)
-		if err != nil && (outdated || t.unknown != nil) {
+		outdated := errors.Is(err, errClusterReplaced) || (api.CodeOf(err) == api.CodeTableNotFound && !fetched)
+		if err != nil && (outdated || t.unknownOutcome != nil) {
 			c.positions.set(table, knownPosition{})
 		}
-		if !outdated || t.unknown != nil {
+		if !outdated || t.unknownOutcome != nil {
 			return err
 		}
 	}
@@ -158,7 +154,7 @@ func (c *Client) positioned(ctx context.Context, table string, given api.Positio
 
 // doKeyed sends a write that has an Idempotency-Key.
 func (c *Client) doKeyed(ctx context.Context, q call) (a *answer, _ error) {
-	err := c.positioned(ctx, q.table, q.position, func(at api.Position, t *attempts) (_ api.Position, err error) {
+	err := c.withPosition(ctx, q.table, q.position, func(at api.Position, t *attempts) (_ api.Position, err error) {
 		q.header.Del(api.HeaderPosition)
 		if at.Index != 0 {
 			q.header.Set(api.HeaderPosition, at.String())

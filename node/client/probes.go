@@ -41,7 +41,7 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	check.headerTimeout = q.headerTimeout
 	p := c.probe(ctx, address, check)
 	if silent, ok := errors.AsType[*transportError](p.Err); ok {
-		silent.sent = false // the request itself was not
+		silent.sent = false // only the probe was sent, not the request
 		return silent
 	}
 	c.nodes.Record(p)
@@ -52,8 +52,8 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	return nil // if the node names no cluster, its answer to the request says why
 }
 
-// strangerError returns the error for a response with api.CodeOtherCluster.
-func strangerError(address string, want *chooser.Identity, h http.Header) error {
+// foreignClusterError returns the error for a response with api.CodeOtherCluster.
+func foreignClusterError(address string, want *chooser.Identity, h http.Header) error {
 	e := &ChangedClusterError{Endpoint: address, Want: want.ID}
 	_ = e.Got.UnmarshalText([]byte(h.Get(api.HeaderCluster))) // it stays zero without the header
 	return e

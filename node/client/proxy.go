@@ -15,7 +15,7 @@ import (
 // maxProxiedAnswer suffices for the largest answer of a history table.
 const maxProxiedAnswer = 257 << 20
 
-// renewalHedge is the wait for one node to renew a lease. The proxy does not know the TTL, which may be a few seconds.
+// renewalHedge is how long a lease renewal waits for one node before it also asks the next. It is short because the proxy does not know the lease's TTL, which may be only a few seconds.
 const renewalHedge = 500 * time.Millisecond
 
 // Proxy sends a request that the front ends of `tidal proxy` have made, and leaves its position in req.Born. A write is
@@ -45,7 +45,7 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 	return resp, nil
 }
 
-// reserveAnswer waits for the proxy's memory before the body of a response is read.
+// reserveAnswer waits until the proxy's memory budget has room for a response. It is called before the body is read.
 func reserveAnswer(ctx context.Context, resp *http.Response) error {
 	reserve, ok := ctx.Value(wire.ReserverKey{}).(wire.Reserver)
 	if !ok || resp.StatusCode != http.StatusOK {
@@ -57,7 +57,7 @@ func reserveAnswer(ctx context.Context, resp *http.Response) error {
 
 func (c *Client) sendProxied(ctx context.Context, q call, req *api.Request) (*answer, error) {
 	switch {
-	case req.Op == api.OpRenew: // which does no harm if it is repeated
+	case req.Op == api.OpRenew: // a renewal is safe to apply several times
 		limited, cancel := c.limitCall(ctx, 0)
 		defer cancel()
 		a, _, err := c.hedge(limited, q, renewalHedge)

@@ -37,7 +37,7 @@ func (c *Client) CreateToken(ctx context.Context, o api.TokenOrder) (t api.Token
 	return t, err
 }
 
-// RestoreKey enrols a public key without a token. It skips one that is enrolled or revoked, or whose node has another.
+// RestoreKey enrols a public key without a token. It does nothing if the key is already enrolled or revoked, or if it belongs to a node that has another key by now.
 func (c *Client) RestoreKey(ctx context.Context, e api.Enrolment) error {
 	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/registry", writes: true, idempotent: true}, e, nil)
 }

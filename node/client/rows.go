@@ -17,11 +17,12 @@ import (
 // Row is the result of a read.
 type Row struct {
 	Value   []byte // nil from Head
-	Size    int64  // bytes of the value; -1: unknown
+	Size    int64  // the size of the value in bytes, or -1 if it is unknown
 	Version api.Version
-	Lag     uint64 // of a local read: entries that the replica lacks, or api.UnknownLag
-	Node    string // the node that responded
-	Owner   string // the owner that served the read; "" for a local read
+	// Lag is set by a local read. It is the number of log entries that the replica lacks, or api.UnknownLag.
+	Lag   uint64
+	Node  string // the node that responded
+	Owner string // the owner that served the read; "" for a local read
 	// Position is a position of the table that was committed before the response, or zero if unknown.
 	Position api.Position
 }
@@ -116,8 +117,7 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key}, expiry)
 }
 
-// checkExpiry refuses a put whose row would be permanent: release 0.2.0 ignores the headers of an expiry. A cluster with
-// one history table has no such node, and never will.
+// checkExpiry makes sure that the expiry of a put is not silently ignored, as it would be by a node of release 0.2.0. It returns an error if the table has no history. Once the client has seen any history table it skips the check, because such a cluster can never have so old a node.
 func (c *Client) checkExpiry(ctx context.Context, table string) error {
 	if c.sawHistory.Load() {
 		return nil
@@ -158,7 +158,7 @@ func (c *Client) row(ctx context.Context, q *wire.ClientRequest, expiry http.Hea
 	if !q.Op.Writes() {
 		return c.sendRow(ctx, q, expiry, &attempts{})
 	}
-	err = c.positioned(ctx, q.Table, q.Born, func(at api.Position, t *attempts) (_ api.Position, failed error) {
+	err = c.withPosition(ctx, q.Table, q.Born, func(at api.Position, t *attempts) (_ api.Position, failed error) {
 		q.Born = at
 		r, failed = c.sendRow(ctx, q, expiry, t)
 		return r.position, failed
@@ -195,7 +195,7 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, expiry ht
 	case q.Local:
 		path += "?consistency=local"
 	}
-	t.silent = nil // stream failures do not count against the HTTP endpoints
+	t.unanswered = nil // stream failures do not count against the HTTP endpoints
 	ask := call{method: rowMethod(q.Op), path: path, table: q.Table, body: q.Value, header: rowHeader(q), idempotent: true, writes: q.Op.Writes()}
 	maps.Copy(ask.header, expiry)
 	a, err := c.doAfter(ctx, ask, t)

@@ -17,11 +17,12 @@ import (
 // ScanOptions select the rows of a scan. The zero value selects all.
 type ScanOptions struct {
 	Prefix   string // only keys that begin with it
-	From, To string // only keys in [From, To); "": unbounded
+	From, To string // only keys in [From, To); an empty bound means no bound
 	After    string // only keys after it
-	Limit    int    // maximum number of rows; 0: api.DefaultRows for Page, unlimited for Rows
-	Local    bool   // read the responding node's replica, which may be stale
-	KeysOnly bool   // the rows have no values
+	// Limit is the maximum number of rows. If it is 0, Page returns up to api.DefaultRows, and Rows returns all.
+	Limit    int
+	Local    bool // read the responding node's replica, which may be stale
+	KeysOnly bool // the rows have no values
 	// At reads a history table as it was at a version, such as that of CurrentVersion. All pages then show one moment.
 	At api.Version
 }
@@ -29,7 +30,8 @@ type ScanOptions struct {
 // Page is a part of a scan, read from one consistent snapshot.
 type Page struct {
 	api.Page
-	Lag  uint64 // of a local read: entries that the replica lacks, or api.UnknownLag
+	// Lag is set by a local read. It is the number of log entries that the replica lacks, or api.UnknownLag.
+	Lag  uint64
 	Node string // the node that responded
 	// Position is a position of the table that was committed before the response, or zero if unknown.
 	Position api.Position
@@ -82,7 +84,7 @@ func (c *Client) countPages(ctx context.Context, table string, o ScanOptions) (n
 	return n, nil
 }
 
-// scanCall adds the options to a query.
+// scanCall returns the call for one page of a scan. It adds the options to the query parameters in q.
 func scanCall(table string, o ScanOptions, q url.Values) call {
 	if o.KeysOnly {
 		q.Set("keys_only", "true")

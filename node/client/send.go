@@ -24,11 +24,11 @@ const (
 	manyEndpoints    = 3
 	balancedAttempts = 5
 
-	// A node answers a row request within 8 s, also without an owner. After maxSilence the connection is lost.
+	// maxSilence is the time without a response after which a connection counts as lost. A node answers a row request within 8 s, even if the table has no owner.
 	maxSilence = 10 * time.Second
 	// minSilence is the least time that a row request gets at its first node, so that it outlasts an election.
 	minSilence = 2 * time.Second
-	// slowUpload is the rate, in bytes a second, at which a body still arrives before its attempt is abandoned.
+	// slowUpload is the lowest upload rate, in bytes a second, that the timeout of an attempt allows for.
 	slowUpload = 64 << 10
 )
 
@@ -36,23 +36,26 @@ const (
 type call struct {
 	method string
 	path   string // escaped, with its query
-	table  string // of a row request
+	table  string // set only for a row request
 	body   []byte
 	header http.Header
 	// idempotent marks a call that is safe to repeat, by nature or through its Idempotency-Key.
-	idempotent    bool
-	writes        bool
-	proxied       bool          // of Client.Proxy
-	timeout       time.Duration // replaces the client's timeout if it is longer, except for repeated refusals
-	headerTimeout time.Duration // limit of the silence before the response; 0: the call's timeout
+	idempotent bool
+	writes     bool
+	proxied    bool // the call comes from Client.Proxy
+	// timeout is for calls that need longer than the client's timeout. A call that is refused again and again still ends after the client's timeout.
+	timeout time.Duration
+	// headerTimeout limits how long the node may be silent before the response begins. If it is 0, only the call's timeout applies.
+	headerTimeout time.Duration
 
-	position      api.Position      // that the caller has given a write with an Idempotency-Key
+	position      api.Position      // the caller's position for a write with an Idempotency-Key
 	forPosition   bool              // any response with a position is a success
-	cluster       *chooser.Identity // nil: the client's
+	cluster       *chooser.Identity // the cluster that must answer; nil means the client's
 	anyCluster    bool              // a node of another cluster may answer
 	newConnection bool
-	bodyGap       time.Duration // between the heartbeats in a response that lasts; 0: it is an ordinary one
-	silences      int           // earlier attempts that got no response
+	// bodyGap is the interval of the heartbeats in a streamed response, such as that of a watch. It is 0 for an ordinary response.
+	bodyGap  time.Duration
+	silences int // earlier attempts that got no response
 }
 
 // answer is an HTTP response.
@@ -62,7 +65,7 @@ type answer struct {
 	body   []byte
 }
 
-// position returns zero without the header.
+// position returns the table position in the response's header, or zero if there is none.
 func (a *answer) position() api.Position {
 	at, _ := api.ParsePosition(a.header.Get(api.HeaderPosition))
 	return at
@@ -96,7 +99,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		}
 		address, left := addresses.Next()
 		q.headerTimeout = attemptTimeout(ctx, q, n, left)
-		q.silences = len(t.silent)
+		q.silences = len(t.unanswered)
 		trying(address, t.refusal)
 		begun := time.Now()
 		a, err := c.sendVerified(ctx, address, q)
@@ -126,13 +129,14 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 	}
 }
 
-// deservesAnotherRound reports whether a call goes on that has failed at every address.
+// deservesAnotherRound reports whether a call that has failed at every address should try them again.
 func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Turn, t *attempts) bool {
-	if len(t.silent) < addresses.Tried() { // a node has responded
-		return t.unknown != nil || t.unsupported < addresses.Tried()
+	if len(t.unanswered) < addresses.Tried() { // a node has responded
+		return t.unknownOutcome != nil || t.unsupported < addresses.Tried()
 	}
 	addresses.AwaitOthers(ctx)
-	undecided, refusal := c.outlook() // first, or a change of the cluster could fall between the two looks
+	// Read the outlook before comparing the cluster below. In the other order, a change of the cluster between the two reads would be missed.
+	undecided, refusal := c.outlook()
 	if len(addresses.Untried()) > 0 || t.cluster != c.nodes.Cluster() {
 		return true
 	}
@@ -141,11 +145,10 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 		return false
 	}
 	// A write whose outcome is unknown is retried until the timeout.
-	return (undecided && len(t.strangers) > 0) || t.unknown != nil || t.mayReachAnotherNode(addresses.Tried())
+	return (undecided && len(t.foreignAddresses) > 0) || t.unknownOutcome != nil || t.mayReachAnotherNode(addresses.Tried())
 }
 
-// attemptTimeout limits attempt n of a call, from 0, so that one hung node or lost connection cannot use all of its
-// time. 0 means no separate limit.
+// attemptTimeout returns the time limit for attempt n of a call, counted from 0, so that one hung node or lost connection cannot use up the call's time. A result of 0 means that the attempt has no limit of its own.
 func attemptTimeout(ctx context.Context, q call, n, untried int) time.Duration {
 	deadline, ok := progress.Deadline(ctx)
 	if !ok || !q.idempotent || q.timeout > 0 {

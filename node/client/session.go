@@ -12,11 +12,10 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// ErrSessionEnded is wrapped by the cause with which the context of a Session or a Lock ends, unless its parent has.
+// ErrSessionEnded reports that a session is over. When that cancels the context of a Session or a Lock, context.Cause returns an error that wraps it.
 var ErrSessionEnded = errors.New("the session has ended")
 
-// A session renews its lease after a third of the TTL, as etcd's clients do, and asks another node after each tenth.
-// It ends when a fifth is left, so that its user can stop before anybody else can see the lease expire.
+// A session renews its lease after a third of the TTL, as etcd's clients do. Without an answer, it asks another node after each tenth of the TTL. It gives up when only a fifth is left, so that its user can stop before anybody else sees the lease expire. With a TTL of 15 s, it renews after 5 s, asks another node every 1.5 s, and gives up at 12 s.
 const (
 	renewalsPerTTL = 3
 	marginsPerTTL  = 5
@@ -45,7 +44,7 @@ func (c *Client) NewSession(ctx context.Context, table string, ttl time.Duration
 	return s, err
 }
 
-// newSession also returns the context of the session's tasks.
+// newSession is like NewSession, but also returns the context under which the session's goroutines run.
 func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration) (*Session, context.Context, error) {
 	s := &Session{c: c, table: table}
 	for s.lease == 0 {
@@ -54,7 +53,7 @@ func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration
 		if err != nil {
 			return nil, nil, err
 		}
-		// A grant that has waited for an owner leaves too little time for a renewal. Its lease expires unused.
+		// If the grant took half of the TTL or more, as it can while the table has no owner, too little time is left for a renewal. Ask for a new lease then, and let this one expire.
 		s.ttl = time.Duration(l.TTL) * time.Second
 		if time.Since(sent) < s.ttl/2 {
 			s.lease = l.ID
@@ -67,7 +66,7 @@ func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration
 	return s, running, nil
 }
 
-// fail ends the session, unless it has ended.
+// fail ends the session with a cause. It has no effect if the session has already ended.
 func (s *Session) fail(cause error) { s.end(fmt.Errorf("%w: %w", ErrSessionEnded, cause)) }
 
 // renew keeps the lease until that fails or ctx ends.
@@ -84,19 +83,19 @@ func (s *Session) renew(ctx context.Context) error {
 
 // renewOnce tries until a renewal is acknowledged, or only the margin is left.
 func (s *Session) renewOnce(ctx context.Context) error {
-	ctx, cancel := context.WithDeadline(ctx, s.giveUp())
+	ctx, cancel := context.WithDeadline(ctx, s.renewalDeadline())
 	defer cancel()
 	_, sent, err := s.c.hedge(ctx, renewCall(s.table, s.lease), min(s.ttl/attemptsPerTTL, minSilence))
 	switch {
 	case err == nil:
 		s.expires.Store(new(sent.Add(s.ttl)))
-	case !isDecided(err):
+	case !isFinal(err):
 		return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, err)
 	}
 	return err
 }
 
-func (s *Session) giveUp() time.Time { return s.Expires().Add(-s.ttl / marginsPerTTL) }
+func (s *Session) renewalDeadline() time.Time { return s.Expires().Add(-s.ttl / marginsPerTTL) }
 
 // Lease returns the lease's id, for WriteOptions and api.Operation.
 func (s *Session) Lease() api.LeaseID { return s.lease }
@@ -125,7 +124,7 @@ func (s *Session) Context(parent context.Context) (context.Context, context.Canc
 // err returns why the session has ended, or nil. It reads the clock, since a process that was paused may get here
 // before its timers fire.
 func (s *Session) err() error {
-	if time.Now().After(s.giveUp()) {
+	if time.Now().After(s.renewalDeadline()) {
 		s.fail(fmt.Errorf("lease %s was not renewed in time", s.lease))
 	}
 	return s.cause()

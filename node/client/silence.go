@@ -15,41 +15,41 @@ import (
 )
 
 const (
-	// missedAfter is the delay of a heartbeat after which a connection counts as lost.
+	// missedAfter is how late a heartbeat may be before its connection counts as lost.
 	missedAfter = time.Second
 	// answerGap is the pause that a healthy node may make within a large answer.
 	answerGap = 2 * time.Second
-	// silencePoll is the interval at which a request without a sign of life looks at the probes.
+	// silencePoll is the interval at which a request to a silent node checks the results of the probes.
 	silencePoll = 100 * time.Millisecond
 )
 
 // guard ends an attempt that gets no sign of life from its node, so that the call can try another.
 type guard struct {
-	c        *Client
-	address  string
-	cancel   context.CancelCauseFunc
-	movable  bool          // the request is safe to repeat
-	grace    time.Duration // the delay that a heartbeat may have
-	uploads  bool          // the request has a large body
-	transfer transfer
+	c          *Client
+	address    string
+	cancel     context.CancelCauseFunc
+	repeatable bool          // the request is safe to repeat
+	grace      time.Duration // the delay that a heartbeat may have
+	uploads    bool          // the request has a large body
+	transfer   transfer
 
-	mu       sync.Mutex
-	timer    *time.Timer
-	ended    bool
-	harmless bool          // the request is a probe, or has no connection yet, so a repeat costs nothing
-	paused   bool          // the caller is not reading
-	sign     time.Time     // of the last sign of life, or the start
-	interval time.Duration // of the promised heartbeats; 0: none
-	limit    time.Duration // of any silence; 0: none
-	apart    time.Time     // since which the node says that it is cut off
+	mu           sync.Mutex
+	timer        *time.Timer
+	ended        bool
+	repeatIsFree bool          // the request is a probe, or has no connection yet, so a repeat costs nothing
+	paused       bool          // the caller is not reading
+	lastHeard    time.Time     // when the node last gave a sign of life, or the attempt began
+	interval     time.Duration // the interval of the node's heartbeats, or 0 if it sends none
+	limit        time.Duration // the longest silence allowed, or 0 for no limit
+	cutOffSince  time.Time     // since when the node reports that it is cut off from its peers
 }
 
-// guard returns the context of an attempt. The guard must be ended.
+// guard starts to watch an attempt, and returns the context under which the attempt must run. The caller must end the guard.
 func (c *Client) guard(ctx context.Context, address string, q *call, beats bool) (context.Context, *guard) {
-	g := &guard{c: c, address: address, movable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), sign: time.Now(), limit: q.headerTimeout}
-	g.harmless = true
+	g := &guard{c: c, address: address, repeatable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), lastHeard: time.Now(), limit: q.headerTimeout}
+	g.repeatIsFree = true
 	g.uploads = len(q.body) >= largeUpload
-	g.transfer = transfer{ctx: ctx, began: g.sign}
+	g.transfer = transfer{ctx: ctx, began: g.lastHeard}
 	if beats {
 		g.interval = wire.HeartbeatEvery
 	}
@@ -71,43 +71,42 @@ func (g *guard) end() {
 func (g *guard) connected(isProbe bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.harmless = isProbe
+	g.repeatIsFree = isProbe
 	g.transfer.advance()
 }
 
 func (g *guard) uploaded() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.sign = time.Now()
+	g.lastHeard = time.Now()
 	g.transfer.advance()
 }
 
 func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.sign = time.Now()
+	g.lastHeard = time.Now()
 	g.interval = wire.HeartbeatEvery
 	switch {
 	case h.Get(wire.HeaderKeepAlive) != wire.KeepAliveApart:
-		g.apart = time.Time{}
-		// Buffers on the way hide how much of a body has arrived. But a node ends an upload that
-		// stalls, so its heartbeats can stand for progress until it has the whole body.
+		g.cutOffSince = time.Time{}
+		// The client cannot see how much of the body has arrived, because of the buffers on the way. But a node aborts an upload that stalls, so each heartbeat counts as progress until the node has the whole body.
 		if g.uploads && h.Get(wire.HeaderKeepAlive) != wire.KeepAliveReceived {
 			g.transfer.advance()
 		}
-	case g.apart.IsZero():
-		g.apart = g.sign
+	case g.cutOffSince.IsZero():
+		g.cutOffSince = g.lastHeard
 		g.timer.Reset(0)
 	}
 	return nil
 }
 
-// body returns the body of a response, in which a gap may be up to interval. Its Close ends the guard.
+// body wraps the body of a response, so that the guard also watches its reads. interval is the longest pause that a healthy node makes within the body. Closing the result ends the guard.
 func (g *guard) body(resp *http.Response, interval time.Duration) io.ReadCloser {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.paused = true
-	g.apart = time.Time{}
+	g.cutOffSince = time.Time{}
 	g.limit = 0
 	g.interval = 0
 	if resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted {
@@ -124,7 +123,7 @@ type guardedBody struct {
 	io.ReadCloser
 
 	g         *guard
-	succeeded bool // the text of a refusal is no progress
+	succeeded bool // false for an error response, whose body does not count as progress
 }
 
 func (b guardedBody) Read(p []byte) (int, error) {
@@ -149,15 +148,15 @@ func (g *guard) pause(paused bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.paused = paused
-	g.sign = time.Now()
+	g.lastHeard = time.Now()
 }
 
 func (g *guard) check() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	quiet := time.Since(g.sign)
+	quiet := time.Since(g.lastHeard)
 	next := max(g.interval+chooser.ProbeGap-quiet, silencePoll)
-	if !g.apart.IsZero() || g.harmless {
+	if !g.cutOffSince.IsZero() || g.repeatIsFree {
 		next = silencePoll
 	}
 	if g.limit > 0 {
@@ -169,27 +168,26 @@ func (g *guard) check() {
 		g.timer.Reset(chooser.ProbeGap)
 	case g.limit > 0 && quiet >= g.limit:
 		g.cancel(&timeoutError{g.limit})
-	case g.movable && g.mustLeave(quiet):
-		g.cancel(&timeoutError{time.Since(cmp.Or(g.apart, g.sign))})
+	case g.repeatable && g.mustLeave(quiet):
+		g.cancel(&timeoutError{time.Since(cmp.Or(g.cutOffSince, g.lastHeard))})
 	default:
 		g.timer.Reset(next)
 	}
 }
 
-// mustLeave reports whether the attempt has failed, and another may work. While no node can serve, a request stays where it
-// is: it may yet learn its outcome there.
+// mustLeave reports whether to abandon the attempt, because its node has failed and a probe has just found a node that can serve. Without such a node the request keeps waiting, since it may still learn its outcome.
 func (g *guard) mustLeave(quiet time.Duration) bool {
-	if !g.apart.IsZero() {
-		return g.c.nodes.Inquire(g.address, g.apart.Add(-chooser.ProbeGap), true).Alternative
+	if !g.cutOffSince.IsZero() {
+		return g.c.nodes.Inquire(g.address, g.cutOffSince.Add(-chooser.ProbeGap), true).Alternative
 	}
-	if g.harmless && quiet >= chooser.ProbeGap {
-		e := g.c.nodes.Inquire(g.address, g.sign, true)
+	if g.repeatIsFree && quiet >= chooser.ProbeGap {
+		e := g.c.nodes.Inquire(g.address, g.lastHeard, true)
 		return e.Alternative && quiet >= g.grace/2+e.Slack
 	}
 	if quiet < g.interval+chooser.ProbeGap {
 		return false
 	}
-	e := g.c.nodes.Inquire(g.address, g.sign, g.interval > 0)
+	e := g.c.nodes.Inquire(g.address, g.lastHeard, g.interval > 0)
 	if !e.Alternative {
 		return false
 	}

@@ -25,7 +25,7 @@ func TestSilentRequestStaysOnASlowNetworkOrWithoutABudget(t *testing.T) {
 				t.Fatal(err)
 			}
 			cl.Close() // so that it starts no probes
-			g := guard{c: cl, address: address, sign: time.Now(), interval: time.Second / 2, grace: time.Second}
+			g := guard{c: cl, address: address, lastHeard: time.Now(), interval: time.Second / 2, grace: time.Second}
 			<-time.After(2 * time.Second)
 			p := &chooser.Probe{Address: address, Began: time.Now(), Status: api.LocalStatus{ClusterID: api.ClusterID{1}, Ready: true}}
 			p.Took = c.roundTrip

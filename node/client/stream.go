@@ -29,8 +29,9 @@ const (
 	streamCheck = 250 * time.Millisecond // interval of liveness checks
 	// streamDead is the number of unanswered liveness checks in a row after which a stream with open calls
 	// counts as dead, even if no other node is ready.
-	streamDead   = 12
-	streamIdle   = 360 // idle checks before a stream is closed; below the node's idle timeout
+	streamDead = 12
+	// streamIdle is the number of checks without a call after which a stream is closed. Together they take less than the node's idle timeout.
+	streamIdle   = 360
 	streamBuffer = 64 << 10
 	maxReply     = api.MaxValue + 16<<10
 )
@@ -45,14 +46,14 @@ var (
 // stream is a framed connection to a node that multiplexes calls.
 type stream struct {
 	node, endpoint string
-	cluster        *chooser.Identity // nil: unknown
+	cluster        *chooser.Identity // nil if the cluster is unknown
 	nodes          *chooser.Chooser  // nil with Options.Once
 	conn           net.Conn
 	br             *bufio.Reader
 	received       atomic.Uint64 // number of reads that have returned
 	frames         atomic.Uint64 // number of whole frames received
 	uploads        atomic.Int64  // pending calls with a large value
-	apart          atomic.Bool   // the last pong says that the node is cut off
+	cutOff         atomic.Bool   // the last pong says that the node is cut off
 	hidesState     atomic.Bool   // the node's pongs do not say whether it is cut off
 	done           chan struct{} // closed when it has ended
 

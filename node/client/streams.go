@@ -16,8 +16,8 @@ import (
 const (
 	// streamPause is the backoff after a failed dial or a broken stream.
 	streamPause = time.Second
-	// detourTime is enough for a call over HTTP to leave a silent node.
-	detourTime = 3 * time.Second
+	// httpFallbackTime is the time that a call over HTTP needs to notice a silent node and move to another.
+	httpFallbackTime = 3 * time.Second
 )
 
 // streams is a client's pool of streams, at most one usable per endpoint, with a cache of table owners.
@@ -27,7 +27,7 @@ type streams struct {
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
-	detours chan struct{} // has an element for each call that uses HTTP because a dial is overdue
+	httpFallbacks chan struct{} // has an element for each call that uses HTTP because a dial is overdue
 
 	mu struct {
 		sync.Mutex
@@ -61,7 +61,7 @@ func (p *streamSlot) shouldDial(now time.Time) bool {
 }
 
 func newStreams(c *Client) *streams {
-	ss := &streams{c: c, detours: make(chan struct{}, c.o.Conns)}
+	ss := &streams{c: c, httpFallbacks: make(chan struct{}, c.o.Conns)}
 	ss.ctx, ss.cancel = context.WithCancelCause(context.Background()) //nolint:forbidigo // streams outlive single calls
 	ss.mu.all, ss.mu.owners = map[*stream]bool{}, map[string]string{}
 	ss.mu.slots = map[string]*streamSlot{}
@@ -94,7 +94,7 @@ func (ss *streams) pick(ctx context.Context, table string) *stream {
 		select {
 		case <-dialled:
 		case <-ss.dialOverdue():
-			if ss.takeDetour(ctx) {
+			if ss.admitHTTPFallback(ctx) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -139,7 +139,7 @@ func (ss *streams) slotLocked(address string) *streamSlot {
 	return ss.mu.slots[address]
 }
 
-// dialOverdue ends the wait for a dial. A client without retries measures streams, and so does not fall back.
+// dialOverdue returns a channel that fires when a call has waited long enough for a stream to open. With Options.Once it never fires, because a benchmark of streams must not fall back to HTTP.
 func (ss *streams) dialOverdue() <-chan time.Time {
 	if ss.c.o.Once {
 		return nil
@@ -147,16 +147,16 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 	return time.After(chooser.ProbeGap)
 }
 
-// takeDetour reports whether a call may use HTTP instead of waiting for a dial. It admits Options.Conns calls at a time:
-// the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is silent, these calls find
-// another, which the waiting calls then dial. A call that is short of time is always admitted. ctx must end with the call.
-func (ss *streams) takeDetour(ctx context.Context) bool {
-	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < detourTime {
+// admitHTTPFallback reports whether a call may use HTTP instead of waiting for a stream to open.
+//
+// It admits only Options.Conns calls at a time, because the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is dead, the admitted calls find another node, and the waiting calls then open a stream to that one. A call that is short of time is always admitted. ctx must end with the call, which frees its slot.
+func (ss *streams) admitHTTPFallback(ctx context.Context) bool {
+	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < httpFallbackTime {
 		return true
 	}
 	select {
-	case ss.detours <- struct{}{}:
-		context.AfterFunc(ctx, func() { <-ss.detours })
+	case ss.httpFallbacks <- struct{}{}:
+		context.AfterFunc(ctx, func() { <-ss.httpFallbacks })
 		return true
 	default:
 		return false
@@ -296,7 +296,8 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err error) {
 	e, answered := errors.AsType[*api.Error](err)
 	if mayBeCutOff(err) && s.hidesState.Load() && !ss.c.o.Once {
-		s.drain() // behind a load balancer, this refusal is all that an older node tells
+		// An older node does not say in its pongs that it is cut off, so behind a load balancer this error is the only sign of that.
+		s.drain()
 	}
 	switch {
 	case answered && e.Owner != "":

@@ -7,22 +7,23 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// streamPulse is the state of a stream at its last check.
-type streamPulse struct {
-	checked time.Time // of the last check
-	prompt  time.Time // of the last check that found no call from before the check before it
-	calls   uint64    // made so far
-	reads   uint64
-	frames  uint64
-	silent  int // checks in a row at which calls were pending and nothing had arrived
-	idle    int // checks in a row without a call
+// streamCheckState is the state of a stream at its last check.
+type streamCheckState struct {
+	checked time.Time // when the last check ran
+	// lastCaughtUp is the time of the last check at which no call had been pending since the previous check.
+	lastCaughtUp time.Time
+	calls        uint64 // the number of calls made so far
+	reads        uint64
+	frames       uint64
+	silent       int // checks in a row at which calls were pending and nothing had arrived
+	idle         int // checks in a row without a call
 }
 
 // watch ends the stream if it stays idle, or if calls are pending at a node that is silent or cut off.
 func (s *stream) watch() {
 	tick := time.NewTicker(streamCheck)
 	defer tick.Stop()
-	p := streamPulse{checked: time.Now(), prompt: time.Now()}
+	p := streamCheckState{checked: time.Now(), lastCaughtUp: time.Now()}
 	for {
 		select {
 		case <-s.done:
@@ -33,31 +34,32 @@ func (s *stream) watch() {
 	}
 }
 
-func (s *stream) check(p *streamPulse) {
-	wasPaused := time.Since(p.checked) > streamCheck+chooser.ProbeGap // this process, not the node
+func (s *stream) check(p *streamCheckState) {
+	// A check that is far overdue means that this process was paused, which is not the node's fault.
+	wasPaused := time.Since(p.checked) > streamCheck+chooser.ProbeGap
 	p.checked = time.Now()
 	s.mu.Lock()
-	owed, calls := len(s.mu.pending), s.mu.last
-	waits := s.hasCallUpToLocked(p.calls)
+	pending, calls := len(s.mu.pending), s.mu.last
+	hasOldCall := s.hasCallUpToLocked(p.calls)
 	s.mu.Unlock()
-	if !waits {
-		p.prompt = p.checked
-		s.apart.Store(false) // no pong keeps it up to date
+	if !hasOldCall {
+		p.lastCaughtUp = p.checked
+		s.cutOff.Store(false) // without further pings, the flag would become stale
 	}
 	p.idle++
-	if calls != p.calls || owed > 0 {
+	if calls != p.calls || pending > 0 {
 		p.idle = 0
 	}
 	reads, frames := s.received.Load(), s.frames.Load()
 	heard := reads != p.reads
 	p.silent++
-	if heard || owed == 0 || wasPaused {
+	if heard || pending == 0 || wasPaused {
 		p.silent = 0
 	}
-	// As with HTTP, the signs of life of a healthy node stand for the progress of an upload.
+	// Bytes that arrive without completing a frame show that a download advances. As with HTTP, any sign of life from a healthy node counts as progress of an upload.
 	downloads := frames == p.frames
-	uploads := s.uploads.Load() > 0 && !s.apart.Load()
-	if waits && heard && (downloads || uploads) {
+	uploads := s.uploads.Load() > 0 && !s.cutOff.Load()
+	if hasOldCall && heard && (downloads || uploads) {
 		s.announceProgress()
 	}
 	p.calls = calls
@@ -66,15 +68,14 @@ func (s *stream) check(p *streamPulse) {
 	switch {
 	case p.idle >= streamIdle:
 		s.end(errIdle)
-	case p.silent >= streamDead, s.mustLeave(p.prompt, time.Duration(p.silent)*streamCheck):
+	case p.silent >= streamDead, s.mustLeave(p.lastCaughtUp, time.Duration(p.silent)*streamCheck):
 		s.end(errSilent)
-	case p.silent > 0 || waits:
+	case p.silent > 0 || hasOldCall:
 		s.push(wire.AppendFrame(nil, wire.FramePing, nil))
 	}
 }
 
-// announceProgress tells all pending calls that a slow transfer has advanced: it is their own, or
-// they wait behind it.
+// announceProgress reports progress to all pending calls, because each of them either owns the slow transfer or is queued behind it.
 func (s *stream) announceProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,22 +96,22 @@ func (s *stream) hasCallUpToLocked(last uint64) bool {
 // notePong takes the node's state from a pong. Nodes up to release 0.5.0 send an empty one.
 func (s *stream) notePong(state []byte) {
 	s.hidesState.Store(len(state) == 0)
-	s.apart.Store(string(state) == wire.KeepAliveApart)
+	s.cutOff.Store(string(state) == wire.KeepAliveApart)
 }
 
-// mustLeave is guard.mustLeave for a stream whose calls have waited since a time. Its pongs are its
-// heartbeats. While the node is heard and tells its own state, a failed probe proves nothing: it may
-// have reached another node, or have waited behind a large transfer.
+// mustLeave reports whether to abandon the stream for another node, as guard.mustLeave does for HTTP. Pongs take the role of heartbeats. since is the time from which calls have been waiting, and quiet is how long nothing has arrived.
+//
+// A failed probe is ignored while the node answers and reports its own state: the probe may have reached another node, or have waited behind a large transfer.
 func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
 	if s.nodes == nil || time.Since(since) < chooser.ProbeGap {
 		return false
 	}
-	apart := s.apart.Load()
-	if !apart && quiet == 0 && !s.hidesState.Load() {
+	cutOff := s.cutOff.Load()
+	if !cutOff && quiet == 0 && !s.hidesState.Load() {
 		return false
 	}
-	e := s.nodes.Inquire(s.endpoint, since, apart || quiet >= missedAfter)
+	e := s.nodes.Inquire(s.endpoint, since, cutOff || quiet >= missedAfter)
 	failsProbes := e.Failed && (quiet >= missedAfter || s.hidesState.Load())
 	missed := quiet >= wire.HeartbeatEvery+missedAfter+e.Slack
-	return e.Alternative && (apart || failsProbes || missed)
+	return e.Alternative && (cutOff || failsProbes || missed)
 }

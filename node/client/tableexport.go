@@ -30,15 +30,15 @@ type Export struct {
 
 // ExportOptions are the options of an export.
 type ExportOptions struct {
-	Rate  int64         // bytes per second; 0: api.DefaultExportRate
+	Rate  int64         // bytes per second; 0 means api.DefaultExportRate
 	Local bool          // read a replica without a quorum; it may be stale
-	Wait  time.Duration // limits the node's wait for a current replica; 0: api.Patience
+	Wait  time.Duration // limits the node's wait for a current replica; 0 means api.Patience
 	// Revisions asks for a history table's revision, leases and heads, also while the table is closed. Releases up to
 	// 0.2.0 refuse it.
 	Revisions bool
 }
 
-// Export is ExportWith for a rate alone.
+// Export is short for ExportWith with only the option Rate.
 func (c *Client) Export(ctx context.Context, endpoint, table string, rate int64) (*Export, error) {
 	return c.ExportWith(ctx, endpoint, table, ExportOptions{Rate: rate})
 }
@@ -57,7 +57,8 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 		q.Set("revisions", "true")
 	}
 	ask := call{path: strings.TrimSuffix(tablePath(table)+"/export?"+q.Encode(), "?")}
-	ask.header = http.Header{"User-Agent": {"tidal"}} // nodes refuse the backups of release 0.2.0, which has none
+	// Nodes refuse exports to the backup command of release 0.2.0, which they recognise by Go's default User-Agent.
+	ask.header = http.Header{"User-Agent": {"tidal"}}
 	if o.Wait > 0 {
 		ask.header.Set(api.HeaderTimeout, o.Wait.String())
 	}

@@ -60,15 +60,14 @@ func (c *Client) SetPreferredZones(ctx context.Context, name string, zones api.Z
 	return table, err
 }
 
-// Reached returns the revisions at which tables begin under the names of dropped ones.
+// Reached returns, for the names of dropped tables, the revision at which a new table of that name would begin.
 func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
 	var list api.ReachedList
 	err := c.get(ctx, "/v1/cluster/revisions", &list)
 	return list.Reached, err
 }
 
-// Reach makes every table of some names continue at their revisions, or above. An existing table that is behind loses its
-// past, as in a compaction. It needs feature level 4.
+// Reach sets a minimum revision for each of the given table names. An existing table with a lower revision jumps ahead and loses its history, as in a compaction. It needs feature level 4.
 func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 	for part := range slices.Chunk(all, api.MaxReached) {
 		if err := c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/cluster/revisions", idempotent: true, writes: true}, api.ReachedList{Reached: part}, nil); err != nil {

@@ -39,7 +39,7 @@ func (c *Client) DeletePrefix(ctx context.Context, table, prefix string, o Batch
 	return d, err
 }
 
-// keyed makes a call a write that is safe to repeat.
+// keyed marks a call as a write, and gives it the Idempotency-Key that makes it safe to repeat.
 func (c *Client) keyed(q call, o BatchOptions) call {
 	if o.Key == "" && !c.o.Once {
 		o.Key = rand.Text()
