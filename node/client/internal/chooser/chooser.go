@@ -16,7 +16,7 @@ import (
 // Options configure a Chooser.
 type Options struct {
 	Endpoints []string // at least one, each as CheckEndpoint returns it
-	// HasSeveralNodes means that a single endpoint is worth a probe too: its name may have several addresses.
+	// HasSeveralNodes means that the first endpoint is a host name, which may resolve to several nodes. Choose then probes it even if it is the only endpoint.
 	HasSeveralNodes bool
 	// Probe asks an address for its node's state. With newConnection it must not reuse a
 	// connection, so that a load balancer picks a node anew.
@@ -46,44 +46,52 @@ type Chooser struct {
 	// ranked means that the endpoints are probed before the first call, and that a ready node is preferred.
 	ranked   bool
 	choosing chan struct{} // semaphore held by Choose
-	chosen   atomic.Bool   // Choose has had an answer
+	chosen   atomic.Bool   // Choose has finished, and need not run again
 	cluster  atomic.Pointer[Identity]
 
 	probing context.Context //nolint:containedctx // bounds the probes, which outlive calls
 	stop    context.CancelFunc
 	probes  sync.WaitGroup
 
-	mu         sync.Mutex
-	order      []string // the addresses that calls use, the best first; never empty, and replaced instead of changed
+	mu sync.Mutex
+	// order lists the addresses that calls use, the best first. It is never empty. Route hands the slice out, so it is replaced and never modified.
+	order      []string
 	nodes      map[string]*nodeState
 	members    []string
 	useMembers bool
-	name       string // of the cluster; "" if its nodes do not tell it
-	changing   bool   // Options.Changed is being told
-	// successor is the cluster that has taken the place of the client's, if the client must not follow.
-	successor *ChangedClusterError
+	name       string // the cluster's name, or "" if its nodes do not report it
+	changing   bool   // Options.Changed is running
+	// refusedSuccessor is set if another cluster has replaced the client's, and the client must not switch to it.
+	refusedSuccessor *ChangedClusterError
 
-	timer     *time.Timer // of the next routine probe; nil before the first answer of a node
-	heardAt   time.Time   // of the last probe that the cluster has answered
-	readyAt   time.Time   // start of the last probe that has found a ready node among those in order
+	// timer starts the next routine probe. It is nil until a node has answered.
+	timer *time.Timer
+	// heardAt is the time at which the cluster last answered a probe.
+	heardAt time.Time
+	// readyAt is the start of the last probe that found a node that can serve, at one of the addresses in order.
+	readyAt   time.Time
 	roundTrip time.Duration
 }
 
 // nodeState is the client's record of one address.
 type nodeState struct {
-	rank     int
-	node     string
-	verified bool // it has answered for the cluster since it last failed or closed a connection
-	former   bool // it was a member's address
-	beats    bool // its last answer promised heartbeats
+	rank            int
+	node            string
+	verified        bool // it has answered for the cluster since it last failed or closed a connection
+	former          bool // the address belonged to a member that has left
+	sendsHeartbeats bool // its last answer promised heartbeats
 
-	probes   []time.Time // starts of those under way
+	probes   []time.Time // the start times of the probes that are under way
 	probedAt time.Time
-	failedAt time.Time // start of the last probe that met silence, or a node that is cut off
+	// failedAt is the start of the last probe that timed out, or found the node cut off from its peers.
+	failedAt time.Time
 
-	stranger  api.ClusterID // for which it has answered in place of the client's cluster
-	strange   int           // probes in a row with that answer, and with none from the client's cluster anywhere
-	strangeAt time.Time     // of the last of those
+	// foreignID is the id of another cluster that has answered at this address.
+	foreignID api.ClusterID
+	// foreignProbes counts the consecutive probes that found foreignID. An answer of the client's own cluster, at any address, resets it.
+	foreignProbes int
+	// lastForeignProbe is the time of the last probe that was counted.
+	lastForeignProbe time.Time
 }
 
 // New returns a Chooser, which must be closed.
@@ -96,7 +104,7 @@ func New(o Options) *Chooser {
 		order:      slices.Clone(o.Endpoints),
 		nodes:      map[string]*nodeState{},
 	}
-	if o.Follow && !o.Choose { // many clients begin at different nodes
+	if o.Follow && !o.Choose { // spread the clients over the nodes
 		first := rand.IntN(len(ch.order)) //nolint:gosec // no secret
 		ch.order = slices.Concat(ch.order[first:], ch.order[:first])
 	}
@@ -134,7 +142,7 @@ func (ch *Chooser) IsVerified(address string) bool {
 func (ch *Chooser) SendsHeartbeats(address string) bool {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	return ch.stateLocked(address).beats
+	return ch.stateLocked(address).sendsHeartbeats
 }
 
 // Route returns the addresses that calls try, in order. The caller must not change them.
@@ -156,7 +164,7 @@ func (ch *Chooser) NewTurn() *Turn { return &Turn{ch: ch} }
 // Tried returns the number of addresses that the round has handed out.
 func (t *Turn) Tried() int { return len(t.tried) }
 
-// Untried returns the rest of the round.
+// Untried returns the addresses that the current round has not handed out yet.
 func (t *Turn) Untried() []string {
 	if len(t.tried) == 0 {
 		return t.ch.Route()
@@ -192,7 +200,7 @@ func (ch *Chooser) preferLocked(address string) {
 	}
 }
 
-// Avoid makes an address that has failed the last one, and looks for better ones.
+// Avoid moves an address that has failed to the end of the order, and starts probes to find a better one.
 func (ch *Chooser) Avoid(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -203,7 +211,7 @@ func (ch *Chooser) Avoid(address string) {
 	}
 }
 
-// Observe learns from the header of a response. The first endpoint that names a cluster decides which is the client's.
+// Observe updates the state of an address from the header of a response. If the client's cluster is still unknown, it becomes the first cluster that an endpoint names.
 func (ch *Chooser) Observe(address string, resp *http.Response) {
 	if ch.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
 		return
@@ -212,7 +220,7 @@ func (ch *Chooser) Observe(address string, resp *http.Response) {
 	defer ch.mu.Unlock()
 	n, named := ch.stateLocked(address), resp.Header.Get(api.HeaderCluster)
 	if resp.StatusCode != http.StatusSwitchingProtocols {
-		n.beats = resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted
+		n.sendsHeartbeats = resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted
 	}
 	if ch.ranked && !ch.chosen.Load() {
 		return
@@ -223,7 +231,7 @@ func (ch *Chooser) Observe(address string, resp *http.Response) {
 	}
 	if own := ch.cluster.Load(); own != nil && named == own.Header[0] {
 		n.verified = true
-	} else if resp.Close { // a node of an older release does not check the cluster, and another process may answer next
+	} else if resp.Close { // the next connection may reach another cluster, and older nodes would not refuse it
 		n.verified = false
 	}
 	if ch.timer == nil {
@@ -248,7 +256,7 @@ func (ch *Chooser) Candidates() []string {
 	return ch.candidatesLocked()
 }
 
-// learnMembersLocked takes a node's list of members. Only a ready node can tell that a member has left.
+// learnMembersLocked updates the list of members from a node's status. Any node can add members, but only a ready node is trusted to remove one.
 func (ch *Chooser) learnMembersLocked(status *api.LocalStatus) {
 	listed := ch.usable(status.Members)
 	if !status.Ready {
@@ -286,7 +294,7 @@ func (ch *Chooser) reorderLocked(address string) {
 		ch.order = order
 	}
 	first := ch.stateLocked(ch.order[0])
-	if ch.stateLocked(address).rank > first.rank && (ch.ranked || first.rank == rankApart) {
+	if ch.stateLocked(address).rank > first.rank && (ch.ranked || first.rank == rankCutOff) {
 		ch.preferLocked(address)
 	}
 }
@@ -296,7 +304,7 @@ func (ch *Chooser) AddressOf(node string) string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	for address, n := range ch.nodes {
-		if n.node == node && !n.former && n.rank > rankApart {
+		if n.node == node && !n.former && n.rank > rankCutOff {
 			return address
 		}
 	}

@@ -23,7 +23,8 @@ type ChangedClusterError struct {
 	Endpoint string
 	Got      api.ClusterID
 	Want     api.ClusterID
-	Member   string // an address that still answers with Want; "" if none was needed to decide
+	// Member is an address at which the expected cluster still answers. It is empty if the error does not rest on such an answer.
+	Member string
 }
 
 // Error names the endpoint and both ids.

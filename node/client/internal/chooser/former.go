@@ -10,7 +10,7 @@ const (
 	maxFormer = 4
 )
 
-// noteEndpointCluster takes on the cluster id of an endpoint, and records the last one as former.
+// noteEndpointCluster puts the cluster id with which an endpoint has answered into the hints, and records the previous id as a former cluster. It fails if Options.Cluster fixes the id.
 func (s *survey) noteEndpointCluster(p *Probe) error {
 	h, id := &s.hints, p.Status.ClusterID
 	if want := s.ch.o.Cluster; !want.IsZero() {
@@ -27,8 +27,8 @@ func (s *survey) noteEndpointCluster(p *Probe) error {
 	return nil
 }
 
-// witnesses returns the addresses at which a former cluster may still answer.
-func (s *survey) witnesses() []string {
+// formerAddresses returns the addresses at which a former cluster may still answer.
+func (s *survey) formerAddresses() []string {
 	var out []string
 	if s.changed {
 		out = slices.Clone(s.ch.o.Endpoints)
@@ -39,15 +39,15 @@ func (s *survey) witnesses() []string {
 	return out
 }
 
-// awaitsWitness reports whether a former cluster may yet answer. The run that sees the change waits as long as it can.
-func (s *survey) awaitsWitness() bool {
-	return slices.ContainsFunc(s.witnesses(), func(address string) bool {
+// awaitsFormerCluster reports whether the survey should keep waiting for an answer from a former cluster. The survey that first sees the new cluster id waits until its time runs out. Later surveys wait only for chooseLimit, and not for addresses that are known to be silent.
+func (s *survey) awaitsFormerCluster() bool {
+	return slices.ContainsFunc(s.formerAddresses(), func(address string) bool {
 		_, silent := s.hints.Silent[address]
 		return s.ranks[address] == rankSilent && (s.changed || (!silent && !s.overdue))
 	})
 }
 
-// checkFormer refuses the endpoints' cluster if a node has answered for a former one.
+// checkFormer returns an error if a former cluster still answers somewhere. In that case the cluster at the endpoints has not replaced it, and must not be used.
 func (s *survey) checkFormer() error {
 	if s.first == nil {
 		return nil

@@ -18,13 +18,13 @@ func (ch *Chooser) Cluster() *Identity { return ch.cluster.Load() }
 type adoption int
 
 const (
-	// keepKnown is for an ordinary answer: the first endpoint that names a cluster decides.
+	// keepKnown sets the id only if the client has none yet. It is used for ordinary answers.
 	keepKnown adoption = iota
-	// replaceKnown is for an id that has passed the checks of a survey, or those for a successor.
+	// replaceKnown overwrites the id. It is used for an id that has passed the checks of Choose or of mayFollowLocked.
 	replaceKnown
 )
 
-// adopt makes a cluster the client's. It is the only place that does so, and ignores the zero id.
+// adopt sets the id of the client's cluster. No other code changes that id. A zero id is ignored.
 func (ch *Chooser) adopt(id api.ClusterID, policy adoption) {
 	known := ch.cluster.Load()
 	if id.IsZero() || (known != nil && known.ID == id) {

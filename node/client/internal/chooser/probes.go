@@ -16,17 +16,22 @@ import (
 const ProbeGap = 500 * time.Millisecond
 
 const (
-	followEvery  = time.Second      // between two routine probes, with Options.Follow
-	routineEvery = 5 * time.Second  // without it
-	searchEvery  = 5 * time.Second  // between two probes of an address, in the search for an owner
-	longestPause = 10 * time.Minute // between two routine probes of a cluster that does not answer
+	// followEvery is the interval of routine probes with Options.Follow.
+	followEvery = time.Second
+	// routineEvery is the interval of routine probes without Options.Follow.
+	routineEvery = 5 * time.Second
+	// searchEvery is the least time between two probes of an address while AddressOf looks for a node.
+	searchEvery = 5 * time.Second
+	// longestPause caps the interval of routine probes, which grows while the cluster does not answer.
+	longestPause = 10 * time.Minute
 
-	probeOverdue = time.Second // after which a probe counts as unanswered
+	// probeOverdue is the time after which a running probe counts as unanswered.
+	probeOverdue = time.Second
 	probeLimit   = 3 * time.Second
 	probePoll    = 20 * time.Millisecond
 )
 
-// scheduleLocked sets the time of the next routine probe. The timer does not keep a client alive that nobody has closed.
+// scheduleLocked sets the time of the next routine probe. The timer holds only a weak pointer, so a client that was never closed can still be garbage collected.
 func (ch *Chooser) scheduleLocked(after time.Duration) {
 	if ch.probing.Err() != nil {
 		return
@@ -98,7 +103,7 @@ func (ch *Chooser) startProbeLocked(address string, routine bool) {
 	})
 }
 
-// Record takes the answer to a probe, and follows a cluster that has taken the place of the client's.
+// Record stores the result of a probe. If the result shows that another cluster has replaced the client's, it switches to that cluster where this is allowed.
 func (ch *Chooser) Record(p *Probe) {
 	ch.mu.Lock()
 	ch.recordLocked(p)
@@ -112,24 +117,24 @@ func (ch *Chooser) Record(p *Probe) {
 func (ch *Chooser) recordLocked(p *Probe) {
 	n, id := ch.stateLocked(p.Address), p.Status.ClusterID
 	n.rank = p.rank()
-	if n.rank == rankApart || errors.Is(p.Err, context.DeadlineExceeded) {
+	if n.rank == rankCutOff || errors.Is(p.Err, context.DeadlineExceeded) {
 		n.failedAt = p.Began
 	}
 	if p.Err != nil || id.IsZero() {
-		n.strange = 0
+		n.foreignProbes = 0
 		return
 	}
 	if slices.Contains(ch.o.Endpoints, p.Address) {
 		ch.adopt(id, keepKnown)
 	}
 	if own := ch.cluster.Load(); own == nil || own.ID != id {
-		n.noteStranger(id)
+		n.noteForeignCluster(id)
 		return
 	}
 	for _, other := range ch.nodes {
-		other.strange = 0
+		other.foreignProbes = 0
 	}
-	ch.successor = nil
+	ch.refusedSuccessor = nil
 	ch.heardAt = time.Now()
 	ch.name = cmp.Or(p.Status.Cluster, ch.name)
 	n.node = p.Status.Node
@@ -142,7 +147,7 @@ func (ch *Chooser) recordLocked(p *Probe) {
 	}
 }
 
-// AwaitOthers is for a call that has tried every address in vain. It waits a moment for the probes, which may find a member.
+// AwaitOthers waits briefly for running probes, which may find a further member to try. A call uses it after it has failed at every address.
 func (t *Turn) AwaitOthers(ctx context.Context) {
 	for end := time.Now().Add(probeOverdue); len(t.Untried()) == 0 && t.ch.isSearching() && time.Now().Before(end); {
 		if !sleep.For(ctx, probePoll) {
@@ -165,13 +170,14 @@ func (ch *Chooser) isSearching() bool {
 
 // Evidence sums up the probes of an address at which a request waits.
 type Evidence struct {
-	Failed      bool          // it has left a probe unanswered, or is cut off
-	Alternative bool          // some address, perhaps that one, has just answered for a node that can serve
-	Slack       time.Duration // the delay that the network and the load explain
+	Failed bool // the address has left a probe unanswered, or its node is cut off
+	// Alternative means that a probe has just found a node that can serve. That may be at the same address, as with a load balancer.
+	Alternative bool
+	// Slack is the extra time to allow for a slow network or a busy node: twice the round trip of a recent probe.
+	Slack time.Duration
 }
 
-// Inquire probes for a request that has had no sign of life since a time, and returns what is known so far. urgent means that
-// the request has its own reason to leave.
+// Inquire starts probes on behalf of a request whose node has been silent since the given time. It does not wait for them, but returns what is known so far. At first it probes only the request's address. It probes all addresses if that probe is slow or fails, or if the caller sets urgent because it already suspects the node.
 func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidence {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -193,8 +199,7 @@ func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidenc
 	return e
 }
 
-// probeSilentLocked probes the address of a silent request. A reverse proxy may give each request to the next node, so in
-// the first seconds of the silence it gets a probe for each member.
+// probeSilentLocked probes an address at which a request gets no answer. An address that is not a member's may be a reverse proxy, which passes requests to the nodes in turn. To reach all of them, such an address gets one probe for each member during the first seconds of the silence.
 func (ch *Chooser) probeSilentLocked(address string, silence time.Duration) {
 	isMember := slices.Contains(ch.members, address)
 	if !ch.probeLocked(address, isMember) || isMember || silence > 2*probeOverdue {

@@ -7,12 +7,12 @@ import (
 	"tidal/node/api"
 )
 
-// Ranks of an address by its answer.
+// These ranks order addresses by their answers to a probe, from the worst to the best.
 const (
 	rankSilent  = iota // no answer yet
 	rankFailed         // no connection
 	rankRefused        // an error of the API
-	rankApart          // the node is not ready, and cannot forward requests either
+	rankCutOff         // the node is not ready, and cannot forward requests either
 	rankUnready
 	rankReady
 )
@@ -36,7 +36,7 @@ func (p *Probe) rank() int {
 	case p.Status.Ready:
 		return rankReady
 	case p.Status.Apart() || p.Status.ClusterID.IsZero():
-		return rankApart
+		return rankCutOff
 	}
 	return rankUnready
 }
@@ -44,7 +44,7 @@ func (p *Probe) rank() int {
 // IsReady reports whether a probe has found a ready node of the client's cluster.
 func (ch *Chooser) IsReady(p *Probe) bool { return ch.rankInCluster(p) == rankReady }
 
-// IsBetter reports whether a probe has found a node that serves the client better than another's.
+// IsBetter reports whether the first probe has found a better node for the client than the second.
 func (ch *Chooser) IsBetter(p, than *Probe) bool { return ch.rankInCluster(p) > ch.rankInCluster(than) }
 
 // rankInCluster puts a node of another cluster below all nodes of the client's own.

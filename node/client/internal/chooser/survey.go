@@ -16,7 +16,7 @@ const (
 	membersAfter = 200 * time.Millisecond // wait for a ready endpoint before the members are asked
 	chooseLimit  = time.Second            // time limit of Choose if no node is ready
 	rescueLimit  = 5 * time.Second        // extended limit while only a fallback member may still respond
-	silentFor    = time.Minute            // Choose does not wait for an unresponsive endpoint for this long
+	silentFor    = time.Minute            // how long Choose remembers not to wait for an unresponsive endpoint
 )
 
 // Choose probes the endpoints and orders them, ready nodes first. It does nothing for a client that
@@ -87,7 +87,7 @@ func (ch *Chooser) begin(order []string, s *survey) {
 type survey struct {
 	ch         *Chooser
 	old, hints Hints
-	ranks      map[string]int // of every probed address
+	ranks      map[string]int // the rank of every probed address
 	first      *Probe         // first answer of an endpoint that is in a cluster
 	members    []Probe        // responses from fallback members
 	identified []Probe        // all responses with a cluster id
@@ -106,15 +106,15 @@ func (s *survey) run(ctx context.Context) error {
 	s.ask(ctx, s.ch.o.Endpoints)
 	soon, limit := time.After(membersAfter), time.After(chooseLimit)
 	for {
-		s.ask(ctx, s.witnesses())
-		if (s.late || len(s.awaited()) == 0) && !s.awaitsWitness() {
+		s.ask(ctx, s.formerAddresses())
+		if (s.late || len(s.awaited()) == 0) && !s.awaitsFormerCluster() {
 			// A refusal concerns the client's role: other nodes would refuse too.
 			if best := s.ranks[s.order()[0]]; best == rankReady || best == rankRefused {
 				return nil
 			}
 			s.ask(ctx, s.fallbacks())
 		}
-		if !s.worthWaiting() && !s.awaitsWitness() {
+		if !s.worthWaiting() && !s.awaitsFormerCluster() {
 			return nil
 		}
 		select {
@@ -132,8 +132,7 @@ func (s *survey) run(ctx context.Context) error {
 	}
 }
 
-// worthWaiting reports whether a pending response can change the choice. After chooseLimit it waits only if no node has
-// responded, and for an endpoint only if its cluster id must be compared: calls try the endpoints anyway.
+// worthWaiting reports whether to keep waiting for unanswered probes. Until chooseLimit, every probe is worth it. Afterwards the survey waits only if no node has responded, and then only for fallback members and for endpoints whose cluster id must be checked. Calls will try the other endpoints anyway.
 func (s *survey) worthWaiting() bool {
 	answered := s.ranks[s.order()[0]] > rankFailed
 	for address, rank := range s.ranks {
@@ -232,7 +231,7 @@ func (s *survey) save() {
 	for _, e := range s.awaited() {
 		s.hints.Silent[e] = time.Now()
 	}
-	for _, w := range s.witnesses() {
+	for _, w := range s.formerAddresses() {
 		if _, known := s.hints.Silent[w]; !known && s.ranks[w] == rankSilent {
 			s.hints.Silent[w] = time.Now()
 		}
