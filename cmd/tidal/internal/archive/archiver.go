@@ -38,10 +38,10 @@ type Options struct {
 	Client     *client.Client
 	Store      bucket.Store
 	Recipients Recipients
-	Every      time.Duration // between two segments
+	Every      time.Duration // the interval between two segments
 	BaseEvery  time.Duration
-	Keep       time.Duration // 0: no run is deleted
-	Rate       int64         // of bases, copies and scans, as in backup.CreateOptions
+	Keep       time.Duration // how long old runs are kept; 0 means for ever
+	Rate       int64         // limits the reading for bases, copies and scans, as in backup.CreateOptions
 	Log        *slog.Logger
 	Now        func() time.Time // the wall clock of this machine
 }
@@ -50,34 +50,39 @@ type Options struct {
 type Health struct {
 	Verdict
 
-	Base         time.Time // at which the last base began
+	Base         time.Time // when the last base began
 	TablesBehind int
-	Gaps         int64 // times at which a table's changes were compacted before they were stored
+	Gaps         int64 // how often a table's changes were compacted before they were stored
 	Failures     int64
-	Losses       int // that nobody has acknowledged
+	Losses       int // the number of incidents that nobody has acknowledged
 }
 
-// Archiver keeps the archive of one cluster.
+// Archiver copies one cluster into a bucket continuously.
+//
+// It writes a series of runs. A run begins with a base, which is a full backup. Then, at each interval of Options.Every, a round reads what has changed and stores it as a segment. Changes come from the log of a history table, and from a scan of any other table. After Options.BaseEvery the next run begins. The old run goes on until the new one has its first segment, so that there is no gap between them. For example, a restore of 14:30 from a run that began at 02:00 reads that base and applies the segments up to 14:30.
+//
+// Call Run once. Health may be called from any goroutine.
 type Archiver struct {
 	o       Options
 	cluster api.ClusterID
 
-	unplanned []time.Time // at which runs have asked for successors
-	losses    lossWatch
-	leftovers leftovers
+	// earlyRunEnds lists the recent times at which a run had to be replaced ahead of schedule.
+	earlyRunEnds []time.Time
+	losses       lossWatch
+	leftovers    leftovers
 
 	mu           sync.Mutex
 	health       Health
-	current      string        // the run whose reports count
-	lastAccepted time.Time     // of its last round that the bucket has not refused
-	refusedFor   time.Duration // from then to its last round
-	baseErr      error         // of the last attempt at a base
+	current      string        // the name of the run that determines the health
+	lastAccepted time.Time     // when that run last had a round that the bucket did not refuse
+	refusedFor   time.Duration // how long the bucket has been refusing that run's segments
+	baseErr      error         // why the last attempt at a base has failed, or nil
 }
 
 // New returns an Archiver that does nothing until Run.
 func New(o Options) *Archiver { return &Archiver{o: o, health: Health{Verdict: assess(nil)}} }
 
-// Health may be called from any goroutine.
+// Health returns the current state of the archiver. It may be called from any goroutine.
 func (a *Archiver) Health() Health {
 	losses := len(a.losses.unacknowledged())
 	a.mu.Lock()
@@ -100,7 +105,7 @@ func (a *Archiver) makeCurrent(runName string) {
 	a.baseErr = nil
 }
 
-// publish takes the health of a run after a round. refused means that the bucket refuses its segment.
+// publish updates the archiver's health after a round, unless the run is no longer the current one. refused means that the bucket refuses the run's segment.
 func (a *Archiver) publish(runName string, v Verdict, tablesBehind int, refused bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -131,9 +136,7 @@ func (a *Archiver) baseFault() string {
 	return storedBaseFault + a.baseErr.Error()
 }
 
-// Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it outlasts any outage of the
-// bucket or the cluster, and fails only if another cluster takes that one's place. After a stop, the
-// error wraps ErrUnstored unless the archive has all writes from before the stop.
+// Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it survives any outage of the bucket or the cluster, and fails only if a different cluster appears at the endpoints. After a stop, the error wraps ErrUnstored unless the archive has all writes from before the stop.
 func (a *Archiver) Run(ctx context.Context) error {
 	err := a.prepare(ctx)
 	var r *run
@@ -153,7 +156,7 @@ func (a *Archiver) Run(ctx context.Context) error {
 	defer stop(nil)
 	tasks.Go(func() { a.keepPruning(ctx) })
 	tasks.Go(func() { a.keepCheckingLosses(ctx) })
-	var result chan error // of the newest run
+	var result chan error // receives the result of the newest run
 	for r != nil {
 		result = make(chan error, 1)
 		r = a.followUntilReplaced(ctx, r, &tasks, stop, result)
@@ -168,8 +171,7 @@ func (a *Archiver) Run(ctx context.Context) error {
 	return nil
 }
 
-// followUntilReplaced starts the segments of a run, and returns the next run once that has a segment. The two overlap, so
-// that no moment lies between them. It returns nil when ctx ends. result gets that of run.follow.
+// followUntilReplaced lets r store segments in the background, begins the next run when that is due, and returns it. r is stopped only once the next run has a segment, so that there is no gap between them. If ctx ends first, it returns nil. The result of r.follow is sent to result.
 func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc, result chan<- error) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
@@ -183,8 +185,8 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 	select {
 	case <-time.After(max(time.Until(r.began.Add(a.o.BaseEvery)), a.o.Every)):
 	case <-r.successor:
-		a.unplanned = slices.DeleteFunc(append(a.unplanned, time.Now()), func(t time.Time) bool { return time.Since(t) > crashMemory })
-		sleep.For(ctx, time.Until(r.began.Add(pauseAfter(len(a.unplanned)))))
+		a.earlyRunEnds = slices.DeleteFunc(append(a.earlyRunEnds, time.Now()), func(t time.Time) bool { return time.Since(t) > crashMemory })
+		sleep.For(ctx, time.Until(r.began.Add(pauseAfter(len(a.earlyRunEnds)))))
 	case <-ctx.Done():
 	}
 	for retry := firstBaseRetry; ctx.Err() == nil; {
@@ -253,7 +255,7 @@ func (a *Archiver) listTables(ctx context.Context) (api.Status, error) {
 	return s, a.checkCluster(s.ClusterID)
 }
 
-// checkGrants refuses a confined client. The tables that it cannot see would count as dropped.
+// checkGrants returns an error if the archiver's grants do not cover all tables. It would otherwise record the tables that it cannot see as dropped.
 func (a *Archiver) checkGrants(ctx context.Context) error {
 	list, err := a.o.Client.Access(ctx)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// beginRun stores a base and the first segment after it. replaces names the run of this process that it ends, or is "".
+// beginRun starts a new run by storing its base and its first segment. replaces names the previous run of this process, or is "" for the first.
 func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) {
 	earlier, err := a.checkLosses(ctx)
 	if err != nil {
@@ -51,7 +51,7 @@ func (r *run) storeManifest(ctx context.Context, base *copyJob, earlier *Archive
 		Tables:    len(base.Tables),
 		Plain:     plainTables(&base.contents),
 		Scans:     true,
-		Follows:   earlier.lengths(),
+		Follows:   earlier.lastSegmentNumbers(),
 		Keys:      r.a.o.Recipients.names(),
 		Runs:      earlier.inventory(),
 		Keep:      int64(r.a.o.Keep / time.Second),
@@ -77,8 +77,7 @@ func (r *run) storeManifest(ctx context.Context, base *copyJob, earlier *Archive
 	return nil
 }
 
-// giveUp deletes a base that no segment follows. In a bucket that is nearly full, its parts would take
-// the room that the current run needs for its segments.
+// giveUp deletes the base of a run that has failed before its first segment. In a bucket that is nearly full, the base would take up the room that the current run needs for its segments.
 func (r *run) giveUp(ctx context.Context, base *copyJob) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
@@ -110,7 +109,7 @@ func (l *leftovers) take() []string {
 	return names
 }
 
-// deleteLeftovers keeps what it cannot delete for its next call.
+// deleteLeftovers deletes the objects of failed bases and copies. If that fails, it keeps the remaining names for its next call.
 func (a *Archiver) deleteLeftovers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()

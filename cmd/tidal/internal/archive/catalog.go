@@ -14,7 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/bucket"
 )
 
-// Errors of a location.
+// Open returns these errors if a store does not hold exactly one archive.
 var (
 	ErrNoArchive       = errors.New("there is no archive")
 	ErrSeveralClusters = errors.New("it holds the archives of several clusters")
@@ -31,18 +31,18 @@ func listClusters(ctx context.Context, store bucket.Store) (ids []string, _ erro
 	return ids, err
 }
 
-// clusterFolder is the list of a cluster's folder.
+// clusterFolder is the listing of a cluster's folder in the store: its runs and the records of its incidents.
 type clusterFolder struct {
 	folder
 
-	names    []string     // of all entries, sorted
-	runs     []*storedRun // by name, at first without their objects
-	recorded []Incident
-	seen     map[Incident]bool // acknowledged
+	names        []string     // the sorted names of all entries
+	runs         []*storedRun // sorted by name; their objects are listed later
+	recorded     []Incident
+	acknowledged map[Incident]bool // the incidents that somebody has acknowledged
 }
 
 func listClusterFolder(ctx context.Context, store bucket.Store, cluster string) (*clusterFolder, error) {
-	top := &clusterFolder{folder: folder{store, cluster}, seen: map[Incident]bool{}}
+	top := &clusterFolder{folder: folder{store, cluster}, acknowledged: map[Incident]bool{}}
 	entries, err := top.list(ctx)
 	slices.SortFunc(entries, func(a, b bucket.Entry) int { return strings.Compare(a.Name, b.Name) })
 	for _, e := range entries {
@@ -54,24 +54,24 @@ func listClusterFolder(ctx context.Context, store bucket.Store, cluster string) 
 			top.recorded = append(top.recorded, incident)
 		}
 		if incident, ok := parseIncidentName(e.Name, seenPrefix); ok {
-			top.seen[incident] = true
+			top.acknowledged[incident] = true
 		}
 	}
 	return top, err
 }
 
-// Archive is the list of a store's runs. It is used by one goroutine.
+// Archive gives read access to the runs in a store, as Open has listed them. Status describes them without a key, Verify reads every object, and Prepare reads the tables of a moment for a restore. It is not safe for concurrent use.
 type Archive struct {
 	top   *clusterFolder
-	runs  []*storedRun // by name; each has objects
-	order []*storedRun // those that have segments, the newest first
+	runs  []*storedRun // the runs that have any objects, sorted by name
+	order []*storedRun // the runs that have segments, the newest first
 	now   time.Time
 }
 
 // OpenOptions are the options of Open.
 type OpenOptions struct {
 	Now time.Time
-	// Newest leaves out the runs that have ended and been replaced, unless the archive's end needs them.
+	// Newest skips the runs that have ended and been replaced, unless a restore of the latest state needs them.
 	Newest bool
 }
 
@@ -142,7 +142,7 @@ func withoutReplaced(runs []*storedRun) []*storedRun {
 	return slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return replaced[r.name] })
 }
 
-// setRuns makes some runs those of the archive, and lists the objects of each unless that is done.
+// setRuns sets the runs of the archive. It lists the objects of each run that has not been listed yet.
 func (a *Archive) setRuns(ctx context.Context, runs []*storedRun, c clock) error {
 	var listers errgroup.Group
 	listers.SetLimit(fetchers)
@@ -152,7 +152,8 @@ func (a *Archive) setRuns(ctx context.Context, runs []*storedRun, c clock) error
 		}
 	}
 	err := listers.Wait()
-	a.now = c.now() // a slow list has segments from after its start
+	// Take the time afterwards, because a slow listing can include segments that were stored after it began.
+	a.now = c.now()
 	a.runs = slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return len(r.sizes) == 0 })
 	a.order = newestFirst(a.runs, a.now)
 	return err
@@ -163,13 +164,13 @@ func (a *Archive) endsInOneRun() bool {
 	return len(a.order) > 0 && !a.order[0].status(a.now).stored.IsZero()
 }
 
-// newestFirst orders the runs that have segments. Their times decide only where their manifests do not.
+// newestFirst returns the runs that have segments, the newest first. The order comes from their manifests, which name the runs that they follow. Timestamps decide only where the manifests leave the order open.
 func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	rest := slices.DeleteFunc(slices.Clone(all), func(r *storedRun) bool { return len(r.segments) == 0 })
 	slices.SortFunc(rest, func(x, y *storedRun) int {
 		return cmp.Or(y.credibleEnd(now).Compare(x.credibleEnd(now)), y.to().Compare(x.to()), strings.Compare(y.name, x.name))
 	})
-	newer := map[*storedRun]int{} // the runs in rest that supersede each
+	newer := map[*storedRun]int{} // for each run, how many runs in rest supersede it
 	for _, r := range rest {
 		for _, other := range rest {
 			if r.supersedes(other) {
@@ -192,8 +193,8 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	return order
 }
 
-// lengths returns manifest.Follows for a run that begins.
-func (a *Archive) lengths() map[string]int {
+// lastSegmentNumbers returns the number of the last segment of each run, or wholeRun for a closed run. A new run stores this as manifest.Follows.
+func (a *Archive) lastSegmentNumbers() map[string]int {
 	lengths := map[string]int{}
 	for _, r := range a.order {
 		lengths[r.name] = r.segments[len(r.segments)-1].number

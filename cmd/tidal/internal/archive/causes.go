@@ -14,7 +14,7 @@ const (
 	storedLargeScan = "it has no history and is large, so its scans are paced"
 	storedStopped   = "the archiver was stopped before it had scanned the table"
 
-	// These two begin the fault in a note.
+	// These two are prefixes of note.Fault.
 	storedBaseFault    = "the next run is overdue: "
 	storedSegmentFault = "store a segment: "
 )
@@ -25,7 +25,7 @@ const (
 	causeOnlyBases = "it has no history, and an archiver of release 0.4.0 stores such a table only in the bases"
 )
 
-// describeCause says why a table is behind. Any cause but the stored constants is free text already.
+// describeCause turns the stored reason why a table is behind into text for people. A reason that is not one of the constants above is returned unchanged.
 func describeCause(stored string) string {
 	switch stored {
 	case storedNotCopied:
@@ -49,7 +49,7 @@ func isBetweenScans(stored string) bool {
 	return stored == storedSmallScan || stored == storedLargeScan
 }
 
-// concernsOnlyNewObjects reports whether a note's fault leaves no doubt about what its run has stored.
+// concernsOnlyNewObjects reports whether a fault only keeps new objects from being stored, so that the run's existing objects can still be trusted.
 func concernsOnlyNewObjects(fault string) bool {
 	return strings.HasPrefix(fault, storedBaseFault) || strings.HasPrefix(fault, storedSegmentFault)
 }

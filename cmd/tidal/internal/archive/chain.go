@@ -17,33 +17,35 @@ type segmentChain struct {
 
 	reporter *reporter
 
-	last     segmentName // that was built
-	pending  []byte      // its content, until it is stored
-	previous string      // its checksum
-	behind   []lag       // its tables that are behind, the oldest first
+	last     segmentName // the last segment that was built
+	pending  []byte      // the content of the last segment, until it is stored
+	previous string      // the checksum of the last segment
+	behind   []lag       // the tables that are behind in the last segment, the furthest first
 	end      trailer
-	// lastHadChanges means that another segment must follow, or a reader could not detect its loss.
+	// lastHadChanges means that the last segment holds changes. Another segment must then follow, or a reader could not detect the loss of this one.
 	lastHadChanges bool
 	lastWasFull    bool
 
-	idle     time.Time // of the last round since then, which has found nothing to store
-	settings string    // checksum of the last ones in a segment
+	// idleUntil is the time of the latest round that found nothing to store. It is zero if there was no such round since the last segment.
+	idleUntil time.Time
+	// settingsSum is the checksum of the settings that were last written to a segment.
+	settingsSum string
 }
 
 // beginAfter links the first segment to the content of the manifest.
 func (c *segmentChain) beginAfter(manifestContent []byte) { c.previous = checksum(manifestContent) }
 
-// begin starts the next segment, with the settings if they have changed. They may be nil.
+// begin starts the next segment. It writes the settings into it, unless they are nil or unchanged.
 func (c *segmentChain) begin(at time.Time, neededFormat int, settings *Settings) (*segmentWriter, error) {
-	h := header{Format: neededFormat, Run: c.name, Number: c.last.number + 1, Time: at, Previous: c.previous, Idle: c.idle}
+	h := header{Format: neededFormat, Run: c.name, Number: c.last.number + 1, Time: at, Previous: c.previous, Idle: c.idleUntil}
 	w, err := newSegmentWriter(h, c.a.o.Recipients)
 	if err != nil || settings == nil {
 		return w, err
 	}
 	content, err := json.Marshal(settings)
-	if err == nil && checksum(content) != c.settings {
+	if err == nil && checksum(content) != c.settingsSum {
 		w.add(line{Settings: settings})
-		w.settings = checksum(content)
+		w.settingsSum = checksum(content)
 	}
 	return w, err
 }
@@ -54,26 +56,26 @@ func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, b
 	saysNothingNew := !hasChanges && !c.lastHadChanges && slices.Equal(behind, c.behind)
 	isDue := v.thorough || v.time.Sub(c.last.time) >= heartbeat
 	if saysNothingNew && !isDue {
-		c.idle = v.time
+		c.idleUntil = v.time
 		return nil
 	}
 	for _, l := range behind {
 		w.add(line{Behind: &backup.Gap{Table: l.Table, Reason: l.Cause}})
 	}
 	name := segmentName{number: c.last.number + 1, time: v.time, partial: len(behind) > 0, extension: c.a.o.Recipients.extension()}
-	if w.settings != "" {
-		c.settings = w.settings
+	if w.settingsSum != "" {
+		c.settingsSum = w.settingsSum
 		c.end.Settings = name.number
 	}
 	c.end.Highest = highest
-	c.idle = time.Time{}
+	c.idleUntil = time.Time{}
 	c.lastHadChanges = hasChanges
 	c.lastWasFull = w.full()
 	c.behind = behind
 	return c.finishSegment(ctx, name, w)
 }
 
-// seal stores an empty segment with the time of the last one. The last seal of a run may be repeated.
+// seal stores an empty segment with the same time as the previous one, which proves to a reader that the previous one exists. If last is set, the segment also marks the end of the run, and the call is safe to repeat.
 func (c *segmentChain) seal(ctx context.Context, last bool) error {
 	if err := c.flush(ctx); err != nil || c.last.last {
 		return err

@@ -8,9 +8,9 @@ import (
 // clockSlack is the largest difference between two clocks that both count as right.
 const clockSlack = time.Minute
 
-// clock dates a run. It counts on from a node's time with the monotonic clock, so the times of a run have no jump.
+// clock provides the timestamps of a run. It starts from a node's time and advances with the local monotonic clock, so the timestamps do not jump when a wall clock is set.
 type clock struct {
-	reading time.Time // of the node
+	reading time.Time // the node's time at the local time taken
 	taken   time.Time
 }
 
@@ -20,7 +20,7 @@ func (c clock) now() time.Time {
 	return c.reading.Add(time.Since(c.taken)).UTC().Truncate(time.Millisecond)
 }
 
-// toward returns the clock after a step toward a node's reading. The step makes up for drift, and for no jump.
+// toward returns the clock adjusted toward a node's time. A difference of up to a second is taken over at once. A larger one is corrected by at most 1% of the time since the last adjustment, so the clock follows drift but not jumps.
 func (c clock) toward(reading time.Time) clock {
 	passed := time.Since(c.taken)
 	own, limit := c.reading.Add(passed), passed/100
@@ -30,13 +30,13 @@ func (c clock) toward(reading time.Time) clock {
 	return clockAt(own.Add(min(max(reading.Sub(own), -limit), limit)))
 }
 
-func agree(a, b time.Time) bool { return a.Sub(b).Abs() <= clockSlack }
+func timesAgree(a, b time.Time) bool { return a.Sub(b).Abs() <= clockSlack }
 
 func isFuture(t, now time.Time) bool { return t.Sub(now) > clockSlack }
 
-// describeSkew returns "" if a node's clock agrees with that of the archiver.
+// describeSkew says how far a node's clock differs from the archiver's. It returns "" if they agree.
 func describeSkew(node string, nodeTime, ownTime time.Time) string {
-	if agree(nodeTime, ownTime) {
+	if timesAgree(nodeTime, ownTime) {
 		return ""
 	}
 	direction := "behind"

@@ -13,7 +13,7 @@ import (
 const (
 	// closeTimeout is the time for the last segments of a process that is told to stop.
 	closeTimeout = 15 * time.Second
-	// sealTime is the part of it that is kept for the segment that marks the end.
+	// sealTime is the part of closeTimeout that is reserved for the segment that marks the end of the run.
 	sealTime = time.Second
 	// closePause is the time between two attempts, and between rounds that wait for a scan.
 	closePause = 500 * time.Millisecond
@@ -29,7 +29,7 @@ func (r *run) close(ctx context.Context) error {
 	if !endsRun(failure) {
 		unstored, failure = r.catchUp(ctx)
 	}
-	if useless, ok := errors.AsType[*uselessError](failure); ok && useless.wentBack {
+	if broken, ok := errors.AsType[*brokenRunError](failure); ok && broken.wentBack {
 		r.a.reportWentBack(ctx, r.name)
 	}
 	sealErr := r.chain.seal(ctx, true)
@@ -58,15 +58,14 @@ func (r *run) logEnd(ctx context.Context, sealErr error) {
 	log.InfoContext(ctx, "run closed", "segments", r.chain.last.number, "stored_up_to", stored)
 }
 
-// catchUp stores segments, without regard to the budget, until every table has the writes from before
-// the call or the time is up. unstored says why some are missing, and failure is that of the last round.
+// catchUp stores segments until the run has all writes from before the call, or the time is up. It skips the usual pauses between scans. unstored says why writes are still missing, and failure is the error of the last round.
 func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout-sealTime)
 	defer cancel()
 	unstored = errors.New("the bucket or the cluster did not answer in time")
 	for ctx.Err() == nil {
-		// The first round reads the tables that are known to have moved, in case the time is too short to ask all.
-		thorough := !r.closing.IsZero()
+		// The first round reads only the tables that are known to have changed, in case there is not enough time to ask all tables.
+		thorough := !r.closingSince.IsZero()
 		err := r.round(ctx, thorough)
 		if err != nil && ctx.Err() != nil { // an earlier failure says more than the time limit
 			break
@@ -80,7 +79,7 @@ func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 				unstored = err
 			}
 		case !thorough:
-			r.closing = r.tables.listed
+			r.closingSince = r.tables.listed
 			continue
 		default:
 			unstored = r.checkCaughtUp()
@@ -97,18 +96,17 @@ func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	return unstored, failure
 }
 
-// checkCaughtUp names a table that the last segment does not have as of the run's closing.
+// checkCaughtUp returns an error that names a table whose writes are not stored up to the time at which the run began to close. It returns nil if there is none.
 func (r *run) checkCaughtUp() error {
 	for _, l := range r.chain.behind {
-		if !l.Since.After(r.closing) && !isBetweenScans(l.Cause) {
+		if !l.Since.After(r.closingSince) && !isBetweenScans(l.Cause) {
 			return fmt.Errorf("table %s is behind: %s", l.Table, describeCause(l.Cause))
 		}
 	}
 	return nil
 }
 
-// isSettled reports whether a further round would add nothing. A scan is dated after the segment that
-// has it, so one more segment must follow, or a restore of the run's last moment would lack that scan.
+// isSettled reports whether a further round would add nothing. A scan has a later timestamp than the segment that holds it. So one more segment must follow, or a restore of the run's last moment would leave that scan out.
 func (r *run) isSettled() bool {
 	working := r.copies.running > 0 || r.scans.isWorking()
 	unread := r.chain.lastWasFull || r.tables.unscanned

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// maxCopies lets a small table be copied beside a large one.
+	// maxCopies is the number of copies that may run at a time. With two, a small table need not wait for a large one.
 	maxCopies        = 2
 	longestCopyPause = 5 * time.Minute
 )
 
-// copier stores the base of a run, and later copies of the tables that the segments cannot follow.
+// copier stores the base of a run. Later it stores a full copy of each table that changes alone cannot bring up to date, such as a new table or one whose log was compacted too early.
 type copier struct {
 	*runScope
 
@@ -26,16 +26,17 @@ type copier struct {
 	started  int // copies so far
 	running  int
 	ended    chan *copyJob // capacity maxCopies
-	finished []*copyJob    // that no segment has announced yet
-	pause    time.Duration // after the last copy, if that has failed
-	nextAt   time.Time     // earliest start of the next one
+	finished []*copyJob    // finished copies that no segment refers to yet
+	pause    time.Duration // the backoff after a failed copy
+	nextAt   time.Time     // the earliest start of the next copy
 }
 
 // storeBase stores a backup of all tables that are open.
 func (cp *copier) storeBase(ctx context.Context, runClock clock) (*copyJob, error) {
 	base := cp.newCopy(baseStem, nil, runClock)
 	for _, hint := range cp.a.hints(ctx) {
-		if isClosed(&hint) { // or an abandoned restore would make every base partial, and so stop the pruning
+		// Leave out closed tables. Otherwise an abandoned restore would make every base partial, which stops the pruning.
+		if isClosed(&hint) {
 			base.excluded = append(base.excluded, hint.Name)
 		}
 	}
@@ -43,7 +44,7 @@ func (cp *copier) storeBase(ctx context.Context, runClock clock) (*copyJob, erro
 	return base, cp.storeBackup(ctx, base)
 }
 
-// announce writes the finished copies into a segment.
+// announce writes a line for each finished copy into a segment, so that readers find the copy.
 func (cp *copier) announce(w *segmentWriter) {
 	for _, c := range cp.finished {
 		w.add(line{Copy: &c.tableCopy})
@@ -72,14 +73,15 @@ func (cp *copier) release() {
 type copyJob struct {
 	tableCopy
 
-	stem     string
-	tables   []*tableProgress // nil: all; its job reads only their names
+	stem string
+	// tables lists the tables to copy, or is nil for all. The job's goroutine may read only their names.
+	tables   []*tableProgress
 	excluded []string
-	marks    map[api.TableID]mark // before the copy
+	marks    map[api.TableID]mark // the state of the tables before the copy began
 	clock    clock
 
 	contents  backup.Contents
-	positions map[string]*tableProgress // at which the run takes the tables up
+	positions map[string]*tableProgress // for each table, the state from which the run continues
 	sent      []string                  // full names of the objects that may have reached the store
 	err       error
 }
@@ -88,28 +90,28 @@ func (cp *copier) newCopy(stem string, tables []*tableProgress, runClock clock) 
 	return &copyJob{stem: stem, tables: tables, marks: cp.tables.marks, clock: runClock, positions: map[string]*tableProgress{}}
 }
 
-// release closes the files of the tables that no run has taken up.
+// release closes the temporary files of the copied tables that the run has not taken over.
 func (c *copyJob) release() {
 	for _, p := range c.positions {
 		p.release()
 	}
 }
 
-// observe records what the run needs in order to follow a table from its copy on.
+// observe is called for each table of a copy. It records what the run needs to find the table's later changes: the revision of a history table, or a digest of the rows of any other table.
 func (cp *copier) observe(ctx context.Context, c *copyJob, h *backup.TableHeader, rows backup.Rows) backup.Rows {
 	id := h.Position.Table
 	p := &tableProgress{id: id, name: h.Name, asOf: c.clock.now(), mark: mark{owner: c.marks[id].owner, frontier: h.Position.Index}}
-	c.positions[h.Name].release() // of an attempt that broke off
+	c.positions[h.Name].release() // an earlier attempt may have broken off
 	c.positions[h.Name] = p
 	switch {
-	case h.Unswitched: // its log cannot be followed from there
+	case h.Unswitched: // the replica has not switched to history yet, so it has no revision to continue from
 		p.needsCopy = true
 	case h.History != "":
 		version := api.Version{Table: id, Index: uint64(h.Revision)}
 		p.history = true
 		p.hadChanges = true
 		p.after = version.String()
-		p.anchor, _ = cp.a.readAnchor(ctx, h.Name, anchor{version: version}) // checkAnchor asks again
+		p.anchor, _ = cp.a.readAnchor(ctx, h.Name, anchor{version: version}) // after an error, checkAnchor tries again
 	default:
 		p.digest = &digest{index: h.Position.Index}
 		return p.digest.recording(rows)
@@ -209,7 +211,7 @@ func (cp *copier) endCopy(ctx context.Context, c *copyJob) {
 	}
 	c.release()
 	cp.a.deleteLeftovers(ctx)
-	if api.CodeOf(c.err) == api.CodeTableNotFound { // the next round knows that one of them was dropped
+	if api.CodeOf(c.err) == api.CodeTableNotFound { // a table was dropped, which the next round will notice
 		return
 	}
 	for _, p := range c.tables {

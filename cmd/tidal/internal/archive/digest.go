@@ -9,7 +9,7 @@ import (
 	"tidal/node/backup"
 )
 
-// sumBytes is the part of a value's SHA-256 that a digest keeps.
+// sumBytes is the number of bytes of each value's SHA-256 that a digest keeps.
 const sumBytes = 16
 
 var errTooLarge = errors.New("the table is too large for this scan")
@@ -18,25 +18,25 @@ var errTooLarge = errors.New("the table is too large for this scan")
 // has stored, so it finds the changes of such a table by comparing the rows with a digest.
 type digest struct {
 	sums  rowList
-	bytes int64  // of the table's keys and values
+	bytes int64  // the total size of the table's keys and values
 	index uint64 // the table's position in its raft log
 }
 
-// add returns the checksum of the row's value.
+// add appends a row to the digest, and returns the checksum of its value.
 func (d *digest) add(row api.Change) ([]byte, error) {
 	sum := sha256.Sum256(row.Value)
 	d.bytes += int64(len(row.Key) + len(row.Value))
 	return sum[:sumBytes], d.sums.add(api.Change{Key: row.Key, Value: sum[:sumBytes]})
 }
 
-// close accepts nil.
+// close releases the digest's temporary file. It does nothing if d is nil.
 func (d *digest) close() {
 	if d != nil {
 		d.sums.close()
 	}
 }
 
-// recording adds the rows to the digest as they pass.
+// recording returns an iterator that yields the same rows, and adds each of them to the digest.
 func (d *digest) recording(rows backup.Rows) backup.Rows {
 	return func(yield func(api.Change, error) bool) {
 		for row, err := range rows {
@@ -50,7 +50,7 @@ func (d *digest) recording(rows backup.Rows) backup.Rows {
 	}
 }
 
-// compare adds the rows to the digest, and their differences from an earlier digest to changes. It reads at most maxBytes.
+// compare fills the digest from rows, and appends to changes every row that was added, changed or deleted since the earlier digest. It returns errTooLarge if the rows exceed maxBytes.
 func (d *digest) compare(earlier *digest, rows backup.Rows, changes *rowList, maxBytes int64) error {
 	old := earlier.sums.first()
 	for row, err := range rows {

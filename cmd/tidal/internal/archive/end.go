@@ -20,8 +20,7 @@ type archiveEnd struct {
 	highest int64
 }
 
-// addEnd gives a snapshot the certificates and the revisions of the archive's end. All restores from an archive then count
-// from one revision and one time, so a later one opens its tables higher, whichever moment it goes back to.
+// addEnd replaces the certificates and revisions in a snapshot with the newest ones in the archive. All restores then compute their tables' first revision from the same revision and time. So a later restore starts at a higher revision, even if it goes back to an earlier moment, and fencing tokens never decrease.
 func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error {
 	end, err := a.end(ctx, o)
 	if err != nil {
@@ -73,7 +72,7 @@ func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err e
 	return end, err
 }
 
-// readEnd adds the segment at an index to end. It returns the index of the segment with its settings, or -1.
+// readEnd reads segment i, and fills in as much of end as that segment provides. It returns the index of the segment that holds the settings in force, which may be i itself, or -1 if that segment is missing.
 func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settingsAt int, _ error) {
 	var settings *Settings
 	var content bytes.Buffer

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// A reader has at most fetchers requests under way, for at most aheadBytes or one larger object.
+	// A reader fetches at most fetchers objects at a time. Together they may have aheadBytes, but a single object may be larger.
 	fetchers   = 32
 	aheadBytes = 2 * partBytes
 )
@@ -17,7 +17,7 @@ type fetcher struct {
 	run     *storedRun
 	waiting []string
 	ahead   []*fetch
-	bytes   int64 // of the objects ahead
+	bytes   int64 // the total size of the objects in ahead
 }
 
 type fetch struct {

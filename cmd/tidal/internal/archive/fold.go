@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 )
 
-// hintAge bounds the age of the hint that a table is idle. A segment may lack the writes of so long before its time.
+// hintAge is the maximum age of an owner's report that a table is idle. The archiver skips idle tables, so a segment may lack the writes of the last hintAge before its timestamp.
 const hintAge = 5 * time.Second
 
 // errNotInRun reports that a run turns out not to have the target.
@@ -18,9 +18,9 @@ var errNotInRun = errors.New("the run does not have the target")
 // Target selects a moment and tables. The zero value is all tables at the archive's end.
 type Target struct {
 	Time time.Time
-	// Version excludes Time, and needs a selection of one table. Its table may be 0, for whichever has that name.
+	// Version selects a version instead of a time, and requires that Has selects a single table. If its table id is 0, it applies to whichever table has the selected name.
 	Version api.Version
-	Has     func(table string) bool // nil: all tables
+	Has     func(table string) bool // selects tables by name; nil selects all
 	// Point fixes the run and its segments, unless it is zero. Its time takes the place of Time.
 	Point Point
 }
@@ -29,7 +29,7 @@ func (t *Target) has(table string) bool { return t.Has == nil || t.Has(table) }
 
 func (t *Target) isEnd() bool { return t.Time.IsZero() && t.Version.Index == 0 }
 
-// isAfter reports whether a time, or a table's revision of that time, is later than the target.
+// isAfter reports whether a change lies after the target. It compares revision if the target is a version, and the time otherwise.
 func (t *Target) isAfter(at time.Time, revision int64) bool {
 	if t.Version.Index != 0 {
 		return uint64(revision) > t.Version.Index
@@ -39,44 +39,47 @@ func (t *Target) isAfter(at time.Time, revision int64) bool {
 
 // foldedTable is the state of one table while the segments are read.
 type foldedTable struct {
-	start  copiedTable
-	copied *tableCopy // that has the table at start; nil: the table is not part of the result
+	start copiedTable
+	// copied is the copy to which the table's changes are applied. It is nil if the table is not part of the result.
+	copied *tableCopy
 
-	last     int64     // revision that the segments have begun
-	complete bool      // they have all of it
-	history  bool      // in its last copy; the revisions of another table are scans
-	readAt   time.Time // of that revision, if it is a scan
+	last     int64 // the latest revision seen in the segments
+	complete bool  // all rows of that revision have been read
+	// history means that the table had history in its last copy. Otherwise each of its revisions stands for a scan.
+	history bool
+	readAt  time.Time // the time of the latest scan, for a table without history
 
-	skipped uint64    // the records that the sorter had before the copy
+	// skipped is the number of records that the sorter held when the copy was reached. The copy makes those obsolete for this table.
+	skipped uint64
 	through int64     // the last revision of the result
-	asOf    time.Time // up to which the result has the table's writes
+	asOf    time.Time // the time up to which the result has the table's writes
 	ended   bool      // no later change belongs to the result
 	reached bool      // the result has every change up to the target
-	problem string    // why it may not
+	problem string    // why the result may lack changes
 }
 
-// tableKey tells a table from a later one of its name.
+// tableKey identifies a table by id and name, because a dropped table's name can be used again.
 type tableKey struct {
 	id   api.TableID
 	name string
 }
 
-// fold applies the lines of a run's segments, and finds the tables at a target.
+// fold replays the segments of a run, line by line, to find the state of each table at a target. For each table it picks the last copy before the target, and passes the changes between that copy and the target to a sorter.
 type fold struct {
 	target Target
-	scans  bool    // as in the manifest
-	rows   *sorter // nil: the changes are only checked
+	scans  bool    // see manifest.Scans
+	rows   *sorter // receives the changes; if it is nil, they are only checked
 
 	tables   map[api.TableID]*foldedTable
 	copies   []*tableCopy
 	settings Settings
-	time     time.Time         // of the current segment
-	behind   map[string]string // reasons, in the current segment
-	listed   time.Time         // of the last list of tables before the current segment
+	time     time.Time         // the time of the current segment
+	behind   map[string]string // why each table is behind in the current segment
+	listed   time.Time         // when the tables were last listed before the current segment
 	uncopied map[string]string // tables that may have existed at the target without a copy
 	losses   []Loss
 	dropped  map[tableKey]time.Time // the last moments of the tables that were dropped before the target
-	newest   time.Time              // of all changes that were read
+	newest   time.Time              // the time of the newest change read so far
 
 	current *foldedTable
 	ttl     api.LeaseTerm
@@ -150,7 +153,7 @@ func (f *fold) addCopy(c *tableCopy) error {
 		t.complete = true
 		t.history = start.Revision != 0
 		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
-		// A base is older than the run's first moment, unless the nodes' clocks differ.
+		// The base is taken before the run's first segment, so it can seem later than the target time only if the nodes' clocks differ. That case is ignored.
 		after := f.target.isAfter(start.Time, start.Revision) && (!isBase || f.target.Version.Index != 0)
 		switch {
 		case !wanted:
@@ -167,7 +170,7 @@ func (f *fold) addCopy(c *tableCopy) error {
 	return nil
 }
 
-// startAt makes a copy the beginning of a table's result.
+// startAt makes a copy the starting point of a table, and discards the changes collected for it so far.
 func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
 	*t = foldedTable{start: start, copied: c, last: start.Revision, complete: true, history: t.history, through: start.Revision, asOf: start.Time}
 	if f.rows != nil {
@@ -177,7 +180,7 @@ func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
 	t.checkVersion(&f.target)
 }
 
-// checkVersion ends a table that has got to the target's version.
+// checkVersion marks the table as finished if it has reached the target's version.
 func (t *foldedTable) checkVersion(target *Target) {
 	if target.Version.Index != 0 && uint64(t.through) == target.Version.Index {
 		t.ended, t.reached = true, true
@@ -290,13 +293,14 @@ func (f *fold) endSegment() (done bool) {
 	if f.target.Version.Index != 0 {
 		return reached
 	}
-	for name := range f.uncopied { // its copy may be older than the target, and announced later
+	// Keep reading while a wanted table lacks a copy. A later segment may announce a copy that was taken before the target.
+	for name := range f.uncopied {
 		done = done && (known[name] || !f.target.has(name) || f.behind[name] == "")
 	}
 	return done
 }
 
-// noteUncopied records the tables that are behind at the target. One that is first listed just after it may be older.
+// noteUncopied records the tables that are behind at the target. It includes tables that first appear just after the target, because they may have been created before it.
 func (f *fold) noteUncopied() {
 	switch {
 	case !f.segmentIsAfter():
@@ -317,8 +321,7 @@ func (f *fold) existing() map[tableKey]time.Time {
 	return all
 }
 
-// age returns the time up to which the result has a table's writes, and the cause if that is less than the manual promises
-// for a moment. The moment is zero for a version.
+// age returns the time up to which the result has a table's writes. If that is further behind the requested moment than the manual promises, it also returns the cause. moment is zero if the target is a version.
 func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause string) {
 	switch {
 	case moment.IsZero():

@@ -9,10 +9,10 @@ import (
 	"tidal/node/backup"
 )
 
-// The formats. An object has the lowest that can hold it, so that earlier releases read it if they can.
+// These are the versions of the archive's format. Each object is written in the lowest version that can hold its content, so that earlier releases can read as much as possible.
 const (
 	firstFormat = 1
-	scanFormat  = 2 // of a segment with changes of tables without history
+	scanFormat  = 2 // needed for a segment with changes of tables without history
 	format      = scanFormat
 )
 
@@ -32,21 +32,23 @@ type manifest struct {
 
 	// Release 0.4.0 wrote none of these fields.
 
-	Scans bool `json:"scans,omitempty"` // the segments follow the tables without history too
-	// Follows has the number of the last segment of other runs at the start of this one. It orders runs without a clock.
+	Scans bool `json:"scans,omitempty"` // the segments also hold the changes of tables without history
+	// Follows maps the name of each other run to the number of its last segment when this run began. This lets a reader order the runs without trusting any clock.
 	Follows map[string]int `json:"follows,omitempty"`
 	Keys    []string       `json:"keys,omitempty"` // the first characters of the recipients
 
-	// Release 0.5.0 wrote neither of these. Together they tell a run that has vanished from a pruned one.
+	// Release 0.5.0 wrote neither of the next two fields. With them, a reader can tell whether a missing run was pruned or lost.
 
-	Runs []string `json:"runs,omitempty"`         // that the archive had at the start of this one, sorted
-	Keep int64    `json:"keep_seconds,omitempty"` // the archiver's setting; 0: it deletes no run
+	// Runs holds the sorted names of the runs that existed when this one began.
+	Runs []string `json:"runs,omitempty"`
+	// Keep is the archiver's retention in seconds. It is 0 if the archiver deletes no runs.
+	Keep int64 `json:"keep_seconds,omitempty"`
 }
 
-// note is an archiver's report to a reader who has no key. Only the last note of a run counts, and no restore needs it.
+// note is an unencrypted status report of an archiver, so that a run's health can be read without the key. Only the last note of a run counts, and a restore does not need it.
 type note struct {
 	Format  int              `json:"tidal_archive_note"`
-	Segment int              `json:"segment,omitempty"` // from which Oldest holds
+	Segment int              `json:"segment,omitempty"` // the first segment to which Oldest applies
 	Oldest  lag              `json:"oldest,omitzero"`   // the table that is furthest behind in a partial segment
 	Copies  map[string]int64 `json:"copies,omitempty"`  // the sizes of the parts that a restore needs besides the base
 	// Bytes is the size of the first Counted segments together.
@@ -54,15 +56,14 @@ type note struct {
 	Bytes   int64  `json:"bytes,omitempty"`
 	Stalled string `json:"stalled,omitempty"` // why no segment is stored
 	Fault   string `json:"fault,omitempty"`   // as in Verdict
-	// Reached has the tables that have changed last. If the next base finds one of them further back,
-	// the cluster went back in time between the runs.
+	// Reached holds the positions of the most recently changed tables. If the next base finds one of them at an earlier position, the cluster went back in time between the runs.
 	Reached map[api.TableID]tablePosition `json:"reached,omitempty"`
 }
 
 // tablePosition says how far a table has come. One of its fields is set.
 type tablePosition struct {
-	Revision uint64 `json:"revision,omitempty"` // of a history table
-	Index    uint64 `json:"index,omitempty"`    // in the log of another table
+	Revision uint64 `json:"revision,omitempty"` // set for a history table
+	Index    uint64 `json:"index,omitempty"`    // the raft log index of a table without history
 }
 
 func (p tablePosition) isBefore(other tablePosition) bool {
@@ -78,12 +79,13 @@ func (n *note) isEmpty() bool {
 
 // lag describes a table that is behind.
 type lag struct {
-	Table string    `json:"table"`
-	Cause string    `json:"cause"`
-	Since time.Time `json:"since,omitzero"` // the run has its writes up to then; zero: none of them
+	Table string `json:"table"`
+	Cause string `json:"cause"`
+	// Since is the time up to which the run has the table's writes. It is zero if the run has none of them.
+	Since time.Time `json:"since,omitzero"`
 }
 
-// isWhole reports whether the base can take the place of earlier ones.
+// isWhole reports whether the base has at least one table and lacks none, so that earlier runs may be pruned.
 func (m *manifest) isWhole() bool { return m.Tables > 0 && len(m.Missing) == 0 }
 
 // mayLack reports whether a table that is not in the base may have existed before it.
@@ -98,24 +100,25 @@ type header struct {
 	Number   int       `json:"number"`
 	Time     time.Time `json:"time"`
 	Previous string    `json:"previous"` // checksum of the segment before, or of the manifest
-	// Idle is the last time before this segment at which nothing had changed since the segment before.
+	// Idle is the time up to which the cluster is known not to have changed after the previous segment.
 	Idle time.Time `json:"idle_until,omitzero"`
-	// Seal marks a segment that says nothing about the cluster. It proves that the segment before it exists.
+	// Seal marks an empty segment. It lets a reader notice if the segment before it is lost.
 	Seal bool `json:"seal,omitempty"`
 }
 
-// line is a line of a segment after its header. It has one field.
+// line is one line of a segment after its header. Exactly one of its fields is set.
 type line struct {
-	Settings *Settings      `json:"settings,omitempty"`
-	Copy     *tableCopy     `json:"copy,omitempty"`
-	Table    api.TableID    `json:"table,omitempty"`    // the lines up to the next such line are about this table
-	Revision *revision      `json:"revision,omitempty"` // its rows follow, and may continue under another such line
-	Through  int64          `json:"through,omitempty"`  // this revision is complete
-	Behind   *backup.Gap    `json:"behind,omitempty"`   // the table has not reached the segment's time
+	Settings *Settings   `json:"settings,omitempty"`
+	Copy     *tableCopy  `json:"copy,omitempty"`
+	Table    api.TableID `json:"table,omitempty"` // the lines up to the next such line are about this table
+	// Revision begins a revision, whose rows follow. The line is repeated if a revision is written in several pieces.
+	Revision *revision      `json:"revision,omitempty"`
+	Through  int64          `json:"through,omitempty"` // this revision is complete
+	Behind   *backup.Gap    `json:"behind,omitempty"`  // the table has not reached the segment's time
 	Dropped  api.TableID    `json:"dropped,omitempty"`
 	End      *trailer       `json:"end,omitempty"`
-	Lease    *api.LeaseTerm `json:"-"` // that of the next row; as in a backup
-	Row      *api.Change    `json:"-"` // as in a backup
+	Lease    *api.LeaseTerm `json:"-"` // the lease of the next row, encoded as in a backup
+	Row      *api.Change    `json:"-"` // encoded as in a backup
 }
 
 // Settings are the state of a cluster besides its rows.
@@ -123,10 +126,10 @@ type Settings struct {
 	Access       []api.Access           `json:"access,omitempty"`
 	Marks        *backup.Marks          `json:"marks,omitempty"`
 	Certificates *backup.Certificates   `json:"certificates,omitempty"`
-	History      map[string]api.History `json:"history,omitempty"` // of each history table
+	History      map[string]api.History `json:"history,omitempty"` // the retention of each history table
 }
 
-// applyTo gives a source the settings of its table. The marks of releases up to 0.5.0 lack the history.
+// applyTo copies a table's settings into its source. The retention is taken from History, because releases up to 0.5.0 did not store it in Marks.
 func (s *Settings) applyTo(source *backup.Source) {
 	if source.History != "" {
 		source.History = cmp.Or(s.History[source.Name], source.History)
@@ -134,7 +137,7 @@ func (s *Settings) applyTo(source *backup.Source) {
 	s.Marks.ApplyTo(source)
 }
 
-// tableCopy describes a backup within a run: the base, or a later one of tables that the segments cannot follow.
+// tableCopy describes a backup within a run. That is either the base, or a later copy of tables that changes alone cannot bring up to date.
 type tableCopy struct {
 	Parts  []part        `json:"parts"`
 	Tables []copiedTable `json:"tables"`
@@ -143,7 +146,7 @@ type tableCopy struct {
 type copiedTable struct {
 	Name     string      `json:"name"`
 	ID       api.TableID `json:"id"`
-	Revision int64       `json:"revision,omitempty"` // 0: the table has no history
+	Revision int64       `json:"revision,omitempty"` // 0 for a table without history
 	Time     time.Time   `json:"time"`
 }
 
@@ -155,8 +158,8 @@ type revision struct {
 	Inexact bool `json:"inexact,omitempty"`
 }
 
-// trailer is the last line of a segment. A restore of any moment reads that of the newest one.
+// trailer is the last line of a segment. Every restore reads the trailer of the newest segment, whichever moment it restores.
 type trailer struct {
-	Highest  int64 `json:"highest_revision"` // of all tables, so far
+	Highest  int64 `json:"highest_revision"` // the highest revision of any table so far
 	Settings int   `json:"settings_in"`      // number of the last segment with settings
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// IncidentKind is the kind of an Incident. The names of objects store it.
+// IncidentKind is the kind of an Incident. Its values are stored in the names of objects.
 type IncidentKind string
 
 // The kinds.
@@ -31,9 +31,7 @@ const maxInventory = 1000
 // Incident is a loss after which the archive is healthy again, so that nobody would notice it. It is
 // reported until somebody acknowledges it.
 //
-// Both facts are objects in the folder of the cluster, where no pruning reaches them, such as
-// loss-vanished-RUN.json and seen-vanished-RUN.json. Their names say everything, so several archivers
-// record an incident only once.
+// An incident and its acknowledgement are each stored as an object, such as loss-vanished-RUN.json and seen-vanished-RUN.json. These are in the cluster's folder, so pruning never deletes them. The name identifies the incident, so it is recorded only once even if several archivers find it.
 type Incident struct {
 	Kind IncidentKind `json:"kind"`
 	Run  string       `json:"run"`
@@ -76,17 +74,15 @@ func (a *Archive) Acknowledge(ctx context.Context, incident Incident) error {
 	return a.top.putIncident(ctx, seenPrefix, incident)
 }
 
-// incidents returns those that nobody has acknowledged. It also finds the runs that have vanished
-// while no archiver was there to record that.
+// incidents returns the incidents that nobody has acknowledged. They include runs that vanished while no archiver was running to record it.
 func (a *Archive) incidents() []Incident {
 	all := slices.Concat(a.top.recorded, a.vanishedByManifests(0))
-	all = slices.DeleteFunc(all, func(i Incident) bool { return a.top.seen[i] })
+	all = slices.DeleteFunc(all, func(i Incident) bool { return a.top.acknowledged[i] })
 	slices.SortFunc(all, func(x, y Incident) int { return cmp.Or(cmp.Compare(x.Run, y.Run), cmp.Compare(x.Kind, y.Kind)) })
 	return slices.Compact(all)
 }
 
-// vanishedByManifests compares the archive with the lists in the manifests of its current runs. A run
-// may have been pruned under the setting in the manifest, or under ownKeep unless that is 0.
+// vanishedByManifests finds lost runs by comparing the archive with the lists of runs in the current manifests. A missing run is not lost if it was old enough to be pruned, either under the manifest's retention or under ownKeep. An ownKeep of 0 is ignored.
 func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) {
 	for _, r := range a.order {
 		if r.superseded {
@@ -101,9 +97,9 @@ func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) 
 	return found
 }
 
-// vanished returns those of some runs that are gone, and were too young to be pruned. Pruning needs no
-// record, because a full bucket would take none. But pauses do not count towards a run's age, so a run
-// is pruned only if the next one began more than keep ago, or if it is dated in the future.
+// vanished returns an incident for each of the named runs that is gone although it was too young to be pruned.
+//
+// Pruning leaves no record, because a full bucket could not store one, so this has to be inferred from the times. A run can have been pruned only if it is dated in the future, or if the next run began more than keep ago. The next run's start matters because time without any run does not count towards a run's age.
 func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident) {
 	present := map[string]bool{}
 	for _, r := range a.top.runs {
@@ -129,7 +125,7 @@ func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident
 // archivers may still give them up.
 func (a *Archive) inventory() (names []string) {
 	for _, r := range a.top.runs {
-		hasSegments := len(r.segments) > 0 || r.sizes == nil // only replaced runs are not listed
+		hasSegments := len(r.segments) > 0 || r.sizes == nil // sizes is nil only for a run that has been replaced
 		if hasSegments && !errors.Is(r.problem, errMissing) {
 			names = append(names, r.name)
 		}

@@ -33,7 +33,7 @@ type Recipients []age.Recipient
 // Identities are the private keys that decrypt.
 type Identities []age.Identity
 
-// ParseRecipients reads public keys. An error does not repeat its text, which may be a private key.
+// ParseRecipients parses public keys. Its errors never quote the input, which could be a private key given by mistake.
 func ParseRecipients(texts []string) (all Recipients, _ error) {
 	for _, text := range texts {
 		if strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY") {
@@ -75,7 +75,7 @@ func ReadIdentities(paths []string) (all Identities, _ error) {
 	return all, nil
 }
 
-// parseIdentities forgives what editors and password managers do to a text.
+// parseIdentities extracts the private keys from a text. It tolerates the changes that editors and password managers make, such as a byte order mark, extra white space or lower case.
 func parseIdentities(text []byte) (Identities, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errors.New("it is binary or UTF-16: save the key as UTF-8")
@@ -135,7 +135,7 @@ func (r Recipients) names() (names []string) {
 	return names
 }
 
-// extension ends the name of an object for these recipients.
+// extension returns the file extension of objects: ".age" if they are encrypted, and ".gz" otherwise.
 func (r Recipients) extension() string {
 	if len(r) == 0 {
 		return ".gz"

@@ -18,18 +18,16 @@ import (
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout bounds the time for which a request without progress holds up a segment. It
-	// doubles for a table whose pages take longer to begin.
+	// pageTimeout is how long a request for a page of a log may delay a segment without making progress. It doubles after each timeout of the same table, up to 16 times its value.
 	pageTimeout = 3 * time.Second
 )
 
 var errUnproven = errors.New("its owner changed and its history was compacted, so it is copied again")
 
-// anchor identifies the last revision that a run has of a history table. If the table went back and was written again, the
-// revision of that number is another one.
+// anchor is a fingerprint of the last revision that a run has stored of a history table. If the table is rolled back and written again, the revision with that number has another timestamp or first key, which reveals the rollback.
 type anchor struct {
 	version   api.Version
-	known     bool // the log was asked for it
+	known     bool // the fields below have been read from the table's log
 	compacted bool
 	stamp     int64
 	firstKey  string
@@ -45,7 +43,7 @@ func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptio
 	return a.o.Client.Log(ctx, table, o)
 }
 
-// readAnchor returns the revision that a table has under the number of an anchor. After an error it returns that anchor.
+// readAnchor reads the revision with the number of old from the table's log, and returns its present fingerprint. After an error it returns old.
 func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (anchor, error) {
 	found := anchor{version: old.version, known: true}
 	if old.version.Index <= 1 { // no write has made that revision
@@ -79,14 +77,14 @@ func (ts *tableSet) checkAnchor(ctx context.Context, p *tableProgress, m mark) e
 	return nil
 }
 
-// addChanges reads the logs of the history tables that may have moved. Each gets a problem unless it is read to its end.
+// addChanges copies the new changes of all history tables that may have changed into a segment. If a table's log is not read to its end, the table's field problem says why.
 func (ts *tableSet) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
 	var readers errgroup.Group
 	readers.SetLimit(pageReaders)
 	out := &changeWriter{w: w, highest: &ts.highest, clock: v.clock}
-	for _, p := range v.readable { // in a random order, so that a full segment starves no table
+	for _, p := range v.readable { // map order is random, so full segments do not always leave out the same table
 		if p.history && v.mustAsk(p) {
-			readers.Go(func() error { return ts.explain(ctx, p, ts.readLog(ctx, out, p, v)) })
+			readers.Go(func() error { return ts.recordReadError(ctx, p, ts.readLog(ctx, out, p, v)) })
 		}
 	}
 	err := readers.Wait()
@@ -106,7 +104,7 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 		if err != nil {
 			return err
 		}
-		// The check follows the read, because the table could go back between the two.
+		// Check the anchor after the read. A check before it would miss a rollback between the two requests.
 		if err = ts.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
 			return err
 		}
@@ -134,10 +132,10 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 	return nil
 }
 
-// explain records why a table's log cannot be read. It returns the error only if the run cannot go on.
-func (ts *tableSet) explain(ctx context.Context, p *tableProgress, err error) error {
+// recordReadError records why a table's log cannot be read. It returns the error only if the run cannot go on.
+func (ts *tableSet) recordReadError(ctx context.Context, p *tableProgress, err error) error {
 	switch code := api.CodeOf(err); {
-	case err == nil, isUseless(err):
+	case err == nil, isBrokenRun(err):
 		return err
 	case code == api.CodeFutureRevision:
 		return wentBack(p.name)
@@ -163,7 +161,7 @@ func (ts *tableSet) explain(ctx context.Context, p *tableProgress, err error) er
 type changeWriter struct {
 	mu      sync.Mutex
 	w       *segmentWriter
-	highest *int64 // revision
+	highest *int64 // the highest revision of any table so far
 
 	clock      clock
 	clockFault string
@@ -175,14 +173,14 @@ func (c *changeWriter) full() bool {
 	return c.w.full()
 }
 
-// add writes a page, after which the table's revisions are complete through one.
+// add writes one page of a table's log into the segment. through is the last revision that is complete after this page.
 func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, through int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.w.add(line{Table: p.id})
 	for _, r := range revisions {
 		number := int64(r.Version.Index)
-		c.w.add(line{Revision: c.date(p, &r)})
+		c.w.add(line{Revision: c.revisionLine(p, &r)})
 		for _, change := range r.Changes {
 			row := api.Change{Key: change.Key, Value: change.Value, Delete: change.Deleted}
 			if !change.Deleted {
@@ -198,11 +196,12 @@ func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, throug
 	c.w.add(line{Through: through})
 }
 
-// date returns the line of a revision. A stamp that cannot be true gives way to the time at which the revision was read.
-func (c *changeWriter) date(p *tableProgress, r *api.LogRevision) *revision {
+// revisionLine returns the line that begins a revision. If the revision's timestamp is implausible, it uses the current time instead, and marks that as inexact.
+func (c *changeWriter) revisionLine(p *tableProgress, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
-	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience { // a write has its stamp before it is committed
+	// A write is stamped before it is committed, so a correct timestamp can be up to api.Patience older.
+	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience {
 		dated.Time = now
 		dated.Inexact = true
 	}

@@ -9,13 +9,12 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// lossWatch is an archiver's memory of its archive. If somebody deletes all objects, nothing else
-// knows what was there. It is safe for concurrent use.
+// lossWatch remembers which runs the archive should have, so that the archiver notices a loss even if somebody deletes every object. It is safe for concurrent use.
 type lossWatch struct {
 	mu        sync.Mutex
 	expected  []string   // runs that should exist
 	pruned    []string   // the last runs that this archiver has set out to delete
-	incidents []Incident // that nobody has acknowledged
+	incidents []Incident // the incidents that nobody has acknowledged
 }
 
 func (w *lossWatch) expect(runs ...string) {
@@ -32,8 +31,8 @@ func (w *lossWatch) expectedRuns() []string {
 	return slices.Clone(w.expected)
 }
 
-// excuse takes the runs that are about to be pruned.
-func (w *lossWatch) excuse(runs []*storedRun) {
+// markPruned records runs that are about to be pruned, so that they are not reported as lost.
+func (w *lossWatch) markPruned(runs []*storedRun) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pruned = w.pruned[max(len(w.pruned)-maxInventory, 0):]
@@ -74,8 +73,7 @@ func (w *lossWatch) unacknowledged() []Incident {
 	return slices.Clone(w.incidents)
 }
 
-// keepCheckingLosses lists the folder of the cluster, which takes one request. It reads the manifests
-// only if that list has changed, a record is missing, or an hour has passed.
+// keepCheckingLosses looks for lost runs at intervals until ctx ends. Usually it only lists the cluster's folder, which takes one request. It also reads the manifests if that listing has changed, an incident is not recorded yet, or an hour has passed.
 func (a *Archiver) keepCheckingLosses(ctx context.Context) {
 	var checkedNames []string
 	var checkedAt time.Time
@@ -98,20 +96,21 @@ func (a *Archiver) keepCheckingLosses(ctx context.Context) {
 
 // checkLosses opens the newest runs of the archive, and records the runs that have vanished from it.
 func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
-	expected := a.losses.expectedRuns() // first, because the list lacks a run that begins meanwhile
+	// Read the expected runs before listing the store. Otherwise a run that begins in between would seem lost.
+	expected := a.losses.expectedRuns()
 	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: a.o.Now(), Newest: true})
 	if err != nil {
 		return nil, err
 	}
 	top := stored.top
 	for _, incident := range slices.Concat(top.recorded, stored.vanished(expected, a.o.Keep), stored.vanishedByManifests(a.o.Keep)) {
-		if !top.seen[incident] {
+		if !top.acknowledged[incident] {
 			a.noteLoss(ctx, incident)
 		}
 	}
 	present := stored.inventory()
 	gone := slices.DeleteFunc(expected, func(name string) bool { return slices.Contains(present, name) })
-	a.losses.forget(gone, top.seen)
+	a.losses.forget(gone, top.acknowledged)
 	a.losses.expect(present...)
 
 	losses := a.losses.unacknowledged()
@@ -120,7 +119,7 @@ func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
 			a.storeIncident(ctx, lossPrefix, incident)
 		}
 	}
-	// Readers and other archivers take a run for lost if it was pruned under a shorter --keep than theirs.
+	// Acknowledge the runs that this archiver has pruned. Readers and archivers that assume a longer --keep would otherwise report them as lost.
 	for _, incident := range stored.incidents() {
 		if !slices.Contains(losses, incident) && a.losses.hasPruned(incident.Run) {
 			a.storeIncident(ctx, seenPrefix, incident)
@@ -142,7 +141,7 @@ func (a *Archiver) announcePruning(ctx context.Context, stored *Archive, expired
 	}
 	for _, r := range expired {
 		incident := Incident{Kind: IncidentVanished, Run: r.name}
-		if stored.top.seen[incident] {
+		if stored.top.acknowledged[incident] {
 			continue
 		}
 		if err := stored.Acknowledge(ctx, incident); err != nil {
@@ -158,7 +157,7 @@ func (a *Archiver) noteLoss(ctx context.Context, incident Incident) {
 	}
 }
 
-// storeIncident leaves a failure to the next check.
+// storeIncident stores the record of an incident or of its acknowledgement. A failure is only logged, because the next check tries again.
 func (a *Archiver) storeIncident(ctx context.Context, prefix string, incident Incident) {
 	top := folder{a.o.Store, a.cluster.String()}
 	if err := top.putIncident(ctx, prefix, incident); err != nil {

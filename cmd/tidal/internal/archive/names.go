@@ -34,10 +34,10 @@ func parseRunName(name string) (time.Time, bool) {
 
 // segmentName holds the parts of a segment's name.
 type segmentName struct {
-	number    int       // from 1
-	time      time.Time // up to which it has the writes
-	partial   bool      // some table has not got that far
-	last      bool      // its process has closed the run
+	number    int       // counted from 1
+	time      time.Time // the time up to which the segment has the writes
+	partial   bool      // at least one table is not stored up to that time
+	last      bool      // the segment marks the end of the run
 	extension string
 }
 
@@ -63,7 +63,7 @@ func parseSegmentName(name string) (segmentName, bool) {
 	return n, extension != "" && n.number > 0 && n.String() == name
 }
 
-// cutExtension returns an empty extension for a name that no archiver has made.
+// cutExtension splits ".age" or ".gz" off a name. For any other name, the extension is empty.
 func cutExtension(name string) (stem, extension string) {
 	for _, extension = range []string{".age", ".gz"} {
 		if stem, found := strings.CutSuffix(name, extension); found {

@@ -19,13 +19,13 @@ import (
 const (
 	// partBytes is the size of a backup's parts, and about that of the largest segment.
 	partBytes = 16 << 20
-	// maxObject bounds what a reader holds. A segment exceeds partBytes by the pages in flight and by its settings.
+	// maxObject is the size of the largest object that a reader loads. It is well above partBytes, because a full segment still takes the pages that are being read, and also holds the settings.
 	maxObject = 256 << 20
 
 	objectTimeout = 5 * time.Minute // for one transfer
 	retryPause    = time.Second
 	readAttempts  = 4
-	// firstPatience is the wait for the bucket while a backup has no part there, and so nothing to lose.
+	// firstPatience is how long the upload of a backup's first part is retried. It is short, because giving up at that point loses little work.
 	firstPatience = 5 * time.Second
 )
 
@@ -45,7 +45,7 @@ func isDamage(err error) bool {
 
 var errMissing = errors.New("the object is missing")
 
-// folder is the place of one run.
+// folder is a path in a store, which holds the objects of a run or of a cluster.
 type folder struct {
 	store bucket.Store
 	path  string
@@ -57,7 +57,7 @@ func (f folder) damaged(object string, err error) error {
 	return &DamageError{Object: f.nameOf(object), Err: err}
 }
 
-// put stores an object. No other process uses its name, so an existing one is that of an attempt whose answer was lost.
+// put stores an object. It succeeds if the object already exists: no other process uses the name, so the object comes from an earlier attempt whose response was lost.
 func (f folder) put(ctx context.Context, object string, content []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
 	defer cancel()
@@ -68,7 +68,7 @@ func (f folder) put(ctx context.Context, object string, content []byte) error {
 	return err
 }
 
-// putPatiently is put that outlasts an outage of the bucket.
+// putPatiently is like put, but retries for the duration of patience while the bucket is unavailable.
 func (f folder) putPatiently(ctx context.Context, object string, content []byte, patience time.Duration) error {
 	for end := time.Now().Add(patience); ; {
 		err := f.put(ctx, object, content)
@@ -128,7 +128,7 @@ func checksum(content []byte) string {
 type part struct {
 	Name   string `json:"name"`
 	Size   int64  `json:"size"`
-	SHA256 string `json:"sha256"` // of the object as it is stored
+	SHA256 string `json:"sha256"` // the checksum of the stored bytes, after any encryption
 }
 
 // partWriter cuts a stream into parts.
@@ -163,7 +163,7 @@ func (w *partWriter) flush() error {
 	return err
 }
 
-// partReader joins parts. It hands out no byte of a part before it has checked all of it.
+// partReader reads a sequence of parts as one stream. It verifies each part completely before it returns any of its bytes.
 type partReader struct {
 	parts  []part
 	buffer bytes.Reader

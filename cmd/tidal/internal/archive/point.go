@@ -7,12 +7,11 @@ import (
 	"time"
 )
 
-// Point names a state of an archive that does not change while the archive grows. The end moves with
-// each segment, and even a time can get a scan later. So a restore continues from a point.
+// Point identifies a state of an archive that stays the same while the archive grows. An interrupted restore uses it to continue with the same rows. A time would not be enough, because a later segment can add a scan from before that time. And the archive's end moves with each segment.
 type Point struct {
 	Run      string
-	Segments int       // of the run that count
-	Time     time.Time // zero: the end of those segments
+	Segments int       // how many of the run's segments are used
+	Time     time.Time // the moment to restore, or zero for the end of those segments
 }
 
 // String returns RUN/SEGMENTS, or RUN/SEGMENTS/TIME.
@@ -38,7 +37,7 @@ func ParsePoint(text string) (Point, bool) {
 // Has reports whether the archive has the run and the segments of a point.
 func (a *Archive) Has(p Point) bool { return a.runAt(p) != nil }
 
-// runAt returns the run of a point as it was then, or nil.
+// runAt returns the point's run, cut down to the point's number of segments. It returns nil if the archive lacks the run or those segments.
 func (a *Archive) runAt(p Point) *storedRun {
 	for _, r := range a.order {
 		if r.name == p.Run && len(r.segments) >= p.Segments {

@@ -15,7 +15,7 @@ const (
 	// longestBase is the age from which a run without segments counts as abandoned.
 	longestBase = 24 * time.Hour
 
-	// Each start writes a base. After freeCrashes in a day, the pause between two bases doubles up to longestPause.
+	// Each start of an archiver writes a base, so a crash loop could fill the bucket. After more than freeCrashes crashes within crashMemory, the next base waits for firstPause. The pause doubles with each further crash, up to longestPause.
 	crashMemory  = 24 * time.Hour
 	freeCrashes  = 5
 	firstPause   = 10 * time.Second
@@ -56,7 +56,7 @@ func (a *Archiver) prune(ctx context.Context) error {
 	refusedFor := a.refusedFor
 	a.mu.Unlock()
 	expired := slices.Concat(stored.expired(a.o.Keep, refusedFor), stored.abandoned())
-	a.losses.excuse(expired)
+	a.losses.markPruned(expired)
 	a.announcePruning(ctx, stored, expired)
 	deleted, err := deleteRuns(ctx, expired)
 	for _, name := range deleted {
@@ -65,7 +65,7 @@ func (a *Archiver) prune(ctx context.Context) error {
 	return err
 }
 
-// deleteRuns returns the names of the deleted runs. A run that cannot be deleted does not spare the others.
+// deleteRuns deletes runs and returns their names. If one cannot be deleted, it continues with the others and returns the first error.
 func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, firstErr error) {
 	for _, r := range runs {
 		if err := r.delete(ctx); err != nil {
@@ -77,9 +77,9 @@ func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, first
 	return deleted, firstErr
 }
 
-// expired returns the runs that ended more than keep ago and are older than the newest whole run, the oldest first.
-// refusedFor is the time for which the bucket has now refused the segments of a running archiver. That
-// is no pause, or no run of a full bucket would ever grow older.
+// expired returns the runs to prune, the oldest first. These ended more than keep ago, and are older than the newest healthy run with a complete base.
+//
+// refusedFor is how long the bucket has been refusing the archiver's segments. Unlike other periods without segments, this time counts towards the age of the runs. Otherwise nothing in a full bucket would ever expire.
 func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun) {
 	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
 		s := r.status(a.now)
@@ -91,8 +91,7 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 		return nil
 	}
 	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep), refusedFor))
-	// Runs go in their order. So a run that is dated too early stays as long as the one before it, and a run that is dated in
-	// the future goes with the one after it.
+	// Runs expire strictly in order, which limits the harm of a wrong clock. A run that is dated too early is kept as long as its predecessor, and a run that is dated in the future is deleted together with its successor.
 	var passed []*storedRun
 	for _, r := range slices.Backward(a.order[spared+1:]) {
 		passed = append(passed, r)
@@ -114,8 +113,7 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 	return expired
 }
 
-// abandoned returns the unfinished bases of archivers that were killed. A younger one may be the work
-// of a second archiver.
+// abandoned returns the runs whose base is still unfinished after longestBase, because their archiver was killed. A younger base is left alone, since a second archiver may still be writing it.
 func (a *Archive) abandoned() (runs []*storedRun) {
 	for _, r := range a.runs {
 		unfinished := len(r.segments) == 0 && errors.Is(r.problem, errMissing)
@@ -126,8 +124,7 @@ func (a *Archive) abandoned() (runs []*storedRun) {
 	return runs
 }
 
-// pausesSince adds up the periods without a run that end after a time. They do not count towards a run's age: after a long
-// pause, or with clocks that have all jumped ahead, the whole archive would expire at once.
+// pausesSince returns the total length of the periods that no run covers, counting those that end after start. Such pauses do not count towards a run's age. Otherwise the whole archive would expire at once after a long pause, or after all clocks have jumped ahead.
 func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum time.Duration) {
 	periods := []Period{{a.now.Add(-refusedFor), a.now}}
 	for _, r := range a.order {
@@ -144,7 +141,7 @@ func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum ti
 	return sum
 }
 
-// delete removes the last segment first, so that an interruption leaves a shorter run and no damaged one.
+// delete deletes all objects of the run. It begins with the last segment, so that an interruption leaves a shorter run and not a damaged one.
 func (r *storedRun) delete(ctx context.Context) error {
 	var order []string
 	rest := maps.Clone(r.sizes)

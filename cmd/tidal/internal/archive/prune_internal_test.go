@@ -118,8 +118,8 @@ func TestRunOfAnEarlierReleaseThatEndsInTheFutureIsAnAlarmAndNotTheNewest(t *tes
 		t.Errorf("%+v, %v", status.Verdict, err)
 	}
 	best := a.runsFor(&Target{})
-	if best[0].name != runs[1].path || !strings.Contains(a.doubt(best, &Target{}), runs[0].path) {
-		t.Errorf("a restore takes run %s, with the doubt %q", best[0].name, a.doubt(best, &Target{}))
+	if best[0].name != runs[1].path || !strings.Contains(a.clockWarning(best, &Target{}), runs[0].path) {
+		t.Errorf("a restore takes run %s, with the doubt %q", best[0].name, a.clockWarning(best, &Target{}))
 	}
 	if between := a.runsFor(&Target{Time: hoursAgo(7)}); len(between) > 0 {
 		t.Errorf("run %s claims a moment between the runs", between[0].name)

@@ -16,9 +16,9 @@ import (
 // ReadOptions are the options of Verify and Prepare.
 type ReadOptions struct {
 	Identities Identities
-	// Progress receives the bytes of a step that have been read.
+	// Progress is called with the number of bytes that a step has read so far, and its total.
 	Progress func(step string, done, total int64)
-	// Warn receives damage that another run makes up for.
+	// Warn is called for problems that do not end the operation, such as damage in a run that another run can replace.
 	Warn func(message string)
 }
 
@@ -28,9 +28,9 @@ type runReader struct {
 
 	o      ReadOptions
 	atEdge bool // the target is a time outside the segments; see checkEdge
-	// The segments from the first on that are undamaged, and the time of the last of them:
-	undamaged int
-	good      time.Time
+	// undamaged is the number of segments, from the first on, that have been read without damage. lastGoodTime is the last moment that they can restore.
+	undamaged    int
+	lastGoodTime time.Time
 }
 
 // readSegment calls begin with the header of a segment, and then apply for each line.
@@ -42,7 +42,7 @@ func (r *runReader) readSegment(name segmentName, content []byte, begin func(*he
 	if err == nil {
 		end, err = p.each(apply)
 	}
-	return end, r.blame(name.String(), err)
+	return end, r.classifyError(name.String(), err)
 }
 
 func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParser, error) {
@@ -61,16 +61,16 @@ func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParse
 	return p, err
 }
 
-// blame turns an error about the content of an object into a *DamageError.
-func (r *runReader) blame(object string, err error) error {
+// classifyError turns an error about the content of an object into a *DamageError. Errors with another cause, such as a missing key or a full local disk, are not reported as damage.
+func (r *runReader) classifyError(object string, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrNoRoom):
 		return noRoom(err)
 	case err == nil, isDamage(err), errors.Is(err, errNotInRun), errors.Is(err, ErrNoRoom), errors.Is(err, context.Canceled):
 		return err
-	case errors.Is(err, ErrWrongIdentity) && r.good.IsZero() && len(r.manifest.Keys) > 0:
+	case errors.Is(err, ErrWrongIdentity) && r.lastGoodTime.IsZero() && len(r.manifest.Keys) > 0:
 		return fmt.Errorf("%s: %w, which begins with %s", r.nameOf(object), err, strings.Join(r.manifest.Keys, " or "))
-	case errors.Is(err, ErrEncrypted), errors.Is(err, ErrNewer), errors.Is(err, backup.ErrNewer), errors.Is(err, ErrWrongIdentity) && r.good.IsZero():
+	case errors.Is(err, ErrEncrypted), errors.Is(err, ErrNewer), errors.Is(err, backup.ErrNewer), errors.Is(err, ErrWrongIdentity) && r.lastGoodTime.IsZero():
 		return fmt.Errorf("%s: %w", r.nameOf(object), err)
 	}
 	return r.damaged(object, err)
@@ -110,7 +110,7 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 		}
 		previous = checksum(content)
 		r.undamaged = i + 1
-		r.good = name.time
+		r.lastGoodTime = name.time
 		read += r.sizes[name.String()]
 		r.o.Progress("segments", read, max(read, total))
 		if !seal && f.endSegment() {
@@ -130,7 +130,7 @@ func (r *runReader) checkPrevious(i int, matches bool) error {
 	return errors.New("it does not follow the segment before it")
 }
 
-// opener reads all of a backup.
+// opener reads a backup file to its end. It is backup.OpenStream or backup.Verify.
 type opener func(context.Context, string, io.Reader) (*backup.File, error)
 
 // readCopies passes the plain content of each copy to open, and the result to use.
@@ -173,17 +173,17 @@ func (r *runReader) readCopy(ctx context.Context, c *tableCopy, parts *partReade
 	if parts.err != nil {
 		return nil, parts.err
 	}
-	return file, r.blame(c.Parts[0].Name, err)
+	return file, r.classifyError(c.Parts[0].Name, err)
 }
 
-// loseCopy moves the last good time before a copy that is damaged.
+// loseCopy handles a damaged copy by setting lastGoodTime back to just before the copy was taken. If the copy is the base, no moment of the run can be restored.
 func (r *runReader) loseCopy(c *tableCopy) {
 	for _, t := range c.Tables {
-		if before := t.Time.Truncate(time.Millisecond).Add(-time.Millisecond); before.Before(r.good) {
-			r.good = before
+		if before := t.Time.Truncate(time.Millisecond).Add(-time.Millisecond); before.Before(r.lastGoodTime) {
+			r.lastGoodTime = before
 		}
 	}
-	if strings.HasPrefix(c.Parts[0].Name, baseStem) || r.good.Before(r.from()) {
-		r.good = time.Time{}
+	if strings.HasPrefix(c.Parts[0].Name, baseStem) || r.lastGoodTime.Before(r.from()) {
+		r.lastGoodTime = time.Time{}
 	}
 }

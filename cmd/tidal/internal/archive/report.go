@@ -12,27 +12,26 @@ import (
 )
 
 const (
-	// listPage is the number of objects in one answer of a bucket. An audit takes one such request for every auditRounds.
+	// listPage is the number of objects that one list request to a bucket returns. Audits are spaced so that they cost about one such request every auditRounds rounds.
 	listPage    = 1000
 	auditRounds = 6
 )
 
-// reporter knows what a reader should find of a run. It compares that with the store, and passes the
-// run's health to the log, the archiver's metrics and the notes.
+// reporter keeps a record of the objects that a run has written, and audits the store against that record. It reports the run's health to the log, to the archiver's metrics and in the run's notes.
 type reporter struct {
 	*runScope
 
-	tables       *tableSet // only read
+	tables       *tableSet // the reporter does not modify it
 	written      storedRun
 	earlier      []RunStatus // the runs before this one, the newest first
-	tablesBehind int         // in the last stored segment
+	tablesBehind int         // how many tables are behind in the last stored segment
 
-	audited    time.Time
-	failure    error // of the rounds since the last good one
-	clockFault string
-	auditFault string
-	notes      int
-	noted      []byte // the content of the last note that was stored
+	audited        time.Time
+	failure        error // why rounds are failing, or nil after a successful round
+	clockFault     string
+	auditFault     string
+	notes          int
+	lastStoredNote []byte // the content of the last note that was stored
 }
 
 func newReporter(scope *runScope, tables *tableSet, earlier *Archive) *reporter {
@@ -55,11 +54,11 @@ func (rp *reporter) recordManifest(m *manifest, content []byte) {
 	rp.written.sizes[manifestName] = int64(len(content))
 }
 
-// recordLostManifest returns the error that ends the run.
+// recordLostManifest notes that the run's manifest is gone from the store, and returns the error that ends the run.
 func (rp *reporter) recordLostManifest() error {
 	delete(rp.written.sizes, manifestName)
 	rp.written.problem = rp.damaged(manifestName, errMissing)
-	return &uselessError{cause: rp.written.problem.Error()}
+	return &brokenRunError{cause: rp.written.problem.Error()}
 }
 
 func (rp *reporter) recordParts(parts []part) {
@@ -72,7 +71,7 @@ func (rp *reporter) recordClockFault(fault string) {
 	rp.clockFault = fault
 }
 
-// recordSegment takes a segment that has just been stored, with its tables that are behind.
+// recordSegment adds a segment that has just been stored to the record. behind lists the tables that are behind in it.
 func (rp *reporter) recordSegment(name segmentName, size int, behind []lag, hasChanges bool) {
 	w := &rp.written
 	w.segments = append(w.segments, name)
@@ -97,7 +96,7 @@ func (rp *reporter) noteProgress() {
 	w.note.Reached = rp.tables.reached()
 }
 
-// logFailure logs the first failure of a series, a failure that no further attempt mends, and the end of the series.
+// logFailure records the result of a round. To keep the log short, it logs only when rounds begin to fail, when a temporary failure becomes a lasting one or the reverse, and when rounds succeed again.
 func (rp *reporter) logFailure(ctx context.Context, err error) {
 	switch {
 	case endsRun(err):
@@ -117,7 +116,7 @@ func (rp *reporter) logFailure(ctx context.Context, err error) {
 }
 
 func isLasting(err error) bool {
-	return isUseless(err) || errors.Is(err, bucket.ErrRefused) || errors.Is(err, ErrConfined)
+	return isBrokenRun(err) || errors.Is(err, bucket.ErrRefused) || errors.Is(err, ErrConfined)
 }
 
 // report passes the result of a round to the log, the archiver's health and the run's notes.
@@ -154,20 +153,20 @@ func (rp *reporter) storeNote(ctx context.Context) error {
 		return err
 	}
 	_, hasManifest := rp.written.sizes[manifestName]
-	unchanged := bytes.Equal(content, rp.noted)
+	unchanged := bytes.Equal(content, rp.lastStoredNote)
 	nothingToSay := rp.notes == 0 && rp.written.note.isEmpty()
 	if !hasManifest || unchanged || nothingToSay {
 		return nil
 	}
 	rp.notes++ // also after a failure, because that note may have arrived
-	rp.noted = nil
+	rp.lastStoredNote = nil
 	if err = rp.put(ctx, noteName(rp.notes), content); err == nil {
-		rp.noted = content
+		rp.lastStoredNote = content
 	}
 	return err
 }
 
-// audit compares the run in the store with what was written, if that is due. It returns an error if the run is useless.
+// audit compares the run's objects in the store with those that were written, if an audit is due. It returns an error if the run is damaged and must be replaced.
 func (rp *reporter) audit(ctx context.Context) error {
 	pages := 1 + (len(rp.written.sizes)+rp.notes)/listPage
 	if time.Since(rp.audited) < time.Duration(pages)*min(auditRounds*rp.a.o.Every, heartbeat) {
@@ -177,19 +176,19 @@ func (rp *reporter) audit(ctx context.Context) error {
 	found := storedRun{folder: rp.folder, name: rp.name}
 	found.readManifest(ctx)
 	if err := found.listObjects(ctx); err != nil {
-		if rp.failure == nil && ctx.Err() == nil { // an outage shows in the age
+		if rp.failure == nil && ctx.Err() == nil { // an outage is no fault, since it already shows in the archive's age
 			rp.auditFault = "the archiver cannot check its run: " + err.Error()
 		}
 		return nil
 	}
 	rp.auditFault = ""
 	rp.noteProgress()
-	if content, err := json.Marshal(found.note); err == nil && found.problem == nil && !bytes.Equal(content, rp.noted) {
-		rp.noted = nil
+	if content, err := json.Marshal(found.note); err == nil && found.problem == nil && !bytes.Equal(content, rp.lastStoredNote) {
+		rp.lastStoredNote = nil
 	}
 	rp.written.problem = rp.findDamage(ctx, &found)
 	if rp.written.problem != nil {
-		return &uselessError{cause: rp.written.problem.Error()}
+		return &brokenRunError{cause: rp.written.problem.Error()}
 	}
 	return nil
 }

@@ -11,19 +11,20 @@ import (
 	"tidal/node/backup"
 )
 
-// lostRevisions is more than a table takes between its last segment and its loss.
+// lostRevisions is a safety margin for revisions that the archive has not seen. It is more than a table can add between its last segment and the loss of the cluster.
 const lostRevisions = 1_000_000_000
 
-// longestRound bounds the time by which a change can be dated after the segment that has it.
+// longestRound is the most by which the timestamp of a change can be later than that of the segment that holds it.
 const longestRound = time.Minute
 
 // ErrNoMoment is wrapped by the error about a time or a version that no run has.
 var ErrNoMoment = errors.New("the archive does not have that moment")
 
-// UnreachableError reports that damage hides the target.
+// UnreachableError reports that the target cannot be restored because the archive is damaged.
 type UnreachableError struct {
 	Damage *DamageError
-	Last   time.Time // the last moment before the damage that can be restored; zero: none
+	// Last is the latest moment before the damage that can be restored, or zero if there is none.
+	Last time.Time
 }
 
 func (e *UnreachableError) Error() string { return "the archive is damaged: " + e.Damage.Error() }
@@ -44,7 +45,7 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 		damage, damaged := errors.AsType[*DamageError](err)
 		switch {
 		case err == nil:
-			s.Doubt = a.doubt(runs[i:], &target)
+			s.Doubt = a.clockWarning(runs[i:], &target)
 			if err = a.fillGaps(ctx, s, r, target, o); err == nil {
 				err = a.addEnd(ctx, s, o)
 			}
@@ -58,8 +59,8 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 		case !damaged && !errors.Is(err, errNotInRun):
 			return nil, err
 		}
-		if damaged && (failure == nil || reader.good.After(failure.Last)) {
-			failure = &UnreachableError{Damage: damage, Last: reader.good}
+		if damaged && (failure == nil || reader.lastGoodTime.After(failure.Last)) {
+			failure = &UnreachableError{Damage: damage, Last: reader.lastGoodTime}
 		}
 	}
 	if failure == nil {
@@ -107,7 +108,7 @@ func (a *Archive) runsCovering(target *Target) []*storedRun {
 		switch {
 		case target.Version.Index != 0:
 			return false
-		case target.isEnd(): // a run that ends earlier would lose writes without a word
+		case target.isEnd(): // a run that ends earlier would silently lose writes
 			return !r.to().Equal(a.order[0].to())
 		case !isFuture(target.Time, a.now) && r.credibleEnd(a.now).Before(target.Time):
 			return true
@@ -117,8 +118,8 @@ func (a *Archive) runsCovering(target *Target) []*storedRun {
 	})
 }
 
-// doubt says why a wrong clock may have made the first of some runs the best one for a target, or returns "".
-func (a *Archive) doubt(runs []*storedRun, target *Target) string {
+// clockWarning returns a warning if runs[0] may have been chosen for the target only because a clock was wrong. Otherwise it returns "".
+func (a *Archive) clockWarning(runs []*storedRun, target *Target) string {
 	chosen := runs[0]
 	for _, other := range a.order {
 		switch {
@@ -165,15 +166,15 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 	return nil
 }
 
-// wantedFrom returns the tables of which a run may have more than the run that a snapshot has used.
+// wantedFrom returns the tables for which run r may have newer data than the snapshot, which was read from the run used.
 func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]bool {
 	if r.name == used.name || target.isAfter(r.from(), 0) {
 		return nil
 	}
 	wanted := map[string]bool{}
 	for _, gap := range s.Missing {
-		// A table that was created after the base is in no run that had ended by then.
-		if used.manifest.mayLack(gap.Table) || isFuture(r.to(), used.from()) || agree(r.to(), s.Time) {
+		// A table that was created after the base cannot be in a run that had already ended by then.
+		if used.manifest.mayLack(gap.Table) || isFuture(r.to(), used.from()) || timesAgree(r.to(), s.Time) {
 			wanted[gap.Table] = true
 		}
 	}
@@ -204,7 +205,7 @@ func (s *Snapshot) improve(t Table, run string) {
 		return
 	}
 	t.Stale = cause
-	if !t.AsOf.Before(s.Time) && agree(t.AsOf, s.Time) {
+	if !t.AsOf.Before(s.Time) && timesAgree(t.AsOf, s.Time) {
 		t.AsOf = s.Time
 		t.Stale = ""
 	}

@@ -9,13 +9,13 @@ import (
 	"tidal/node/backup"
 )
 
-// round stores a segment, unless nothing has happened and the last one is recent. A thorough round trusts no hint that a
-// table is idle.
+// round reads what has changed in the cluster and stores it as a segment. It stores none if nothing has changed and the last segment is recent. A thorough round also reads the tables that their owners report as idle.
 func (r *run) round(ctx context.Context, thorough bool) error {
-	if err := r.chain.flush(ctx); err != nil { // while the bucket is down, the tables' history is the buffer
+	// Read nothing new until the pending segment is stored. While the bucket is down, the changes wait in the tables' history.
+	if err := r.chain.flush(ctx); err != nil {
 		return err
 	}
-	v := &survey{thorough: thorough, enough: r.closing}
+	v := &survey{thorough: thorough, closingSince: r.closingSince}
 	if r.chain.last.number == 0 {
 		v.base = &r.reporter.written.manifest
 	}
@@ -44,13 +44,13 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if err = r.tables.surveyTables(ctx, &status, v); err != nil {
 		return err
 	}
-	if err = r.scans.scanMoved(ctx, v); err != nil {
+	if err = r.scans.scanChanged(ctx, v); err != nil {
 		return err
 	}
 	return r.writeSegment(ctx, v, settings)
 }
 
-// readClocks gives a round its time. Of the node's clock, the archiver's and the run's, two outvote the third.
+// readClocks sets the time of a round, and compares three clocks: the node's, this machine's and the run's. If the first two disagree, it reports a fault. If they agree with each other but not with the run's clock, the time has jumped, and it also asks for a new run.
 func (r *run) readClocks(ctx context.Context, status *api.Status, v *survey) {
 	own := r.a.o.Now()
 	r.clock = r.clock.toward(status.Time)
@@ -64,7 +64,7 @@ func (r *run) readClocks(ctx context.Context, status *api.Status, v *survey) {
 	v.clock = r.clock
 }
 
-// writeSegment is the second half of a round. settings may be nil.
+// writeSegment writes the finished copies and the tables' changes into a segment, and stores it. settings may be nil.
 func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings) error {
 	w, err := r.chain.begin(v.time, r.tables.neededFormat(), settings)
 	if err != nil {
@@ -78,8 +78,7 @@ func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings) e
 	return r.chain.store(ctx, w, v, behind, r.tables.highest)
 }
 
-// readSettings returns the cluster's settings. It returns nil if they lack a table that was dropped
-// since the round listed it, which would otherwise have no settings at its last moment.
+// readSettings returns the cluster's settings. It returns nil if a table was dropped after the round listed it. The previous settings then stay in force, so that a restore of the table's last moment still finds its settings.
 func (r *run) readSettings(ctx context.Context, status *api.Status) (*Settings, error) {
 	contents, err := backup.ReadSettings(ctx, r.a.o.Client)
 	if err == nil {
@@ -98,7 +97,7 @@ func (r *run) readSettings(ctx context.Context, status *api.Status) (*Settings, 
 		}
 	}
 	if s.Certificates != nil {
-		s.Certificates.Time = time.Time{} // the segment has it
+		s.Certificates.Time = time.Time{} // the segment's own time is used instead
 	}
 	return s, nil
 }

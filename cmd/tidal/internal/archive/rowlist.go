@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	// listBuffer is the size above which a list of rows moves to a file. Thousands of small tables need no descriptors.
+	// listBuffer is the size at which a list of rows moves from memory to a file. Short lists stay in memory, so that thousands of small tables do not each need a file descriptor.
 	listBuffer = 16 << 10
 	// listHead is the size of a row's head in a list: the lengths of its key and its value, and a byte for a delete.
 	listHead = 9
 )
 
-// rowList is a sequence of rows in a nameless file, or in memory if it is short or there is no folder for such a file.
+// rowList is a sequence of rows in an unnamed temporary file. It stays in memory if it is short, or if no such file can be created.
 type rowList struct {
 	file   *os.File
 	noFile bool
-	size   int64  // of the file
-	tail   []byte // follows the file
+	size   int64  // the number of bytes in the file
+	tail   []byte // the last rows, which are not in the file yet
 }
 
 func (l *rowList) add(row api.Change) error {
@@ -55,14 +55,14 @@ func (l *rowList) add(row api.Change) error {
 	return noRoom(err)
 }
 
-// close accepts nil. A cursor that another goroutine still uses gets an error.
+// close releases the temporary file, and does nothing if l is nil. A cursor that another goroutine still uses gets an error.
 func (l *rowList) close() {
 	if l != nil && l.file != nil {
 		_ = l.file.Close() // its content is not needed
 	}
 }
 
-// rowCursor stands at a row of a list.
+// rowCursor iterates over the rows of a rowList.
 type rowCursor struct {
 	row   api.Change // its value is valid until the next step
 	valid bool       // false at the end, and after an error

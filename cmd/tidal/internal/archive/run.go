@@ -13,23 +13,23 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// heartbeat is the interval of the segments of an idle cluster.
+// heartbeat is the interval at which a segment is stored even if nothing has changed.
 const heartbeat = time.Minute
 
-// uselessError reports that further segments would not bring a run up to date, so that another run must begin.
-type uselessError struct {
+// brokenRunError reports that further segments would not bring a run up to date, so that another run must begin.
+type brokenRunError struct {
 	cause    string
 	wentBack bool // the cluster has lost writes that the run has
 }
 
-func (e *uselessError) Error() string { return e.cause }
+func (e *brokenRunError) Error() string { return e.cause }
 
-func isUseless(err error) bool {
-	_, useless := errors.AsType[*uselessError](err)
-	return useless
+func isBrokenRun(err error) bool {
+	_, broken := errors.AsType[*brokenRunError](err)
+	return broken
 }
 
-func endsRun(err error) bool { return isUseless(err) || errors.Is(err, ErrOtherCluster) }
+func endsRun(err error) bool { return isBrokenRun(err) || errors.Is(err, ErrOtherCluster) }
 
 // runScope is the shared state of a run's parts. It does not change, so their jobs may read it too.
 type runScope struct {
@@ -52,11 +52,11 @@ type run struct {
 	chain    *segmentChain
 	reporter *reporter
 
-	began     time.Time
-	clock     clock
-	successor chan struct{} // asks for another run; capacity 1
-	outdated  bool          // it has asked
-	closing   time.Time     // of the first round of its end
+	began        time.Time
+	clock        clock
+	successor    chan struct{} // tells the archiver to begin another run; capacity 1
+	outdated     bool          // the run has asked to be replaced
+	closingSince time.Time     // the time of the first round in close, or zero before that
 }
 
 func newRun(a *Archiver, status *api.Status, earlier *Archive) *run {
@@ -82,7 +82,7 @@ func newRun(a *Archiver, status *api.Status, earlier *Archive) *run {
 	return r
 }
 
-// jobs are the copies and scans of a run. They outlive the round that starts them, and the order to stop.
+// jobs runs the copies and scans of a run in the background. They continue after the round that starts them and after the archiver is told to stop, until the run is released.
 type jobs struct {
 	stopped chan struct{}
 	running sync.WaitGroup
@@ -112,7 +112,7 @@ func (r *run) release() {
 	r.tables.release()
 }
 
-// firstRound tries until a segment is stored: it would be a waste to give the base up.
+// firstRound retries until the run's first segment is stored, because giving up would waste the base. It fails if the bucket refuses the segment, the run cannot go on, or ctx ends.
 func (r *run) firstRound(ctx context.Context) error {
 	for {
 		err := r.round(ctx, false)
@@ -131,8 +131,7 @@ func (r *run) firstRound(ctx context.Context) error {
 	}
 }
 
-// follow stores segments until ctx ends, the cluster is replaced or the run is useless, and then closes the run.
-// It returns nil if the run has all writes up to its end.
+// follow stores segments until ctx ends, the cluster is replaced or the run cannot go on, and then closes the run. It returns nil if the run has all writes up to its end.
 func (r *run) follow(ctx context.Context) (err error) {
 	defer r.release()
 	tick := time.NewTicker(r.a.o.Every)
@@ -160,7 +159,7 @@ func (r *run) follow(ctx context.Context) (err error) {
 		}
 		r.reporter.report(ctx, err)
 	}
-	if isUseless(err) {
+	if isBrokenRun(err) {
 		r.askForSuccessor(ctx, err.Error())
 	}
 	return r.close(ctx)

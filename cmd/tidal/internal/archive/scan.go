@@ -12,13 +12,13 @@ import (
 	"tidal/node/backup"
 )
 
-// The budget for scans, which find the changes of tables without history.
+// These constants limit the load of scans, which find the changes of tables without history.
 const (
-	// smallBytes is the size up to which a table is small. It has a margin above the 10 MiB of the manual.
+	// smallBytes is the size up to which a table counts as small. The manual promises 10 MiB, and the rest is a margin.
 	smallBytes = 12 << 20
 	// smallPause is the time between two scans of a small table, for each MiB.
 	smallPause = 2 * time.Second
-	// smallLag is the promised bound on the age of a small table.
+	// smallLag is the most by which the archive may lag behind a small table, as the manual promises.
 	smallLag = time.Minute
 	// largeRest is the pause after the scan of a large table, as a multiple of the time that the scan took.
 	largeRest = 3
@@ -32,20 +32,20 @@ type scan struct {
 	name    string
 	id      api.TableID
 	earlier *digest
-	mark    mark      // before the scan
+	mark    mark      // the state of the table before the scan
 	ordered time.Time // the time of the round that began it
-	// sameOwner means that an equal position proves equal rows. A disk that was put back can reach a position again.
+	// sameOwner means that the table's owner has neither changed nor restarted since the last scan. Only then does an unchanged log position prove that the rows are unchanged: a disk that was restored from a snapshot can reach the same position with other rows.
 	sameOwner bool
 
 	problem  string // why it has no result
 	tooLarge bool
 	time     time.Time
-	digest   *digest // nil: the table has not moved
+	digest   *digest // nil if the table has not changed
 	changes  *rowList
-	unstored *rowCursor // the first change that no segment has
+	unstored *rowCursor // points to the first change that is not in a segment yet
 }
 
-// discard releases the result. It accepts nil.
+// discard releases the result of the scan. It does nothing if s is nil.
 func (s *scan) discard() {
 	if s == nil {
 		return
@@ -56,10 +56,11 @@ func (s *scan) discard() {
 	s.changes = nil
 }
 
-// read is one attempt at a scan.
+// read compares the table's rows with the earlier digest. It first discards the result of any earlier attempt.
 func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) error {
 	s.discard()
-	if h.Position.Table != s.id || h.History != "" { // the next list of tables shows what has become of it
+	// The table was replaced, or has switched to history. The next round sees that in its list of tables.
+	if h.Position.Table != s.id || h.History != "" {
 		s.problem = storedNotCopied
 		return nil
 	}
@@ -113,7 +114,8 @@ func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBy
 type lane struct {
 	scans []*scan
 	done  chan struct{} // nil while it is idle
-	rest  time.Time     // the end of the pause that its last series has earned; valid once that series is done
+	// restUntil is the end of the pause that follows the last series of scans. It may be read only once that series is done.
+	restUntil time.Time
 }
 
 // scanner runs the scans of a run, and leaves each result with its table for the next segment.
@@ -157,12 +159,12 @@ func (sc *scanner) startLane(ctx context.Context, l *lane, tables []*tableProgre
 		defer close(l.done)
 		began := time.Now()
 		sc.a.scanTables(ctx, l.scans, c, maxBytes)
-		l.rest = time.Now().Add(largeRest * time.Since(began))
+		l.restUntil = time.Now().Add(largeRest * time.Since(began))
 	})
 }
 
-// scanMoved starts the scans that are due, and gives the tables the results that are ready.
-func (sc *scanner) scanMoved(ctx context.Context, v *survey) error {
+// scanChanged starts the scans that are due, and attaches the results of finished scans to their tables.
+func (sc *scanner) scanChanged(ctx context.Context, v *survey) error {
 	if err := sc.collectScans(); err != nil {
 		return err
 	}
@@ -176,7 +178,7 @@ func (sc *scanner) scanMoved(ctx context.Context, v *survey) error {
 			small = append(small, p)
 		}
 	}
-	if len(large) > 0 && sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.rest)) {
+	if len(large) > 0 && sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.restUntil)) {
 		next := slices.MinFunc(large, func(a, b *tableProgress) int { return a.scanned.Compare(b.scanned) })
 		sc.startLane(ctx, &sc.large, []*tableProgress{next}, v, math.MaxInt64)
 	}
@@ -243,7 +245,7 @@ func addScan(w *segmentWriter, p *tableProgress) error {
 		w.add(line{Row: &s.unstored.row})
 	}
 	if s.unstored.err != nil {
-		return &uselessError{cause: "the changes of table " + p.name + " were lost in a temporary file: " + s.unstored.err.Error()}
+		return &brokenRunError{cause: "the changes of table " + p.name + " were lost in a temporary file: " + s.unstored.err.Error()}
 	}
 	if s.unstored.valid {
 		return nil

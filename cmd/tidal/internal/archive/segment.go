@@ -16,7 +16,7 @@ import (
 
 const (
 	segmentMagic = `{"tidal_archive":`
-	// maxLine is far above that of a row, because the settings have all grants and keys.
+	// maxLine limits the length of a line. It is far more than a row needs, because the line with the settings holds all grants and keys.
 	maxLine = 64 << 20
 )
 
@@ -25,14 +25,14 @@ var ErrNewer = errors.New("the archive needs a newer release of tidal")
 
 // segmentWriter builds a segment in memory. It keeps its first error for finish.
 type segmentWriter struct {
-	stored    bytes.Buffer
-	encrypted io.WriteCloser
-	zip       *gzip.Writer
-	text      *bufio.Writer
-	row       []byte
-	lines     int
-	settings  string // checksum of those in the segment, or ""
-	err       error
+	stored      bytes.Buffer
+	encrypted   io.WriteCloser
+	zip         *gzip.Writer
+	text        *bufio.Writer
+	row         []byte
+	lines       int
+	settingsSum string // the checksum of the settings in this segment, or "" if it has none
+	err         error
 }
 
 func newSegmentWriter(h header, to Recipients) (*segmentWriter, error) {
@@ -79,7 +79,7 @@ type segmentParser struct {
 	header
 
 	lines  *bufio.Scanner
-	number int // of the current line
+	number int // the number of the current line
 }
 
 // newSegmentParser reads the header of a segment that is decrypted and decompressed.

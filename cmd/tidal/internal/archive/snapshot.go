@@ -15,19 +15,18 @@ import (
 
 // Snapshot is the cluster at a moment, ready for a restore. All of it is verified and on this machine. It must be closed.
 type Snapshot struct {
-	// Settings has the grants and marks of the moment. Its certificates and revisions are the newest: going back in time must
-	// not bring back a revoked key, or a fencing token.
+	// Settings holds the grants and table settings as of the restored moment. But the certificates and revisions are the newest in the archive, because going back in time must not revive a revoked key or reuse a fencing token.
 	Settings
 
 	Run    string
-	Time   time.Time // zero for a version
-	Point  Point     // gives the same rows again; zero for a version
+	Time   time.Time // zero if the target is a version
+	Point  Point     // selects the same rows again later; zero if the target is a version
 	Closed bool      // the archiver has ended the run, so no segment is missing at its end
 	Doubt  string    // why another run may be the right one
 
-	Tables  []Table // by name
+	Tables  []Table // sorted by name
 	Missing []backup.Gap
-	Dropped []Dropped // within the run, before the moment
+	Dropped []Dropped // the tables that were dropped during the run, before the moment
 
 	files   []*backup.File
 	sorters []*sorter
@@ -37,9 +36,9 @@ type Snapshot struct {
 type Table struct {
 	backup.Source
 
-	Count int64     // of its rows
-	AsOf  time.Time // up to which it has the writes
-	Stale string    // why that is earlier than the manual promises, or ""
+	Count int64     // the number of rows
+	AsOf  time.Time // the time up to which the table has all writes
+	Stale string    // why AsOf is earlier than the manual promises, or ""
 
 	id api.TableID
 }
@@ -76,8 +75,8 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 		s.Time = r.to()
 	}
 	err := r.foldSegments(ctx, f)
-	if isDamage(err) && !target.Time.IsZero() && !r.good.Before(target.Time) {
-		// The damage is after the target. Some lines of that segment may be in the fold.
+	if isDamage(err) && !target.Time.IsZero() && !r.lastGoodTime.Before(target.Time) {
+		// The damage is after the target, but some lines of the damaged segment may have been applied. Start again with only the undamaged segments.
 		s.Close()
 		return (&runReader{storedRun: r.firstSegments(r.undamaged), o: r.o, atEdge: r.atEdge}).snapshot(ctx, target)
 	}
@@ -107,8 +106,7 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	return s, nil
 }
 
-// checkEdge handles a time just outside the run's segments, at which the run may still have tables:
-// those of the base are dated before the first segment, and a scan after the segment that has it.
+// checkEdge handles a target time just before the run's first segment or just after its last one. The run may still have tables for such a time, because the base is older than the first segment, and a scan is newer than the segment that holds it. It returns errNotInRun if the run has none.
 func (r *runReader) checkEdge(s *Snapshot, f *fold) error {
 	at := f.target.Time
 	if at.After(r.to()) {
@@ -164,7 +162,7 @@ func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error 
 	return nil
 }
 
-// openCopies returns the sources in the copies at which some tables begin, by name.
+// openCopies reads the copies from which the given tables start. For each copy, it returns the tables in it by name.
 func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables []*foldedTable) (map[*tableCopy]map[string]backup.Source, error) {
 	opened := map[*tableCopy]map[string]backup.Source{}
 	for _, t := range tables {

@@ -23,7 +23,7 @@ const (
 	readBuffer     = 16 << 10
 )
 
-// record is a change on its way from the order of revisions into that of keys.
+// record is one change of a row in the sorter. Records arrive in revision order, and leave in key order.
 type record struct {
 	table api.TableID
 	key   string
@@ -33,15 +33,16 @@ type record struct {
 
 // recordHead precedes the key and the line in the file.
 type recordHead struct {
-	Revision, TTL       int64
-	Order               uint64 // among all records: a transaction may change a row twice
+	Revision, TTL int64
+	// Order numbers the records as they arrive. The revision is not enough to order them, because a transaction may change a row twice.
+	Order               uint64
 	KeyBytes, LineBytes uint32
 }
 
 // sorter finds the last change of each row, in bounded memory. It sorts chunks, and merges them as they are read.
 type sorter struct {
 	limit int
-	// settled returns a revision of a table up to which a later change makes an earlier one of its row unnecessary.
+	// settled returns the last revision of a table that is certain to be part of the result. If a row changes several times up to that revision, only its last change has to be kept.
 	settled func(api.TableID) int64
 
 	records []record
@@ -122,8 +123,7 @@ func (s *sorter) close() {
 	}
 }
 
-// each calls f with the last change of each row up to the revision through, in key order, until f returns false. It
-// ignores the first skipped records that were added. It needs a spill after the last add. The change is valid during the call.
+// each calls f with the last change of each of a table's rows, in key order, until f returns false. It ignores changes after the revision through, and records whose Order is at most skipped. The change is valid only during the call of f. spill must have been called after the last add.
 func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c api.Change, ttl int64) bool) error {
 	var readers chunkHeap
 	for _, chunk := range s.chunks[table] {
@@ -158,7 +158,7 @@ func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c
 	return nil
 }
 
-// chunkReader stands at a record, of which it has read the key.
+// chunkReader iterates over the records of one sorted chunk. It reads the head and the key of each record, and the line only on demand.
 type chunkReader struct {
 	recordHead
 
@@ -186,7 +186,7 @@ func (r *chunkReader) readLine(buffer []byte) ([]byte, error) {
 	return buffer, err
 }
 
-// chunkHeap has the reader with the first record on top.
+// chunkHeap merges chunks. It is a min-heap of their readers, ordered by their current records.
 type chunkHeap []*chunkReader
 
 func (h *chunkHeap) advance() error {

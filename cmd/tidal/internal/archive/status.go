@@ -16,12 +16,12 @@ type Status struct {
 	Verdict
 
 	Cluster string      `json:"cluster,omitempty"`
-	Periods []Period    `json:"periods"` // that can be restored, oldest first
+	Periods []Period    `json:"periods"` // the periods that can be restored, the oldest first
 	Runs    []RunStatus `json:"runs"`
 	// Plain names the tables of the last base that have no history.
 	Plain   []string  `json:"without_history,omitempty"`
 	Dropped []Dropped `json:"dropped,omitempty"` // only Verify finds them
-	// Losses are those that nobody has acknowledged.
+	// Losses lists the incidents that nobody has acknowledged.
 	Losses []Incident `json:"losses,omitempty"`
 	// NoScans means that an archiver of release 0.4.0 has written the newest run. Stored then does not
 	// hold for a table without history that was created after the base.
@@ -34,13 +34,13 @@ type Dropped struct {
 	Last  time.Time `json:"last"`
 }
 
-// Period is a time without a gap.
+// Period is a continuous span of time.
 type Period struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
 }
 
-// Loss is a period whose changes a table has compacted before they were stored.
+// Loss is a period for which the archive lacks a table's changes, because they were compacted before they were stored.
 type Loss struct {
 	Period
 
@@ -51,14 +51,14 @@ type Loss struct {
 type RunStatus struct {
 	Name     string    `json:"name"`
 	From     time.Time `json:"from,omitzero"` // absent while its base is incomplete
-	To       time.Time `json:"to,omitzero"`   // up to any damage
+	To       time.Time `json:"to,omitzero"`   // the last moment that can be restored, before any damage
 	Segments int       `json:"segments"`
 	Size     int64     `json:"size"`
 	Closed   bool      `json:"closed"`            // no segment is missing at its end
 	Partial  bool      `json:"partial,omitempty"` // some table is behind in its last segment
 	Damage   string    `json:"damage,omitempty"`
 	Losses   []Loss    `json:"gaps,omitempty"` // only Verify finds them
-	// Unreadable says why a run that may be whole was not checked, as when it is in cold storage.
+	// Unreadable says why the run could not be checked, for example because it is in cold storage. The run may still be intact.
 	Unreadable string   `json:"unreadable,omitempty"`
 	Future     bool     `json:"future,omitempty"` // it is dated in the future
 	Keys       []string `json:"keys,omitempty"`   // the first characters of its public keys
@@ -69,7 +69,7 @@ type RunStatus struct {
 	superseded     bool
 }
 
-// Status compares the manifests and the notes with the names and sizes of the objects.
+// Status describes the archive without decrypting anything. It finds damage by comparing the manifests and the notes with the names and sizes of the objects.
 func (a *Archive) Status() (Status, error) {
 	return a.describe(func(*storedRun, *RunStatus) error { return nil })
 }
@@ -169,7 +169,7 @@ func (s *RunStatus) add(n segmentName, last *note, now time.Time) {
 	}
 }
 
-// checkParts looks for the parts of the base, and of the copies that the run's end needs.
+// checkParts returns an error if a part of the base is missing or has the wrong size. It also checks the copies that a restore of the run's last moment needs.
 func (r *storedRun) checkParts() error {
 	for _, p := range r.manifest.Parts {
 		if err := r.checkSize(p.Name, p.Size); err != nil {

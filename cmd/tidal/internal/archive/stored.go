@@ -15,24 +15,24 @@ import (
 	"tidal/cmd/tidal/internal/bucket"
 )
 
-// storedRun is a run as a reader without its key sees it.
+// storedRun holds what can be known about a run without the key: its manifest, its last note, and the names and sizes of its objects.
 type storedRun struct {
 	folder
 
 	name     string
 	began    time.Time
-	segments []segmentName    // by number
-	sizes    map[string]int64 // of the objects that an archiver has made
+	segments []segmentName    // sorted by number
+	sizes    map[string]int64 // the size of each object that an archiver has written, by name
 
 	manifest    manifest
 	manifestSum string
 	problem     error // why the run cannot be read at all
-	cold        error // about one of its objects that is in cold storage
+	cold        error // set if one of the run's objects is in cold storage
 	note        note
 	superseded  bool // another run is known to be newer
 }
 
-// from and to bound the moments of a run that has segments.
+// from and to return the times of the first and the last segment. The run must have segments.
 func (r *storedRun) from() time.Time { return r.segments[0].time }
 func (r *storedRun) to() time.Time   { return r.segments[len(r.segments)-1].time }
 
@@ -69,7 +69,7 @@ func (r *storedRun) segmentBytes(count int) (sum int64) {
 	return sum
 }
 
-// checkSegmentBytes compares the segments with the note. A list may have a note that is newer than its last segment.
+// checkSegmentBytes compares the total size of the segments with the size in the run's note. It skips the check if the note counts more segments than were listed, which can happen while the archiver is writing.
 func (r *storedRun) checkSegmentBytes() error {
 	count := r.note.Counted
 	if count <= 0 || count > len(r.segments) || r.segmentBytes(count) == r.note.Bytes {
@@ -88,14 +88,13 @@ func (r *storedRun) credibleEnd(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// supersedes reports whether the run is known to be newer than all of another run. Both have segments.
+// supersedes reports whether the manifest shows that this run is newer than every segment of another run. Both runs must have segments.
 func (r *storedRun) supersedes(other *storedRun) bool {
 	seen := r.manifest.Follows[other.name]
 	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
 }
 
-// hasOutlived reports whether the run began beside another one, which has ended since. So it is when
-// a new archiver starts before the old one is stopped or killed.
+// hasOutlived reports whether this run began while another was still being written, and the other has ended since. That happens when a new archiver starts before the old one is stopped or killed.
 func (r *storedRun) hasOutlived(other *storedRun) bool {
 	if _, beganLater := r.manifest.Follows[other.name]; !beganLater || len(other.segments) == 0 {
 		return false
@@ -104,7 +103,7 @@ func (r *storedRun) hasOutlived(other *storedRun) bool {
 	return lead > 2*heartbeat || (lead >= 0 && other.closed())
 }
 
-// readManifest fills in the manifest, or the problem.
+// readManifest reads the run's manifest. If that fails, it sets r.problem.
 func (r *storedRun) readManifest(ctx context.Context) {
 	var content bytes.Buffer
 	r.problem = r.get(ctx, manifestName, &content)
@@ -123,7 +122,7 @@ func (r *storedRun) readManifest(ctx context.Context) {
 	}
 }
 
-// listObjects fills in the run's objects and its note. It follows readManifest.
+// listObjects lists the run's objects and reads its last note. readManifest must be called first.
 func (r *storedRun) listObjects(ctx context.Context) error {
 	entries, err := r.list(ctx)
 	if err != nil {
@@ -151,7 +150,7 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 		}
 	}
 	slices.SortFunc(r.segments, func(a, b segmentName) int { return cmp.Compare(a.number, b.number) })
-	if _, listed := r.sizes[manifestName]; listed && errors.Is(r.problem, errMissing) { // the base has ended meanwhile
+	if _, listed := r.sizes[manifestName]; listed && errors.Is(r.problem, errMissing) { // the base was completed meanwhile
 		r.readManifest(ctx)
 	}
 	if r.problem == nil {
@@ -163,7 +162,7 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkThawed tries each of the objects that are listed as cold, because a thawed one is listed so too.
+// checkThawed returns an error if one of the objects is unreadable because it is in cold storage. It has to try each one, because a listing also marks an object as cold after it has been thawed.
 func (r *storedRun) checkThawed(ctx context.Context, objects []string) error {
 	readers, ctx := errgroup.WithContext(ctx)
 	readers.SetLimit(fetchers)

@@ -15,33 +15,35 @@ import (
 
 const hintsTimeout = 2 * time.Second
 
-// tableProgress is the progress of a run in one table.
+// tableProgress records how far a run has archived one table.
 type tableProgress struct {
-	id         api.TableID
-	name       string
-	parts      []part // of its last copy
-	needsCopy  bool
-	copying    bool // that copy is under way
-	large      bool
-	asOf       time.Time // up to which the segments have its writes; zero: the base lacks the table
-	lastReadAt time.Time // of the last round that has read it to its end
-	mark       mark      // in that round
-	hadChanges bool      // in that round
-	changedAt  time.Time // of the last round in which it had changes
+	id        api.TableID
+	name      string
+	parts     []part // the parts of the table's last copy
+	needsCopy bool
+	copying   bool // a copy of the table is under way
+	large     bool
+	// asOf is the time up to which the segments have the table's writes. It is zero if the base lacks the table.
+	asOf time.Time
+	// lastReadAt is the time of the last round that read the table to its end.
+	lastReadAt time.Time
+	mark       mark      // the table's state in that round
+	hadChanges bool      // that round found changes
+	changedAt  time.Time // the time of the last round that found changes
 	problem    string    // why the last attempt to read it has failed
-	logged     string    // the cause for which the log says that it is behind
+	logged     string    // the last logged reason why the table is behind
 
-	// Of a history table:
+	// These fields are used for a history table.
 	history  bool
-	after    string // the place in its log up to which the run has the changes
+	after    string // the position in the log from which the next read continues
 	anchor   anchor
-	timeouts int // of its pages since it was last idle
+	timeouts int // how many reads have timed out since the table was last idle
 
-	// Of another table:
+	// These fields are used for a table without history.
 	digest  *digest
-	scans   int64     // that have found changes since its copy
+	scans   int64     // how many scans have found changes since the last copy
 	scanned time.Time // the start of the last scan, on the monotonic clock
-	pending *scan     // that the segments do not have completely
+	pending *scan     // a finished scan that is not completely written to segments yet
 }
 
 func (p *tableProgress) position() tablePosition {
@@ -51,7 +53,7 @@ func (p *tableProgress) position() tablePosition {
 	return tablePosition{Revision: p.anchor.version.Index}
 }
 
-// release closes the temporary files. It accepts nil.
+// release closes the table's temporary files. It does nothing if p is nil.
 func (p *tableProgress) release() {
 	if p != nil {
 		p.digest.close()
@@ -59,15 +61,15 @@ func (p *tableProgress) release() {
 	}
 }
 
-// mark changes whenever a table may have changed. A node whose disk was put back has another incarnation.
+// mark is a cheap indicator of a table's state: while it stays the same, the table has not changed. Besides the log position it holds the owner's incarnation, because a node whose disk was restored from a snapshot can reach the same position with other rows.
 type mark struct {
-	owner    api.Incarnation // zero: unknown
-	frontier uint64          // 0: unknown
+	owner    api.Incarnation // zero if it is unknown
+	frontier uint64          // the log position that the owner has reported, or 0 if it is unknown
 }
 
 func (m mark) hasOwnerOf(other mark) bool { return !m.owner.IsZero() && m.owner == other.owner }
 
-// ownersOf returns marks without frontiers.
+// ownersOf returns a mark for each table, in which only the owner is set.
 func ownersOf(status *api.Status) map[api.TableID]mark {
 	incarnations := map[string]api.Incarnation{}
 	for _, m := range status.Members {
@@ -82,32 +84,34 @@ func ownersOf(status *api.Status) map[api.TableID]mark {
 	return marks
 }
 
-// survey describes the tables before a round reads any.
+// survey holds what a round has found out about the tables before it reads their changes.
 type survey struct {
 	time     time.Time
-	thorough bool      // the round trusts no hint that a table is idle
-	enough   time.Time // a table that was read since then is not read again; zero: no such time
-	clock    clock
-	base     *manifest // only in the first round
+	thorough bool // the round also reads tables that are reported as idle
+	// closingSince is the time at which the run began to close, or zero. A table without history that was scanned since then is not scanned again.
+	closingSince time.Time
+	clock        clock
+	base         *manifest // only in the first round
 
-	clockFault string // of the clocks, or of a stamp that the round has read
+	// clockFault describes a disagreement between the clocks, or a wrong timestamp that the round has read.
+	clockFault string
 
 	marks    map[api.TableID]mark
 	readable map[api.TableID]*tableProgress
-	blocked  map[api.TableID]string // the causes of the tables that are behind and cannot be read
+	blocked  map[api.TableID]string // for each table that cannot be read, the reason
 	dropped  []api.TableID
 }
 
-func (v *survey) hasMoved(p *tableProgress) bool {
+func (v *survey) mayHaveChanged(p *tableProgress) bool {
 	m := v.marks[p.id]
 	return m.frontier == 0 || m.frontier != p.mark.frontier || !m.hasOwnerOf(p.mark)
 }
 
 func (v *survey) mustAsk(p *tableProgress) bool {
-	if !p.history && !v.enough.IsZero() && !p.lastReadAt.Before(v.enough) {
+	if !p.history && !v.closingSince.IsZero() && !p.lastReadAt.Before(v.closingSince) {
 		return false
 	}
-	return v.thorough || p.hadChanges || p.problem != "" || v.hasMoved(p)
+	return v.thorough || p.hadChanges || p.problem != "" || v.mayHaveChanged(p)
 }
 
 // causeOf returns why a table has not reached the round's time, or "".
@@ -119,9 +123,9 @@ func (v *survey) causeOf(p *tableProgress) string {
 		return p.problem
 	case p.pending != nil:
 		return storedBacklog
-	case p.lastReadAt.Equal(v.time), !v.hasMoved(p):
+	case p.lastReadAt.Equal(v.time), !v.mayHaveChanged(p):
 		return ""
-	case p.lastReadAt.Before(v.enough):
+	case p.lastReadAt.Before(v.closingSince):
 		return storedStopped
 	case p.large:
 		return storedLargeScan
@@ -131,31 +135,31 @@ func (v *survey) causeOf(p *tableProgress) string {
 
 func wentBack(table string) error {
 	cause := "table " + table + " has gone back to an earlier state, as it does when snapshots of disks are put back"
-	return &uselessError{cause: cause, wentBack: true}
+	return &brokenRunError{cause: cause, wentBack: true}
 }
 
-// tableSet follows the tables of a run: which exist, and how far the segments have each. It hands a
-// tableProgress to the copier or the scanner for the time of a job.
+// tableSet tracks which tables exist, and how far a run has archived each. It lends a tableProgress to the copier or the scanner for the duration of a job.
 type tableSet struct {
 	*runScope
 
-	byID      map[api.TableID]*tableProgress
-	dropped   map[api.TableID]bool
-	marks     map[api.TableID]mark // in the last list of tables
-	listed    time.Time            // of that list
-	highest   int64                // revision of all tables, so far
-	wanted    []*tableProgress     // tables that need a copy
-	unscanned bool                 // a table that can be read has not been since the run began to close
+	byID    map[api.TableID]*tableProgress
+	dropped map[api.TableID]bool
+	marks   map[api.TableID]mark // the marks from the last listing of the tables
+	listed  time.Time            // the time of that listing
+	highest int64                // the highest revision of any table so far
+	wanted  []*tableProgress     // tables that need a copy
+	// unscanned means that some readable table has not been read since the run began to close.
+	unscanned bool
 }
 
-// takeWanted returns the tables that the last round has found in need of a copy, once.
+// takeWanted returns the tables that need a copy according to the last round, and clears that list.
 func (ts *tableSet) takeWanted() []*tableProgress {
 	wanted := ts.wanted
 	ts.wanted = nil
 	return wanted
 }
 
-// takeUpCopy follows the tables of a finished copy from there on.
+// takeUpCopy takes over the tables of a finished copy, so that later rounds store their changes since that copy.
 func (ts *tableSet) takeUpCopy(c *copyJob) error {
 	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool {
 		p := ts.byID[t.ID]
@@ -174,7 +178,7 @@ func (ts *tableSet) takeUpCopy(c *copyJob) error {
 	return nil
 }
 
-// hasStateAfter reports whether the segments have some table as of a later time.
+// hasStateAfter reports whether any table is archived up to a time later than t.
 func (ts *tableSet) hasStateAfter(t time.Time) bool {
 	for _, p := range ts.byID {
 		if p.asOf.After(t) {
@@ -217,7 +221,7 @@ func (ts *tableSet) release() {
 	}
 }
 
-// checkIdentity returns an error if a table's id contradicts what the run has seen. One history uses no id twice.
+// checkIdentity detects that the cluster's metadata was rolled back. A cluster never reuses a table id, so it is an error if a dropped table returns, if an id has another name, or if a history table no longer has history.
 func (ts *tableSet) checkIdentity(id api.TableID, name string, history bool) error {
 	p := ts.byID[id]
 	switch {
@@ -282,7 +286,7 @@ func isClosed(hint *api.Table) bool {
 	return hint.Restore.Closed || hint.State == api.TableClosed || (hint.Activity != nil && hint.Activity.Closed)
 }
 
-// frontierOf returns 0 unless the owner has reported the frontier. Only then do the replicas have a lag.
+// frontierOf returns a table's frontier if its owner has reported it, and 0 otherwise. A report of the owner is recognised by the replicas' lags, which are only set then.
 func frontierOf(hint *api.Table) uint64 {
 	if hint.Frontier == nil || !slices.ContainsFunc(hint.Replicas, func(r api.Replica) bool { return r.Lag != nil }) {
 		return 0
@@ -326,15 +330,14 @@ func (ts *tableSet) neededFormat() int {
 	return firstFormat
 }
 
-// settleTables records how far a round has brought the tables, and which need a copy. It returns those that are behind, the
-// oldest first.
+// settleTables records how far each table is archived after a round, and which tables need a copy. It returns the tables that are behind, the furthest first.
 func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) {
 	ts.wanted = nil
 	ts.unscanned = false
 	var caughtUp []string
 	var troubled []backup.Gap
 	for _, p := range ts.byID {
-		if v.readable[p.id] != nil && p.problem == "" && p.lastReadAt.Before(v.enough) {
+		if v.readable[p.id] != nil && p.problem == "" && p.lastReadAt.Before(v.closingSince) {
 			ts.unscanned = true
 		}
 		if p.hadChanges {
@@ -369,8 +372,7 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 	return behind
 }
 
-// hints returns the tables as their owners last reported them, up to hintAge ago. A request for each idle table would
-// wake its raft group. Without an answer, all tables are asked.
+// hints returns the state of the tables as their owners last reported it, up to hintAge ago. This lets a round skip idle tables, whose raft groups a request would wake. If the reports are unavailable, it returns nil, and the round reads all tables.
 func (a *Archiver) hints(ctx context.Context) map[api.TableID]api.Table {
 	ctx, cancel := context.WithTimeout(ctx, hintsTimeout)
 	defer cancel()

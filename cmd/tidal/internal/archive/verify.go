@@ -32,9 +32,9 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 			maps.DeleteFunc(lastSeen, func(t tableKey, _ time.Time) bool { return f.uncopied[t.name] != "" })
 		case isDamage(err):
 			s.Damage = err.Error()
-			s.To = reader.good
-			if s.stored.After(reader.good) {
-				s.stored = reader.good
+			s.To = reader.lastGoodTime
+			if s.stored.After(reader.lastGoodTime) {
+				s.stored = reader.lastGoodTime
 			}
 		case errors.Is(err, ErrWrongIdentity), errors.Is(err, bucket.ErrRefused), errors.Is(err, ErrNewer):
 			s.Unreadable = err.Error()
@@ -51,7 +51,7 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 	return status, err
 }
 
-// listDropped returns the tables, the last one that was dropped first.
+// listDropped returns the dropped tables, the most recently dropped first.
 func listDropped(lastSeen map[tableKey]time.Time) (all []Dropped) {
 	for t, last := range lastSeen {
 		all = append(all, Dropped{Table: t.name, Last: last})
