@@ -80,7 +80,11 @@ type Options struct {
 // headCacheBytes is the memory for the heads and leases of all history tables.
 const headCacheBytes = 24 << 20
 
-// Tables manages this node's replicas of tables. It is safe for concurrent use.
+// Tables manages this node's replicas of tables. It opens them, executes row requests on them, and hands their ownership over to other nodes.
+//
+// Each table is a raft group, and its leader is the table's owner. Only the owner accepts a write: it proposes the write to the group, and answers with the result once it is committed. Tables never forwards a request. If this node does not own the table, the write fails without any effect, and the router tries the owner. Tables also holds the budgets and caches that all replicas of the node share.
+//
+// It is safe for concurrent use. Requests run on their callers' goroutines, the raft loop reports changes of a group's state through Observe, and Maintain does the background work.
 type Tables struct {
 	o            Options
 	created      time.Time

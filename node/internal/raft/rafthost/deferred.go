@@ -11,7 +11,7 @@ const (
 	fullPercent = 60
 )
 
-// writersDecay is the inverse of the part by which each append lowers the count of writers.
+// writersDecay sets how fast the estimate of active writers falls: each append lowers it by 1/32.
 const writersDecay = 32
 
 // deferredState is a leader's work that waits for a deferral: an announcement of the commit index, and proposals that

@@ -80,8 +80,11 @@ type Options struct {
 	Observe    func(Event) // called once for each request that entered here
 }
 
-// Router finds the owner of a request's table. Its methods may be called from
-// any goroutine; it starts none.
+// Router takes each row request to the owner of its table, on this node or on another. Do handles a request that a client has sent to this node, and Serve one that a peer has forwarded.
+//
+// While a table has no reachable owner, Do waits and retries, for at most api.Patience. Every attempt of a write carries the same request id, so that the table applies it only once. For example, if the owner crashes after it has received a put, Do waits for the next owner and sends the put again. If the first attempt was committed, the new owner returns its stored result. If no owner answers in time, the client learns that the outcome is unknown, and is never told that nothing was done.
+//
+// The methods may be called from any goroutine. They start no goroutine, and hold no lock while they wait.
 type Router struct {
 	o         Options
 	waiting   *budget // bytes of the requests that wait

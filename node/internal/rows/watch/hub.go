@@ -33,7 +33,11 @@ type Table struct {
 // Source polls the owner of a table. Its errors are *api.Error, unless ctx has ended.
 type Source func(ctx context.Context, t Table, p history.Poll) (*history.Answer, error)
 
-// Hub holds a node's feeds. It is safe for concurrent use.
+// Hub serves all watches of one node. It keeps one feed for each watched table, which polls the table's owner and holds the latest revisions in memory. So a thousand watches of a table share one poll.
+//
+// Each watch gets its events in order and exactly once. It has no queue, and only remembers the next revision that it needs. For example, if the feed holds the revisions 900 to 1000, a watch at 950 is served from memory. A watch at 500 first catches up through a scan of the table's history, which it shares with the other watches that are behind. The feed never waits for a client.
+//
+// A Hub is safe for concurrent use.
 type Hub struct {
 	source    Source
 	feedBytes int

@@ -27,8 +27,7 @@ type records struct {
 	used  []record       // what the open batch has read or written
 	index map[string]int // into used
 	cache *Cache         // may be nil
-	// space tells this writer's keys in the cache from others. It is 0 while the open batch may have changes that used
-	// lacks: before the first commit, and after a bulk delete.
+	// space is a number that separates this writer's keys in the shared cache from those of other writers. While it is 0, reads bypass the cache: before the first commit, and after a range delete. The next commit takes a new number, so the old entries are never found again.
 	space uint64
 
 	scannedTo []byte // the filter has all rows before this database key

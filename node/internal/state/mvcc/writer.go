@@ -18,8 +18,11 @@ type Change struct {
 	Version uint64 // of the write
 }
 
-// Writer applies the commands of a history table. It belongs to the raft loop. Its errors are fatal for the replica;
-// a refused command has an Outcome, and no effect.
+// Writer applies the committed commands of one history table to a batch of the database.
+//
+// A command that changes rows creates the table's next revision. For example, a put to an existing row at revision 7 stores the row's new head with revision 8, keeps the old head for reads of earlier revisions, and adds an event for watches. All replicas must get the same result, so the Writer reads no clock, and its reads see the earlier writes of the open batch.
+//
+// Only the raft loop may use a Writer. An error from it is fatal for the replica. A command that is refused is not an error: it changes nothing, and its Outcome has the reason.
 type Writer struct {
 	data
 
