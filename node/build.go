@@ -49,27 +49,43 @@ func (n *node) build() error {
 		defect = rafthost.NoTurns
 	}
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Start: n.identity.Incarnation.Start, Events: n.observeGroup, Shipper: n.outbox, Spare: n.space.Spare,
-		Sender:   sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
-		Memo:     func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
-		Clock:    func() time.Duration { return n.host.Clock() },
-		Prefer:   func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
-		LogBytes: limits.LogBytes, NodeLogBytes: limits.NodeLogBytes, NeverQuiesce: f.NeverQuiet, Defect: defect,
+		DB:           n.db,
+		Start:        n.identity.Incarnation.Start,
+		Events:       n.observeGroup,
+		Shipper:      n.outbox,
+		Spare:        n.space.Spare,
+		Sender:       sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
+		Memo:         func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
+		Clock:        func() time.Duration { return n.host.Clock() },
+		Prefer:       func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
+		LogBytes:     limits.LogBytes,
+		NodeLogBytes: limits.NodeLogBytes,
+		NeverQuiesce: f.NeverQuiet,
+		Defect:       defect,
 	})
 	if err != nil {
 		return err
 	}
 	n.host = rafthost.NewHost(n.stepper, 0)
 	n.tables = owner.New(owner.Options{
-		Node: c.Node.ID, DB: n.db, Host: n.host, Meter: &n.budgets, Hold: f.HandOverHold, NoIDs: f.NoRequestIDs, StaleReads: f.StaleReads,
-		AnyTarget: f.AnyTarget, NoTurns: f.NoApplyTurns, Defect: tableDefect(f),
-		MayWrite:      func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
-		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
-		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
-		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
-		Space:         n.spaceOptions(),
-		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reserve(ctx, r) },
-		OnQuarantine:  n.onQuarantine, OnFull: n.onFull,
+		Node:            c.Node.ID,
+		DB:              n.db,
+		Host:            n.host,
+		Meter:           &n.budgets,
+		Hold:            f.HandOverHold,
+		NoIDs:           f.NoRequestIDs,
+		StaleReads:      f.StaleReads,
+		AnyTarget:       f.AnyTarget,
+		NoTurns:         f.NoApplyTurns,
+		Defect:          tableDefect(f),
+		MayWrite:        func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
+		DedupFull:       func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
+		IsQuarantined:   func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
+		Backlog:         func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
+		Space:           n.spaceOptions(),
+		Reserve:         func(ctx context.Context, r api.Reached) error { return n.admin.Reserve(ctx, r) },
+		OnQuarantine:    n.onQuarantine,
+		OnFull:          n.onFull,
 		FollowsMetadata: func() bool { return n.cluster.Metadata.Follows() },
 		DefaultLimits:   func() api.TableLimits { return n.cluster.View().Defaults.Limits },
 	})
@@ -85,8 +101,9 @@ func (n *node) build() error {
 		Log:     n.log,
 		Meter:   &n.budgets,
 
-		Snapshot: n.receiveSnapshot, RoundTrip: n.latencies.RoundTrip,
-		Known: func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
+		Snapshot:  n.receiveSnapshot,
+		RoundTrip: n.latencies.RoundTrip,
+		Known:     func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
 	}
 	if n.keys != nil {
 		p.TLS, p.Names = n.keys.NodeTLS, n.keys.Names
@@ -95,16 +112,37 @@ func (n *node) build() error {
 	n.meters = metrics.New(n.o.Version)
 	n.events = events.New(n.identity.Incarnation, n.log, n.meters.Event)
 	n.cluster = cluster.New(cluster.Options{
-		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
-		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity, Predecessor: n.o.Predecessor,
-		OnFeatureLevel: n.onFeatureLevel, OnAccess: func() { n.rows.RecheckAccess() },
-		OnRevoked: func(ctx context.Context) { n.certs.RefuseRevoked(ctx) },
-		DB:        n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
-		Receiving: n.receiver.Progress, Events: n.events.Emit,
-		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined, Headroom: n.headroom,
-		SuspectAfter: f.SuspectAfter, StallAfter: f.StallAfter, ReturnAfter: f.ReturnAfter,
-		AdvertiseMember: f.AdvertiseMember, NoAddressProof: f.NoAddressProof, NoFrontier: f.NoFrontier,
-		UnsetFrontier: f.UnsetFrontier, AdmitOlder: f.AdmitOlder,
+		Node:            c.Node.ID,
+		Name:            c.Cluster.Name,
+		Members:         c.Cluster.Members,
+		Join:            c.JoinURLs(),
+		Advertise:       c.Node.Advertise,
+		Zone:            c.Node.Zone,
+		Version:         n.o.Version,
+		Levels:          n.o.Levels,
+		Identity:        n.identity,
+		Predecessor:     n.o.Predecessor,
+		OnFeatureLevel:  n.onFeatureLevel,
+		OnAccess:        func() { n.rows.RecheckAccess() },
+		OnRevoked:       func(ctx context.Context) { n.certs.RefuseRevoked(ctx) },
+		DB:              n.db,
+		Host:            n.host,
+		Tables:          n.tables,
+		Net:             n.net,
+		Log:             n.log,
+		Receiving:       n.receiver.Progress,
+		Events:          n.events.Emit,
+		DedupFull:       n.tables.DedupFull,
+		Quarantined:     n.quarantined,
+		Headroom:        n.headroom,
+		SuspectAfter:    f.SuspectAfter,
+		StallAfter:      f.StallAfter,
+		ReturnAfter:     f.ReturnAfter,
+		AdvertiseMember: f.AdvertiseMember,
+		NoAddressProof:  f.NoAddressProof,
+		NoFrontier:      f.NoFrontier,
+		UnsetFrontier:   f.UnsetFrontier,
+		AdmitOlder:      f.AdmitOlder,
 	})
 	n.cluster.Drain.SetDiskFull(n.space.Full())
 	n.buildServices()
@@ -117,30 +155,70 @@ func (n *node) buildServices() {
 	c, f := n.o.Config, n.o.Faults
 	n.admin = admin.New(c.Node.ID, n.cluster, n.host, n.db)
 	n.overview = overview.New(overview.Options{
-		Node: c.Node.ID, Metadata: n.cluster.Metadata, Peers: n.cluster.Peers, Placement: n.cluster.Placement, Directory: n.cluster.Directory(),
-		Opened: n.cluster.Metadata.Opened(), Head: n.cluster.Head, Call: n.net.Call, Positions: n.tables.Positions, Events: n.events.Emit,
-		Watches: func(report func(api.TableID, int64, int64)) { n.rows.WatchLoads(report) },
+		Node:      c.Node.ID,
+		Metadata:  n.cluster.Metadata,
+		Peers:     n.cluster.Peers,
+		Placement: n.cluster.Placement,
+		Directory: n.cluster.Directory(),
+		Opened:    n.cluster.Metadata.Opened(),
+		Head:      n.cluster.Head,
+		Call:      n.net.Call,
+		Positions: n.tables.Positions,
+		Events:    n.events.Emit,
+		Watches:   func(report func(api.TableID, int64, int64)) { n.rows.WatchLoads(report) },
 	})
 	n.cluster.Handle(wire.MethodPositions, n.overview.AnswerPositions)
 	n.scale = scale.New(scale.Options{
-		Node: c.Node.ID, Cluster: n.cluster.Metadata, Ask: n.cluster.Peers.Ask, Disk: replicaDisk{n.space, n.db, n.receiver},
-		Events: n.events.Emit, Log: n.log, IsQuarantined: n.cluster.Peers.IsQuarantined, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
+		Node:          c.Node.ID,
+		Cluster:       n.cluster.Metadata,
+		Ask:           n.cluster.Peers.Ask,
+		Disk:          replicaDisk{n.space, n.db, n.receiver},
+		Events:        n.events.Emit,
+		Log:           n.log,
+		IsQuarantined: n.cluster.Peers.IsQuarantined,
+		Waits:         n.cluster.Placement.Waits,
+		SettleAfter:   f.SettleAfter,
 	})
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = certwatch.New(certwatch.Options{
-		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
-		Handshakes: &n.seenHandshakes, Events: n.events.Emit,
+		Node:        c.Node.ID,
+		Cluster:     c.Cluster.Name,
+		Keys:        n.keys,
+		Metadata:    n.admin,
+		Clients:     n.server,
+		Peers:       n.net,
+		Log:         n.log,
+		CutOnChange: f.CertsCut,
+		Handshakes:  &n.seenHandshakes,
+		Events:      n.events.Emit,
 	})
 	n.registry = registry.New(registry.Options{
-		Setup: n.certSetup(), Keys: n.keys, Metadata: n.cluster.Metadata, Leased: n.cluster.Lease.Held,
-		Reload: n.certs.Reload, Handshakes: n.certs.Handshakes, Connections: n.certs.Connections, Spread: n.admin.Spread, Log: n.log,
+		Setup:       n.certSetup(),
+		Keys:        n.keys,
+		Metadata:    n.cluster.Metadata,
+		Leased:      n.cluster.Lease.Held,
+		Reload:      n.certs.Reload,
+		Handshakes:  n.certs.Handshakes,
+		Connections: n.certs.Connections,
+		Spread:      n.admin.Spread,
+		Log:         n.log,
 	})
 	n.checker = compare.New(compare.Options{
-		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,
-		OnDiffer: n.meters.Differ, Every: n.o.Limits.CompareEvery, Log: n.log,
+		Node:     c.Node.ID,
+		Metadata: n.cluster.Metadata,
+		Replicas: n.tables,
+		Owner:    n.ownerOf,
+		Call:     n.net.Call,
+		OnDiffer: n.meters.Differ,
+		Every:    n.o.Limits.CompareEvery,
+		Log:      n.log,
 	})
 	n.exporter = export.New(export.Options{
-		Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db,
+		Node:      c.Node.ID,
+		Cluster:   n.cluster,
+		Tables:    n.tables,
+		Host:      n.host,
+		DB:        n.db,
 		Authorize: func(p api.Principal, table string) error { return n.rows.Authorize(p, table, api.RoleReader) },
 	})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
@@ -152,60 +230,171 @@ func (n *node) buildServices() {
 func (n *node) buildFront() {
 	self := n.identity.Incarnation
 	n.router = router.New(router.Options{
-		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Replicas: n.tables, Meter: &n.budgets,
-		Remote: forward.Client{Ask: n.cluster.Peers.Ask}, NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
+		Node:       self.Node,
+		Directory:  routes{n.cluster.Metadata, n.cluster.Peers},
+		Local:      n.tables,
+		Replicas:   n.tables,
+		Meter:      &n.budgets,
+		Remote:     forward.Client{Ask: n.cluster.Peers.Ask},
+		NoPatience: n.o.Faults.NoPatience,
+		Observe:    n.observeRow,
+		Brake:      n.cluster.Peers.LoopStarves,
 	})
 	memory := quota.ProcessMemory()
 	answers := answer.New(answer.Options{
-		Node: self.Node, Memory: memory, Meter: &n.budgets, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns,
+		Node:    self.Node,
+		Memory:  memory,
+		Meter:   &n.budgets,
+		Log:     n.log,
+		NoRoom:  n.o.Faults.NoAnswerBudget,
+		NoTurns: n.o.Faults.NoScanTurns,
 		Revoked: func(h quota.Holder) bool { return n.rows.Authorize(h.Client, h.Table, api.RoleReader) != nil },
 	})
 	n.rows = kv.New(kv.Options{
-		Answers: answers, Memory: memory, Meter: &n.budgets,
-		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequestID, Access: n.accessOf, HasHistory: n.hasHistory,
-		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Traffic: n.traffic,
-		Serializable: n.router.DoSerializable, ReplicaIsBehind: n.router.ReplicaIsBehind,
-		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.snapshotPace.Observe, Report: n.requests.Count,
+		Answers:         answers,
+		Memory:          memory,
+		Meter:           &n.budgets,
+		Node:            self.Node,
+		Router:          n.router,
+		Forwarded:       n.router,
+		TableID:         n.cluster.Metadata.TableID,
+		NewID:           newRequestID,
+		Access:          n.accessOf,
+		HasHistory:      n.hasHistory,
+		Limits:          n.limitsOf,
+		Level:           n.level,
+		Owned:           n.hearsOwner,
+		Traffic:         n.traffic,
+		Serializable:    n.router.DoSerializable,
+		ReplicaIsBehind: n.router.ReplicaIsBehind,
+		Fence:           n.cluster.Gate.Fence,
+		Explain:         n.cluster.Peers.Explain,
+		PaceBody:        n.router.PaceBody,
+		Latency:         n.snapshotPace.Observe,
+		Report:          n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
 		n.o.frontEnd(n.rows)
 	}
 	n.trials = orders.NewTrials(orders.TrialOptions{
-		Node: self.Node, Binaries: n.o.Program, Process: n.o.Trials, Log: n.log,
-		View: n.cluster.View, Changed: n.cluster.Changed, Fresh: n.cluster.Metadata.Fresh,
+		Node:     self.Node,
+		Binaries: n.o.Program,
+		Process:  n.o.Trials,
+		Log:      n.log,
+		View:     n.cluster.View,
+		Changed:  n.cluster.Changed,
+		Fresh:    n.cluster.Metadata.Fresh,
 	})
 	nodes := orders.NewNodes(orders.Options{
-		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.cluster.Peers.CallAroundBrokenLink,
-		HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
-		OnTrial: n.trials.OnTrial,
+		Self:      self,
+		Phase:     n.currentPhase,
+		Cluster:   n.cluster,
+		Certs:     n.certs,
+		Call:      n.cluster.Peers.CallAroundBrokenLink,
+		HoldsRoll: n.admin.HoldsRoll,
+		Restart:   n.orderRestart,
+		OnTrial:   n.trials.OnTrial,
 	})
 	status := health.New(health.Options{
-		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
-		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
-		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies, Config: n.configStatus,
-		OnTrial: n.trials.OnTrial,
-		Crashes: n.crashes, RecentRefusals: n.requests.RecentRefusals,
+		Identity:       n.identity,
+		Version:        n.o.Version,
+		Started:        n.started,
+		Phase:          n.currentPhase,
+		Cluster:        n.cluster,
+		Tables:         n.tables,
+		Name:           n.o.Config.Cluster.Name,
+		Space:          n.space,
+		Certs:          n.certs,
+		Stall:          n.watchdog.Stall,
+		StallCause:     n.stallCause,
+		Connections:    n.server.Connections,
+		Requests:       n.requests.Report,
+		Renewal:        n.registry.Status,
+		Latencies:      n.latencies,
+		Config:         n.configStatus,
+		OnTrial:        n.trials.OnTrial,
+		Crashes:        n.crashes,
+		RecentRefusals: n.requests.RecentRefusals,
 	})
 	n.notReady = status.Reasons
 	finalizer := orders.Finalizer{Levels: n.admin, Nodes: nodes.Nodes, View: n.cluster.View}
 	survey := &overview.Survey{Overview: n.overview, Local: status.Local, Roll: n.admin.Roll, Balance: n.scale.Balance}
 	n.cluster.Handle(wire.MethodLocalStatus, survey.AnswerLocalStatus)
-	usage := keyusage.New(keyusage.Options{Node: self.Node, Meter: &n.budgets, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
+	usage := keyusage.New(keyusage.Options{
+		Node:   self.Node,
+		Meter:  &n.budgets,
+		Tables: n.tables,
+		Named:  n.cluster.Metadata.Named,
+		Ask:    n.cluster.Peers.Ask,
+	})
 	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)
-	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
+	n.handler = peerHandler{
+		cluster: n.cluster,
+		host:    n.host,
+		scale:   n.scale,
+		nodes:   nodes,
+		checker: n.checker,
+		rows:    forward.NewServer(n.rows, n.level),
+	}
 	n.meters.Register(metrics.Sources{
-		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Traffic: n.traffic, Host: n.host,
-		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.snapshotPace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
-		Reasons: status.Reasons, MaxConnections: n.files.Connections, Budgets: &n.budgets, Survey: survey,
+		Cluster:        n.cluster,
+		Overview:       n.overview,
+		Tables:         n.tables,
+		Server:         n.server,
+		Router:         n.router,
+		Traffic:        n.traffic,
+		Host:           n.host,
+		Outbox:         n.outbox,
+		Receiver:       n.receiver,
+		SnapshotPace:   n.snapshotPace,
+		DB:             n.db,
+		Space:          n.space,
+		Watchdog:       n.watchdog,
+		Reasons:        status.Reasons,
+		MaxConnections: n.files.Connections,
+		Budgets:        &n.budgets,
+		Survey:         survey,
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
-		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: finalizer, Scale: n.scale, Access: n.admin, Defaults: n.admin,
-		Registry: n.registry, Restorer: n.registry, Issuer: n.registry, Diagnosis: diagnosis{usage, n}, Audit: n.events.Audit,
-		Programs: orders.Programs{Self: self, Binaries: n.o.Program, CheckConfig: n.checkNextConfig, HasUnknownKey: n.nextConfigHasUnknownKey, Plaintext: n.keys == nil, Log: n.log},
-		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
-		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
-		Etcd: n.newEtcd(n.rows, status), ClusterID: n.cluster.ID, Minimal: status.Minimal, ProbeLinks: n.cluster.Peers.ProbeLinks,
+		Node:      self.Node,
+		Rows:      n.rows,
+		State:     status,
+		Nodes:     nodes,
+		Certs:     n.certs,
+		Watch:     watch{n.overview, n.events},
+		Tables:    n.admin,
+		Revisions: n.admin,
+		Members:   n.admin,
+		Rolls:     n.admin,
+		Level:     finalizer,
+		Scale:     n.scale,
+		Access:    n.admin,
+		Defaults:  n.admin,
+		Registry:  n.registry,
+		Restorer:  n.registry,
+		Issuer:    n.registry,
+		Diagnosis: diagnosis{usage, n},
+		Audit:     n.events.Audit,
+		Programs: orders.Programs{
+			Self:          self,
+			Binaries:      n.o.Program,
+			CheckConfig:   n.checkNextConfig,
+			HasUnknownKey: n.nextConfigHasUnknownKey,
+			Plaintext:     n.keys == nil,
+			Log:           n.log,
+		},
+		TableID:    n.cluster.Metadata.TableID,
+		CheckTable: n.checker.CheckTable,
+		Export:     n.exportTable,
+		Identify:   n.certs.Principal,
+		Observe:    n.meters.Answer,
+		Metrics:    n.meters.Handler(),
+		Peer:       n.net,
+		Log:        n.log,
+		Etcd:       n.newEtcd(n.rows, status),
+		ClusterID:  n.cluster.ID,
+		Minimal:    status.Minimal,
+		ProbeLinks: n.cluster.Peers.ProbeLinks,
 	})
 }
 
@@ -271,7 +460,8 @@ func (n *node) observeRow(e router.Event) {
 	n.events.Request(e)
 }
 
-// observeGroup passes a raft group's change of state to the parts that track it. It is called from the raft loop.
+// observeGroup passes a raft group's change of state to the parts that track it. It is called from
+// the raft loop.
 func (n *node) observeGroup(e rafthost.Event) {
 	n.tables.Observe(e)
 	n.cluster.Observe(e)

@@ -14,15 +14,23 @@ import (
 	"tidal/pki"
 )
 
-// certSetup returns the certificate settings of a configuration. It leaves the dialer unset, which the node's method of the same name adds.
+// certSetup returns the certificate settings of a configuration. It leaves the dialer unset, which
+// the node's method of the same name adds.
 func certSetup(c config.Config) registry.Setup {
 	var host string
 	if u, err := url.Parse(c.Node.Advertise); err == nil { // the configuration was checked
 		host = u.Hostname()
 	}
 	return registry.Setup{
-		Node: c.Node.ID, Cluster: c.Cluster.Name,
-		Files:  pki.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Dialled: host, Delivered: filepath.Join(c.Node.Data, "delivered")},
+		Node:    c.Node.ID,
+		Cluster: c.Cluster.Name,
+		Files: pki.Files{
+			CA:        c.TLS.CA,
+			Cert:      c.TLS.Cert,
+			Key:       c.TLS.Key,
+			Dialled:   host,
+			Delivered: filepath.Join(c.Node.Data, "delivered"),
+		},
 		Folder: renew.Options{Dir: c.TLSDir(), Host: host, Self: c.Node.Advertise, Now: time.Now},
 		Seeds:  append(slices.Sorted(maps.Values(c.Cluster.Members)), c.Cluster.Join...),
 	}

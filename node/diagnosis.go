@@ -22,7 +22,8 @@ func (d diagnosis) Traffic(client string) api.Traffic {
 
 func (d diagnosis) RecentLog() string { return d.n.logTail.Text() }
 
-// Configuration returns the running configuration as text. Nothing has to be redacted, because the configuration holds only the names of the files that contain secrets.
+// Configuration returns the running configuration as text. Nothing has to be redacted, because the
+// configuration holds only the names of the files that contain secrets.
 func (d diagnosis) Configuration() string {
 	var text strings.Builder
 	for _, key := range config.Keys() {

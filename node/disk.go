@@ -16,7 +16,8 @@ import (
 // real data.
 var ErrMoved = errors.New("another directory has come to the place of the data directory")
 
-// ErrStalled means that the raft loop was blocked for too long. The process must exit without waiting for it.
+// ErrStalled means that the raft loop was blocked for too long. The process must exit without
+// waiting for it.
 var ErrStalled = errors.New("the raft loop stalled for too long")
 
 // DiskError is a storage failure that ended a node or prevented its start: its disk failed, or is
@@ -65,7 +66,9 @@ func isDiskError(err error) bool {
 // isFull reports whether an error is a lack of space or quota.
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// checkEmptied detects a database that has lost its content. The format file is written only after the node's identity is stored, so a format file beside a database without an identity means damage.
+// checkEmptied detects a database that has lost its content. The format file is written only after
+// the node's identity is stored, so a format file beside a database without an identity means
+// damage.
 func (n *node) checkEmptied() error {
 	_, found, err := n.db.Get(store.NodeKey(store.NodeIdentity))
 	if err != nil || found {

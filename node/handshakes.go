@@ -23,7 +23,8 @@ func (s recordingServer) HandshakeDone(c *tls.Conn) {
 	s.seen.Record(c.ConnectionState(), time.Now())
 }
 
-// handshakesSaveInterval is the interval at which the record of TLS handshakes is saved. A crash loses at most the handshakes of one interval.
+// handshakesSaveInterval is the interval at which the record of TLS handshakes is saved. A crash
+// loses at most the handshakes of one interval.
 const handshakesSaveInterval = 5 * time.Minute
 
 func (n *node) handshakesFile() string { return filepath.Join(n.o.Config.Node.Data, "HANDSHAKES") }

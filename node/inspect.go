@@ -32,8 +32,8 @@ type Stopped struct {
 	readOnly error
 }
 
-// OpenStopped opens a data directory to be read, which needs no write access. Its error wraps ErrLocked if a
-// node runs on it.
+// OpenStopped opens a data directory to be read, which needs no write access. Its error wraps
+// ErrLocked if a node runs on it.
 func OpenStopped(dir string) (*Stopped, error) {
 	s := &Stopped{}
 	if err := s.open(dir); err != nil {
@@ -58,7 +58,8 @@ func (s *Stopped) open(dir string) (err error) {
 	return err
 }
 
-// CheckWritable returns nil if the caller may change the directory until Close, and otherwise the reason.
+// CheckWritable returns nil if the caller may change the directory until Close, and otherwise the
+// reason.
 func (s *Stopped) CheckWritable() error { return s.readOnly }
 
 // Close closes the database and unlocks the directory.
@@ -86,7 +87,11 @@ type Layout struct {
 // DataLayout returns the layout of a data directory.
 func DataLayout() Layout {
 	var relative config.Config
-	return Layout{Lock: datadir.LockFile, Database: databaseFolder, Notes: []string{formatFile(relative), levelFile(relative)}}
+	return Layout{
+		Lock:     datadir.LockFile,
+		Database: databaseFolder,
+		Notes:    []string{formatFile(relative), levelFile(relative)},
+	}
 }
 
 // DiskIdentity is the identity stored on a disk.
@@ -112,7 +117,12 @@ func (s *Stopped) Identity() (DiskIdentity, error) {
 		return DiskIdentity{}, err
 	}
 	out := DiskIdentity{
-		Node: id.Incarnation.Node, Disk: id.Disk, Start: id.Incarnation.Start, Pass: id.Pass, Format: s.db.Format(), ReadsUpTo: store.Format,
+		Node:      id.Incarnation.Node,
+		Disk:      id.Disk,
+		Start:     id.Incarnation.Start,
+		Pass:      id.Pass,
+		Format:    s.db.Format(),
+		ReadsUpTo: store.Format,
 	}
 	if f := id.Formation; f != nil {
 		out.Cluster, out.ClusterID = f.Cluster, &f.ClusterID
@@ -159,10 +169,20 @@ func (s *Stopped) replica(group uint64, v *meta.View) (api.DiskReplica, error) {
 	last, _ := l.LastIndex()
 	hard, applied := l.Hard(), l.Applied()
 	r := api.DiskReplica{
-		Group: api.TableID(group), Name: nameOf(group, v), Replica: inHex(l.Replica()),
-		Term: hard.Term, Vote: inHex(hard.Vote), Commit: hard.Commit, Applied: applied.Index, AppliedTerm: applied.Term,
-		First: first, Last: last, Rows: -1,
-		Voters: allInHex(applied.Conf.GetVoters()), Learners: allInHex(applied.Conf.GetLearners()), Outgoing: allInHex(applied.Conf.GetVotersOutgoing()),
+		Group:       api.TableID(group),
+		Name:        nameOf(group, v),
+		Replica:     inHex(l.Replica()),
+		Term:        hard.Term,
+		Vote:        inHex(hard.Vote),
+		Commit:      hard.Commit,
+		Applied:     applied.Index,
+		AppliedTerm: applied.Term,
+		First:       first,
+		Last:        last,
+		Rows:        -1,
+		Voters:      allInHex(applied.Conf.GetVoters()),
+		Learners:    allInHex(applied.Conf.GetLearners()),
+		Outgoing:    allInHex(applied.Conf.GetVotersOutgoing()),
 	}
 	if group != uint64(api.MetaGroup) {
 		r.Rows, err = table.Count(s.db, api.TableID(group))
@@ -210,7 +230,12 @@ func (s *Stopped) Log(group string, from uint64, limit int) ([]api.DiskEntry, er
 		if bad != nil {
 			return bad
 		}
-		out = append(out, api.DiskEntry{Index: e.GetIndex(), Term: e.GetTerm(), Kind: kindOf(id, e), Size: len(e.GetData())})
+		out = append(out, api.DiskEntry{
+			Index: e.GetIndex(),
+			Term:  e.GetTerm(),
+			Kind:  kindOf(id, e),
+			Size:  len(e.GetData()),
+		})
 		return nil
 	})
 	return out, err
@@ -251,6 +276,6 @@ func kindOf(group uint64, e *pb.Entry) string {
 	return wire.MetaKind(data[0]).String()
 }
 
-// LockStopped locks the data directory of a stopped node, in order to change it. The error wraps ErrLocked if a node
-// runs on it.
+// LockStopped locks the data directory of a stopped node, in order to change it. The error wraps
+// ErrLocked if a node runs on it.
 func LockStopped(dir string) (io.Closer, error) { return datadir.AcquireStopped(dir) }

@@ -22,7 +22,8 @@ import (
 // addressTimeout limits the time for binding and dialling changed addresses to test them.
 const addressTimeout = 3 * time.Second
 
-// checkNextConfig returns an error if the configuration of the next start would take this node out of its cluster.
+// checkNextConfig returns an error if the configuration of the next start would take this node out
+// of its cluster.
 func (n *node) checkNextConfig(ctx context.Context) error {
 	if n.o.NextConfig == nil {
 		return nil
@@ -33,9 +34,10 @@ func (n *node) checkNextConfig(ctx context.Context) error {
 	}
 	if err = errors.Join(n.checkDisk(next), n.checkIdentity(next), n.checkAddresses(ctx, next)); err != nil {
 		return &api.Error{
-			Code: api.CodeCheckFailed, Message: "the configuration does not fit the running node: " + err.Error(),
-			Cause: api.CauseConfigMismatch,
-			Hint:  "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
+			Code:    api.CodeCheckFailed,
+			Message: "the configuration does not fit the running node: " + err.Error(),
+			Cause:   api.CauseConfigMismatch,
+			Hint:    "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
 		}
 	}
 	return nil
@@ -51,7 +53,8 @@ func (n *node) nextConfigHasUnknownKey() bool {
 	return isAboutKey && problem.Unknown
 }
 
-// checkDisk returns an error if the next configuration does not point to the data directory that the node has open, or if it changes the disk reserve to more than the free space.
+// checkDisk returns an error if the next configuration does not point to the data directory that
+// the node has open, or if it changes the disk reserve to more than the free space.
 func (n *node) checkDisk(next config.Config) error {
 	running := n.o.Config
 	_, missing := os.Stat(next.Node.Data)
@@ -72,7 +75,8 @@ func (n *node) checkDisk(next config.Config) error {
 	return nil
 }
 
-// checkIdentity returns an error if the next configuration changes the node's id or the cluster's name, or has TLS settings that the node's peers would not accept.
+// checkIdentity returns an error if the next configuration changes the node's id or the cluster's
+// name, or has TLS settings that the node's peers would not accept.
 func (n *node) checkIdentity(next config.Config) error {
 	running := n.o.Config
 	switch {
@@ -167,13 +171,17 @@ func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 	return conn.Close()
 }
 
-// isLoopback reports whether the host of an address is localhost or a loopback IP. It does not resolve other names, because a machine's own name often resolves to a loopback address on that machine and to a reachable address elsewhere.
+// isLoopback reports whether the host of an address is localhost or a loopback IP. It does not
+// resolve other names, because a machine's own name often resolves to a loopback address on that
+// machine and to a reachable address elsewhere.
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address) // the address is valid
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// accepts reports whether a socket that is bound to listen would receive connections to address, assuming that address belongs to the same machine. For example, ":7000" accepts "10.0.0.1:7000", and "127.0.0.1:7000" does not.
+// accepts reports whether a socket that is bound to listen would receive connections to address,
+// assuming that address belongs to the same machine. For example, ":7000" accepts "10.0.0.1:7000",
+// and "127.0.0.1:7000" does not.
 func accepts(listen, address string) bool {
 	bound, boundErr := net.ResolveTCPAddr("tcp", listen)
 	dialled, dialledErr := net.ResolveTCPAddr("tcp", address)

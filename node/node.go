@@ -64,7 +64,10 @@ var errDone = errors.New("the node has stopped")
 
 // node holds the parts of one running node, from the start of Run until it returns.
 //
-// prepare opens the storage and creates the parts. Then one goroutine, which runs lifecycle, takes the node through its phases and carries out a stop or a restart. Other goroutines only ask for these, through contexts and channels. The port answers health probes before the storage is open, so code that can run that early must not assume that the parts exist.
+// prepare opens the storage and creates the parts. Then one goroutine, which runs lifecycle, takes
+// the node through its phases and carries out a stop or a restart. Other goroutines only ask for
+// these, through contexts and channels. The port answers health probes before the storage is open,
+// so code that can run that early must not assume that the parts exist.
 type node struct {
 	o        Options
 	log      *slog.Logger
@@ -95,7 +98,8 @@ type node struct {
 	port           port
 	handshakes     *pace.Turnstile       // for the TLS handshakes of clients
 	listener       *listener.Inheritable // nil until the port is bound
-	// drainBegan is the time at which the node last went from serving to draining, or zero if it never has. Only the goroutine of lifecycle uses it.
+	// drainBegan is the time at which the node last went from serving to draining, or zero if it
+	// never has. Only the goroutine of lifecycle uses it.
 	drainBegan time.Time
 	meters     *metrics.Meters
 	events     *events.Feed
@@ -110,7 +114,8 @@ type node struct {
 	logTail   *logtail.Tail
 	certs     *certwatch.Watcher
 	registry  *registry.Service
-	// seenHandshakes records the TLS handshakes. It is kept outside certs, because the port accepts connections before certs is created.
+	// seenHandshakes records the TLS handshakes. It is kept outside certs, because the port accepts
+	// connections before certs is created.
 	seenHandshakes certwatch.Handshakes
 	checker        *compare.Checker
 	rows           *kv.Service
@@ -163,8 +168,8 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	case err = <-ended:
 	case err = <-n.fatal:
 		n.enter(ready.Stop) // the last log line before the error
-		// The loop may be blocked in the failed database, and must stay so: its next step would depend on
-		// lost data. The process exits without waiting for it.
+		// The loop may be blocked in the failed database, and must stay so: its next step would
+		// depend on lost data. The process exits without waiting for it.
 		stop(err)
 		return n.diskError(err)
 	case <-n.watchdog.Expired():
@@ -274,9 +279,18 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
-		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
-		Full: n.space.Full, OpenFiles: n.files.Database, CacheBytes: c.Disk.CacheBytes(), Synced: n.latencies.Synced,
-		// The database yields while TLS handshakes queue up, because clients keep opening more connections until they are connected.
+		FS:            n.o.Disk,
+		Log:           n.log,
+		Fatal:         n.reportFatal,
+		NoSpace:       n.space.OnNoSpace,
+		Paced:         true,
+		SideloadBytes: n.o.Limits.SideloadBytes,
+		Full:          n.space.Full,
+		OpenFiles:     n.files.Database,
+		CacheBytes:    c.Disk.CacheBytes(),
+		Synced:        n.latencies.Synced,
+		// The database yields while TLS handshakes queue up, because clients keep opening more
+		// connections until they are connected.
 		Yield: n.handshakes.Crowded,
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
@@ -357,7 +371,11 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.scale.Run(run) })
 	g.Go(func() error { return n.registry.Run(run) })
 	g.Go(func() error {
-		return n.events.Run(run, events.Polled{Claim: n.cluster.Drain.Claim, Sent: n.outbox.Sent, Taken: n.receiver.Taken})
+		return n.events.Run(run, events.Polled{
+			Claim: n.cluster.Drain.Claim,
+			Sent:  n.outbox.Sent,
+			Taken: n.receiver.Taken,
+		})
 	})
 	g.Go(func() error { return n.tables.Maintain(run) })
 	g.Go(func() error { return n.exporter.Run(run) })

@@ -27,21 +27,24 @@ type Options struct {
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 	// Disk holds the node's files, except the directory lock; nil means the real file system.
 	Disk vfs.FS
-	// Predecessor is the id of the cluster that this node's new cluster replaces; package recovery sets it.
-	// Nodes of that cluster stop serving when they reach the new one.
+	// Predecessor is the id of the cluster that this node's new cluster replaces; package recovery
+	// sets it. Nodes of that cluster stop serving when they reach the new one.
 	Predecessor api.ClusterID
 	// Lock is the directory lock inherited in a restart in place, or nil.
 	Lock *os.File
 	// PortInherited means that Listen returns a socket that was open before this process: requests
 	// wait for storage to open, however long that takes.
 	PortInherited bool
-	// PortFixed means that the supervisor owns the socket, so that a restart cannot change its address.
+	// PortFixed means that the supervisor owns the socket, so that a restart cannot change its
+	// address.
 	PortFixed bool
 	// NextConfig reads and validates the configuration that the next start would use. Optional.
 	NextConfig func() (config.Config, error)
-	// Program is the binary that runs after a restart in place. If it is nil, this node cannot be restarted in place.
+	// Program is the binary that runs after a restart in place. If it is nil, this node cannot be
+	// restarted in place.
 	Program Program
-	// Trials runs a new binary on trial before it is installed. Only tidal's own command sets it. If it is nil, a restart installs its binary at once.
+	// Trials runs a new binary on trial before it is installed. Only tidal's own command sets it.
+	// If it is nil, a restart installs its binary at once.
 	Trials trial.Process
 	// Notice receives state changes for a supervisor. Optional.
 	Notice func(Notice)
@@ -62,8 +65,8 @@ type Options struct {
 // Program manages the node's binary and its possible replacements, identified by SHA-256. Errors
 // that the client can act on are *api.Error.
 type Program interface {
-	// Check verifies that a local binary can run this node, and describes it; "" means the binary at the
-	// node's path. Its error is shown to the operator.
+	// Check verifies that a local binary can run this node, and describes it; "" means the binary
+	// at the node's path. Its error is shown to the operator.
 	Check(ctx context.Context, sha256 string) (api.Program, error)
 	// Prepare performs the steps of Install that can fail. A repeated call only verifies their result.
 	// For "" it verifies that the binary at the node's path still has the checked hash.
@@ -77,9 +80,11 @@ type Program interface {
 	List(ctx context.Context) (api.Programs, error)
 }
 
-// Limits bound the resources spent on lagging replicas, and the duration of stalls. Zero means the default.
+// Limits bound the resources spent on lagging replicas, and the duration of stalls. Zero means the
+// default.
 type Limits struct {
-	// LogBytes is the amount of raft log that one table retains for a lagging replica. The default is 64 MiB.
+	// LogBytes is the amount of raft log that one table retains for a lagging replica. The default
+	// is 64 MiB.
 	LogBytes int64
 	// NodeLogBytes is the same limit for all of the node's logs together. The default is 1 GiB.
 	NodeLogBytes int64
@@ -91,7 +96,8 @@ type Limits struct {
 	// CompareEvery is the interval between comparisons of a table's replicas. The default is 1 h.
 	CompareEvery time.Duration
 
-	// StallAfter is how long the raft loop may be blocked before the node reports a stall. The default is 1 s.
+	// StallAfter is how long the raft loop may be blocked before the node reports a stall. The
+	// default is 1 s.
 	StallAfter time.Duration
 	// StallEnd is how long a stall may last before the node exits. The default is 30 s.
 	StallEnd time.Duration
@@ -135,7 +141,9 @@ type Faults struct {
 
 	IssuerClock time.Duration // error of the clock with which the node dates certificates
 
-	// These override timeouts for slow machines. A node counts as down once it has been silent for SuspectAfter or stalled for StallAfter. A node that has crashed gets tables again once it has been up for ReturnAfter. Zero means the default.
+	// These override timeouts for slow machines. A node counts as down once it has been silent for
+	// SuspectAfter or stalled for StallAfter. A node that has crashed gets tables again once it has
+	// been up for ReturnAfter. Zero means the default.
 	SuspectAfter, StallAfter, ReturnAfter time.Duration
 	// SettleAfter is the balancer's pause after a node has started or stopped. Zero means 30 s.
 	SettleAfter time.Duration

@@ -17,7 +17,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// startupHold is how long after the node's start requests may be held back to wait for the storage to open.
+// startupHold is how long after the node's start requests may be held back to wait for the storage
+// to open.
 const startupHold = 5 * time.Second
 
 // port is the node's HTTP server. It runs before storage is open, so that probes get an answer.
@@ -41,7 +42,8 @@ func (p *port) wait() error {
 	return fmt.Errorf("serve: %w", p.err)
 }
 
-// newServer returns the server in its startup state. An inherited port must not refuse any request during a restart, so there requests wait for the storage without a time limit.
+// newServer returns the server in its startup state. An inherited port must not refuse any request
+// during a restart, so there requests wait for the storage without a time limit.
 func (n *node) newServer() *server.Server {
 	o := server.Startup{Node: n.o.Config.Node.ID, Health: n.startupHealth, Log: n.log}
 	if !n.o.PortInherited {
@@ -98,7 +100,9 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 	return socket.Direct(c), nil
 }
 
-// listenEarly tries to bind the port before the disk is touched. If the port is in use, it does not wait but leaves the retries to lifecycle. The port may be held by another process of this same node, and the directory lock should report that first.
+// listenEarly tries to bind the port before the disk is touched. If the port is in use, it does not
+// wait but leaves the retries to lifecycle. The port may be held by another process of this same
+// node, and the directory lock should report that first.
 func (n *node) listenEarly(ctx context.Context) error {
 	if n.o.Faults.LeaseBeforeListen {
 		return nil
@@ -116,7 +120,9 @@ func (n *node) setBaseContext(run context.Context, web *http.Server) {
 	web.BaseContext = func(net.Listener) context.Context { return clients }
 }
 
-// brakeHandshakes reports whether the TLS handshakes of clients must be slowed down because the raft loop lacks processor time. This applies only while the node serves: earlier the loop may not exist, and a node that stops must finish its connections.
+// brakeHandshakes reports whether the TLS handshakes of clients must be slowed down because the
+// raft loop lacks processor time. This applies only while the node serves: earlier the loop may not
+// exist, and a node that stops must finish its connections.
 func (n *node) brakeHandshakes() bool {
 	return n.currentPhase() == ready.Serving && n.cluster.Peers.LoopStarves()
 }

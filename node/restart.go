@@ -40,7 +40,8 @@ type restartTarget struct {
 	// binary is the SHA-256 of the binary, or "" for the one at the node's path.
 	binary  string
 	checked string // SHA-256 of the binary that passed the check
-	// trial holds the terms of the binary's trial. If it is zero, the binary is installed before it runs.
+	// trial holds the terms of the binary's trial. If it is zero, the binary is installed before it
+	// runs.
 	trial trial.Terms
 }
 
@@ -54,7 +55,8 @@ type restart struct {
 	portShutAt time.Time                     // when the node stopped accepting
 	timedOut   chan struct{}                 // closed when closing has taken too long
 
-	// onlyClientsAreSlow is set if the node has stopped accepting and the cluster has finished all requests, so that any remaining connection waits only for its client.
+	// onlyClientsAreSlow is set if the node has stopped accepting and the cluster has finished all
+	// requests, so that any remaining connection waits only for its client.
 	onlyClientsAreSlow bool
 }
 
@@ -71,21 +73,31 @@ func (r *restart) order(next restartTarget) error {
 		case *now == next:
 			return nil
 		default:
-			return &api.Error{Code: api.CodeNotReady, Message: "the node is going to restart with another binary", RetryAfter: time.Second}
+			return &api.Error{
+				Code:       api.CodeNotReady,
+				Message:    "the node is going to restart with another binary",
+				RetryAfter: time.Second,
+			}
 		}
 	}
 }
 
-// orderRestart checks the target binary and requests a restart in place. It does not wait for the restart.
+// orderRestart checks the target binary and requests a restart in place. It does not wait for the
+// restart.
 func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	if n.o.Program == nil {
 		return &api.Error{
-			Code: api.CodeCheckFailed, Message: "this node cannot be restarted in place: it has no binary to execute",
-			Hint: "stop and start its process",
+			Code:    api.CodeCheckFailed,
+			Message: "this node cannot be restarted in place: it has no binary to execute",
+			Hint:    "stop and start its process",
 		}
 	}
 	if p := n.currentPhase(); p != ready.Serving && p != ready.Start {
-		return &api.Error{Code: api.CodeNotReady, Message: "the node is in phase " + string(p) + ": it can be restarted in place while it serves or waits for its lease", RetryAfter: time.Second}
+		return &api.Error{
+			Code:       api.CodeNotReady,
+			Message:    "the node is in phase " + string(p) + ": it can be restarted in place while it serves or waits for its lease",
+			RetryAfter: time.Second,
+		}
 	}
 	if err := n.mayOrder(o); err != nil {
 		return err
@@ -123,7 +135,9 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	return nil
 }
 
-// mayOrder returns an error if the order conflicts with the claim on this node's drain. A node that still waits for its lease may be restarted without a claim, because a roll does not claim such a node.
+// mayOrder returns an error if the order conflicts with the claim on this node's drain. A node that
+// still waits for its lease may be restarted without a claim, because a roll does not claim such a
+// node.
 func (n *node) mayOrder(o api.NodeOrder) error {
 	if n.currentPhase() == ready.Start && n.cluster.Drain.Claim() == nil {
 		return nil
@@ -140,8 +154,8 @@ func (n *node) mayKeepPort() error {
 	return port.Close()
 }
 
-// releaseMemory returns free memory to the system before a restart in place. Exec would unmap it while clients wait,
-// which takes time in proportion to its size.
+// releaseMemory returns free memory to the system before a restart in place. Exec would unmap it
+// while clients wait, which takes time in proportion to its size.
 func (n *node) releaseMemory() {
 	if !n.router.Congested() {
 		debug.FreeOSMemory()

@@ -19,8 +19,9 @@ const startRetry = 500 * time.Millisecond
 // errWaits prefixes the errors of Check that Run would wait out.
 var errWaits = fmt.Errorf("%w now, and would wait", ErrSetup)
 
-// transientCause returns a stable key for an error that may clear without a change of configuration, or ""
-// for a permanent error. Unlike the error's text, the key does not contain the time.
+// transientCause returns a stable key for an error that may clear without a change of
+// configuration, or "" for a permanent error. Unlike the error's text, the key does not contain the
+// time.
 //
 // A port may become free, an address or DNS name may appear, a volume may be mounted, certificates
 // may be renewed or half written, and the clock may be corrected.
@@ -44,8 +45,8 @@ func transientCause(err error) string {
 	return ""
 }
 
-// retryTransient calls f until it succeeds or fails permanently, and reports each cause once. It returns
-// errDone when ctx ends.
+// retryTransient calls f until it succeeds or fails permanently, and reports each cause once. It
+// returns errDone when ctx ends.
 func (n *node) retryTransient(ctx context.Context, f func() error) error {
 	t := time.NewTicker(startRetry)
 	defer t.Stop()

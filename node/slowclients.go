@@ -10,7 +10,8 @@ import (
 // While the port is shut for a restart in place, all clients of the node wait. So a restart waits
 // for its slow clients before that, in two steps, and hardly at all afterwards:
 //
-//  1. Before the hand-over it waits for the transfers that are under way. The node still serves as usual.
+//  1. Before the hand-over it waits for the transfers that are under way. The node still serves as
+//     usual.
 //  2. Just before it shuts the port, it waits for a moment without a slow transfer. A client that
 //     sends one large request after another has begun the next one by then.
 //  3. With the port shut, it waits beyond shutGrace only for requests that the cluster is working on.
@@ -18,17 +19,20 @@ const (
 	// transferLimit bounds the steps 1 and 2 together. It is enough for the largest value at 40 KB
 	// a second, and leaves time for the restart within the minute after which a roll pauses.
 	transferLimit = 40 * time.Second
-	// slowAfter is the duration after which a transfer counts as slow. The restart cannot wait for a moment without any transfer, because a busy node always has some that have just begun.
+	// slowAfter is the duration after which a transfer counts as slow. The restart cannot wait for
+	// a moment without any transfer, because a busy node always has some that have just begun.
 	slowAfter = 250 * time.Millisecond
 	// tailTime is a pause that lets the last bytes of a slow response leave the kernel's buffers.
 	tailTime = 2 * time.Second
-	// shutGrace is how long the node waits for slow clients after it has shut the port. A client can delay the restart by at most shutGrace plus answerGrace.
+	// shutGrace is how long the node waits for slow clients after it has shut the port. A client
+	// can delay the restart by at most shutGrace plus answerGrace.
 	shutGrace = 750 * time.Millisecond
 	// answerGrace is the time for writing an answer that the cluster has just given.
 	answerGrace = 100 * time.Millisecond
 )
 
-// awaitRunningTransfers waits, at most until the deadline, for the uploads and downloads that are already under way. This is step 1 above.
+// awaitRunningTransfers waits, at most until the deadline, for the uploads and downloads that are
+// already under way. This is step 1 above.
 func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
 	begun := time.Now()
 	haveEnded := func(time.Duration) bool { return n.server.MovingTransfers(begun) == 0 }
@@ -44,7 +48,8 @@ func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
 	}
 }
 
-// awaitPauseInTransfers waits for a moment in which no slow transfer is under way. This is step 2 above. An overloaded node does not wait, because all its transfers are slow.
+// awaitPauseInTransfers waits for a moment in which no slow transfer is under way. This is step 2
+// above. An overloaded node does not wait, because all its transfers are slow.
 func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
 	begun := time.Now()
 	n.await(ctx, time.Until(deadline), func(time.Duration) bool {
@@ -55,7 +60,9 @@ func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
 	n.cutStalledTransfers(ctx)
 }
 
-// cutStalledTransfers cuts off the transfers whose clients have stopped sending or reading, and returns their number. An overloaded node cuts none, because it may have stalled them itself: it leaves large bodies unread until it has room.
+// cutStalledTransfers cuts off the transfers whose clients have stopped sending or reading, and
+// returns their number. An overloaded node cuts none, because it may have stalled them itself: it
+// leaves large bodies unread until it has room.
 func (n *node) cutStalledTransfers(ctx context.Context) int {
 	if n.isOverloaded() {
 		return 0
@@ -68,7 +75,9 @@ func (n *node) cutStalledTransfers(ctx context.Context) int {
 	return len(addresses)
 }
 
-// awaitLastRequests waits for the remaining requests after the port is shut. This is step 3 above. It reports whether all requests that are still open wait only for their clients, and not for the cluster.
+// awaitLastRequests waits for the remaining requests after the port is shut. This is step 3 above.
+// It reports whether all requests that are still open wait only for their clients, and not for the
+// cluster.
 func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) {
 	wasOverloaded := false
 	var lastWork time.Time

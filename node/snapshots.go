@@ -15,19 +15,26 @@ import (
 	"tidal/node/internal/sys/pace"
 )
 
-// stagingFolder holds incoming snapshots, inside the data directory. Its contents are obsolete after a restart.
+// stagingFolder holds incoming snapshots, inside the data directory. Its contents are obsolete
+// after a restart.
 const stagingFolder = "staging"
 
 // buildSnapshots creates the sender and the receiver of snapshots.
 func (n *node) buildSnapshots() (err error) {
 	n.snapshotPace = pace.New(n.o.Limits.SnapshotRate)
 	n.outbox = rafthost.NewOutbox(rafthost.OutboxOptions{
-		DB: n.db, Carrier: n.sendSnapshot, Pace: n.snapshotPace.Wait, Log: n.log,
+		DB:        n.db,
+		Carrier:   n.sendSnapshot,
+		Pace:      n.snapshotPace.Wait,
+		Log:       n.log,
 		Resumable: func() bool { return n.cluster.View().Level >= raftwire.ResumableLevel },
 	})
 	n.receiver, err = rafthost.NewReceiver(rafthost.ReceiverOptions{
-		DB: n.db, Dir: filepath.Join(n.o.Config.Node.Data, stagingFolder), Log: n.log,
-		Room: n.admitSnapshot, Pace: n.snapshotPace.Wait,
+		DB:   n.db,
+		Dir:  filepath.Join(n.o.Config.Node.Data, stagingFolder),
+		Log:  n.log,
+		Room: n.admitSnapshot,
+		Pace: n.snapshotPace.Wait,
 	})
 	return err
 }

@@ -55,7 +55,8 @@ func (n *node) admitSnapshot(group uint64, received, total int64) error {
 		return nil
 	}
 	x := space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total}
-	// Measuring the replica that the snapshot replaces reads files, and this function runs for each part of a snapshot. So measure it only if the snapshot does not fit otherwise.
+	// Measuring the replica that the snapshot replaces reads files, and this function runs for each
+	// part of a snapshot. So measure it only if the snapshot does not fit otherwise.
 	if !n.space.Fits(x) {
 		present, err := n.db.DiskUsage(store.GroupRange(group))
 		if err != nil {

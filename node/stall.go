@@ -21,7 +21,8 @@ func (n *node) stallCause() string {
 	return explainStall(a, n.host.Clock(), name)
 }
 
-// explainStall describes what blocks the raft loop. It blames the loop's current task only if that has run for at least blameAfter. table is the name of the table that the task belongs to.
+// explainStall describes what blocks the raft loop. It blames the loop's current task only if that
+// has run for at least blameAfter. table is the name of the table that the task belongs to.
 func explainStall(a rafthost.Activity, now time.Duration, table string) string {
 	switch {
 	case a.Task == rafthost.Stepping || now-a.Since < blameAfter:

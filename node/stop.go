@@ -27,11 +27,13 @@ const (
 // Timeouts of a restart in place.
 const (
 	idleAfter = time.Second // silence after which a connection may be closed
-	// oldConnsTimeout limits the wait for old connections to end while new ones are served. It also limits the wait for the database's flush.
+	// oldConnsTimeout limits the wait for old connections to end while new ones are served. It also
+	// limits the wait for the database's flush.
 	oldConnsTimeout = 1500 * time.Millisecond
 	// settleTimeout limits the wait for all connections to end while the port still accepts.
 	settleTimeout = 3 * time.Second
-	// closeTimeout limits the time from shutting the port until the node has closed. After it, the process exits instead of restarting.
+	// closeTimeout limits the time from shutting the port until the node has closed. After it, the
+	// process exits instead of restarting.
 	closeTimeout = 10 * time.Second
 	// connectionPoll is the interval at which the node checks its connections.
 	connectionPoll = 2 * time.Millisecond
@@ -45,7 +47,8 @@ const (
 const (
 	// cutAnswerTimeout limits the wait for their error responses to be written.
 	cutAnswerTimeout = 250 * time.Millisecond
-	// cutCountTimeout limits the wait for the remaining requests to end and be counted, after their connections are closed.
+	// cutCountTimeout limits the wait for the remaining requests to end and be counted, after their
+	// connections are closed.
 	cutCountTimeout = 500 * time.Millisecond
 )
 
@@ -94,7 +97,8 @@ func (n *node) markRun(ctx context.Context, mark func() error) {
 	}
 }
 
-// drainForStop hands all tables over, and keeps serving until load balancers have left and requests cease.
+// drainForStop hands all tables over, and keeps serving until load balancers have left and requests
+// cease.
 func (n *node) drainForStop(run context.Context) {
 	n.notice(NoticeStopping)
 	n.enter(ready.Drain)
@@ -107,7 +111,8 @@ func (n *node) drainForStop(run context.Context) {
 // handOver transfers all tables, waits for peers to confirm the new owners, and calls last. If last
 // succeeds, it withdraws the lease as soon as no quorum depends on this node, which is irreversible.
 //
-// All steps must end maxGrace before the deadline of ctx, which leaves time for the grace period. The error comes from last, or from the request for approval of the stop.
+// All steps must end maxGrace before the deadline of ctx, which leaves time for the grace period.
+// The error comes from last, or from the request for approval of the stop.
 func (n *node) handOver(ctx context.Context, last func() error) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		limited, cancel := context.WithDeadline(ctx, deadline.Add(-maxGrace))
@@ -143,8 +148,8 @@ func (n *node) linger(ctx context.Context) {
 	sleep.For(ctx, left)
 }
 
-// gracePeriod keeps serving after a hand-over until requests cease, and slow transfers have ended or stalled.
-// err is the result of handOver.
+// gracePeriod keeps serving after a hand-over until requests cease, and slow transfers have ended
+// or stalled. err is the result of handOver.
 func (n *node) gracePeriod(ctx context.Context, err error) {
 	if err != nil {
 		n.log.WarnContext(ctx, "drain timed out: stopping although a quorum may be lost", "error", err)
@@ -181,10 +186,12 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// drainForRestart hands all tables over and stops accepting connections, for a restart in place. If stop ends
-// meanwhile, the restart becomes a stop.
+// drainForRestart hands all tables over and stops accepting connections, for a restart in place. If
+// stop ends meanwhile, the restart becomes a stop.
 //
-// If a group would lose its quorum or the binary is gone, it cancels the restart and returns false, and the node serves again. Once the lease is withdrawn the restart cannot be cancelled, because this incarnation never gets a second lease.
+// If a group would lose its quorum or the binary is gone, it cancels the restart and returns false,
+// and the node serves again. Once the lease is withdrawn the restart cannot be cancelled, because
+// this incarnation never gets a second lease.
 func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bool {
 	n.notice(NoticeRestarting)
 	n.enter(ready.Drain) // further restart orders are refused
@@ -219,7 +226,8 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 		n.cancelRestart(run, errors.Join(err, port.Close()))
 		return false
 	}
-	// From here on the process ends in any case. Switch to the new binary now, so that it also runs if the restart in place fails and the supervisor starts the node.
+	// From here on the process ends in any case. Switch to the new binary now, so that it also runs
+	// if the restart in place fails and the supervisor starts the node.
 	if err = n.trials.Switch(next.binary, next.trial); err != nil {
 		n.log.ErrorContext(run, "binary not installed: restarting with the one at the node's path", "binary", next.binary, "error", err)
 	}
@@ -235,13 +243,16 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	return true
 }
 
-// settleConnections does the slow work of a restart while the port still accepts, so that no client waits for it. It
-// gives up if the reconnecting clients queue up, because the queue must be empty within endTimeout.
+// settleConnections does the slow work of a restart while the port still accepts, so that no client
+// waits for it. It gives up if the reconnecting clients queue up, because the queue must be empty
+// within endTimeout.
 func (n *node) settleConnections(ctx context.Context) {
 	n.db.PrepareClose()
 	flushed := n.flush()
 	if n.router.Congested() {
-		// A congested node does not close its old connections early, because its clients would have to queue up twice to reconnect. It refuses large writes, which could take longer than endTimeout.
+		// A congested node does not close its old connections early, because its clients would have
+		// to queue up twice to reconnect. It refuses large writes, which could take longer than
+		// endTimeout.
 		n.router.RefuseLargeWrites()
 		n.await(ctx, api.Patience, func(time.Duration) bool { return !n.router.HasLargeWrites() })
 		n.await(ctx, oldConnsTimeout, func(time.Duration) bool { return flushed() })
@@ -293,7 +304,12 @@ func (n *node) abortRestart(run context.Context, err error) bool {
 // cancelRestart reports why a restart does not happen, and undoes its drain.
 func (n *node) cancelRestart(run context.Context, cause error) {
 	n.log.ErrorContext(run, "restart in place cancelled: the node keeps serving", "error", cause)
-	n.events.Emit(api.Event{Kind: api.EventAbandoned, Member: n.o.Config.Node.ID, From: "the restart", Why: cause.Error()})
+	n.events.Emit(api.Event{
+		Kind:   api.EventAbandoned,
+		Member: n.o.Config.Node.ID,
+		From:   "the restart",
+		Why:    cause.Error(),
+	})
 	n.restart.ordered.Store(nil)
 	n.cluster.Drain.CancelStop()
 	n.enter(ready.Serving)

@@ -23,8 +23,8 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// Certificate lifetimes and backdating. Backdating lets a machine with a slow clock accept a new certificate. An
-// authority is backdated further than the certificates that it signs.
+// Certificate lifetimes and backdating. Backdating lets a machine with a slow clock accept a new
+// certificate. An authority is backdated further than the certificates that it signs.
 const (
 	rootLife   = 10 * 365 * 24 * time.Hour
 	interLife  = 2 * 365 * 24 * time.Hour
@@ -33,7 +33,8 @@ const (
 	minLife    = time.Minute
 	// An issuer signs only while it has at least a quarter of the requested lifetime left.
 	minIssuerLifeDivisor = 4
-	// rootPathLen allows two CA certificates below a root, so that the root can sign its successor in a rotation.
+	// rootPathLen allows two CA certificates below a root, so that the root can sign its successor
+	// in a rotation.
 	rootPathLen = 2
 )
 
@@ -41,11 +42,13 @@ const (
 type authority struct {
 	root, inter       *x509.Certificate
 	rootKey, interKey crypto.Signer
-	// mayShorten lets the authority sign even if it expires soon. The new certificate then expires with its issuer.
+	// mayShorten lets the authority sign even if it expires soon. The new certificate then expires
+	// with its issuer.
 	mayShorten bool
 }
 
-// expiry returns the expiry of a new certificate, whose issuer is a.root or a.inter. It applies the rules of clampExpiry, except that a.mayShorten permits an issuer that expires soon.
+// expiry returns the expiry of a new certificate, whose issuer is a.root or a.inter. It applies the
+// rules of clampExpiry, except that a.mayShorten permits an issuer that expires soon.
 func (a *authority) expiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
 	if a.mayShorten {
 		life = min(life, issuer.NotAfter.Sub(now))
@@ -88,7 +91,8 @@ func sign(ctx context.Context, t, issuer *x509.Certificate, key crypto.Signer) (
 	return made.Certificate, nil
 }
 
-// caName returns the subject of a CA certificate. The date and a hash of the key make each generation's name unique.
+// caName returns the subject of a CA certificate. The date and a hash of the key make each
+// generation's name unique.
 func caName(cluster, what string, pub crypto.PublicKey, now time.Time) (pkix.Name, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -109,9 +113,15 @@ func newRoot(ctx context.Context, cluster string, key crypto.Signer, s scope, no
 		return nil, err
 	}
 	t := &x509.Certificate{
-		Subject: name, PublicKey: key.Public(), NotBefore: now.Add(-caBackdate), NotAfter: now.Add(rootLife),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLen: rootPathLen, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-		URIs: []*url.URL{signerID(cluster)},
+		Subject:               name,
+		PublicKey:             key.Public(),
+		NotBefore:             now.Add(-caBackdate),
+		NotAfter:              now.Add(rootLife),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLen:            rootPathLen,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		URIs:                  []*url.URL{signerID(cluster)},
 	}
 	s.constrain(t)
 	return sign(ctx, t, nil, key)
@@ -127,10 +137,16 @@ func newIntermediate(ctx context.Context, cluster string, key crypto.Signer, a *
 		return nil, err
 	}
 	t := &x509.Certificate{
-		Subject: name, PublicKey: key.Public(), NotBefore: now.Add(-caBackdate), NotAfter: until,
-		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 0, MaxPathLenZero: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-		URIs:     []*url.URL{signerID(cluster)},
+		Subject:               name,
+		PublicKey:             key.Public(),
+		NotBefore:             now.Add(-caBackdate),
+		NotAfter:              until,
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLen:            0,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		URIs:                  []*url.URL{signerID(cluster)},
 	}
 	if t.NotBefore.Before(a.root.NotBefore) {
 		t.NotBefore = a.root.NotBefore
@@ -138,17 +154,31 @@ func newIntermediate(ctx context.Context, cluster string, key crypto.Signer, a *
 	return sign(ctx, t, a.root, a.rootKey)
 }
 
-// clampExpiry returns the expiry of a new certificate: now plus life, but no later than the issuer's expiry. It refuses an issuer that is not valid now, or that has less than a quarter of life left.
+// clampExpiry returns the expiry of a new certificate: now plus life, but no later than the
+// issuer's expiry. It refuses an issuer that is not valid now, or that has less than a quarter of
+// life left.
 func clampExpiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
 	name := issuer.Subject.CommonName
 	left := issuer.NotAfter.Sub(now)
 	switch {
 	case now.Before(issuer.NotBefore):
-		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now)), Hint: "check this machine's clock"}
+		return time.Time{}, &Error{
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now)),
+			Hint:    "check this machine's clock",
+		}
 	case left <= 0:
-		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter)), Hint: issuerHint(issuer)}
+		return time.Time{}, &Error{
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter)),
+			Hint:    issuerHint(issuer),
+		}
 	case left < life/minIssuerLifeDivisor:
-		return time.Time{}, &Error{Kind: KindRefused, Message: fmt.Sprintf("the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour)), Hint: issuerHint(issuer)}
+		return time.Time{}, &Error{
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour)),
+			Hint:    issuerHint(issuer),
+		}
 	case left < life:
 		return issuer.NotAfter, nil
 	}
@@ -168,16 +198,23 @@ const (
 	widenHint  = "tidal certs rotate --allow DOMAIN replaces it by one for all addresses and that domain"
 )
 
-// issue signs a leaf certificate and verifies it against the root as a peer would, including name constraints.
+// issue signs a leaf certificate and verifies it against the root as a peer would, including name
+// constraints.
 func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now time.Time) (*x509.Certificate, error) {
 	until, err := a.expiry(a.inter, now, l.life)
 	if err != nil {
 		return nil, err
 	}
 	t := &x509.Certificate{
-		Subject: l.subjectName(), PublicKey: pub, URIs: []*url.URL{l.id.uri()},
-		NotBefore: now.Add(-certrules.Backdate), NotAfter: until, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(), SerialNumber: l.serial,
+		Subject:               l.subjectName(),
+		PublicKey:             pub,
+		URIs:                  []*url.URL{l.id.uri()},
+		NotBefore:             now.Add(-certrules.Backdate),
+		NotAfter:              until,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:           l.id.keyUsages(),
+		SerialNumber:          l.serial,
 	}
 	t.DNSNames, t.IPAddresses = splitNames(l.names)
 	c, err := sign(ctx, t, a.inter, a.interKey)
@@ -192,11 +229,17 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 
 func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) error {
 	roots, inter := certrules.Pool(a.root), certrules.Pool(a.inter)
-	_, err := verify(c, x509.VerifyOptions{Roots: roots, Intermediates: inter, CurrentTime: now, KeyUsages: l.id.keyUsages()})
+	_, err := verify(c, x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: inter,
+		CurrentTime:   now,
+		KeyUsages:     l.id.keyUsages(),
+	})
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName {
 		return &Error{
-			Kind: KindRefused, Err: err,
+			Kind:    KindRefused,
+			Err:     err,
 			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, describeConstraints(a.root)),
 			Hint:    "an authority's name constraints are fixed: " + widenHint + "; without a running cluster, " + newDirHint,
 		}
@@ -217,9 +260,13 @@ type scope struct {
 	anyName bool
 }
 
-// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits localhost and the parent domains of the scope's names, so a.db.example.com permits db.example.com. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no useful parent domain, so it leaves DNS names unconstrained.
+// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits
+// localhost and the parent domains of the scope's names, so a.db.example.com permits
+// db.example.com. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no
+// useful parent domain, so it leaves DNS names unconstrained.
 //
-// No other kind of constraint is used. Verifiers disagree on excluded names, and BoringSSL refuses every chain with a constraint on IP addresses. Identities are limited by signerID.
+// No other kind of constraint is used. Verifiers disagree on excluded names, and BoringSSL refuses
+// every chain with a constraint on IP addresses. Identities are limited by signerID.
 func (s scope) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = true
 	if s.anyName || (s.predecessor != nil && len(s.predecessor.PermittedDNSDomains) == 0) {

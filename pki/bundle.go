@@ -42,12 +42,19 @@ func (d directory) describe(certs []*x509.Certificate, now time.Time) ([]Root, e
 	var out []Root
 	for _, c := range certs {
 		fp := Fingerprint(c)
-		out = append(out, Root{Fingerprint: fp, Subject: c.Subject.CommonName, NotAfter: c.NotAfter.UTC(), State: string(stateOf(c, now)), Use: uses[fp]})
+		out = append(out, Root{
+			Fingerprint: fp,
+			Subject:     c.Subject.CommonName,
+			NotAfter:    c.NotAfter.UTC(),
+			State:       string(stateOf(c, now)),
+			Use:         uses[fp],
+		})
 	}
 	return out, nil
 }
 
-// usersOfRoots maps each root's fingerprint to the nodes and clients whose certificates chain to it. Those with revoked keys are left out.
+// usersOfRoots maps each root's fingerprint to the nodes and clients whose certificates chain to
+// it. Those with revoked keys are left out.
 func (d directory) usersOfRoots(roots []*x509.Certificate) (map[string][]string, error) {
 	all, err := d.leaves()
 	if err != nil {
@@ -110,8 +117,9 @@ func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, err
 	})
 }
 
-// RemoveRoot removes a root, given by fingerprint prefix or full subject, from a directory's trust bundle. It refuses
-// to remove the directory's own root, or a root that one of its certificates chains to.
+// RemoveRoot removes a root, given by fingerprint prefix or full subject, from a directory's trust
+// bundle. It refuses to remove the directory's own root, or a root that one of its certificates
+// chains to.
 func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, error) {
 	return changeBundle(ctx, dir, now, func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error) {
 		roots, err := r.dir.describe(certs, now)
@@ -144,12 +152,14 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 
 func refusedTrust(path, format string, args ...any) error {
 	return &Error{
-		Kind: KindRefused, Message: path + ": the root stays: " + fmt.Sprintf(format, args...),
-		Hint: "make certificates under another authority first",
+		Kind:    KindRefused,
+		Message: path + ": the root stays: " + fmt.Sprintf(format, args...),
+		Hint:    "make certificates under another authority first",
 	}
 }
 
-// bundleChange adds roots to a trust bundle or removes some. It returns the new bundle, and the list to show to the user.
+// bundleChange adds roots to a trust bundle or removes some. It returns the new bundle, and the
+// list to show to the user.
 type bundleChange func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error)
 
 func changeBundle(ctx context.Context, dir string, now time.Time, change bundleChange) ([]Root, error) {

@@ -9,15 +9,15 @@ import (
 	"weak"
 )
 
-// certCache lets the connections of a client share its parsed certificates, which saves 5 KB per connection. crypto/tls
-// does this only for server certificates.
+// certCache lets the connections of a client share its parsed certificates, which saves 5 KB per
+// connection. crypto/tls does this only for server certificates.
 type certCache struct {
 	// certs maps the SHA-256 of a certificate's DER to a weak.Pointer[x509.Certificate].
 	certs sync.Map
 }
 
-// internAll replaces a connection's certificates with the cached ones. This works because the state shares its slices
-// with the connection.
+// internAll replaces a connection's certificates with the cached ones. This works because the state
+// shares its slices with the connection.
 func (s *certCache) internAll(cs *tls.ConnectionState) {
 	for i, c := range cs.PeerCertificates {
 		cs.PeerCertificates[i] = s.intern(c)
@@ -29,7 +29,8 @@ func (s *certCache) internAll(cs *tls.ConnectionState) {
 	}
 }
 
-// intern returns the cached copy of a certificate. The entry is deleted when the copy is garbage collected.
+// intern returns the cached copy of a certificate. The entry is deleted when the copy is garbage
+// collected.
 func (s *certCache) intern(c *x509.Certificate) *x509.Certificate {
 	key := sha256.Sum256(c.Raw)
 	pointer := weak.Make(c)

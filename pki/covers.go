@@ -37,7 +37,8 @@ type Coverage struct {
 	Names  []string `json:"names"`         // all names in the certificate
 }
 
-// Covers checks whether both Go and OpenSSL accept the certificate for a host name or address, given without a port.
+// Covers checks whether both Go and OpenSSL accept the certificate for a host name or address,
+// given without a port.
 func Covers(c *x509.Certificate, name string) (Coverage, error) {
 	n, err := ParseName(name)
 	if err != nil {

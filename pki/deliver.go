@@ -15,17 +15,22 @@ import (
 	"tidal/pki/internal/pemfile"
 )
 
-// deliveredName returns the name under which a delivered file is stored. kind is "bundle" or "tls", and configured is the content of the configured file that it overrides.
+// deliveredName returns the name under which a delivered file is stored. kind is "bundle" or "tls",
+// and configured is the content of the configured file that it overrides.
 //
-// A node usually cannot write its configured files, so it stores deliveries in another folder. The name includes a hash of the configured file, so the delivery is ignored once that file changes. An operator can therefore always repair a node by copying files to it.
+// A node usually cannot write its configured files, so it stores deliveries in another folder. The
+// name includes a hash of the configured file, so the delivery is ignored once that file changes.
+// An operator can therefore always repair a node by copying files to it.
 
-// deliveredName returns the name of the delivered file that stands in for a configured one. kind is "bundle" or "tls".
+// deliveredName returns the name of the delivered file that stands in for a configured one. kind is
+// "bundle" or "tls".
 func deliveredName(kind string, configured []byte) string {
 	sum := sha256.Sum256(configured)
 	return fmt.Sprintf("%s-%x.crt", kind, sum[:8])
 }
 
-// inEffect returns the paths to load. They are the configured ones, except where a delivered file overrides one.
+// inEffect returns the paths to load. They are the configured ones, except where a delivered file
+// overrides one.
 func (f Files) inEffect() Files {
 	if f.Delivered == "" {
 		return f
@@ -55,7 +60,10 @@ func PublicPEM(path string) ([]byte, error) {
 	return writeCerts(path, certs...).data, nil
 }
 
-// Deliver stores a new trust bundle, and then a new certificate chain for the same key. Both are PEM, and either may be empty. Each is stored only if it is valid together with the other files in effect at that point. The next Reload activates them. They override the configured files until those change.
+// Deliver stores a new trust bundle, and then a new certificate chain for the same key. Both are
+// PEM, and either may be empty. Each is stored only if it is valid together with the other files in
+// effect at that point. The next Reload activates them. They override the configured files until
+// those change.
 func (k *Keypair) Deliver(bundle, chain []byte, now time.Time) error {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -111,14 +119,20 @@ func (f Files) refuseDelivery(configured string) error {
 	if f.Delivered == "" {
 		return &Error{Kind: KindRefused, Message: "this process takes no delivered certificates"}
 	}
-	// A ..data link marks a volume that Kubernetes has mounted. A delivery would not last there, because a new pod would start with the old Secret.
+	// A ..data link marks a volume that Kubernetes has mounted. A delivery would not last there,
+	// because a new pod would start with the old Secret.
 	if _, err := os.Lstat(filepath.Join(filepath.Dir(configured), "..data")); err == nil {
-		return &Error{Kind: KindRefused, Message: configured + " is mounted from a Kubernetes Secret", Hint: "update the Secret: tidal certs export k8s"}
+		return &Error{
+			Kind:    KindRefused,
+			Message: configured + " is mounted from a Kubernetes Secret",
+			Hint:    "update the Secret: tidal certs export k8s",
+		}
 	}
 	return nil
 }
 
-// removeAllBut removes all delivered files of a kind except keep, including temporary files that a killed process left behind.
+// removeAllBut removes all delivered files of a kind except keep, including temporary files that a
+// killed process left behind.
 func (d directory) removeAllBut(kind, keep string) error {
 	entries, err := os.ReadDir(d.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

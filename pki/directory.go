@@ -51,8 +51,9 @@ func leafFiles(dir, folder string) Files {
 	}
 }
 
-// write is a pending file write. Writes are ordered so that the next run can complete an interrupted one: a new key
-// precedes its certificate. See rekey for replacing a key that is in use.
+// write is a pending file write. Writes are ordered so that the next run can complete an
+// interrupted one: a new key precedes its certificate. See rekey for replacing a key that is in
+// use.
 type write struct {
 	path    string // relative to the directory
 	mode    fs.FileMode
@@ -72,8 +73,8 @@ func writeCerts(path string, certs ...*x509.Certificate) write {
 	return write{path: path, mode: certMode, data: certrules.EncodePEM(certs...)}
 }
 
-// serialRecord is a line of serials.jsonl, the log of all signed certificates. The line is written before its
-// certificate.
+// serialRecord is a line of serials.jsonl, the log of all signed certificates. The line is written
+// before its certificate.
 type serialRecord struct {
 	Serial   string    `json:"serial"` // hex
 	Subject  string    `json:"subject"`
@@ -95,8 +96,12 @@ func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration, ove
 	var b bytes.Buffer
 	for _, c := range certs {
 		r := serialRecord{
-			Serial: Serial(c), Subject: c.Subject.CommonName, Names: certrules.NamesOf(c),
-			NotAfter: c.NotAfter.UTC(), Issuer: hex.EncodeToString(c.AuthorityKeyId), Asked: int64(asked[Serial(c)] / time.Second),
+			Serial:   Serial(c),
+			Subject:  c.Subject.CommonName,
+			Names:    certrules.NamesOf(c),
+			NotAfter: c.NotAfter.UTC(),
+			Issuer:   hex.EncodeToString(c.AuthorityKeyId),
+			Asked:    int64(asked[Serial(c)] / time.Second),
 		}
 		r.Key = certrules.KeyOf(c)
 		if former := overwritten[r.Serial]; former != nil {
@@ -136,8 +141,9 @@ func (d directory) exists(name string) (bool, error) {
 
 func (d directory) join(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
 
-// commit writes all files under temporary names and then renames them in order, so a full disk is detected before
-// anything changes. Each file is created with its final mode, so a key is never readable by other users.
+// commit writes all files under temporary names and then renames them in order, so a full disk is
+// detected before anything changes. Each file is created with its final mode, so a key is never
+// readable by other users.
 func (d directory) commit(writes []write) (err error) {
 	staged := make([]string, len(writes))  // temporary paths, cleared after the rename
 	targets := make([]string, len(writes)) // final paths, with symlinks resolved
@@ -155,7 +161,8 @@ func (d directory) commit(writes []write) (err error) {
 		}
 		targets[i] = path
 		temp := filepath.Join(filepath.Dir(path), fmt.Sprintf(".%s.%d%s", filepath.Base(path), i, tempSuffix))
-		// A killed run may have left this file behind, in a symlink's target folder that sweep does not visit.
+		// A killed run may have left this file behind, in a symlink's target folder that sweep does
+		// not visit.
 		_ = os.Remove(temp)
 		f, openErr := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, w.mode)
 		if openErr != nil {

@@ -66,15 +66,17 @@ func (x *Exam) fail(name, side, hint, format string, args ...any) {
 	x.Checks = append(x.Checks, Check{Name: name, Side: side, Hint: hint, Detail: fmt.Sprintf(format, args...)})
 }
 
-// Examine diagnoses mutual TLS with the server on conn, and closes conn. It continues after a failed check for as long
-// as the connection works. It also sends a request, because in TLS 1.3 the rejection of a client certificate arrives
-// only after the handshake. node is the expected node id, or "" for any.
+// Examine diagnoses mutual TLS with the server on conn, and closes conn. It continues after a
+// failed check for as long as the connection works. It also sends a request, because in TLS 1.3 the
+// rejection of a client certificate arrives only after the handshake. node is the expected node id,
+// or "" for any.
 func Examine(ctx context.Context, conn net.Conn, host, node string, k *Keypair, now time.Time) Exam {
 	x := &Exam{Host: host}
 	defer conn.Close() //nolint:errcheck // nothing is written that matters
 	m := k.current.Load()
 	c := tls.Client(conn, &tls.Config{
-		ServerName: strings.TrimSuffix(host, "."), MinVersion: tls.VersionTLS12,
+		ServerName:           strings.TrimSuffix(host, "."),
+		MinVersion:           tls.VersionTLS12,
 		NextProtos:           []string{"http/1.1"},
 		InsecureSkipVerify:   true, //nolint:gosec // checkServer verifies and reports; no data is trusted
 		GetClientCertificate: k.NodeTLS("").GetClientCertificate,
@@ -149,7 +151,12 @@ func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now t
 	if now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
 		at = chain[0].NotAfter
 	}
-	_, err := verify(chain[0], x509.VerifyOptions{Roots: roots, Intermediates: inter, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	_, err := verify(chain[0], x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: inter,
+		CurrentTime:   at,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	})
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	last := chain[len(chain)-1]
@@ -230,7 +237,8 @@ func (x *Exam) get(ctx context.Context, c *tls.Conn, br *bufio.Reader, path stri
 	return probeResponse{resp.StatusCode, resp.Status, resp.Header.Get("Date")}, err
 }
 
-// explainRefusal turns the TLS alert with which the server rejected our certificate into a failed check.
+// explainRefusal turns the TLS alert with which the server rejected our certificate into a failed
+// check.
 func (x *Exam) explainRefusal(err error, own *tls.Certificate, now time.Time) {
 	alert := err.Error()
 	has := func(word string) bool { return strings.Contains(alert, word) }

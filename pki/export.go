@@ -21,9 +21,9 @@ type Secret struct {
 	Client string
 }
 
-// ExportSecret returns a Kubernetes secret in YAML, including private keys. For one node or client it has type
-// kubernetes.io/tls, with ca.crt. For all nodes it is Opaque and holds bundle.crt plus ID.crt and ID.key per node, or
-// tls.crt and tls.key for a shared certificate.
+// ExportSecret returns a Kubernetes secret in YAML, including private keys. For one node or client
+// it has type kubernetes.io/tls, with ca.crt. For all nodes it is Opaque and holds bundle.crt plus
+// ID.crt and ID.key per node, or tls.crt and tls.key for a shared certificate.
 func ExportSecret(dir string, s Secret) ([]byte, error) {
 	if err := s.check(); err != nil {
 		return nil, err

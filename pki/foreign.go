@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// Foreign returns the reason why this cluster would reject the leaf certificate in a file: it belongs to another
-// cluster, or does not chain to the trust bundle. Otherwise it returns "". Validity dates are ignored.
+// Foreign returns the reason why this cluster would reject the leaf certificate in a file: it
+// belongs to another cluster, or does not chain to the trust bundle. Otherwise it returns "".
+// Validity dates are ignored.
 func (k *Keypair) Foreign(path string) (string, error) {
 	certs, err := readCerts(path)
 	if err != nil {

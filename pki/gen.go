@@ -24,17 +24,20 @@ type Plan struct {
 	Nodes   []Node
 	// Clients need not list the client admin, which Gen always creates.
 	Clients []Client
-	// Overwrite replaces the existing keys and certificates of these nodes and clients. It never replaces the authority.
+	// Overwrite replaces the existing keys and certificates of these nodes and clients. It never
+	// replaces the authority.
 	Overwrite bool
 
-	// SharedLeaf creates a single certificate with the names of all nodes. Its key can impersonate any node.
+	// SharedLeaf creates a single certificate with the names of all nodes. Its key can impersonate
+	// any node.
 	SharedLeaf bool
 
 	// Life is the lifetime of node and client certificates. Zero means 397 days.
 	Life time.Duration
 }
 
-// Node describes the certificate to issue for a node. The certificate is always valid for localhost, 127.0.0.1 and ::1 too.
+// Node describes the certificate to issue for a node. The certificate is always valid for
+// localhost, 127.0.0.1 and ::1 too.
 type Node struct {
 	ID     string
 	Names  []string // host names and IP addresses by which it is dialled
@@ -77,10 +80,11 @@ func (r Report) Made() int {
 	return n
 }
 
-// Gen creates the missing files of a directory: the authority, the trust bundle, and a key and certificate for each
-// node and client of the plan and for the client admin. Existing files are kept, so Gen is idempotent and completes an
-// interrupted run. All certificates are signed and verified before the first write, so only an error of KindFiles can
-// leave changes behind. Errors that the user can fix are of type *Error.
+// Gen creates the missing files of a directory: the authority, the trust bundle, and a key and
+// certificate for each node and client of the plan and for the client admin. Existing files are
+// kept, so Gen is idempotent and completes an interrupted run. All certificates are signed and
+// verified before the first write, so only an error of KindFiles can leave changes behind. Errors
+// that the user can fix are of type *Error.
 func Gen(ctx context.Context, dir string, p Plan, now time.Time) (Report, error) {
 	return gen(ctx, directory{path: dir}, p, now)
 }
@@ -119,8 +123,8 @@ func (l leaf) folder() string { return subjectOf(l.id).folder() }
 
 func (l leaf) String() string { return l.kind() + " " + l.name() }
 
-// subjectName returns the certificate's subject. tidal ignores it; other systems, such as PostgreSQL, take the common
-// name as the user.
+// subjectName returns the certificate's subject. tidal ignores it; other systems, such as
+// PostgreSQL, take the common name as the user.
 func (l leaf) subjectName() pkix.Name {
 	name, unit := l.id.Node, "node"
 	switch {
@@ -129,14 +133,16 @@ func (l leaf) subjectName() pkix.Name {
 	case !l.isNode():
 		name, unit = l.id.Name, l.id.Role
 	}
-	// OpenSSL takes a dotted common name for a host name, which the root's name constraints would refuse.
+	// OpenSSL takes a dotted common name for a host name, which the root's name constraints would
+	// refuse.
 	if strings.Contains(name, ".") {
 		name = fmt.Sprintf("%.50s (%s)", name, unit)
 	}
 	return pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}, Organization: []string{l.id.Cluster}}
 }
 
-// leaves validates the plan and returns its certificates in order: nodes, the clients in always, the plan's clients.
+// leaves validates the plan and returns its certificates in order: nodes, the clients in always,
+// the plan's clients.
 func (p Plan) leaves(always ...Client) ([]leaf, error) {
 	if err := CheckCluster(p.Cluster); err != nil {
 		return nil, err
@@ -154,7 +160,12 @@ func (p Plan) leaves(always ...Client) ([]leaf, error) {
 		if err != nil {
 			return nil, wrapUsage("node "+n.ID, err)
 		}
-		out = append(out, leaf{id: Identity{Cluster: p.Cluster, Node: n.ID}, names: names, within: n.Within, life: life})
+		out = append(out, leaf{
+			id:     Identity{Cluster: p.Cluster, Node: n.ID},
+			names:  names,
+			within: n.Within,
+			life:   life,
+		})
 	}
 	for _, c := range append(always, p.Clients...) {
 		if err := checkClient(c.Name, c.Role); err != nil {
@@ -212,9 +223,14 @@ func leafLifeOf(life time.Duration) (time.Duration, error) {
 	return life, nil
 }
 
-// run is one operation that changes a certificate directory, such as Gen or Renew. One goroutine uses it, for one call.
+// run is one operation that changes a certificate directory, such as Gen or Renew. One goroutine
+// uses it, for one call.
 //
-// The method work locks the directory and calls a list of steps. A step reads files, signs certificates in memory, and queues writes. The writes are made only after all steps have succeeded. For example, Gen prepares the root, the intermediate, the bundle and the leaves. If the last leaf has a name that the root may not sign, no file is written. The writes are ordered so that repeating an interrupted operation completes it.
+// The method work locks the directory and calls a list of steps. A step reads files, signs
+// certificates in memory, and queues writes. The writes are made only after all steps have
+// succeeded. For example, Gen prepares the root, the intermediate, the bundle and the leaves. If
+// the last leaf has a name that the root may not sign, no file is written. The writes are ordered
+// so that repeating an interrupted operation completes it.
 type run struct {
 	ctx    context.Context //nolint:containedctx // a run lives inside one call
 	dir    directory
@@ -225,7 +241,8 @@ type run struct {
 
 	// revoked holds the fingerprints of the keys that must never be signed again.
 	revoked map[string]bool
-	// requestedLife holds, by serial number, the requested lifetime of each new certificate that its issuer's expiry cut short.
+	// requestedLife holds, by serial number, the requested lifetime of each new certificate that
+	// its issuer's expiry cut short.
 	requestedLife map[string]time.Duration
 
 	// overwritten maps a new certificate's serial number to the certificate that it replaces.
@@ -240,13 +257,18 @@ type run struct {
 
 func newRun(ctx context.Context, d directory, p Plan, now time.Time) *run {
 	return &run{
-		ctx: ctx, dir: d, plan: p, now: now.UTC().Truncate(time.Second),
-		report: Report{Cluster: p.Cluster, Dir: d.path}, requestedLife: map[string]time.Duration{},
-		overwritten: map[string]*x509.Certificate{},
+		ctx:           ctx,
+		dir:           d,
+		plan:          p,
+		now:           now.UTC().Truncate(time.Second),
+		report:        Report{Cluster: p.Cluster, Dir: d.path},
+		requestedLife: map[string]time.Duration{},
+		overwritten:   map[string]*x509.Certificate{},
 	}
 }
 
-// work locks the directory, runs the steps and commits their writes. If a step fails, no queued write is made.
+// work locks the directory, runs the steps and commits their writes. If a step fails, no queued
+// write is made.
 func (r *run) work(steps ...func() error) (Report, error) {
 	held, err := lock(r.dir.path)
 	if err != nil {
@@ -289,8 +311,13 @@ func (r *run) issue(l leaf, pub crypto.PublicKey) (*x509.Certificate, error) {
 
 func (r *run) add(kind, name, state, path string, c *x509.Certificate) {
 	r.report.Files = append(r.report.Files, Result{
-		Kind: kind, Name: name, State: state, Path: r.dir.join(path),
-		NotAfter: c.NotAfter.UTC(), Serial: Serial(c), Names: certrules.NamesOf(c),
+		Kind:     kind,
+		Name:     name,
+		State:    state,
+		Path:     r.dir.join(path),
+		NotAfter: c.NotAfter.UTC(),
+		Serial:   Serial(c),
+		Names:    certrules.NamesOf(c),
 	})
 }
 
@@ -320,8 +347,8 @@ func (r *run) keyOrNew(name string) (crypto.Signer, error) {
 	return key, nil
 }
 
-// caCert reads a CA certificate and its key. The key is nil if its file is missing; both are nil without the
-// certificate.
+// caCert reads a CA certificate and its key. The key is nil if its file is missing; both are nil
+// without the certificate.
 func (r *run) caCert(certName, keyName string) (*x509.Certificate, crypto.Signer, error) {
 	there, err := r.dir.exists(certName)
 	if err != nil || !there {
@@ -357,7 +384,8 @@ func (r *run) prepareRoot() error {
 		}
 		if got := certrules.SignsFor(c); got != r.plan.Cluster {
 			return &Error{
-				Kind: KindRefused, Hint: "give that cluster's name, or another --dir",
+				Kind:    KindRefused,
+				Hint:    "give that cluster's name, or another --dir",
 				Message: fmt.Sprintf("%s is the authority of cluster %q, and certificates of cluster %q are asked for", r.dir.join(rootCert), got, r.plan.Cluster),
 			}
 		}
@@ -501,7 +529,8 @@ func (r *run) replaceLeaf(l leaf) error {
 	return nil
 }
 
-// keepLeaf checks that an existing certificate satisfies the plan. Its key may have been moved to its machine.
+// keepLeaf checks that an existing certificate satisfies the plan. Its key may have been moved to
+// its machine.
 func (r *run) keepLeaf(l leaf) error {
 	f := leafFiles(r.dir.path, l.folder())
 	p, err := r.pair(l.folder())

@@ -11,12 +11,14 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// Held is a node's certificate chain and roots in memory. The node can use them even if its disk is too full to store them.
+// Held is a node's certificate chain and roots in memory. The node can use them even if its disk is
+// too full to store them.
 type Held struct {
 	// Files names the private key to read. Its other paths appear only in messages.
 	Files        Files
 	Roots, Chain []*x509.Certificate
-	// Bridge is an extra certificate that the node sends as a server, so that clients that trust only the previous root accept it. It comes from RootKey.CertifySuccessor, and may be nil.
+	// Bridge is an extra certificate that the node sends as a server, so that clients that trust
+	// only the previous root accept it. It comes from RootKey.CertifySuccessor, and may be nil.
 	Bridge *x509.Certificate
 }
 
@@ -33,7 +35,8 @@ func HoldServer(h Held, cluster, node string, now time.Time) (*Keypair, error) {
 	return k, err
 }
 
-// Hold checks certificates as LoadServer does, and has the next Reload activate them. Later reloads read no files. It reports whether the certificates differ from those of the last call.
+// Hold checks certificates as LoadServer does, and has the next Reload activate them. Later reloads
+// read no files. It reports whether the certificates differ from those of the last call.
 func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -56,7 +59,11 @@ func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 		return false, err
 	}
 	if h.Bridge != nil {
-		m.bridged = &tls.Certificate{Certificate: append(slices.Clone(m.cert.Certificate), h.Bridge.Raw), PrivateKey: key, Leaf: m.cert.Leaf}
+		m.bridged = &tls.Certificate{
+			Certificate: append(slices.Clone(m.cert.Certificate), h.Bridge.Raw),
+			PrivateKey:  key,
+			Leaf:        m.cert.Leaf,
+		}
 	}
 	m.server = k.serverConfig(m)
 	k.files, k.held = h.Files, m
@@ -71,7 +78,8 @@ func (h *Held) sum() [sha256.Size]byte {
 	return sha256.Sum256(certrules.EncodePEM(all...))
 }
 
-// activateHeld activates the certificates that were given to Hold, and reports whether they are new. The caller must have locked k.loads.
+// activateHeld activates the certificates that were given to Hold, and reports whether they are
+// new. The caller must have locked k.loads.
 func (k *Keypair) activateHeld(now time.Time) bool {
 	k.loads.Problem = nil
 	if k.current.Swap(k.held) == k.held {

@@ -135,7 +135,8 @@ func identityOf(c *x509.Certificate) (Identity, error) {
 		clip.Input(c.Subject.CommonName), len(found), clip.Input(strings.Join(found, ", ")))
 }
 
-// peerIdentity returns the identity of a connection's peer, using only verified chains. If cluster is not empty, the peer must belong to that cluster.
+// peerIdentity returns the identity of a connection's peer, using only verified chains. If cluster
+// is not empty, the peer must belong to that cluster.
 func peerIdentity(cs *tls.ConnectionState, cluster string) (Identity, error) {
 	if cs == nil || len(cs.VerifiedChains) == 0 || len(cs.VerifiedChains[0]) == 0 {
 		return Identity{}, ErrNoCertificate
@@ -155,8 +156,9 @@ func peerIdentity(cs *tls.ConnectionState, cluster string) (Identity, error) {
 	return Identity{}, err
 }
 
-// PeerNode returns the node id in the peer's verified certificate, or AnyNode. It returns ErrNoCertificate without such
-// a certificate, and a descriptive error for a client certificate, another cluster or a missing identity.
+// PeerNode returns the node id in the peer's verified certificate, or AnyNode. It returns
+// ErrNoCertificate without such a certificate, and a descriptive error for a client certificate,
+// another cluster or a missing identity.
 func PeerNode(cs *tls.ConnectionState, cluster string) (string, error) {
 	id, err := peerIdentity(cs, cluster)
 	if err != nil {
@@ -168,9 +170,9 @@ func PeerNode(cs *tls.ConnectionState, cluster string) (string, error) {
 	return id.Node, nil
 }
 
-// ClientRole returns the name and role (admin, writer or reader) in the peer's verified certificate. It returns
-// ErrNoCertificate without such a certificate, and a descriptive error for a node certificate, another cluster or a
-// missing identity.
+// ClientRole returns the name and role (admin, writer or reader) in the peer's verified
+// certificate. It returns ErrNoCertificate without such a certificate, and a descriptive error for
+// a node certificate, another cluster or a missing identity.
 func ClientRole(cs *tls.ConnectionState, cluster string) (name, role string, err error) {
 	id, err := peerIdentity(cs, cluster)
 	if err != nil {
@@ -182,8 +184,8 @@ func ClientRole(cs *tls.ConnectionState, cluster string) (name, role string, err
 	return id.Name, id.Role, nil
 }
 
-// wordOK reports whether s consists of 1 to limit lower-case letters and digits. After the first byte, the bytes in
-// more are allowed too.
+// wordOK reports whether s consists of 1 to limit lower-case letters and digits. After the first
+// byte, the bytes in more are allowed too.
 func wordOK(s string, limit int, more string) bool {
 	if s == "" || len(s) > limit {
 		return false

@@ -20,7 +20,8 @@ type Scope struct {
 	AnyName bool
 }
 
-// InitCA creates an authority and its trust bundle, without leaves. It keeps an existing authority of the same cluster.
+// InitCA creates an authority and its trust bundle, without leaves. It keeps an existing authority
+// of the same cluster.
 func InitCA(ctx context.Context, dir, cluster string, s Scope, now time.Time) (Report, error) {
 	if err := CheckCluster(cluster); err != nil {
 		return Report{}, err
@@ -67,8 +68,8 @@ func (s Scope) parse() (scope, error) {
 	return out, nil
 }
 
-// Issue creates the missing keys and certificates of the plan's nodes and clients. Unlike Gen, it creates no authority
-// and no admin. The plan's cluster defaults to the authority's.
+// Issue creates the missing keys and certificates of the plan's nodes and clients. Unlike Gen, it
+// creates no authority and no admin. The plan's cluster defaults to the authority's.
 func Issue(ctx context.Context, dir string, p Plan, now time.Time) (Report, error) {
 	var err error
 	if p.Cluster, err = clusterOf(dir, p.Cluster); err != nil {
@@ -86,7 +87,8 @@ func Issue(ctx context.Context, dir string, p Plan, now time.Time) (Report, erro
 	return r.work(r.prepareRoot, r.prepareIntermediate, r.prepareBundle, r.prepareLeaves)
 }
 
-// clusterOf returns the cluster of a directory's authority. It fails if asked names a different cluster.
+// clusterOf returns the cluster of a directory's authority. It fails if asked names a different
+// cluster.
 func clusterOf(dir, asked string) (string, error) {
 	d := directory{path: dir}
 	there, err := d.exists(rootCert)
@@ -106,7 +108,8 @@ func clusterOf(dir, asked string) (string, error) {
 	}
 	if asked != "" && asked != cluster {
 		return "", &Error{
-			Kind: KindRefused, Hint: "give that cluster's name, or another --dir",
+			Kind:    KindRefused,
+			Hint:    "give that cluster's name, or another --dir",
 			Message: d.join(rootCert) + " is the authority of cluster " + cluster + ", and certificates of cluster " + asked + " are asked for",
 		}
 	}

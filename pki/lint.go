@@ -59,8 +59,8 @@ func LintNames(names []string) []Finding {
 	return f.all
 }
 
-// Lint checks the certificates in a file (a leaf with its chain, or a CA bundle) or in all files of a directory. They
-// need not be issued by tidal.
+// Lint checks the certificates in a file (a leaf with its chain, or a CA bundle) or in all files of
+// a directory. They need not be issued by tidal.
 func Lint(path string, now time.Time) ([]Finding, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -115,8 +115,8 @@ func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, e
 	return f, root, nil
 }
 
-// rootBeside returns a chain's root from the trust bundle next to the file or at the top of the certificate directory,
-// or nil.
+// rootBeside returns a chain's root from the trust bundle next to the file or at the top of the
+// certificate directory, or nil.
 func rootBeside(path string, chain []*x509.Certificate) *x509.Certificate {
 	folder := filepath.Dir(path)
 	for _, dir := range []string{folder, filepath.Join(folder, "..", "..")} {
@@ -136,7 +136,8 @@ func LintConstraints(authority *x509.Certificate) []Finding {
 	return f.all
 }
 
-// lintConstraints warns of name constraints that some TLS libraries refuse. BoringSSL refuses those on IP addresses, and rustls-webpki since 0.103.12 refuses those on URIs.
+// lintConstraints warns of name constraints that some TLS libraries refuse. BoringSSL refuses those
+// on IP addresses, and rustls-webpki since 0.103.12 refuses those on URIs.
 func (f *findings) lintConstraints(c *x509.Certificate, what string) {
 	if len(c.PermittedIPRanges)+len(c.ExcludedIPRanges) > 0 {
 		f.warn("tidal certs rotate puts an authority without one in its place",

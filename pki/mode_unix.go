@@ -43,7 +43,11 @@ func lock(dir string) (io.Closer, error) {
 	}
 	f.Close() //nolint:errcheck,gosec // nothing was written
 	if errors.Is(err, files.ErrLocked) {
-		return nil, &Error{Kind: KindLocked, Message: dir + ": another tidal command is making certificates here", Hint: "wait for it to end, then run this again"}
+		return nil, &Error{
+			Kind:    KindLocked,
+			Message: dir + ": another tidal command is making certificates here",
+			Hint:    "wait for it to end, then run this again",
+		}
 	}
 	return nil, fileError(dir, err)
 }

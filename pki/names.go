@@ -30,9 +30,9 @@ func (n Name) String() string {
 
 func (n Name) same(o Name) bool { return o.DNS == n.DNS && o.IP == n.IP }
 
-// ParseName parses a host name, a wildcard name or an IP address. It accepts a DNS: or IP: prefix and brackets around
-// an IPv6 address. Input that no peer could match (a port, a zone, a network, a wildcard that is not the whole first
-// label) is an error of KindUsage with a hint.
+// ParseName parses a host name, a wildcard name or an IP address. It accepts a DNS: or IP: prefix
+// and brackets around an IPv6 address. Input that no peer could match (a port, a zone, a network, a
+// wildcard that is not the whole first label) is an error of KindUsage with a hint.
 func ParseName(s string) (Name, error) {
 	bare := s
 	if kind, rest, ok := strings.Cut(s, ":"); ok {
@@ -182,8 +182,8 @@ type StatefulSet struct {
 	Nodes     int    // number of pods that get a certificate
 }
 
-// Expand returns a node per pod, each with its own identity. The host names are the service's names plus pod wildcards
-// in the three forms that pods dial, so they also cover pods added later.
+// Expand returns a node per pod, each with its own identity. The host names are the service's names
+// plus pod wildcards in the three forms that pods dial, so they also cover pods added later.
 func (s StatefulSet) Expand() ([]Node, error) {
 	domain := s.Domain
 	if domain == "" {

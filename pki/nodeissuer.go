@@ -18,10 +18,13 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// nodeIssuerUnit is the organizational unit that marks the certificate of a NodeIssuer. The root's signature covers this mark, so a node cannot remove it.
+// nodeIssuerUnit is the organizational unit that marks the certificate of a NodeIssuer. The root's
+// signature covers this mark, so a node cannot remove it.
 const nodeIssuerUnit = "node issuer"
 
-// checkNodeIssuer returns an error if a node's issuer has signed an admin or a shared node certificate, which only the operator may grant. Otherwise, whoever steals one node's disk could become an admin and upload a binary to every node.
+// checkNodeIssuer returns an error if a node's issuer has signed an admin or a shared node
+// certificate, which only the operator may grant. Otherwise, whoever steals one node's disk could
+// become an admin and upload a binary to every node.
 func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
 	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
 		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip.Input(ca.Subject.SerialNumber))
@@ -35,7 +38,8 @@ type RootKey struct {
 	ca  authority
 }
 
-// OpenRoot loads the root with the given fingerprint from a directory. During a rotation, that may be the old or the new root. An empty fingerprint selects the active one.
+// OpenRoot loads the root with the given fingerprint from a directory. During a rotation, that may
+// be the old or the new root. An empty fingerprint selects the active one.
 func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 	if _, err := clusterOf(dir, ""); err != nil {
 		return nil, err
@@ -53,7 +57,11 @@ func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 		}
 		return &RootKey{dir: dir, ca: authority{root: root, rootKey: key}}, nil
 	}
-	return nil, &Error{Kind: KindRefused, Message: fmt.Sprintf("%s does not have the root %.16s", dir, fingerprint), Hint: "name the directory of this cluster's authority"}
+	return nil, &Error{
+		Kind:    KindRefused,
+		Message: fmt.Sprintf("%s does not have the root %.16s", dir, fingerprint),
+		Hint:    "name the directory of this cluster's authority",
+	}
 }
 
 // Certificate returns the root's certificate.
@@ -65,7 +73,8 @@ func (k *RootKey) Sign(message []byte) ([]byte, error) {
 	return k.ca.rootKey.Sign(rand.Reader, sum[:], crypto.SHA256)
 }
 
-// CertifyIssuer signs a CA certificate for a node's issuer key, which is given in DER. The certificate expires with the root. Its subject's serial number attribute holds the node's id.
+// CertifyIssuer signs a CA certificate for a node's issuer key, which is given in DER. The
+// certificate expires with the root. Its subject's serial number attribute holds the node's id.
 func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []byte, now time.Time) (*x509.Certificate, error) {
 	root, cluster := k.ca.root, certrules.SignsFor(k.ca.root)
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
@@ -77,9 +86,19 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	}
 	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, KeyFingerprint(publicKey))
 	c, err := sign(ctx, &x509.Certificate{
-		Subject:   pkix.Name{CommonName: name, OrganizationalUnit: []string{nodeIssuerUnit}, SerialNumber: node},
-		PublicKey: pub, NotBefore: root.NotBefore, NotAfter: root.NotAfter, URIs: []*url.URL{signerID(cluster)},
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{
+			CommonName:         name,
+			OrganizationalUnit: []string{nodeIssuerUnit},
+			SerialNumber:       node,
+		},
+		PublicKey:             pub,
+		NotBefore:             root.NotBefore,
+		NotAfter:              root.NotAfter,
+		URIs:                  []*url.URL{signerID(cluster)},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}, root, k.ca.rootKey)
 	if err != nil {
 		return nil, err
@@ -90,12 +109,21 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	return c, err
 }
 
-// CertifySuccessor cross-signs the root that replaces this one. If a server sends the result with its chain, a client that trusts only this root accepts certificates under the new one. The result expires with this root.
+// CertifySuccessor cross-signs the root that replaces this one. If a server sends the result with
+// its chain, a client that trusts only this root accepts certificates under the new one. The result
+// expires with this root.
 func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) (*x509.Certificate, error) {
 	return sign(ctx, &x509.Certificate{
-		RawSubject: next.RawSubject, PublicKey: next.PublicKey, SubjectKeyId: next.SubjectKeyId, URIs: next.URIs,
-		NotBefore: next.NotBefore, NotAfter: k.ca.root.NotAfter,
-		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 1, KeyUsage: x509.KeyUsageCertSign,
+		RawSubject:            next.RawSubject,
+		PublicKey:             next.PublicKey,
+		SubjectKeyId:          next.SubjectKeyId,
+		URIs:                  next.URIs,
+		NotBefore:             next.NotBefore,
+		NotAfter:              k.ca.root.NotAfter,
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLen:            1,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}, k.ca.root, k.ca.rootKey)
 }
 
@@ -105,8 +133,8 @@ type NodeIssuer struct {
 	Key        crypto.Signer
 }
 
-// Issue signs a certificate for a public key in DER. Its serial number ends with the first 16 hex digits of the key's
-// fingerprint, so that a revoked serial number identifies the key.
+// Issue signs a certificate for a public key in DER. Its serial number ends with the first 16 hex
+// digits of the key's fingerprint, so that a revoked serial number identifies the key.
 func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publicKey []byte, life time.Duration, now time.Time) (*x509.Certificate, error) {
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
@@ -123,8 +151,8 @@ func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publ
 	return a.issue(ctx, l, pub, now.UTC().Truncate(time.Second))
 }
 
-// NodeNames returns the names for a node's certificate in their normal form, with those of the loopback interface. It
-// refuses a name that the root's constraints exclude.
+// NodeNames returns the names for a node's certificate in their normal form, with those of the
+// loopback interface. It refuses a name that the root's constraints exclude.
 func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	parsed, err := parseNames(append(slices.Clone(names), "localhost", "127.0.0.1", "::1"))
 	if err != nil {
@@ -134,8 +162,9 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	for _, n := range parsed {
 		if !permits(root, n) {
 			return nil, &Error{
-				Kind: KindRefused, Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, describeConstraints(root)),
-				Hint: "use one of those names, or another authority: " + widenHint,
+				Kind:    KindRefused,
+				Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, describeConstraints(root)),
+				Hint:    "use one of those names, or another authority: " + widenHint,
 			}
 		}
 		out = append(out, n.String())

@@ -33,7 +33,9 @@ func (p pair) broken() bool { return p.key != nil && !p.keyMatches }
 
 // rekey queues the replacement of a pair's key. The caller must queue the new certificate next.
 //
-// The key and the certificate are two files, which cannot change atomically, and a node may load them at any time. So rekey first writes both the old and the new certificate to tls.crt, and then replaces the key. A node selects whichever certificate matches the key that it finds.
+// The key and the certificate are two files, which cannot change atomically, and a node may load
+// them at any time. So rekey first writes both the old and the new certificate to tls.crt, and then
+// replaces the key. A node selects whichever certificate matches the key that it finds.
 func (r *run) rekey(folder string, old pair, key crypto.Signer, next *x509.Certificate) error {
 	w, err := writeKey(folder+"/tls.key", key)
 	if err != nil {
@@ -46,7 +48,8 @@ func (r *run) rekey(folder string, old pair, key crypto.Signer, next *x509.Certi
 	return nil
 }
 
-// keep reports a pair as kept. If an interrupted rekey left two certificates, it removes the one without a key.
+// keep reports a pair as kept. If an interrupted rekey left two certificates, it removes the one
+// without a key.
 func (r *run) keep(o subject, p pair) {
 	leaves := 0
 	for _, c := range p.certs {

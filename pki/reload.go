@@ -36,9 +36,9 @@ func (k *Keypair) Loads() Loads {
 	return k.loads.Loads
 }
 
-// Reload loads the files if their content has changed, and reports whether it did. Modification times are ignored. New
-// files apply from the next handshake. If they are invalid, the previous set stays in use and the next call tries
-// again.
+// Reload loads the files if their content has changed, and reports whether it did. Modification
+// times are ignored. New files apply from the next handshake. If they are invalid, the previous set
+// stays in use and the next call tries again.
 func (k *Keypair) Reload(now time.Time) (changed bool, err error) {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -64,7 +64,8 @@ func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 	return true, nil
 }
 
-// loadStable loads the files, and retries if they changed during a failed load: it may have mixed old and new files.
+// loadStable loads the files, and retries if they changed during a failed load: it may have mixed
+// old and new files.
 func (k *Keypair) loadStable(now time.Time) (err error) {
 	for range 5 {
 		before := k.files.sum()
@@ -90,7 +91,8 @@ func (k *Keypair) Renewed(every time.Duration) uint64 {
 	return k.Loads().Taken
 }
 
-// sum hashes the content of the files. It returns zero if a file is unreadable, and leaves the error to load.
+// sum hashes the content of the files. It returns zero if a file is unreadable, and leaves the
+// error to load.
 func (f Files) sum() (sum [sha256.Size]byte) {
 	h := sha256.New()
 	f = f.inEffect()
@@ -109,7 +111,8 @@ func (f Files) sum() (sum [sha256.Size]byte) {
 	return sum
 }
 
-// Chain returns the current certificate and the intermediates sent with it, or nil for a client without a certificate.
+// Chain returns the current certificate and the intermediates sent with it, or nil for a client
+// without a certificate.
 func (k *Keypair) Chain() []*x509.Certificate { return k.current.Load().chain }
 
 // Issuers returns the issuers of the current certificate, including its root from the trust bundle.
@@ -128,19 +131,21 @@ func (k *Keypair) Issuers() []*x509.Certificate {
 // Roots returns the trust bundle that is in use.
 func (k *Keypair) Roots() []*x509.Certificate { return k.current.Load().trusted }
 
-// Shown is implemented by connections that want to know which certificate the server presented in their handshake.
+// Shown is implemented by connections that want to know which certificate the server presented in
+// their handshake.
 type Shown interface {
 	Show(leaf *x509.Certificate)
 }
 
-// ClientTLS returns a long-lived client configuration. Each handshake uses the current certificate, key and roots.
-// Handshakes reload the files at most once per interval, so renewals take effect automatically.
-// A host name must be in the certificate. At an IP address any node of the cluster is accepted, because
-// crypto/tls passes only DNS names to VerifyConnection.
+// ClientTLS returns a long-lived client configuration. Each handshake uses the current certificate,
+// key and roots. Handshakes reload the files at most once per interval, so renewals take effect
+// automatically. A host name must be in the certificate. At an IP address any node of the cluster
+// is accepted, because crypto/tls passes only DNS names to VerifyConnection.
 func (k *Keypair) ClientTLS(every time.Duration) *tls.Config {
 	c := k.NodeTLS("")
 	c.RootCAs = nil
-	// RootCAs cannot change while a configuration is in use, so VerifyConnection verifies against the current roots.
+	// RootCAs cannot change while a configuration is in use, so VerifyConnection verifies against
+	// the current roots.
 	c.InsecureSkipVerify = true
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		k.reloadIfDue(every)
@@ -160,8 +165,10 @@ func (k *Keypair) ClientTLS(every time.Duration) *tls.Config {
 func verifyServer(cs *tls.ConnectionState, roots *x509.CertPool) ([][]*x509.Certificate, error) {
 	inter := certrules.Pool(cs.PeerCertificates[1:]...)
 	return verify(cs.PeerCertificates[0], x509.VerifyOptions{
-		DNSName: cs.ServerName, Roots: roots, Intermediates: inter,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		DNSName:       cs.ServerName,
+		Roots:         roots,
+		Intermediates: inter,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 }
 

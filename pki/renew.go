@@ -18,7 +18,8 @@ import (
 
 // Renewal holds the options of Renew.
 type Renewal struct {
-	// What selects certificates as node/ID, client/NAME or ca (the intermediate). If it is empty, those that are due are renewed.
+	// What selects certificates as node/ID, client/NAME or ca (the intermediate). If it is empty,
+	// those that are due are renewed.
 	What []string
 	// All selects all nodes and clients, whether they are due or not.
 	All bool
@@ -26,7 +27,8 @@ type Renewal struct {
 	Rekey bool
 	// Life is the lifetime of the new certificates. Zero keeps that of the old ones.
 	Life time.Duration
-	// Shorten renews even if the authority expires long before the new certificates would. They then expire with it.
+	// Shorten renews even if the authority expires long before the new certificates would. They
+	// then expire with it.
 	Shorten bool
 }
 
@@ -37,7 +39,8 @@ const renewHint = "renew it where it was made: tidal certs renew, then bring the
 // life is left.
 func Due(c *x509.Certificate, now time.Time) bool { return c.NotAfter.Sub(now) < Lifetime(c)/3 }
 
-// Lifetime returns the time from the signing of a certificate to its expiry. It does not count the hour by which tidal backdates the certificates of nodes and clients.
+// Lifetime returns the time from the signing of a certificate to its expiry. It does not count the
+// hour by which tidal backdates the certificates of nodes and clients.
 func Lifetime(c *x509.Certificate) time.Duration {
 	life := c.NotAfter.Sub(c.NotBefore)
 	if id, err := identityOf(c); err == nil && issuedByTidal(c, id.Cluster) {
@@ -46,7 +49,8 @@ func Lifetime(c *x509.Certificate) time.Duration {
 	return life
 }
 
-// renewalLife returns the lifetime for the renewal of a certificate, which is the lifetime that was originally requested.
+// renewalLife returns the lifetime for the renewal of a certificate, which is the lifetime that was
+// originally requested.
 func (r *run) renewalLife(p pair) (time.Duration, error) {
 	life := Lifetime(p.leaf)
 	// A certificate that expires with its issuer was cut short, so look up the request in the log.
@@ -63,9 +67,10 @@ func (r *run) renewalLife(p pair) (time.Duration, error) {
 	return min(max(life, minLife), interLife), nil
 }
 
-// Renew reissues certificates of a directory, even expired ones, with the same names and identity. Unless Rekey is set,
-// the keys stay the same and need not be present. Repeating the call completes an interrupted run. A certificate whose
-// key is revoked is skipped; if it is named, it needs Rekey.
+// Renew reissues certificates of a directory, even expired ones, with the same names and identity.
+// Unless Rekey is set, the keys stay the same and need not be present. Repeating the call completes
+// an interrupted run. A certificate whose key is revoked is skipped; if it is named, it needs
+// Rekey.
 func Renew(ctx context.Context, dir string, w Renewal, now time.Time) (Report, error) {
 	return renew(ctx, directory{path: dir}, w, now)
 }
@@ -86,7 +91,8 @@ func renew(ctx context.Context, d directory, w Renewal, now time.Time) (Report, 
 	return r.work(r.prepareRoot, func() error { return r.renewIntermediate(w) }, r.prepareBundle, func() error { return r.renewLeaves(w) })
 }
 
-// renewIntermediate renews the intermediate if w selects it. If w selects nothing, the intermediate is renewed when it is due. It keeps its key, so existing leaves stay valid.
+// renewIntermediate renews the intermediate if w selects it. If w selects nothing, the intermediate
+// is renewed when it is due. It keeps its key, so existing leaves stay valid.
 func (r *run) renewIntermediate(w Renewal) error {
 	if err := r.prepareIntermediate(); err != nil {
 		return err
@@ -136,7 +142,8 @@ func (r *run) renewLeaves(w Renewal) error {
 	return nil
 }
 
-// renewLeaf renews a certificate if w selects it. If w selects nothing, the certificate is renewed when it is due or does not match its key.
+// renewLeaf renews a certificate if w selects it. If w selects nothing, the certificate is renewed
+// when it is due or does not match its key.
 func (r *run) renewLeaf(o subject, w Renewal) error {
 	p, err := r.pair(o.folder())
 	if err != nil {
@@ -229,7 +236,8 @@ type subject struct{ kind, name string }
 func (o subject) String() string { return o.kind + "/" + o.name }
 func (o subject) folder() string { return o.kind + "s/" + o.name }
 
-// Shared is the name of the AnyNode certificate and of its folder. It is not a valid node id, so it cannot clash with one.
+// Shared is the name of the AnyNode certificate and of its folder. It is not a valid node id, so it
+// cannot clash with one.
 const Shared = "_shared"
 
 func subjectOf(id Identity) subject {

@@ -17,9 +17,9 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// MakeRequest creates a certificate signing request, and a private key if there is none, for the plan's single node or
-// client. It uses Gen's layout. The key stays on this host; SignRequest signs the request on the authority's host. An
-// existing request is replaced only with Overwrite.
+// MakeRequest creates a certificate signing request, and a private key if there is none, for the
+// plan's single node or client. It uses Gen's layout. The key stays on this host; SignRequest signs
+// the request on the authority's host. An existing request is replaced only with Overwrite.
 func MakeRequest(ctx context.Context, dir string, p Plan, now time.Time) (Report, error) {
 	if len(p.Nodes)+len(p.Clients) != 1 {
 		return Report{}, usage("each host makes its own", "a request is for one node or one client, and %d are named", len(p.Nodes)+len(p.Clients))
@@ -47,7 +47,12 @@ func (r *run) prepareRequest() error {
 		if err = r.checkSameRequest(path, l); err != nil {
 			return err
 		}
-		r.report.Files = append(r.report.Files, Result{Kind: "request", Name: l.name(), State: "kept", Path: r.dir.join(path)})
+		r.report.Files = append(r.report.Files, Result{
+			Kind:  "request",
+			Name:  l.name(),
+			State: "kept",
+			Path:  r.dir.join(path),
+		})
 		return nil
 	}
 	if err = r.refuseIfKeyMoved(l); err != nil {
@@ -65,11 +70,18 @@ func (r *run) prepareRequest() error {
 	}
 	data := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 	r.writes = append(r.writes, write{path: path, mode: certMode, data: data})
-	r.report.Files = append(r.report.Files, Result{Kind: "request", Name: l.name(), State: "made", Path: r.dir.join(path), Names: nameTexts(l.names)})
+	r.report.Files = append(r.report.Files, Result{
+		Kind:  "request",
+		Name:  l.name(),
+		State: "made",
+		Path:  r.dir.join(path),
+		Names: nameTexts(l.names),
+	})
 	return nil
 }
 
-// refuseIfKeyMoved refuses to create a key in the authority's directory next to a certificate whose key was moved away. The two would not match, and later renewals would fail.
+// refuseIfKeyMoved refuses to create a key in the authority's directory next to a certificate whose
+// key was moved away. The two would not match, and later renewals would fail.
 func (r *run) refuseIfKeyMoved(l leaf) error {
 	var there [3]bool
 	for i, name := range []string{rootCert, l.folder() + "/tls.crt", l.folder() + "/tls.key"} {
@@ -82,7 +94,8 @@ func (r *run) refuseIfKeyMoved(l leaf) error {
 		return nil
 	}
 	return &Error{
-		Kind: KindRefused, Hint: "make the request on its machine, or with another --dir",
+		Kind:    KindRefused,
+		Hint:    "make the request on its machine, or with another --dir",
 		Message: fmt.Sprintf("%s: the key of %s is elsewhere, and its certificate is here: a new key beside it would not fit", r.dir.join(l.folder()), l),
 	}
 }
@@ -99,7 +112,8 @@ func (r *run) checkSameRequest(path string, l leaf) error {
 	}
 	if ids, want := uriTexts(csr.URIs), l.id.String(); ids != want || !slices.Equal(nameTexts(have), nameTexts(l.names)) {
 		return &Error{
-			Kind: KindRefused, Hint: "--overwrite makes a new request; the key stays",
+			Kind:    KindRefused,
+			Hint:    "--overwrite makes a new request; the key stays",
 			Message: fmt.Sprintf("%s: a request is there for %s with the names %s, and another is asked for", r.dir.join(path), ids, strings.Join(nameTexts(have), ", ")),
 		}
 	}
@@ -155,10 +169,11 @@ func requestNames(csr *x509.CertificateRequest, path string) ([]Name, error) {
 	return names, nil
 }
 
-// SignRequest signs a request for the plan's single node or client. The identity comes from the plan, and a request for
-// a different identity is refused. The names come from the request: they must be valid, satisfy the authority's
-// constraints and, if the plan lists names, be among them. Other requested extensions, such as CA or key usages, are
-// ignored. The certificate is stored in Gen's layout, without a key.
+// SignRequest signs a request for the plan's single node or client. The identity comes from the
+// plan, and a request for a different identity is refused. The names come from the request: they
+// must be valid, satisfy the authority's constraints and, if the plan lists names, be among them.
+// Other requested extensions, such as CA or key usages, are ignored. The certificate is stored in
+// Gen's layout, without a key.
 func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time) (Report, error) {
 	var err error
 	if p.Cluster, err = clusterOf(dir, p.Cluster); err != nil {
@@ -188,8 +203,9 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNames bool) ([]Name, error) {
 	if ids := uriTexts(csr.URIs); ids != "" && ids != l.id.String() {
 		return nil, &Error{
-			Kind: KindRefused, Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),
-			Hint: "sign it for the identity that it names, or create a new request",
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),
+			Hint:    "sign it for the identity that it names, or create a new request",
 		}
 	}
 	names, err := requestNames(csr, path)
@@ -206,8 +222,9 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 	for _, n := range names {
 		if planListsNames && !slices.Contains(nameTexts(l.names), n.String()) {
 			return nil, &Error{
-				Kind: KindRefused, Message: fmt.Sprintf("%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", ")),
-				Hint: "allow it behind --node " + l.name() + "=, or have the request made again",
+				Kind:    KindRefused,
+				Message: fmt.Sprintf("%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", ")),
+				Hint:    "allow it behind --node " + l.name() + "=, or have the request made again",
 			}
 		}
 	}
@@ -225,7 +242,11 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 
 func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) error {
 	if err := r.refuseRevoked(subjectOf(l.id), csr.PublicKey); err != nil {
-		return &Error{Kind: KindRefused, Message: csrPath + ": " + err.Error(), Hint: "make the request with a new key: tidal certs csr with another --dir"}
+		return &Error{
+			Kind:    KindRefused,
+			Message: csrPath + ": " + err.Error(),
+			Hint:    "make the request with a new key: tidal certs csr with another --dir",
+		}
 	}
 	if err := r.refuseKeyOfOther(csr, csrPath, l); err != nil {
 		return err
@@ -246,8 +267,9 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 			return nil
 		}
 		return &Error{
-			Kind: KindRefused, Message: fmt.Sprintf("%s: a certificate of %s is there", r.dir.join(path), l),
-			Hint: "--overwrite puts the one for this request in its place",
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("%s: a certificate of %s is there", r.dir.join(path), l),
+			Hint:    "--overwrite puts the one for this request in its place",
 		}
 	}
 	key, err := r.key(l.folder() + "/tls.key")
@@ -256,8 +278,9 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	}
 	if key != nil && !sameKey(key.Public(), csr.PublicKey) {
 		return &Error{
-			Kind: KindRefused, Message: fmt.Sprintf("%s: is not the key of the request %s", r.dir.join(l.folder()+"/tls.key"), csrPath),
-			Hint: "take this key to its machine or delete it; the request has its own",
+			Kind:    KindRefused,
+			Message: fmt.Sprintf("%s: is not the key of the request %s", r.dir.join(l.folder()+"/tls.key"), csrPath),
+			Hint:    "take this key to its machine or delete it; the request has its own",
 		}
 	}
 	if r.ca.interKey == nil {
@@ -271,7 +294,8 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	return nil
 }
 
-// refuseKeyOfOther refuses a request for the key of another node or client: revoking one of them would revoke both.
+// refuseKeyOfOther refuses a request for the key of another node or client: revoking one of them
+// would revoke both.
 func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l leaf) error {
 	all, err := r.dir.leaves()
 	if err != nil {
@@ -281,8 +305,9 @@ func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l l
 		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt")) // `certs check` reports a damaged one
 		if other != subjectOf(l.id) && len(certs) > 0 && sameKey(certs[0].PublicKey, csr.PublicKey) {
 			return &Error{
-				Kind: KindRefused, Message: fmt.Sprintf("%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other),
-				Hint: "delete that tls.key on the machine of " + l.String() + ", and make the request again with --overwrite",
+				Kind:    KindRefused,
+				Message: fmt.Sprintf("%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other),
+				Hint:    "delete that tls.key on the machine of " + l.String() + ", and make the request again with --overwrite",
 			}
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo, as in
-// x509.Certificate.RawSubjectPublicKeyInfo.
+// KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo,
+// as in x509.Certificate.RawSubjectPublicKeyInfo.
 func KeyFingerprint(spki []byte) string { return certrules.Fingerprint(spki) }
 
 func setOf(all []string) *map[string]bool {
@@ -28,11 +28,12 @@ func setOf(all []string) *map[string]bool {
 	return &set
 }
 
-// Revoke replaces the list of revoked serial numbers (hex), effective from the next handshake. Revoking an issuer
-// revokes all certificates that it signed.
+// Revoke replaces the list of revoked serial numbers (hex), effective from the next handshake.
+// Revoking an issuer revokes all certificates that it signed.
 func (k *Keypair) Revoke(serials []string) { k.revoked.Store(setOf(serials)) }
 
-// RevokeKeys replaces the list of revoked public keys, given as fingerprints (see KeyFingerprint). Every certificate for one of these keys is then revoked, as with Revoke.
+// RevokeKeys replaces the list of revoked public keys, given as fingerprints (see KeyFingerprint).
+// Every certificate for one of these keys is then revoked, as with Revoke.
 func (k *Keypair) RevokeKeys(keys []string) { k.revokedKeys.Store(setOf(keys)) }
 
 // Refuses reports whether a serial number or a key is revoked.
@@ -52,8 +53,8 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 	if i := slices.IndexFunc(cs.PeerCertificates, k.refuses); i >= 0 {
 		return fmt.Errorf("the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), Serial(cs.PeerCertificates[i]))
 	}
-	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough, unless it includes
-	// another cluster's authority.
+	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough,
+	// unless it includes another cluster's authority.
 	id, err := identityOf(cs.PeerCertificates[0])
 	var revokedSerial string
 	for _, chain := range cs.VerifiedChains {
@@ -78,7 +79,9 @@ type revokedRecord struct {
 	Time time.Time `json:"time"`
 }
 
-// RecordRevoked records in a directory that the keys with these fingerprints are revoked (see KeyFingerprint). They are never signed there again, and Survey reports their certificates as revoked. It is idempotent.
+// RecordRevoked records in a directory that the keys with these fingerprints are revoked (see
+// KeyFingerprint). They are never signed there again, and Survey reports their certificates as
+// revoked. It is idempotent.
 func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time) error {
 	r := newRun(ctx, directory{path: dir}, Plan{}, now)
 	_, err := r.work(func() error {
@@ -137,10 +140,15 @@ func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
 	if err != nil || !r.revoked[KeyFingerprint(spki)] {
 		return err
 	}
-	return &Error{Kind: KindRefused, Message: "the key of " + o.String() + " was revoked, and gets no new certificate", Hint: rekeyHint(o)}
+	return &Error{
+		Kind:    KindRefused,
+		Message: "the key of " + o.String() + " was revoked, and gets no new certificate",
+		Hint:    rekeyHint(o),
+	}
 }
 
-// skipRevoked reports whether a certificate's key is revoked. If so, it lists the certificate as revoked in the run's report.
+// skipRevoked reports whether a certificate's key is revoked. If so, it lists the certificate as
+// revoked in the run's report.
 func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
 	if !r.revoked[certrules.KeyOf(c)] {
 		return false

@@ -24,7 +24,10 @@ const (
 
 // Rotation describes the replacement of one authority by another.
 //
-// A rotation has three steps, so that nodes trust each other throughout. StartRotation adds the new root to the trust bundle, SwitchAuthority reissues the certificates under it, and EndTrust removes the old root. These functions change only the directory. The caller must bring the files to all nodes before it takes the next step.
+// A rotation has three steps, so that nodes trust each other throughout. StartRotation adds the new
+// root to the trust bundle, SwitchAuthority reissues the certificates under it, and EndTrust
+// removes the old root. These functions change only the directory. The caller must bring the files
+// to all nodes before it takes the next step.
 type Rotation struct {
 	Old, New  string // fingerprints of the roots
 	OldIssuer string // fingerprints of the intermediates
@@ -41,13 +44,14 @@ type rotating struct {
 	domains   []string // additional domains that the new authority may sign for
 }
 
-// StartRotation creates a new authority with the name constraints of the active one, and adds its root to the trust
-// bundle. It is idempotent.
+// StartRotation creates a new authority with the name constraints of the active one, and adds its
+// root to the trust bundle. It is idempotent.
 func StartRotation(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, (*rotating).start)
 }
 
-// StartWiderRotation is like StartRotation, but the new authority may also sign for the given domains. It fails if a rotation has already created a new authority that may not.
+// StartWiderRotation is like StartRotation, but the new authority may also sign for the given
+// domains. It fails if a rotation has already created a new authority that may not.
 func StartWiderRotation(ctx context.Context, dir string, domains []string, now time.Time) (Rotation, error) {
 	names, err := parseNames(domains)
 	if err != nil {
@@ -59,7 +63,11 @@ func StartWiderRotation(ctx context.Context, dir string, domains []string, now t
 				r.domains = append(r.domains, strings.TrimPrefix(n.DNS, "*."))
 			}
 			if r.next.root != nil && !permits(r.next.root, n) {
-				return &Error{Kind: KindRefused, Message: "the new authority exists, and may not sign for " + n.String(), Hint: "complete this rotation, or roll it back, and rotate again"}
+				return &Error{
+					Kind:    KindRefused,
+					Message: "the new authority exists, and may not sign for " + n.String(),
+					Hint:    "complete this rotation, or roll it back, and rotate again",
+				}
 			}
 		}
 		return r.start()
@@ -76,8 +84,8 @@ func (r *rotating) start() error {
 	return r.trust(r.old.root, r.next.root)
 }
 
-// SwitchAuthority activates the new authority and reissues every certificate that it has not signed, with the same
-// keys. The old authority is kept.
+// SwitchAuthority activates the new authority and reissues every certificate that it has not
+// signed, with the same keys. The old authority is kept.
 func SwitchAuthority(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, (*rotating).takeOver)
 }
@@ -106,8 +114,8 @@ func (r *rotating) end() error {
 	return r.trust(r.next.root)
 }
 
-// UndoRotation reactivates the old authority and reissues the certificates that the new one signed. The trust bundle
-// keeps both roots.
+// UndoRotation reactivates the old authority and reissues the certificates that the new one signed.
+// The trust bundle keeps both roots.
 func UndoRotation(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
 		if r.next.root == nil {
@@ -132,7 +140,8 @@ func EndUndo(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	})
 }
 
-// RotationIn returns the rotation in progress in a directory. Without one, the error wraps fs.ErrNotExist.
+// RotationIn returns the rotation in progress in a directory. Without one, the error wraps
+// fs.ErrNotExist.
 func RotationIn(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
 		if r.next.root == nil {
@@ -142,8 +151,8 @@ func RotationIn(ctx context.Context, dir string, now time.Time) (Rotation, error
 	})
 }
 
-// RetireAuthority renames the inactive authority's folder, if any, to ca-retired-FINGERPRINT and returns that path.
-// Call it once no node trusts that authority.
+// RetireAuthority renames the inactive authority's folder, if any, to ca-retired-FINGERPRINT and
+// returns that path. Call it once no node trusts that authority.
 func RetireAuthority(dir string) (string, error) {
 	d := directory{path: dir}
 	held, err := lock(dir)
@@ -170,7 +179,12 @@ func RetireAuthority(dir string) (string, error) {
 }
 
 func noRotation(dir string) error {
-	return &Error{Kind: KindFiles, Err: fs.ErrNotExist, Message: dir + ": no rotation of the authority is under way here", Hint: "tidal certs rotate begins one; is this the directory in which it began?"}
+	return &Error{
+		Kind:    KindFiles,
+		Err:     fs.ErrNotExist,
+		Message: dir + ": no rotation of the authority is under way here",
+		Hint:    "tidal certs rotate begins one; is this the directory in which it began?",
+	}
 }
 
 // rotate completes an interrupted swap, reads both authorities and runs one step.
@@ -188,9 +202,12 @@ func rotate(ctx context.Context, d directory, now time.Time, step func(*rotating
 		return Rotation{}, err
 	}
 	return Rotation{
-		Old: Fingerprint(r.old.root), New: Fingerprint(r.next.root),
-		OldIssuer: Fingerprint(r.old.inter), NewIssuer: Fingerprint(r.next.inter),
-		oldKey: r.old.inter.SubjectKeyId, newKey: r.next.inter.SubjectKeyId,
+		Old:       Fingerprint(r.old.root),
+		New:       Fingerprint(r.next.root),
+		OldIssuer: Fingerprint(r.old.inter),
+		NewIssuer: Fingerprint(r.next.inter),
+		oldKey:    r.old.inter.SubjectKeyId,
+		newKey:    r.next.inter.SubjectKeyId,
 	}, nil
 }
 
@@ -224,7 +241,8 @@ func (d directory) rename(from, to string) error {
 	return d.afterWrite(to)
 }
 
-// swap renames the active authority's folder to moveTo, and activates the authority in the folder takeFrom.
+// swap renames the active authority's folder to moveTo, and activates the authority in the folder
+// takeFrom.
 func (r *rotating) swap(moveTo, takeFrom string) error {
 	if err := r.dir.rename(caDir, moveTo); err != nil {
 		return err
@@ -308,7 +326,8 @@ func (r *rotating) trust(roots ...*x509.Certificate) error {
 	return nil
 }
 
-// reissueAll reissues every certificate that the given authority has not signed, except those of revoked keys.
+// reissueAll reissues every certificate that the given authority has not signed, except those of
+// revoked keys.
 func (r *rotating) reissueAll(by authority) error {
 	all, err := r.dir.leaves()
 	if err != nil {
@@ -345,8 +364,8 @@ func (r *rotating) reissueAll(by authority) error {
 	return nil
 }
 
-// OldSerials returns all serial numbers ever signed in the directory by the outgoing authority: the old one or, with
-// undo, the new one.
+// OldSerials returns all serial numbers ever signed in the directory by the outgoing authority: the
+// old one or, with undo, the new one.
 func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) {
 	key := t.oldKey
 	if undo {

@@ -9,9 +9,10 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// signerID returns the URI that binds an authority to its cluster: the SPIFFE id of the trust domain, as SPIFFE
-// specifies for signing certificates. A URI name constraint would make every verifier enforce the binding, but rustls
-// rejects all certificates under such a constraint. This package therefore checks the cluster itself.
+// signerID returns the URI that binds an authority to its cluster: the SPIFFE id of the trust
+// domain, as SPIFFE specifies for signing certificates. A URI name constraint would make every
+// verifier enforce the binding, but rustls rejects all certificates under such a constraint. This
+// package therefore checks the cluster itself.
 func signerID(cluster string) *url.URL { return &url.URL{Scheme: "spiffe", Host: cluster} }
 
 // signerError reports an identity that was signed by the authority of another cluster.
@@ -40,7 +41,8 @@ func checkSigners(id Identity, chain []*x509.Certificate) error {
 	return nil
 }
 
-// verify calls x509's Verify, and drops each chain in which an authority may not sign the certificate's identity. It fails if no chain remains.
+// verify calls x509's Verify, and drops each chain in which an authority may not sign the
+// certificate's identity. It fails if no chain remains.
 func verify(c *x509.Certificate, o x509.VerifyOptions) ([][]*x509.Certificate, error) {
 	chains, err := c.Verify(o)
 	if err != nil {

@@ -56,8 +56,9 @@ func stateOf(c *x509.Certificate, now time.Time) State {
 	return StateOK
 }
 
-// Survey checks every certificate in a directory made by Gen, in the folder of one node or client, or in a file.
-// Problems with a certificate are reported in its entry. It fails if the path is unreadable or has no certificates.
+// Survey checks every certificate in a directory made by Gen, in the folder of one node or client,
+// or in a file. Problems with a certificate are reported in its entry. It fails if the path is
+// unreadable or has no certificates.
 func Survey(path string, now time.Time) ([]Entry, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -151,8 +152,8 @@ func noCertificates(dir string) error {
 		"holds no certificates: neither bundle.crt nor tls.crt, nodes/ or clients/")
 }
 
-// bundle returns the path of the directory's trust bundle, and whether it exists. A node's Kubernetes secret calls it
-// ca.crt.
+// bundle returns the path of the directory's trust bundle, and whether it exists. A node's
+// Kubernetes secret calls it ca.crt.
 func (d directory) bundle() (path string, there bool, err error) {
 	for _, name := range []string{bundleFile, "ca.crt"} {
 		if there, err = d.exists(name); there || err != nil {
@@ -189,7 +190,8 @@ func (d directory) files() ([]string, error) {
 	return files, err
 }
 
-// topLevelCerts returns the names of the certificate files directly in the directory, except the trust bundle. A node's own folder has this layout.
+// topLevelCerts returns the names of the certificate files directly in the directory, except the
+// trust bundle. A node's own folder has this layout.
 func (d directory) topLevelCerts(bundle string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
@@ -233,8 +235,16 @@ func surveyFile(kind, path string, now time.Time) []Entry {
 
 func entryOf(kind, name, path string, c *x509.Certificate, now time.Time) Entry {
 	e := Entry{
-		Kind: kind, Name: name, State: stateOf(c, now), NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
-		Serial: Serial(c), Key: certrules.KeyOf(c), Issuer: c.Issuer.CommonName, Identity: uriOf(c), Path: path,
+		Kind:      kind,
+		Name:      name,
+		State:     stateOf(c, now),
+		NotBefore: c.NotBefore.UTC(),
+		NotAfter:  c.NotAfter.UTC(),
+		Serial:    Serial(c),
+		Key:       certrules.KeyOf(c),
+		Issuer:    c.Issuer.CommonName,
+		Identity:  uriOf(c),
+		Path:      path,
 	}
 	switch e.State {
 	case StateEarly, StateExpired:
@@ -251,8 +261,8 @@ func (e *Entry) setProblem(err error) {
 	}
 }
 
-// surveyLeaf verifies a leaf as a node or client does when loading it, except that the key may be absent. If folder is
-// zero, any identity is accepted.
+// surveyLeaf verifies a leaf as a node or client does when loading it, except that the key may be
+// absent. If folder is zero, any identity is accepted.
 func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) Entry {
 	certs, err := readCerts(f.Cert)
 	if err != nil {

@@ -25,16 +25,21 @@ type Files struct {
 	// Dialled is the node's advertised host, which its certificate must cover. Empty skips the check.
 	Dialled string
 
-	// Delivered is the folder in which Keypair.Deliver stores files. If it is empty, deliveries are refused.
+	// Delivered is the folder in which Keypair.Deliver stores files. If it is empty, deliveries are
+	// refused.
 	Delivered string
 }
 
 // Keypair is the certificate, key and trust bundle of one process. It is safe for concurrent use.
 //
-// The three are validated together and replaced together, so Reload needs no restart of listeners or dialers. For example, if an operator has copied a new key but not yet its certificate, Reload fails and handshakes go on with the old pair. Once both files are there, the next Reload activates them for new handshakes.
+// The three are validated together and replaced together, so Reload needs no restart of listeners
+// or dialers. For example, if an operator has copied a new key but not yet its certificate, Reload
+// fails and handshakes go on with the old pair. Once both files are there, the next Reload
+// activates them for new handshakes.
 type Keypair struct {
 	files Files
-	// cluster is the cluster to which peers must belong. It is empty for a client without a certificate, which accepts any cluster.
+	// cluster is the cluster to which peers must belong. It is empty for a client without a
+	// certificate, which accepts any cluster.
 	cluster string
 	// node is the node id that our own certificate must have. It is empty for a client.
 	node    string
@@ -60,8 +65,9 @@ type material struct {
 	server  *tls.Config
 }
 
-// LoadServer loads a node's files. The certificate must chain to the bundle, be valid at now for server and client
-// authentication, and identify this node of this cluster. Errors name the file and the reason.
+// LoadServer loads a node's files. The certificate must chain to the bundle, be valid at now for
+// server and client authentication, and identify this node of this cluster. Errors name the file
+// and the reason.
 func LoadServer(f Files, cluster, node string, now time.Time) (*Keypair, error) {
 	id := Identity{Cluster: cluster, Node: node}
 	if err := errors.Join(CheckCluster(cluster), checkNode(node)); err != nil {
@@ -74,9 +80,10 @@ func LoadServer(f Files, cluster, node string, now time.Time) (*Keypair, error) 
 	return k, nil
 }
 
-// LoadClient loads a client's files. Without Cert and Key, the client presents no certificate. Otherwise the
-// certificate must chain to the bundle, be valid at now for client authentication and carry an identity; the client
-// then accepts only nodes of that identity's cluster. Errors name the file and the reason.
+// LoadClient loads a client's files. Without Cert and Key, the client presents no certificate.
+// Otherwise the certificate must chain to the bundle, be valid at now for client authentication and
+// carry an identity; the client then accepts only nodes of that identity's cluster. Errors name the
+// file and the reason.
 func LoadClient(f Files, now time.Time) (*Keypair, error) {
 	k := &Keypair{files: f}
 	if _, err := k.Reload(now); err != nil {
@@ -92,8 +99,8 @@ func LoadClient(f Files, now time.Time) (*Keypair, error) {
 	return k, nil
 }
 
-// load validates the files and activates them. On error the previous set stays in use. sum must be computed before the
-// call, so that the next reload detects a concurrent change.
+// load validates the files and activates them. On error the previous set stays in use. sum must be
+// computed before the call, so that the next reload detects a concurrent change.
 func (k *Keypair) load(now time.Time, sum [sha256.Size]byte) error {
 	m, err := k.read(k.files.inEffect(), now)
 	if err != nil {
@@ -141,7 +148,8 @@ func (k *Keypair) checkIdentity(f Files, leaf *x509.Certificate) error {
 	return nil
 }
 
-// identityHint returns the remedy for a certificate without an identity. It shows placeholders for the unknown parts of want.
+// identityHint returns the remedy for a certificate without an identity. It shows placeholders for
+// the unknown parts of want.
 func identityHint(want Identity) string {
 	want.Cluster, want.Role, want.Name = cmp.Or(want.Cluster, "CLUSTER"), "ROLE", "NAME"
 	return "it needs the URI " + want.String() + " among its subject alternative names; tidal certs gen and tidal certs csr add it"
@@ -170,12 +178,14 @@ func (k *Keypair) Leaf() *x509.Certificate {
 	return nil
 }
 
-// ServerTLS returns the configuration for a node's listener, with TLS 1.3, HTTP/1.1 and HTTP/2. Client certificates are
-// optional, but must be valid and carry an identity of this cluster. Routes that require one call PeerNode or
-// ClientRole. If the underlying connection implements Shown, it receives the presented certificate.
+// ServerTLS returns the configuration for a node's listener, with TLS 1.3, HTTP/1.1 and HTTP/2.
+// Client certificates are optional, but must be valid and carry an identity of this cluster. Routes
+// that require one call PeerNode or ClientRole. If the underlying connection implements Shown, it
+// receives the presented certificate.
 func (k *Keypair) ServerTLS() *tls.Config {
 	c := k.current.Load().server.Clone()
-	// ClientCAs cannot change while a configuration is in use, so each handshake fetches the current configuration.
+	// ClientCAs cannot change while a configuration is in use, so each handshake fetches the
+	// current configuration.
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		m := k.current.Load()
 		if c, ok := hello.Conn.(Shown); ok && m.cert != nil {
@@ -189,7 +199,8 @@ func (k *Keypair) ServerTLS() *tls.Config {
 func (k *Keypair) serverConfig(m *material) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// In ALPN, the server's order of preference wins. A node's listener reverses this list for a client that prefers HTTP/2.
+		// In ALPN, the server's order of preference wins. A node's listener reverses this list for
+		// a client that prefers HTTP/2.
 		NextProtos: []string{"http/1.1", "h2"},
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  m.roots,
@@ -214,10 +225,11 @@ func (k *Keypair) serverConfig(m *material) *tls.Config {
 	}
 }
 
-// NodeTLS returns the configuration for one connection to a node. The node's certificate must cover ServerName (set by
-// the caller or tls.Dial, without a trailing dot) and identify the given node of this cluster, or any node if node is
-// "". Call it for each connection, because it captures the current roots. In TLS 1.3 the client's handshake completes
-// before the server verifies the client certificate, so only a response proves acceptance.
+// NodeTLS returns the configuration for one connection to a node. The node's certificate must cover
+// ServerName (set by the caller or tls.Dial, without a trailing dot) and identify the given node of
+// this cluster, or any node if node is "". Call it for each connection, because it captures the
+// current roots. In TLS 1.3 the client's handshake completes before the server verifies the client
+// certificate, so only a response proves acceptance.
 func (k *Keypair) NodeTLS(node string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -233,8 +245,8 @@ func (k *Keypair) NodeTLS(node string) *tls.Config {
 	}
 }
 
-// Names checks that the peer's verified certificate identifies the given node of the cluster, or any node if node is
-// "", and is not revoked.
+// Names checks that the peer's verified certificate identifies the given node of the cluster, or
+// any node if node is "", and is not revoked.
 func (k *Keypair) Names(cs *tls.ConnectionState, node string) error {
 	got, err := PeerNode(cs, k.cluster)
 	if err != nil {
@@ -257,7 +269,11 @@ func loadRoots(path string) (*x509.CertPool, error) {
 // readRoots reads a trust bundle.
 func readRoots(path string) ([]*x509.Certificate, error) {
 	if path == "" {
-		return nil, &Error{Kind: KindFiles, Message: "no trust bundle is given", Hint: "name the bundle.crt that tidal certs gen made"}
+		return nil, &Error{
+			Kind:    KindFiles,
+			Message: "no trust bundle is given",
+			Hint:    "name the bundle.crt that tidal certs gen made",
+		}
 	}
 	certs, err := readCerts(path)
 	if err != nil {
@@ -271,11 +287,15 @@ func readRoots(path string) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// loadPair reads a certificate and its key and orders the chain. The leaf is the certificate that matches the key, at
-// any position in the file.
+// loadPair reads a certificate and its key and orders the chain. The leaf is the certificate that
+// matches the key, at any position in the file.
 func loadPair(f Files, roots *x509.CertPool, now time.Time, uses []x509.ExtKeyUsage) (*tls.Certificate, []*x509.Certificate, error) {
 	if f.Cert == "" || f.Key == "" {
-		return nil, nil, &Error{Kind: KindFiles, Message: "a certificate and a key are given together or not at all", Hint: "name both tls.crt and tls.key"}
+		return nil, nil, &Error{
+			Kind:    KindFiles,
+			Message: "a certificate and a key are given together or not at all",
+			Hint:    "name both tls.crt and tls.key",
+		}
 	}
 	key, err := readKey(f.Key)
 	if err != nil {
@@ -326,7 +346,8 @@ func fits(c *x509.Certificate, key crypto.Signer) bool {
 	return sameKey(key.Public(), c.PublicKey)
 }
 
-// chainOf returns the leaf followed by its issuers among certs. It omits the root, which the peer must already have.
+// chainOf returns the leaf followed by its issuers among certs. It omits the root, which the peer
+// must already have.
 func chainOf(leaf *x509.Certificate, certs []*x509.Certificate) []*x509.Certificate {
 	chain := []*x509.Certificate{leaf}
 	for len(chain) <= len(certs) {
@@ -358,7 +379,12 @@ type verifyFor struct {
 func verifyLeaf(f Files, chain []*x509.Certificate, v verifyFor) error {
 	leaf := chain[0]
 	inter := certrules.Pool(chain[1:]...)
-	_, err := verify(leaf, x509.VerifyOptions{Roots: v.roots, Intermediates: inter, CurrentTime: v.now, KeyUsages: []x509.ExtKeyUsage{v.use}})
+	_, err := verify(leaf, x509.VerifyOptions{
+		Roots:         v.roots,
+		Intermediates: inter,
+		CurrentTime:   v.now,
+		KeyUsages:     []x509.ExtKeyUsage{v.use},
+	})
 	if err == nil {
 		return nil
 	}

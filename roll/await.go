@@ -17,10 +17,12 @@ type waitOptions struct {
 	node string
 	// interruptible is set if a request to pause or abort may end the wait.
 	interruptible bool
-	// judgesStop is set if the wait decides whether nodes may stop. Only such a wait needs views that include the state of the links between the nodes.
+	// judgesStop is set if the wait decides whether nodes may stop. Only such a wait needs views
+	// that include the state of the links between the nodes.
 	judgesStop bool
 
-	// interval is the time between two polls. It is at least pollInterval, and Runner.Look overrides it.
+	// interval is the time between two polls. It is at least pollInterval, and Runner.Look
+	// overrides it.
 	interval time.Duration
 }
 
@@ -34,7 +36,11 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 	if interval == 0 {
 		interval = max(w.interval, pollInterval)
 	}
-	p := stallDetector{lastProgress: time.Now(), minima: map[string][]float64{}, publishAt: time.Now().Add(publishAfter)}
+	p := stallDetector{
+		lastProgress: time.Now(),
+		minima:       map[string][]float64{},
+		publishAt:    time.Now().Add(publishAfter),
+	}
 	reported := time.Now()
 	for {
 		if err := r.checkStop(ctx); err != nil && (w.interruptible || !errors.Is(err, errStopRequested)) {
@@ -65,16 +71,19 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 	}
 }
 
-// stallDetector decides from the status texts of a wait whether the wait makes progress. A text is progress if its words are new, or if one of its numbers is lower than ever before.
+// stallDetector decides from the status texts of a wait whether the wait makes progress. A text is
+// progress if its words are new, or if one of its numbers is lower than ever before.
 //
-// For example, after "n2 lags by 15", the text "n2 lags by 9" is progress, and "n2 lags by 20" is not. Rising numbers, such as times and counters, therefore cannot keep a wait going for ever.
+// For example, after "n2 lags by 15", the text "n2 lags by 9" is progress, and "n2 lags by 20" is
+// not. Rising numbers, such as times and counters, therefore cannot keep a wait going for ever.
 type stallDetector struct {
 	status       string // the last status text
 	lastProgress time.Time
 	// minima maps each template from splitNumbers to the lowest value seen for each of its numbers.
 	minima map[string][]float64
 
-	// publishAt is the time at which the status is next written to the roll's journal. If it is zero, the status is not written again.
+	// publishAt is the time at which the status is next written to the roll's journal. If it is
+	// zero, the status is not written again.
 	publishAt time.Time
 }
 
@@ -96,8 +105,8 @@ func (p *stallDetector) update(status string) {
 	}
 }
 
-// splitNumbers returns a template and the numbers of a text: "n2 lags by 15" gives "n2 lags by 0" and [15].
-// A duration such as 1m5s is one number.
+// splitNumbers returns a template and the numbers of a text: "n2 lags by 15" gives "n2 lags by 0"
+// and [15]. A duration such as 1m5s is one number.
 func splitNumbers(text string) (string, []float64) {
 	var numbers []float64
 	rest := regexp.MustCompile(`(\d+h)?(\d+m)?\d+(\.\d+)?s\b|[\pL_-]?[\pL\d_-]*\d+(\.\d+)?`).ReplaceAllStringFunc(text, func(word string) string {

@@ -11,10 +11,12 @@ import (
 // crashRetryPause is the time that a rollback waits before it tries a crashed node again.
 const crashRetryPause = time.Second
 
-// goesBack reports whether the roll is a rollback that undoes an upgrade. Such a roll expects that nodes may crash.
+// goesBack reports whether the roll is a rollback that undoes an upgrade. Such a roll expects that
+// nodes may crash.
 func (o *Options) goesBack() bool { return o.Undoes != 0 }
 
-// rollbackHint returns a sentence that tells the operator how to undo the roll. If the roll is itself a rollback, the sentence warns that an abort would keep the newer binary.
+// rollbackHint returns a sentence that tells the operator how to undo the roll. If the roll is
+// itself a rollback, the sentence warns that an abort would keep the newer binary.
 func (o *Options) rollbackHint() string {
 	switch {
 	case o.goesBack():
@@ -25,7 +27,8 @@ func (o *Options) rollbackHint() string {
 	return "To go back: `tidal roll abort`, put the former release or configuration back, and roll the restarted nodes again with --only"
 }
 
-// rollNodeDespiteCrashes calls rollNode. If a step of a rollback fails in a way that a crash of the node could explain, it repeats the node's steps from the first one, for up to the stall time.
+// rollNodeDespiteCrashes calls rollNode. If a step of a rollback fails in a way that a crash of the
+// node could explain, it repeats the node's steps from the first one, for up to the stall time.
 func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []string) error {
 	deadline := time.Now().Add(r.Plan.Options.Stall)
 	for {

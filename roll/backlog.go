@@ -8,10 +8,12 @@ import (
 	"tidal/node/api"
 )
 
-// rateReadings is the number of readings on each side of a restart from which a node's request rate is estimated.
+// rateReadings is the number of readings on each side of a restart from which a node's request rate
+// is estimated.
 const rateReadings = 5
 
-// backlog estimates how long requests waited in a node's listen backlog while the node restarted. The node cannot see these waits, so they are missing from the latencies that it reports.
+// backlog estimates how long requests waited in a node's listen backlog while the node restarted.
+// The node cannot see these waits, so they are missing from the latencies that it reports.
 type backlog struct {
 	// recent holds the newest readings, at most rateReadings of them.
 	recent   []answeredAt
@@ -24,14 +26,16 @@ type answeredAt struct {
 	count uint64
 }
 
-// restart describes one restart of a node: how long its port was shut, and the readings before and after it from which the request rate is estimated.
+// restart describes one restart of a node: how long its port was shut, and the readings before and
+// after it from which the request rate is estimated.
 type restart struct {
 	shut          time.Duration
 	from, to      answeredAt
 	readingsSince int // the number of readings taken since the restart
 }
 
-// read adds a reading. shut is how long the node's port was shut since the previous reading. It is 0 if the node has not restarted.
+// read adds a reading. shut is how long the node's port was shut since the previous reading. It is
+// 0 if the node has not restarted.
 func (b *backlog) read(now answeredAt, shut time.Duration) {
 	if shut > 0 {
 		b.restarts = append(b.restarts, restart{shut: shut, from: b.recent[0]})
@@ -46,7 +50,8 @@ func (b *backlog) read(now answeredAt, shut time.Duration) {
 	b.recent = b.recent[max(0, len(b.recent)-rateReadings):]
 }
 
-// waits returns a histogram of the estimated waits of all restarts. It leaves the count of answered requests at 0, because the node has counted those requests already.
+// waits returns a histogram of the estimated waits of all restarts. It leaves the count of answered
+// requests at 0, because the node has counted those requests already.
 func (b *backlog) waits() api.RequestCounts {
 	var all api.RequestCounts
 	for _, r := range b.restarts {
@@ -56,7 +61,8 @@ func (b *backlog) waits() api.RequestCounts {
 	return all
 }
 
-// waits returns a histogram of the estimated waits of one restart. It assumes that requests arrived at an even rate, and that each waited until the port opened.
+// waits returns a histogram of the estimated waits of one restart. It assumes that requests arrived
+// at an even rate, and that each waited until the port opened.
 func (r *restart) waits() api.RequestCounts {
 	span := max(r.to.at.Sub(r.from.at), r.shut)
 	perMicro := float64(r.to.count-r.from.count) / float64(span.Microseconds())
@@ -79,7 +85,9 @@ func (r *restart) waits() api.RequestCounts {
 
 // These are the delays that clients tolerate, according to the manual.
 const (
-	// leaseTolerance is the longest delay that a lease with the TTL shortestLease survives. That is the shortest TTL that is meant to survive a planned change. The Go client renews a lease after a third of its TTL, and gives it up when a fifth is left.
+	// leaseTolerance is the longest delay that a lease with the TTL shortestLease survives. That is
+	// the shortest TTL that is meant to survive a planned change. The Go client renews a lease
+	// after a third of its TTL, and gives it up when a fifth is left.
 	leaseTolerance    = shortestLease - shortestLease/3 - shortestLease/5
 	shortestLease     = 5 * time.Second
 	connectTolerance  = 5 * time.Second
@@ -87,7 +95,8 @@ const (
 	responseTolerance = 10 * time.Second
 )
 
-// shutWarning returns a warning that lists the client timeouts which a port exceeds if it is shut for this long. It returns "" if it exceeds none.
+// shutWarning returns a warning that lists the client timeouts which a port exceeds if it is shut
+// for this long. It returns "" if it exceeds none.
 func shutWarning(shut time.Duration) string {
 	if shut <= leaseTolerance {
 		return ""

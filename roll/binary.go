@@ -47,8 +47,14 @@ func platform(content []byte) string {
 		return ""
 	}
 	arch, known := map[elf.Machine]string{
-		elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64", elf.EM_386: "386", elf.EM_ARM: "arm",
-		elf.EM_RISCV: "riscv64", elf.EM_S390: "s390x", elf.EM_PPC64: "ppc64le", elf.EM_LOONGARCH: "loong64",
+		elf.EM_X86_64:    "amd64",
+		elf.EM_AARCH64:   "arm64",
+		elf.EM_386:       "386",
+		elf.EM_ARM:       "arm",
+		elf.EM_RISCV:     "riscv64",
+		elf.EM_S390:      "s390x",
+		elf.EM_PPC64:     "ppc64le",
+		elf.EM_LOONGARCH: "loong64",
 	}[f.Machine]
 	if !known {
 		arch = f.Machine.String()
@@ -152,7 +158,9 @@ func wantedText(o Options, b *Binary) string {
 	return fmt.Sprintf("the binary %.12s", o.Binary)
 }
 
-// unfitHint returns the hint for nodes that cannot get the wanted binary or version. The hint depends on the kind of roll: a saved plan takes no --binary, so it needs a staged binary, whereas --upgrade-to uses the installed binary and ignores a staged one.
+// unfitHint returns the hint for nodes that cannot get the wanted binary or version. The hint
+// depends on the kind of roll: a saved plan takes no --binary, so it needs a staged binary, whereas
+// --upgrade-to uses the installed binary and ignores a staged one.
 func unfitHint(o Options, b *Binary) string {
 	switch {
 	case b != nil:

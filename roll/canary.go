@@ -13,7 +13,8 @@ import (
 
 // Limits of a canary.
 const (
-	// canaryConcurrency limits the attempts that run at once. It is above 1 so that an attempt that hangs does not hide the failures of later ones.
+	// canaryConcurrency limits the attempts that run at once. It is above 1 so that an attempt that
+	// hangs does not hide the failures of later ones.
 	canaryConcurrency = 4
 	// canaryTexts limits the different failure texts that a report lists for one phase.
 	canaryTexts = 10
@@ -35,7 +36,8 @@ type Canary struct {
 		sync.Mutex
 		phase int
 		began time.Time // the start of the current phase
-		// lastSuccess is the time of the last successful attempt in any phase, or zero if there was none.
+		// lastSuccess is the time of the last successful attempt in any phase, or zero if there was
+		// none.
 		lastSuccess time.Time
 		phases      [3]CanaryPhase
 	}
@@ -157,10 +159,16 @@ func (c *Canary) report() *CanaryReport {
 		p.Failures = mostFrequentFirst(p.Failures)
 		out[i] = p
 	}
-	return &CanaryReport{EveryMS: c.Every.Milliseconds(), Before: out[canaryBefore], During: out[canaryDuring], After: out[canaryAfter]}
+	return &CanaryReport{
+		EveryMS: c.Every.Milliseconds(),
+		Before:  out[canaryBefore],
+		During:  out[canaryDuring],
+		After:   out[canaryAfter],
+	}
 }
 
-// canaryInterval is how often the runner wakes up while it waits for the canary, before the first node and after the last.
+// canaryInterval is how often the runner wakes up while it waits for the canary, before the first
+// node and after the last.
 const canaryInterval = 50 * time.Millisecond
 
 // refused returns the number of refused requests and failed canary attempts.
@@ -221,7 +229,8 @@ func (r *Runner) withCanary(ctx context.Context, work func(context.Context) erro
 	return nil
 }
 
-// addCanary adds the cluster's kind and the canary's results to a report. If nodes of that kind count no requests, it marks their figures as unknown.
+// addCanary adds the cluster's kind and the canary's results to a report. If nodes of that kind
+// count no requests, it marks their figures as unknown.
 func (r *Runner) addCanary(report *Report) {
 	report.Kind = r.Plan.Kind
 	if !r.Plan.traits().countsRequests {

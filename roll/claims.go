@@ -29,7 +29,8 @@ func isNotYet(err error) bool {
 	return ok
 }
 
-// setClaimHeld records whether the roll holds the claim on a node's drain. The runner renews the claims that it holds, and releases them when the roll pauses or is aborted.
+// setClaimHeld records whether the roll holds the claim on a node's drain. The runner renews the
+// claims that it holds, and releases them when the roll pauses or is aborted.
 func (r *Runner) setClaimHeld(node string, on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,7 +75,8 @@ func (r *Runner) renewClaims(ctx context.Context) {
 	}
 }
 
-// answersAs reports whether an incarnation of a node still answers. The wait is short, since it delays the lock's renewal.
+// answersAs reports whether an incarnation of a node still answers. The wait is short, since it
+// delays the lock's renewal.
 func (r *Runner) answersAs(ctx context.Context, id, incarnation string) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewInterval/2)
 	defer cancel()
@@ -112,7 +114,8 @@ func (r *Runner) undrainRestarted(ctx context.Context, id string) error {
 	return nil
 }
 
-// undrainUnstopped undrains a node that was not stopped. If the claim would expire by itself, it tries only briefly. Otherwise it retries a failed undrain command for the plan's stall time.
+// undrainUnstopped undrains a node that was not stopped. If the claim would expire by itself, it
+// tries only briefly. Otherwise it retries a failed undrain command for the plan's stall time.
 func (r *Runner) undrainUnstopped(ctx context.Context, id string) error {
 	if r.Plan.traits().claimsExpire {
 		var cancel context.CancelFunc

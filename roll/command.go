@@ -90,7 +90,11 @@ func (p Process) Run(ctx context.Context) (string, error) {
 		return string(out), nil
 	}
 	// The order of the two pipes is unknown. Stderr goes last, since it usually has the cause.
-	return string(out), &CommandError{Command: Verbatim(p.Argv), Output: string(append(withNewline(out), errOutput...)), Err: err}
+	return string(out), &CommandError{
+		Command: Verbatim(p.Argv),
+		Output:  string(append(withNewline(out), errOutput...)),
+		Err:     err,
+	}
 }
 
 // withNewline appends a missing final newline.

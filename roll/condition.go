@@ -37,7 +37,8 @@ func (o *Options) conditionCommand() string {
 		`; case $? in 10) exit 0;; 11) exit 1;; 255) exit 255;; *) exit 2;; esac`
 }
 
-// needsRestart runs the roll's condition, Options.If, and reports whether it asks for a restart of the node. Without a condition, every node needs a restart.
+// needsRestart runs the roll's condition, Options.If, and reports whether it asks for a restart of
+// the node. Without a condition, every node needs a restart.
 func (r *Runner) needsRestart(ctx context.Context, n Node) (bool, error) {
 	if r.Plan.Options.If == "" {
 		return true, nil
@@ -92,7 +93,8 @@ func (r *Runner) recordLeftRunning(ctx context.Context, at Node, wasTouched bool
 	return r.record(ctx, at.ID, StateStarted, nodeData{After: at.Incarnation, LeftRunning: true}, notNeededNote)
 }
 
-// wasSkipped reports whether the node is done without having been drained or restarted, for example because the roll's condition did not hold.
+// wasSkipped reports whether the node is done without having been drained or restarted, for example
+// because the roll's condition did not hold.
 func (e journalEntry) wasSkipped() bool {
 	return e.state == StateDone && e.data.LeftRunning && e.data.After == ""
 }

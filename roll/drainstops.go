@@ -16,7 +16,9 @@ func (r *Runner) drainedEarlier(id string) bool {
 	})
 }
 
-// mustAnswer reports whether a node has to answer before it may be restarted. A node that answered when the plan was made, and is silent now, may still be serving clients. The exception is a node that was drained by a command that ends its process.
+// mustAnswer reports whether a node has to answer before it may be restarted. A node that answered
+// when the plan was made, and is silent now, may still be serving clients. The exception is a node
+// that was drained by a command that ends its process.
 func (r *Runner) mustAnswer(id string) bool {
 	return r.Plan.answered(id) && (!r.DrainStops || !r.drainedEarlier(id))
 }

@@ -36,7 +36,9 @@ func (d *Exec) reboots() bool { return d.isPreset(PresetReboot) || d.isPreset(Pr
 
 func (d *Exec) usesSystemd() bool { return d.isPreset(PresetSystemd) || d.reboots() }
 
-// Restart implements Driver. The cluster cannot block the external command of an operator who has lost the roll. Restart therefore renews the claim on the node's drain first, which succeeds only for the roll's current operator.
+// Restart implements Driver. The cluster cannot block the external command of an operator who has
+// lost the roll. Restart therefore renews the claim on the node's drain first, which succeeds only
+// for the roll's current operator.
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	command := d.Command
 	// The Runner has already patched the machine, so only the reboot is left.
@@ -50,7 +52,8 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	if err = RenewClaim(ctx, d.Cluster, n, h); err != nil {
 		return err
 	}
-	// Cancelling the command could leave the node stopped, so the command runs to its end even if another operator takes the roll over.
+	// Cancelling the command could leave the node stopped, so the command runs to its end even if
+	// another operator takes the roll over.
 	err = Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
 	if d.reboots() {
 		return rebootError(err)

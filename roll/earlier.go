@@ -10,7 +10,9 @@ import (
 	"tidal/node/api"
 )
 
-// earlierRuns holds the results from before a roll was resumed. Each pause stores a report that includes all earlier reports, so only the last one is needed. If an operator's process died without a report, the figures of its run are missing.
+// earlierRuns holds the results from before a roll was resumed. Each pause stores a report that
+// includes all earlier reports, so only the last one is needed. If an operator's process died
+// without a report, the figures of its run are missing.
 type earlierRuns struct {
 	report *Report // the report of the last pause, or nil
 	gap    string  // description of the missing figures, or ""
@@ -90,12 +92,14 @@ func (e *earlierRuns) addTo(r *Report) {
 	r.Refused += was.Refused
 	r.ByReason = sums(was.ByReason, r.ByReason)
 	r.LongestMS, r.P99During = max(r.LongestMS, was.LongestMS), max(r.P99During, was.P99During)
-	// Keep the first run's baseline, because the minute before this run was part of the roll or its pause.
+	// Keep the first run's baseline, because the minute before this run was part of the roll or its
+	// pause.
 	r.P99Before = was.P99Before
 	e.addCanary(r, was.Canary)
 }
 
-// mergeGaps combines the descriptions of what is missing from a node's figures in the earlier runs and in the current run.
+// mergeGaps combines the descriptions of what is missing from a node's figures in the earlier runs
+// and in the current run.
 func (e *earlierRuns) mergeGaps(was, now string) string {
 	switch {
 	case was == neverAnswered && now == neverAnswered:
@@ -155,7 +159,8 @@ func (p *CanaryPhase) add(was *CanaryPhase) {
 	p.Failures = mostFrequentFirst(p.Failures)
 }
 
-// countFailures adds to the count of failures with this text. Once the phase has canaryTexts different texts, failures with a new text are counted as "other".
+// countFailures adds to the count of failures with this text. Once the phase has canaryTexts
+// different texts, failures with a new text are counted as "other".
 func (p *CanaryPhase) countFailures(how string, count uint64) {
 	find := func() int { return slices.IndexFunc(p.Failures, func(f CanaryFailure) bool { return f.How == how }) }
 	i := find()

@@ -25,7 +25,8 @@ func (r *Runner) finished() []finishedNode {
 	return nodes
 }
 
-// checkNoneRestarted fails if a node has restarted again after the roll finished it. The roll may have caused that crash, so it must not go on to further nodes.
+// checkNoneRestarted fails if a node has restarted again after the roll finished it. The roll may
+// have caused that crash, so it must not go on to further nodes.
 func (r *Runner) checkNoneRestarted(v *View) error {
 	for _, done := range r.finished() {
 		now, member := v.Node(done.id)
@@ -51,7 +52,8 @@ func (r *Runner) checkFinishedAnswer(v *View) error {
 	return nil
 }
 
-// watchFinished watches the finished nodes for a period, and fails unless they stay up. With a period of 0 it checks them once, even if the operator has asked for a pause.
+// watchFinished watches the finished nodes for a period, and fails unless they stay up. With a
+// period of 0 it checks them once, even if the operator has asked for a pause.
 func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error {
 	finished := r.finished()
 	if len(finished) == 0 {
@@ -81,7 +83,10 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 	})
 }
 
-// acceptKnownRestarts is called when a paused roll is resumed. A finished node that has restarted again would normally pause the roll, so this records the restarts that the operator knows about: every restart if a failed node caused the pause, and otherwise only graceful ones. A node that has fallen back to its old binary is rolled again.
+// acceptKnownRestarts is called when a paused roll is resumed. A finished node that has restarted
+// again would normally pause the roll, so this records the restarts that the operator knows about:
+// every restart if a failed node caused the pause, and otherwise only graceful ones. A node that
+// has fallen back to its old binary is rolled again.
 //
 // If the previous operator's process died instead of pausing, no restart is accepted.
 func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
@@ -111,7 +116,11 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) e
 		return nil // awaitRecovery deals with a node that is not done yet.
 	}
 	incarnation := e.data.After
-	err := r.await(ctx, waitOptions{what: "node " + id + " to answer", node: id, interruptible: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{
+		what:          "node " + id + " to answer",
+		node:          id,
+		interruptible: true,
+	}, func(v *View) (bool, string, error) {
 		now, member := v.Node(id)
 		switch {
 		case !member: // The check "members" reports a missing node.
@@ -129,7 +138,9 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) e
 	return r.record(ctx, id, StateDone, e.data, "it has restarted since, and is "+incarnation)
 }
 
-// stoppedGracefully reports whether the given incarnation was the node's previous one, and stopped gracefully. Only a graceful stop passes the request counts on to the next incarnation, so their presence is the proof.
+// stoppedGracefully reports whether the given incarnation was the node's previous one, and stopped
+// gracefully. Only a graceful stop passes the request counts on to the next incarnation, so their
+// presence is the proof.
 func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) bool {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()

@@ -27,7 +27,8 @@ type Check struct {
 	Hint   string `json:"hint,omitempty"`
 }
 
-// Question is the input of Checks. It names the nodes that are to be restarted, and the limits that apply.
+// Question is the input of Checks. It names the nodes that are to be restarted, and the limits that
+// apply.
 type Question struct {
 	Nodes []string // the nodes that would be down together
 	// Expected lists the members that the cluster must have. If it is empty, any members are accepted.
@@ -116,7 +117,11 @@ func checkMembers(v *View, q Question) Check {
 // checkBudget checks MaxUnavailable and ByZone, counting the nodes that are already not ready.
 func checkBudget(v *View, q Question) Check {
 	limit := max(q.MaxUnavailable, 1)
-	c := Check{Name: "budget", Level: OK, Detail: fmt.Sprintf("all other nodes are ready; %d may be down at once", limit)}
+	c := Check{
+		Name:   "budget",
+		Level:  OK,
+		Detail: fmt.Sprintf("all other nodes are ready; %d may be down at once", limit),
+	}
 	var down, inOtherZones []string
 	for i := range v.Nodes {
 		n, rolled := &v.Nodes[i], slices.Contains(q.Nodes, v.Nodes[i].ID)
@@ -162,7 +167,11 @@ func checkMeta(v *View, q Question) Check {
 	verdict := v.availableNodes().AfterStop(metadata, q.Nodes...)
 	voters := metadata.Voters
 	kept := verdict.Remaining
-	c := Check{Name: "meta-quorum", Level: OK, Detail: fmt.Sprintf("the metadata keeps %d of its %d voters", len(kept), len(voters))}
+	c := Check{
+		Name:   "meta-quorum",
+		Level:  OK,
+		Detail: fmt.Sprintf("the metadata keeps %d of its %d voters", len(kept), len(voters)),
+	}
 	if verdict.HasMajority() {
 		return c
 	}
@@ -196,14 +205,21 @@ func checkMeta(v *View, q Question) Check {
 // share no group with the stopping nodes is only a warning, and so are links that are not known.
 func checkLinks(v *View, q Question) Check {
 	if v.linksSkipped {
-		return Check{Name: "links", Level: Block, Detail: "the links were not probed for this view", Hint: "report this as a bug"}
+		return Check{
+			Name:   "links",
+			Level:  Block,
+			Detail: "the links were not probed for this view",
+			Hint:   "report this as a bug",
+		}
 	}
 	available := v.availableNodes()
 	for _, group := range v.groupsOn(q.Nodes) {
 		if broken := available.AfterStop(group, q.Nodes...).Broken; len(broken) > 0 {
 			return Check{
-				Name: "links", Level: Block, Detail: "a link between the remaining voters is broken: " + describeLinks(broken),
-				Hint: "mend the network between these nodes first; a node at either end of the link may be restarted, with --only",
+				Name:   "links",
+				Level:  Block,
+				Detail: "a link between the remaining voters is broken: " + describeLinks(broken),
+				Hint:   "mend the network between these nodes first; a node at either end of the link may be restarted, with --only",
 			}
 		}
 	}
@@ -249,7 +265,11 @@ func checkCrashes(v *View, q Question) Check {
 		return available.AfterStop(group, q.Nodes...).HasMajority() && !steady.AfterStop(group, q.Nodes...).HasMajority()
 	}
 	if len(crashing) > 0 && slices.ContainsFunc(v.groupsOn(q.Nodes), needsCrashingNode) {
-		return Check{Name: "crashes", Level: Warn, Detail: "a quorum would depend on nodes that crash repeatedly: " + names(crashing)}
+		return Check{
+			Name:   "crashes",
+			Level:  Warn,
+			Detail: "a quorum would depend on nodes that crash repeatedly: " + names(crashing),
+		}
 	}
 	return Check{Name: "crashes", Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
 }
@@ -341,7 +361,11 @@ func checkMoves(v *View, q Question) Check {
 }
 
 func checkRefused(q Question) Check {
-	c := Check{Name: "refused", Level: OK, Detail: fmt.Sprintf("%d requests were refused since the roll began", q.Refused)}
+	c := Check{
+		Name:   "refused",
+		Level:  OK,
+		Detail: fmt.Sprintf("%d requests were refused since the roll began", q.Refused),
+	}
 	if q.Refused > q.MaxRefusals {
 		c.Level = Block
 		c.Detail += fmt.Sprintf("; the limit is %d", q.MaxRefusals)

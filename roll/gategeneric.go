@@ -10,7 +10,8 @@ import (
 // that it is not mistaken for OK.
 const Unknown Level = "unknown"
 
-// genericChecks returns the checks of a generic cluster. Such a cluster has its quorum as long as a configured number of nodes is ready.
+// genericChecks returns the checks of a generic cluster. Such a cluster has its quorum as long as a
+// configured number of nodes is ready.
 func genericChecks(v *View, q Question) []Check {
 	view, members := checkView(v, q), checkMembers(v, q)
 	if view.Level == OK {
@@ -44,13 +45,17 @@ func checkGroups(v *View, q Question) []Check {
 			case other.ID == id || !shareGroup(n.Group, other.Group):
 			case slices.Contains(q.Nodes, other.ID):
 				return []Check{{
-					Name: "groups", Level: Block, Detail: fmt.Sprintf("%s and %s would stop together, and %s", id, other.ID, groupText(n, other)),
-					Hint: "roll one node of a group at a time",
+					Name:   "groups",
+					Level:  Block,
+					Detail: fmt.Sprintf("%s and %s would stop together, and %s", id, other.ID, groupText(n, other)),
+					Hint:   "roll one node of a group at a time",
 				}}
 			case n.Live() && !other.Ready():
 				return []Check{{
-					Name: "groups", Level: Block, Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.why(), groupText(n, other)),
-					Hint: "bring it back, or roll it first with --only " + other.ID,
+					Name:   "groups",
+					Level:  Block,
+					Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.why(), groupText(n, other)),
+					Hint:   "bring it back, or roll it first with --only " + other.ID,
 				}}
 			}
 		}
@@ -76,8 +81,10 @@ func checkLeaders(v *View) []Check {
 		n := &v.Nodes[i]
 		if n.RoleError != "" {
 			return []Check{{
-				Name: "leader", Level: Block, Detail: fmt.Sprintf("the leader probe of node %s cannot run: %s", n.ID, n.RoleError),
-				Hint: "install its program, or correct the probe in the operator's file",
+				Name:   "leader",
+				Level:  Block,
+				Detail: fmt.Sprintf("the leader probe of node %s cannot run: %s", n.ID, n.RoleError),
+				Hint:   "install its program, or correct the probe in the operator's file",
 			}}
 		}
 		if n.Live() && n.Role != "" {
@@ -88,15 +95,23 @@ func checkLeaders(v *View) []Check {
 	case len(byRole) == 0:
 		return nil
 	case len(byRole[RoleUnknown]) > 0:
-		return []Check{{Name: "leader", Level: Warn, Detail: "the leader probe gets no answer from " + names(byRole[RoleUnknown])}}
+		return []Check{{
+			Name:   "leader",
+			Level:  Warn,
+			Detail: "the leader probe gets no answer from " + names(byRole[RoleUnknown]),
+		}}
 	case len(byRole[RoleLeader]) == 0:
-		return []Check{{Name: "leader", Level: Warn, Detail: "no node leads: if one does, the leader probe is wrong, and the roll would stop the leader like any node"}}
+		return []Check{{
+			Name:   "leader",
+			Level:  Warn,
+			Detail: "no node leads: if one does, the leader probe is wrong, and the roll would stop the leader like any node",
+		}}
 	}
 	return []Check{{Name: "leader", Level: OK, Detail: "leading: " + names(byRole[RoleLeader])}}
 }
 
-// equalIncarnations returns a warning if all nodes report the same incarnation: the probe probably reads
-// a value that no restart changes.
+// equalIncarnations returns a warning if all nodes report the same incarnation: the probe probably
+// reads a value that no restart changes.
 func equalIncarnations(v *View) string {
 	if len(v.Nodes) < 2 {
 		return ""
@@ -124,7 +139,11 @@ func checkCount(v *View, q Question) Check {
 	if v.Quorum == 1 {
 		needed = "1 is needed"
 	}
-	c := Check{Name: "quorum", Level: OK, Detail: fmt.Sprintf("%d of %d nodes would be ready, and %s", len(left), len(v.Nodes), needed)}
+	c := Check{
+		Name:   "quorum",
+		Level:  OK,
+		Detail: fmt.Sprintf("%d of %d nodes would be ready, and %s", len(left), len(v.Nodes), needed),
+	}
 	switch {
 	case len(left) >= v.Quorum:
 	case len(v.Nodes) == 1 && q.AllowUnavailable:
@@ -143,7 +162,11 @@ func checkCanary(q Question) Check {
 	if !q.Canary {
 		return unknown("refused", "refused requests: the nodes count nothing, and there is no canary")
 	}
-	c := Check{Name: "refused", Level: OK, Detail: fmt.Sprintf("%d attempts of the canary failed since the roll began", q.Refused)}
+	c := Check{
+		Name:   "refused",
+		Level:  OK,
+		Detail: fmt.Sprintf("%d attempts of the canary failed since the roll began", q.Refused),
+	}
 	if q.Refused > q.MaxRefusals {
 		c.Level = Block
 		c.Detail += fmt.Sprintf("; the limit is %d", q.MaxRefusals)

@@ -23,14 +23,22 @@ const (
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
 func (d *Exec) CheckKillTime(ctx context.Context, nodes []Node) Check {
 	if !d.usesSystemd() {
-		return Check{Name: "kill-time", Level: Warn, Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost)}
+		return Check{
+			Name:   "kill-time",
+			Level:  Warn,
+			Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost),
+		}
 	}
 	return checkKillTime(ctx, sshAsUser+"systemctl show --property=TimeoutStopUSec --value tidal", nodes)
 }
 
 // checkKillTime queries the stop timeout of each node with a shell command.
 func checkKillTime(ctx context.Context, ask string, nodes []Node) Check {
-	c := Check{Name: "kill-time", Level: OK, Detail: fmt.Sprintf("every node is given at least %s to stop", api.StopMost)}
+	c := Check{
+		Name:   "kill-time",
+		Level:  OK,
+		Detail: fmt.Sprintf("every node is given at least %s to stop", api.StopMost),
+	}
 	var mu sync.Mutex
 	var short, unknown []string
 	var g errgroup.Group
@@ -86,8 +94,13 @@ func timeSpan(text string) (time.Duration, error) {
 		return forEver, nil
 	}
 	units := map[string]time.Duration{
-		"us": time.Microsecond, "ms": time.Millisecond, "s": time.Second, "min": time.Minute, "h": time.Hour,
-		"d": 24 * time.Hour, "w": 7 * 24 * time.Hour,
+		"us":  time.Microsecond,
+		"ms":  time.Millisecond,
+		"s":   time.Second,
+		"min": time.Minute,
+		"h":   time.Hour,
+		"d":   24 * time.Hour,
+		"w":   7 * 24 * time.Hour,
 	}
 	var total time.Duration
 	for word := range strings.FieldsSeq(text) {

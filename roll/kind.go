@@ -6,9 +6,12 @@ import "fmt"
 // readiness and incarnation of its nodes, and nothing of tables, owners or refused requests.
 const KindGeneric = "generic"
 
-// clusterTraits holds everything that the checks and the runner do differently for tidal clusters and for generic ones. A Cluster selects its traits with View.Kind. The plan stores that kind, so that a resumed roll has the same traits.
+// clusterTraits holds everything that the checks and the runner do differently for tidal clusters
+// and for generic ones. A Cluster selects its traits with View.Kind. The plan stores that kind, so
+// that a resumed roll has the same traits.
 type clusterTraits struct {
-	// claimsExpire is set if a drain ends by itself unless it is renewed. Otherwise only Undrain ends it.
+	// claimsExpire is set if a drain ends by itself unless it is renewed. Otherwise only Undrain
+	// ends it.
 	claimsExpire bool
 	// countsRequests is set if the nodes count their requests, so that Cluster.Requests works.
 	countsRequests bool

@@ -15,7 +15,10 @@ import (
 
 type skipLinksKey struct{}
 
-// withoutLinkProbes returns a context that tells View not to probe the links between the nodes. The probes take a call for each pair of nodes, and are needed only to decide whether a node may stop. The option travels in the context because Cluster.View is a released method, which other types wrap, so it cannot get another parameter.
+// withoutLinkProbes returns a context that tells View not to probe the links between the nodes. The
+// probes take a call for each pair of nodes, and are needed only to decide whether a node may stop.
+// The option travels in the context because Cluster.View is a released method, which other types
+// wrap, so it cannot get another parameter.
 func withoutLinkProbes(ctx context.Context) context.Context {
 	return context.WithValue(ctx, skipLinksKey{}, true)
 }

@@ -9,9 +9,13 @@ import (
 	"tidal/node/api"
 )
 
-// A reboot also stops the nodes that other clusters have on the machine. This file calls such a cluster a neighbour, and calls its node on the rebooted machine a companion.
+// A reboot also stops the nodes that other clusters have on the machine. This file calls such a
+// cluster a neighbour, and calls its node on the rebooted machine a companion.
 //
-// Each neighbour has a Runner, and a roll in its own journal. That roll holds the neighbour's lock, runs its canary and records its drains, so that a resume or an abort finds them. It takes no step of its own: the main runner leads each companion through the usual steps, together with its own node.
+// Each neighbour has a Runner, and a roll in its own journal. That roll holds the neighbour's lock,
+// runs its canary and records its drains, so that a resume or an abort finds them. It takes no step
+// of its own: the main runner leads each companion through the usual steps, together with its own
+// node.
 
 // SharedHost says that the machine of one of a plan's nodes also runs a node of another cluster.
 type SharedHost struct {
@@ -46,7 +50,8 @@ func (r *Runner) companionsOf(id string) []*companion {
 	return companions
 }
 
-// forEachCompanion calls step for each companion. It stops at the first failure, and converts that into an error of the main roll.
+// forEachCompanion calls step for each companion. It stops at the first failure, and converts that
+// into an error of the main roll.
 func forEachCompanion(companions []*companion, step func(*companion) error) error {
 	for _, c := range companions {
 		if err := step(c); err != nil {
@@ -56,7 +61,9 @@ func forEachCompanion(companions []*companion, step func(*companion) error) erro
 	return nil
 }
 
-// neighbourError converts an error of a neighbour's roll into an error of the main roll that names the neighbour. If the neighbour's lock was lost, the main roll only pauses, because it still holds its own lock.
+// neighbourError converts an error of a neighbour's roll into an error of the main roll that names
+// the neighbour. If the neighbour's lock was lost, the main roll only pauses, because it still
+// holds its own lock.
 func (r *Runner) neighbourError(cluster string, err error) error {
 	if errors.Is(err, ErrTaken) {
 		return &TroubleError{Why: lostLockText(cluster)}
@@ -68,7 +75,11 @@ func (r *Runner) neighbourError(cluster string, err error) error {
 	if !ok {
 		return err
 	}
-	out := &TroubleError{Why: "cluster " + cluster + ": " + trouble.Why, Hint: trouble.Hint, requested: trouble.requested}
+	out := &TroubleError{
+		Why:       "cluster " + cluster + ": " + trouble.Why,
+		Hint:      trouble.Hint,
+		requested: trouble.requested,
+	}
 	for _, shared := range r.Plan.SharedHosts {
 		if shared.Cluster == cluster && shared.OtherNode == trouble.Node {
 			out.Node = shared.Node
@@ -102,14 +113,16 @@ func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 	if mainErr != nil && !errors.Is(mainErr, ErrAborted) {
 		return mainErr
 	}
-	// If the end of the neighbour's roll was not recorded, its lock is still held. Pause the main roll, so that a resume can release that lock.
+	// If the end of the neighbour's roll was not recorded, its lock is still held. Pause the main
+	// roll, so that a resume can release that lock.
 	if untold, ok := errors.AsType[*UntoldError](err); ok {
 		err = &TroubleError{Why: untold.Error()}
 	}
 	return r.neighbourError(name, err)
 }
 
-// followMainRoll ends a neighbour's roll in the same way as the main roll has ended, and returns the neighbour's result.
+// followMainRoll ends a neighbour's roll in the same way as the main roll has ended, and returns
+// the neighbour's result.
 func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error) error {
 	switch {
 	case mainErr == nil:
@@ -139,7 +152,8 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
 	for _, c := range r.companionsOf(id) {
 		for _, check := range c.blockingChecks(ctx) {
-			// The count of refused requests never falls, so waiting for that check is useless. The companion's own checks pause the roll at once instead.
+			// The count of refused requests never falls, so waiting for that check is useless. The
+			// companion's own checks pause the roll at once instead.
 			if check.Name != "refused" {
 				check.Name = c.Cluster + "/" + check.Name
 				return []Check{check}
@@ -152,7 +166,12 @@ func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
 func (c *companion) blockingChecks(ctx context.Context) []Check {
 	view, err := c.runner.Cluster.View(ctx)
 	if err != nil {
-		return []Check{{Name: "view", Level: Block, Detail: err.Error(), Hint: "see `tidal status --cluster " + c.Cluster + "`"}}
+		return []Check{{
+			Name:   "view",
+			Level:  Block,
+			Detail: err.Error(),
+			Hint:   "see `tidal status --cluster " + c.Cluster + "`",
+		}}
 	}
 	return c.runner.blockedNow(ctx, view, c.runner.question([]string{c.OtherNode}), c.OtherNode)
 }
@@ -179,7 +198,8 @@ func (c *companion) awaitRecovery(ctx context.Context) error {
 	return c.runner.awaitRecovery(ctx, c.OtherNode, e.data)
 }
 
-// wrapReboot returns a function that prepares the companion for the reboot, by running its AroundReboot and renewing its claim, and then calls reboot.
+// wrapReboot returns a function that prepares the companion for the reboot, by running its
+// AroundReboot and renewing its claim, and then calls reboot.
 func (c *companion) wrapReboot(ctx context.Context, reboot func() error) func() error {
 	return func() error {
 		reached := false

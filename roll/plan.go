@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// These are the versions of a plan's format. Releases up to 0.5.0 would silently ignore a condition, shared hosts and the preset of a generic cluster. A plan that uses one of those gets guardedPlanVersion, which those releases refuse.
+// These are the versions of a plan's format. Releases up to 0.5.0 would silently ignore a
+// condition, shared hosts and the preset of a generic cluster. A plan that uses one of those gets
+// guardedPlanVersion, which those releases refuse.
 const (
 	planVersion        = 1
 	guardedPlanVersion = 2
@@ -31,9 +33,11 @@ type Options struct {
 	Command          string        `json:"command,omitempty"`     // the shell command of DriverExec
 	HookBefore       string        `json:"hook_before,omitempty"` // hooks run on the operator's machine
 	HookAfter        string        `json:"hook_after,omitempty"`
-	// Binary is the SHA-256 of the binary that the nodes must run afterwards. If it is empty, they restart with their installed binary.
+	// Binary is the SHA-256 of the binary that the nodes must run afterwards. If it is empty, they
+	// restart with their installed binary.
 	Binary string `json:"binary,omitempty"`
-	// Version is the version that the nodes must run afterwards. If it is empty, any version is accepted.
+	// Version is the version that the nodes must run afterwards. If it is empty, any version is
+	// accepted.
 	Version string `json:"version,omitempty"`
 	// Back is set if the roll is a rollback to Binary.
 	Back bool `json:"back,omitempty"`
@@ -41,11 +45,13 @@ type Options struct {
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check config.
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
-	// Trial is how long the first node must stay up before the second one is stopped. The last node must stay up equally long before the roll ends. The time includes Settle.
+	// Trial is how long the first node must stay up before the second one is stopped. The last node
+	// must stay up equally long before the roll ends. The time includes Settle.
 	Trial time.Duration `json:"trial,omitempty"`
 	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
 	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
-	// Undoes is the id of the upgrade that this rollback undoes, or 0. The nodes install Binary as soon as such a rollback begins.
+	// Undoes is the id of the upgrade that this rollback undoes, or 0. The nodes install Binary as
+	// soon as such a rollback begins.
 	Undoes uint64 `json:"undoes,omitempty"`
 	// If is a shell command or ConditionRebootRequired. It runs for each node: exit code 0 restarts
 	// the node, 1 leaves it running, and anything else pauses the roll.
@@ -70,7 +76,8 @@ type Plan struct {
 	Nodes []Planned `json:"nodes"`
 	// Tables is a hash of the tables and of the nodes that hold their replicas.
 	Tables string `json:"tables"`
-	// Checks holds all checks for the nodes that stop first. For later nodes it holds only checks that block or warn.
+	// Checks holds all checks for the nodes that stop first. For later nodes it holds only checks
+	// that block or warn.
 	Checks []Check `json:"checks"`
 	// Kind is KindGeneric, or empty for a tidal cluster.
 	Kind string `json:"kind,omitempty"`
@@ -120,8 +127,15 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		}
 	}
 	p := &Plan{
-		Format: planVersion, Cluster: v.Cluster, ClusterID: v.ClusterID, Made: v.At.UTC(), Options: o, Kind: v.Kind, Canary: v.Canary,
-		Tables: fingerprint(v), Checks: []Check{},
+		Format:    planVersion,
+		Cluster:   v.Cluster,
+		ClusterID: v.ClusterID,
+		Made:      v.At.UTC(),
+		Options:   o,
+		Kind:      v.Kind,
+		Canary:    v.Canary,
+		Tables:    fingerprint(v),
+		Checks:    []Check{},
 	}
 	if o.If != "" || len(o.SharesHosts) > 0 || (v.Kind == KindGeneric && o.Preset != "") {
 		p.Format = guardedPlanVersion
@@ -130,8 +144,18 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 	for _, id := range Order(v, v.IDs()) {
 		n, _ := v.Node(id)
 		x := Planned{
-			Node: id, Disk: n.Disk, Incarnation: n.Incarnation, Version: n.Version, Zone: n.Zone, Owned: n.Owned, Binary: n.Binary, Silent: n.Silent,
-			Skip: o.skipReason(n), Ready: n.Ready(), Role: v.role(n), Group: n.Group,
+			Node:        id,
+			Disk:        n.Disk,
+			Incarnation: n.Incarnation,
+			Version:     n.Version,
+			Zone:        n.Zone,
+			Owned:       n.Owned,
+			Binary:      n.Binary,
+			Silent:      n.Silent,
+			Skip:        o.skipReason(n),
+			Ready:       n.Ready(),
+			Role:        v.role(n),
+			Group:       n.Group,
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {
@@ -152,7 +176,8 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// addChecks adds the checks for a set of nodes that stop together. The plan keeps all checks of the first set, and of later sets only those that block or warn.
+// addChecks adds the checks for a set of nodes that stop together. The plan keeps all checks of the
+// first set, and of later sets only those that block or warn.
 func (p *Plan) addChecks(set []string, all []Check) {
 	if len(p.Checks) == 0 {
 		p.Checks = all
@@ -223,8 +248,14 @@ func (p *Plan) question(nodes []string) Question {
 		zones[n.Node] = n.Zone
 	}
 	return Question{
-		Nodes: nodes, MaxUnavailable: max(p.Options.MaxUnavailable, len(nodes)), AllowUnavailable: p.Options.AllowUnavailable,
-		ByZone: p.Options.ByZone, Zones: zones, MaxRefusals: p.Options.MaxRefusals, Kind: p.Kind, Canary: p.Canary != "",
+		Nodes:            nodes,
+		MaxUnavailable:   max(p.Options.MaxUnavailable, len(nodes)),
+		AllowUnavailable: p.Options.AllowUnavailable,
+		ByZone:           p.Options.ByZone,
+		Zones:            zones,
+		MaxRefusals:      p.Options.MaxRefusals,
+		Kind:             p.Kind,
+		Canary:           p.Canary != "",
 	}
 }
 
@@ -237,8 +268,8 @@ func (p *Plan) Expected() []string {
 	return out
 }
 
-// Order sorts nodes into rolling order: unready nodes first, then those that keep crashing, then by the
-// number of owned tables. The metadata leader comes last, so that leadership moves only once.
+// Order sorts nodes into rolling order: unready nodes first, then those that keep crashing, then by
+// the number of owned tables. The metadata leader comes last, so that leadership moves only once.
 func Order(v *View, ids []string) []string {
 	out := slices.Clone(ids)
 	slices.SortStableFunc(out, func(a, b string) int {

@@ -46,9 +46,12 @@ func Preset(command string) string {
 // it also knows the preset of a plan that an earlier release has saved.
 func (o *Options) PresetName() string { return presetName(o.Preset, o.Command) }
 
-// presetName returns storedName if that is set, and otherwise the name of the preset that a command comes from.
+// presetName returns storedName if that is set, and otherwise the name of the preset that a command
+// comes from.
 //
-// Releases up to 0.5.0 stored only the command, and Go programs may still set only that. Such a command is recognised by the start of its SHA-256, so an old plan keeps its meaning when a preset gets a new command. Never remove a line from the list.
+// Releases up to 0.5.0 stored only the command, and Go programs may still set only that. Such a
+// command is recognised by the start of its SHA-256, so an old plan keeps its meaning when a preset
+// gets a new command. Never remove a line from the list.
 func presetName(storedName, command string) string {
 	if storedName != "" {
 		return storedName

@@ -15,7 +15,9 @@ const (
 	publishEvery = 2 * time.Second
 )
 
-// journalChange builds the journal's record of a node. For a tidal cluster, the record includes the roll's request counts so far, and what the roll is waiting for. A generic cluster counts no requests, so its records have neither.
+// journalChange builds the journal's record of a node. For a tidal cluster, the record includes the
+// roll's request counts so far, and what the roll is waiting for. A generic cluster counts no
+// requests, so its records have neither.
 func (r *Runner) journalChange(node string, e journalEntry, waiting string) (api.RollChange, error) {
 	record := struct {
 		nodeData
@@ -26,8 +28,12 @@ func (r *Runner) journalChange(node string, e journalEntry, waiting string) (api
 		sum := r.counter.report(r.Roll.ID, r.Plan)
 		r.earlier.addTo(sum)
 		record.Progress = &api.RollProgress{
-			At: time.Now().UTC(), Waiting: journalText(waiting, api.MaxRollText),
-			Requests: sum.Requests, Refused: sum.Refused, P99Before: sum.P99Before, P99During: sum.P99During,
+			At:        time.Now().UTC(),
+			Waiting:   journalText(waiting, api.MaxRollText),
+			Requests:  sum.Requests,
+			Refused:   sum.Refused,
+			P99Before: sum.P99Before,
+			P99During: sum.P99During,
 		}
 	}
 	data, err := json.Marshal(record)

@@ -13,7 +13,8 @@ import (
 	"tidal/node/unstable/sshopts"
 )
 
-// These are the commands of the presets that reboot. Keep-alives end ssh if the machine goes down without closing the connection.
+// These are the commands of the presets that reboot. Keep-alives end ssh if the machine goes down
+// without closing the connection.
 const (
 	sshAsRoot     = "ssh " + sshopts.Unattended + " -o ServerAliveInterval=10 -o ServerAliveCountMax=3 -- {host} sudo "
 	rebootCommand = sshAsRoot + "systemctl reboot"
@@ -22,7 +23,8 @@ const (
 		`apt-get -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold --with-new-pkgs upgrade'"`
 )
 
-// patchLimit is the minimum timeout for patching a machine. It is long because an interrupted package manager needs repair.
+// patchLimit is the minimum timeout for patching a machine. It is long because an interrupted
+// package manager needs repair.
 const patchLimit = time.Hour
 
 func (r *Runner) patches() bool {
@@ -30,7 +32,8 @@ func (r *Runner) patches() bool {
 	return ok && d.isPreset(PresetPatch)
 }
 
-// patch upgrades the packages on a node's machine, if the roll uses PresetPatch. The reboot is a separate step, so that the checks can be repeated between the two.
+// patch upgrades the packages on a node's machine, if the roll uses PresetPatch. The reboot is a
+// separate step, so that the checks can be repeated between the two.
 func (r *Runner) patch(ctx context.Context, n Node) error {
 	d, ok := r.Driver.(*Exec)
 	if !ok || !d.isPreset(PresetPatch) {
@@ -78,7 +81,10 @@ func (r *Runner) runPatch(ctx context.Context, node, line string, limit time.Dur
 	}
 }
 
-// rebootError interprets the error of a reboot command. If sudo or systemctl refused with exit code 1, or if ssh could not log in, the machine was not rebooted, and the result has the code api.CodeCheckFailed. A session that breaks off is the usual end of a reboot, so the result is then nil.
+// rebootError interprets the error of a reboot command. If sudo or systemctl refused with exit code
+// 1, or if ssh could not log in, the machine was not rebooted, and the result has the code
+// api.CodeCheckFailed. A session that breaks off is the usual end of a reboot, so the result is
+// then nil.
 func rebootError(err error) error {
 	ended, ok := errors.AsType[*exec.ExitError](err)
 	if !ok {

@@ -67,7 +67,8 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 		}
 		if sum != want {
 			return &TroubleError{
-				Node: id, Why: fmt.Sprintf("node %s came back with the binary %.12s (%s), and %.12s is wanted", id, sum, version, want),
+				Node:    id,
+				Why:     fmt.Sprintf("node %s came back with the binary %.12s (%s), and %.12s is wanted", id, sum, version, want),
 				Hint:    "the node's log shows the cause; restart it with that binary, then `tidal roll resume`, or `tidal roll abort` and roll again",
 				byCrash: true,
 			}
@@ -77,7 +78,8 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 		return &unobservedError{"its version is unknown"}
 	} else if want != "" && version != want {
 		return &TroubleError{
-			Node: id, Why: fmt.Sprintf("node %s came back with version %s, and %s is wanted", id, version, want),
+			Node: id,
+			Why:  fmt.Sprintf("node %s came back with version %s, and %s is wanted", id, version, want),
 			Hint: "install the right binary, restart the node and `tidal roll resume`; or `tidal roll abort` and roll again",
 		}
 	}
@@ -92,7 +94,8 @@ func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
 		return nil, &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
 	case n.Incarnation != "" && n.Incarnation != d.After:
 		return nil, &TroubleError{
-			Node: id, Why: fmt.Sprintf("node %s does not stay up: it came back as %s, and is %s now", id, d.After, n.Incarnation),
+			Node:    id,
+			Why:     fmt.Sprintf("node %s does not stay up: it came back as %s, and is %s now", id, d.After, n.Incarnation),
 			Hint:    "the node's log shows why it stopped; then `tidal roll resume`",
 			byCrash: true,
 		}
@@ -122,7 +125,11 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	if err := forEachCompanion(r.companionsOf(id), func(c *companion) error { return c.awaitRecovery(ctx) }); err != nil {
 		return err
 	}
-	rejoining := &rejoin{id: id, data: &d, checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) }}
+	rejoining := &rejoin{
+		id:           id,
+		data:         &d,
+		checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) },
+	}
 	if r.resumedOn(id) {
 		rejoining.restartsTolerated = maxFlaps
 	}
@@ -224,7 +231,8 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 	return len(behind) == 0, "not level in " + names(behind)
 }
 
-// awaitOwners waits until a node owns the tables for which it is the preferred owner. If no table returns for the time ownersStall, the roll goes on without an error.
+// awaitOwners waits until a node owns the tables for which it is the preferred owner. If no table
+// returns for the time ownersStall, the roll goes on without an error.
 func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	away, least, since := 0, -1, time.Now()
 	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
@@ -259,7 +267,11 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 	began, ready, lost := time.Now(), true, 0
 	// Poll slowly: each view queries every node, and most of a roll is spent here.
 	interval := min(r.Plan.Options.Settle/10, settleInterval)
-	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to stay ready", id), node: id, interval: interval}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{
+		what:     fmt.Sprintf("node %s to stay ready", id),
+		node:     id,
+		interval: interval,
+	}, func(v *View) (bool, string, error) {
 		n, err := sameIncarnation(v, id, d)
 		if err != nil {
 			return false, "", err
@@ -274,7 +286,8 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 			began, ready = time.Now(), false
 			if lost > maxFlaps {
 				return false, "", &TroubleError{
-					Node: id, Why: fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.why()),
+					Node: id,
+					Why:  fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.why()),
 					Hint: "the node's log shows the cause; when it stays ready: `tidal roll resume`",
 				}
 			}

@@ -49,7 +49,8 @@ type Report struct {
 	Unknown string `json:"unknown,omitempty"`
 	// Caveats say what the counts cannot show, for example because no client sent a request.
 	Caveats []string `json:"caveats,omitempty"`
-	// Failed is set if a problem has paused the roll. It is not set for a pause that the operator asked for, directly or with Options.PauseAfter.
+	// Failed is set if a problem has paused the roll. It is not set for a pause that the operator
+	// asked for, directly or with Options.PauseAfter.
 	Failed bool `json:"failed,omitempty"`
 	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
@@ -60,7 +61,8 @@ type Report struct {
 	NotRestarted []string `json:"not_restarted,omitempty"`
 }
 
-// noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and had no canary.
+// noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and
+// had no canary.
 func (r *Report) noteUnmeasured() {
 	if !traitsOf(r.Kind).countsRequests && r.Canary == nil {
 		r.Unknown = "clients were not measured: there was no canary, so requests may have failed"
@@ -160,7 +162,8 @@ func (c *requestCounter) sample(ctx context.Context) {
 	_ = g.Wait() // the functions return no errors
 }
 
-// sampleNode reads the counts of a node, and returns the time for which its port was shut since the last reading.
+// sampleNode reads the counts of a node, and returns the time for which its port was shut since the
+// last reading.
 func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duration {
 	asked := time.Now()
 	now, err := c.cluster.Requests(ctx, id)
@@ -174,7 +177,9 @@ func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duratio
 	return x.read(asked, &now)
 }
 
-// read adds a reading that was requested at the given time, and returns how long the port was shut since the previous one. If the node has not answered before, it notes that its earlier requests are missing.
+// read adds a reading that was requested at the given time, and returns how long the port was shut
+// since the previous one. If the node has not answered before, it notes that its earlier requests
+// are missing.
 func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
 	if x.firstFailed && !x.seen {
 		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))
@@ -195,7 +200,8 @@ func (x *readings) addReading(now *api.RequestReport) (shut time.Duration) {
 	switch {
 	case !x.seen:
 		x.seen = true
-		// The node's last minute is the baseline, unless the reading is so late that this minute overlaps the roll.
+		// The node's last minute is the baseline, unless the reading is so late that this minute
+		// overlaps the roll.
 		if !x.firstFailed {
 			x.before = now.Recent
 		}
@@ -267,9 +273,15 @@ func (c *requestCounter) report(roll uint64, p *Plan) *Report {
 		seen := x.backlog.waits()
 		seen.Add(&x.during)
 		n := NodeReport{
-			Node: id, Requests: x.during.Answered, Refused: x.during.RefusedSum(), ByReason: x.during.Refused,
-			LongestMS: max(millis(x.during.LongestMicros), float64(x.shut)), ShutMS: x.shut, Unknown: x.gaps(),
-			P99Before: millis(x.before.Quantile(.99)), P99During: millis(seen.Quantile(.99)),
+			Node:      id,
+			Requests:  x.during.Answered,
+			Refused:   x.during.RefusedSum(),
+			ByReason:  x.during.Refused,
+			LongestMS: max(millis(x.during.LongestMicros), float64(x.shut)),
+			ShutMS:    x.shut,
+			Unknown:   x.gaps(),
+			P99Before: millis(x.before.Quantile(.99)),
+			P99During: millis(seen.Quantile(.99)),
 		}
 		out.Nodes = append(out.Nodes, n)
 		out.LongestMS = max(out.LongestMS, n.LongestMS)

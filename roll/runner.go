@@ -103,11 +103,19 @@ const (
 	maxFlaps = 3
 )
 
-// Runner executes a roll. It takes each node of the plan through the states from StateCheck to StateDone: it waits until the checks allow the node to stop, drains it, has the Driver restart it, and waits until it has caught up and stays ready.
+// Runner executes a roll. It takes each node of the plan through the states from StateCheck to
+// StateDone: it waits until the checks allow the node to stop, drains it, has the Driver restart
+// it, and waits until it has caught up and stays ready.
 //
-// The runner records each step in the Journal before it takes the step, so another process can resume the roll. For example, if the operator's machine dies after StateStop was recorded, the next runner looks at the node's incarnation to learn whether the restart has happened. Each takeover raises the roll's epoch. The journal refuses writes with an older epoch, so the previous runner ends with ErrTaken. On any other problem the runner pauses the roll, and begins no further node.
+// The runner records each step in the Journal before it takes the step, so another process can
+// resume the roll. For example, if the operator's machine dies after StateStop was recorded, the
+// next runner looks at the node's incarnation to learn whether the restart has happened. Each
+// takeover raises the roll's epoch. The journal refuses writes with an older epoch, so the previous
+// runner ends with ErrTaken. On any other problem the runner pauses the roll, and begins no further
+// node.
 //
-// Set the exported fields, and call Run once. Nodes that stop together are rolled in separate goroutines, so the Driver and all callbacks except Say may be called concurrently.
+// Set the exported fields, and call Run once. Nodes that stop together are rolled in separate
+// goroutines, so the Driver and all callbacks except Say may be called concurrently.
 type Runner struct {
 	Cluster Cluster
 	Journal Journal
@@ -122,34 +130,40 @@ type Runner struct {
 	Before, After func(ctx context.Context, node string) error
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
 	Running func(ctx context.Context, node string) (sha256 string, err error)
-	// Programs lists a node's binaries. If it is set, Options.Binary runs on trial until the roll ends.
+	// Programs lists a node's binaries. If it is set, Options.Binary runs on trial until the roll
+	// ends.
 	Programs func(ctx context.Context, node string) (api.Programs, error)
 	// Stop is closed to request a pause at the next safe point.
 	Stop <-chan struct{}
-	// Unheard returns an error once the output of Say no longer reaches the operator, for example because the terminal was closed. The roll then pauses. Unheard may be nil.
+	// Unheard returns an error once the output of Say no longer reaches the operator, for example
+	// because the terminal was closed. The roll then pauses. Unheard may be nil.
 	Unheard func() error
 	// Canary counts failures for a cluster that counts no requests. It may be nil.
 	Canary *Canary
-	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now. It may be nil.
+	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now.
+	// It may be nil.
 	Safe func(ctx context.Context, nodes []Node) Check
 	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
 	// is silent after its drain.
 	DrainStops bool
 	// RunForNode runs the command of Options.If. If it is nil, the placeholders are those of Exec.
 	RunForNode func(ctx context.Context, node, command string, limit time.Duration) error
-	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by stopping its process, and then calls reboot. It may be nil.
+	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
+	// stopping its process, and then calls reboot. It may be nil.
 	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
 	// Neighbours has a runner for each cluster of Plan.SharedHosts, with a roll that is started or
 	// taken over. Run runs them too. Such a plan must stop one node at a time.
 	Neighbours map[string]*Runner
-	// Change is applied to each node, if it is set. The roll then restarts only the nodes that cannot apply it while they run.
+	// Change is applied to each node, if it is set. The roll then restarts only the nodes that
+	// cannot apply it while they run.
 	Change Change
 
 	main     *Runner // The runner that has this one among its Neighbours, or nil.
 	counter  requestCounter
 	earlier  earlierRuns
 	emitting sync.Mutex // held while Say is called
-	// renewing is held while claims are renewed, so that stopRenewing can wait for a renewal in flight. A late renewal would drain a node again after it was undrained.
+	// renewing is held while claims are renewed, so that stopRenewing can wait for a renewal in
+	// flight. A late renewal would drain a node again after it was undrained.
 	renewing sync.Mutex
 	mu       struct {
 		sync.Mutex
@@ -176,9 +190,11 @@ type journalEntry struct {
 type nodeData struct {
 	Before string `json:"before"`          // incarnation before the restart
 	After  string `json:"after,omitempty"` // incarnation after the restart
-	// Trial asks the node to run the new binary on trial. The node reads it from the journal when it is told to restart.
+	// Trial asks the node to run the new binary on trial. The node reads it from the journal when
+	// it is told to restart.
 	Trial trial.Terms `json:"trial,omitzero"`
-	// LeftRunning is set if the node needed no restart, for example because the roll's condition did not hold.
+	// LeftRunning is set if the node needed no restart, for example because the roll's condition
+	// did not hold.
 	LeftRunning bool `json:"left_running,omitempty"`
 }
 
@@ -214,7 +230,8 @@ var (
 	ErrAborted = errors.New("the roll was aborted, and no node is kept from owning tables")
 	// ErrTaken is returned to a runner whose roll was taken over or unlocked.
 	ErrTaken = errors.New("another operator holds the roll now")
-	// errStopRequested ends the work on a node that was not stopped yet, after a request to pause or abort.
+	// errStopRequested ends the work on a node that was not stopped yet, after a request to pause
+	// or abort.
 	errStopRequested = errors.New("asked to stop")
 )
 
@@ -367,7 +384,8 @@ func (r *Runner) rollAll(ctx context.Context) error {
 	if err := r.rollBatches(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
-	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now have begun to lead the metadata.
+	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now
+	// have begun to lead the metadata.
 	if err := r.watchFinished(ctx, r.Plan.Options.trialAfterSettling()); err != nil {
 		return r.giveUp(ctx, err)
 	}
@@ -482,7 +500,11 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 		return begun, nil
 	}
 	var batch []string
-	err := r.await(ctx, waitOptions{what: "a view of the cluster", interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{
+		what:          "a view of the cluster",
+		interruptible: true,
+		judgesStop:    true,
+	}, func(v *View) (bool, string, error) {
 		batch = r.batch(v, rest, most)
 		return true, "", nil
 	})
@@ -511,7 +533,8 @@ func (r *Runner) inProgress(rest []string) []string {
 	return drained
 }
 
-// question returns the input of Checks for stopping some nodes, with the run's current count of refusals.
+// question returns the input of Checks for stopping some nodes, with the run's current count of
+// refusals.
 func (r *Runner) question(nodes []string) Question {
 	q := r.Plan.question(nodes)
 	q.Expected, q.Refused = r.Plan.Expected(), r.refused()
@@ -535,7 +558,8 @@ func (r *Runner) emit(e Event) {
 	r.Say(e)
 }
 
-// recordAttempts limits the attempts to record a state. Together they may take the plan's stall time, but at most a minute.
+// recordAttempts limits the attempts to record a state. Together they may take the plan's stall
+// time, but at most a minute.
 const recordAttempts = 4
 
 // record records a node's state in the journal, and then emits an event. A step is taken only
@@ -555,7 +579,11 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 	case isLockLost(err):
 		return ErrTaken
 	case err != nil:
-		return &TroubleError{Node: node, Why: fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err), byCrash: true}
+		return &TroubleError{
+			Node:    node,
+			Why:     fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err),
+			byCrash: true,
+		}
 	}
 	r.mu.Lock()
 	r.mu.entries[node] = e
@@ -596,7 +624,8 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 	}
 }
 
-// journalText makes a text fit for the journal: it replaces invalid UTF-8, and clips the text to the given number of bytes.
+// journalText makes a text fit for the journal: it replaces invalid UTF-8, and clips the text to
+// the given number of bytes.
 func journalText(text string, most int) string {
 	return clip.To(strings.ToValidUTF8(text, "\ufffd"), most)
 }

@@ -2,7 +2,8 @@ package roll
 
 import "slices"
 
-// nextSet chooses the nodes that stop together next. It takes the first node of order, and adds further nodes that the checks allow to be down with it, until the set has the size most.
+// nextSet chooses the nodes that stop together next. It takes the first node of order, and adds
+// further nodes that the checks allow to be down with it, until the set has the size most.
 func nextSet(v *View, order []string, most int, question func(nodes []string) Question) []string {
 	set := order[:1:1]
 	for _, id := range order[1:] {
@@ -54,7 +55,8 @@ func (p *Plan) StopsWith(id string) []string {
 	return out
 }
 
-// batch returns the nodes to stop next. These are the first node in rolling order, and those nodes of its set in the plan that the checks currently allow to be down with it.
+// batch returns the nodes to stop next. These are the first node in rolling order, and those nodes
+// of its set in the plan that the checks currently allow to be down with it.
 func (r *Runner) batch(v *View, rest []string, most int) []string {
 	order := Order(v, rest)
 	first, planned := order[0], r.Plan.StopsWith(order[0])

@@ -56,7 +56,11 @@ func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (journ
 		}
 		r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
 	}
-	return journalEntry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why), byCrash: true}
+	return journalEntry{}, &TroubleError{
+		Node:    id,
+		Why:     fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why),
+		byCrash: true,
+	}
 }
 
 // tryStop makes one attempt to check, drain and restart a node. The nodes that other clusters have
@@ -115,7 +119,9 @@ func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (Node
 	return at, err
 }
 
-// prepareIfNeeded reports whether the roll's condition asks for a restart of the node, and if so prepares the stop. A roll that patches machines prepares first and runs the condition afterwards, because only the patch shows whether a reboot is needed.
+// prepareIfNeeded reports whether the roll's condition asks for a restart of the node, and if so
+// prepares the stop. A roll that patches machines prepares first and runs the condition afterwards,
+// because only the patch shows whether a reboot is needed.
 func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, error) {
 	if r.patches() {
 		return r.patchAndDecide(ctx, stop)
@@ -126,7 +132,9 @@ func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, 
 	return true, r.prepare(ctx, stop)
 }
 
-// patchAndDecide patches a machine, and reports whether it needs a reboot. Running the condition over ssh takes seconds, in which a node may fail or the operator may ask for a pause. The checks are therefore repeated afterwards.
+// patchAndDecide patches a machine, and reports whether it needs a reboot. Running the condition
+// over ssh takes seconds, in which a node may fail or the operator may ask for a pause. The checks
+// are therefore repeated afterwards.
 func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, error) {
 	if err := r.prepare(ctx, stop); err != nil {
 		return false, err
@@ -224,7 +232,8 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 	}
 }
 
-// callDriver renews the roll's lock, and then has the driver restart the node. The renewal proves that no other operator has taken the roll over, which not every driver would notice.
+// callDriver renews the roll's lock, and then has the driver restart the node. The renewal proves
+// that no other operator has taken the roll over, which not every driver would notice.
 func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
@@ -256,11 +265,16 @@ func NothingDone(err error) error {
 func (r *Runner) commandFailed(at Node, failed *CommandError) error {
 	if at.Incarnation == "" {
 		return &TroubleError{
-			Node: at.ID, Why: fmt.Sprintf("the command for node %s failed, and its previous incarnation is unknown: %v", at.ID, failed),
+			Node: at.ID,
+			Why:  fmt.Sprintf("the command for node %s failed, and its previous incarnation is unknown: %v", at.ID, failed),
 			Hint: "fix the command, then `tidal roll resume`, which checks the node again and restarts it",
 		}
 	}
-	r.emit(Event{Event: "note", Node: at.ID, Note: "its command failed; checking whether it restarted anyway: " + failed.Exit()})
+	r.emit(Event{
+		Event: "note",
+		Node:  at.ID,
+		Note:  "its command failed; checking whether it restarted anyway: " + failed.Exit(),
+	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.commandErrors[at.ID] = failed
@@ -272,12 +286,19 @@ func notRestarted(id string, err error) error {
 	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err), byCrash: !refused}
 }
 
-// awaitGate waits until the checks allow the batch to stop, and returns the node as it was in that view. If answered is set and the node has stopped answering, it waits for the node too: the node may still be serving, and be unreachable only from this machine.
+// awaitGate waits until the checks allow the batch to stop, and returns the node as it was in that
+// view. If answered is set and the node has stopped answering, it waits for the node too: the node
+// may still be serving, and be unreachable only from this machine.
 func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answered bool) (Node, error) {
 	var node Node
 	var blocked []Check
 	stoppedAnswering := false
-	err := r.await(ctx, waitOptions{what: "the checks before node " + id, node: id, interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{
+		what:          "the checks before node " + id,
+		node:          id,
+		interruptible: true,
+		judgesStop:    true,
+	}, func(v *View) (bool, string, error) {
 		if err := r.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
@@ -322,7 +343,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	return node, err
 }
 
-// blockedNow returns the checks that forbid stopping a node. It calls Runner.Safe only if the built-in checks pass, and asks the neighbouring clusters last.
+// blockedNow returns the checks that forbid stopping a node. It calls Runner.Safe only if the
+// built-in checks pass, and asks the neighbouring clusters last.
 func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string) []Check {
 	blocked := Blocked(Checks(v, q))
 	if n, ok := v.Node(id); ok && len(blocked) == 0 && r.Safe != nil {
@@ -353,13 +375,21 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	case code == api.CodeStaleEpoch:
 		return ErrTaken
 	case err != nil && !isNotYet(err):
-		return &TroubleError{Node: id, Why: fmt.Sprintf("the drain of node %s cannot be claimed: %v", id, err), byCrash: true}
+		return &TroubleError{
+			Node:    id,
+			Why:     fmt.Sprintf("the drain of node %s cannot be claimed: %v", id, err),
+			byCrash: true,
+		}
 	}
 	r.setClaimHeld(id, true)
 	if err = r.record(ctx, id, StateDrain, d, r.Plan.traits().drainNote(owned)); err != nil {
 		return err
 	}
-	err = r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to hand over its work", id), node: id, interruptible: true}, func(v *View) (bool, string, error) {
+	err = r.await(ctx, waitOptions{
+		what:          fmt.Sprintf("node %s to hand over its work", id),
+		node:          id,
+		interruptible: true,
+	}, func(v *View) (bool, string, error) {
 		return r.drainProgress(ctx, id, v)
 	})
 	if err != nil {
@@ -368,7 +398,11 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	if err = r.record(ctx, id, StateHandedOver, d, ""); err != nil {
 		return err
 	}
-	err = r.await(ctx, waitOptions{what: fmt.Sprintf("all nodes to know that node %s owns nothing", id), node: id, interruptible: true}, func(*View) (bool, string, error) {
+	err = r.await(ctx, waitOptions{
+		what:          fmt.Sprintf("all nodes to know that node %s owns nothing", id),
+		node:          id,
+		interruptible: true,
+	}, func(*View) (bool, string, error) {
 		routes, routesErr := r.Cluster.Routes(ctx, id)
 		if routesErr != nil {
 			return false, "", &unobservedError{routesErr.Error()}

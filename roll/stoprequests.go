@@ -27,7 +27,8 @@ func (r *Runner) checkStop(ctx context.Context) error {
 	ask, isNewRequest := r.mu.stopRequest, r.mu.stopRequest != r.mu.announced
 	r.mu.announced = ask
 	r.mu.Unlock()
-	// The request is announced here, and not by the renewal loop that receives it, because that loop must not block on the terminal.
+	// The request is announced here, and not by the renewal loop that receives it, because that
+	// loop must not block on the terminal.
 	if isNewRequest {
 		r.emit(Event{Event: "note", Note: "asked to " + ask + ": a node that was stopped already is finished first"})
 	}

@@ -22,10 +22,12 @@ const (
 	queryConcurrency = 10
 	nodeTimeout      = 3 * time.Second
 
-	// quorumTimeout limits the wait for a status that a quorum has confirmed. After it, freshStatus looks for the cause of the delay.
+	// quorumTimeout limits the wait for a status that a quorum has confirmed. After it, freshStatus
+	// looks for the cause of the delay.
 	quorumTimeout = 6 * time.Second
 
-	// endpointTimeout is how long the endpoints get to return a confirmed status, before the metadata leader is also asked directly.
+	// endpointTimeout is how long the endpoints get to return a confirmed status, before the
+	// metadata leader is also asked directly.
 	endpointTimeout = 1500 * time.Millisecond
 
 	// A follower learns the commit index one heartbeat late, so a lagging replica is polled again.
@@ -33,10 +35,12 @@ const (
 	catchUpInterval = 150 * time.Millisecond
 )
 
-// Tidal implements Cluster for a cluster of tidal nodes. It is also the Driver that restarts them in place.
+// Tidal implements Cluster for a cluster of tidal nodes. It is also the Driver that restarts them
+// in place.
 type Tidal struct {
 	Client *client.Client
-	// Binary is the SHA-256 of the binary to restart the nodes with. If it is empty, they use their installed binary.
+	// Binary is the SHA-256 of the binary to restart the nodes with. If it is empty, they use their
+	// installed binary.
 	Binary string
 
 	mu struct {
@@ -197,7 +201,8 @@ func (c *Tidal) address(node string) (string, error) {
 	return a, nil
 }
 
-// queryNodes asks each node that has a lease for its local status, and updates the node in the view. It returns the tables that each node holds.
+// queryNodes asks each node that has a lease for its local status, and updates the node in the
+// view. It returns the tables that each node holds.
 func (c *Tidal) queryNodes(ctx context.Context, v *View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
 	out := make([]map[api.TableID]api.LocalTable, len(v.Nodes))
 	var g errgroup.Group
@@ -235,7 +240,8 @@ func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.
 	}
 	held := map[api.TableID]api.LocalTable{}
 	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == n.ID })
-	// What the endpoint has heard of the node depends on their link, so only the node's own report counts.
+	// What the endpoint has heard of the node depends on their link, so only the node's own report
+	// counts.
 	member := s.Members[i]
 	member.Silent = nil
 	member.DiskFull = false
@@ -270,7 +276,8 @@ func notReady(v *api.MemberView) []string {
 		return nil
 	}
 	var out []string
-	// Leave out the description of a drain if there are other reasons. It counts down the time left of the claim, which a wait would mistake for progress.
+	// Leave out the description of a drain if there are other reasons. It counts down the time left
+	// of the claim, which a wait would mistake for progress.
 	if v.State != api.MemberDraining || len(v.Local.Reasons) == 0 {
 		out = append(out, v.Why)
 	}
@@ -296,10 +303,12 @@ func adoptOwners(tables []api.Table, held map[string]map[api.TableID]api.LocalTa
 	}
 }
 
-// catchUpTargets holds the commit index of each table at the first query. A replica has caught up once it has applied that index.
+// catchUpTargets holds the commit index of each table at the first query. A replica has caught up
+// once it has applied that index.
 type catchUpTargets map[api.TableID]uint64
 
-// addMissing records the commit index of each table that has no target yet, provided that its owner confirms that it owns the table.
+// addMissing records the commit index of each table that has no target yet, provided that its owner
+// confirms that it owns the table.
 func (f catchUpTargets) addMissing(tables []api.Table, held map[string]map[api.TableID]api.LocalTable) {
 	for _, t := range tables {
 		if l, ok := held[t.Owner][t.ID]; ok && l.Owns {

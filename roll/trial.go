@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// minTrialPatience is the minimum time that a binary on trial may go without progress before it is killed.
+	// minTrialPatience is the minimum time that a binary on trial may go without progress before it
+	// is killed.
 	minTrialPatience = 10 * time.Second
 	// supervisorTime is the wait for a node's old binary to answer after a failed trial.
 	supervisorTime = 15 * time.Second
@@ -26,7 +27,9 @@ func (r *Runner) runsTrials() bool {
 	return r.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
 }
 
-// trialTerms returns the terms of a trial, which the node reads from its record in the journal. The process that guards the trial gives up after half of the stall time, so that the old binary is back before the roll itself gives up.
+// trialTerms returns the terms of a trial, which the node reads from its record in the journal. The
+// process that guards the trial gives up after half of the stall time, so that the old binary is
+// back before the roll itself gives up.
 func (r *Runner) trialTerms() trial.Terms {
 	if !r.runsTrials() {
 		return trial.Terms{}

@@ -7,7 +7,8 @@ import (
 	"tidal/node/unstable/quorum"
 )
 
-// View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each node's own report.
+// View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each
+// node's own report.
 type View struct {
 	Kind string // KindGeneric, or "" for tidal
 	// Quorum is the number of nodes of a generic cluster that must be ready.
@@ -32,7 +33,8 @@ const (
 	RoleUnknown  = "unknown" // the node or its leader probe does not answer
 )
 
-// GroupUnknown is the group of a node whose group probe has never answered. The node may belong to any group.
+// GroupUnknown is the group of a node whose group probe has never answered. The node may belong to
+// any group.
 const GroupUnknown = "?"
 
 // Node is a member in a view.
@@ -42,7 +44,8 @@ type Node struct {
 	Zone    string
 	Version string
 	Disk    string
-	// Incarnation identifies the node's current process, as its peers know it. It is empty if the node has no lease.
+	// Incarnation identifies the node's current process, as its peers know it. It is empty if the
+	// node has no lease.
 	Incarnation string
 	// Binary is the SHA-256 of the running binary. It is empty unless the node was asked for it.
 	Binary    string
@@ -54,7 +57,8 @@ type Node struct {
 	Role string
 	// RoleError is the reason why a generic node's leader probe cannot run.
 	RoleError string
-	// Group is a generic node's group, if it has one. Two nodes of one group are never stopped together.
+	// Group is a generic node's group, if it has one. Two nodes of one group are never stopped
+	// together.
 	Group string
 
 	Silent string   // error of a node that did not answer

@@ -42,7 +42,9 @@ func activityCells(a *api.TableActivity, st style) []cell {
 	return []cell{revision, number(a.Watches), behind, number(a.Leases), number(a.Locks), number(a.Waiters)}
 }
 
-// shownTableColumns returns the columns of the list of tables. No screen has room for all of them, so the activity columns appear only if the user asks for them or sorts by one. They then take priority over the other columns.
+// shownTableColumns returns the columns of the list of tables. No screen has room for all of them,
+// so the activity columns appear only if the user asks for them or sorts by one. They then take
+// priority over the other columns.
 func (vs *viewState) shownTableColumns() []column {
 	cols := tableColumns()
 	sorted := slices.ContainsFunc(activityColumns(), func(c column) bool { return c.id == strings.TrimPrefix(vs.tables.sort, "-") })

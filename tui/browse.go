@@ -11,12 +11,14 @@ type browser struct {
 	list // its filter is the prefix of the keys
 
 	table string
-	// pageStarts has an entry for each page turn so far, which is the key after which that page begins. It is empty on the first page.
+	// pageStarts has an entry for each page turn so far, which is the key after which that page
+	// begins. It is empty on the first page.
 	pageStarts []string
 	row        entry // the entry that viewRow shows
 }
 
-// focus returns which content the feed must read for the current view. While a single row is open, the feed goes on reading the list from which it was opened.
+// focus returns which content the feed must read for the current view. While a single row is open,
+// the feed goes on reading the list from which it was opened.
 func (vs *viewState) focus() focus {
 	v, b := vs.view, &vs.browser
 	if v == viewRow {
@@ -35,7 +37,8 @@ func (vs *viewState) focus() focus {
 	return focus{}
 }
 
-// content returns the data that the feed has read for the current view. It is empty if the feed's data still belongs to another view.
+// content returns the data that the feed has read for the current view. It is empty if the feed's
+// data still belongs to another view.
 func (vs *viewState) content() content {
 	if vs.p.content.focus != vs.focus() {
 		return content{}
@@ -106,7 +109,8 @@ func (vs *viewState) selectedEntry() (entry, bool) {
 	return entry{}, false
 }
 
-// excerpt returns the escaped beginning of a text, for a column of w cells. It cuts the text first, so that a long value is not escaped in full.
+// excerpt returns the escaped beginning of a text, for a column of w cells. It cuts the text first,
+// so that a long value is not escaped in full.
 func excerpt(text string, w int) string { return clean(text[:min(len(text), 8*max(w, 1))]) }
 
 // entryList renders the rows or the changes of a table.
@@ -148,7 +152,8 @@ func (rd renderer) entryList(w, h int) []string {
 	return out
 }
 
-// entryStatus renders the line below the list, which shows an error, the reason why the list is empty, or the current page.
+// entryStatus renders the line below the list, which shows an error, the reason why the list is
+// empty, or the current page.
 func (rd renderer) entryStatus(c *content, w int) []line {
 	var text string
 	switch {
@@ -210,7 +215,8 @@ func (rd renderer) rowDetail(w int) []line {
 	return out
 }
 
-// breakLines escapes a text, and breaks it into lines of at most w cells. Unlike wrap it keeps every space.
+// breakLines escapes a text, and breaks it into lines of at most w cells. Unlike wrap it keeps
+// every space.
 func breakLines(text string, w int) []string {
 	var out []string
 	text = clean(text)

@@ -50,7 +50,8 @@ func isIdle(c *api.ClientTraffic) bool { return c.Requests == 0 && c.Watches == 
 
 func clientKey(c *api.ClientTraffic) string { return c.Client + "/" + c.Table }
 
-// clientsHeight returns how many of the body's lines go to the list of clients. Up to a third are reserved for the slow requests.
+// clientsHeight returns how many of the body's lines go to the list of clients. Up to a third are
+// reserved for the slow requests.
 func (vs *viewState) clientsHeight(body int) int {
 	const headLines, leastBody = 2, 9
 	slow := len(vs.p.content.traffic.Slow)
@@ -69,7 +70,8 @@ func (m *model) syncClients(body int) {
 	}, func(i int) string { return clientKey(&rows[i]) })
 }
 
-// trafficNotes returns a note that names the nodes that did not report their clients, or nil if all did.
+// trafficNotes returns a note that names the nodes that did not report their clients, or nil if all
+// did.
 func (vs *viewState) trafficNotes() []string {
 	c := &vs.p.content
 	if c.err == nil {

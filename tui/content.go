@@ -27,7 +27,8 @@ type rowSource interface {
 	Locks(ctx context.Context, table string) (api.LockList, error)
 }
 
-// focus tells the feed which extra data the current view needs, such as one page of a table's rows. With the zero value, the feed reads no extra data.
+// focus tells the feed which extra data the current view needs, such as one page of a table's rows.
+// With the zero value, the feed reads no extra data.
 type focus struct {
 	view   view // viewTable for the locks, viewRows, viewChanges or viewClients
 	table  string
@@ -75,7 +76,8 @@ func (f *feed) setFocus(to focus) {
 	}
 }
 
-// followFocus polls the content for the current focus, and starts over whenever the focus changes. It returns when ctx ends.
+// followFocus polls the content for the current focus, and starts over whenever the focus changes.
+// It returns when ctx ends.
 func (f *feed) followFocus(ctx context.Context) {
 	rows, hasRows := f.src.(rowSource)
 	clients, hasClients := f.src.(trafficSource)
@@ -107,7 +109,8 @@ func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
 			}
 		}
 	}
-	// If the watch ends, it is not restarted. A new one would hide that changes were missed in between.
+	// If the watch ends, it is not restarted. A new one would hide that changes were missed in
+	// between.
 	if of.view == viewChanges {
 		o := client.WatchOptions{Prefix: of.prefix, Interrupted: func(err error) { update(err, nil) }}
 		for r, err := range src.Watch(ctx, of.table, o) {
@@ -135,7 +138,8 @@ func (c *content) setPage(p *api.Page) {
 	}
 }
 
-// addChanges records new changes. It never overwrites an entry, because earlier Pictures share the slice.
+// addChanges records new changes. It never overwrites an entry, because earlier Pictures share the
+// slice.
 func (c *content) addChanges(changes []api.RowChange, now time.Time) {
 	for _, change := range changes[max(0, len(changes)-changesHeld):] {
 		e := newEntry(change.Key, change.Value, change.Version)

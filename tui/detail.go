@@ -272,7 +272,8 @@ func (rd renderer) replicaHead() line {
 	return l
 }
 
-// replicaLine renders a replica with its lag in entries and in time, estimated from the table's write rate.
+// replicaLine renders a replica with its lag in entries and in time, estimated from the table's
+// write rate.
 func (rd renderer) replicaLine(t *api.Table, r *api.Replica) line {
 	var l line
 	st := plain
@@ -309,12 +310,24 @@ const (
 	belowHeight = 12
 )
 
-// tableCharts renders a table's write rate and latency in about room lines: side by side, stacked, or with the latency
-// as a number only.
+// tableCharts renders a table's write rate and latency in about room lines: side by side, stacked,
+// or with the latency as a number only.
 func (rd renderer) tableCharts(t *api.Table, w, room int) []line {
 	series := rd.p.Tables[t.ID]
-	writes := chartData{head: "WRITES", now: amount(orNaN(t.Writes)) + "/s", series: series.Writes, text: amount, scale: &rd.scales[0]}
-	late := chartData{head: "P99 OF WRITES", now: secondsText(orNaN(t.P99)), series: series.P99, text: secondsText, scale: &rd.scales[1]}
+	writes := chartData{
+		head:   "WRITES",
+		now:    amount(orNaN(t.Writes)) + "/s",
+		series: series.Writes,
+		text:   amount,
+		scale:  &rd.scales[0],
+	}
+	late := chartData{
+		head:   "P99 OF WRITES",
+		now:    secondsText(orNaN(t.P99)),
+		series: series.P99,
+		text:   secondsText,
+		scale:  &rd.scales[1],
+	}
 	switch {
 	case w >= besideWidth:
 		h := max(3, min(8, room))
@@ -349,7 +362,8 @@ type chartData struct {
 	scale     *float64             // the fixed maximum; 0 until it is set
 }
 
-// chart draws a series from 0 to its maximum. A fixed scale keeps the maximum from the moment it was fixed.
+// chart draws a series from 0 to its maximum. A fixed scale keeps the maximum from the moment it
+// was fixed.
 func (rd renderer) chart(c chartData, w, h int) []line {
 	top := 0.0
 	for _, v := range c.series {

@@ -10,7 +10,8 @@ import (
 	"tidal/node/api"
 )
 
-// dialog is a confirmation prompt. It stays bound to the item that was selected when it opened, even if rows move.
+// dialog is a confirmation prompt. It stays bound to the item that was selected when it opened,
+// even if rows move.
 type dialog struct {
 	title   string
 	text    []string
@@ -85,13 +86,17 @@ func (m *model) askUndrain() {
 func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 	was := r.member.Lease.Incarnation
 	return &dialog{
-		title: verb + " node " + r.id, verb: verb, text: []string{"incarnation " + r.incarnation},
-		cancelled: fmt.Sprintf("node %s was not %s", r.id, done), pending: "asking node " + r.id + "…",
-		recheck: func(p *Picture) string { return p.incarnationChange(was) },
+		title:     verb + " node " + r.id,
+		verb:      verb,
+		text:      []string{"incarnation " + r.incarnation},
+		cancelled: fmt.Sprintf("node %s was not %s", r.id, done),
+		pending:   "asking node " + r.id + "…",
+		recheck:   func(p *Picture) string { return p.incarnationChange(was) },
 	}
 }
 
-// incarnationChange describes how a node's incarnation has ended, or returns "" if it still has its lease.
+// incarnationChange describes how a node's incarnation has ended, or returns "" if it still has its
+// lease.
 func (p *Picture) incarnationChange(was api.Incarnation) string {
 	var now *api.Lease
 	for _, x := range p.Status.Members {
@@ -108,7 +113,8 @@ func (p *Picture) incarnationChange(was api.Incarnation) string {
 	return ""
 }
 
-// target returns the node for an action. If the action is not possible, it shows a notice and returns nil.
+// target returns the node for an action. If the action is not possible, it shows a notice and
+// returns nil.
 func (m *model) target(verb string) *nodeRow {
 	r := m.selectedNode()
 	switch {
@@ -277,7 +283,9 @@ func (m *model) askHandOver() {
 		return
 	}
 	d := &dialog{
-		title: "hand over table " + cut(clean(t.Name), 40), verb: "hand over", pending: "asking node " + clean(t.Owner) + "…",
+		title:     "hand over table " + cut(clean(t.Name), 40),
+		verb:      "hand over",
+		pending:   "asking node " + clean(t.Owner) + "…",
 		cancelled: "table " + clean(t.Name) + " was not handed over",
 		choices:   append([]string{"any"}, nodes...),
 		text: []string{
@@ -344,7 +352,9 @@ func (m *model) quit() tea.Cmd {
 		return tea.Quit
 	}
 	m.dialog = &dialog{
-		title: "leave", verb: "leave", then: tea.Quit,
+		title: "leave",
+		verb:  "leave",
+		then:  tea.Quit,
 		text: []string{
 			fmt.Sprintf("roll %d is carried out from here: %s", id, strings.TrimSpace(clean(doing))),
 			"It pauses at the next place where that is safe, and this command ends then. tidal roll resume goes on.",

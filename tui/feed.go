@@ -14,7 +14,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// minPollPause is the shortest pause between two polls. It keeps a loop from spinning when its requests fail at once.
+// minPollPause is the shortest pause between two polls. It keeps a loop from spinning when its
+// requests fail at once.
 const minPollPause = 20 * time.Millisecond
 
 // Source provides the dashboard's data. *client.Client implements it.
@@ -56,9 +57,13 @@ const (
 	rateSpan        = 3 * time.Second // window for request rates
 )
 
-// feed polls the nodes in the background, and keeps their latest responses in a Picture. It is safe for concurrent use.
+// feed polls the nodes in the background, and keeps their latest responses in a Picture. It is safe
+// for concurrent use.
 //
-// One goroutine polls the cluster's status, and each member has two more, for its local status and its events. None of them holds mu during a request, so a node that hangs cannot block the screen. The feed never modifies data that snapshot has handed out. For example, it copies the map Locals to store a new local status, so the model can draw its Picture without a lock.
+// One goroutine polls the cluster's status, and each member has two more, for its local status and
+// its events. None of them holds mu during a request, so a node that hangs cannot block the screen.
+// The feed never modifies data that snapshot has handed out. For example, it copies the map Locals
+// to store a new local status, so the model can draw its Picture without a lock.
 type feed struct {
 	src      Source
 	interval time.Duration
@@ -92,7 +97,13 @@ type counts struct {
 }
 
 func newFeed(src Source, name string, interval time.Duration) *feed {
-	f := &feed{src: src, interval: interval, wake: make(chan struct{}, 1), refocus: make(chan struct{}, 1), changed: func() {}}
+	f := &feed{
+		src:      src,
+		interval: interval,
+		wake:     make(chan struct{}, 1),
+		refocus:  make(chan struct{}, 1),
+		changed:  func() {},
+	}
 	f.mu.nodes = map[string]*polledNode{}
 	f.mu.picture = Picture{Cluster: name, Locals: map[string]Local{}, Tables: map[api.TableID]Series{}}
 	f.mu.picture.statusSlack = max(0, interval-DefaultInterval)
@@ -178,7 +189,8 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 		rest := rollsEvery
 		p := f.snapshot(time.Now())
 		isRunning := p.Roll != nil && p.Roll.Status == api.RollRunning
-		// With a Prober, poll quickly even without a roll, to keep up with the rolls that its findings report.
+		// With a Prober, poll quickly even without a roll, to keep up with the rolls that its
+		// findings report.
 		if isRunning || p.probed != nil {
 			rest = min(rest, f.interval)
 		}
@@ -213,8 +225,9 @@ type answer struct {
 	err      error
 }
 
-// fetchStatus fetches the status with hedged requests, in the order of endpoints. A response from a node without
-// contact to a quorum is used only if no better one follows soon. It reports whether any node responded.
+// fetchStatus fetches the status with hedged requests, in the order of endpoints. A response from a
+// node without contact to a quorum is used only if no better one follows soon. It reports whether
+// any node responded.
 func (f *feed) fetchStatus(ctx context.Context) bool {
 	endpoints, q := f.endpoints()
 	ctx, cancel := progress.WithTimeout(ctx, requestTimeout+hedgeAfter*time.Duration(len(endpoints)))
@@ -267,7 +280,9 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 	return true
 }
 
-// endpoints returns the addresses to ask for the status, and the query to send. The metadata leader comes first, because only it knows when leases expire. Next is the node that responded last, and then the rest.
+// endpoints returns the addresses to ask for the status, and the query to send. The metadata leader
+// comes first, because only it knows when leases expire. Next is the node that responded last, and
+// then the rest.
 func (f *feed) endpoints() ([]string, api.TableQuery) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -476,7 +491,8 @@ func (f *feed) event(node string, e api.Event) {
 	}
 }
 
-// mergeEventsLocked rebuilds the picture's events from the reports of all nodes. It cannot just append, because reports may arrive out of order.
+// mergeEventsLocked rebuilds the picture's events from the reports of all nodes. It cannot just
+// append, because reports may arrive out of order.
 func (f *feed) mergeEventsLocked() {
 	slices.SortStableFunc(f.mu.reports, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
 	f.mu.reports = f.mu.reports[max(0, len(f.mu.reports)-eventsHeld*len(f.mu.nodes)):]

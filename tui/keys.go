@@ -76,8 +76,18 @@ func (m *model) swallowCommandLine(name, text string) bool {
 // moveKey handles cursor keys, and reports whether name is one.
 func (m *model) moveKey(name string) bool {
 	by, ok := map[string]int{
-		"up": -1, "k": -1, "down": 1, "j": 1, "pgup": -max(m.page(), 1), "pgdown": max(m.page(), 1),
-		"ctrl+u": -max(m.page()/2, 1), "ctrl+d": max(m.page()/2, 1), "home": -1 << 30, "g": -1 << 30, "end": 1 << 30, "G": 1 << 30,
+		"up":     -1,
+		"k":      -1,
+		"down":   1,
+		"j":      1,
+		"pgup":   -max(m.page(), 1),
+		"pgdown": max(m.page(), 1),
+		"ctrl+u": -max(m.page()/2, 1),
+		"ctrl+d": max(m.page()/2, 1),
+		"home":   -1 << 30,
+		"g":      -1 << 30,
+		"end":    1 << 30,
+		"G":      1 << 30,
 	}[name]
 	if !ok {
 		return false

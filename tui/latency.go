@@ -14,7 +14,8 @@ const (
 	slowRoundTrip = 0.1
 )
 
-// doublingsShown is the number of buckets in a latency histogram. Their bounds double, from 128 µs to about 2 s.
+// doublingsShown is the number of buckets in a latency histogram. Their bounds double, from 128 µs
+// to about 2 s.
 const doublingsShown = 16
 
 // syncP99 returns the 99th percentile of a node's disk syncs in seconds, or NaN if it is unknown.

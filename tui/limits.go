@@ -7,7 +7,8 @@ import (
 	"tidal/node/api"
 )
 
-// nearLimit is the fraction of the size limit at which a table is highlighted. The alert rule uses the same threshold.
+// nearLimit is the fraction of the size limit at which a table is highlighted. The alert rule uses
+// the same threshold.
 const nearLimit = 0.9
 
 // limitCell renders a table's size as a percentage of its limit.

@@ -1,9 +1,10 @@
 package tui
 
-// list is the cursor, order and filter of a list whose rows change. The cursor stays at the top until it is moved, and
-// then follows its row by key.
+// list is the cursor, order and filter of a list whose rows change. The cursor stays at the top
+// until it is moved, and then follows its row by key.
 type list struct {
-	// key identifies the selected row. It is empty if the cursor is on the first row, or on one that is not loaded.
+	// key identifies the selected row. It is empty if the cursor is on the first row, or on one
+	// that is not loaded.
 	key    string
 	index  int    // position of the cursor
 	top    int    // first row shown
@@ -12,8 +13,8 @@ type list struct {
 	filter string
 }
 
-// sync moves the cursor to its row's current position. find returns the index of a key. keyOf returns the key at an
-// index, or "" if that row is not loaded.
+// sync moves the cursor to its row's current position. find returns the index of a key. keyOf
+// returns the key at an index, or "" if that row is not loaded.
 func (l *list) sync(n, height int, find func(string) (int, bool), keyOf func(int) string) {
 	l.height = max(height, 0)
 	switch i, found := find(l.key); {
@@ -70,7 +71,9 @@ const (
 	neverShown = 10
 )
 
-// chooseColumns returns the indexes of the columns that fit into w cells, and their widths. The first column gets the remaining space, which is at least narrowest and at most the column's own width.
+// chooseColumns returns the indexes of the columns that fit into w cells, and their widths. The
+// first column gets the remaining space, which is at least narrowest and at most the column's own
+// width.
 func chooseColumns(cols []column, w, narrowest int) (chosen, widths []int) {
 	used := gutter + narrowest
 	take := make([]bool, len(cols))

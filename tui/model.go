@@ -28,8 +28,8 @@ type pictureSource interface {
 	setFocus(to focus)
 }
 
-// model is the bubbletea model. It handles keys and messages, updates the viewState and starts actions. Only
-// bubbletea's event loop uses it.
+// model is the bubbletea model. It handles keys and messages, updates the viewState and starts
+// actions. Only bubbletea's event loop uses it.
 type model struct {
 	viewState
 
@@ -174,7 +174,8 @@ func (m *model) syncTables(height int) {
 	}
 }
 
-// actionLimit returns the time limit of an action. It is longer for another system, where planning a roll runs many external programs.
+// actionLimit returns the time limit of an action. It is longer for another system, where planning
+// a roll runs many external programs.
 func (m *model) actionLimit() time.Duration {
 	if m.o.Prober != nil {
 		return 2 * time.Minute

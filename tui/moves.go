@@ -21,7 +21,9 @@ type balancer interface {
 	Balance(ctx context.Context) (api.Balance, error)
 }
 
-// balanceOf fetches the balancer's report if the status shows moving replicas or leaving nodes. It returns nil otherwise, and also if the request fails, as it does with release 0.1.0 or without a metadata leader.
+// balanceOf fetches the balancer's report if the status shows moving replicas or leaving nodes. It
+// returns nil otherwise, and also if the request fails, as it does with release 0.1.0 or without a
+// metadata leader.
 func balanceOf(ctx context.Context, src Source, s *api.Status) *api.Balance {
 	from, ok := src.(balancer)
 	if !ok || s == nil || !s.Rescaling() {

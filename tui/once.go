@@ -20,7 +20,8 @@ type Report struct {
 	Nodes    []NodeNow  `json:"nodes"` // every member, also those that do not answer
 	Problems []string   `json:"problems"`
 	Degraded bool       `json:"degraded"`
-	// Findings are the same as in `tidal status`. In comparison, Problems leaves out most of the advice, and adds the progress of moves.
+	// Findings are the same as in `tidal status`. In comparison, Problems leaves out most of the
+	// advice, and adds the progress of moves.
 	Findings []api.Finding `json:"findings"`
 
 	picture Picture
@@ -51,7 +52,15 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}, forScript: true}
+	p := Picture{
+		Now:       view.At,
+		At:        view.At,
+		Cluster:   o.Cluster,
+		Status:    &view.Status,
+		Roll:      view.Roll,
+		Locals:    map[string]Local{},
+		forScript: true,
+	}
 	p.Balance = balanceOf(ctx, src, p.Status)
 	r := &Report{Status: view.Status, Problems: []string{}, Findings: []api.Finding{}}
 	for i := range view.Members {
@@ -62,7 +71,12 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 		}
 		p.Locals[x.Node] = l
 		r.Nodes = append(r.Nodes, NodeNow{
-			Node: x.Node, State: string(x.State), Why: clean(x.Why), Error: x.Error, Reachable: x.Error == "", Local: x.Local,
+			Node:      x.Node,
+			State:     string(x.State),
+			Why:       clean(x.Why),
+			Error:     x.Error,
+			Reachable: x.Error == "",
+			Local:     x.Local,
 		})
 	}
 	problems := p.problems()
@@ -125,7 +139,8 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	return err
 }
 
-// writeColumns writes a table with columns sized to fit. It leaves out the charts and the columns named in omitted, which need more than one sample.
+// writeColumns writes a table with columns sized to fit. It leaves out the charts and the columns
+// named in omitted, which need more than one sample.
 func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, omitted ...string) {
 	var kept, widths []int
 	for i, c := range cols {

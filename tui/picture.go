@@ -51,12 +51,14 @@ type Picture struct {
 	probedFindings []api.Finding
 
 	content content
-	// forScript is set by Once. Planned restarts are then reported as problems, because a script must learn of every loss of redundancy.
+	// forScript is set by Once. Planned restarts are then reported as problems, because a script
+	// must learn of every loss of redundancy.
 	forScript bool
 	// allOwnedAt is the last time at which every table had an owner and the metadata had a leader.
 	allOwnedAt time.Time
 
-	// If Status or Locals are polled less often than by default, these hold the difference. The data may be that much older before it counts as stale.
+	// If Status or Locals are polled less often than by default, these hold the difference. The
+	// data may be that much older before it counts as stale.
 	statusSlack, localSlack time.Duration
 }
 
@@ -74,7 +76,8 @@ func (p *Picture) clock(t time.Time, layout string) string {
 	return t.In(p.Now.Location()).Format(layout)
 }
 
-// stale reports whether the status is missing or too old to show as current. Data from a Prober is never stale as a whole, because each of its nodes has its own age.
+// stale reports whether the status is missing or too old to show as current. Data from a Prober is
+// never stale as a whole, because each of its nodes has its own age.
 func (p *Picture) stale() bool {
 	return p.Status == nil || (p.probed == nil && p.age() > staleAfter+p.statusSlack)
 }
@@ -150,9 +153,26 @@ func (p *Picture) overview() *api.Overview {
 func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	m, nan := &v.Member, math.NaN()
 	r := nodeRow{
-		id: clean(m.Node), lease: nan, lag: nan, owned: nan, held: nan, rate: nan, p99: nan, refused: nan, space: nan, cert: nan, up: nan,
-		cpu: nan, memory: nan, conns: nan, sync: nan, roundTrip: nan,
-		meta: "learner", address: clean(m.Address), member: *m, local: p.Locals[m.Node],
+		id:        clean(m.Node),
+		lease:     nan,
+		lag:       nan,
+		owned:     nan,
+		held:      nan,
+		rate:      nan,
+		p99:       nan,
+		refused:   nan,
+		space:     nan,
+		cert:      nan,
+		up:        nan,
+		cpu:       nan,
+		memory:    nan,
+		conns:     nan,
+		sync:      nan,
+		roundTrip: nan,
+		meta:      "learner",
+		address:   clean(m.Address),
+		member:    *m,
+		local:     p.Locals[m.Node],
 	}
 	if m.Voter {
 		r.meta = "voter"
@@ -251,7 +271,12 @@ func (p *Picture) problems() []api.Finding {
 		if n := p.Locals[node].Refused; o.Members[i].Local != nil && n > 0 {
 			// The screen polls, so it can replace the node's count of refusals by their present rate.
 			found = slices.DeleteFunc(found, func(f api.Finding) bool { return f.Kind == finding.RequestsRefused && f.Node == node })
-			out = append(out, api.Finding{Kind: finding.RequestsRefused, Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
+			out = append(out, api.Finding{
+				Kind:   finding.RequestsRefused,
+				Severe: true,
+				Node:   node,
+				Text:   "node " + clean(node) + " refuses " + amount(n) + " requests/s",
+			})
 		}
 	}
 	for i := range found {
@@ -269,7 +294,8 @@ func (p *Picture) scaling() bool {
 	return len(p.moves()) > 0 || (p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }))
 }
 
-// justJoined reports whether a node is a new member that has not become ready yet. Nothing depends on it so far.
+// justJoined reports whether a node is a new member that has not become ready yet. Nothing depends
+// on it so far.
 func justJoined(m *api.MemberView, now time.Time) bool {
 	if m.Local == nil {
 		return m.State == api.MemberJoining
@@ -345,8 +371,8 @@ func (vs *viewState) nodeFields() []string {
 	}
 }
 
-// sortNodes filters and sorts rows. Unknown values come last, and ties are ordered by name. It fails on an invalid
-// filter or order.
+// sortNodes filters and sorts rows. Unknown values come last, and ties are ordered by name. It
+// fails on an invalid filter or order.
 func sortNodes(rows []nodeRow, names []string, by, filter string) ([]nodeRow, error) {
 	col, down, err := api.ParseSort(by, names)
 	if err != nil {

@@ -19,7 +19,8 @@ type Prober interface {
 	Snapshot() (probed.Cluster, []api.Finding)
 }
 
-// eventProbe is the kind of event for a change that the probes have detected. The event's Why field holds the whole text to show.
+// eventProbe is the kind of event for a change that the probes have detected. The event's Why field
+// holds the whole text to show.
 const eventProbe api.EventKind = "probe"
 
 // runProbes keeps the picture current from a Prober until ctx ends.
@@ -59,7 +60,8 @@ func (p *Picture) setProbed(cluster *probed.Cluster, findings []api.Finding, now
 	p.At = now
 }
 
-// describeChange describes how a node has changed, in words that follow its name, such as "serves again". It returns "" if there is nothing to report.
+// describeChange describes how a node has changed, in words that follow its name, such as "serves
+// again". It returns "" if there is nothing to report.
 func describeChange(before, now *probed.Node) string {
 	asRole := ""
 	if now.Role != "" {

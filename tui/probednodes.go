@@ -44,7 +44,8 @@ func (p *Picture) isAsking() bool {
 	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking || n.MayStop == nil })
 }
 
-// probedColumns returns the columns for a width of w cells. Any spare width goes to the column MAY STOP, which explains why a node must not stop.
+// probedColumns returns the columns for a width of w cells. Any spare width goes to the column MAY
+// STOP, which explains why a node must not stop.
 func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
 	const leastStopWidth, mostCellWidth = 8, 16
 	cols := []column{
@@ -117,7 +118,8 @@ func stopStyle(n *probed.Node) style {
 	return draining
 }
 
-// probedLines renders the details of a node, including the full text of reasons that the list truncates.
+// probedLines renders the details of a node, including the full text of reasons that the list
+// truncates.
 func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	n := r.probed
 	out := []line{heading("node %s", r.id)}

@@ -48,7 +48,8 @@ func (vs *viewState) problemRows() []problemRow {
 	return out
 }
 
-// brokenTables expands a finding about tables into rows. Each affected table that is loaded gets a row, and one more row counts the rest.
+// brokenTables expands a finding about tables into rows. Each affected table that is loaded gets a
+// row, and one more row counts the rest.
 func (vs *viewState) brokenTables(f api.Finding) []problemRow {
 	var out []problemRow
 	for i := range vs.p.Status.Tables {

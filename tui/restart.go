@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// restartTime is how long a node counts as restarting after a clean shutdown. There is no limit while a roll waits for the node.
+	// restartTime is how long a node counts as restarting after a clean shutdown. There is no limit
+	// while a roll waits for the node.
 	restartTime = 10 * time.Second
 	// handOverTime is how long a table may lack an owner before that is shown as a problem.
 	handOverTime = 2 * time.Second
@@ -44,7 +45,8 @@ func (p *Picture) isRecentShutdown(e api.Event) bool {
 	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 
-// excusePlanned returns the findings, without those that a planned restart or a hand-over explains. If any node is out of service for another reason, it returns all findings.
+// excusePlanned returns the findings, without those that a planned restart or a hand-over explains.
+// If any node is out of service for another reason, it returns all findings.
 func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
 	if p.forScript {
 		return o.Findings()
@@ -53,7 +55,12 @@ func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
 	for i := range o.Members {
 		switch v := &o.Members[i]; {
 		case p.restarting(v):
-			restarts = append(restarts, api.Finding{Planned: true, Kind: "restart", Node: v.Node, Text: "node " + v.Node + " restarts"})
+			restarts = append(restarts, api.Finding{
+				Planned: true,
+				Kind:    "restart",
+				Node:    v.Node,
+				Text:    "node " + v.Node + " restarts",
+			})
 		case v.State != api.MemberServing && v.State != api.MemberDraining:
 			return o.Findings()
 		}

@@ -13,18 +13,19 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// Roller runs rolls on behalf of the dashboard. The strings that it returns are shown to the user. It must be safe for
-// concurrent use.
+// Roller runs rolls on behalf of the dashboard. The strings that it returns are shown to the user.
+// It must be safe for concurrent use.
 type Roller interface {
 	// Plan returns a preview of a roll, or the reason why a roll is blocked.
 	Plan(ctx context.Context) (RollPlan, error)
-	// Start starts a roll. Resume continues the newest roll if its id and epoch still match. Both return once this
-	// process holds the roll's lock.
+	// Start starts a roll. Resume continues the newest roll if its id and epoch still match. Both
+	// return once this process holds the roll's lock.
 	Start(ctx context.Context) (string, error)
 	Resume(ctx context.Context, id, epoch uint64) (string, error)
 	// Pause asks the roll's operator to pause at the next safe point.
 	Pause(ctx context.Context, id uint64) (string, error)
-	// Running returns the id and current step of the roll that this process runs. The id is 0 if there is none.
+	// Running returns the id and current step of the roll that this process runs. The id is 0 if
+	// there is none.
 	Running() (id uint64, doing string)
 }
 
@@ -67,8 +68,8 @@ func (m *model) askRoll() tea.Cmd {
 	return nil
 }
 
-// resumable reports whether another operator may continue a roll: it is paused or abandoned. An abandoned roll has no
-// operator to act on a pause request.
+// resumable reports whether another operator may continue a roll: it is paused or abandoned. An
+// abandoned roll has no operator to act on a pause request.
 func resumable(r *api.Roll) bool {
 	if r == nil {
 		return false
@@ -98,7 +99,11 @@ func (m *model) planned(msg planMsg) {
 	newest := m.newestRoll()
 	action := cmp.Or(msg.plan.Action, "restarted in place")
 	d := &dialog{
-		title: "roll cluster " + cut(clean(m.p.Status.Cluster), 40), verb: "roll", textToType: clean(m.p.Status.Cluster), cancelled: "nothing was rolled", pending: "beginning the roll…",
+		title:      "roll cluster " + cut(clean(m.p.Status.Cluster), 40),
+		verb:       "roll",
+		textToType: clean(m.p.Status.Cluster),
+		cancelled:  "nothing was rolled",
+		pending:    "beginning the roll…",
 		text: []string{
 			fmt.Sprintf("%s are %s, one after the other: %s.", counted(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
 			"It is carried out from here: leaving pauses it.",
@@ -130,20 +135,27 @@ func (vs *viewState) newestRoll() uint64 {
 func (m *model) askPause(r *api.Roll) {
 	id := r.ID
 	m.dialog = &dialog{
-		title: fmt.Sprintf("pause roll %d", id), verb: "pause", pending: "asking for a pause…",
-		cancelled: fmt.Sprintf("roll %d was not paused", id), recheck: sameRoll(r),
-		text: []string{"epoch " + strconv.FormatUint(r.Epoch, 10) + ", by " + clean(r.By), "It pauses at the next place where that is safe, when the node in hand is back."},
-		do:   func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Pause(ctx, id) },
+		title:     fmt.Sprintf("pause roll %d", id),
+		verb:      "pause",
+		pending:   "asking for a pause…",
+		cancelled: fmt.Sprintf("roll %d was not paused", id),
+		recheck:   sameRoll(r),
+		text:      []string{"epoch " + strconv.FormatUint(r.Epoch, 10) + ", by " + clean(r.By), "It pauses at the next place where that is safe, when the node in hand is back."},
+		do:        func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Pause(ctx, id) },
 	}
 }
 
 func (m *model) askResume(r *api.Roll) {
 	id, epoch := r.ID, r.Epoch
 	d := &dialog{
-		title: fmt.Sprintf("resume roll %d", id), verb: "resume", textToType: strconv.FormatUint(id, 10), pending: "taking the roll…",
-		cancelled: fmt.Sprintf("roll %d was not resumed", id), recheck: sameRoll(r),
-		text: []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + clean(r.By)},
-		do:   func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Resume(ctx, id, epoch) },
+		title:      fmt.Sprintf("resume roll %d", id),
+		verb:       "resume",
+		textToType: strconv.FormatUint(id, 10),
+		pending:    "taking the roll…",
+		cancelled:  fmt.Sprintf("roll %d was not resumed", id),
+		recheck:    sameRoll(r),
+		text:       []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + clean(r.By)},
+		do:         func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Resume(ctx, id, epoch) },
 	}
 	if _, alone := r.Alone(); alone {
 		d.text = append(d.text, "Nothing goes on: "+abandonedText(r)+".")

@@ -87,7 +87,8 @@ func rollHeadline(r *api.Roll) string {
 	return fmt.Sprintf("%s %d/%d%s", text, done, len(rolled), at)
 }
 
-// plannedNodes returns the nodes of a roll in the order of its plan. If the roll has no readable plan, it returns the nodes in the journal.
+// plannedNodes returns the nodes of a roll in the order of its plan. If the roll has no readable
+// plan, it returns the nodes in the journal.
 func plannedNodes(r *api.Roll) []plannedNode {
 	var plan struct {
 		Nodes []plannedNode `json:"nodes"`

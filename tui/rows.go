@@ -36,7 +36,8 @@ func nodeColumns() []column {
 	}
 }
 
-// lagBesideLease moves the last column or cell, the lag, next to the lease. Only the screen uses this order. In output for scripts the lag stays last.
+// lagBesideLease moves the last column or cell, the lag, next to the lease. Only the screen uses
+// this order. In output for scripts the lag stays last.
 func lagBesideLease[T column | cell](all []T) []T {
 	const afterLease = 3
 	last := len(all) - 1

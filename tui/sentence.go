@@ -9,7 +9,8 @@ import (
 	"tidal/node/api"
 )
 
-// sentence describes an event in words. For an administrative request it gives the purpose, such as "asked to drop table t", instead of the route and the body.
+// sentence describes an event in words. For an administrative request it gives the purpose, such as
+// "asked to drop table t", instead of the route and the body.
 func sentence(e *api.Event) string {
 	purpose := purposeOf(e)
 	if purpose == "" {
@@ -53,8 +54,8 @@ func purposeOf(e *api.Event) string {
 	return ""
 }
 
-// purpose describes the requests whose method and path begin with a pattern. NAME and PART stand for the second and the
-// third segment of the path.
+// purpose describes the requests whose method and path begin with a pattern. NAME and PART stand
+// for the second and the third segment of the path.
 type purpose struct{ prefix, text string }
 
 // purposes returns the known requests. The first match wins, so more specific patterns come first.
@@ -88,7 +89,8 @@ func purposes() []purpose {
 	}
 }
 
-// isDetail reports whether an event is a minor step that other events sum up. Such events are left out of the recent events below a list.
+// isDetail reports whether an event is a minor step that other events sum up. Such events are left
+// out of the recent events below a list.
 func isDetail(e *api.Event) bool {
 	orderOfRoll := e.Kind == api.EventAdmin && (strings.Contains(e.Request, `"roll":`) || strings.Contains(e.Request, "/binary"))
 	election := e.Kind == api.EventMetaLeader && e.To == ""

@@ -27,7 +27,8 @@ const (
 // lists is the number of list views.
 const lists = 6
 
-// viewState holds everything that determines the screen's content, and derives the rows and the selection from it.
+// viewState holds everything that determines the screen's content, and derives the rows and the
+// selection from it.
 type viewState struct {
 	o   Options
 	th  theme

@@ -19,7 +19,8 @@ type stopCheckMsg struct {
 	warnings []string
 }
 
-// checkStop asks in the background whether a node may stop. The dialog's action cannot run until the answer has arrived.
+// checkStop asks in the background whether a node may stop. The dialog's action cannot run until
+// the answer has arrived.
 func (m *model) checkStop(d *dialog, node string) tea.Cmd {
 	if m.o.Stops == nil {
 		return nil
@@ -28,7 +29,8 @@ func (m *model) checkStop(d *dialog, node string) tea.Cmd {
 	return func() tea.Msg { return stopCheckMsg{d, m.o.Stops.StopWarnings(m.o.ctx, node)} }
 }
 
-// stopChecked handles the StopChecker's answer. If there are warnings, it shows them in the dialog, and a user who has already confirmed must confirm again.
+// stopChecked handles the StopChecker's answer. If there are warnings, it shows them in the dialog,
+// and a user who has already confirmed must confirm again.
 func (m *model) stopChecked(msg stopCheckMsg) tea.Cmd {
 	d := msg.dialog
 	if m.dialog != d { // it was closed meanwhile

@@ -15,8 +15,8 @@ import (
 // Clean escapes untrusted text for a terminal, as the dashboard does.
 func Clean(s string) string { return clean(s) }
 
-// clean escapes control characters, format characters and invalid UTF-8, so that untrusted text cannot move the cursor,
-// change colours or reverse the text direction.
+// clean escapes control characters, format characters and invalid UTF-8, so that untrusted text
+// cannot move the cursor, change colours or reverse the text direction.
 func clean(s string) string {
 	if !strings.ContainsFunc(s, harmful) && utf8.ValidString(s) {
 		return s
@@ -174,7 +174,8 @@ func span(d time.Duration) string {
 	return strconv.FormatInt(int64(d.Hours()/24), 10) + "d"
 }
 
-// lastMinute downsamples the last minute of a series to at most n averages. A bucket without valid samples is NaN.
+// lastMinute downsamples the last minute of a series to at most n averages. A bucket without valid
+// samples is NaN.
 func lastMinute(values []float64, every time.Duration, n int) []float64 {
 	per := max(1, int(time.Minute/max(every, time.Millisecond))/max(n, 1))
 	values = values[max(0, len(values)-per*n):]
@@ -225,7 +226,8 @@ func bars(values []float64, w int, glyphs []string) string {
 	return b.String()
 }
 
-// chart draws the newest values w cells wide and h lines high, clipped to the range 0 to top. NaN leaves a gap.
+// chart draws the newest values w cells wide and h lines high, clipped to the range 0 to top. NaN
+// leaves a gap.
 func chart(values []float64, w, h int, top float64, glyphs []string) []string {
 	values = values[max(0, len(values)-max(w, 0)):]
 	out := make([]string, max(h, 0))

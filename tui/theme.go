@@ -40,20 +40,47 @@ func newTheme(name string, ascii bool) (theme, error) {
 	switch name {
 	case "dark", "auto":
 		t.sgr = [styles]string{
-			faint: "38;5;245", strong: "1", title: "1;38;5;81", good: "38;5;75", moving: "38;5;214", joining: "38;5;147",
-			draining: "38;5;221", unsure: "38;5;250", bad: "1;38;5;203", alarm: "1;38;5;231;48;5;160", accent: "38;5;81",
+			faint:    "38;5;245",
+			strong:   "1",
+			title:    "1;38;5;81",
+			good:     "38;5;75",
+			moving:   "38;5;214",
+			joining:  "38;5;147",
+			draining: "38;5;221",
+			unsure:   "38;5;250",
+			bad:      "1;38;5;203",
+			alarm:    "1;38;5;231;48;5;160",
+			accent:   "38;5;81",
 		}
 		t.selected = "48;5;238"
 	case "light":
 		t.sgr = [styles]string{
-			faint: "38;5;243", strong: "1", title: "1;38;5;25", good: "38;5;25", moving: "38;5;130", joining: "38;5;61",
-			draining: "38;5;94", unsure: "38;5;240", bad: "1;38;5;160", alarm: "1;38;5;231;48;5;160", accent: "38;5;25",
+			faint:    "38;5;243",
+			strong:   "1",
+			title:    "1;38;5;25",
+			good:     "38;5;25",
+			moving:   "38;5;130",
+			joining:  "38;5;61",
+			draining: "38;5;94",
+			unsure:   "38;5;240",
+			bad:      "1;38;5;160",
+			alarm:    "1;38;5;231;48;5;160",
+			accent:   "38;5;25",
 		}
 		t.selected = "48;5;254"
 	case "colour-blind": // uses blue, orange and brightness instead of red and green
 		t.sgr = [styles]string{
-			faint: "38;5;246", strong: "1", title: "1;38;5;117", good: "38;5;39", moving: "38;5;222", joining: "38;5;153",
-			draining: "38;5;222", unsure: "38;5;250", bad: "1;38;5;208", alarm: "1;38;5;16;48;5;208", accent: "38;5;117",
+			faint:    "38;5;246",
+			strong:   "1",
+			title:    "1;38;5;117",
+			good:     "38;5;39",
+			moving:   "38;5;222",
+			joining:  "38;5;153",
+			draining: "38;5;222",
+			unsure:   "38;5;250",
+			bad:      "1;38;5;208",
+			alarm:    "1;38;5;16;48;5;208",
+			accent:   "38;5;117",
 		}
 		t.selected = "48;5;238"
 	case "mono":
@@ -145,7 +172,8 @@ func (l *line) text() string {
 // narrowMark is the minimum width at which truncated lines get an ellipsis.
 const narrowMark = 12
 
-// draw renders a line in at most w cells, or exactly w with fill. A truncated line ends with an ellipsis.
+// draw renders a line in at most w cells, or exactly w with fill. A truncated line ends with an
+// ellipsis.
 func (t *theme) draw(l line, w int, fill bool) string {
 	var b strings.Builder
 	left, mark := w, ""

@@ -39,7 +39,8 @@ func (f *feed) pollTraffic(ctx context.Context, src trafficSource) {
 	}
 }
 
-// fetchTraffic sums up the traffic of all nodes. If some do not answer, it returns the sum of the others, together with one of the errors.
+// fetchTraffic sums up the traffic of all nodes. If some do not answer, it returns the sum of the
+// others, together with one of the errors.
 func (f *feed) fetchTraffic(ctx context.Context, src trafficSource) (sum traffic, failure error) {
 	ctx, cancel := progress.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()

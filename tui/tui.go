@@ -44,9 +44,10 @@ var ErrInterrupted = errors.New("interrupted")
 // framesPerSecond is the maximum frame rate.
 const framesPerSecond = 12
 
-// Run shows the dashboard until the user quits, ctx ends or the terminal fails. It restores the terminal before it
-// returns. It does not recover panics: these can occur in library goroutines, so only a parent process can reliably
-// restore the terminal after one. It returns ErrInterrupted or the terminal's error.
+// Run shows the dashboard until the user quits, ctx ends or the terminal fails. It restores the
+// terminal before it returns. It does not recover panics: these can occur in library goroutines, so
+// only a parent process can reliably restore the terminal after one. It returns ErrInterrupted or
+// the terminal's error.
 func Run(ctx context.Context, o Options) error {
 	name := o.Theme
 	if o.NoColor {

@@ -34,7 +34,8 @@ func (vs *viewState) layout() layout {
 	}
 	if n := len(vs.p.problems()); n > 0 && vs.view != viewProblems {
 		room := 1 + vs.h/manyProblems
-		// Below a short list of nodes, problems may take lines from the recent events, which matter less.
+		// Below a short list of nodes, problems may take lines from the recent events, which matter
+		// less.
 		if vs.view == viewNodes && vs.p.Status != nil && vs.p.probed == nil {
 			room = max(room, (vs.h-len(vs.p.Status.Members))/3)
 		}
@@ -154,8 +155,8 @@ func hasKind(problems []api.Finding, kinds ...string) bool {
 	return slices.ContainsFunc(problems, func(f api.Finding) bool { return slices.Contains(kinds, f.Kind) })
 }
 
-// header renders the first line: the cluster's name and health, and the age of the data. The least important parts are
-// dropped if they do not fit.
+// header renders the first line: the cluster's name and health, and the age of the data. The least
+// important parts are dropped if they do not fit.
 func (rd renderer) header(problems []api.Finding) line {
 	var l line
 	st, word := rd.verdict(problems)
@@ -181,8 +182,8 @@ func (rd renderer) header(problems []api.Finding) line {
 	return l
 }
 
-// headAge renders the header's age parts: a warning for stale or frozen data (front), the responding node (via), and
-// the age and time (tail).
+// headAge renders the header's age parts: a warning for stale or frozen data (front), the
+// responding node (via), and the age and time (tail).
 func (rd renderer) headAge() (front, via, tail line) {
 	if rd.p.stale() || rd.frozen {
 		front.add(alarm, "%s ", rd.ageText())
@@ -273,7 +274,8 @@ func (rd renderer) problem(list []api.Finding, i, shown int) line {
 	return l
 }
 
-// tabs renders the tab bar with the breadcrumb and the filter. If these need the room, the other tabs lose their names.
+// tabs renders the tab bar with the breadcrumb and the filter. If these need the room, the other
+// tabs lose their names.
 func (rd renderer) tabs() line {
 	breadcrumb := rd.breadcrumb()
 	bar := rd.tabBar(true)
@@ -328,7 +330,8 @@ func (rd renderer) breadcrumb() line {
 	return l
 }
 
-// footer renders the filter field, the notice or the key hints. A long notice wraps and covers the end of the body.
+// footer renders the filter field, the notice or the key hints. A long notice wraps and covers the
+// end of the body.
 func (rd renderer) footer(most int) []line {
 	var out []line
 	if rd.notice.text != "" && rd.now().Before(rd.notice.until) {

@@ -12,7 +12,8 @@ import (
 	"tidal/node/client/internal/chooser"
 )
 
-// errClusterReplaced ends a write if the client has switched to a recovered or restored cluster during the call. The write's position is valid only in the previous cluster.
+// errClusterReplaced ends a write if the client has switched to a recovered or restored cluster
+// during the call. The write's position is valid only in the previous cluster.
 var errClusterReplaced = errors.New("another cluster has taken the place of the client's cluster during the call, and nothing was done")
 
 // attempts records the failed attempts of a call.
@@ -27,7 +28,9 @@ type attempts struct {
 	unanswered       []*EndpointError     // transport failures since the last response
 }
 
-// bind returns the cluster to which the next attempt goes. If the client's cluster has changed, it fails for a write that has a position or an unknown outcome: the new cluster knows neither that position nor whether the write was applied.
+// bind returns the cluster to which the next attempt goes. If the client's cluster has changed, it
+// fails for a write that has a position or an unknown outcome: the new cluster knows neither that
+// position nor whether the write was applied.
 func (t *attempts) bind(current *chooser.Identity) (*chooser.Identity, error) {
 	if (t.hasPosition || t.unknownOutcome != nil) && t.cluster != nil && t.cluster != current {
 		return nil, errClusterReplaced
@@ -81,7 +84,9 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	return 0, false
 }
 
-// mayReachAnotherNode reports whether to try the endpoints again after all of them have failed. If there are only a few, they may be load balancers, which can pick another node next time. That does not help with TLS errors or unknown host names.
+// mayReachAnotherNode reports whether to try the endpoints again after all of them have failed. If
+// there are only a few, they may be load balancers, which can pick another node next time. That
+// does not help with TLS errors or unknown host names.
 func (t *attempts) mayReachAnotherNode(endpoints int) bool {
 	return endpoints < manyEndpoints && len(t.unanswered) < balancedAttempts &&
 		slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool {
@@ -110,7 +115,8 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	decided := errors.As(last, &e) && e.Outcome() == api.OutcomeDone
 	switch {
 	case decided && t.unknownOutcome != nil && slices.Contains([]api.Code{api.CodeForbidden, api.CodeUnauthorized, api.CodeTableNotFound}, e.Code):
-		// These refusals happen before the request reaches the table, so they do not tell whether the earlier attempt was applied.
+		// These refusals happen before the request reaches the table, so they do not tell whether
+		// the earlier attempt was applied.
 		return fmt.Errorf("%w; its repeat was refused: %s", t.unknownOutcome, e.Message)
 	case decided:
 		return last

@@ -15,8 +15,8 @@ type BatchOptions struct {
 	Position api.Position
 }
 
-// Batch applies the changes atomically and in order, and returns the version of the written rows. The limits are
-// api.MaxChanges changes and api.MaxBatch bytes, as encoded by api.AppendChange.
+// Batch applies the changes atomically and in order, and returns the version of the written rows.
+// The limits are api.MaxChanges changes and api.MaxBatch bytes, as encoded by api.AppendChange.
 func (c *Client) Batch(ctx context.Context, table string, changes []api.Change, o BatchOptions) (api.Version, error) {
 	var body []byte
 	for i := range changes {
@@ -33,9 +33,10 @@ func (c *Client) BatchLines(ctx context.Context, table string, body []byte, o Ba
 
 func rowsPath(table string) string { return tablePath(table) + "/rows" }
 
-// Import is BatchLines with a condition: the table must have no row from the lowest to the highest key of the changes.
-// Otherwise nothing is written, and the error has code api.CodePreconditionFailed. Releases up to 0.2.0 refuse it with
-// api.CodeNotFound or api.CodeBadRequest.
+// Import is BatchLines with a condition: the table must have no row from the lowest to the highest
+// key of the changes. Otherwise nothing is written, and the error has code
+// api.CodePreconditionFailed. Releases up to 0.2.0 refuse it with api.CodeNotFound or
+// api.CodeBadRequest.
 func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Version, error) {
 	a, err := c.do(ctx, importCall(table, body))
 	if err != nil {
@@ -46,7 +47,10 @@ func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Ver
 	return answer.Version, err
 }
 
-// ImportAfter is like Import, for a table that is closed for a restore. A write needs a recent position of its table, which the client cannot read from a closed table. So the caller passes it as recent: in the first call the position of an export of the table, and afterwards the result of the previous call.
+// ImportAfter is like Import, for a table that is closed for a restore. A write needs a recent
+// position of its table, which the client cannot read from a closed table. So the caller passes it
+// as recent: in the first call the position of an export of the table, and afterwards the result of
+// the previous call.
 func (c *Client) ImportAfter(ctx context.Context, table string, body []byte, recent api.Position) (api.Position, error) {
 	request := importCall(table, body)
 	request.position = recent
@@ -59,7 +63,12 @@ func (c *Client) ImportAfter(ctx context.Context, table string, body []byte, rec
 
 func importCall(table string, body []byte) call {
 	return call{
-		method: http.MethodPost, path: tablePath(table) + "/import", body: body, header: http.Header{api.HeaderIdempotency: {rand.Text()}},
-		table: table, idempotent: true, writes: true,
+		method:     http.MethodPost,
+		path:       tablePath(table) + "/import",
+		body:       body,
+		header:     http.Header{api.HeaderIdempotency: {rand.Text()}},
+		table:      table,
+		idempotent: true,
+		writes:     true,
 	}
 }

@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// A client earns one retry for every successesPerRetry successful calls, and one more in each interval of retryEvery. It can save up at most savedRetries.
+	// A client earns one retry for every successesPerRetry successful calls, and one more in each
+	// interval of retryEvery. It can save up at most savedRetries.
 	successesPerRetry = 10
 	retryEvery        = 100 * time.Millisecond
 	savedRetries      = 200
@@ -37,7 +38,9 @@ func (b *retryBudget) noteSuccess() {
 	b.fullAt = b.fullAt.Add(-retryEvery / successesPerRetry)
 }
 
-// pause returns the time to wait before a retry. That is wanted, or at least slowRetryPause if the budget is used up. A wanted pause of 0, as for the move to another node after a broken connection, is always granted and costs no budget.
+// pause returns the time to wait before a retry. That is wanted, or at least slowRetryPause if the
+// budget is used up. A wanted pause of 0, as for the move to another node after a broken
+// connection, is always granted and costs no budget.
 func (b *retryBudget) pause(wanted time.Duration) time.Duration {
 	if wanted == 0 || wanted >= slowRetryPause || b.take() {
 		return wanted

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// watchSilence is the time without a byte after which a watch leaves its node, even if no other is ready.
+	// watchSilence is the time without a byte after which a watch leaves its node, even if no other
+	// is ready.
 	watchSilence = 15 * time.Second
 	// maxResumePause bounds the wait between two attempts to resume a watch.
 	maxResumePause = time.Second
@@ -28,17 +29,23 @@ type WatchOptions struct {
 	Key      string      // only this key; cannot be combined with Prefix
 	After    api.Version // begin with the changes after this version
 	Previous bool        // each change has the row as it was before
-	// Interrupted is called with the cause whenever an attempt to resume the watch has timed out or has found no node. The watch keeps trying. Interrupted may be nil.
+	// Interrupted is called with the cause whenever an attempt to resume the watch has timed out or
+	// has found no node. The watch keeps trying. Interrupted may be nil.
 	Interrupted func(error)
 }
 
-// Watch iterates over the changes of a history table: in order, each once, and without a gap. The first revision that it yields has no changes, and only tells the version after which the watch begins. Later revisions without changes report progress.
+// Watch iterates over the changes of a history table: in order, each once, and without a gap. The
+// first revision that it yields has no changes, and only tells the version after which the watch
+// begins. Later revisions without changes report progress.
 //
-// Once it has begun, a watch resumes by itself at any node, however long that takes. It fails only when ctx ends, or with an error that a retry cannot fix. After api.CodeCompacted, read the rows again and start a new watch.
+// Once it has begun, a watch resumes by itself at any node, however long that takes. It fails only
+// when ctx ends, or with an error that a retry cannot fix. After api.CodeCompacted, read the rows
+// again and start a new watch.
 func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.Seq2[api.Revision, error] {
 	return func(yield func(api.Revision, error) bool) {
 		w := watch{c: c, table: table, o: o}
-		// Begin with an ordinary call, so that a watch fails as other calls do if no node can be reached.
+		// Begin with an ordinary call, so that a watch fails as other calls do if no node can be
+		// reached.
 		now, err := c.CurrentVersion(ctx, table)
 		w.cluster = c.nodes.Cluster()
 		if err == nil {
@@ -62,7 +69,8 @@ type watch struct {
 	begun   bool              // the first revision is delivered
 }
 
-// run passes revisions to f, and resumes after interruptions. It returns nil once f returns false, or the error that ends the watch.
+// run passes revisions to f, and resumes after interruptions. It returns nil once f returns false,
+// or the error that ends the watch.
 func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
 		address, opened := w.c.nodes.Route()[0], time.Now()
@@ -73,7 +81,8 @@ func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 		if time.Since(opened) > maxResumePause {
 			pause = retryPause
 		}
-		// Prefer another node from now on. This one may be stopping, even though it still answers other calls.
+		// Prefer another node from now on. This one may be stopping, even though it still answers
+		// other calls.
 		if ctx.Err() == nil {
 			w.c.nodes.Avoid(address)
 		}
@@ -97,8 +106,9 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 		switch _, refusal := w.c.outlook(); {
 		case w.cluster != w.c.nodes.Cluster():
 			return &api.Error{
-				Code: api.CodeCompacted, Message: "the cluster was recovered or restored, and does not have the changes after " + w.o.After.String(),
-				Hint: "read the rows again, and watch after their version",
+				Code:    api.CodeCompacted,
+				Message: "the cluster was recovered or restored, and does not have the changes after " + w.o.After.String(),
+				Hint:    "read the rows again, and watch after their version",
 			}
 		case refusal != nil:
 			return refusal
@@ -110,7 +120,8 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// isFinal reports whether a retry at any node would fail with the same error. An authentication failure is not final, because a new connection may use a renewed certificate.
+// isFinal reports whether a retry at any node would fail with the same error. An authentication
+// failure is not final, because a new connection may use a renewed certificate.
 func isFinal(err error) bool {
 	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Outcome() == api.OutcomeDone && e.Code != api.CodeUnauthorized

@@ -22,42 +22,55 @@ const DefaultTimeout = 30 * time.Second
 // Options configure a Client.
 type Options struct {
 	Endpoints []string // URLs of nodes, https://host:port or http://host:port
-	// TLS configures https. If it is nil, the client trusts the system's roots and presents no certificate.
+	// TLS configures https. If it is nil, the client trusts the system's roots and presents no
+	// certificate.
 	TLS *tls.Config
-	// Renewed returns a counter that changes when the certificates or roots of TLS change. The client then replaces its
-	// connections. It may be nil.
+	// Renewed returns a counter that changes when the certificates or roots of TLS change. The
+	// client then replaces its connections. It may be nil.
 	Renewed func() uint64
-	// Credentials is a folder that Enrol or `tidal certs enrol` has filled. The client uses the certificate in it instead of the option TLS, and renews it automatically. If the folder is not writable, the renewed certificate is kept in memory. Endpoints default to those in the folder.
+	// Credentials is a folder that Enrol or `tidal certs enrol` has filled. The client uses the
+	// certificate in it instead of the option TLS, and renews it automatically. If the folder is
+	// not writable, the renewed certificate is kept in memory. Endpoints default to those in the
+	// folder.
 	Credentials string
-	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be renewed or stored. It
-	// may be nil.
+	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be
+	// renewed or stored. It may be nil.
 	RenewalFailed func(error)
-	// Timeout limits a whole call, including its retries. Without it, a call fails after DefaultTimeout,
-	// but that time starts again whenever a slow upload or download advances.
+	// Timeout limits a whole call, including its retries. Without it, a call fails after
+	// DefaultTimeout, but that time starts again whenever a slow upload or download advances.
 	Timeout time.Duration
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
-	// Conns is the number of idle connections kept to each node. The default is 64. With Streams, it also limits how many calls fall back to HTTP at a time while a stream is slow to open. Calls with less than 3 s left are exempt from that limit.
+	// Conns is the number of idle connections kept to each node. The default is 64. With Streams,
+	// it also limits how many calls fall back to HTTP at a time while a stream is slow to open.
+	// Calls with less than 3 s left are exempt from that limit.
 	Conns int
-	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn, and writes get no
-	// automatic Idempotency-Key.
+	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn,
+	// and writes get no automatic Idempotency-Key.
 	Once bool
-	// Direct, with Once, sends row requests over HTTP to the endpoint of the table's owner, which saves a hop.
+	// Direct, with Once, sends row requests over HTTP to the endpoint of the table's owner, which
+	// saves a hop.
 	Direct bool
-	// Streams multiplexes row requests over one connection per node, and sends them directly to the table's owner once
-	// that is known. The client uses HTTP for other requests, and if no stream is available.
+	// Streams multiplexes row requests over one connection per node, and sends them directly to the
+	// table's owner once that is known. The client uses HTTP for other requests, and if no stream
+	// is available.
 	Streams bool
-	// Choose probes all endpoints before the first call and prefers a ready node. Otherwise they are tried in order.
+	// Choose probes all endpoints before the first call and prefers a ready node. Otherwise they
+	// are tried in order.
 	Choose bool
-	// Follow is for long-running clients. The client prefers a ready node and probes it every second. When necessary, it also uses members of the cluster that are not among the endpoints. Without Follow, it uses such members only after one of the endpoints has left the cluster.
+	// Follow is for long-running clients. The client prefers a ready node and probes it every
+	// second. When necessary, it also uses members of the cluster that are not among the endpoints.
+	// Without Follow, it uses such members only after one of the endpoints has left the cluster.
 	Follow bool
 	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
 	// client. Members are used when no endpoint is ready. It may be nil.
 	Hints HintStore
-	// Cluster is the cluster id that the nodes must answer with. If it is zero, the client takes the id from Hints or else from the first answer, and switches to the new id after the cluster is recovered or restored.
+	// Cluster is the cluster id that the nodes must answer with. If it is zero, the client takes
+	// the id from Hints or else from the first answer, and switches to the new id after the cluster
+	// is recovered or restored.
 	Cluster api.ClusterID
-	// Changed is notified, possibly from another goroutine, before the client follows its cluster to another id. It must not
-	// wait for calls, and may be nil.
+	// Changed is notified, possibly from another goroutine, before the client follows its cluster
+	// to another id. It must not wait for calls, and may be nil.
 	Changed func(from, to api.ClusterID)
 	// Slow is notified, once and from another goroutine, when a call has taken 3 s. It may be nil.
 	Slow func(reason string)
@@ -65,9 +78,14 @@ type Options struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Client sends requests to a cluster. It is safe for concurrent use, and an application should share one Client and close it at the end.
+// Client sends requests to a cluster. It is safe for concurrent use, and an application should
+// share one Client and close it at the end.
 //
-// A call goes to the preferred node first, and moves on to others if that node fails or falls silent. A request that may have arrived is repeated only if that is safe. For example, if the connection breaks during a Put, the client sends it again with the same Idempotency-Key, and the table applies it once. If the call's time runs out first, the error has the code api.CodeOutcomeUnknown.
+// A call goes to the preferred node first, and moves on to others if that node fails or falls
+// silent. A request that may have arrived is repeated only if that is safe. For example, if the
+// connection breaks during a Put, the client sends it again with the same Idempotency-Key, and the
+// table applies it once. If the call's time runs out first, the error has the code
+// api.CodeOutcomeUnknown.
 type Client struct {
 	endpoints       []string
 	o               Options
@@ -156,7 +174,8 @@ func (c *Client) newHTTPClient(pooled bool) *http.Client {
 			TLSClientConfig:     c.o.TLS,
 			TLSHandshakeTimeout: maxSilence,
 			MaxIdleConnsPerHost: c.o.Conns,
-			// This is shorter than the server's idle timeout, so that the server never closes a connection just as a request is sent on it.
+			// This is shorter than the server's idle timeout, so that the server never closes a
+			// connection just as a request is sent on it.
 			IdleConnTimeout:    90 * time.Second,
 			DisableKeepAlives:  !pooled,
 			DisableCompression: true, // values are opaque bytes
@@ -165,8 +184,8 @@ func (c *Client) newHTTPClient(pooled bool) *http.Client {
 	}
 }
 
-// currentPool returns the pool for the next request, and replaces it if the certificates changed. Requests in flight
-// finish in the old pool.
+// currentPool returns the pool for the next request, and replaces it if the certificates changed.
+// Requests in flight finish in the old pool.
 func (c *Client) currentPool() *pool {
 	p := c.pool.Load()
 	if c.o.Renewed == nil {

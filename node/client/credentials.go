@@ -17,25 +17,31 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// Credentials describe the automatically renewed certificate in a folder. Its files are tls.crt, tls.key and bundle.crt.
+// Credentials describe the automatically renewed certificate in a folder. Its files are tls.crt,
+// tls.key and bundle.crt.
 type Credentials struct {
 	Identity  string    `json:"identity"`
 	Endpoints []string  `json:"endpoints"`
 	NotAfter  time.Time `json:"not_after,omitzero"`
 	RenewAt   time.Time `json:"renew_at,omitzero"`
-	// Interval says how often to call Renew in order to keep up with a rotation of the certificate authority.
+	// Interval says how often to call Renew in order to keep up with a rotation of the certificate
+	// authority.
 	Interval time.Duration `json:"-"`
-	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster normally revokes that key. A node of release 0.3.0 does not, and Unrevoked is set if such a node has redeemed the token.
+	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster normally
+	// revokes that key. A node of release 0.3.0 does not, and Unrevoked is set if such a node has
+	// redeemed the token.
 	Replaced  string `json:"replaced,omitempty"`
 	Unrevoked bool   `json:"unrevoked,omitempty"`
 	// Unanswered means that Renew has reached no node, so the folder may have missed a rotation.
 	Unanswered bool `json:"unanswered,omitempty"`
 }
 
-// Folder names the directory of an automatic certificate, and says how to reach the cluster that issues it.
+// Folder names the directory of an automatic certificate, and says how to reach the cluster that
+// issues it.
 type Folder struct {
 	Dir string
-	// Endpoints are further URLs for Renew, for a cluster whose addresses have all changed. The folder learns the new ones.
+	// Endpoints are further URLs for Renew, for a cluster whose addresses have all changed. The
+	// folder learns the new ones.
 	Endpoints []string
 	// Dial connects to a node. If it is nil, TCP is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -54,8 +60,9 @@ func ReadToken(token string) (api.TokenOrder, error) {
 	return api.TokenOrder{Identity: t.Identity, Advertise: t.Advertise, Endpoints: t.Endpoints}, err
 }
 
-// Enrol creates a key in a folder, redeems a token for it, and stores its certificate there. The token's secret is sent
-// only to a node under the root that the token pins. Repeating the call with the same token and folder does no harm.
+// Enrol creates a key in a folder, redeems a token for it, and stores its certificate there. The
+// token's secret is sent only to a node under the root that the token pins. Repeating the call with
+// the same token and folder does no harm.
 func Enrol(ctx context.Context, token, dir string) (Credentials, error) {
 	return Folder{Dir: dir}.Enrol(ctx, token)
 }
@@ -78,9 +85,9 @@ func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	return c, nil
 }
 
-// Renew brings a folder that Enrol has filled up to date: it follows the cluster's trust record, and replaces a
-// certificate that is due or has expired. If the folder can be read, the result is valid also after an error. A Client
-// with Options.Credentials needs no such call.
+// Renew brings a folder that Enrol has filled up to date: it follows the cluster's trust record,
+// and replaces a certificate that is due or has expired. If the folder can be read, the result is
+// valid also after an error. A Client with Options.Credentials needs no such call.
 func Renew(ctx context.Context, dir string) (Credentials, error) { return Folder{Dir: dir}.Renew(ctx) }
 
 // Renew is like the package-level Renew, but uses the folder's settings.
@@ -146,7 +153,13 @@ func newRenewer(o *Options, dial dialFunc) (*renewer, error) {
 	if len(o.Endpoints) == 0 {
 		o.Endpoints = h.Endpoints()
 	}
-	return &renewer{holder: h, failed: o.RenewalFailed, dial: dial, woken: make(chan struct{}, 1), done: make(chan struct{})}, nil
+	return &renewer{
+		holder: h,
+		failed: o.RenewalFailed,
+		dial:   dial,
+		woken:  make(chan struct{}, 1),
+		done:   make(chan struct{}),
+	}, nil
 }
 
 // start checks for a new certificate at intervals, until close.
@@ -185,7 +198,8 @@ func (r *renewer) report(err error) {
 	}
 }
 
-// connect dials a node for the client. Before the first connection, and after a pause or a failed handshake, it first checks whether the certificate must be renewed.
+// connect dials a node for the client. Before the first connection, and after a pause or a failed
+// handshake, it first checks whether the certificate must be renewed.
 func (r *renewer) connect(ctx context.Context, network, address string) (net.Conn, error) {
 	if err := r.holder.Refresh(ctx, renew.Sources{Endpoints: r.nodes()}); err != nil && ctx.Err() == nil {
 		if !r.holder.Valid() {

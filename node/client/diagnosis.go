@@ -10,24 +10,31 @@ import (
 	"tidal/node/api"
 )
 
-// Traffic returns what clients have sent to the node at an endpoint. api.Traffic.Add sums up the nodes.
+// Traffic returns what clients have sent to the node at an endpoint. api.Traffic.Add sums up the
+// nodes.
 func (c *Client) Traffic(ctx context.Context, endpoint string) (t api.Traffic, err error) {
 	err = c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/node/traffic"}, &t)
 	return t, err
 }
 
-// KeyUsage reports what fills a table, and which keys are hot. It reads a whole replica, which may take minutes.
+// KeyUsage reports what fills a table, and which keys are hot. It reads a whole replica, which may
+// take minutes.
 func (c *Client) KeyUsage(ctx context.Context, table string, q api.KeyUsageQuery) (usage api.KeyUsage, _ error) {
 	query := url.Values{"depth": {strconv.Itoa(q.Depth)}, "separator": {q.Separator}}
-	a, err := c.do(ctx, call{method: http.MethodGet, path: tablePath(table) + "/usage?" + query.Encode(), idempotent: true, timeout: 15 * time.Minute})
+	a, err := c.do(ctx, call{
+		method:     http.MethodGet,
+		path:       tablePath(table) + "/usage?" + query.Encode(),
+		idempotent: true,
+		timeout:    15 * time.Minute,
+	})
 	if err == nil {
 		err = decode(a.body, &usage)
 	}
 	return usage, err
 }
 
-// Fetch returns the body of a GET at the node at an endpoint, for the routes that have no method of their own, such as
-// /metrics. It does not retry, and waits until ctx ends.
+// Fetch returns the body of a GET at the node at an endpoint, for the routes that have no method of
+// their own, such as /metrics. It does not retry, and waits until ctx ends.
 func (c *Client) Fetch(ctx context.Context, endpoint, path string) ([]byte, error) {
 	a, err := c.send(ctx, endpoint, call{method: http.MethodGet, path: path})
 	if err != nil {

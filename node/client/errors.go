@@ -15,8 +15,8 @@ import (
 // ErrUnreachable is wrapped by the error of a call that no endpoint answered.
 var ErrUnreachable = errors.New("no node could be reached")
 
-// ErrTLS is wrapped in addition to ErrUnreachable if an endpoint was reachable but TLS failed, usually over a
-// certificate.
+// ErrTLS is wrapped in addition to ErrUnreachable if an endpoint was reachable but TLS failed,
+// usually over a certificate.
 var ErrTLS = errors.New("tls")
 
 // EndpointError is the failure of one endpoint to answer.
@@ -89,8 +89,8 @@ func (e *transportError) classify() *transportError {
 	op, ok := errors.AsType[*net.OpError](e.err)
 	switch {
 	case ok && op.Op == "remote error":
-		// The server rejected our certificate. In TLS 1.3 the client sees this only on its first read, but the server
-		// has not read the request.
+		// The server rejected our certificate. In TLS 1.3 the client sees this only on its first
+		// read, but the server has not read the request.
 		return &transportError{err: fmt.Errorf("%w: %w: %w", ErrTLS, ErrCertificateRefused, op.Err)}
 	case !e.sent && !isNetwork(e.err):
 		return &transportError{err: fmt.Errorf("%w: %w", ErrTLS, e.err)}
@@ -118,7 +118,9 @@ func outcomeUnknown(cause error) error {
 	}, cause)
 }
 
-// explainOlderRelease rewords the errors with which a node rejects an unknown path, method, setting or forwarded call. This client sends only requests that its own release knows, so such a node must be older. The error's code is kept, because callers test it.
+// explainOlderRelease rewords the errors with which a node rejects an unknown path, method, setting
+// or forwarded call. This client sends only requests that its own release knows, so such a node
+// must be older. The error's code is kept, because callers test it.
 func explainOlderRelease(endpoint string, e *api.Error) {
 	peer, _, unknownCall := strings.Cut(e.Message, " does not know method ")
 	switch {

@@ -43,9 +43,9 @@ func (c *Client) Brief(ctx context.Context, endpoint string) (api.LocalStatus, e
 	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: briefPath, anyCluster: true}, &s)
 }
 
-// Events streams a node's events, including heartbeats, to f. It starts after the given event id, or at the oldest
-// retained event if the id is empty or unknown. It runs until ctx ends, the stream ends or a read times out, and never
-// returns nil.
+// Events streams a node's events, including heartbeats, to f. It starts after the given event id,
+// or at the oldest retained event if the id is empty or unknown. It runs until ctx ends, the stream
+// ends or a read times out, and never returns nil.
 func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.Event)) error {
 	limited, cancel := progress.WithTimeout(ctx, eventSilence)
 	defer cancel()

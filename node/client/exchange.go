@@ -21,7 +21,8 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// sendVerified is like send, but first verifies that the endpoint belongs to the client's cluster. If the attempt fails without an API error, later calls avoid the endpoint.
+// sendVerified is like send, but first verifies that the endpoint belongs to the client's cluster.
+// If the attempt fails without an API error, later calls avoid the endpoint.
 func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *answer, err error) {
 	q.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
 	if err = c.verify(ctx, endpoint, &q); err == nil {
@@ -33,8 +34,8 @@ func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *
 	return a, err
 }
 
-// send makes one attempt at one endpoint. It returns a *transportError, a *ChangedClusterError, an *api.Error, or another
-// error if the response is not from tidal.
+// send makes one attempt at one endpoint. It returns a *transportError, a *ChangedClusterError, an
+// *api.Error, or another error if the response is not from tidal.
 func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
 	a, err := c.exchange(ctx, endpoint, q)
 	if err != nil || a.status < http.StatusBadRequest || (q.forPosition && a.position().Index != 0) {
@@ -43,7 +44,8 @@ func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, er
 	return nil, refusal(endpoint, q.method, a)
 }
 
-// exchange makes one HTTP round trip and returns the response, whatever its status. Errors are those of open.
+// exchange makes one HTTP round trip and returns the response, whatever its status. Errors are
+// those of open.
 func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer, error) {
 	web := c.currentPool()
 	defer c.releasePool(web)
@@ -69,8 +71,8 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 	return &answer{status: resp.StatusCode, header: resp.Header, body: body}, nil
 }
 
-// open sends a request, and returns its response with the body unread. It returns a *transportError or a *ChangedClusterError,
-// unless the request is invalid.
+// open sends a request, and returns its response with the body unread. It returns a *transportError
+// or a *ChangedClusterError, unless the request is invalid.
 func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) (*http.Response, error) {
 	beats, sent := c.nodes.SendsHeartbeats(endpoint), false
 	ctx, g := c.guard(ctx, endpoint, q, beats)
@@ -111,7 +113,8 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 	return resp, nil
 }
 
-// newRequest builds the HTTP request of an attempt. It sets q.cluster to the client's cluster if that field is nil.
+// newRequest builds the HTTP request of an attempt. It sets q.cluster to the client's cluster if
+// that field is nil.
 func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats bool) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, q.method, endpoint+q.path, bytes.NewReader(q.body))
 	if err != nil {
@@ -119,7 +122,8 @@ func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats
 	}
 	isLarge := len(q.body) >= largeUpload
 	deadline, ok := progress.Deadline(ctx)
-	// The node's timeout includes the upload. So for a large body, send only a fixed deadline, and not one that progress would extend.
+	// The node's timeout includes the upload. So for a large body, send only a fixed deadline, and
+	// not one that progress would extend.
 	if isLarge {
 		deadline, ok = ctx.Deadline()
 	}
@@ -159,8 +163,8 @@ func (c *Client) explainFailure(ctx context.Context, through *http.Client, err e
 	return failure
 }
 
-// timeoutHeader returns the timeout for the server. It is slightly below the client's, so that the server's error
-// arrives in time.
+// timeoutHeader returns the timeout for the server. It is slightly below the client's, so that the
+// server's error arrives in time.
 func timeoutHeader(left time.Duration) string {
 	return serverTimeout(left).Round(time.Millisecond).String()
 }

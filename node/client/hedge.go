@@ -24,7 +24,10 @@ func (r hedgeResult) deliver(ctx context.Context, results chan<- hedgeResult) {
 	}
 }
 
-// hedge sends a request that is safe to apply any number of times, until it is answered or ctx ends. After each interval it also asks the next node, and the first answer wins. Earlier attempts keep running, because the client cannot tell a frozen node from one that waits for the table's owner. hedge also returns the time at which the winning request was sent.
+// hedge sends a request that is safe to apply any number of times, until it is answered or ctx
+// ends. After each interval it also asks the next node, and the first answer wins. Earlier attempts
+// keep running, because the client cannot tell a frozen node from one that waits for the table's
+// owner. hedge also returns the time at which the winning request was sent.
 func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*answer, time.Time, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -67,7 +70,9 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 			}
 			failure = asUnreachable(r.address, r.err)
 			failures[r.address] = failure
-			// If all nodes refuse the certificate, a proxied request fails, so that the proxy's caller can decide what to do. A session keeps trying, because its certificate may be renewed before its lease expires.
+			// If all nodes refuse the certificate, a proxied request fails, so that the proxy's
+			// caller can decide what to do. A session keeps trying, because its certificate may be
+			// renewed before its lease expires.
 			if q.proxied && c.allRefuseCertificate(failures) {
 				return nil, time.Time{}, failure
 			}

@@ -21,14 +21,17 @@ type HintStore interface {
 	Save(h Hints)
 }
 
-// FormerCluster is a cluster that the endpoints used to belong to. It may merely have been down when another cluster appeared at the endpoints, so Choose keeps probing its members for 30 days.
+// FormerCluster is a cluster that the endpoints used to belong to. It may merely have been down
+// when another cluster appeared at the endpoints, so Choose keeps probing its members for 30 days.
 type FormerCluster struct {
 	Cluster api.ClusterID `json:"cluster_id"`
 	Members []string      `json:"members,omitempty"`
 	Left    time.Time     `json:"left"` // time at which the change was seen
 }
 
-// chooserHints adapts a HintStore to the types of package chooser. The public types are copies of those and not aliases, because an alias would hide their fields from the documentation and from the compatibility check.
+// chooserHints adapts a HintStore to the types of package chooser. The public types are copies of
+// those and not aliases, because an alias would hide their fields from the documentation and from
+// the compatibility check.
 type chooserHints struct{ store HintStore }
 
 func (c chooserHints) Load() chooser.Hints {

@@ -7,29 +7,37 @@ import (
 	"tidal/node/api"
 )
 
-// BeginLoad closes an empty table to clients, so that Load can write rows with given revisions. It also makes the table
-// count revisions: call SetHistory before EndLoad. The error has the code precondition-failed if an open table has rows
-// or leases.
+// BeginLoad closes an empty table to clients, so that Load can write rows with given revisions. It
+// also makes the table count revisions: call SetHistory before EndLoad. The error has the code
+// precondition-failed if an open table has rows or leases.
 func (c *Client) BeginLoad(ctx context.Context, table string) error {
 	_, err := c.do(ctx, loadCall(table, "begin", nil))
 	return err
 }
 
-// Load writes into a closed table, and overwrites what exists. Each line is a lease of api.AppendLeaseTerm, or a change
-// of api.AppendChange: a row with its head, or a delete. A row's lease must not come in a later call. The limits are
-// api.MaxChanges lines and api.MaxBatch bytes.
+// Load writes into a closed table, and overwrites what exists. Each line is a lease of
+// api.AppendLeaseTerm, or a change of api.AppendChange: a row with its head, or a delete. A row's
+// lease must not come in a later call. The limits are api.MaxChanges lines and api.MaxBatch bytes.
 func (c *Client) Load(ctx context.Context, table string, lines []byte) error {
 	_, err := c.do(ctx, loadCall(table, "rows", lines))
 	return err
 }
 
-// EndLoad opens a closed table at a revision, and compacts it there. Its leases start with their whole TTLs.
+// EndLoad opens a closed table at a revision, and compacts it there. Its leases start with their
+// whole TTLs.
 func (c *Client) EndLoad(ctx context.Context, table string, revision int64) error {
 	return c.doJSON(ctx, loadCall(table, "end", nil), api.LoadEnd{Revision: revision}, nil)
 }
 
 func loadCall(table, step string, body []byte) call {
-	return call{method: http.MethodPost, path: tablePath(table) + "/load/" + step, body: body, table: table, idempotent: true, writes: true}
+	return call{
+		method:     http.MethodPost,
+		path:       tablePath(table) + "/load/" + step,
+		body:       body,
+		table:      table,
+		idempotent: true,
+		writes:     true,
+	}
 }
 
 // SetRestoreMark closes a table of either kind to clients, or opens it. It returns once the table's

@@ -28,17 +28,20 @@ type LockOptions struct {
 	NoWait bool          // fail with ErrLocked instead of waiting
 }
 
-// Lock is a held lock, or the leadership of an election. It must be unlocked. It is safe for concurrent use.
+// Lock is a held lock, or the leadership of an election. It must be unlocked. It is safe for
+// concurrent use.
 type Lock struct {
 	session *Session
 	row     api.HistoryRow
 }
 
-// Lock waits until the caller holds the lock of a name in a history table. Contenders get it in the order of their
-// arrival. ctx limits only the wait. An election is a lock whose holder is the leader.
+// Lock waits until the caller holds the lock of a name in a history table. Contenders get it in the
+// order of their arrival. ctx limits only the wait. An election is a lock whose holder is the
+// leader.
 //
-// Each contender has a row NAME/LEASE, and the oldest row holds the lock. Mutex and Election of etcd's package
-// concurrency do the same, so all of them exclude each other. No other key may begin with NAME/.
+// Each contender has a row NAME/LEASE, and the oldest row holds the lock. Mutex and Election of
+// etcd's package concurrency do the same, so all of them exclude each other. No other key may begin
+// with NAME/.
 func (c *Client) Lock(ctx context.Context, table, name string, o LockOptions) (*Lock, error) {
 	if name == "" {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: "the lock's name is empty"}
@@ -55,7 +58,8 @@ func (c *Client) Lock(ctx context.Context, table, name string, o LockOptions) (*
 	return l, nil
 }
 
-// acquire joins the queue of contenders and waits until it holds the lock. It starts a goroutine in the session that keeps watching the lock until the context running ends.
+// acquire joins the queue of contenders and waits until it holds the lock. It starts a goroutine in
+// the session that keeps watching the lock until the context running ends.
 func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) error {
 	s := l.session
 	ctx, cancel := s.Context(ctx)
@@ -77,8 +81,9 @@ func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) er
 	}
 }
 
-// follow calls held once the lock's row is the oldest, and returns when that row is gone or a request fails. A contender
-// watches only the row before its own, so that a release wakes one of them. The holder watches its own.
+// follow calls held once the lock's row is the oldest, and returns when that row is gone or a
+// request fails. A contender watches only the row before its own, so that a release wakes one of
+// them. The holder watches its own.
 func (l *Lock) follow(ctx context.Context, q *queue, held func()) error {
 	for {
 		i := slices.IndexFunc(q.rows, func(r api.HistoryRow) bool { return r.Key == l.row.Key && r.Created == l.row.Created })
@@ -103,28 +108,32 @@ func (l *Lock) follow(ctx context.Context, q *queue, held func()) error {
 	return fmt.Errorf("the lock's row %s was deleted", l.row.Key)
 }
 
-// Token returns the fencing token, which is greater than that of every earlier holder. A holder can stall until it has
-// lost the lock, so a resource outside the table should refuse a token below the highest that it has seen.
+// Token returns the fencing token, which is greater than that of every earlier holder. A holder can
+// stall until it has lost the lock, so a resource outside the table should refuse a token below the
+// highest that it has seen.
 func (l *Lock) Token() uint64 { return l.row.Created.Index }
 
-// Held returns the condition that the lock is still held, for a transaction on its table. Its Key is the lock's row.
+// Held returns the condition that the lock is still held, for a transaction on its table. Its Key
+// is the lock's row.
 func (l *Lock) Held() api.Condition { return api.Condition{Key: l.row.Key, Created: l.row.Created} }
 
-// Expires is Session.Expires for the lock's lease. Nobody else gets the lock before then, unless its row is deleted.
+// Expires is Session.Expires for the lock's lease. Nobody else gets the lock before then, unless
+// its row is deleted.
 func (l *Lock) Expires() time.Time { return l.session.Expires() }
 
-// Context returns a context that also ends when the lock is unlocked or may be lost, as Session.Context does, and when
-// its row is deleted. Do the work that needs the lock under it.
+// Context returns a context that also ends when the lock is unlocked or may be lost, as
+// Session.Context does, and when its row is deleted. Do the work that needs the lock under it.
 func (l *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return l.session.Context(parent)
 }
 
-// Unlock releases the lock, also if ctx is already cancelled. If that fails, the lock is released when its lease
-// expires.
+// Unlock releases the lock, also if ctx is already cancelled. If that fails, the lock is released
+// when its lease expires.
 func (l *Lock) Unlock(ctx context.Context) error { return l.session.Close(ctx) }
 
-// Leaders iterates over the holders of a lock or election: the current one at once, and then each new holder or new
-// value. While nobody holds it, the row is the zero value. It ends like Watch, but survives a compaction.
+// Leaders iterates over the holders of a lock or election: the current one at once, and then each
+// new holder or new value. While nobody holds it, the row is the zero value. It ends like Watch,
+// but survives a compaction.
 func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.HistoryRow, error] {
 	return func(yield func(api.HistoryRow, error) bool) {
 		q := &queue{c: c, table: table, name: name}
@@ -149,7 +158,8 @@ func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.
 	}
 }
 
-// queue lists the contenders for a lock, as of one version of the table. It holds all of them, because a transaction cannot ask for the oldest row alone.
+// queue lists the contenders for a lock, as of one version of the table. It holds all of them,
+// because a transaction cannot ask for the oldest row alone.
 type queue struct {
 	cluster     *chooser.Identity // the cluster to which version belongs
 	c           *Client
@@ -161,7 +171,12 @@ type queue struct {
 
 // load runs some writes, and reads the queue in the same transaction.
 func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
-	ops := slices.Concat(writes, []api.Operation{{Prefix: q.name + "/", Get: true, KeysOnly: q.keysOnly, Limit: api.MaxRows}})
+	ops := slices.Concat(writes, []api.Operation{{
+		Prefix:   q.name + "/",
+		Get:      true,
+		KeysOnly: q.keysOnly,
+		Limit:    api.MaxRows,
+	}})
 	result, err := q.c.Txn(ctx, q.table, api.Txn{Then: ops}, BatchOptions{})
 	switch {
 	case err != nil:
@@ -211,7 +226,8 @@ func (q *queue) awaitDelete(ctx context.Context, key string) error {
 	})
 }
 
-// follow calls f at once, and again after each change of the queue, which must be loaded. It returns nil when f returns false.
+// follow calls f at once, and again after each change of the queue, which must be loaded. It
+// returns nil when f returns false.
 func (q *queue) follow(ctx context.Context, f func() bool) error {
 	for f() {
 		w := watch{c: q.c, table: q.table, cluster: q.cluster, o: WatchOptions{Prefix: q.name + "/", After: q.version}}

@@ -12,7 +12,8 @@ import (
 	"tidal/node/unstable/dialer"
 )
 
-// nextAddressAfter applies to a host name with several IP addresses. If a probe of one address takes this long, the next address is probed too.
+// nextAddressAfter applies to a host name with several IP addresses. If a probe of one address
+// takes this long, the next address is probed too.
 const nextAddressAfter = 100 * time.Millisecond
 
 // isName reports whether the host of an endpoint must be looked up.
@@ -21,7 +22,8 @@ func isName(endpoint string) bool {
 	return err == nil && net.ParseIP(u.Hostname()) == nil
 }
 
-// lookUpAhead resolves the host names of the nodes that the client may need later. If a nameserver does not answer, a first lookup during a failover would take longer than a lease lasts.
+// lookUpAhead resolves the host names of the nodes that the client may need later. If a nameserver
+// does not answer, a first lookup during a failover would take longer than a lease lasts.
 func (c *Client) lookUpAhead(ctx context.Context) {
 	if c.o.Dial != nil {
 		return
@@ -102,7 +104,8 @@ func (c *Client) probeName(ctx context.Context, endpoint string, q call) *choose
 	return best.Probe
 }
 
-// probeAddress probes one IP address of a host name: the preferred one if skip is 0, the next one if it is 1, and so on.
+// probeAddress probes one IP address of a host name: the preferred one if skip is 0, the next one
+// if it is 1, and so on.
 func (c *Client) probeAddress(ctx context.Context, endpoint string, q call, skip int) addressProbe {
 	var result addressProbe
 	ctx = httptrace.WithClientTrace(dialer.Skipping(ctx, skip), &httptrace.ClientTrace{

@@ -29,18 +29,20 @@ func (c *Client) UndrainNode(ctx context.Context, node string, o api.NodeOrder) 
 	return c.orderNode(ctx, node, api.NodeUndrain, o)
 }
 
-// RestartNode restarts a node in place. It returns once the restart has begun; the report has the old incarnation.
+// RestartNode restarts a node in place. It returns once the restart has begun; the report has the
+// old incarnation.
 func (c *Client) RestartNode(ctx context.Context, node string, o api.NodeOrder) (api.NodeReport, error) {
 	return c.orderNode(ctx, node, api.NodeRestart, o)
 }
 
-// ReloadCerts makes a node reload its TLS files. The report has the certificates in use and any load error.
+// ReloadCerts makes a node reload its TLS files. The report has the certificates in use and any
+// load error.
 func (c *Client) ReloadCerts(ctx context.Context, node string) (api.NodeReport, error) {
 	return c.orderNode(ctx, node, api.NodeCerts, api.NodeOrder{})
 }
 
-// DeliverCerts gives the node at an endpoint a new trust bundle, a new certificate for its key, or both. It returns
-// the certificates that the node uses afterwards.
+// DeliverCerts gives the node at an endpoint a new trust bundle, a new certificate for its key, or
+// both. It returns the certificates that the node uses afterwards.
 func (c *Client) DeliverCerts(ctx context.Context, endpoint string, d api.Delivery) (api.Certificates, error) {
 	var now api.Certificates
 	body, err := json.Marshal(d)
@@ -52,7 +54,12 @@ func (c *Client) DeliverCerts(ctx context.Context, endpoint string, d api.Delive
 
 // Revoke revokes a certificate or a key in the cluster. It is idempotent.
 func (c *Client) Revoke(ctx context.Context, r api.Revocation) error {
-	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/revoked", writes: true, idempotent: true}, r, nil)
+	return c.doJSON(ctx, call{
+		method:     http.MethodPost,
+		path:       "/v1/certs/revoked",
+		writes:     true,
+		idempotent: true,
+	}, r, nil)
 }
 
 // Rotation returns the current or most recent rotation of the authority.
@@ -63,7 +70,12 @@ func (c *Client) Rotation(ctx context.Context) (r api.Rotation, err error) {
 
 // Rotate records a step of a rotation. It is idempotent.
 func (c *Client) Rotate(ctx context.Context, r api.Rotation) error {
-	return c.doJSON(ctx, call{method: http.MethodPut, path: "/v1/certs/rotation", writes: true, idempotent: true}, r, nil)
+	return c.doJSON(ctx, call{
+		method:     http.MethodPut,
+		path:       "/v1/certs/rotation",
+		writes:     true,
+		idempotent: true,
+	}, r, nil)
 }
 
 // Level returns the cluster's feature level and the levels that its members support.
@@ -72,8 +84,8 @@ func (c *Client) Level(ctx context.Context) (l api.ClusterLevel, err error) {
 	return l, err
 }
 
-// RaiseLevel irreversibly raises the cluster's feature level; 0 selects the highest that all members support. It is
-// idempotent.
+// RaiseLevel irreversibly raises the cluster's feature level; 0 selects the highest that all
+// members support. It is idempotent.
 func (c *Client) RaiseLevel(ctx context.Context, level uint64) (l api.ClusterLevel, err error) {
 	q := call{method: http.MethodPut, path: "/v1/cluster/level", writes: true, idempotent: true}
 	return l, c.doJSON(ctx, q, api.LevelChange{Level: level}, &l)
@@ -90,7 +102,9 @@ func (c *Client) orderNode(ctx context.Context, node string, action api.NodeActi
 	o.TTL = duration.WithoutDays(o.TTL)
 	var r api.NodeReport
 	return r, c.doJSON(ctx, call{
-		method: http.MethodPost, path: "/v1/nodes/" + url.PathEscape(node) + "/" + action.String(),
-		writes: true, idempotent: action != api.NodeRestart, // a retry could restart the node twice
+		method:     http.MethodPost,
+		path:       "/v1/nodes/" + url.PathEscape(node) + "/" + action.String(),
+		writes:     true,
+		idempotent: action != api.NodeRestart, // a retry could restart the node twice
 	}, o, &r)
 }

@@ -13,7 +13,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// These are the timeouts of an overview. A timeout for a request counts only the time without progress.
+// These are the timeouts of an overview. A timeout for a request counts only the time without
+// progress.
 const (
 	nextAfter   = 200 * time.Millisecond  // delay before a hedged request to the next node
 	statusLimit = 8 * time.Second         // for the status of one node
@@ -38,9 +39,14 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 
 // Look returns an overview of the cluster.
 //
-// It asks the endpoints for the cluster's status, 200 ms apart, and then the members that their responses name. It stops at the first node that is in contact with a quorum and the metadata leader, or else uses the best response. If a responding node is refused by its peers, the overview includes that. Finally Look fetches each member's local status. The query's limit may exceed api.MaxWindow.
+// It asks the endpoints for the cluster's status, 200 ms apart, and then the members that their
+// responses name. It stops at the first node that is in contact with a quorum and the metadata
+// leader, or else uses the best response. If a responding node is refused by its peers, the
+// overview includes that. Finally Look fetches each member's local status. The query's limit may
+// exceed api.MaxWindow.
 //
-// If the query asks for tables, Look does two more things. It reads the newest roll, provided that src is a *Client. And if it is too early to tell whether a replica lags, it asks again after 2 s.
+// If the query asks for tables, Look does two more things. It reads the newest roll, provided that
+// src is a *Client. And if it is too early to tell whether a replica lags, it asks again after 2 s.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	best, err := bestStatus(ctx, src, q)
 	if err != nil {
@@ -69,7 +75,8 @@ func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, err
 	return o, nil
 }
 
-// newestRoll returns the newest roll, or nil. The read needs a quorum, and an overview must work without one.
+// newestRoll returns the newest roll, or nil. The read needs a quorum, and an overview must work
+// without one.
 func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
 	ctx, cancel := progress.WithTimeout(ctx, rollLimit)
 	defer cancel()
@@ -105,8 +112,8 @@ type statusAnswer struct {
 	err    error
 }
 
-// BestStatus returns the status from the best-informed node, with the tables that q selects. Unlike Overview it fetches
-// no local statuses. The limit may exceed api.MaxWindow.
+// BestStatus returns the status from the best-informed node, with the tables that q selects. Unlike
+// Overview it fetches no local statuses. The limit may exceed api.MaxWindow.
 func (c *Client) BestStatus(ctx context.Context, q api.TableQuery) (api.Status, error) {
 	best, err := bestStatus(ctx, c, q)
 	if err != nil {
@@ -139,7 +146,9 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 	return a, moreTables(ctx, src, a, q)
 }
 
-// isObsoleteRefusal reports whether a node that was refused has since become a member, and is no longer being refused. A race during the cluster's formation can cause such a refusal, and release 0.1.0 keeps listing it for ten minutes.
+// isObsoleteRefusal reports whether a node that was refused has since become a member, and is no
+// longer being refused. A race during the cluster's formation can cause such a refusal, and release
+// 0.1.0 keeps listing it for ten minutes.
 func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
 	const redialed = 3 * time.Second // a refused node tries again every second
 	return s.Time.Sub(r.Last) > redialed && slices.ContainsFunc(s.Members, func(m api.Member) bool {
@@ -147,7 +156,8 @@ func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
 	})
 }
 
-// leaderStatus returns the status of the metadata leader that best names, or best if that is not available.
+// leaderStatus returns the status of the metadata leader that best names, or best if that is not
+// available.
 func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statusAnswer) *statusAnswer {
 	if knowledge(&best.status) == knowsLeader {
 		for i := range best.status.Members {
@@ -163,8 +173,8 @@ func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statu
 	return best
 }
 
-// firstStatus returns the first response from a node in contact with the metadata leader, or else the best response.
-// It also returns the refusals of the nodes that responded.
+// firstStatus returns the first response from a node in contact with the metadata leader, or else
+// the best response. It also returns the refusals of the nodes that responded.
 func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, []api.Refusal, error) {
 	ctx, cancel := progress.WithTimeout(ctx, 2*statusLimit)
 	defer cancel()
@@ -214,8 +224,8 @@ func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnsw
 	return best, refusals, nil
 }
 
-// better returns the response of the better-informed node. It ignores a node of another cluster that has taken over a
-// member's address.
+// better returns the response of the better-informed node. It ignores a node of another cluster
+// that has taken over a member's address.
 func better(best, next *statusAnswer) *statusAnswer {
 	if best == nil {
 		return next
@@ -299,8 +309,8 @@ type localAnswer struct {
 	failure string
 }
 
-// askMembers fetches all local statuses concurrently. Members without heartbeats have no open connection yet, so they
-// get silentGrace plus three times the time that the others took.
+// askMembers fetches all local statuses concurrently. Members without heartbeats have no open
+// connection yet, so they get silentGrace plus three times the time that the others took.
 func askMembers(ctx context.Context, src Source, s *api.Status) []localAnswer {
 	began := time.Now()
 	ctx, cancel := context.WithCancel(ctx)

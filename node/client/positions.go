@@ -14,13 +14,16 @@ import (
 )
 
 const (
-	// positionLife is how long the client uses a cached position. It is well below the 15 minutes after which a table may refuse a position.
+	// positionLife is how long the client uses a cached position. It is well below the 15 minutes
+	// after which a table may refuse a position.
 	positionLife = 5 * time.Minute
 	// positionKey names the row whose read fetches a position. It need not exist.
 	positionKey = "tidal-position"
 )
 
-// positions caches a recent log position of each table that the client writes to. A write carries this position, so that the table can refuse a copy that arrives too late to be deduplicated. The write is therefore never applied twice.
+// positions caches a recent log position of each table that the client writes to. A write carries
+// this position, so that the table can refuse a copy that arrives too late to be deduplicated. The
+// write is therefore never applied twice.
 type positions struct {
 	mu      sync.Mutex
 	tables  map[string]knownPosition
@@ -35,7 +38,8 @@ type knownPosition struct {
 	asked   time.Time
 }
 
-// isRecent reports whether the position is younger than positionLife. It checks the wall clock too, because the monotonic clock stands still while a machine is suspended.
+// isRecent reports whether the position is younger than positionLife. It checks the wall clock too,
+// because the monotonic clock stands still while a machine is suspended.
 func (k knownPosition) isRecent() bool {
 	return time.Since(k.asked) < positionLife && time.Since(k.asked.Round(0)) < positionLife
 }
@@ -56,7 +60,9 @@ func (ps *positions) set(table string, k knownPosition) {
 	ps.tables[table] = k
 }
 
-// beginFetch returns nil if the caller is to fetch the table's position, and the caller must then call endFetch. If another call is already fetching it, beginFetch returns a channel that is closed when that fetch ends.
+// beginFetch returns nil if the caller is to fetch the table's position, and the caller must then
+// call endFetch. If another call is already fetching it, beginFetch returns a channel that is
+// closed when that fetch ends.
 func (ps *positions) beginFetch(table string) (other <-chan struct{}) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -74,7 +80,8 @@ func (ps *positions) endFetch(table string) {
 	delete(ps.fetches, table)
 }
 
-// awaitFetch waits while another call fetches a position, for at most half of this call's remaining time. In the other half, this call can fetch the position itself or learn why that fails.
+// awaitFetch waits while another call fetches a position, for at most half of this call's remaining
+// time. In the other half, this call can fetch the position itself or learn why that fails.
 func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 	deadline, _ := progress.Deadline(ctx) // every call has one
 	select {
@@ -84,10 +91,18 @@ func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 	}
 }
 
-// fetchPosition gets a table's current position by reading a row, and caches it. If the node refuses the read or answers without a position, the result is the zero position and no error. The write is then sent anyway, and its own answer reports any problem.
+// fetchPosition gets a table's current position by reading a row, and caches it. If the node
+// refuses the read or answers without a position, the result is the zero position and no error. The
+// write is then sent anyway, and its own answer reports any problem.
 func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
 	k, t := knownPosition{asked: time.Now()}, &attempts{}
-	a, err := c.doAfter(ctx, call{method: http.MethodGet, path: rowPath(table, positionKey), table: table, idempotent: true, forPosition: true}, t)
+	a, err := c.doAfter(ctx, call{
+		method:      http.MethodGet,
+		path:        rowPath(table, positionKey),
+		table:       table,
+		idempotent:  true,
+		forPosition: true,
+	}, t)
 	k.cluster = c.nodes.Cluster()
 	if err == nil {
 		k.Position = a.position()
@@ -105,7 +120,9 @@ func (c *Client) storedPosition(table string, id api.TableID) (k knownPosition, 
 	return k, k.isRecent() && k.cluster == c.nodes.Cluster() && (id == 0 || id == k.Table)
 }
 
-// positionFor returns the position for a write to a table, from the cache if possible. If id is not 0, the position must belong to the table with that id. Concurrent writes share one fetch, because otherwise each would open a connection for it.
+// positionFor returns the position for a write to a table, from the cache if possible. If id is not
+// 0, the position must belong to the table with that id. Concurrent writes share one fetch, because
+// otherwise each would open a connection for it.
 func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) (k knownPosition, fetched bool, err error) {
 	k, usable := c.storedPosition(table, id)
 	if usable {
@@ -126,7 +143,9 @@ func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) 
 	return k, !usable, err
 }
 
-// withPosition calls write with the given position, or with a recent one if given has no index. In that case, given may still name the id that the table must have. write must return the position in its response, which refreshes the cache.
+// withPosition calls write with the given position, or with a recent one if given has no index. In
+// that case, given may still name the id that the table must have. write must return the position
+// in its response, which refreshes the cache.
 func (c *Client) withPosition(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
 	if given.Index != 0 || c.o.Once {
 		_, err := write(given, &attempts{hasPosition: true})

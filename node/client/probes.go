@@ -15,7 +15,12 @@ import (
 const briefPath = "/cluster/status/local?tables=false"
 
 func probeCall() call {
-	return call{method: http.MethodGet, path: briefPath, header: http.Header{"Prefer": {wire.PreferMinimal}}, anyCluster: true}
+	return call{
+		method:     http.MethodGet,
+		path:       briefPath,
+		header:     http.Header{"Prefer": {wire.PreferMinimal}},
+		anyCluster: true,
+	}
 }
 
 // probe asks an address for its node's state.
@@ -30,8 +35,8 @@ func (c *Client) probe(ctx context.Context, address string, q call) *chooser.Pro
 	return p
 }
 
-// verify probes an address before a request, unless it is known to answer for the cluster. Nodes up to release 0.4.0 do
-// not check the cluster that a request names.
+// verify probes an address before a request, unless it is known to answer for the cluster. Nodes up
+// to release 0.4.0 do not check the cluster that a request names.
 func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	if q.cluster == nil || c.nodes.IsVerified(address) {
 		return nil

@@ -21,7 +21,11 @@ const (
 // Programs lists the binaries of the node at one of the endpoints.
 func (c *Client) Programs(ctx context.Context, endpoint string) (api.Programs, error) {
 	var list api.Programs
-	return list, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: programPath, timeout: checkTimeout}, &list)
+	return list, c.callEndpoint(ctx, endpoint, call{
+		method:  http.MethodGet,
+		path:    programPath,
+		timeout: checkTimeout,
+	}, &list)
 }
 
 // CheckProgram asks the node at an endpoint whether it could restart into one of its stored binaries.
@@ -31,7 +35,12 @@ func (c *Client) CheckProgram(ctx context.Context, endpoint, sha256 string) (api
 	if err != nil {
 		return p, fmt.Errorf("write the check: %w", err)
 	}
-	return p, c.callEndpoint(ctx, endpoint, call{method: http.MethodPost, path: programPath, body: body, timeout: checkTimeout}, &p)
+	return p, c.callEndpoint(ctx, endpoint, call{
+		method:  http.MethodPost,
+		path:    programPath,
+		body:    body,
+		timeout: checkTimeout,
+	}, &p)
 }
 
 // SendProgram sends a binary to the node at an endpoint, which checks it.

@@ -15,17 +15,24 @@ import (
 // maxProxiedAnswer suffices for the largest answer of a history table.
 const maxProxiedAnswer = 257 << 20
 
-// renewalHedge is how long a lease renewal waits for one node before it also asks the next. It is short because the proxy does not know the lease's TTL, which may be only a few seconds.
+// renewalHedge is how long a lease renewal waits for one node before it also asks the next. It is
+// short because the proxy does not know the lease's TTL, which may be only a few seconds.
 const renewalHedge = 500 * time.Millisecond
 
-// Proxy sends a request that the front ends of `tidal proxy` have made, and leaves its position in req.Born. A write is
-// applied once for its id. Refusals for overload or a full disk are returned at once.
+// Proxy sends a request that the front ends of `tidal proxy` have made, and leaves its position in
+// req.Born. A write is applied once for its id. Refusals for overload or a full disk are returned
+// at once.
 //
 // Deprecated: internal to tidal.
 func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, error) {
 	q := call{
-		method: http.MethodPost, path: "/v1/proxy/" + req.Table, table: req.Table,
-		idempotent: true, writes: req.Op.Writes(), proxied: true, timeout: c.o.Timeout, // only silence ends an attempt
+		method:     http.MethodPost,
+		path:       "/v1/proxy/" + req.Table,
+		table:      req.Table,
+		idempotent: true,
+		writes:     req.Op.Writes(),
+		proxied:    true,
+		timeout:    c.o.Timeout, // only silence ends an attempt
 	}
 	sent := *req
 	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions
@@ -45,7 +52,8 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 	return resp, nil
 }
 
-// reserveAnswer waits until the proxy's memory budget has room for a response. It is called before the body is read.
+// reserveAnswer waits until the proxy's memory budget has room for a response. It is called before
+// the body is read.
 func reserveAnswer(ctx context.Context, resp *http.Response) error {
 	reserve, ok := ctx.Value(wire.ReserverKey{}).(wire.Reserver)
 	if !ok || resp.StatusCode != http.StatusOK {

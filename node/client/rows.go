@@ -19,7 +19,8 @@ type Row struct {
 	Value   []byte // nil from Head
 	Size    int64  // the size of the value in bytes, or -1 if it is unknown
 	Version api.Version
-	// Lag is set by a local read. It is the number of log entries that the replica lacks, or api.UnknownLag.
+	// Lag is set by a local read. It is the number of log entries that the replica lacks, or
+	// api.UnknownLag.
 	Lag   uint64
 	Node  string // the node that responded
 	Owner string // the owner that served the read; "" for a local read
@@ -32,22 +33,25 @@ type ReadOptions struct {
 	Local bool // read the responding node's replica, which may be stale
 }
 
-// WriteOptions are the conditions, the expiry and the idempotency key of a write. If a condition fails, nothing is written and the
-// error has code api.CodePreconditionFailed, with the row's current version in At.
+// WriteOptions are the conditions, the expiry and the idempotency key of a write. If a condition
+// fails, nothing is written and the error has code api.CodePreconditionFailed, with the row's
+// current version in At.
 type WriteOptions struct {
 	IfMatch  []api.Version // only if the row's version is one of these
 	IfExists bool          // only if the row exists; implied by IfMatch
 	IfAbsent bool          // only if there is no such row
 
-	// Key is the Idempotency-Key; by default a random one. Writes with the same key are applied once, even across
-	// calls.
+	// Key is the Idempotency-Key; by default a random one. Writes with the same key are applied
+	// once, even across calls.
 	Key string
-	// Position makes retries with a Key safe after any delay, also across calls. Take it from a response received before the
-	// first call. A retry that is too late to deduplicate then fails with api.CodeOutcomeUnknown. Without Position each call
-	// takes a recent one, so a second call after more than 15 minutes may be applied again.
+	// Position makes retries with a Key safe after any delay, also across calls. Take it from a
+	// response received before the first call. A retry that is too late to deduplicate then fails
+	// with api.CodeOutcomeUnknown. Without Position each call takes a recent one, so a second call
+	// after more than 15 minutes may be applied again.
 	Position api.Position
 
-	// TTL or Lease makes the row of a put expire, in a history table. A put with neither makes the row permanent.
+	// TTL or Lease makes the row of a put expire, in a history table. A put with neither makes the
+	// row permanent.
 	TTL   time.Duration // rounded up to whole seconds, and to at least 2
 	Lease api.LeaseID
 }
@@ -65,7 +69,8 @@ func (c *Client) Get(ctx context.Context, table, key string, o ReadOptions) (Row
 	return c.read(ctx, api.OpGet, table, key, o)
 }
 
-// Head reads a row without its value. If the row or the table is missing, the error's code is api.CodeRowNotFound.
+// Head reads a row without its value. If the row or the table is missing, the error's code is
+// api.CodeRowNotFound.
 func (c *Client) Head(ctx context.Context, table, key string, o ReadOptions) (Row, error) {
 	return c.read(ctx, api.OpHead, table, key, o)
 }
@@ -76,7 +81,13 @@ func (c *Client) read(ctx context.Context, op api.Op, table, key string, o ReadO
 		return Row{}, err
 	}
 	row := Row{
-		Value: r.Value, Size: int64(r.Size), Version: r.Version, Lag: r.Lag, Node: r.node, Owner: r.Owner, Position: r.position,
+		Value:    r.Value,
+		Size:     int64(r.Size),
+		Version:  r.Version,
+		Lag:      r.Lag,
+		Node:     r.node,
+		Owner:    r.Owner,
+		Position: r.position,
 	}
 	if op == api.OpGet && row.Value == nil {
 		row.Value = []byte{}
@@ -117,7 +128,9 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key}, expiry)
 }
 
-// checkExpiry makes sure that the expiry of a put is not silently ignored, as it would be by a node of release 0.2.0. It returns an error if the table has no history. Once the client has seen any history table it skips the check, because such a cluster can never have so old a node.
+// checkExpiry makes sure that the expiry of a put is not silently ignored, as it would be by a node
+// of release 0.2.0. It returns an error if the table has no history. Once the client has seen any
+// history table it skips the check, because such a cluster can never have so old a node.
 func (c *Client) checkExpiry(ctx context.Context, table string) error {
 	if c.sawHistory.Load() {
 		return nil
@@ -128,8 +141,9 @@ func (c *Client) checkExpiry(ctx context.Context, table string) error {
 	}
 	if t.History == "" {
 		return &api.Error{
-			Code: api.CodeNoHistory, Message: "table " + table + " has no history, so its rows cannot expire",
-			Hint: "`tidal tables history " + table + " 1h` turns it on, which cannot be undone and needs feature level 3",
+			Code:    api.CodeNoHistory,
+			Message: "table " + table + " has no history, so its rows cannot expire",
+			Hint:    "`tidal tables history " + table + " 1h` turns it on, which cannot be undone and needs feature level 3",
 		}
 	}
 	c.sawHistory.Store(true)
@@ -176,7 +190,8 @@ func (c *Client) sendRow(ctx context.Context, q *wire.ClientRequest, expiry http
 	return c.rowByHTTP(ctx, q, expiry, t)
 }
 
-// fitsStream reports whether a request is within the API's limits. Larger ones use HTTP, to get the node's own error.
+// fitsStream reports whether a request is within the API's limits. Larger ones use HTTP, to get the
+// node's own error.
 func fitsStream(q *wire.ClientRequest) bool {
 	most := api.MaxValue
 	if q.Op == api.OpBatch {
@@ -196,7 +211,15 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, expiry ht
 		path += "?consistency=local"
 	}
 	t.unanswered = nil // stream failures do not count against the HTTP endpoints
-	ask := call{method: rowMethod(q.Op), path: path, table: q.Table, body: q.Value, header: rowHeader(q), idempotent: true, writes: q.Op.Writes()}
+	ask := call{
+		method:     rowMethod(q.Op),
+		path:       path,
+		table:      q.Table,
+		body:       q.Value,
+		header:     rowHeader(q),
+		idempotent: true,
+		writes:     q.Op.Writes(),
+	}
 	maps.Copy(ask.header, expiry)
 	a, err := c.doAfter(ctx, ask, t)
 	if err != nil {

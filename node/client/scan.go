@@ -19,26 +19,29 @@ type ScanOptions struct {
 	Prefix   string // only keys that begin with it
 	From, To string // only keys in [From, To); an empty bound means no bound
 	After    string // only keys after it
-	// Limit is the maximum number of rows. If it is 0, Page returns up to api.DefaultRows, and Rows returns all.
+	// Limit is the maximum number of rows. If it is 0, Page returns up to api.DefaultRows, and Rows
+	// returns all.
 	Limit    int
 	Local    bool // read the responding node's replica, which may be stale
 	KeysOnly bool // the rows have no values
-	// At reads a history table as it was at a version, such as that of CurrentVersion. All pages then show one moment.
+	// At reads a history table as it was at a version, such as that of CurrentVersion. All pages
+	// then show one moment.
 	At api.Version
 }
 
 // Page is a part of a scan, read from one consistent snapshot.
 type Page struct {
 	api.Page
-	// Lag is set by a local read. It is the number of log entries that the replica lacks, or api.UnknownLag.
+	// Lag is set by a local read. It is the number of log entries that the replica lacks, or
+	// api.UnknownLag.
 	Lag  uint64
 	Node string // the node that responded
 	// Position is a position of the table that was committed before the response, or zero if unknown.
 	Position api.Position
 }
 
-// Page reads rows in bytewise key order. It may return fewer than the limit even if more follow. To continue, pass Next
-// as After.
+// Page reads rows in bytewise key order. It may return fewer than the limit even if more follow. To
+// continue, pass Next as After.
 func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, error) {
 	a, err := c.do(ctx, scanCall(table, o, url.Values{}))
 	if err != nil {
@@ -132,8 +135,8 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 	return p, err
 }
 
-// Rows iterates over rows page by page, up to the limit or the first error. Each page is a consistent snapshot, but the
-// table may change between pages, unless At is set.
+// Rows iterates over rows page by page, up to the limit or the first error. Each page is a
+// consistent snapshot, but the table may change between pages, unless At is set.
 func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq2[api.Row, error] {
 	return func(yield func(api.Row, error) bool) {
 		left, after := o.Limit, o.After

@@ -14,21 +14,25 @@ import (
 )
 
 const (
-	// maxAnswer limits the size of a response. The status of a cluster with 10,000 tables takes a few MiB.
+	// maxAnswer limits the size of a response. The status of a cluster with 10,000 tables takes a
+	// few MiB.
 	maxAnswer = 64 << 20
 	// retryPause is the delay before a retry if the response has no Retry-After.
 	retryPause = 100 * time.Millisecond
 
-	// A client with fewer than manyEndpoints may be behind a load balancer, which picks a node for each
-	// connection. It makes balancedAttempts before it concludes that no node answers.
+	// A client with fewer than manyEndpoints may be behind a load balancer, which picks a node for
+	// each connection. It makes balancedAttempts before it concludes that no node answers.
 	manyEndpoints    = 3
 	balancedAttempts = 5
 
-	// maxSilence is the time without a response after which a connection counts as lost. A node answers a row request within 8 s, even if the table has no owner.
+	// maxSilence is the time without a response after which a connection counts as lost. A node
+	// answers a row request within 8 s, even if the table has no owner.
 	maxSilence = 10 * time.Second
-	// minSilence is the least time that a row request gets at its first node, so that it outlasts an election.
+	// minSilence is the least time that a row request gets at its first node, so that it outlasts
+	// an election.
 	minSilence = 2 * time.Second
-	// slowUpload is the lowest upload rate, in bytes a second, that the timeout of an attempt allows for.
+	// slowUpload is the lowest upload rate, in bytes a second, that the timeout of an attempt
+	// allows for.
 	slowUpload = 64 << 10
 )
 
@@ -43,9 +47,11 @@ type call struct {
 	idempotent bool
 	writes     bool
 	proxied    bool // the call comes from Client.Proxy
-	// timeout is for calls that need longer than the client's timeout. A call that is refused again and again still ends after the client's timeout.
+	// timeout is for calls that need longer than the client's timeout. A call that is refused again
+	// and again still ends after the client's timeout.
 	timeout time.Duration
-	// headerTimeout limits how long the node may be silent before the response begins. If it is 0, only the call's timeout applies.
+	// headerTimeout limits how long the node may be silent before the response begins. If it is 0,
+	// only the call's timeout applies.
 	headerTimeout time.Duration
 
 	position      api.Position      // the caller's position for a write with an Idempotency-Key
@@ -53,7 +59,8 @@ type call struct {
 	cluster       *chooser.Identity // the cluster that must answer; nil means the client's
 	anyCluster    bool              // a node of another cluster may answer
 	newConnection bool
-	// bodyGap is the interval of the heartbeats in a streamed response, such as that of a watch. It is 0 for an ordinary response.
+	// bodyGap is the interval of the heartbeats in a streamed response, such as that of a watch. It
+	// is 0 for an ordinary response.
 	bodyGap  time.Duration
 	silences int // earlier attempts that got no response
 }
@@ -71,7 +78,8 @@ func (a *answer) position() api.Position {
 	return at
 }
 
-// do tries the endpoints in turn until a response is final, all are unreachable, or the timeout expires.
+// do tries the endpoints in turn until a response is final, all are unreachable, or the timeout
+// expires.
 func (c *Client) do(ctx context.Context, q call) (*answer, error) {
 	ctx, cancel := c.limitCall(ctx, q.timeout)
 	defer cancel()
@@ -135,7 +143,8 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 		return t.unknownOutcome != nil || t.unsupported < addresses.Tried()
 	}
 	addresses.AwaitOthers(ctx)
-	// Read the outlook before comparing the cluster below. In the other order, a change of the cluster between the two reads would be missed.
+	// Read the outlook before comparing the cluster below. In the other order, a change of the
+	// cluster between the two reads would be missed.
 	undecided, refusal := c.outlook()
 	if len(addresses.Untried()) > 0 || t.cluster != c.nodes.Cluster() {
 		return true
@@ -148,7 +157,9 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 	return (undecided && len(t.foreignAddresses) > 0) || t.unknownOutcome != nil || t.mayReachAnotherNode(addresses.Tried())
 }
 
-// attemptTimeout returns the time limit for attempt n of a call, counted from 0, so that one hung node or lost connection cannot use up the call's time. A result of 0 means that the attempt has no limit of its own.
+// attemptTimeout returns the time limit for attempt n of a call, counted from 0, so that one hung
+// node or lost connection cannot use up the call's time. A result of 0 means that the attempt has
+// no limit of its own.
 func attemptTimeout(ctx context.Context, q call, n, untried int) time.Duration {
 	deadline, ok := progress.Deadline(ctx)
 	if !ok || !q.idempotent || q.timeout > 0 {

@@ -12,18 +12,22 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// ErrSessionEnded reports that a session is over. When that cancels the context of a Session or a Lock, context.Cause returns an error that wraps it.
+// ErrSessionEnded reports that a session is over. When that cancels the context of a Session or a
+// Lock, context.Cause returns an error that wraps it.
 var ErrSessionEnded = errors.New("the session has ended")
 
-// A session renews its lease after a third of the TTL, as etcd's clients do. Without an answer, it asks another node after each tenth of the TTL. It gives up when only a fifth is left, so that its user can stop before anybody else sees the lease expire. With a TTL of 15 s, it renews after 5 s, asks another node every 1.5 s, and gives up at 12 s.
+// A session renews its lease after a third of the TTL, as etcd's clients do. Without an answer, it
+// asks another node after each tenth of the TTL. It gives up when only a fifth is left, so that its
+// user can stop before anybody else sees the lease expire. With a TTL of 15 s, it renews after 5 s,
+// asks another node every 1.5 s, and gives up at 12 s.
 const (
 	renewalsPerTTL = 3
 	marginsPerTTL  = 5
 	attemptsPerTTL = 10
 )
 
-// Session is a lease that is renewed in the background, so that its rows exist while this process does. It must be
-// closed, before its client. It is safe for concurrent use.
+// Session is a lease that is renewed in the background, so that its rows exist while this process
+// does. It must be closed, before its client. It is safe for concurrent use.
 type Session struct {
 	c       *Client
 	table   string
@@ -37,14 +41,15 @@ type Session struct {
 	tasks sync.WaitGroup
 }
 
-// NewSession grants a lease in a history table, and starts to renew it. ctx limits only the grant. A TTL of 10 s or
-// more outlasts the crash of a node.
+// NewSession grants a lease in a history table, and starts to renew it. ctx limits only the grant.
+// A TTL of 10 s or more outlasts the crash of a node.
 func (c *Client) NewSession(ctx context.Context, table string, ttl time.Duration) (*Session, error) {
 	s, _, err := c.newSession(ctx, table, ttl)
 	return s, err
 }
 
-// newSession is like NewSession, but also returns the context under which the session's goroutines run.
+// newSession is like NewSession, but also returns the context under which the session's goroutines
+// run.
 func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration) (*Session, context.Context, error) {
 	s := &Session{c: c, table: table}
 	for s.lease == 0 {
@@ -53,7 +58,8 @@ func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration
 		if err != nil {
 			return nil, nil, err
 		}
-		// If the grant took half of the TTL or more, as it can while the table has no owner, too little time is left for a renewal. Ask for a new lease then, and let this one expire.
+		// If the grant took half of the TTL or more, as it can while the table has no owner, too
+		// little time is left for a renewal. Ask for a new lease then, and let this one expire.
 		s.ttl = time.Duration(l.TTL) * time.Second
 		if time.Since(sent) < s.ttl/2 {
 			s.lease = l.ID
@@ -100,12 +106,13 @@ func (s *Session) renewalDeadline() time.Time { return s.Expires().Add(-s.ttl / 
 // Lease returns the lease's id, for WriteOptions and api.Operation.
 func (s *Session) Lease() api.LeaseID { return s.lease }
 
-// Expires returns the earliest time at which the lease can expire: its TTL after the last acknowledged renewal was
-// sent. Somebody may revoke it earlier.
+// Expires returns the earliest time at which the lease can expire: its TTL after the last
+// acknowledged renewal was sent. Somebody may revoke it earlier.
 func (s *Session) Expires() time.Time { return *s.expires.Load() }
 
-// Context returns a context that also ends with the session: when it is closed, when a renewal finds the lease gone,
-// or a fifth of the TTL before Expires. context.Cause then wraps ErrSessionEnded.
+// Context returns a context that also ends with the session: when it is closed, when a renewal
+// finds the lease gone, or a fifth of the TTL before Expires. context.Cause then wraps
+// ErrSessionEnded.
 func (s *Session) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	if err := s.err(); err != nil {
@@ -121,8 +128,8 @@ func (s *Session) Context(parent context.Context) (context.Context, context.Canc
 	return ctx, func() { cancel(nil) }
 }
 
-// err returns why the session has ended, or nil. It reads the clock, since a process that was paused may get here
-// before its timers fire.
+// err returns why the session has ended, or nil. It reads the clock, since a process that was
+// paused may get here before its timers fire.
 func (s *Session) err() error {
 	if time.Now().After(s.renewalDeadline()) {
 		s.fail(fmt.Errorf("lease %s was not renewed in time", s.lease))
@@ -130,7 +137,8 @@ func (s *Session) err() error {
 	return s.cause()
 }
 
-// Close ends the session and revokes its lease, also if ctx is already cancelled. If that fails, the lease expires.
+// Close ends the session and revokes its lease, also if ctx is already cancelled. If that fails,
+// the lease expires.
 func (s *Session) Close(ctx context.Context) error {
 	s.fail(errors.New("it was closed"))
 	s.tasks.Wait()

@@ -19,7 +19,8 @@ const (
 	missedAfter = time.Second
 	// answerGap is the pause that a healthy node may make within a large answer.
 	answerGap = 2 * time.Second
-	// silencePoll is the interval at which a request to a silent node checks the results of the probes.
+	// silencePoll is the interval at which a request to a silent node checks the results of the
+	// probes.
 	silencePoll = 100 * time.Millisecond
 )
 
@@ -44,9 +45,17 @@ type guard struct {
 	cutOffSince  time.Time     // since when the node reports that it is cut off from its peers
 }
 
-// guard starts to watch an attempt, and returns the context under which the attempt must run. The caller must end the guard.
+// guard starts to watch an attempt, and returns the context under which the attempt must run. The
+// caller must end the guard.
 func (c *Client) guard(ctx context.Context, address string, q *call, beats bool) (context.Context, *guard) {
-	g := &guard{c: c, address: address, repeatable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), lastHeard: time.Now(), limit: q.headerTimeout}
+	g := &guard{
+		c:          c,
+		address:    address,
+		repeatable: q.idempotent && !c.o.Once,
+		grace:      missedAfter << min(q.silences/2, 3),
+		lastHeard:  time.Now(),
+		limit:      q.headerTimeout,
+	}
 	g.repeatIsFree = true
 	g.uploads = len(q.body) >= largeUpload
 	g.transfer = transfer{ctx: ctx, began: g.lastHeard}
@@ -90,7 +99,9 @@ func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
 	switch {
 	case h.Get(wire.HeaderKeepAlive) != wire.KeepAliveApart:
 		g.cutOffSince = time.Time{}
-		// The client cannot see how much of the body has arrived, because of the buffers on the way. But a node aborts an upload that stalls, so each heartbeat counts as progress until the node has the whole body.
+		// The client cannot see how much of the body has arrived, because of the buffers on the
+		// way. But a node aborts an upload that stalls, so each heartbeat counts as progress until
+		// the node has the whole body.
 		if g.uploads && h.Get(wire.HeaderKeepAlive) != wire.KeepAliveReceived {
 			g.transfer.advance()
 		}
@@ -101,7 +112,8 @@ func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
 	return nil
 }
 
-// body wraps the body of a response, so that the guard also watches its reads. interval is the longest pause that a healthy node makes within the body. Closing the result ends the guard.
+// body wraps the body of a response, so that the guard also watches its reads. interval is the
+// longest pause that a healthy node makes within the body. Closing the result ends the guard.
 func (g *guard) body(resp *http.Response, interval time.Duration) io.ReadCloser {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -175,7 +187,9 @@ func (g *guard) check() {
 	}
 }
 
-// mustLeave reports whether to abandon the attempt, because its node has failed and a probe has just found a node that can serve. Without such a node the request keeps waiting, since it may still learn its outcome.
+// mustLeave reports whether to abandon the attempt, because its node has failed and a probe has
+// just found a node that can serve. Without such a node the request keeps waiting, since it may
+// still learn its outcome.
 func (g *guard) mustLeave(quiet time.Duration) bool {
 	if !g.cutOffSince.IsZero() {
 		return g.c.nodes.Inquire(g.address, g.cutOffSince.Add(-chooser.ProbeGap), true).Alternative

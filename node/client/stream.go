@@ -27,10 +27,11 @@ const (
 	streamPath  = "/v1/stream"
 	streamDial  = 5 * time.Second        // timeout for dialling and upgrading
 	streamCheck = 250 * time.Millisecond // interval of liveness checks
-	// streamDead is the number of unanswered liveness checks in a row after which a stream with open calls
-	// counts as dead, even if no other node is ready.
+	// streamDead is the number of unanswered liveness checks in a row after which a stream with
+	// open calls counts as dead, even if no other node is ready.
 	streamDead = 12
-	// streamIdle is the number of checks without a call after which a stream is closed. Together they take less than the node's idle timeout.
+	// streamIdle is the number of checks without a call after which a stream is closed. Together
+	// they take less than the node's idle timeout.
 	streamIdle   = 360
 	streamBuffer = 64 << 10
 	maxReply     = api.MaxValue + 16<<10
@@ -167,7 +168,13 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster
 		return nil, fmt.Errorf("no stream: %w", refusal(u.Scheme+"://"+u.Host, http.MethodGet, a))
 	}
 	c.nodes.Observe(u.Scheme+"://"+u.Host, resp)
-	s := &stream{node: resp.Header.Get(api.HeaderNode), conn: conn, br: br, done: make(chan struct{}), wake: make(chan struct{}, 1)}
+	s := &stream{
+		node: resp.Header.Get(api.HeaderNode),
+		conn: conn,
+		br:   br,
+		done: make(chan struct{}),
+		wake: make(chan struct{}, 1),
+	}
 	s.mu.pending = map[uint64]pendingCall{}
 	return s, nil
 }
@@ -181,7 +188,8 @@ func (s *stream) run() {
 	wg.Wait()
 }
 
-// Read counts each part of a frame as a sign of life, because a large frame takes long on a slow network.
+// Read counts each part of a frame as a sign of life, because a large frame takes long on a slow
+// network.
 func (s *stream) Read(p []byte) (int, error) {
 	defer s.received.Add(1)
 	return s.br.Read(p)
@@ -222,8 +230,8 @@ func (s *stream) deliver(r wire.Reply) {
 	}
 }
 
-// forget removes a pending call and returns its reply channel, or nil if it is not pending. A draining stream ends with
-// its last call.
+// forget removes a pending call and returns its reply channel, or nil if it is not pending. A
+// draining stream ends with its last call.
 func (s *stream) forget(id uint64) chan<- streamReply {
 	s.mu.Lock()
 	to := s.mu.pending[id].reply
@@ -329,7 +337,8 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 	}
 }
 
-// callFrame encodes a call. The node's timeout is slightly below that of ctx, so that its error arrives in time.
+// callFrame encodes a call. The node's timeout is slightly below that of ctx, so that its error
+// arrives in time.
 func callFrame(ctx context.Context, id uint64, q *wire.ClientRequest) []byte {
 	c := wire.Call{ID: id, Method: wire.ClientRow}
 	if deadline, ok := progress.Deadline(ctx); ok {
@@ -351,7 +360,8 @@ func (s *stream) push(frame []byte) {
 	}
 }
 
-// write sends queued frames until the stream ends. A write error ends the stream, and watch ends a write that is stuck.
+// write sends queued frames until the stream ends. A write error ends the stream, and watch ends a
+// write that is stuck.
 func (s *stream) write() {
 	for {
 		select {

@@ -16,11 +16,13 @@ import (
 const (
 	// streamPause is the backoff after a failed dial or a broken stream.
 	streamPause = time.Second
-	// httpFallbackTime is the time that a call over HTTP needs to notice a silent node and move to another.
+	// httpFallbackTime is the time that a call over HTTP needs to notice a silent node and move to
+	// another.
 	httpFallbackTime = 3 * time.Second
 )
 
-// streams is a client's pool of streams, at most one usable per endpoint, with a cache of table owners.
+// streams is a client's pool of streams, at most one usable per endpoint, with a cache of table
+// owners.
 type streams struct {
 	c      *Client
 	ctx    context.Context //nolint:containedctx // bounds background dials; cancelled by Close
@@ -50,8 +52,8 @@ type streamSlot struct {
 
 func (p *streamSlot) usable() bool { return p.stream != nil && p.stream.usable() }
 
-// shouldDial reports whether the endpoint needs a stream and is past its backoff. It reads the failure time from the
-// stream itself, because callers retry as soon as the stream breaks.
+// shouldDial reports whether the endpoint needs a stream and is past its backoff. It reads the
+// failure time from the stream itself, because callers retry as soon as the stream breaks.
 func (p *streamSlot) shouldDial(now time.Time) bool {
 	failed := p.failed
 	if p.stream != nil && p.stream.broke().After(failed) {
@@ -82,8 +84,9 @@ func (ss *streams) close() {
 	ss.wg.Wait()
 }
 
-// pick returns the stream to a table's owner if there is one, and otherwise the next in round-robin order. If no stream
-// is open, it waits a moment for a dial. It returns nil if no stream is available.
+// pick returns the stream to a table's owner if there is one, and otherwise the next in round-robin
+// order. If no stream is open, it waits a moment for a dial. It returns nil if no stream is
+// available.
 func (ss *streams) pick(ctx context.Context, table string) *stream {
 	ss.renew()
 	for {
@@ -103,8 +106,8 @@ func (ss *streams) pick(ctx context.Context, table string) *stream {
 	}
 }
 
-// choose returns a usable stream, or a channel that is closed when a dial ends. Both are nil if all endpoints are in
-// backoff.
+// choose returns a usable stream, or a channel that is closed when a dial ends. Both are nil if all
+// endpoints are in backoff.
 func (ss *streams) choose(table string) (*stream, <-chan struct{}) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -139,7 +142,8 @@ func (ss *streams) slotLocked(address string) *streamSlot {
 	return ss.mu.slots[address]
 }
 
-// dialOverdue returns a channel that fires when a call has waited long enough for a stream to open. With Options.Once it never fires, because a benchmark of streams must not fall back to HTTP.
+// dialOverdue returns a channel that fires when a call has waited long enough for a stream to open.
+// With Options.Once it never fires, because a benchmark of streams must not fall back to HTTP.
 func (ss *streams) dialOverdue() <-chan time.Time {
 	if ss.c.o.Once {
 		return nil
@@ -149,7 +153,10 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 
 // admitHTTPFallback reports whether a call may use HTTP instead of waiting for a stream to open.
 //
-// It admits only Options.Conns calls at a time, because the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is dead, the admitted calls find another node, and the waiting calls then open a stream to that one. A call that is short of time is always admitted. ctx must end with the call, which frees its slot.
+// It admits only Options.Conns calls at a time, because the handshakes of a whole burst would
+// overwhelm a node that is merely slow. If the node is dead, the admitted calls find another node,
+// and the waiting calls then open a stream to that one. A call that is short of time is always
+// admitted. ctx must end with the call, which frees its slot.
 func (ss *streams) admitHTTPFallback(ctx context.Context) bool {
 	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < httpFallbackTime {
 		return true
@@ -163,8 +170,8 @@ func (ss *streams) admitHTTPFallback(ctx context.Context) bool {
 	}
 }
 
-// anyDialLocked returns the completion channel of a dial, and starts one if necessary. It returns nil if all endpoints
-// are in backoff.
+// anyDialLocked returns the completion channel of a dial, and starts one if necessary. It returns
+// nil if all endpoints are in backoff.
 func (ss *streams) anyDialLocked(now time.Time) <-chan struct{} {
 	for _, address := range ss.c.nodes.Route() {
 		switch p := ss.slotLocked(address); {
@@ -254,8 +261,8 @@ func (ss *streams) setOwner(table, owner string) {
 	}
 }
 
-// row sends a row request over streams, with retries. If no stream is available, done is false and the caller falls
-// back to HTTP with the attempts recorded in t.
+// row sends a row request over streams, with retries. If no stream is available, done is false and
+// the caller falls back to HTTP with the attempts recorded in t.
 func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) (r rowAnswer, done bool, err error) {
 	if err = ss.c.Choose(ctx); err != nil {
 		return r, true, err
@@ -296,7 +303,8 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err error) {
 	e, answered := errors.AsType[*api.Error](err)
 	if mayBeCutOff(err) && s.hidesState.Load() && !ss.c.o.Once {
-		// An older node does not say in its pongs that it is cut off, so behind a load balancer this error is the only sign of that.
+		// An older node does not say in its pongs that it is cut off, so behind a load balancer
+		// this error is the only sign of that.
 		s.drain()
 	}
 	switch {

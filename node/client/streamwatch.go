@@ -10,7 +10,8 @@ import (
 // streamCheckState is the state of a stream at its last check.
 type streamCheckState struct {
 	checked time.Time // when the last check ran
-	// lastCaughtUp is the time of the last check at which no call had been pending since the previous check.
+	// lastCaughtUp is the time of the last check at which no call had been pending since the
+	// previous check.
 	lastCaughtUp time.Time
 	calls        uint64 // the number of calls made so far
 	reads        uint64
@@ -56,7 +57,8 @@ func (s *stream) check(p *streamCheckState) {
 	if heard || pending == 0 || wasPaused {
 		p.silent = 0
 	}
-	// Bytes that arrive without completing a frame show that a download advances. As with HTTP, any sign of life from a healthy node counts as progress of an upload.
+	// Bytes that arrive without completing a frame show that a download advances. As with HTTP, any
+	// sign of life from a healthy node counts as progress of an upload.
 	downloads := frames == p.frames
 	uploads := s.uploads.Load() > 0 && !s.cutOff.Load()
 	if hasOldCall && heard && (downloads || uploads) {
@@ -75,7 +77,8 @@ func (s *stream) check(p *streamCheckState) {
 	}
 }
 
-// announceProgress reports progress to all pending calls, because each of them either owns the slow transfer or is queued behind it.
+// announceProgress reports progress to all pending calls, because each of them either owns the slow
+// transfer or is queued behind it.
 func (s *stream) announceProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,9 +102,12 @@ func (s *stream) notePong(state []byte) {
 	s.cutOff.Store(string(state) == wire.KeepAliveApart)
 }
 
-// mustLeave reports whether to abandon the stream for another node, as guard.mustLeave does for HTTP. Pongs take the role of heartbeats. since is the time from which calls have been waiting, and quiet is how long nothing has arrived.
+// mustLeave reports whether to abandon the stream for another node, as guard.mustLeave does for
+// HTTP. Pongs take the role of heartbeats. since is the time from which calls have been waiting,
+// and quiet is how long nothing has arrived.
 //
-// A failed probe is ignored while the node answers and reports its own state: the probe may have reached another node, or have waited behind a large transfer.
+// A failed probe is ignored while the node answers and reports its own state: the probe may have
+// reached another node, or have waited behind a large transfer.
 func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
 	if s.nodes == nil || time.Since(since) < chooser.ProbeGap {
 		return false

@@ -33,8 +33,8 @@ type ExportOptions struct {
 	Rate  int64         // bytes per second; 0 means api.DefaultExportRate
 	Local bool          // read a replica without a quorum; it may be stale
 	Wait  time.Duration // limits the node's wait for a current replica; 0 means api.Patience
-	// Revisions asks for a history table's revision, leases and heads, also while the table is closed. Releases up to
-	// 0.2.0 refuse it.
+	// Revisions asks for a history table's revision, leases and heads, also while the table is
+	// closed. Releases up to 0.2.0 refuse it.
 	Revisions bool
 }
 
@@ -43,8 +43,9 @@ func (c *Client) Export(ctx context.Context, endpoint, table string, rate int64)
 	return c.ExportWith(ctx, endpoint, table, ExportOptions{Rate: rate})
 }
 
-// ExportWith starts reading a table through an endpoint. The rows include every write acknowledged before the call,
-// unless the export is local. The client's timeout applies to each read, not to the whole export.
+// ExportWith starts reading a table through an endpoint. The rows include every write acknowledged
+// before the call, unless the export is local. The client's timeout applies to each read, not to
+// the whole export.
 func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o ExportOptions) (*Export, error) {
 	q := url.Values{}
 	if o.Rate != 0 {
@@ -57,7 +58,8 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 		q.Set("revisions", "true")
 	}
 	ask := call{path: strings.TrimSuffix(tablePath(table)+"/export?"+q.Encode(), "?")}
-	// Nodes refuse exports to the backup command of release 0.2.0, which they recognise by Go's default User-Agent.
+	// Nodes refuse exports to the backup command of release 0.2.0, which they recognise by Go's
+	// default User-Agent.
 	ask.header = http.Header{"User-Agent": {"tidal"}}
 	if o.Wait > 0 {
 		ask.header.Set(api.HeaderTimeout, o.Wait.String())

@@ -14,8 +14,8 @@ import (
 	"tidal/node/unstable/duration"
 )
 
-// PutTable creates a table. If it exists with the same settings, created is false. It returns once every live node can
-// route to the table.
+// PutTable creates a table. If it exists with the same settings, created is false. It returns once
+// every live node can route to the table.
 func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings) (table api.Table, created bool, err error) {
 	s.History = api.History(duration.WithoutDays(string(s.History)))
 	body, err := json.Marshal(s)
@@ -34,40 +34,63 @@ func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings)
 func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
 	h = api.History(duration.WithoutDays(string(h)))
 	var table api.Table
-	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/history", idempotent: true, writes: true}, api.HistoryChange{History: h}, &table)
+	err := c.doJSON(ctx, call{
+		method:     http.MethodPut,
+		path:       tablePath(name) + "/history",
+		idempotent: true,
+		writes:     true,
+	}, api.HistoryChange{History: h}, &table)
 	return table, err
 }
 
-// SetReadOnly makes a table refuse all writes, or take them again. Its leases are neither renewed nor expire meanwhile.
-// It needs feature level 4.
+// SetReadOnly makes a table refuse all writes, or take them again. Its leases are neither renewed
+// nor expire meanwhile. It needs feature level 4.
 func (c *Client) SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error) {
 	var table api.Table
-	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/read-only", idempotent: true, writes: true}, api.ReadOnlyChange{ReadOnly: &on}, &table)
+	err := c.doJSON(ctx, call{
+		method:     http.MethodPut,
+		path:       tablePath(name) + "/read-only",
+		idempotent: true,
+		writes:     true,
+	}, api.ReadOnlyChange{ReadOnly: &on}, &table)
 	return table, err
 }
 
 // SetLimits changes some limits of a table. It needs feature level 4.
 func (c *Client) SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error) {
 	var table api.Table
-	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/limits", idempotent: true, writes: true}, change, &table)
+	err := c.doJSON(ctx, call{
+		method:     http.MethodPut,
+		path:       tablePath(name) + "/limits",
+		idempotent: true,
+		writes:     true,
+	}, change, &table)
 	return table, err
 }
 
-// SetPreferredZones chooses the zones whose nodes should own a table. "" removes its list. It needs feature level 4.
+// SetPreferredZones chooses the zones whose nodes should own a table. "" removes its list. It needs
+// feature level 4.
 func (c *Client) SetPreferredZones(ctx context.Context, name string, zones api.Zones) (api.Table, error) {
 	var table api.Table
-	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/zones", idempotent: true, writes: true}, api.ZonesChange{PreferredZones: &zones}, &table)
+	err := c.doJSON(ctx, call{
+		method:     http.MethodPut,
+		path:       tablePath(name) + "/zones",
+		idempotent: true,
+		writes:     true,
+	}, api.ZonesChange{PreferredZones: &zones}, &table)
 	return table, err
 }
 
-// Reached returns, for the names of dropped tables, the revision at which a new table of that name would begin.
+// Reached returns, for the names of dropped tables, the revision at which a new table of that name
+// would begin.
 func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
 	var list api.ReachedList
 	err := c.get(ctx, "/v1/cluster/revisions", &list)
 	return list.Reached, err
 }
 
-// Reach sets a minimum revision for each of the given table names. An existing table with a lower revision jumps ahead and loses its history, as in a compaction. It needs feature level 4.
+// Reach sets a minimum revision for each of the given table names. An existing table with a lower
+// revision jumps ahead and loses its history, as in a compaction. It needs feature level 4.
 func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 	for part := range slices.Chunk(all, api.MaxReached) {
 		if err := c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/cluster/revisions", idempotent: true, writes: true}, api.ReachedList{Reached: part}, nil); err != nil {
@@ -77,11 +100,18 @@ func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 	return nil
 }
 
-// Compact discards the past of a history table before a version, such as that of CurrentVersion. It cannot be
-// undone. A version that is compacted already is no error. The space returns within about 2 minutes.
+// Compact discards the past of a history table before a version, such as that of CurrentVersion. It
+// cannot be undone. A version that is compacted already is no error. The space returns within about
+// 2 minutes.
 func (c *Client) Compact(ctx context.Context, name string, to api.Version) (api.Compaction, error) {
 	var done api.Compaction
-	err := c.doJSON(ctx, call{method: http.MethodPost, path: tablePath(name) + "/compact", table: name, idempotent: true, writes: true}, api.Compact{Version: &to}, &done)
+	err := c.doJSON(ctx, call{
+		method:     http.MethodPost,
+		path:       tablePath(name) + "/compact",
+		table:      name,
+		idempotent: true,
+		writes:     true,
+	}, api.Compact{Version: &to}, &done)
 	return done, err
 }
 
@@ -102,7 +132,12 @@ func (c *Client) Tables(ctx context.Context) ([]api.Table, error) {
 // CheckTable compares the replicas of a table. It reads each completely, which may take minutes.
 func (c *Client) CheckTable(ctx context.Context, name string) (api.TableCheck, error) {
 	var check api.TableCheck
-	a, err := c.do(ctx, call{method: http.MethodPost, path: tablePath(name) + "/check", idempotent: true, timeout: 15 * time.Minute})
+	a, err := c.do(ctx, call{
+		method:     http.MethodPost,
+		path:       tablePath(name) + "/check",
+		idempotent: true,
+		timeout:    15 * time.Minute,
+	})
 	if err != nil {
 		return check, err
 	}
@@ -147,10 +182,15 @@ func (c *Client) StatusOf(ctx context.Context, endpoint string) (api.Status, err
 // LocalStatus returns the local status of the node at an endpoint.
 func (c *Client) LocalStatus(ctx context.Context, endpoint string) (api.LocalStatus, error) {
 	var s api.LocalStatus
-	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/cluster/status/local", anyCluster: true}, &s)
+	return s, c.callEndpoint(ctx, endpoint, call{
+		method:     http.MethodGet,
+		path:       "/cluster/status/local",
+		anyCluster: true,
+	}, &s)
 }
 
-// Health returns the readiness of the node at an endpoint. An unready node is not an error; the result has the reasons.
+// Health returns the readiness of the node at an endpoint. An unready node is not an error; the
+// result has the reasons.
 func (c *Client) Health(ctx context.Context, endpoint string) (api.Health, error) {
 	var h api.Health
 	ctx, cancel := c.limitCall(ctx, 0)

@@ -11,8 +11,8 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// Txn runs a transaction on a history table, exactly once. A failed condition is no error: the result tells which
-// branch ran.
+// Txn runs a transaction on a history table, exactly once. A failed condition is no error: the
+// result tells which branch ran.
 func (c *Client) Txn(ctx context.Context, table string, t api.Txn, o BatchOptions) (result api.TxnResult, err error) {
 	q := call{method: http.MethodPost, path: tablePath(table) + "/txn", table: table, idempotent: true}
 	if slices.ContainsFunc(slices.Concat(t.Then, t.Else), func(op api.Operation) bool { return !op.Get }) {
@@ -22,17 +22,22 @@ func (c *Client) Txn(ctx context.Context, table string, t api.Txn, o BatchOption
 	return result, err
 }
 
-// CurrentVersion returns the version of a history table, which includes every write acknowledged before the call. Scan
-// at it and watch after it to see each change exactly once.
+// CurrentVersion returns the version of a history table, which includes every write acknowledged
+// before the call. Scan at it and watch after it to see each change exactly once.
 func (c *Client) CurrentVersion(ctx context.Context, table string) (api.Version, error) {
 	result, err := c.Txn(ctx, table, api.Txn{}, BatchOptions{})
 	return result.Version, err
 }
 
-// DeletePrefix atomically deletes the rows of a history table whose keys begin with a prefix, which must not be empty.
-// More than 1,000,000 rows (50,000 below feature level 4), or more than a nearly full disk can move into the history, are refused with api.CodeTooLarge.
+// DeletePrefix atomically deletes the rows of a history table whose keys begin with a prefix, which
+// must not be empty. More than 1,000,000 rows (50,000 below feature level 4), or more than a nearly
+// full disk can move into the history, are refused with api.CodeTooLarge.
 func (c *Client) DeletePrefix(ctx context.Context, table, prefix string, o BatchOptions) (d api.Deletion, err error) {
-	a, err := c.do(ctx, c.keyed(call{method: http.MethodDelete, path: rowsPath(table) + "?prefix=" + url.QueryEscape(prefix), table: table}, o))
+	a, err := c.do(ctx, c.keyed(call{
+		method: http.MethodDelete,
+		path:   rowsPath(table) + "?prefix=" + url.QueryEscape(prefix),
+		table:  table,
+	}, o))
 	if err == nil {
 		err = decode(a.body, &d)
 	}

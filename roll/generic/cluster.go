@@ -40,9 +40,13 @@ func (e *SilentError) Error() string {
 	return fmt.Sprintf("none of the %d nodes answers: %s", e.Nodes, e.Why)
 }
 
-// Cluster implements roll.Cluster and roll.Driver for another system, such as etcd, with the commands and probes of its Config. For example, Drain runs the configured drain command, and View runs the probes of every node.
+// Cluster implements roll.Cluster and roll.Driver for another system, such as etcd, with the
+// commands and probes of its Config. For example, Drain runs the configured drain command, and View
+// runs the probes of every node.
 //
-// Such a system knows nothing of rolls, so Cluster itself remembers which nodes it has drained and restarted, and a drain lasts until Undrain. The system also cannot refuse an operator who has lost the roll, so Cluster calls Holds before it drains, restarts or undrains a node.
+// Such a system knows nothing of rolls, so Cluster itself remembers which nodes it has drained and
+// restarted, and a drain lasts until Undrain. The system also cannot refuse an operator who has
+// lost the roll, so Cluster calls Holds before it drains, restarts or undrains a node.
 //
 // Its methods are safe for concurrent use. No lock is held while a command or a probe runs.
 type Cluster struct {
@@ -79,7 +83,8 @@ type nodeState struct {
 	lastDrainAt   time.Time // when the last drain command ended
 	drainFailures int       // how often the drain command has failed
 	peer          *member   // the peer that was last selected for its commands
-	// restartingUntil is the time until which an earlier operator's restart command may still be running.
+	// restartingUntil is the time until which an earlier operator's restart command may still be
+	// running.
 	restartingUntil time.Time
 }
 
@@ -117,8 +122,13 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 		return nil, err
 	}
 	v := &roll.View{
-		Kind: roll.KindGeneric, Quorum: cfg.quorum, At: time.Now(), Cluster: cfg.Name, ClusterID: cfg.id, Canary: cfg.canaryCommand(),
-		Nodes: make([]roll.Node, len(cfg.members)),
+		Kind:      roll.KindGeneric,
+		Quorum:    cfg.quorum,
+		At:        time.Now(),
+		Cluster:   cfg.Name,
+		ClusterID: cfg.id,
+		Canary:    cfg.canaryCommand(),
+		Nodes:     make([]roll.Node, len(cfg.members)),
 	}
 	var g errgroup.Group
 	g.SetLimit(probeConcurrency)
@@ -223,7 +233,9 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	return nodeAnswers{n, failures}
 }
 
-// setRole sets a node's role from the result of its leader probe. If the probe got no answer, the previous answer decides whether the node leads. A node that has never answered counts as a leader.
+// setRole sets a node's role from the result of its leader probe. If the probe got no answer, the
+// previous answer decides whether the node leads. A node that has never answered counts as a
+// leader.
 func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -239,7 +251,9 @@ func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 	n.Leads = !state.follows
 }
 
-// run fills a template and runs it. Secrets are inserted only into a list of arguments. A shell command expands them from its environment instead, so the shell does not parse their characters as syntax.
+// run fills a template and runs it. Secrets are inserted only into a list of arguments. A shell
+// command expands them from its environment instead, so the shell does not parse their characters
+// as syntax.
 func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
 	argv := t.argv(vars)
 	for i := 0; i < len(argv) && !t.shell; i++ {
@@ -282,7 +296,9 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// Drain implements roll.Cluster. Each call runs the drain command, until that has succeeded once. From then on it runs the probe "drained". The drain lasts until Undrain. If the drain command ends the node's process, Restart runs it instead.
+// Drain implements roll.Cluster. Each call runs the drain command, until that has succeeded once.
+// From then on it runs the probe "drained". The drain lasts until Undrain. If the drain command
+// ends the node's process, Restart runs it instead.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {

@@ -37,7 +37,8 @@ type Settings struct {
 	ProbeLimit  string          `toml:"probe_limit"` // the timeout of a probe
 	Canary      *CanarySettings `toml:"canary"`
 
-	// The keys below are left out of the settings' hash while they are unset, so that plans saved by earlier releases still match.
+	// The keys below are left out of the settings' hash while they are unset, so that plans saved
+	// by earlier releases still match.
 
 	Values     map[string]any `json:",omitempty" toml:"values"`      // placeholders for all nodes and the canary
 	Secrets    []string       `json:",omitempty" toml:"secrets"`     // names of environment variables
@@ -119,7 +120,14 @@ func (p *problems) add(key string, err error) {
 // Read validates the settings. The error lists every problem.
 func Read(name string, s *Settings) (*Config, error) {
 	var p problems
-	c := &Config{Name: name, Journal: s.Journal, quorum: s.Quorum, id: fingerprint(s), drainStops: s.DrainStops, secrets: s.Secrets}
+	c := &Config{
+		Name:       name,
+		Journal:    s.Journal,
+		quorum:     s.Quorum,
+		id:         fingerprint(s),
+		drainStops: s.DrainStops,
+		secrets:    s.Secrets,
+	}
 	p.members(c, s)
 	if c.quorum == 0 {
 		c.quorum = len(c.members)/2 + 1
@@ -145,7 +153,8 @@ func (p *problems) probes(c *Config, s *Settings) {
 		from any
 		to   *Probe
 		must bool
-		// peer is nil for the probes that make up a view. They cannot name a peer, because peers are selected from the view.
+		// peer is nil for the probes that make up a view. They cannot name a peer, because peers
+		// are selected from the view.
 		peer map[string]string
 	}{
 		{"ready", s.Ready, &c.ready, true, nil},
@@ -163,7 +172,8 @@ func (p *problems) probes(c *Config, s *Settings) {
 	}
 }
 
-// probe parses and checks the probe that is configured under a key. peer is nil if the probe may not name a peer.
+// probe parses and checks the probe that is configured under a key. peer is nil if the probe may
+// not name a peer.
 func (p *problems) probe(key string, c *Config, setting any, peer map[string]string) Probe {
 	probe, err := probeOf(setting, withPeer(c.anyPeer(), peer))
 	p.add(key, err)
@@ -196,7 +206,8 @@ func fingerprint(s *Settings) string {
 	return hex.EncodeToString(h[:])[:16]
 }
 
-// checkForEachNode checks a command or probe with the values of each node and of a peer, and records the first error.
+// checkForEachNode checks a command or probe with the values of each node and of a peer, and
+// records the first error.
 func (p *problems) checkForEachNode(key string, c *Config, peer map[string]string, check func(map[string]string) error) {
 	for i := range c.members {
 		if err := check(withPeer(c.members[i].vars, peer)); err != nil {

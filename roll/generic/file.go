@@ -20,7 +20,8 @@ import (
 const (
 	// holderTimeout limits the wait for the lock on PATH.holder, which readers take briefly.
 	holderTimeout = 5 * time.Second
-	// lockTimeout limits the wait for another process's change of the journal, which normally takes milliseconds.
+	// lockTimeout limits the wait for another process's change of the journal, which normally takes
+	// milliseconds.
 	lockTimeout = 10 * time.Second
 )
 
@@ -47,7 +48,8 @@ type File struct {
 	holder *os.File // open while this process holds a roll
 }
 
-// OpenFile returns the journal at a path. It writes nothing, so that a user who may only read can look at a cluster. The first roll creates the file and its folder.
+// OpenFile returns the journal at a path. It writes nothing, so that a user who may only read can
+// look at a cluster. The first roll creates the file and its folder.
 func OpenFile(path string) (*File, error) {
 	if _, err := os.Stat(filepath.Dir(path) + "/."); errors.Is(err, syscall.ENOTDIR) {
 		return nil, fmt.Errorf("find the folder of the journal: %w", err)
@@ -110,7 +112,9 @@ func (f *File) Roll(_ context.Context, id uint64) (api.Roll, error) {
 	return *r, nil
 }
 
-// silence returns how long the roll's operator has been silent, in milliseconds. That is 0 while the operator's process runs. Afterwards it is the time since the journal's last change, but at least api.RollSilence, so that another operator may take over at once.
+// silence returns how long the roll's operator has been silent, in milliseconds. That is 0 while
+// the operator's process runs. Afterwards it is the time since the journal's last change, but at
+// least api.RollSilence, so that another operator may take over at once.
 func (f *File) silence() *int64 {
 	var silent time.Duration
 	if alive, _ := f.Holder(); !alive {
@@ -212,7 +216,9 @@ func (f *File) Holder() (alive bool, who string) {
 	return files.IsLocked(held), who
 }
 
-// hold locks PATH.holder to show that this process runs the roll. With force, it takes the lock even from a running process. The caller has locked PATH.lock, so only readers compete for the lock.
+// hold locks PATH.holder to show that this process runs the roll. With force, it takes the lock
+// even from a running process. The caller has locked PATH.lock, so only readers compete for the
+// lock.
 func (f *File) hold(ctx context.Context, by string, force bool) error {
 	if f.holder != nil {
 		return nil

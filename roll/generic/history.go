@@ -12,17 +12,20 @@ import (
 	"tidal/node/api"
 )
 
-// These are the version of a journal's format, the number of rolls that it keeps, and the number of steps that it keeps for each node. The limits match those of a tidal cluster.
+// These are the version of a journal's format, the number of rolls that it keeps, and the number of
+// steps that it keeps for each node. The limits match those of a tidal cluster.
 const (
 	journalFormat = 1
 	keepRolls     = 20
 	keepSteps     = 64
 )
 
-// history is the content of a journal: the last rolls, oldest first. Only the newest may hold the lock.
+// history is the content of a journal: the last rolls, oldest first. Only the newest may hold the
+// lock.
 type history struct {
 	Format int `json:"format"`
-	// Write is a random text that changes with each write of a Row. It serves as the operator's heartbeat.
+	// Write is a random text that changes with each write of a Row. It serves as the operator's
+	// heartbeat.
 	Write string     `json:"write,omitempty"`
 	Rolls []api.Roll `json:"rolls"`
 }

@@ -10,7 +10,8 @@ import (
 	"strconv"
 )
 
-// lag parses the probe "lag". It is a table like that of any other probe, with the additional key "unit".
+// lag parses the probe "lag". It is a table like that of any other probe, with the additional key
+// "unit".
 func (p *problems) lag(c *Config, setting any) {
 	if setting == nil {
 		return

@@ -6,7 +6,9 @@ import (
 	"slices"
 )
 
-// valuesFor returns the values of the placeholders for a node's command or probe. texts are the parts of that command or probe. If they have a placeholder such as {peer.host}, it selects a peer and adds the peer's values.
+// valuesFor returns the values of the placeholders for a node's command or probe. texts are the
+// parts of that command or probe. If they have a placeholder such as {peer.host}, it selects a peer
+// and adds the peer's values.
 func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (map[string]string, error) {
 	if !namesPeer(texts...) {
 		return m.vars, nil
@@ -27,9 +29,12 @@ func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (ma
 	return withPeer(m.vars, peer.vars), nil
 }
 
-// peerOf selects the peer for a node's commands, such as the node that is to take over its leadership. The peer is in the same group, was ready in the last view, and is not being rolled.
+// peerOf selects the peer for a node's commands, such as the node that is to take over its
+// leadership. The peer is in the same group, was ready in the last view, and is not being rolled.
 //
-// Nodes that do not lead are preferred, and among them those that were restarted already, so that the leadership moves only once. After a failed drain, the next candidate is tried. After a successful drain, the peer stays the same.
+// Nodes that do not lead are preferred, and among them those that were restarted already, so that
+// the leadership moves only once. After a failed drain, the next candidate is tried. After a
+// successful drain, the peer stays the same.
 func (c *Cluster) peerOf(m *member) (*member, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -24,7 +24,8 @@ const pageMax = 4 << 20
 // Probe queries a node with a URL, which must answer 2xx, or with a command, which must exit with 0.
 type Probe struct {
 	url string
-	// find is a regular expression that the body or the output must match. If it is empty, any text is accepted.
+	// find is a regular expression that the body or the output must match. If it is empty, any text
+	// is accepted.
 	find    string
 	command Template
 
@@ -32,7 +33,9 @@ type Probe struct {
 	expression *jq.Expression // the compiled form of jq, or nil
 }
 
-// probeOf parses a probe. The setting is a URL, a command, or a table that has one of the two and may also have the keys "jq" and "find". vars are the values of any one node. They are needed to recognise a URL that begins with a placeholder.
+// probeOf parses a probe. The setting is a URL, a command, or a table that has one of the two and
+// may also have the keys "jq" and "find". vars are the values of any one node. They are needed to
+// recognise a URL that begins with a placeholder.
 func probeOf(v any, vars map[string]string) (Probe, error) {
 	table, ok := v.(map[string]any)
 	if !ok {
@@ -133,10 +136,13 @@ func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) an
 	return answer{text, err}
 }
 
-// prober runs a probe, and returns its value. That is the first group that the probe's pattern captures, or the whole match if the pattern has no group, or the whole answer if there is no pattern.
+// prober runs a probe, and returns its value. That is the first group that the probe's pattern
+// captures, or the whole match if the pattern has no group, or the whole answer if there is no
+// pattern.
 type prober func(Probe) (string, error)
 
-// prober returns a prober for one round of a node's probes. It caches the answers, so probes with the same URL or command query the node only once.
+// prober returns a prober for one round of a node's probes. It caches the answers, so probes with
+// the same URL or command query the node only once.
 func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
 	answers := map[string]answer{}
 	return func(p Probe) (string, error) {
@@ -191,7 +197,8 @@ func (c *Cluster) probeWithPeer(ctx context.Context, p Probe, m *member) error {
 type noAnswerError struct {
 	error
 
-	// cannotRun is set if the probe's program is missing or not executable, or if its jq expression fails.
+	// cannotRun is set if the probe's program is missing or not executable, or if its jq expression
+	// fails.
 	cannotRun bool
 }
 
@@ -254,7 +261,8 @@ func shortened(text string) string {
 	return strings.ReplaceAll(clip.To(text, maxBytes), "\n", " ")
 }
 
-// withoutTimesAndIDs replaces the times and ids in a text, so that a repeated failure always has the same text.
+// withoutTimesAndIDs replaces the times and ids in a text, so that a repeated failure always has
+// the same text.
 func withoutTimesAndIDs(text string) string {
 	text = regexp.MustCompile(`\d{4}-\d\d-\d\d([T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:?\d\d)?)?|\d\d:\d\d:\d\d(\.\d+)?`).ReplaceAllString(text, "…")
 	return regexp.MustCompile(`\b[0-9a-fA-F-]{8,}\b`).ReplaceAllStringFunc(text, func(word string) string {

@@ -29,7 +29,9 @@ func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	return c.command(ctx, c.Config.restart, vars, h)
 }
 
-// AroundReboot is like Restart, but calls reboot instead of running the restart command. If the drain has ended the node's process and the machine then refuses to reboot, it runs the restart command to bring the node back.
+// AroundReboot is like Restart, but calls reboot instead of running the restart command. If the
+// drain has ended the node's process and the machine then refuses to reboot, it runs the restart
+// command to bring the node back.
 func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, reboot func() error) error {
 	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
@@ -80,7 +82,9 @@ func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (m
 	return vars, nil
 }
 
-// stopByDrain runs the drain command, and waits until the node's process has ended. It waits briefly even if the command fails, because a successful shutdown may close the command's own connection.
+// stopByDrain runs the drain command, and waits until the node's process has ended. It waits
+// briefly even if the command fails, because a successful shutdown may close the command's own
+// connection.
 func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]string, h roll.Hold) error {
 	cfg := c.Config
 	patience, failed := cfg.limit, c.command(ctx, cfg.drain, vars, h)
@@ -100,7 +104,8 @@ func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]
 	return &roll.CommandError{Command: cfg.drain.verbatim(vars), Err: fmt.Errorf("the node's process did not end within %s of this drain", patience)}
 }
 
-// processHasEnded reports whether a drain has ended the node's process. The probe "drained" decides that if there is one. Otherwise the process has ended once its incarnation no longer answers.
+// processHasEnded reports whether a drain has ended the node's process. The probe "drained" decides
+// that if there is one. Otherwise the process has ended once its incarnation no longer answers.
 func (c *Cluster) processHasEnded(ctx context.Context, n roll.Node, vars map[string]string) bool {
 	ask := c.prober(ctx, vars)
 	if !c.Config.drained.empty() {

@@ -21,7 +21,8 @@ type Row struct {
 
 	// pollInterval is how often the row is read to see the operator's heartbeat. 0 means every second.
 	pollInterval time.Duration
-	// maxSilence is the time without a heartbeat after which the operator counts as dead. 0 means api.RollSilence.
+	// maxSilence is the time without a heartbeat after which the operator counts as dead. 0 means
+	// api.RollSilence.
 	maxSilence time.Duration
 	ownEpoch   uint64 // epoch that this process holds
 
@@ -79,7 +80,9 @@ func (r *Row) Roll(ctx context.Context, id uint64) (api.Roll, error) {
 	return *x, nil
 }
 
-// silence returns how long the roll's operator has not written the row, in milliseconds, or nil on the first call. It counts only time that this process has observed, since clocks differ between machines.
+// silence returns how long the roll's operator has not written the row, in milliseconds, or nil on
+// the first call. It counts only time that this process has observed, since clocks differ between
+// machines.
 func (r *Row) silence(b *history) *int64 {
 	r.seen.Lock()
 	defer r.seen.Unlock()

@@ -9,10 +9,16 @@ import (
 	"tidal/roll"
 )
 
-// CheckSafe runs the probe "safe" for each of the nodes, to ask the system whether the node may stop now. It returns the first refusal. Nodes that do not answer are not asked, because they have stopped already.
+// CheckSafe runs the probe "safe" for each of the nodes, to ask the system whether the node may
+// stop now. It returns the first refusal. Nodes that do not answer are not asked, because they have
+// stopped already.
 func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 	if c.Config.safe.empty() {
-		return roll.Check{Name: "safe", Level: roll.Unknown, Detail: "not checked: whether the system lets a node stop, since there is no probe safe"}
+		return roll.Check{
+			Name:   "safe",
+			Level:  roll.Unknown,
+			Detail: "not checked: whether the system lets a node stop, since there is no probe safe",
+		}
 	}
 	refusals := make([]error, len(nodes))
 	var g errgroup.Group
@@ -33,8 +39,10 @@ func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 	for i, err := range refusals {
 		if err != nil {
 			return roll.Check{
-				Name: "safe", Level: roll.Block, Detail: fmt.Sprintf("node %s may not stop now: %v", nodes[i].ID, err),
-				Hint: "wait until the system has recovered, or repair it; `tidal roll --dry-run` prints the probe",
+				Name:   "safe",
+				Level:  roll.Block,
+				Detail: fmt.Sprintf("node %s may not stop now: %v", nodes[i].ID, err),
+				Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run` prints the probe",
 			}
 		}
 	}

@@ -41,7 +41,8 @@ type TLSSettings struct {
 	RestartForTrust bool `json:",omitempty" toml:"restart_for_trust"`
 }
 
-// served sets the addresses at which each node serves its certificates. Without tls.served, it uses the address of the probe "ready" or "incarnation", if that is an https URL.
+// served sets the addresses at which each node serves its certificates. Without tls.served, it uses
+// the address of the probe "ready" or "incarnation", if that is an https URL.
 func (p *problems) served(c *Config, s *TLSSettings) {
 	for i := range c.members {
 		m := &c.members[i]

@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// overdueAfter is how much longer a probe may take than it took the last time. After that, its previous answer counts as out of date.
+	// overdueAfter is how much longer a probe may take than it took the last time. After that, its
+	// previous answer counts as out of date.
 	overdueAfter = 3 * time.Second
-	// certificateMargin is the remaining validity below which a certificate is reported as expiring soon. For a short-lived certificate, the margin is a fifth of its lifetime instead.
+	// certificateMargin is the remaining validity below which a certificate is reported as expiring
+	// soon. For a short-lived certificate, the margin is a fifth of its lifetime instead.
 	certificateMargin = 14 * 24 * time.Hour
 )
 

@@ -32,7 +32,8 @@ type Survey struct {
 	mu struct {
 		sync.Mutex
 		nodes []surveyedNode
-		// changed is the time at which any node last changed its readiness, role or incarnation. Answers of the probe "safe" from before that time no longer count.
+		// changed is the time at which any node last changed its readiness, role or incarnation.
+		// Answers of the probe "safe" from before that time no longer count.
 		changed time.Time
 	}
 }

@@ -52,7 +52,8 @@ func (t Template) empty() bool { return len(t.words) == 0 }
 // peerPrefix begins the placeholders that refer to another, ready node, as in {peer.host}.
 const peerPrefix = "peer."
 
-// placeholder returns a pattern that matches {name}. It also matches {{name}}, ${name} and %{name}, which may be meant literally. See substitute.
+// placeholder returns a pattern that matches {name}. It also matches {{name}}, ${name} and %{name},
+// which may be meant literally. See substitute.
 func placeholder() *regexp.Regexp {
 	const name = `\{(?:peer\.)?[a-z][a-z0-9_]*\}`
 	return regexp.MustCompile(`\{` + name + `\}|[$%]?` + name)
@@ -63,9 +64,11 @@ func validName(key string) bool {
 	return key != "node" && regexp.MustCompile(`^[a-z][a-z0-9_]*$`).MatchString(key)
 }
 
-// substitute returns the replacement for one match of the pattern placeholder. It returns false for a {name} that has no value.
+// substitute returns the replacement for one match of the pattern placeholder. It returns false for
+// a {name} that has no value.
 //
-// The shell's ${name} always stays as it is. The forms {{name}} and %{name} are taken literally only if the name has no value, because releases before 0.3.0 filled them in.
+// The shell's ${name} always stays as it is. The forms {{name}} and %{name} are taken literally
+// only if the name has no value, because releases before 0.3.0 filled them in.
 func substitute(match string, vars map[string]string) (string, bool) {
 	name := strings.Trim(match, "$%{}")
 	value, known := vars[name]

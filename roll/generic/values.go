@@ -12,7 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// These limits apply to the cluster's values, which can grow large because they may include each other.
+// These limits apply to the cluster's values, which can grow large because they may include each
+// other.
 const (
 	maxValues    = 100
 	maxValueSize = 16 << 10 // bytes, with its placeholders filled
@@ -60,7 +61,8 @@ func (p *problems) members(c *Config, s *Settings) {
 		values = nil
 	}
 	c.values = map[string]string{}
-	// The canary gets only the values that do not depend on a node, so it is no error if others remain unresolved.
+	// The canary gets only the values that do not depend on a node, so it is no error if others
+	// remain unresolved.
 	_ = resolve(c.values, values)
 	var unresolved error
 	for _, id := range slices.Sorted(maps.Keys(s.Nodes)) {
@@ -82,7 +84,9 @@ func (p *problems) members(c *Config, s *Settings) {
 	p.add("", unresolved)
 }
 
-// resolve adds the cluster's values to vars, and fills in the placeholders that they contain. A key that vars has already is kept. It fails if a value refers to an unknown value or to itself, or becomes too long.
+// resolve adds the cluster's values to vars, and fills in the placeholders that they contain. A key
+// that vars has already is kept. It fails if a value refers to an unknown value or to itself, or
+// becomes too long.
 func resolve(vars, values map[string]string) error {
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(key string) bool { _, own := vars[key]; return own })
 	for len(rest) > 0 {
@@ -110,7 +114,8 @@ func withPeer(vars, peer map[string]string) map[string]string {
 	return out
 }
 
-// anyPeer returns stand-in values for validating the placeholders of a peer. It has the keys that all nodes have in common, with the first node's values.
+// anyPeer returns stand-in values for validating the placeholders of a peer. It has the keys that
+// all nodes have in common, with the first node's values.
 func (c *Config) anyPeer() map[string]string {
 	if len(c.members) == 0 {
 		return nil

@@ -46,7 +46,8 @@ func (a account) delete(ctx context.Context, o object) error {
 // maxCredential is the size limit of the account's token and of its authorities, in bytes.
 const maxCredential = 4 << 20
 
-// call sends a request about a pod to the API server. It reads the token each time, because the kubelet rotates it.
+// call sends a request about a pod to the API server. It reads the token each time, because the
+// kubelet rotates it.
 func (a account) call(ctx context.Context, method string, o object, query string) ([]byte, error) {
 	token, err := limited.ReadFile(filepath.Join(a.dir, "token"), maxCredential)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 type pods interface {
 	get(ctx context.Context, o object) ([]byte, error)
 	mayDelete(ctx context.Context, o object) error
-	// delete deletes a pod. It fails with a *roll.CommandError, because the pod may have been deleted despite the error.
+	// delete deletes a pod. It fails with a *roll.CommandError, because the pod may have been
+	// deleted despite the error.
 	delete(ctx context.Context, o object) error
 }
 
@@ -35,15 +36,21 @@ type (
 
 // Driver restarts a node by deleting its pod, which the StatefulSet replaces.
 //
-// Before each deletion it checks that the pod belongs to a StatefulSet, and that its grace period is long enough for the node to stop. It also renews the claim on the node's drain, which fails if another operator has taken the roll over. A Driver is safe for concurrent use.
+// Before each deletion it checks that the pod belongs to a StatefulSet, and that its grace period
+// is long enough for the node to stop. It also renews the claim on the node's drain, which fails if
+// another operator has taken the roll over. A Driver is safe for concurrent use.
 type Driver struct {
 	cluster roll.Cluster
 	pods    pods
-	// resolve looks up a node's host, so that its addresses can be compared with those of the pod. It is set only if kubectl may point at another Kubernetes cluster than the one that the nodes run in.
+	// resolve looks up a node's host, so that its addresses can be compared with those of the pod.
+	// It is set only if kubectl may point at another Kubernetes cluster than the one that the nodes
+	// run in.
 	resolve func(ctx context.Context, host string) ([]string, error)
 }
 
-// NewDriver returns a driver for a cluster. If the client has a Tunnel, the driver uses the same kubectl context. Otherwise it uses the service account if it runs inside a pod, and the current context of kubectl if it does not.
+// NewDriver returns a driver for a cluster. If the client has a Tunnel, the driver uses the same
+// kubectl context. Otherwise it uses the service account if it runs inside a pod, and the current
+// context of kubectl if it does not.
 func NewDriver(c *roll.Tidal, env func(string) (string, bool)) *Driver {
 	if t, ok := c.Client.Tunnel().(*Tunnel); ok {
 		return &Driver{cluster: c, pods: &t.kubectl}
@@ -64,12 +71,18 @@ func (d *Driver) CheckPods(ctx context.Context, nodes []roll.Node) roll.Check {
 		}
 		if err != nil {
 			return roll.Check{
-				Name: "pods", Level: roll.Block, Detail: fmt.Sprintf("node %s: %v", n.ID, err),
-				Hint: "the driver needs pods of a StatefulSet, and permission to get and delete them: docs/deploy/kubernetes.md",
+				Name:   "pods",
+				Level:  roll.Block,
+				Detail: fmt.Sprintf("node %s: %v", n.ID, err),
+				Hint:   "the driver needs pods of a StatefulSet, and permission to get and delete them: docs/deploy/kubernetes.md",
 			}
 		}
 	}
-	return roll.Check{Name: "pods", Level: roll.OK, Detail: fmt.Sprintf("every pod belongs to a StatefulSet, may be deleted, and has at least %s to stop", api.StopMost)}
+	return roll.Check{
+		Name:   "pods",
+		Level:  roll.OK,
+		Detail: fmt.Sprintf("every pod belongs to a StatefulSet, may be deleted, and has at least %s to stop", api.StopMost),
+	}
 }
 
 // Restart implements roll.Driver.

@@ -26,7 +26,11 @@ type kubectl struct {
 // another during a roll.
 func (k *kubectl) command(ctx context.Context, verb string, o object, args ...string) ([]string, error) {
 	if k.context.Load() == nil {
-		out, err := roll.Process{Argv: []string{"kubectl", "config", "current-context"}, Env: []string{noPreferences}, Limit: callLimit}.Run(ctx)
+		out, err := roll.Process{
+			Argv:  []string{"kubectl", "config", "current-context"},
+			Env:   []string{noPreferences},
+			Limit: callLimit,
+		}.Run(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("find the Kubernetes cluster of %s: %w", o, err)
 		}

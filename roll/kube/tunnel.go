@@ -10,7 +10,8 @@ import (
 	"tidal/node/unstable/dialer"
 )
 
-// Forwarded reports whether every endpoint is an https URL on a loopback address, and so could be the local end of a port-forward.
+// Forwarded reports whether every endpoint is an https URL on a loopback address, and so could be
+// the local end of a port-forward.
 func Forwarded(endpoints []string) bool {
 	return !slices.ContainsFunc(endpoints, func(endpoint string) bool {
 		u, err := url.Parse(endpoint)
@@ -32,7 +33,8 @@ type Tunnel struct {
 	forwards map[string]*forward
 }
 
-// NewTunnel returns a tunnel that uses the given context of kubectl, or the current one if kubeContext is empty. It starts no process yet.
+// NewTunnel returns a tunnel that uses the given context of kubectl, or the current one if
+// kubeContext is empty. It starts no process yet.
 func NewTunnel(kubeContext string) *Tunnel {
 	t := &Tunnel{forwards: map[string]*forward{}}
 	if kubeContext != "" {
@@ -56,7 +58,9 @@ func (t *Tunnel) Open(ctx context.Context, urls []string) {
 	}
 }
 
-// DialContext connects to HOST:PORT. If a connection to a loopback address fails, it connects to any pod that has an open forward instead. The address is probably the user's own port-forward, which ends when its pod is replaced, as happens in every roll.
+// DialContext connects to HOST:PORT. If a connection to a loopback address fails, it connects to
+// any pod that has an open forward instead. The address is probably the user's own port-forward,
+// which ends when its pod is replaced, as happens in every roll.
 func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if f := t.forwardTo(ctx, address); f != nil {
 		if err := f.wait(ctx); err != nil {

@@ -18,7 +18,8 @@ import (
 
 const (
 	neededLevel = 4
-	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt reads all tables.
+	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt reads all
+	// tables.
 	firstBaseRetry = time.Minute
 	pruneEvery     = time.Hour
 )
@@ -59,7 +60,12 @@ type Health struct {
 
 // Archiver copies one cluster into a bucket continuously.
 //
-// It writes a series of runs. A run begins with a base, which is a full backup. Then, at each interval of Options.Every, a round reads what has changed and stores it as a segment. Changes come from the log of a history table, and from a scan of any other table. After Options.BaseEvery the next run begins. The old run goes on until the new one has its first segment, so that there is no gap between them. For example, a restore of 14:30 from a run that began at 02:00 reads that base and applies the segments up to 14:30.
+// It writes a series of runs. A run begins with a base, which is a full backup. Then, at each
+// interval of Options.Every, a round reads what has changed and stores it as a segment. Changes
+// come from the log of a history table, and from a scan of any other table. After Options.BaseEvery
+// the next run begins. The old run goes on until the new one has its first segment, so that there
+// is no gap between them. For example, a restore of 14:30 from a run that began at 02:00 reads that
+// base and applies the segments up to 14:30.
 //
 // Call Run once. Health may be called from any goroutine.
 type Archiver struct {
@@ -105,7 +111,8 @@ func (a *Archiver) makeCurrent(runName string) {
 	a.baseErr = nil
 }
 
-// publish updates the archiver's health after a round, unless the run is no longer the current one. refused means that the bucket refuses the run's segment.
+// publish updates the archiver's health after a round, unless the run is no longer the current one.
+// refused means that the bucket refuses the run's segment.
 func (a *Archiver) publish(runName string, v Verdict, tablesBehind int, refused bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -136,7 +143,10 @@ func (a *Archiver) baseFault() string {
 	return storedBaseFault + a.baseErr.Error()
 }
 
-// Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it survives any outage of the bucket or the cluster, and fails only if a different cluster appears at the endpoints. After a stop, the error wraps ErrUnstored unless the archive has all writes from before the stop.
+// Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it
+// survives any outage of the bucket or the cluster, and fails only if a different cluster appears
+// at the endpoints. After a stop, the error wraps ErrUnstored unless the archive has all writes
+// from before the stop.
 func (a *Archiver) Run(ctx context.Context) error {
 	err := a.prepare(ctx)
 	var r *run
@@ -171,7 +181,9 @@ func (a *Archiver) Run(ctx context.Context) error {
 	return nil
 }
 
-// followUntilReplaced lets r store segments in the background, begins the next run when that is due, and returns it. r is stopped only once the next run has a segment, so that there is no gap between them. If ctx ends first, it returns nil. The result of r.follow is sent to result.
+// followUntilReplaced lets r store segments in the background, begins the next run when that is
+// due, and returns it. r is stopped only once the next run has a segment, so that there is no gap
+// between them. If ctx ends first, it returns nil. The result of r.follow is sent to result.
 func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc, result chan<- error) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
@@ -255,7 +267,8 @@ func (a *Archiver) listTables(ctx context.Context) (api.Status, error) {
 	return s, a.checkCluster(s.ClusterID)
 }
 
-// checkGrants returns an error if the archiver's grants do not cover all tables. It would otherwise record the tables that it cannot see as dropped.
+// checkGrants returns an error if the archiver's grants do not cover all tables. It would otherwise
+// record the tables that it cannot see as dropped.
 func (a *Archiver) checkGrants(ctx context.Context) error {
 	list, err := a.o.Client.Access(ctx)
 	if err != nil {

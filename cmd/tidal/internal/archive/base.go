@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// beginRun starts a new run by storing its base and its first segment. replaces names the previous run of this process, or is "" for the first.
+// beginRun starts a new run by storing its base and its first segment. replaces names the previous
+// run of this process, or is "" for the first.
 func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) {
 	earlier, err := a.checkLosses(ctx)
 	if err != nil {
@@ -77,7 +78,8 @@ func (r *run) storeManifest(ctx context.Context, base *copyJob, earlier *Archive
 	return nil
 }
 
-// giveUp deletes the base of a run that has failed before its first segment. In a bucket that is nearly full, the base would take up the room that the current run needs for its segments.
+// giveUp deletes the base of a run that has failed before its first segment. In a bucket that is
+// nearly full, the base would take up the room that the current run needs for its segments.
 func (r *run) giveUp(ctx context.Context, base *copyJob) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
@@ -89,7 +91,8 @@ func (r *run) giveUp(ctx context.Context, base *copyJob) {
 	r.a.deleteLeftovers(ctx)
 }
 
-// leftovers lists the objects of failed bases and copies until they are deleted. It is safe for concurrent use.
+// leftovers lists the objects of failed bases and copies until they are deleted. It is safe for
+// concurrent use.
 type leftovers struct {
 	mu    sync.Mutex
 	names []string
@@ -109,7 +112,8 @@ func (l *leftovers) take() []string {
 	return names
 }
 
-// deleteLeftovers deletes the objects of failed bases and copies. If that fails, it keeps the remaining names for its next call.
+// deleteLeftovers deletes the objects of failed bases and copies. If that fails, it keeps the
+// remaining names for its next call.
 func (a *Archiver) deleteLeftovers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()

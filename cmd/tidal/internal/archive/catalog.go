@@ -31,7 +31,8 @@ func listClusters(ctx context.Context, store bucket.Store) (ids []string, _ erro
 	return ids, err
 }
 
-// clusterFolder is the listing of a cluster's folder in the store: its runs and the records of its incidents.
+// clusterFolder is the listing of a cluster's folder in the store: its runs and the records of its
+// incidents.
 type clusterFolder struct {
 	folder
 
@@ -48,7 +49,11 @@ func listClusterFolder(ctx context.Context, store bucket.Store, cluster string) 
 	for _, e := range entries {
 		top.names = append(top.names, e.Name)
 		if began, ok := parseRunName(e.Name); ok && e.Folder {
-			top.runs = append(top.runs, &storedRun{folder: folder{store, top.nameOf(e.Name)}, name: e.Name, began: began})
+			top.runs = append(top.runs, &storedRun{
+				folder: folder{store, top.nameOf(e.Name)},
+				name:   e.Name,
+				began:  began,
+			})
 		}
 		if incident, ok := parseIncidentName(e.Name, lossPrefix); ok {
 			top.recorded = append(top.recorded, incident)
@@ -60,7 +65,9 @@ func listClusterFolder(ctx context.Context, store bucket.Store, cluster string) 
 	return top, err
 }
 
-// Archive gives read access to the runs in a store, as Open has listed them. Status describes them without a key, Verify reads every object, and Prepare reads the tables of a moment for a restore. It is not safe for concurrent use.
+// Archive gives read access to the runs in a store, as Open has listed them. Status describes them
+// without a key, Verify reads every object, and Prepare reads the tables of a moment for a restore.
+// It is not safe for concurrent use.
 type Archive struct {
 	top   *clusterFolder
 	runs  []*storedRun // the runs that have any objects, sorted by name
@@ -71,7 +78,8 @@ type Archive struct {
 // OpenOptions are the options of Open.
 type OpenOptions struct {
 	Now time.Time
-	// Newest skips the runs that have ended and been replaced, unless a restore of the latest state needs them.
+	// Newest skips the runs that have ended and been replaced, unless a restore of the latest state
+	// needs them.
 	Newest bool
 }
 
@@ -152,7 +160,8 @@ func (a *Archive) setRuns(ctx context.Context, runs []*storedRun, c clock) error
 		}
 	}
 	err := listers.Wait()
-	// Take the time afterwards, because a slow listing can include segments that were stored after it began.
+	// Take the time afterwards, because a slow listing can include segments that were stored after
+	// it began.
 	a.now = c.now()
 	a.runs = slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return len(r.sizes) == 0 })
 	a.order = newestFirst(a.runs, a.now)
@@ -164,7 +173,9 @@ func (a *Archive) endsInOneRun() bool {
 	return len(a.order) > 0 && !a.order[0].status(a.now).stored.IsZero()
 }
 
-// newestFirst returns the runs that have segments, the newest first. The order comes from their manifests, which name the runs that they follow. Timestamps decide only where the manifests leave the order open.
+// newestFirst returns the runs that have segments, the newest first. The order comes from their
+// manifests, which name the runs that they follow. Timestamps decide only where the manifests leave
+// the order open.
 func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	rest := slices.DeleteFunc(slices.Clone(all), func(r *storedRun) bool { return len(r.segments) == 0 })
 	slices.SortFunc(rest, func(x, y *storedRun) int {
@@ -193,7 +204,8 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	return order
 }
 
-// lastSegmentNumbers returns the number of the last segment of each run, or wholeRun for a closed run. A new run stores this as manifest.Follows.
+// lastSegmentNumbers returns the number of the last segment of each run, or wholeRun for a closed
+// run. A new run stores this as manifest.Follows.
 func (a *Archive) lastSegmentNumbers() map[string]int {
 	lengths := map[string]int{}
 	for _, r := range a.order {

@@ -25,7 +25,8 @@ const (
 	causeOnlyBases = "it has no history, and an archiver of release 0.4.0 stores such a table only in the bases"
 )
 
-// describeCause turns the stored reason why a table is behind into text for people. A reason that is not one of the constants above is returned unchanged.
+// describeCause turns the stored reason why a table is behind into text for people. A reason that
+// is not one of the constants above is returned unchanged.
 func describeCause(stored string) string {
 	switch stored {
 	case storedNotCopied:
@@ -49,7 +50,8 @@ func isBetweenScans(stored string) bool {
 	return stored == storedSmallScan || stored == storedLargeScan
 }
 
-// concernsOnlyNewObjects reports whether a fault only keeps new objects from being stored, so that the run's existing objects can still be trusted.
+// concernsOnlyNewObjects reports whether a fault only keeps new objects from being stored, so that
+// the run's existing objects can still be trusted.
 func concernsOnlyNewObjects(fault string) bool {
 	return strings.HasPrefix(fault, storedBaseFault) || strings.HasPrefix(fault, storedSegmentFault)
 }

@@ -22,11 +22,13 @@ type segmentChain struct {
 	previous string      // the checksum of the last segment
 	behind   []lag       // the tables that are behind in the last segment, the furthest first
 	end      trailer
-	// lastHadChanges means that the last segment holds changes. Another segment must then follow, or a reader could not detect the loss of this one.
+	// lastHadChanges means that the last segment holds changes. Another segment must then follow,
+	// or a reader could not detect the loss of this one.
 	lastHadChanges bool
 	lastWasFull    bool
 
-	// idleUntil is the time of the latest round that found nothing to store. It is zero if there was no such round since the last segment.
+	// idleUntil is the time of the latest round that found nothing to store. It is zero if there
+	// was no such round since the last segment.
 	idleUntil time.Time
 	// settingsSum is the checksum of the settings that were last written to a segment.
 	settingsSum string
@@ -37,7 +39,14 @@ func (c *segmentChain) beginAfter(manifestContent []byte) { c.previous = checksu
 
 // begin starts the next segment. It writes the settings into it, unless they are nil or unchanged.
 func (c *segmentChain) begin(at time.Time, neededFormat int, settings *Settings) (*segmentWriter, error) {
-	h := header{Format: neededFormat, Run: c.name, Number: c.last.number + 1, Time: at, Previous: c.previous, Idle: c.idleUntil}
+	h := header{
+		Format:   neededFormat,
+		Run:      c.name,
+		Number:   c.last.number + 1,
+		Time:     at,
+		Previous: c.previous,
+		Idle:     c.idleUntil,
+	}
 	w, err := newSegmentWriter(h, c.a.o.Recipients)
 	if err != nil || settings == nil {
 		return w, err
@@ -62,7 +71,12 @@ func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, b
 	for _, l := range behind {
 		w.add(line{Behind: &backup.Gap{Table: l.Table, Reason: l.Cause}})
 	}
-	name := segmentName{number: c.last.number + 1, time: v.time, partial: len(behind) > 0, extension: c.a.o.Recipients.extension()}
+	name := segmentName{
+		number:    c.last.number + 1,
+		time:      v.time,
+		partial:   len(behind) > 0,
+		extension: c.a.o.Recipients.extension(),
+	}
 	if w.settingsSum != "" {
 		c.settingsSum = w.settingsSum
 		c.end.Settings = name.number
@@ -75,7 +89,9 @@ func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, b
 	return c.finishSegment(ctx, name, w)
 }
 
-// seal stores an empty segment with the same time as the previous one, which proves to a reader that the previous one exists. If last is set, the segment also marks the end of the run, and the call is safe to repeat.
+// seal stores an empty segment with the same time as the previous one, which proves to a reader
+// that the previous one exists. If last is set, the segment also marks the end of the run, and the
+// call is safe to repeat.
 func (c *segmentChain) seal(ctx context.Context, last bool) error {
 	if err := c.flush(ctx); err != nil || c.last.last {
 		return err
@@ -103,7 +119,8 @@ func (c *segmentChain) finishSegment(ctx context.Context, name segmentName, w *s
 	return c.flush(ctx)
 }
 
-// flush stores the pending segment. Every attempt sends the same bytes, because a failed one may have arrived.
+// flush stores the pending segment. Every attempt sends the same bytes, because a failed one may
+// have arrived.
 func (c *segmentChain) flush(ctx context.Context) error {
 	if c.pending == nil {
 		return nil

@@ -8,7 +8,8 @@ import (
 // clockSlack is the largest difference between two clocks that both count as right.
 const clockSlack = time.Minute
 
-// clock provides the timestamps of a run. It starts from a node's time and advances with the local monotonic clock, so the timestamps do not jump when a wall clock is set.
+// clock provides the timestamps of a run. It starts from a node's time and advances with the local
+// monotonic clock, so the timestamps do not jump when a wall clock is set.
 type clock struct {
 	reading time.Time // the node's time at the local time taken
 	taken   time.Time
@@ -20,7 +21,9 @@ func (c clock) now() time.Time {
 	return c.reading.Add(time.Since(c.taken)).UTC().Truncate(time.Millisecond)
 }
 
-// toward returns the clock adjusted toward a node's time. A difference of up to a second is taken over at once. A larger one is corrected by at most 1% of the time since the last adjustment, so the clock follows drift but not jumps.
+// toward returns the clock adjusted toward a node's time. A difference of up to a second is taken
+// over at once. A larger one is corrected by at most 1% of the time since the last adjustment, so
+// the clock follows drift but not jumps.
 func (c clock) toward(reading time.Time) clock {
 	passed := time.Since(c.taken)
 	own, limit := c.reading.Add(passed), passed/100

@@ -13,7 +13,8 @@ import (
 const (
 	// closeTimeout is the time for the last segments of a process that is told to stop.
 	closeTimeout = 15 * time.Second
-	// sealTime is the part of closeTimeout that is reserved for the segment that marks the end of the run.
+	// sealTime is the part of closeTimeout that is reserved for the segment that marks the end of
+	// the run.
 	sealTime = time.Second
 	// closePause is the time between two attempts, and between rounds that wait for a scan.
 	closePause = 500 * time.Millisecond
@@ -58,13 +59,16 @@ func (r *run) logEnd(ctx context.Context, sealErr error) {
 	log.InfoContext(ctx, "run closed", "segments", r.chain.last.number, "stored_up_to", stored)
 }
 
-// catchUp stores segments until the run has all writes from before the call, or the time is up. It skips the usual pauses between scans. unstored says why writes are still missing, and failure is the error of the last round.
+// catchUp stores segments until the run has all writes from before the call, or the time is up. It
+// skips the usual pauses between scans. unstored says why writes are still missing, and failure is
+// the error of the last round.
 func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout-sealTime)
 	defer cancel()
 	unstored = errors.New("the bucket or the cluster did not answer in time")
 	for ctx.Err() == nil {
-		// The first round reads only the tables that are known to have changed, in case there is not enough time to ask all tables.
+		// The first round reads only the tables that are known to have changed, in case there is
+		// not enough time to ask all tables.
 		thorough := !r.closingSince.IsZero()
 		err := r.round(ctx, thorough)
 		if err != nil && ctx.Err() != nil { // an earlier failure says more than the time limit
@@ -96,7 +100,8 @@ func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	return unstored, failure
 }
 
-// checkCaughtUp returns an error that names a table whose writes are not stored up to the time at which the run began to close. It returns nil if there is none.
+// checkCaughtUp returns an error that names a table whose writes are not stored up to the time at
+// which the run began to close. It returns nil if there is none.
 func (r *run) checkCaughtUp() error {
 	for _, l := range r.chain.behind {
 		if !l.Since.After(r.closingSince) && !isBetweenScans(l.Cause) {
@@ -106,7 +111,9 @@ func (r *run) checkCaughtUp() error {
 	return nil
 }
 
-// isSettled reports whether a further round would add nothing. A scan has a later timestamp than the segment that holds it. So one more segment must follow, or a restore of the run's last moment would leave that scan out.
+// isSettled reports whether a further round would add nothing. A scan has a later timestamp than
+// the segment that holds it. So one more segment must follow, or a restore of the run's last moment
+// would leave that scan out.
 func (r *run) isSettled() bool {
 	working := r.copies.running > 0 || r.scans.isWorking()
 	unread := r.chain.lastWasFull || r.tables.unscanned

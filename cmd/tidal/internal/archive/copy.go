@@ -13,12 +13,14 @@ import (
 )
 
 const (
-	// maxCopies is the number of copies that may run at a time. With two, a small table need not wait for a large one.
+	// maxCopies is the number of copies that may run at a time. With two, a small table need not
+	// wait for a large one.
 	maxCopies        = 2
 	longestCopyPause = 5 * time.Minute
 )
 
-// copier stores the base of a run. Later it stores a full copy of each table that changes alone cannot bring up to date, such as a new table or one whose log was compacted too early.
+// copier stores the base of a run. Later it stores a full copy of each table that changes alone
+// cannot bring up to date, such as a new table or one whose log was compacted too early.
 type copier struct {
 	*runScope
 
@@ -35,7 +37,8 @@ type copier struct {
 func (cp *copier) storeBase(ctx context.Context, runClock clock) (*copyJob, error) {
 	base := cp.newCopy(baseStem, nil, runClock)
 	for _, hint := range cp.a.hints(ctx) {
-		// Leave out closed tables. Otherwise an abandoned restore would make every base partial, which stops the pruning.
+		// Leave out closed tables. Otherwise an abandoned restore would make every base partial,
+		// which stops the pruning.
 		if isClosed(&hint) {
 			base.excluded = append(base.excluded, hint.Name)
 		}
@@ -74,7 +77,8 @@ type copyJob struct {
 	tableCopy
 
 	stem string
-	// tables lists the tables to copy, or is nil for all. The job's goroutine may read only their names.
+	// tables lists the tables to copy, or is nil for all. The job's goroutine may read only their
+	// names.
 	tables   []*tableProgress
 	excluded []string
 	marks    map[api.TableID]mark // the state of the tables before the copy began
@@ -87,7 +91,13 @@ type copyJob struct {
 }
 
 func (cp *copier) newCopy(stem string, tables []*tableProgress, runClock clock) *copyJob {
-	return &copyJob{stem: stem, tables: tables, marks: cp.tables.marks, clock: runClock, positions: map[string]*tableProgress{}}
+	return &copyJob{
+		stem:      stem,
+		tables:    tables,
+		marks:     cp.tables.marks,
+		clock:     runClock,
+		positions: map[string]*tableProgress{},
+	}
 }
 
 // release closes the temporary files of the copied tables that the run has not taken over.
@@ -97,10 +107,16 @@ func (c *copyJob) release() {
 	}
 }
 
-// observe is called for each table of a copy. It records what the run needs to find the table's later changes: the revision of a history table, or a digest of the rows of any other table.
+// observe is called for each table of a copy. It records what the run needs to find the table's
+// later changes: the revision of a history table, or a digest of the rows of any other table.
 func (cp *copier) observe(ctx context.Context, c *copyJob, h *backup.TableHeader, rows backup.Rows) backup.Rows {
 	id := h.Position.Table
-	p := &tableProgress{id: id, name: h.Name, asOf: c.clock.now(), mark: mark{owner: c.marks[id].owner, frontier: h.Position.Index}}
+	p := &tableProgress{
+		id:   id,
+		name: h.Name,
+		asOf: c.clock.now(),
+		mark: mark{owner: c.marks[id].owner, frontier: h.Position.Index},
+	}
 	c.positions[h.Name].release() // an earlier attempt may have broken off
 	c.positions[h.Name] = p
 	switch {
@@ -139,8 +155,11 @@ func (cp *copier) storeBackup(ctx context.Context, c *copyJob) error {
 		names = append(names, p.name)
 	}
 	contents, err := backup.Create(ctx, o.Client, encrypted, backup.CreateOptions{
-		Filter: func(h backup.TableHeader, rows backup.Rows) backup.Rows { return cp.observe(ctx, c, &h, rows) },
-		Tables: names, Exclude: c.excluded, Rate: o.Rate, Warn: func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
+		Filter:  func(h backup.TableHeader, rows backup.Rows) backup.Rows { return cp.observe(ctx, c, &h, rows) },
+		Tables:  names,
+		Exclude: c.excluded,
+		Rate:    o.Rate,
+		Warn:    func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
 	})
 	if errors.Is(err, backup.ErrPartial) {
 		o.Log.WarnContext(ctx, "some tables cannot be read", "missing", strings.Join(backup.DescribeGaps(contents.Missing), "; "))
@@ -158,7 +177,12 @@ func (cp *copier) storeBackup(ctx context.Context, c *copyJob) error {
 		p := c.positions[t.Name]
 		p.parts = c.Parts
 		p.large = t.Bytes > smallBytes
-		c.Tables = append(c.Tables, copiedTable{Name: t.Name, ID: p.id, Revision: int64(p.anchor.version.Index), Time: p.asOf})
+		c.Tables = append(c.Tables, copiedTable{
+			Name:     t.Name,
+			ID:       p.id,
+			Revision: int64(p.anchor.version.Index),
+			Time:     p.asOf,
+		})
 	}
 	return err
 }
@@ -172,7 +196,8 @@ func plainTables(c *backup.Contents) (names []string) {
 	return names
 }
 
-// startCopy copies the tables that need it in the background, so that a large one delays no other table's changes.
+// startCopy copies the tables that need it in the background, so that a large one delays no other
+// table's changes.
 func (cp *copier) startCopy(ctx context.Context, runClock clock) {
 	if len(cp.tables.wanted) == 0 || cp.running == maxCopies || len(cp.finished) > 0 {
 		return

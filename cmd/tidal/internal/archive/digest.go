@@ -14,8 +14,9 @@ const sumBytes = 16
 
 var errTooLarge = errors.New("the table is too large for this scan")
 
-// digest has the keys of a table without history, each with the checksum of its value. The archiver cannot decrypt what it
-// has stored, so it finds the changes of such a table by comparing the rows with a digest.
+// digest has the keys of a table without history, each with the checksum of its value. The archiver
+// cannot decrypt what it has stored, so it finds the changes of such a table by comparing the rows
+// with a digest.
 type digest struct {
 	sums  rowList
 	bytes int64  // the total size of the table's keys and values
@@ -50,7 +51,8 @@ func (d *digest) recording(rows backup.Rows) backup.Rows {
 	}
 }
 
-// compare fills the digest from rows, and appends to changes every row that was added, changed or deleted since the earlier digest. It returns errTooLarge if the rows exceed maxBytes.
+// compare fills the digest from rows, and appends to changes every row that was added, changed or
+// deleted since the earlier digest. It returns errTooLarge if the rows exceed maxBytes.
 func (d *digest) compare(earlier *digest, rows backup.Rows, changes *rowList, maxBytes int64) error {
 	old := earlier.sums.first()
 	for row, err := range rows {
@@ -76,7 +78,8 @@ func (d *digest) compare(earlier *digest, rows backup.Rows, changes *rowList, ma
 	return old.err
 }
 
-// compareRow moves the cursor in the earlier digest past a row's key, and adds the differences up to there to changes.
+// compareRow moves the cursor in the earlier digest past a row's key, and adds the differences up
+// to there to changes.
 func compareRow(old *rowCursor, row api.Change, sum []byte, changes *rowList) error {
 	for ; old.valid && old.row.Key < row.Key; old.advance() {
 		if err := changes.add(api.Change{Key: old.row.Key, Delete: true}); err != nil {

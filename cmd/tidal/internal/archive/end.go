@@ -20,7 +20,10 @@ type archiveEnd struct {
 	highest int64
 }
 
-// addEnd replaces the certificates and revisions in a snapshot with the newest ones in the archive. All restores then compute their tables' first revision from the same revision and time. So a later restore starts at a higher revision, even if it goes back to an earlier moment, and fencing tokens never decrease.
+// addEnd replaces the certificates and revisions in a snapshot with the newest ones in the archive.
+// All restores then compute their tables' first revision from the same revision and time. So a
+// later restore starts at a higher revision, even if it goes back to an earlier moment, and fencing
+// tokens never decrease.
 func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error {
 	end, err := a.end(ctx, o)
 	if err != nil {
@@ -49,7 +52,8 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 	return nil
 }
 
-// end reads the newest segment that is undamaged and readable with the identities, and the last settings before it.
+// end reads the newest segment that is undamaged and readable with the identities, and the last
+// settings before it.
 func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err error) {
 	for _, run := range a.order {
 		r := &runReader{storedRun: run, o: o}
@@ -72,7 +76,9 @@ func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err e
 	return end, err
 }
 
-// readEnd reads segment i, and fills in as much of end as that segment provides. It returns the index of the segment that holds the settings in force, which may be i itself, or -1 if that segment is missing.
+// readEnd reads segment i, and fills in as much of end as that segment provides. It returns the
+// index of the segment that holds the settings in force, which may be i itself, or -1 if that
+// segment is missing.
 func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settingsAt int, _ error) {
 	var settings *Settings
 	var content bytes.Buffer

@@ -7,12 +7,14 @@ import (
 )
 
 const (
-	// A reader fetches at most fetchers objects at a time. Together they may have aheadBytes, but a single object may be larger.
+	// A reader fetches at most fetchers objects at a time. Together they may have aheadBytes, but a
+	// single object may be larger.
 	fetchers   = 32
 	aheadBytes = 2 * partBytes
 )
 
-// fetcher reads objects of a run in a given order, ahead of their use. It is used by one goroutine, and must be stopped.
+// fetcher reads objects of a run in a given order, ahead of their use. It is used by one goroutine,
+// and must be stopped.
 type fetcher struct {
 	run     *storedRun
 	waiting []string

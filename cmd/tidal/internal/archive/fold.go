@@ -9,7 +9,8 @@ import (
 	"tidal/node/api"
 )
 
-// hintAge is the maximum age of an owner's report that a table is idle. The archiver skips idle tables, so a segment may lack the writes of the last hintAge before its timestamp.
+// hintAge is the maximum age of an owner's report that a table is idle. The archiver skips idle
+// tables, so a segment may lack the writes of the last hintAge before its timestamp.
 const hintAge = 5 * time.Second
 
 // errNotInRun reports that a run turns out not to have the target.
@@ -18,7 +19,8 @@ var errNotInRun = errors.New("the run does not have the target")
 // Target selects a moment and tables. The zero value is all tables at the archive's end.
 type Target struct {
 	Time time.Time
-	// Version selects a version instead of a time, and requires that Has selects a single table. If its table id is 0, it applies to whichever table has the selected name.
+	// Version selects a version instead of a time, and requires that Has selects a single table. If
+	// its table id is 0, it applies to whichever table has the selected name.
 	Version api.Version
 	Has     func(table string) bool // selects tables by name; nil selects all
 	// Point fixes the run and its segments, unless it is zero. Its time takes the place of Time.
@@ -29,7 +31,8 @@ func (t *Target) has(table string) bool { return t.Has == nil || t.Has(table) }
 
 func (t *Target) isEnd() bool { return t.Time.IsZero() && t.Version.Index == 0 }
 
-// isAfter reports whether a change lies after the target. It compares revision if the target is a version, and the time otherwise.
+// isAfter reports whether a change lies after the target. It compares revision if the target is a
+// version, and the time otherwise.
 func (t *Target) isAfter(at time.Time, revision int64) bool {
 	if t.Version.Index != 0 {
 		return uint64(revision) > t.Version.Index
@@ -40,16 +43,19 @@ func (t *Target) isAfter(at time.Time, revision int64) bool {
 // foldedTable is the state of one table while the segments are read.
 type foldedTable struct {
 	start copiedTable
-	// copied is the copy to which the table's changes are applied. It is nil if the table is not part of the result.
+	// copied is the copy to which the table's changes are applied. It is nil if the table is not
+	// part of the result.
 	copied *tableCopy
 
 	last     int64 // the latest revision seen in the segments
 	complete bool  // all rows of that revision have been read
-	// history means that the table had history in its last copy. Otherwise each of its revisions stands for a scan.
+	// history means that the table had history in its last copy. Otherwise each of its revisions
+	// stands for a scan.
 	history bool
 	readAt  time.Time // the time of the latest scan, for a table without history
 
-	// skipped is the number of records that the sorter held when the copy was reached. The copy makes those obsolete for this table.
+	// skipped is the number of records that the sorter held when the copy was reached. The copy
+	// makes those obsolete for this table.
 	skipped uint64
 	through int64     // the last revision of the result
 	asOf    time.Time // the time up to which the result has the table's writes
@@ -64,7 +70,9 @@ type tableKey struct {
 	name string
 }
 
-// fold replays the segments of a run, line by line, to find the state of each table at a target. For each table it picks the last copy before the target, and passes the changes between that copy and the target to a sorter.
+// fold replays the segments of a run, line by line, to find the state of each table at a target.
+// For each table it picks the last copy before the target, and passes the changes between that copy
+// and the target to a sorter.
 type fold struct {
 	target Target
 	scans  bool    // see manifest.Scans
@@ -86,7 +94,13 @@ type fold struct {
 }
 
 func newFold(target Target, scans bool) *fold {
-	return &fold{target: target, scans: scans, dropped: map[tableKey]time.Time{}, tables: map[api.TableID]*foldedTable{}, uncopied: map[string]string{}}
+	return &fold{
+		target:   target,
+		scans:    scans,
+		dropped:  map[tableKey]time.Time{},
+		tables:   map[api.TableID]*foldedTable{},
+		uncopied: map[string]string{},
+	}
 }
 
 // settled implements sorter.settled.
@@ -153,7 +167,8 @@ func (f *fold) addCopy(c *tableCopy) error {
 		t.complete = true
 		t.history = start.Revision != 0
 		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
-		// The base is taken before the run's first segment, so it can seem later than the target time only if the nodes' clocks differ. That case is ignored.
+		// The base is taken before the run's first segment, so it can seem later than the target
+		// time only if the nodes' clocks differ. That case is ignored.
 		after := f.target.isAfter(start.Time, start.Revision) && (!isBase || f.target.Version.Index != 0)
 		switch {
 		case !wanted:
@@ -170,9 +185,18 @@ func (f *fold) addCopy(c *tableCopy) error {
 	return nil
 }
 
-// startAt makes a copy the starting point of a table, and discards the changes collected for it so far.
+// startAt makes a copy the starting point of a table, and discards the changes collected for it so
+// far.
 func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
-	*t = foldedTable{start: start, copied: c, last: start.Revision, complete: true, history: t.history, through: start.Revision, asOf: start.Time}
+	*t = foldedTable{
+		start:    start,
+		copied:   c,
+		last:     start.Revision,
+		complete: true,
+		history:  t.history,
+		through:  start.Revision,
+		asOf:     start.Time,
+	}
 	if f.rows != nil {
 		t.skipped = f.rows.count
 	}
@@ -271,7 +295,8 @@ func (f *fold) addRow(t *foldedTable, row *api.Change) error {
 	return f.rows.add(t.start.ID, t.last, f.ttl.TTL, row)
 }
 
-// endSegment records how far the tables have got. It reports whether the later segments cannot change the result.
+// endSegment records how far the tables have got. It reports whether the later segments cannot
+// change the result.
 func (f *fold) endSegment() (done bool) {
 	done = f.target.isAfter(f.time.Add(-hintAge), 0)
 	known, reached := map[string]bool{}, false
@@ -293,14 +318,16 @@ func (f *fold) endSegment() (done bool) {
 	if f.target.Version.Index != 0 {
 		return reached
 	}
-	// Keep reading while a wanted table lacks a copy. A later segment may announce a copy that was taken before the target.
+	// Keep reading while a wanted table lacks a copy. A later segment may announce a copy that was
+	// taken before the target.
 	for name := range f.uncopied {
 		done = done && (known[name] || !f.target.has(name) || f.behind[name] == "")
 	}
 	return done
 }
 
-// noteUncopied records the tables that are behind at the target. It includes tables that first appear just after the target, because they may have been created before it.
+// noteUncopied records the tables that are behind at the target. It includes tables that first
+// appear just after the target, because they may have been created before it.
 func (f *fold) noteUncopied() {
 	switch {
 	case !f.segmentIsAfter():
@@ -321,7 +348,9 @@ func (f *fold) existing() map[tableKey]time.Time {
 	return all
 }
 
-// age returns the time up to which the result has a table's writes. If that is further behind the requested moment than the manual promises, it also returns the cause. moment is zero if the target is a version.
+// age returns the time up to which the result has a table's writes. If that is further behind the
+// requested moment than the manual promises, it also returns the cause. moment is zero if the
+// target is a version.
 func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause string) {
 	switch {
 	case moment.IsZero():

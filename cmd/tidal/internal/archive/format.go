@@ -9,7 +9,8 @@ import (
 	"tidal/node/backup"
 )
 
-// These are the versions of the archive's format. Each object is written in the lowest version that can hold its content, so that earlier releases can read as much as possible.
+// These are the versions of the archive's format. Each object is written in the lowest version that
+// can hold its content, so that earlier releases can read as much as possible.
 const (
 	firstFormat = 1
 	scanFormat  = 2 // needed for a segment with changes of tables without history
@@ -33,11 +34,13 @@ type manifest struct {
 	// Release 0.4.0 wrote none of these fields.
 
 	Scans bool `json:"scans,omitempty"` // the segments also hold the changes of tables without history
-	// Follows maps the name of each other run to the number of its last segment when this run began. This lets a reader order the runs without trusting any clock.
+	// Follows maps the name of each other run to the number of its last segment when this run
+	// began. This lets a reader order the runs without trusting any clock.
 	Follows map[string]int `json:"follows,omitempty"`
 	Keys    []string       `json:"keys,omitempty"` // the first characters of the recipients
 
-	// Release 0.5.0 wrote neither of the next two fields. With them, a reader can tell whether a missing run was pruned or lost.
+	// Release 0.5.0 wrote neither of the next two fields. With them, a reader can tell whether a
+	// missing run was pruned or lost.
 
 	// Runs holds the sorted names of the runs that existed when this one began.
 	Runs []string `json:"runs,omitempty"`
@@ -45,7 +48,8 @@ type manifest struct {
 	Keep int64 `json:"keep_seconds,omitempty"`
 }
 
-// note is an unencrypted status report of an archiver, so that a run's health can be read without the key. Only the last note of a run counts, and a restore does not need it.
+// note is an unencrypted status report of an archiver, so that a run's health can be read without
+// the key. Only the last note of a run counts, and a restore does not need it.
 type note struct {
 	Format  int              `json:"tidal_archive_note"`
 	Segment int              `json:"segment,omitempty"` // the first segment to which Oldest applies
@@ -56,7 +60,8 @@ type note struct {
 	Bytes   int64  `json:"bytes,omitempty"`
 	Stalled string `json:"stalled,omitempty"` // why no segment is stored
 	Fault   string `json:"fault,omitempty"`   // as in Verdict
-	// Reached holds the positions of the most recently changed tables. If the next base finds one of them at an earlier position, the cluster went back in time between the runs.
+	// Reached holds the positions of the most recently changed tables. If the next base finds one
+	// of them at an earlier position, the cluster went back in time between the runs.
 	Reached map[api.TableID]tablePosition `json:"reached,omitempty"`
 }
 
@@ -81,11 +86,13 @@ func (n *note) isEmpty() bool {
 type lag struct {
 	Table string `json:"table"`
 	Cause string `json:"cause"`
-	// Since is the time up to which the run has the table's writes. It is zero if the run has none of them.
+	// Since is the time up to which the run has the table's writes. It is zero if the run has none
+	// of them.
 	Since time.Time `json:"since,omitzero"`
 }
 
-// isWhole reports whether the base has at least one table and lacks none, so that earlier runs may be pruned.
+// isWhole reports whether the base has at least one table and lacks none, so that earlier runs may
+// be pruned.
 func (m *manifest) isWhole() bool { return m.Tables > 0 && len(m.Missing) == 0 }
 
 // mayLack reports whether a table that is not in the base may have existed before it.
@@ -100,7 +107,8 @@ type header struct {
 	Number   int       `json:"number"`
 	Time     time.Time `json:"time"`
 	Previous string    `json:"previous"` // checksum of the segment before, or of the manifest
-	// Idle is the time up to which the cluster is known not to have changed after the previous segment.
+	// Idle is the time up to which the cluster is known not to have changed after the previous
+	// segment.
 	Idle time.Time `json:"idle_until,omitzero"`
 	// Seal marks an empty segment. It lets a reader notice if the segment before it is lost.
 	Seal bool `json:"seal,omitempty"`
@@ -111,7 +119,8 @@ type line struct {
 	Settings *Settings   `json:"settings,omitempty"`
 	Copy     *tableCopy  `json:"copy,omitempty"`
 	Table    api.TableID `json:"table,omitempty"` // the lines up to the next such line are about this table
-	// Revision begins a revision, whose rows follow. The line is repeated if a revision is written in several pieces.
+	// Revision begins a revision, whose rows follow. The line is repeated if a revision is written
+	// in several pieces.
 	Revision *revision      `json:"revision,omitempty"`
 	Through  int64          `json:"through,omitempty"` // this revision is complete
 	Behind   *backup.Gap    `json:"behind,omitempty"`  // the table has not reached the segment's time
@@ -129,7 +138,8 @@ type Settings struct {
 	History      map[string]api.History `json:"history,omitempty"` // the retention of each history table
 }
 
-// applyTo copies a table's settings into its source. The retention is taken from History, because releases up to 0.5.0 did not store it in Marks.
+// applyTo copies a table's settings into its source. The retention is taken from History, because
+// releases up to 0.5.0 did not store it in Marks.
 func (s *Settings) applyTo(source *backup.Source) {
 	if source.History != "" {
 		source.History = cmp.Or(s.History[source.Name], source.History)
@@ -137,7 +147,8 @@ func (s *Settings) applyTo(source *backup.Source) {
 	s.Marks.ApplyTo(source)
 }
 
-// tableCopy describes a backup within a run. That is either the base, or a later copy of tables that changes alone cannot bring up to date.
+// tableCopy describes a backup within a run. That is either the base, or a later copy of tables
+// that changes alone cannot bring up to date.
 type tableCopy struct {
 	Parts  []part        `json:"parts"`
 	Tables []copiedTable `json:"tables"`
@@ -154,11 +165,13 @@ type revision struct {
 	Number int64     `json:"number"`
 	Time   time.Time `json:"time,omitzero"`
 	Client string    `json:"client,omitempty"`
-	// Inexact means that Time is when the archiver read the changes, which were made at some time before.
+	// Inexact means that Time is when the archiver read the changes, which were made at some time
+	// before.
 	Inexact bool `json:"inexact,omitempty"`
 }
 
-// trailer is the last line of a segment. Every restore reads the trailer of the newest segment, whichever moment it restores.
+// trailer is the last line of a segment. Every restore reads the trailer of the newest segment,
+// whichever moment it restores.
 type trailer struct {
 	Highest  int64 `json:"highest_revision"` // the highest revision of any table so far
 	Settings int   `json:"settings_in"`      // number of the last segment with settings

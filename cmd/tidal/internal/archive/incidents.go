@@ -31,7 +31,9 @@ const maxInventory = 1000
 // Incident is a loss after which the archive is healthy again, so that nobody would notice it. It is
 // reported until somebody acknowledges it.
 //
-// An incident and its acknowledgement are each stored as an object, such as loss-vanished-RUN.json and seen-vanished-RUN.json. These are in the cluster's folder, so pruning never deletes them. The name identifies the incident, so it is recorded only once even if several archivers find it.
+// An incident and its acknowledgement are each stored as an object, such as loss-vanished-RUN.json
+// and seen-vanished-RUN.json. These are in the cluster's folder, so pruning never deletes them. The
+// name identifies the incident, so it is recorded only once even if several archivers find it.
 type Incident struct {
 	Kind IncidentKind `json:"kind"`
 	Run  string       `json:"run"`
@@ -74,7 +76,8 @@ func (a *Archive) Acknowledge(ctx context.Context, incident Incident) error {
 	return a.top.putIncident(ctx, seenPrefix, incident)
 }
 
-// incidents returns the incidents that nobody has acknowledged. They include runs that vanished while no archiver was running to record it.
+// incidents returns the incidents that nobody has acknowledged. They include runs that vanished
+// while no archiver was running to record it.
 func (a *Archive) incidents() []Incident {
 	all := slices.Concat(a.top.recorded, a.vanishedByManifests(0))
 	all = slices.DeleteFunc(all, func(i Incident) bool { return a.top.acknowledged[i] })
@@ -82,7 +85,9 @@ func (a *Archive) incidents() []Incident {
 	return slices.Compact(all)
 }
 
-// vanishedByManifests finds lost runs by comparing the archive with the lists of runs in the current manifests. A missing run is not lost if it was old enough to be pruned, either under the manifest's retention or under ownKeep. An ownKeep of 0 is ignored.
+// vanishedByManifests finds lost runs by comparing the archive with the lists of runs in the
+// current manifests. A missing run is not lost if it was old enough to be pruned, either under the
+// manifest's retention or under ownKeep. An ownKeep of 0 is ignored.
 func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) {
 	for _, r := range a.order {
 		if r.superseded {
@@ -97,9 +102,13 @@ func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) 
 	return found
 }
 
-// vanished returns an incident for each of the named runs that is gone although it was too young to be pruned.
+// vanished returns an incident for each of the named runs that is gone although it was too young to
+// be pruned.
 //
-// Pruning leaves no record, because a full bucket could not store one, so this has to be inferred from the times. A run can have been pruned only if it is dated in the future, or if the next run began more than keep ago. The next run's start matters because time without any run does not count towards a run's age.
+// Pruning leaves no record, because a full bucket could not store one, so this has to be inferred
+// from the times. A run can have been pruned only if it is dated in the future, or if the next run
+// began more than keep ago. The next run's start matters because time without any run does not
+// count towards a run's age.
 func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident) {
 	present := map[string]bool{}
 	for _, r := range a.top.runs {

@@ -33,7 +33,8 @@ type Recipients []age.Recipient
 // Identities are the private keys that decrypt.
 type Identities []age.Identity
 
-// ParseRecipients parses public keys. Its errors never quote the input, which could be a private key given by mistake.
+// ParseRecipients parses public keys. Its errors never quote the input, which could be a private
+// key given by mistake.
 func ParseRecipients(texts []string) (all Recipients, _ error) {
 	for _, text := range texts {
 		if strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY") {
@@ -75,7 +76,8 @@ func ReadIdentities(paths []string) (all Identities, _ error) {
 	return all, nil
 }
 
-// parseIdentities extracts the private keys from a text. It tolerates the changes that editors and password managers make, such as a byte order mark, extra white space or lower case.
+// parseIdentities extracts the private keys from a text. It tolerates the changes that editors and
+// password managers make, such as a byte order mark, extra white space or lower case.
 func parseIdentities(text []byte) (Identities, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errors.New("it is binary or UTF-16: save the key as UTF-8")
@@ -96,7 +98,8 @@ func parseIdentities(text []byte) (Identities, error) {
 	return parsed, nil
 }
 
-// GenerateKey writes a new private key into a new file, as age-keygen does, and returns the public key.
+// GenerateKey writes a new private key into a new file, as age-keygen does, and returns the public
+// key.
 func GenerateKey(path string, now time.Time) (public string, _ error) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {

@@ -18,13 +18,16 @@ import (
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout is how long a request for a page of a log may delay a segment without making progress. It doubles after each timeout of the same table, up to 16 times its value.
+	// pageTimeout is how long a request for a page of a log may delay a segment without making
+	// progress. It doubles after each timeout of the same table, up to 16 times its value.
 	pageTimeout = 3 * time.Second
 )
 
 var errUnproven = errors.New("its owner changed and its history was compacted, so it is copied again")
 
-// anchor is a fingerprint of the last revision that a run has stored of a history table. If the table is rolled back and written again, the revision with that number has another timestamp or first key, which reveals the rollback.
+// anchor is a fingerprint of the last revision that a run has stored of a history table. If the
+// table is rolled back and written again, the revision with that number has another timestamp or
+// first key, which reveals the rollback.
 type anchor struct {
 	version   api.Version
 	known     bool // the fields below have been read from the table's log
@@ -43,7 +46,8 @@ func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptio
 	return a.o.Client.Log(ctx, table, o)
 }
 
-// readAnchor reads the revision with the number of old from the table's log, and returns its present fingerprint. After an error it returns old.
+// readAnchor reads the revision with the number of old from the table's log, and returns its
+// present fingerprint. After an error it returns old.
 func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (anchor, error) {
 	found := anchor{version: old.version, known: true}
 	if old.version.Index <= 1 { // no write has made that revision
@@ -77,7 +81,8 @@ func (ts *tableSet) checkAnchor(ctx context.Context, p *tableProgress, m mark) e
 	return nil
 }
 
-// addChanges copies the new changes of all history tables that may have changed into a segment. If a table's log is not read to its end, the table's field problem says why.
+// addChanges copies the new changes of all history tables that may have changed into a segment. If
+// a table's log is not read to its end, the table's field problem says why.
 func (ts *tableSet) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
 	var readers errgroup.Group
 	readers.SetLimit(pageReaders)
@@ -104,7 +109,8 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 		if err != nil {
 			return err
 		}
-		// Check the anchor after the read. A check before it would miss a rollback between the two requests.
+		// Check the anchor after the read. A check before it would miss a rollback between the two
+		// requests.
 		if err = ts.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
 			return err
 		}
@@ -132,7 +138,8 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 	return nil
 }
 
-// recordReadError records why a table's log cannot be read. It returns the error only if the run cannot go on.
+// recordReadError records why a table's log cannot be read. It returns the error only if the run
+// cannot go on.
 func (ts *tableSet) recordReadError(ctx context.Context, p *tableProgress, err error) error {
 	switch code := api.CodeOf(err); {
 	case err == nil, isBrokenRun(err):
@@ -173,7 +180,8 @@ func (c *changeWriter) full() bool {
 	return c.w.full()
 }
 
-// add writes one page of a table's log into the segment. through is the last revision that is complete after this page.
+// add writes one page of a table's log into the segment. through is the last revision that is
+// complete after this page.
 func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, through int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,7 +192,12 @@ func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, throug
 		for _, change := range r.Changes {
 			row := api.Change{Key: change.Key, Value: change.Value, Delete: change.Deleted}
 			if !change.Deleted {
-				row.Head = &api.RowHead{Created: int64(change.Created.Index), Modified: number, Writes: change.Writes, Lease: change.Lease}
+				row.Head = &api.RowHead{
+					Created:  int64(change.Created.Index),
+					Modified: number,
+					Writes:   change.Writes,
+					Lease:    change.Lease,
+				}
 			}
 			if change.Lease != 0 {
 				c.w.add(line{Lease: &api.LeaseTerm{ID: change.Lease, TTL: max(change.TTL, 1)}})
@@ -196,11 +209,13 @@ func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, throug
 	c.w.add(line{Through: through})
 }
 
-// revisionLine returns the line that begins a revision. If the revision's timestamp is implausible, it uses the current time instead, and marks that as inexact.
+// revisionLine returns the line that begins a revision. If the revision's timestamp is implausible,
+// it uses the current time instead, and marks that as inexact.
 func (c *changeWriter) revisionLine(p *tableProgress, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
-	// A write is stamped before it is committed, so a correct timestamp can be up to api.Patience older.
+	// A write is stamped before it is committed, so a correct timestamp can be up to api.Patience
+	// older.
 	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience {
 		dated.Time = now
 		dated.Inexact = true

@@ -9,7 +9,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// lossWatch remembers which runs the archive should have, so that the archiver notices a loss even if somebody deletes every object. It is safe for concurrent use.
+// lossWatch remembers which runs the archive should have, so that the archiver notices a loss even
+// if somebody deletes every object. It is safe for concurrent use.
 type lossWatch struct {
 	mu        sync.Mutex
 	expected  []string   // runs that should exist
@@ -73,7 +74,9 @@ func (w *lossWatch) unacknowledged() []Incident {
 	return slices.Clone(w.incidents)
 }
 
-// keepCheckingLosses looks for lost runs at intervals until ctx ends. Usually it only lists the cluster's folder, which takes one request. It also reads the manifests if that listing has changed, an incident is not recorded yet, or an hour has passed.
+// keepCheckingLosses looks for lost runs at intervals until ctx ends. Usually it only lists the
+// cluster's folder, which takes one request. It also reads the manifests if that listing has
+// changed, an incident is not recorded yet, or an hour has passed.
 func (a *Archiver) keepCheckingLosses(ctx context.Context) {
 	var checkedNames []string
 	var checkedAt time.Time
@@ -96,7 +99,8 @@ func (a *Archiver) keepCheckingLosses(ctx context.Context) {
 
 // checkLosses opens the newest runs of the archive, and records the runs that have vanished from it.
 func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
-	// Read the expected runs before listing the store. Otherwise a run that begins in between would seem lost.
+	// Read the expected runs before listing the store. Otherwise a run that begins in between would
+	// seem lost.
 	expected := a.losses.expectedRuns()
 	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: a.o.Now(), Newest: true})
 	if err != nil {
@@ -119,7 +123,8 @@ func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
 			a.storeIncident(ctx, lossPrefix, incident)
 		}
 	}
-	// Acknowledge the runs that this archiver has pruned. Readers and archivers that assume a longer --keep would otherwise report them as lost.
+	// Acknowledge the runs that this archiver has pruned. Readers and archivers that assume a
+	// longer --keep would otherwise report them as lost.
 	for _, incident := range stored.incidents() {
 		if !slices.Contains(losses, incident) && a.losses.hasPruned(incident.Run) {
 			a.storeIncident(ctx, seenPrefix, incident)
@@ -157,7 +162,8 @@ func (a *Archiver) noteLoss(ctx context.Context, incident Incident) {
 	}
 }
 
-// storeIncident stores the record of an incident or of its acknowledgement. A failure is only logged, because the next check tries again.
+// storeIncident stores the record of an incident or of its acknowledgement. A failure is only
+// logged, because the next check tries again.
 func (a *Archiver) storeIncident(ctx context.Context, prefix string, incident Incident) {
 	top := folder{a.o.Store, a.cluster.String()}
 	if err := top.putIncident(ctx, prefix, incident); err != nil {

@@ -11,7 +11,8 @@ import (
 	"tidal/node/api"
 )
 
-// The names of objects are CLUSTER-ID/RUN/NAME. They tell the times and the health of an archive without its key.
+// The names of objects are CLUSTER-ID/RUN/NAME. They tell the times and the health of an archive
+// without its key.
 const (
 	runTime      = "20060102T150405Z"
 	segmentTime  = "20060102T150405.000Z"

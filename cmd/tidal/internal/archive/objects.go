@@ -19,13 +19,16 @@ import (
 const (
 	// partBytes is the size of a backup's parts, and about that of the largest segment.
 	partBytes = 16 << 20
-	// maxObject is the size of the largest object that a reader loads. It is well above partBytes, because a full segment still takes the pages that are being read, and also holds the settings.
+	// maxObject is the size of the largest object that a reader loads. It is well above partBytes,
+	// because a full segment still takes the pages that are being read, and also holds the
+	// settings.
 	maxObject = 256 << 20
 
 	objectTimeout = 5 * time.Minute // for one transfer
 	retryPause    = time.Second
 	readAttempts  = 4
-	// firstPatience is how long the upload of a backup's first part is retried. It is short, because giving up at that point loses little work.
+	// firstPatience is how long the upload of a backup's first part is retried. It is short,
+	// because giving up at that point loses little work.
 	firstPatience = 5 * time.Second
 )
 
@@ -57,7 +60,8 @@ func (f folder) damaged(object string, err error) error {
 	return &DamageError{Object: f.nameOf(object), Err: err}
 }
 
-// put stores an object. It succeeds if the object already exists: no other process uses the name, so the object comes from an earlier attempt whose response was lost.
+// put stores an object. It succeeds if the object already exists: no other process uses the name,
+// so the object comes from an earlier attempt whose response was lost.
 func (f folder) put(ctx context.Context, object string, content []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
 	defer cancel()
@@ -158,12 +162,17 @@ func (w *partWriter) flush() error {
 	}
 	name, err := w.store(len(w.parts)+1, w.buffer)
 	if err == nil {
-		w.parts, w.buffer = append(w.parts, part{Name: name, Size: int64(len(w.buffer)), SHA256: checksum(w.buffer)}), w.buffer[:0]
+		w.parts, w.buffer = append(w.parts, part{
+			Name:   name,
+			Size:   int64(len(w.buffer)),
+			SHA256: checksum(w.buffer),
+		}), w.buffer[:0]
 	}
 	return err
 }
 
-// partReader reads a sequence of parts as one stream. It verifies each part completely before it returns any of its bytes.
+// partReader reads a sequence of parts as one stream. It verifies each part completely before it
+// returns any of its bytes.
 type partReader struct {
 	parts  []part
 	buffer bytes.Reader

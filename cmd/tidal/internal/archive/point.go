@@ -7,7 +7,10 @@ import (
 	"time"
 )
 
-// Point identifies a state of an archive that stays the same while the archive grows. An interrupted restore uses it to continue with the same rows. A time would not be enough, because a later segment can add a scan from before that time. And the archive's end moves with each segment.
+// Point identifies a state of an archive that stays the same while the archive grows. An
+// interrupted restore uses it to continue with the same rows. A time would not be enough, because a
+// later segment can add a scan from before that time. And the archive's end moves with each
+// segment.
 type Point struct {
 	Run      string
 	Segments int       // how many of the run's segments are used
@@ -37,7 +40,8 @@ func ParsePoint(text string) (Point, bool) {
 // Has reports whether the archive has the run and the segments of a point.
 func (a *Archive) Has(p Point) bool { return a.runAt(p) != nil }
 
-// runAt returns the point's run, cut down to the point's number of segments. It returns nil if the archive lacks the run or those segments.
+// runAt returns the point's run, cut down to the point's number of segments. It returns nil if the
+// archive lacks the run or those segments.
 func (a *Archive) runAt(p Point) *storedRun {
 	for _, r := range a.order {
 		if r.name == p.Run && len(r.segments) >= p.Segments {

@@ -15,7 +15,9 @@ const (
 	// longestBase is the age from which a run without segments counts as abandoned.
 	longestBase = 24 * time.Hour
 
-	// Each start of an archiver writes a base, so a crash loop could fill the bucket. After more than freeCrashes crashes within crashMemory, the next base waits for firstPause. The pause doubles with each further crash, up to longestPause.
+	// Each start of an archiver writes a base, so a crash loop could fill the bucket. After more
+	// than freeCrashes crashes within crashMemory, the next base waits for firstPause. The pause
+	// doubles with each further crash, up to longestPause.
 	crashMemory  = 24 * time.Hour
 	freeCrashes  = 5
 	firstPause   = 10 * time.Second
@@ -65,7 +67,8 @@ func (a *Archiver) prune(ctx context.Context) error {
 	return err
 }
 
-// deleteRuns deletes runs and returns their names. If one cannot be deleted, it continues with the others and returns the first error.
+// deleteRuns deletes runs and returns their names. If one cannot be deleted, it continues with the
+// others and returns the first error.
 func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, firstErr error) {
 	for _, r := range runs {
 		if err := r.delete(ctx); err != nil {
@@ -77,9 +80,12 @@ func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, first
 	return deleted, firstErr
 }
 
-// expired returns the runs to prune, the oldest first. These ended more than keep ago, and are older than the newest healthy run with a complete base.
+// expired returns the runs to prune, the oldest first. These ended more than keep ago, and are
+// older than the newest healthy run with a complete base.
 //
-// refusedFor is how long the bucket has been refusing the archiver's segments. Unlike other periods without segments, this time counts towards the age of the runs. Otherwise nothing in a full bucket would ever expire.
+// refusedFor is how long the bucket has been refusing the archiver's segments. Unlike other periods
+// without segments, this time counts towards the age of the runs. Otherwise nothing in a full
+// bucket would ever expire.
 func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun) {
 	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
 		s := r.status(a.now)
@@ -91,7 +97,9 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 		return nil
 	}
 	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep), refusedFor))
-	// Runs expire strictly in order, which limits the harm of a wrong clock. A run that is dated too early is kept as long as its predecessor, and a run that is dated in the future is deleted together with its successor.
+	// Runs expire strictly in order, which limits the harm of a wrong clock. A run that is dated
+	// too early is kept as long as its predecessor, and a run that is dated in the future is
+	// deleted together with its successor.
 	var passed []*storedRun
 	for _, r := range slices.Backward(a.order[spared+1:]) {
 		passed = append(passed, r)
@@ -113,7 +121,9 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 	return expired
 }
 
-// abandoned returns the runs whose base is still unfinished after longestBase, because their archiver was killed. A younger base is left alone, since a second archiver may still be writing it.
+// abandoned returns the runs whose base is still unfinished after longestBase, because their
+// archiver was killed. A younger base is left alone, since a second archiver may still be writing
+// it.
 func (a *Archive) abandoned() (runs []*storedRun) {
 	for _, r := range a.runs {
 		unfinished := len(r.segments) == 0 && errors.Is(r.problem, errMissing)
@@ -124,7 +134,9 @@ func (a *Archive) abandoned() (runs []*storedRun) {
 	return runs
 }
 
-// pausesSince returns the total length of the periods that no run covers, counting those that end after start. Such pauses do not count towards a run's age. Otherwise the whole archive would expire at once after a long pause, or after all clocks have jumped ahead.
+// pausesSince returns the total length of the periods that no run covers, counting those that end
+// after start. Such pauses do not count towards a run's age. Otherwise the whole archive would
+// expire at once after a long pause, or after all clocks have jumped ahead.
 func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum time.Duration) {
 	periods := []Period{{a.now.Add(-refusedFor), a.now}}
 	for _, r := range a.order {
@@ -141,7 +153,8 @@ func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum ti
 	return sum
 }
 
-// delete deletes all objects of the run. It begins with the last segment, so that an interruption leaves a shorter run and not a damaged one.
+// delete deletes all objects of the run. It begins with the last segment, so that an interruption
+// leaves a shorter run and not a damaged one.
 func (r *storedRun) delete(ctx context.Context) error {
 	var order []string
 	rest := maps.Clone(r.sizes)
@@ -157,7 +170,8 @@ func (r *storedRun) delete(ctx context.Context) error {
 	return nil
 }
 
-// nextBase returns the earliest time for the first base of a process, so that a crash loop cannot fill the bucket.
+// nextBase returns the earliest time for the first base of a process, so that a crash loop cannot
+// fill the bucket.
 func (a *Archive) nextBase() time.Time {
 	var last time.Time
 	crashes := 0

@@ -18,7 +18,8 @@ type ReadOptions struct {
 	Identities Identities
 	// Progress is called with the number of bytes that a step has read so far, and its total.
 	Progress func(step string, done, total int64)
-	// Warn is called for problems that do not end the operation, such as damage in a run that another run can replace.
+	// Warn is called for problems that do not end the operation, such as damage in a run that
+	// another run can replace.
 	Warn func(message string)
 }
 
@@ -28,7 +29,8 @@ type runReader struct {
 
 	o      ReadOptions
 	atEdge bool // the target is a time outside the segments; see checkEdge
-	// undamaged is the number of segments, from the first on, that have been read without damage. lastGoodTime is the last moment that they can restore.
+	// undamaged is the number of segments, from the first on, that have been read without damage.
+	// lastGoodTime is the last moment that they can restore.
 	undamaged    int
 	lastGoodTime time.Time
 }
@@ -61,7 +63,8 @@ func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParse
 	return p, err
 }
 
-// classifyError turns an error about the content of an object into a *DamageError. Errors with another cause, such as a missing key or a full local disk, are not reported as damage.
+// classifyError turns an error about the content of an object into a *DamageError. Errors with
+// another cause, such as a missing key or a full local disk, are not reported as damage.
 func (r *runReader) classifyError(object string, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrNoRoom):
@@ -176,7 +179,8 @@ func (r *runReader) readCopy(ctx context.Context, c *tableCopy, parts *partReade
 	return file, r.classifyError(c.Parts[0].Name, err)
 }
 
-// loseCopy handles a damaged copy by setting lastGoodTime back to just before the copy was taken. If the copy is the base, no moment of the run can be restored.
+// loseCopy handles a damaged copy by setting lastGoodTime back to just before the copy was taken.
+// If the copy is the base, no moment of the run can be restored.
 func (r *runReader) loseCopy(c *tableCopy) {
 	for _, t := range c.Tables {
 		if before := t.Time.Truncate(time.Millisecond).Add(-time.Millisecond); before.Before(r.lastGoodTime) {

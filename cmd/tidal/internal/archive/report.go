@@ -12,12 +12,14 @@ import (
 )
 
 const (
-	// listPage is the number of objects that one list request to a bucket returns. Audits are spaced so that they cost about one such request every auditRounds rounds.
+	// listPage is the number of objects that one list request to a bucket returns. Audits are
+	// spaced so that they cost about one such request every auditRounds rounds.
 	listPage    = 1000
 	auditRounds = 6
 )
 
-// reporter keeps a record of the objects that a run has written, and audits the store against that record. It reports the run's health to the log, to the archiver's metrics and in the run's notes.
+// reporter keeps a record of the objects that a run has written, and audits the store against that
+// record. It reports the run's health to the log, to the archiver's metrics and in the run's notes.
 type reporter struct {
 	*runScope
 
@@ -39,7 +41,12 @@ func newReporter(scope *runScope, tables *tableSet, earlier *Archive) *reporter 
 		runScope: scope,
 		tables:   tables,
 		audited:  time.Now(),
-		written:  storedRun{folder: scope.folder, name: scope.name, sizes: map[string]int64{}, note: note{Format: firstFormat}},
+		written: storedRun{
+			folder: scope.folder,
+			name:   scope.name,
+			sizes:  map[string]int64{},
+			note:   note{Format: firstFormat},
+		},
 	}
 	for _, old := range earlier.order {
 		old.superseded = true
@@ -54,7 +61,8 @@ func (rp *reporter) recordManifest(m *manifest, content []byte) {
 	rp.written.sizes[manifestName] = int64(len(content))
 }
 
-// recordLostManifest notes that the run's manifest is gone from the store, and returns the error that ends the run.
+// recordLostManifest notes that the run's manifest is gone from the store, and returns the error
+// that ends the run.
 func (rp *reporter) recordLostManifest() error {
 	delete(rp.written.sizes, manifestName)
 	rp.written.problem = rp.damaged(manifestName, errMissing)
@@ -71,7 +79,8 @@ func (rp *reporter) recordClockFault(fault string) {
 	rp.clockFault = fault
 }
 
-// recordSegment adds a segment that has just been stored to the record. behind lists the tables that are behind in it.
+// recordSegment adds a segment that has just been stored to the record. behind lists the tables
+// that are behind in it.
 func (rp *reporter) recordSegment(name segmentName, size int, behind []lag, hasChanges bool) {
 	w := &rp.written
 	w.segments = append(w.segments, name)
@@ -96,7 +105,9 @@ func (rp *reporter) noteProgress() {
 	w.note.Reached = rp.tables.reached()
 }
 
-// logFailure records the result of a round. To keep the log short, it logs only when rounds begin to fail, when a temporary failure becomes a lasting one or the reverse, and when rounds succeed again.
+// logFailure records the result of a round. To keep the log short, it logs only when rounds begin
+// to fail, when a temporary failure becomes a lasting one or the reverse, and when rounds succeed
+// again.
 func (rp *reporter) logFailure(ctx context.Context, err error) {
 	switch {
 	case endsRun(err):
@@ -166,7 +177,8 @@ func (rp *reporter) storeNote(ctx context.Context) error {
 	return err
 }
 
-// audit compares the run's objects in the store with those that were written, if an audit is due. It returns an error if the run is damaged and must be replaced.
+// audit compares the run's objects in the store with those that were written, if an audit is due.
+// It returns an error if the run is damaged and must be replaced.
 func (rp *reporter) audit(ctx context.Context) error {
 	pages := 1 + (len(rp.written.sizes)+rp.notes)/listPage
 	if time.Since(rp.audited) < time.Duration(pages)*min(auditRounds*rp.a.o.Every, heartbeat) {

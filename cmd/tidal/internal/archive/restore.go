@@ -11,10 +11,12 @@ import (
 	"tidal/node/backup"
 )
 
-// lostRevisions is a safety margin for revisions that the archive has not seen. It is more than a table can add between its last segment and the loss of the cluster.
+// lostRevisions is a safety margin for revisions that the archive has not seen. It is more than a
+// table can add between its last segment and the loss of the cluster.
 const lostRevisions = 1_000_000_000
 
-// longestRound is the most by which the timestamp of a change can be later than that of the segment that holds it.
+// longestRound is the most by which the timestamp of a change can be later than that of the segment
+// that holds it.
 const longestRound = time.Minute
 
 // ErrNoMoment is wrapped by the error about a time or a version that no run has.
@@ -30,8 +32,9 @@ type UnreachableError struct {
 func (e *UnreachableError) Error() string { return "the archive is damaged: " + e.Damage.Error() }
 func (e *UnreachableError) Unwrap() error { return e.Damage }
 
-// Prepare reads the cluster at a target. It takes the newest run that has the target, or another one if that is damaged.
-// A table that this run lacks, or has only in an earlier state, comes from the run that has most of it.
+// Prepare reads the cluster at a target. It takes the newest run that has the target, or another
+// one if that is damaged. A table that this run lacks, or has only in an earlier state, comes from
+// the run that has most of it.
 func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*Snapshot, error) {
 	var failure *UnreachableError
 	if target.Point.Run != "" {
@@ -118,7 +121,8 @@ func (a *Archive) runsCovering(target *Target) []*storedRun {
 	})
 }
 
-// clockWarning returns a warning if runs[0] may have been chosen for the target only because a clock was wrong. Otherwise it returns "".
+// clockWarning returns a warning if runs[0] may have been chosen for the target only because a
+// clock was wrong. Otherwise it returns "".
 func (a *Archive) clockWarning(runs []*storedRun, target *Target) string {
 	chosen := runs[0]
 	for _, other := range a.order {
@@ -133,7 +137,8 @@ func (a *Archive) clockWarning(runs []*storedRun, target *Target) string {
 	return ""
 }
 
-// fillGaps looks in the other runs for the tables that a snapshot from one run lacks, or has only in an earlier state.
+// fillGaps looks in the other runs for the tables that a snapshot from one run lacks, or has only
+// in an earlier state.
 func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, target Target, o ReadOptions) error {
 	if target.Version.Index != 0 {
 		return nil
@@ -166,7 +171,8 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 	return nil
 }
 
-// wantedFrom returns the tables for which run r may have newer data than the snapshot, which was read from the run used.
+// wantedFrom returns the tables for which run r may have newer data than the snapshot, which was
+// read from the run used.
 func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]bool {
 	if r.name == used.name || target.isAfter(r.from(), 0) {
 		return nil

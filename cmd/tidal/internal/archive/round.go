@@ -9,9 +9,12 @@ import (
 	"tidal/node/backup"
 )
 
-// round reads what has changed in the cluster and stores it as a segment. It stores none if nothing has changed and the last segment is recent. A thorough round also reads the tables that their owners report as idle.
+// round reads what has changed in the cluster and stores it as a segment. It stores none if nothing
+// has changed and the last segment is recent. A thorough round also reads the tables that their
+// owners report as idle.
 func (r *run) round(ctx context.Context, thorough bool) error {
-	// Read nothing new until the pending segment is stored. While the bucket is down, the changes wait in the tables' history.
+	// Read nothing new until the pending segment is stored. While the bucket is down, the changes
+	// wait in the tables' history.
 	if err := r.chain.flush(ctx); err != nil {
 		return err
 	}
@@ -50,7 +53,9 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	return r.writeSegment(ctx, v, settings)
 }
 
-// readClocks sets the time of a round, and compares three clocks: the node's, this machine's and the run's. If the first two disagree, it reports a fault. If they agree with each other but not with the run's clock, the time has jumped, and it also asks for a new run.
+// readClocks sets the time of a round, and compares three clocks: the node's, this machine's and
+// the run's. If the first two disagree, it reports a fault. If they agree with each other but not
+// with the run's clock, the time has jumped, and it also asks for a new run.
 func (r *run) readClocks(ctx context.Context, status *api.Status, v *survey) {
 	own := r.a.o.Now()
 	r.clock = r.clock.toward(status.Time)
@@ -64,7 +69,8 @@ func (r *run) readClocks(ctx context.Context, status *api.Status, v *survey) {
 	v.clock = r.clock
 }
 
-// writeSegment writes the finished copies and the tables' changes into a segment, and stores it. settings may be nil.
+// writeSegment writes the finished copies and the tables' changes into a segment, and stores it.
+// settings may be nil.
 func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings) error {
 	w, err := r.chain.begin(v.time, r.tables.neededFormat(), settings)
 	if err != nil {
@@ -78,7 +84,9 @@ func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings) e
 	return r.chain.store(ctx, w, v, behind, r.tables.highest)
 }
 
-// readSettings returns the cluster's settings. It returns nil if a table was dropped after the round listed it. The previous settings then stay in force, so that a restore of the table's last moment still finds its settings.
+// readSettings returns the cluster's settings. It returns nil if a table was dropped after the
+// round listed it. The previous settings then stay in force, so that a restore of the table's last
+// moment still finds its settings.
 func (r *run) readSettings(ctx context.Context, status *api.Status) (*Settings, error) {
 	contents, err := backup.ReadSettings(ctx, r.a.o.Client)
 	if err == nil {
@@ -87,7 +95,12 @@ func (r *run) readSettings(ctx context.Context, status *api.Status) (*Settings, 
 	if err != nil {
 		return nil, err
 	}
-	s := &Settings{Access: contents.Access, Marks: contents.Marks, Certificates: contents.Certificates, History: map[string]api.History{}}
+	s := &Settings{
+		Access:       contents.Access,
+		Marks:        contents.Marks,
+		Certificates: contents.Certificates,
+		History:      map[string]api.History{},
+	}
 	for _, t := range status.Tables {
 		if r.chain.last.number > 0 && lacksTable(s.Marks, &t) {
 			return nil, nil

@@ -14,13 +14,16 @@ import (
 )
 
 const (
-	// listBuffer is the size at which a list of rows moves from memory to a file. Short lists stay in memory, so that thousands of small tables do not each need a file descriptor.
+	// listBuffer is the size at which a list of rows moves from memory to a file. Short lists stay
+	// in memory, so that thousands of small tables do not each need a file descriptor.
 	listBuffer = 16 << 10
-	// listHead is the size of a row's head in a list: the lengths of its key and its value, and a byte for a delete.
+	// listHead is the size of a row's head in a list: the lengths of its key and its value, and a
+	// byte for a delete.
 	listHead = 9
 )
 
-// rowList is a sequence of rows in an unnamed temporary file. It stays in memory if it is short, or if no such file can be created.
+// rowList is a sequence of rows in an unnamed temporary file. It stays in memory if it is short, or
+// if no such file can be created.
 type rowList struct {
 	file   *os.File
 	noFile bool
@@ -55,7 +58,8 @@ func (l *rowList) add(row api.Change) error {
 	return noRoom(err)
 }
 
-// close releases the temporary file, and does nothing if l is nil. A cursor that another goroutine still uses gets an error.
+// close releases the temporary file, and does nothing if l is nil. A cursor that another goroutine
+// still uses gets an error.
 func (l *rowList) close() {
 	if l != nil && l.file != nil {
 		_ = l.file.Close() // its content is not needed

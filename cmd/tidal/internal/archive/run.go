@@ -16,7 +16,8 @@ import (
 // heartbeat is the interval at which a segment is stored even if nothing has changed.
 const heartbeat = time.Minute
 
-// brokenRunError reports that further segments would not bring a run up to date, so that another run must begin.
+// brokenRunError reports that further segments would not bring a run up to date, so that another
+// run must begin.
 type brokenRunError struct {
 	cause    string
 	wentBack bool // the cluster has lost writes that the run has
@@ -82,7 +83,8 @@ func newRun(a *Archiver, status *api.Status, earlier *Archive) *run {
 	return r
 }
 
-// jobs runs the copies and scans of a run in the background. They continue after the round that starts them and after the archiver is told to stop, until the run is released.
+// jobs runs the copies and scans of a run in the background. They continue after the round that
+// starts them and after the archiver is told to stop, until the run is released.
 type jobs struct {
 	stopped chan struct{}
 	running sync.WaitGroup
@@ -112,7 +114,8 @@ func (r *run) release() {
 	r.tables.release()
 }
 
-// firstRound retries until the run's first segment is stored, because giving up would waste the base. It fails if the bucket refuses the segment, the run cannot go on, or ctx ends.
+// firstRound retries until the run's first segment is stored, because giving up would waste the
+// base. It fails if the bucket refuses the segment, the run cannot go on, or ctx ends.
 func (r *run) firstRound(ctx context.Context) error {
 	for {
 		err := r.round(ctx, false)
@@ -131,7 +134,8 @@ func (r *run) firstRound(ctx context.Context) error {
 	}
 }
 
-// follow stores segments until ctx ends, the cluster is replaced or the run cannot go on, and then closes the run. It returns nil if the run has all writes up to its end.
+// follow stores segments until ctx ends, the cluster is replaced or the run cannot go on, and then
+// closes the run. It returns nil if the run has all writes up to its end.
 func (r *run) follow(ctx context.Context) (err error) {
 	defer r.release()
 	tick := time.NewTicker(r.a.o.Every)

@@ -14,13 +14,15 @@ import (
 
 // These constants limit the load of scans, which find the changes of tables without history.
 const (
-	// smallBytes is the size up to which a table counts as small. The manual promises 10 MiB, and the rest is a margin.
+	// smallBytes is the size up to which a table counts as small. The manual promises 10 MiB, and
+	// the rest is a margin.
 	smallBytes = 12 << 20
 	// smallPause is the time between two scans of a small table, for each MiB.
 	smallPause = 2 * time.Second
 	// smallLag is the most by which the archive may lag behind a small table, as the manual promises.
 	smallLag = time.Minute
-	// largeRest is the pause after the scan of a large table, as a multiple of the time that the scan took.
+	// largeRest is the pause after the scan of a large table, as a multiple of the time that the
+	// scan took.
 	largeRest = 3
 	// scanWait is the time for which a segment waits for the small tables.
 	scanWait = 2 * time.Second
@@ -34,7 +36,9 @@ type scan struct {
 	earlier *digest
 	mark    mark      // the state of the table before the scan
 	ordered time.Time // the time of the round that began it
-	// sameOwner means that the table's owner has neither changed nor restarted since the last scan. Only then does an unchanged log position prove that the rows are unchanged: a disk that was restored from a snapshot can reach the same position with other rows.
+	// sameOwner means that the table's owner has neither changed nor restarted since the last scan.
+	// Only then does an unchanged log position prove that the rows are unchanged: a disk that was
+	// restored from a snapshot can reach the same position with other rows.
 	sameOwner bool
 
 	problem  string // why it has no result
@@ -56,10 +60,12 @@ func (s *scan) discard() {
 	s.changes = nil
 }
 
-// read compares the table's rows with the earlier digest. It first discards the result of any earlier attempt.
+// read compares the table's rows with the earlier digest. It first discards the result of any
+// earlier attempt.
 func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) error {
 	s.discard()
-	// The table was replaced, or has switched to history. The next round sees that in its list of tables.
+	// The table was replaced, or has switched to history. The next round sees that in its list of
+	// tables.
 	if h.Position.Table != s.id || h.History != "" {
 		s.problem = storedNotCopied
 		return nil
@@ -110,11 +116,13 @@ func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBy
 	}
 }
 
-// lane runs one series of scans at a time. Small tables have a lane of their own, so that no large table delays them.
+// lane runs one series of scans at a time. Small tables have a lane of their own, so that no large
+// table delays them.
 type lane struct {
 	scans []*scan
 	done  chan struct{} // nil while it is idle
-	// restUntil is the end of the pause that follows the last series of scans. It may be read only once that series is done.
+	// restUntil is the end of the pause that follows the last series of scans. It may be read only
+	// once that series is done.
 	restUntil time.Time
 }
 
@@ -151,7 +159,15 @@ func (sc *scanner) startLane(ctx context.Context, l *lane, tables []*tableProgre
 	for _, p := range tables {
 		p.scanned = time.Now()
 		m := v.marks[p.id]
-		l.scans = append(l.scans, &scan{table: p, name: p.name, id: p.id, earlier: p.digest, mark: m, ordered: v.time, sameOwner: m.hasOwnerOf(p.mark)})
+		l.scans = append(l.scans, &scan{
+			table:     p,
+			name:      p.name,
+			id:        p.id,
+			earlier:   p.digest,
+			mark:      m,
+			ordered:   v.time,
+			sameOwner: m.hasOwnerOf(p.mark),
+		})
 	}
 	l.done = make(chan struct{})
 	c := v.clock
@@ -163,7 +179,8 @@ func (sc *scanner) startLane(ctx context.Context, l *lane, tables []*tableProgre
 	})
 }
 
-// scanChanged starts the scans that are due, and attaches the results of finished scans to their tables.
+// scanChanged starts the scans that are due, and attaches the results of finished scans to their
+// tables.
 func (sc *scanner) scanChanged(ctx context.Context, v *survey) error {
 	if err := sc.collectScans(); err != nil {
 		return err
@@ -236,7 +253,8 @@ func (sc *scanner) takeScan(s *scan) error {
 	return nil
 }
 
-// addScan writes as much of a table's pending scan as the segment takes. A scan counts as a revision of its table.
+// addScan writes as much of a table's pending scan as the segment takes. A scan counts as a
+// revision of its table.
 func addScan(w *segmentWriter, p *tableProgress) error {
 	s := p.pending
 	w.add(line{Table: p.id})

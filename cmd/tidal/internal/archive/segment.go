@@ -16,7 +16,8 @@ import (
 
 const (
 	segmentMagic = `{"tidal_archive":`
-	// maxLine limits the length of a line. It is far more than a row needs, because the line with the settings holds all grants and keys.
+	// maxLine limits the length of a line. It is far more than a row needs, because the line with
+	// the settings holds all grants and keys.
 	maxLine = 64 << 20
 )
 
@@ -74,7 +75,8 @@ func (w *segmentWriter) finish(end trailer) ([]byte, error) {
 	return w.stored.Bytes(), err
 }
 
-// segmentParser reads the lines of a segment. It checks each line, and leaves their order to the caller.
+// segmentParser reads the lines of a segment. It checks each line, and leaves their order to the
+// caller.
 type segmentParser struct {
 	header
 
@@ -112,7 +114,8 @@ func (p *segmentParser) next() ([]byte, error) {
 	return p.lines.Bytes(), nil
 }
 
-// each calls f for the lines between the header and the trailer, and returns the trailer. A row is valid during the call.
+// each calls f for the lines between the header and the trailer, and returns the trailer. A row is
+// valid during the call.
 func (p *segmentParser) each(f func(*line) error) (trailer, error) {
 	for {
 		text, err := p.next()

@@ -13,9 +13,12 @@ import (
 	"tidal/node/backup"
 )
 
-// Snapshot is the cluster at a moment, ready for a restore. All of it is verified and on this machine. It must be closed.
+// Snapshot is the cluster at a moment, ready for a restore. All of it is verified and on this
+// machine. It must be closed.
 type Snapshot struct {
-	// Settings holds the grants and table settings as of the restored moment. But the certificates and revisions are the newest in the archive, because going back in time must not revive a revoked key or reuse a fencing token.
+	// Settings holds the grants and table settings as of the restored moment. But the certificates
+	// and revisions are the newest in the archive, because going back in time must not revive a
+	// revoked key or reuse a fencing token.
 	Settings
 
 	Run    string
@@ -76,7 +79,8 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	}
 	err := r.foldSegments(ctx, f)
 	if isDamage(err) && !target.Time.IsZero() && !r.lastGoodTime.Before(target.Time) {
-		// The damage is after the target, but some lines of the damaged segment may have been applied. Start again with only the undamaged segments.
+		// The damage is after the target, but some lines of the damaged segment may have been
+		// applied. Start again with only the undamaged segments.
 		s.Close()
 		return (&runReader{storedRun: r.firstSegments(r.undamaged), o: r.o, atEdge: r.atEdge}).snapshot(ctx, target)
 	}
@@ -106,7 +110,9 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	return s, nil
 }
 
-// checkEdge handles a target time just before the run's first segment or just after its last one. The run may still have tables for such a time, because the base is older than the first segment, and a scan is newer than the segment that holds it. It returns errNotInRun if the run has none.
+// checkEdge handles a target time just before the run's first segment or just after its last one.
+// The run may still have tables for such a time, because the base is older than the first segment,
+// and a scan is newer than the segment that holds it. It returns errNotInRun if the run has none.
 func (r *runReader) checkEdge(s *Snapshot, f *fold) error {
 	at := f.target.Time
 	if at.After(r.to()) {
@@ -162,7 +168,8 @@ func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error 
 	return nil
 }
 
-// openCopies reads the copies from which the given tables start. For each copy, it returns the tables in it by name.
+// openCopies reads the copies from which the given tables start. For each copy, it returns the
+// tables in it by name.
 func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables []*foldedTable) (map[*tableCopy]map[string]backup.Source, error) {
 	opened := map[*tableCopy]map[string]backup.Source{}
 	for _, t := range tables {
@@ -179,7 +186,8 @@ func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables
 	return opened, err
 }
 
-// addSource adds a table, whose copy is source. It reads the rows once, to count them and to find their leases.
+// addSource adds a table, whose copy is source. It reads the rows once, to count them and to find
+// their leases.
 func (s *Snapshot) addSource(ctx context.Context, source backup.Source, f *fold, t *foldedTable) error {
 	s.applyTo(&source)
 	ttls := map[api.LeaseID]int64{}

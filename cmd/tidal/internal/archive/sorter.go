@@ -23,7 +23,8 @@ const (
 	readBuffer     = 16 << 10
 )
 
-// record is one change of a row in the sorter. Records arrive in revision order, and leave in key order.
+// record is one change of a row in the sorter. Records arrive in revision order, and leave in key
+// order.
 type record struct {
 	table api.TableID
 	key   string
@@ -34,15 +35,18 @@ type record struct {
 // recordHead precedes the key and the line in the file.
 type recordHead struct {
 	Revision, TTL int64
-	// Order numbers the records as they arrive. The revision is not enough to order them, because a transaction may change a row twice.
+	// Order numbers the records as they arrive. The revision is not enough to order them, because a
+	// transaction may change a row twice.
 	Order               uint64
 	KeyBytes, LineBytes uint32
 }
 
-// sorter finds the last change of each row, in bounded memory. It sorts chunks, and merges them as they are read.
+// sorter finds the last change of each row, in bounded memory. It sorts chunks, and merges them as
+// they are read.
 type sorter struct {
 	limit int
-	// settled returns the last revision of a table that is certain to be part of the result. If a row changes several times up to that revision, only its last change has to be kept.
+	// settled returns the last revision of a table that is certain to be part of the result. If a
+	// row changes several times up to that revision, only its last change has to be kept.
 	settled func(api.TableID) int64
 
 	records []record
@@ -56,7 +60,12 @@ type sorter struct {
 
 func (s *sorter) add(table api.TableID, revision, ttl int64, c *api.Change) error {
 	s.count++
-	r := record{table: table, key: c.Key, recordHead: recordHead{Revision: revision, TTL: ttl, Order: s.count}, line: api.AppendChange(nil, c)}
+	r := record{
+		table:      table,
+		key:        c.Key,
+		recordHead: recordHead{Revision: revision, TTL: ttl, Order: s.count},
+		line:       api.AppendChange(nil, c),
+	}
 	s.records = append(s.records, r)
 	s.bytes += recordOverhead + len(r.key) + cap(r.line)
 	if s.bytes < s.limit {
@@ -123,7 +132,9 @@ func (s *sorter) close() {
 	}
 }
 
-// each calls f with the last change of each of a table's rows, in key order, until f returns false. It ignores changes after the revision through, and records whose Order is at most skipped. The change is valid only during the call of f. spill must have been called after the last add.
+// each calls f with the last change of each of a table's rows, in key order, until f returns false.
+// It ignores changes after the revision through, and records whose Order is at most skipped. The
+// change is valid only during the call of f. spill must have been called after the last add.
 func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c api.Change, ttl int64) bool) error {
 	var readers chunkHeap
 	for _, chunk := range s.chunks[table] {
@@ -158,7 +169,8 @@ func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c
 	return nil
 }
 
-// chunkReader iterates over the records of one sorted chunk. It reads the head and the key of each record, and the line only on demand.
+// chunkReader iterates over the records of one sorted chunk. It reads the head and the key of each
+// record, and the line only on demand.
 type chunkReader struct {
 	recordHead
 

@@ -40,7 +40,8 @@ type Period struct {
 	To   time.Time `json:"to"`
 }
 
-// Loss is a period for which the archive lacks a table's changes, because they were compacted before they were stored.
+// Loss is a period for which the archive lacks a table's changes, because they were compacted
+// before they were stored.
 type Loss struct {
 	Period
 
@@ -58,7 +59,8 @@ type RunStatus struct {
 	Partial  bool      `json:"partial,omitempty"` // some table is behind in its last segment
 	Damage   string    `json:"damage,omitempty"`
 	Losses   []Loss    `json:"gaps,omitempty"` // only Verify finds them
-	// Unreadable says why the run could not be checked, for example because it is in cold storage. The run may still be intact.
+	// Unreadable says why the run could not be checked, for example because it is in cold storage.
+	// The run may still be intact.
 	Unreadable string   `json:"unreadable,omitempty"`
 	Future     bool     `json:"future,omitempty"` // it is dated in the future
 	Keys       []string `json:"keys,omitempty"`   // the first characters of its public keys
@@ -69,7 +71,8 @@ type RunStatus struct {
 	superseded     bool
 }
 
-// Status describes the archive without decrypting anything. It finds damage by comparing the manifests and the notes with the names and sizes of the objects.
+// Status describes the archive without decrypting anything. It finds damage by comparing the
+// manifests and the notes with the names and sizes of the objects.
 func (a *Archive) Status() (Status, error) {
 	return a.describe(func(*storedRun, *RunStatus) error { return nil })
 }
@@ -116,8 +119,13 @@ func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, er
 
 func (r *storedRun) status(now time.Time) RunStatus {
 	s := RunStatus{
-		Name: r.name, Segments: len(r.segments), Closed: r.closed(), Keys: r.manifest.Keys,
-		stalled: r.note.Stalled, fault: r.note.Fault, superseded: r.superseded,
+		Name:       r.name,
+		Segments:   len(r.segments),
+		Closed:     r.closed(),
+		Keys:       r.manifest.Keys,
+		stalled:    r.note.Stalled,
+		fault:      r.note.Fault,
+		superseded: r.superseded,
 	}
 	for _, size := range r.sizes {
 		s.Size += size
@@ -169,7 +177,8 @@ func (s *RunStatus) add(n segmentName, last *note, now time.Time) {
 	}
 }
 
-// checkParts returns an error if a part of the base is missing or has the wrong size. It also checks the copies that a restore of the run's last moment needs.
+// checkParts returns an error if a part of the base is missing or has the wrong size. It also
+// checks the copies that a restore of the run's last moment needs.
 func (r *storedRun) checkParts() error {
 	for _, p := range r.manifest.Parts {
 		if err := r.checkSize(p.Name, p.Size); err != nil {

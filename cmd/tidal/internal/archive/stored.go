@@ -15,7 +15,8 @@ import (
 	"tidal/cmd/tidal/internal/bucket"
 )
 
-// storedRun holds what can be known about a run without the key: its manifest, its last note, and the names and sizes of its objects.
+// storedRun holds what can be known about a run without the key: its manifest, its last note, and
+// the names and sizes of its objects.
 type storedRun struct {
 	folder
 
@@ -38,7 +39,8 @@ func (r *storedRun) to() time.Time   { return r.segments[len(r.segments)-1].time
 
 func (r *storedRun) closed() bool { return len(r.segments) > 0 && r.segments[len(r.segments)-1].last }
 
-// checkSegment returns an error unless the segment at an index follows the one before it, and has content.
+// checkSegment returns an error unless the segment at an index follows the one before it, and has
+// content.
 func (r *storedRun) checkSegment(i int) error {
 	switch n := r.segments[i]; {
 	case n.number > i+1:
@@ -69,7 +71,9 @@ func (r *storedRun) segmentBytes(count int) (sum int64) {
 	return sum
 }
 
-// checkSegmentBytes compares the total size of the segments with the size in the run's note. It skips the check if the note counts more segments than were listed, which can happen while the archiver is writing.
+// checkSegmentBytes compares the total size of the segments with the size in the run's note. It
+// skips the check if the note counts more segments than were listed, which can happen while the
+// archiver is writing.
 func (r *storedRun) checkSegmentBytes() error {
 	count := r.note.Counted
 	if count <= 0 || count > len(r.segments) || r.segmentBytes(count) == r.note.Bytes {
@@ -88,13 +92,15 @@ func (r *storedRun) credibleEnd(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// supersedes reports whether the manifest shows that this run is newer than every segment of another run. Both runs must have segments.
+// supersedes reports whether the manifest shows that this run is newer than every segment of
+// another run. Both runs must have segments.
 func (r *storedRun) supersedes(other *storedRun) bool {
 	seen := r.manifest.Follows[other.name]
 	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
 }
 
-// hasOutlived reports whether this run began while another was still being written, and the other has ended since. That happens when a new archiver starts before the old one is stopped or killed.
+// hasOutlived reports whether this run began while another was still being written, and the other
+// has ended since. That happens when a new archiver starts before the old one is stopped or killed.
 func (r *storedRun) hasOutlived(other *storedRun) bool {
 	if _, beganLater := r.manifest.Follows[other.name]; !beganLater || len(other.segments) == 0 {
 		return false
@@ -162,7 +168,8 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkThawed returns an error if one of the objects is unreadable because it is in cold storage. It has to try each one, because a listing also marks an object as cold after it has been thawed.
+// checkThawed returns an error if one of the objects is unreadable because it is in cold storage.
+// It has to try each one, because a listing also marks an object as cold after it has been thawed.
 func (r *storedRun) checkThawed(ctx context.Context, objects []string) error {
 	readers, ctx := errgroup.WithContext(ctx)
 	readers.SetLimit(fetchers)

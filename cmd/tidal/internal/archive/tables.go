@@ -23,7 +23,8 @@ type tableProgress struct {
 	needsCopy bool
 	copying   bool // a copy of the table is under way
 	large     bool
-	// asOf is the time up to which the segments have the table's writes. It is zero if the base lacks the table.
+	// asOf is the time up to which the segments have the table's writes. It is zero if the base
+	// lacks the table.
 	asOf time.Time
 	// lastReadAt is the time of the last round that read the table to its end.
 	lastReadAt time.Time
@@ -61,7 +62,9 @@ func (p *tableProgress) release() {
 	}
 }
 
-// mark is a cheap indicator of a table's state: while it stays the same, the table has not changed. Besides the log position it holds the owner's incarnation, because a node whose disk was restored from a snapshot can reach the same position with other rows.
+// mark is a cheap indicator of a table's state: while it stays the same, the table has not changed.
+// Besides the log position it holds the owner's incarnation, because a node whose disk was restored
+// from a snapshot can reach the same position with other rows.
 type mark struct {
 	owner    api.Incarnation // zero if it is unknown
 	frontier uint64          // the log position that the owner has reported, or 0 if it is unknown
@@ -88,12 +91,14 @@ func ownersOf(status *api.Status) map[api.TableID]mark {
 type survey struct {
 	time     time.Time
 	thorough bool // the round also reads tables that are reported as idle
-	// closingSince is the time at which the run began to close, or zero. A table without history that was scanned since then is not scanned again.
+	// closingSince is the time at which the run began to close, or zero. A table without history
+	// that was scanned since then is not scanned again.
 	closingSince time.Time
 	clock        clock
 	base         *manifest // only in the first round
 
-	// clockFault describes a disagreement between the clocks, or a wrong timestamp that the round has read.
+	// clockFault describes a disagreement between the clocks, or a wrong timestamp that the round
+	// has read.
 	clockFault string
 
 	marks    map[api.TableID]mark
@@ -138,7 +143,8 @@ func wentBack(table string) error {
 	return &brokenRunError{cause: cause, wentBack: true}
 }
 
-// tableSet tracks which tables exist, and how far a run has archived each. It lends a tableProgress to the copier or the scanner for the duration of a job.
+// tableSet tracks which tables exist, and how far a run has archived each. It lends a tableProgress
+// to the copier or the scanner for the duration of a job.
 type tableSet struct {
 	*runScope
 
@@ -159,7 +165,8 @@ func (ts *tableSet) takeWanted() []*tableProgress {
 	return wanted
 }
 
-// takeUpCopy takes over the tables of a finished copy, so that later rounds store their changes since that copy.
+// takeUpCopy takes over the tables of a finished copy, so that later rounds store their changes
+// since that copy.
 func (ts *tableSet) takeUpCopy(c *copyJob) error {
 	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool {
 		p := ts.byID[t.ID]
@@ -221,7 +228,9 @@ func (ts *tableSet) release() {
 	}
 }
 
-// checkIdentity detects that the cluster's metadata was rolled back. A cluster never reuses a table id, so it is an error if a dropped table returns, if an id has another name, or if a history table no longer has history.
+// checkIdentity detects that the cluster's metadata was rolled back. A cluster never reuses a table
+// id, so it is an error if a dropped table returns, if an id has another name, or if a history
+// table no longer has history.
 func (ts *tableSet) checkIdentity(id api.TableID, name string, history bool) error {
 	p := ts.byID[id]
 	switch {
@@ -273,7 +282,8 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 	return nil
 }
 
-// absentAt returns the last time at which a table that is new to the run did not exist, or zero if the run knows none.
+// absentAt returns the last time at which a table that is new to the run did not exist, or zero if
+// the run knows none.
 func (ts *tableSet) absentAt(table string, v *survey) time.Time {
 	if v.base != nil && v.base.mayLack(table) {
 		return time.Time{}
@@ -281,12 +291,14 @@ func (ts *tableSet) absentAt(table string, v *survey) time.Time {
 	return ts.listed
 }
 
-// isClosed reports whether a restore or an import has not finished, so that the table has no rows for clients yet.
+// isClosed reports whether a restore or an import has not finished, so that the table has no rows
+// for clients yet.
 func isClosed(hint *api.Table) bool {
 	return hint.Restore.Closed || hint.State == api.TableClosed || (hint.Activity != nil && hint.Activity.Closed)
 }
 
-// frontierOf returns a table's frontier if its owner has reported it, and 0 otherwise. A report of the owner is recognised by the replicas' lags, which are only set then.
+// frontierOf returns a table's frontier if its owner has reported it, and 0 otherwise. A report of
+// the owner is recognised by the replicas' lags, which are only set then.
 func frontierOf(hint *api.Table) uint64 {
 	if hint.Frontier == nil || !slices.ContainsFunc(hint.Replicas, func(r api.Replica) bool { return r.Lag != nil }) {
 		return 0
@@ -330,7 +342,8 @@ func (ts *tableSet) neededFormat() int {
 	return firstFormat
 }
 
-// settleTables records how far each table is archived after a round, and which tables need a copy. It returns the tables that are behind, the furthest first.
+// settleTables records how far each table is archived after a round, and which tables need a copy.
+// It returns the tables that are behind, the furthest first.
 func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) {
 	ts.wanted = nil
 	ts.unscanned = false
@@ -372,7 +385,9 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 	return behind
 }
 
-// hints returns the state of the tables as their owners last reported it, up to hintAge ago. This lets a round skip idle tables, whose raft groups a request would wake. If the reports are unavailable, it returns nil, and the round reads all tables.
+// hints returns the state of the tables as their owners last reported it, up to hintAge ago. This
+// lets a round skip idle tables, whose raft groups a request would wake. If the reports are
+// unavailable, it returns nil, and the round reads all tables.
 func (a *Archiver) hints(ctx context.Context) map[api.TableID]api.Table {
 	ctx, cancel := context.WithTimeout(ctx, hintsTimeout)
 	defer cancel()

@@ -5,15 +5,19 @@ import (
 	"time"
 )
 
-// Verdict says what a restore of the archive's end would give. The status and the archiver's metrics both show it.
+// Verdict says what a restore of the archive's end would give. The status and the archiver's
+// metrics both show it.
 type Verdict struct {
-	// Stored is the time up to which the archive has the writes of all tables. It is absent if a table is not stored at all.
+	// Stored is the time up to which the archive has the writes of all tables. It is absent if a
+	// table is not stored at all.
 	Stored time.Time `json:"stored,omitzero"`
-	// Table names the table that is furthest behind, and so limits Stored. It is absent if all tables have reached the last segment.
+	// Table names the table that is furthest behind, and so limits Stored. It is absent if all
+	// tables have reached the last segment.
 	Table string `json:"oldest_table,omitempty"`
 	// Cause says why Stored is not later. It is absent if the archiver has reported nothing.
 	Cause string `json:"cause,omitempty"`
-	// Fault describes a problem that makes the archive unhealthy however recent Stored is: a restore would fail, or the archiver needs help.
+	// Fault describes a problem that makes the archive unhealthy however recent Stored is: a
+	// restore would fail, or the archiver needs help.
 	Fault string `json:"fault,omitempty"`
 }
 
@@ -25,7 +29,8 @@ func (v *Verdict) Explanation() string {
 	return "table " + v.Table + " is behind: " + v.Cause
 }
 
-// assess returns the verdict on an archive. runs must list its runs that have segments, the newest first.
+// assess returns the verdict on an archive. runs must list its runs that have segments, the newest
+// first.
 func assess(runs []RunStatus) Verdict {
 	if len(runs) == 0 {
 		return Verdict{Fault: "no run has a complete base"}

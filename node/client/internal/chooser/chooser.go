@@ -16,7 +16,8 @@ import (
 // Options configure a Chooser.
 type Options struct {
 	Endpoints []string // at least one, each as CheckEndpoint returns it
-	// HasSeveralNodes means that the first endpoint is a host name, which may resolve to several nodes. Choose then probes it even if it is the only endpoint.
+	// HasSeveralNodes means that the first endpoint is a host name, which may resolve to several
+	// nodes. Choose then probes it even if it is the only endpoint.
 	HasSeveralNodes bool
 	// Probe asks an address for its node's state. With newConnection it must not reuse a
 	// connection, so that a load balancer picks a node anew.
@@ -43,7 +44,8 @@ type Options struct {
 // own probes, and what the calls report with Observe, Prefer and Avoid. It is safe for concurrent use.
 type Chooser struct {
 	o Options
-	// ranked means that the endpoints are probed before the first call, and that a ready node is preferred.
+	// ranked means that the endpoints are probed before the first call, and that a ready node is
+	// preferred.
 	ranked   bool
 	choosing chan struct{} // semaphore held by Choose
 	chosen   atomic.Bool   // Choose has finished, and need not run again
@@ -54,21 +56,24 @@ type Chooser struct {
 	probes  sync.WaitGroup
 
 	mu sync.Mutex
-	// order lists the addresses that calls use, the best first. It is never empty. Route hands the slice out, so it is replaced and never modified.
+	// order lists the addresses that calls use, the best first. It is never empty. Route hands the
+	// slice out, so it is replaced and never modified.
 	order      []string
 	nodes      map[string]*nodeState
 	members    []string
 	useMembers bool
 	name       string // the cluster's name, or "" if its nodes do not report it
 	changing   bool   // Options.Changed is running
-	// refusedSuccessor is set if another cluster has replaced the client's, and the client must not switch to it.
+	// refusedSuccessor is set if another cluster has replaced the client's, and the client must not
+	// switch to it.
 	refusedSuccessor *ChangedClusterError
 
 	// timer starts the next routine probe. It is nil until a node has answered.
 	timer *time.Timer
 	// heardAt is the time at which the cluster last answered a probe.
 	heardAt time.Time
-	// readyAt is the start of the last probe that found a node that can serve, at one of the addresses in order.
+	// readyAt is the start of the last probe that found a node that can serve, at one of the
+	// addresses in order.
 	readyAt   time.Time
 	roundTrip time.Duration
 }
@@ -83,12 +88,14 @@ type nodeState struct {
 
 	probes   []time.Time // the start times of the probes that are under way
 	probedAt time.Time
-	// failedAt is the start of the last probe that timed out, or found the node cut off from its peers.
+	// failedAt is the start of the last probe that timed out, or found the node cut off from its
+	// peers.
 	failedAt time.Time
 
 	// foreignID is the id of another cluster that has answered at this address.
 	foreignID api.ClusterID
-	// foreignProbes counts the consecutive probes that found foreignID. An answer of the client's own cluster, at any address, resets it.
+	// foreignProbes counts the consecutive probes that found foreignID. An answer of the client's
+	// own cluster, at any address, resets it.
 	foreignProbes int
 	// lastForeignProbe is the time of the last probe that was counted.
 	lastForeignProbe time.Time
@@ -200,7 +207,8 @@ func (ch *Chooser) preferLocked(address string) {
 	}
 }
 
-// Avoid moves an address that has failed to the end of the order, and starts probes to find a better one.
+// Avoid moves an address that has failed to the end of the order, and starts probes to find a
+// better one.
 func (ch *Chooser) Avoid(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -211,7 +219,8 @@ func (ch *Chooser) Avoid(address string) {
 	}
 }
 
-// Observe updates the state of an address from the header of a response. If the client's cluster is still unknown, it becomes the first cluster that an endpoint names.
+// Observe updates the state of an address from the header of a response. If the client's cluster is
+// still unknown, it becomes the first cluster that an endpoint names.
 func (ch *Chooser) Observe(address string, resp *http.Response) {
 	if ch.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
 		return
@@ -256,7 +265,8 @@ func (ch *Chooser) Candidates() []string {
 	return ch.candidatesLocked()
 }
 
-// learnMembersLocked updates the list of members from a node's status. Any node can add members, but only a ready node is trusted to remove one.
+// learnMembersLocked updates the list of members from a node's status. Any node can add members,
+// but only a ready node is trusted to remove one.
 func (ch *Chooser) learnMembersLocked(status *api.LocalStatus) {
 	listed := ch.usable(status.Members)
 	if !status.Ready {
@@ -299,7 +309,8 @@ func (ch *Chooser) reorderLocked(address string) {
 	}
 }
 
-// AddressOf returns the address at which a node answers. If that is unknown, it returns "" and looks for it.
+// AddressOf returns the address at which a node answers. If that is unknown, it returns "" and
+// looks for it.
 func (ch *Chooser) AddressOf(node string) string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()

@@ -13,7 +13,8 @@ func portOK(port string) bool {
 	return port == "" || (err == nil && n > 0)
 }
 
-// CheckEndpoint returns the URL of a node in the form SCHEME://HOST:PORT, or says what is wrong with it.
+// CheckEndpoint returns the URL of a node in the form SCHEME://HOST:PORT, or says what is wrong
+// with it.
 func CheckEndpoint(text string) (string, error) {
 	u, err := url.Parse(text)
 	switch {

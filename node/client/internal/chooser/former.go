@@ -10,7 +10,8 @@ const (
 	maxFormer = 4
 )
 
-// noteEndpointCluster puts the cluster id with which an endpoint has answered into the hints, and records the previous id as a former cluster. It fails if Options.Cluster fixes the id.
+// noteEndpointCluster puts the cluster id with which an endpoint has answered into the hints, and
+// records the previous id as a former cluster. It fails if Options.Cluster fixes the id.
 func (s *survey) noteEndpointCluster(p *Probe) error {
 	h, id := &s.hints, p.Status.ClusterID
 	if want := s.ch.o.Cluster; !want.IsZero() {
@@ -39,7 +40,9 @@ func (s *survey) formerAddresses() []string {
 	return out
 }
 
-// awaitsFormerCluster reports whether the survey should keep waiting for an answer from a former cluster. The survey that first sees the new cluster id waits until its time runs out. Later surveys wait only for chooseLimit, and not for addresses that are known to be silent.
+// awaitsFormerCluster reports whether the survey should keep waiting for an answer from a former
+// cluster. The survey that first sees the new cluster id waits until its time runs out. Later
+// surveys wait only for chooseLimit, and not for addresses that are known to be silent.
 func (s *survey) awaitsFormerCluster() bool {
 	return slices.ContainsFunc(s.formerAddresses(), func(address string) bool {
 		_, silent := s.hints.Silent[address]
@@ -47,7 +50,8 @@ func (s *survey) awaitsFormerCluster() bool {
 	})
 }
 
-// checkFormer returns an error if a former cluster still answers somewhere. In that case the cluster at the endpoints has not replaced it, and must not be used.
+// checkFormer returns an error if a former cluster still answers somewhere. In that case the
+// cluster at the endpoints has not replaced it, and must not be used.
 func (s *survey) checkFormer() error {
 	if s.first == nil {
 		return nil
@@ -55,7 +59,12 @@ func (s *survey) checkFormer() error {
 	for _, f := range s.hints.Former {
 		for i := range s.identified {
 			if p := &s.identified[i]; p.Status.ClusterID == f.Cluster {
-				return &ChangedClusterError{Endpoint: s.first.Address, Got: s.hints.Cluster, Want: f.Cluster, Member: p.Address}
+				return &ChangedClusterError{
+					Endpoint: s.first.Address,
+					Got:      s.hints.Cluster,
+					Want:     f.Cluster,
+					Member:   p.Address,
+				}
 			}
 		}
 	}

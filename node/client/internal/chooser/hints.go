@@ -21,7 +21,8 @@ type HintStore interface {
 	Save(h Hints)
 }
 
-// FormerCluster is a cluster that the endpoints used to belong to. It may merely have been down when another cluster appeared at the endpoints, so Choose keeps probing its members for 30 days.
+// FormerCluster is a cluster that the endpoints used to belong to. It may merely have been down
+// when another cluster appeared at the endpoints, so Choose keeps probing its members for 30 days.
 type FormerCluster struct {
 	Cluster api.ClusterID
 	Members []string

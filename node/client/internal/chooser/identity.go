@@ -20,7 +20,8 @@ type adoption int
 const (
 	// keepKnown sets the id only if the client has none yet. It is used for ordinary answers.
 	keepKnown adoption = iota
-	// replaceKnown overwrites the id. It is used for an id that has passed the checks of Choose or of mayFollowLocked.
+	// replaceKnown overwrites the id. It is used for an id that has passed the checks of Choose or
+	// of mayFollowLocked.
 	replaceKnown
 )
 

@@ -31,7 +31,8 @@ const (
 	probePoll    = 20 * time.Millisecond
 )
 
-// scheduleLocked sets the time of the next routine probe. The timer holds only a weak pointer, so a client that was never closed can still be garbage collected.
+// scheduleLocked sets the time of the next routine probe. The timer holds only a weak pointer, so a
+// client that was never closed can still be garbage collected.
 func (ch *Chooser) scheduleLocked(after time.Duration) {
 	if ch.probing.Err() != nil {
 		return
@@ -82,7 +83,8 @@ func (ch *Chooser) probeLocked(address string, routine bool) bool {
 	return true
 }
 
-// startProbeLocked starts a probe. After a routine probe that finds no ready node, all addresses are probed.
+// startProbeLocked starts a probe. After a routine probe that finds no ready node, all addresses
+// are probed.
 //
 //nolint:contextcheck,nolintlint // a probe serves all calls, and outlives the one that starts it
 func (ch *Chooser) startProbeLocked(address string, routine bool) {
@@ -103,7 +105,8 @@ func (ch *Chooser) startProbeLocked(address string, routine bool) {
 	})
 }
 
-// Record stores the result of a probe. If the result shows that another cluster has replaced the client's, it switches to that cluster where this is allowed.
+// Record stores the result of a probe. If the result shows that another cluster has replaced the
+// client's, it switches to that cluster where this is allowed.
 func (ch *Chooser) Record(p *Probe) {
 	ch.mu.Lock()
 	ch.recordLocked(p)
@@ -147,7 +150,8 @@ func (ch *Chooser) recordLocked(p *Probe) {
 	}
 }
 
-// AwaitOthers waits briefly for running probes, which may find a further member to try. A call uses it after it has failed at every address.
+// AwaitOthers waits briefly for running probes, which may find a further member to try. A call uses
+// it after it has failed at every address.
 func (t *Turn) AwaitOthers(ctx context.Context) {
 	for end := time.Now().Add(probeOverdue); len(t.Untried()) == 0 && t.ch.isSearching() && time.Now().Before(end); {
 		if !sleep.For(ctx, probePoll) {
@@ -171,13 +175,18 @@ func (ch *Chooser) isSearching() bool {
 // Evidence sums up the probes of an address at which a request waits.
 type Evidence struct {
 	Failed bool // the address has left a probe unanswered, or its node is cut off
-	// Alternative means that a probe has just found a node that can serve. That may be at the same address, as with a load balancer.
+	// Alternative means that a probe has just found a node that can serve. That may be at the same
+	// address, as with a load balancer.
 	Alternative bool
-	// Slack is the extra time to allow for a slow network or a busy node: twice the round trip of a recent probe.
+	// Slack is the extra time to allow for a slow network or a busy node: twice the round trip of a
+	// recent probe.
 	Slack time.Duration
 }
 
-// Inquire starts probes on behalf of a request whose node has been silent since the given time. It does not wait for them, but returns what is known so far. At first it probes only the request's address. It probes all addresses if that probe is slow or fails, or if the caller sets urgent because it already suspects the node.
+// Inquire starts probes on behalf of a request whose node has been silent since the given time. It
+// does not wait for them, but returns what is known so far. At first it probes only the request's
+// address. It probes all addresses if that probe is slow or fails, or if the caller sets urgent
+// because it already suspects the node.
 func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidence {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -199,7 +208,9 @@ func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidenc
 	return e
 }
 
-// probeSilentLocked probes an address at which a request gets no answer. An address that is not a member's may be a reverse proxy, which passes requests to the nodes in turn. To reach all of them, such an address gets one probe for each member during the first seconds of the silence.
+// probeSilentLocked probes an address at which a request gets no answer. An address that is not a
+// member's may be a reverse proxy, which passes requests to the nodes in turn. To reach all of
+// them, such an address gets one probe for each member during the first seconds of the silence.
 func (ch *Chooser) probeSilentLocked(address string, silence time.Duration) {
 	isMember := slices.Contains(ch.members, address)
 	if !ch.probeLocked(address, isMember) || isMember || silence > 2*probeOverdue {

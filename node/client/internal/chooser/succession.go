@@ -7,7 +7,8 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// settledAfter is the number of consecutive probes, ProbeGap apart, that must find another cluster at an address before the change counts as permanent.
+// settledAfter is the number of consecutive probes, ProbeGap apart, that must find another cluster
+// at an address before the change counts as permanent.
 const settledAfter = 10
 
 func (n *nodeState) noteForeignCluster(id api.ClusterID) {
@@ -24,9 +25,13 @@ func (n *nodeState) noteForeignCluster(id api.ClusterID) {
 	n.verified = false
 }
 
-// mayFollowLocked reports whether the client should switch to the cluster that has answered a probe. If it returns true, the caller must call follow.
+// mayFollowLocked reports whether the client should switch to the cluster that has answered a
+// probe. If it returns true, the caller must call follow.
 //
-// That cluster has replaced the client's if it was recovered from it, or if it has answered settledAfter probes and has taken over most of the members' addresses. The client still refuses to switch if Options.Cluster fixes the id, if the names of the clusters differ, or if its own cluster was recovered from the other.
+// That cluster has replaced the client's if it was recovered from it, or if it has answered
+// settledAfter probes and has taken over most of the members' addresses. The client still refuses
+// to switch if Options.Cluster fixes the id, if the names of the clusters differ, or if its own
+// cluster was recovered from the other.
 func (ch *Chooser) mayFollowLocked(p *Probe) bool {
 	n, own, id := ch.stateLocked(p.Address), ch.cluster.Load(), p.Status.ClusterID
 	if n.foreignProbes == 0 || own == nil || ch.changing {
@@ -47,7 +52,10 @@ func (ch *Chooser) mayFollowLocked(p *Probe) bool {
 	return true
 }
 
-// hasTakenAddressesLocked reports whether another cluster has members at more than half of the addresses of the client's cluster, as it does after a restore. Answering at a load balancer's address is not enough: during an outage, an unrelated node behind the balancer may be the only one that answers.
+// hasTakenAddressesLocked reports whether another cluster has members at more than half of the
+// addresses of the client's cluster, as it does after a restore. Answering at a load balancer's
+// address is not enough: during an outage, an unrelated node behind the balancer may be the only
+// one that answers.
 func (ch *Chooser) hasTakenAddressesLocked(other *api.LocalStatus) bool {
 	own := ch.members
 	if len(own) == 0 {
@@ -56,7 +64,8 @@ func (ch *Chooser) hasTakenAddressesLocked(other *api.LocalStatus) bool {
 	return 2*len(without(own, ch.usable(other.Members)...)) < len(own)
 }
 
-// follow switches the client to the cluster that has answered a probe. It calls Options.Changed first, before any request goes to that cluster.
+// follow switches the client to the cluster that has answered a probe. It calls Options.Changed
+// first, before any request goes to that cluster.
 func (ch *Chooser) follow(p *Probe) {
 	if ch.o.Changed != nil {
 		ch.o.Changed(ch.cluster.Load().ID, p.Status.ClusterID)
@@ -73,7 +82,9 @@ func (ch *Chooser) follow(p *Probe) {
 	ch.preferLocked(p.Address)
 }
 
-// Outlook helps a call decide whether to go on after it has reached no node of the client's cluster. undecided means that the client may soon switch to another cluster. refusal is set if another cluster has replaced the client's, and the client will not switch to it.
+// Outlook helps a call decide whether to go on after it has reached no node of the client's
+// cluster. undecided means that the client may soon switch to another cluster. refusal is set if
+// another cluster has replaced the client's, and the client will not switch to it.
 func (ch *Chooser) Outlook() (undecided bool, refusal *ChangedClusterError) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()

@@ -98,7 +98,8 @@ type survey struct {
 	probes     sync.WaitGroup
 }
 
-// run probes all endpoints concurrently, and the other members too if no endpoint is ready within 200 ms.
+// run probes all endpoints concurrently, and the other members too if no endpoint is ready within
+// 200 ms.
 func (s *survey) run(ctx context.Context) error {
 	defer s.probes.Wait()
 	ctx, cancel := progress.WithTimeout(ctx, rescueLimit)
@@ -132,7 +133,10 @@ func (s *survey) run(ctx context.Context) error {
 	}
 }
 
-// worthWaiting reports whether to keep waiting for unanswered probes. Until chooseLimit, every probe is worth it. Afterwards the survey waits only if no node has responded, and then only for fallback members and for endpoints whose cluster id must be checked. Calls will try the other endpoints anyway.
+// worthWaiting reports whether to keep waiting for unanswered probes. Until chooseLimit, every
+// probe is worth it. Afterwards the survey waits only if no node has responded, and then only for
+// fallback members and for endpoints whose cluster id must be checked. Calls will try the other
+// endpoints anyway.
 func (s *survey) worthWaiting() bool {
 	answered := s.ranks[s.order()[0]] > rankFailed
 	for address, rank := range s.ranks {

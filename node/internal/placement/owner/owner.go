@@ -25,7 +25,8 @@ import (
 // table's requests wait.
 const Reach = 1024
 
-// ErrBehind reports that the target of a hand-over lags too far, has not responded recently, or is quarantined.
+// ErrBehind reports that the target of a hand-over lags too far, has not responded recently, or is
+// quarantined.
 var ErrBehind = errors.New("the replica has not caught up")
 
 // Options configure Tables.
@@ -34,18 +35,19 @@ type Options struct {
 	DB    *store.DB
 	Host  *rafthost.Host
 	Meter *quota.Meter // may be nil
-	// GeneratedBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and for
-	// idempotency keys. NodeGeneratedBytes and NodeKeyedBytes limit the caches of all tables together. 0
-	// selects the default of package table.
+	// GeneratedBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and
+	// for idempotency keys. NodeGeneratedBytes and NodeKeyedBytes limit the caches of all tables
+	// together. 0 selects the default of package table.
 	GeneratedBytes, KeyedBytes         int64
 	NodeGeneratedBytes, NodeKeyedBytes int64
-	// DedupFull returns a peer that holds a replica of the table and whose dedup cache of that kind is full,
-	// or "". It may be nil.
+	// DedupFull returns a peer that holds a replica of the table and whose dedup cache of that kind
+	// is full, or "". It may be nil.
 	DedupFull func(id api.TableID, keyed bool) string
-	// Backlog reports whether the database of any other replica of a table is behind, and whether every quorum includes
-	// one. It may be nil.
+	// Backlog reports whether the database of any other replica of a table is behind, and whether
+	// every quorum includes one. It may be nil.
 	Backlog func(api.TableID) (some, quorum bool)
-	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may be nil.
+	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may
+	// be nil.
 	MayWrite func(api.TableID) error
 	// DefaultLimits returns the cluster's default for the limits of tables. It may be nil.
 	DefaultLimits func() api.TableLimits
@@ -59,8 +61,8 @@ type Options struct {
 	Reserve func(context.Context, api.Reached) error
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
 	OnQuarantine func(table string)
-	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it is nil,
-	// no replica is.
+	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it
+	// is nil, no replica is.
 	IsQuarantined func(id api.TableID, node string) bool
 	// Hold leaves a table without an owner for this long before each hand-over. It and the following
 	// fields inject faults for tests.
@@ -80,11 +82,17 @@ type Options struct {
 // headCacheBytes is the memory for the heads and leases of all history tables.
 const headCacheBytes = 24 << 20
 
-// Tables manages this node's replicas of tables. It opens them, executes row requests on them, and hands their ownership over to other nodes.
+// Tables manages this node's replicas of tables. It opens them, executes row requests on them, and
+// hands their ownership over to other nodes.
 //
-// Each table is a raft group, and its leader is the table's owner. Only the owner accepts a write: it proposes the write to the group, and answers with the result once it is committed. Tables never forwards a request. If this node does not own the table, the write fails without any effect, and the router tries the owner. Tables also holds the budgets and caches that all replicas of the node share.
+// Each table is a raft group, and its leader is the table's owner. Only the owner accepts a write:
+// it proposes the write to the group, and answers with the result once it is committed. Tables
+// never forwards a request. If this node does not own the table, the write fails without any
+// effect, and the router tries the owner. Tables also holds the budgets and caches that all
+// replicas of the node share.
 //
-// It is safe for concurrent use. Requests run on their callers' goroutines, the raft loop reports changes of a group's state through Observe, and Maintain does the background work.
+// It is safe for concurrent use. Requests run on their callers' goroutines, the raft loop reports
+// changes of a group's state through Observe, and Maintain does the background work.
 type Tables struct {
 	o            Options
 	created      time.Time
@@ -164,7 +172,12 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	t := &Tables{replication: newReplicationLimiter(o.Meter), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
+	t := &Tables{
+		replication: newReplicationLimiter(o.Meter),
+		o:           o,
+		created:     time.Now(),
+		walking:     make(chan struct{}, 1),
+	}
 	t.swept.Store(-1)
 	t.heads = mvcc.NewCache(int(quota.ProcessMemory().Scale(headCacheBytes)))
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
@@ -212,9 +225,14 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 		return err
 	}
 	g := rafthost.GroupOptions{
-		Group: uint64(info.ID), Replica: own.ID, Nodes: r.placement.Load().nodes, Voters: info.First,
-		Machine: machine{m, r, t}, Gauge: &r.gauge, Frees: wire.AddsNoRows,
-		Arrive: func() rafthost.SnapshotSink { return t.arrive(r) },
+		Group:   uint64(info.ID),
+		Replica: own.ID,
+		Nodes:   r.placement.Load().nodes,
+		Voters:  info.First,
+		Machine: machine{m, r, t},
+		Gauge:   &r.gauge,
+		Frees:   wire.AddsNoRows,
+		Arrive:  func() rafthost.SnapshotSink { return t.arrive(r) },
 	}
 	m.Join(t.budget)
 	t.mu.Lock()
@@ -358,9 +376,14 @@ type Local struct {
 func (r *replica) local() Local {
 	s := *r.state.Load()
 	return Local{
-		Name: r.info.Name, ID: r.info.ID, State: s, Leader: r.node(s.Lead),
-		Applied: r.gauge.Applied.Load(), Commit: r.gauge.Commit.Load(),
-		Frontier: r.gauge.Frontier.Load(), Moved: time.Duration(r.gauge.Moved.Load()),
+		Name:     r.info.Name,
+		ID:       r.info.ID,
+		State:    s,
+		Leader:   r.node(s.Lead),
+		Applied:  r.gauge.Applied.Load(),
+		Commit:   r.gauge.Commit.Load(),
+		Frontier: r.gauge.Frontier.Load(),
+		Moved:    time.Duration(r.gauge.Moved.Load()),
 	}
 }
 

@@ -23,7 +23,8 @@ type Route struct {
 type Directory interface {
 	// Find returns the route of a table, or false if this node does not know the name.
 	Find(table string) (Route, bool)
-	// Fresh waits until this node knows all tables that existed at the call. Its error is an *api.Error.
+	// Fresh waits until this node knows all tables that existed at the call. Its error is an
+	// *api.Error.
 	Fresh(ctx context.Context) error
 	// Elsewhere returns a node with current metadata while this node cannot update its own; else "".
 	Elsewhere() string
@@ -66,7 +67,8 @@ type Event struct {
 	Attempts int           // number of executions and forwards
 }
 
-// Options configure a Router. A MaxWaiting of 0 means the default; Replicas, Brake and Observe may be nil.
+// Options configure a Router. A MaxWaiting of 0 means the default; Replicas, Brake and Observe may
+// be nil.
 type Options struct {
 	Node       string       // own id
 	Meter      *quota.Meter // may be nil
@@ -80,11 +82,18 @@ type Options struct {
 	Observe    func(Event) // called once for each request that entered here
 }
 
-// Router takes each row request to the owner of its table, on this node or on another. Do handles a request that a client has sent to this node, and Serve one that a peer has forwarded.
+// Router takes each row request to the owner of its table, on this node or on another. Do handles a
+// request that a client has sent to this node, and Serve one that a peer has forwarded.
 //
-// While a table has no reachable owner, Do waits and retries, for at most api.Patience. Every attempt of a write carries the same request id, so that the table applies it only once. For example, if the owner crashes after it has received a put, Do waits for the next owner and sends the put again. If the first attempt was committed, the new owner returns its stored result. If no owner answers in time, the client learns that the outcome is unknown, and is never told that nothing was done.
+// While a table has no reachable owner, Do waits and retries, for at most api.Patience. Every
+// attempt of a write carries the same request id, so that the table applies it only once. For
+// example, if the owner crashes after it has received a put, Do waits for the next owner and sends
+// the put again. If the first attempt was committed, the new owner returns its stored result. If no
+// owner answers in time, the client learns that the outcome is unknown, and is never told that
+// nothing was done.
 //
-// The methods may be called from any goroutine. They start no goroutine, and hold no lock while they wait.
+// The methods may be called from any goroutine. They start no goroutine, and hold no lock while
+// they wait.
 type Router struct {
 	o         Options
 	waiting   *budget // bytes of the requests that wait
@@ -103,8 +112,11 @@ func New(o Options) *Router {
 		o.Observe = func(Event) {}
 	}
 	return &Router{
-		o: o, entering: newAdmission(o.Brake, o.Meter), forwarded: newAdmission(o.Brake, o.Meter),
-		waiting: newBudget("requests without an owner", o.MaxWaiting, o.Meter), polls: newBudget("reads of changes", maxPolls, o.Meter),
+		o:         o,
+		entering:  newAdmission(o.Brake, o.Meter),
+		forwarded: newAdmission(o.Brake, o.Meter),
+		waiting:   newBudget("requests without an owner", o.MaxWaiting, o.Meter),
+		polls:     newBudget("reads of changes", maxPolls, o.Meter),
 	}
 }
 
@@ -119,7 +131,8 @@ func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	return r.do(ctx, req, false)
 }
 
-// DoSerializable is Do for a query that accepts an old state. It needs no quorum while the table has an owner.
+// DoSerializable is Do for a query that accepts an old state. It needs no quorum while the table
+// has an owner.
 func (r *Router) DoSerializable(ctx context.Context, req *api.Request) (*api.Response, error) {
 	return r.do(ctx, req, true)
 }
@@ -128,7 +141,13 @@ func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*
 	start := time.Now()
 	ctx, cancel := limitRequest(ctx, req, start)
 	defer cancel()
-	d := delivery{r: r, req: req, serializable: serializable, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, holderOf(req), req.Size())}
+	d := delivery{
+		r:            r,
+		req:          req,
+		serializable: serializable,
+		clientBorn:   req.Born.Index != 0,
+		ticket:       r.entering.ticket(req.Op, holderOf(req), req.Size()),
+	}
 	defer d.release()
 	if req.Op == api.OpPoll { // it mostly waits for changes, so it is neither load nor a client's request
 		return d.run(ctx)
@@ -144,8 +163,14 @@ func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*
 		admitted.observe(took - d.waited)
 	}
 	r.o.Observe(Event{
-		Op: req.Op, Table: req.Table, Client: req.Principal.Name, Code: api.CodeOf(err), Limited: err != nil && api.AsError(err).Limited,
-		Took: took, Waited: d.waited, Attempts: d.attempts,
+		Op:       req.Op,
+		Table:    req.Table,
+		Client:   req.Principal.Name,
+		Code:     api.CodeOf(err),
+		Limited:  err != nil && api.AsError(err).Limited,
+		Took:     took,
+		Waited:   d.waited,
+		Attempts: d.attempts,
 	})
 	return resp, err
 }
@@ -225,7 +250,8 @@ func (r *Router) find(req *api.Request) (Route, error) {
 	route, ok := r.o.Directory.Find(req.Table)
 	switch pinned := req.Born.Table; {
 	case !ok || pinned > route.Table:
-		// The table is either too new for this node or already dropped. The sender's directory will resolve that.
+		// The table is either too new for this node or already dropped. The sender's directory will
+		// resolve that.
 		return Route{}, &api.Error{Code: api.CodeNoOwner, Message: "node " + r.o.Node + " does not know this table yet"}
 	case pinned != 0 && pinned < route.Table:
 		return Route{}, dropped(req.Table)

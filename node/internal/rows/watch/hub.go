@@ -13,7 +13,8 @@ import (
 	"tidal/node/internal/sys/quota"
 )
 
-// maxWatches is the number of watches that a node serves at the nominal memory limit. The share of one client is a little over 200,000.
+// maxWatches is the number of watches that a node serves at the nominal memory limit. The share of
+// one client is a little over 200,000.
 const maxWatches = 270_000
 
 const (
@@ -24,7 +25,8 @@ const (
 	retryPause    = 100 * time.Millisecond
 )
 
-// Table names a table and pins it to its id, so that a watch never continues in a new table of the same name.
+// Table names a table and pins it to its id, so that a watch never continues in a new table of the
+// same name.
 type Table struct {
 	Name string
 	ID   api.TableID // 0: the table that has the name
@@ -33,9 +35,14 @@ type Table struct {
 // Source polls the owner of a table. Its errors are *api.Error, unless ctx has ended.
 type Source func(ctx context.Context, t Table, p history.Poll) (*history.Answer, error)
 
-// Hub serves all watches of one node. It keeps one feed for each watched table, which polls the table's owner and holds the latest revisions in memory. So a thousand watches of a table share one poll.
+// Hub serves all watches of one node. It keeps one feed for each watched table, which polls the
+// table's owner and holds the latest revisions in memory. So a thousand watches of a table share
+// one poll.
 //
-// Each watch gets its events in order and exactly once. It has no queue, and only remembers the next revision that it needs. For example, if the feed holds the revisions 900 to 1000, a watch at 950 is served from memory. A watch at 500 first catches up through a scan of the table's history, which it shares with the other watches that are behind. The feed never waits for a client.
+// Each watch gets its events in order and exactly once. It has no queue, and only remembers the
+// next revision that it needs. For example, if the feed holds the revisions 900 to 1000, a watch at
+// 950 is served from memory. A watch at 500 first catches up through a scan of the table's history,
+// which it shares with the other watches that are behind. The feed never waits for a client.
 //
 // A Hub is safe for concurrent use.
 type Hub struct {
@@ -51,19 +58,24 @@ type Hub struct {
 	feeds map[api.TableID]*feed
 }
 
-// NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
+// NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream
+// is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, feedBytes: feedBytes, watches: quota.NewPool(quota.ProcessMemory().Scale(maxWatches)), cache: cache{limit: cacheBytes},
-		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
+		source:    source,
+		feedBytes: feedBytes,
+		watches:   quota.NewPool(quota.ProcessMemory().Scale(maxWatches)),
+		cache:     cache{limit: cacheBytes},
+		slots:     make(chan struct{}, historyReads),
+		feeds:     map[api.TableID]*feed{},
 	}
 }
 
 // Watches returns the number of open watches.
 func (h *Hub) Watches() int64 { return h.watches.Held() }
 
-// Reset ends every watch with Compacted. It must be called before the source answers from another cluster, whose
-// tables may have the same ids. It waits for no poll.
+// Reset ends every watch with Compacted. It must be called before the source answers from another
+// cluster, whose tables may have the same ids. It waits for no poll.
 func (h *Hub) Reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -79,8 +91,9 @@ func (h *Hub) admit(holder quota.Holder) error {
 	part := h.watches.For(holder)
 	if !part.Try(1) {
 		return &api.Error{
-			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches of this client on table %s, and %d in all", holder.Table, h.Watches()),
-			Hint: "watch a prefix instead of many keys, or use another node",
+			Code:    api.CodeTooMany,
+			Message: fmt.Sprintf("this node has too many watches of this client on table %s, and %d in all", holder.Table, h.Watches()),
+			Hint:    "watch a prefix instead of many keys, or use another node",
 		}
 	}
 	return nil
@@ -92,8 +105,8 @@ func (h *Hub) dismiss(holder quota.Holder, watches int) {
 	part.Add(-watches)
 }
 
-// join adds a stream to the feed of a table. A new feed begins after the header's revision. A header from
-// before a reset gets a feed that is outdated from the start.
+// join adds a stream to the feed of a table. A new feed begins after the header's revision. A
+// header from before a reset gets a feed that is outdated from the start.
 func (h *Hub) join(ctx context.Context, s *Stream, at history.Header, era uint64) *feed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -134,8 +147,8 @@ func (h *Hub) retire(f *feed) {
 	}
 }
 
-// divideLocked sets the shares after the number of feeds has changed. An idle feed would not notice that its share has
-// shrunk, so all are visited. Shares shrink by halves to make that rare.
+// divideLocked sets the shares after the number of feeds has changed. An idle feed would not notice
+// that its share has shrunk, so all are visited. Shares shrink by halves to make that rare.
 func (h *Hub) divideLocked() {
 	before := h.share()
 	h.shares.Store(1 << bits.Len(uint(max(len(h.feeds)-1, 0))))

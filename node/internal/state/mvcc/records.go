@@ -12,22 +12,26 @@ import (
 const (
 	// manyRecords is a number of records that one batch of entries rarely exceeds.
 	manyRecords = 1024
-	// maxRecord is the size up to which a record is kept in memory. Only rows from before the switch are larger.
+	// maxRecord is the size up to which a record is kept in memory. Only rows from before the
+	// switch are larger.
 	maxRecord = 2 * maxInline
-	// A read of an absent row that the filter does not cover yet adds about scanBytes of heads to the filter. That costs
-	// as much as the read.
+	// A read of an absent row that the filter does not cover yet adds about scanBytes of heads to
+	// the filter. That costs as much as the read.
 	scanBytes = 4 << 10
 )
 
-// records is the only way by which a Writer reads and changes single heads and leases. A stale record would make the
-// replicas differ. A snapshot, a drop and a batch that fails all end the Writer, and no other Writer has its key space.
+// records is the only way by which a Writer reads and changes single heads and leases. A stale
+// record would make the replicas differ. A snapshot, a drop and a batch that fails all end the
+// Writer, and no other Writer has its key space.
 type records struct {
 	keys
 
 	used  []record       // what the open batch has read or written
 	index map[string]int // into used
 	cache *Cache         // may be nil
-	// space is a number that separates this writer's keys in the shared cache from those of other writers. While it is 0, reads bypass the cache: before the first commit, and after a range delete. The next commit takes a new number, so the old entries are never found again.
+	// space is a number that separates this writer's keys in the shared cache from those of other
+	// writers. While it is 0, reads bypass the cache: before the first commit, and after a range
+	// delete. The next commit takes a new number, so the old entries are never found again.
 	space uint64
 
 	scannedTo []byte // the filter has all rows before this database key

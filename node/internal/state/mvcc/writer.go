@@ -20,9 +20,13 @@ type Change struct {
 
 // Writer applies the committed commands of one history table to a batch of the database.
 //
-// A command that changes rows creates the table's next revision. For example, a put to an existing row at revision 7 stores the row's new head with revision 8, keeps the old head for reads of earlier revisions, and adds an event for watches. All replicas must get the same result, so the Writer reads no clock, and its reads see the earlier writes of the open batch.
+// A command that changes rows creates the table's next revision. For example, a put to an existing
+// row at revision 7 stores the row's new head with revision 8, keeps the old head for reads of
+// earlier revisions, and adds an event for watches. All replicas must get the same result, so the
+// Writer reads no clock, and its reads see the earlier writes of the open batch.
 //
-// Only the raft loop may use a Writer. An error from it is fatal for the replica. A command that is refused is not an error: it changes nothing, and its Outcome has the reason.
+// Only the raft loop may use a Writer. An error from it is fatal for the replica. A command that is
+// refused is not an error: it changes nothing, and its Outcome has the reason.
 type Writer struct {
 	data
 
@@ -37,20 +41,23 @@ type Writer struct {
 	onChange  func(Change)
 }
 
-// Start returns the state of a table at its switch to history. version is at least that of any row that the table
-// has had, or 0 if it was never written.
+// Start returns the state of a table at its switch to history. version is at least that of any row
+// that the table has had, or 0 if it was never written.
 func Start(version uint64) State {
 	v := int64(version)
 	return State{Revision: max(v, 1), Floor: v, kept: v}
 }
 
-// NewWriter returns the writer of a table with a stored state. It calls onChange for each row that it writes or
-// deletes, except in a load; the value is valid during the call.
+// NewWriter returns the writer of a table with a stored state. It calls onChange for each row that
+// it writes or deletes, except in a load; the value is valid during the call.
 func NewWriter(table api.TableID, s State, onChange func(Change)) *Writer {
 	w := &Writer{
-		data:    data{keys: newKeys(table), state: s},
-		records: records{keys: newKeys(table), index: map[string]int{}},
-		table:   table, joined: map[history.LeaseID]int64{}, committed: s.Revision, onChange: onChange,
+		data:      data{keys: newKeys(table), state: s},
+		records:   records{keys: newKeys(table), index: map[string]int{}},
+		table:     table,
+		joined:    map[history.LeaseID]int64{},
+		committed: s.Revision,
+		onChange:  onChange,
 	}
 	w.get = func(key []byte) ([]byte, error) { return w.records.get(w.b, key) }
 	return w
@@ -92,7 +99,8 @@ func (w *Writer) Version(b *store.Batch, key string) (uint64, error) {
 	return uint64(h.Modified), err
 }
 
-// Apply writes the effect of a command into b. The caller evaluates the conditions of a put or a delete.
+// Apply writes the effect of a command into b. The caller evaluates the conditions of a put or a
+// delete.
 func (w *Writer) Apply(b *store.Batch, c *wire.Command) (*Outcome, error) {
 	w.b, w.src = b, b
 	w.takeStamp(c.Stamp)
@@ -264,7 +272,8 @@ func (w *Writer) deleteSpan(span history.Span) error {
 	})
 }
 
-// write makes a change the next one of the next revision. h is nil for a delete, and ttl is that of its label.
+// write makes a change the next one of the next revision. h is nil for a delete, and ttl is that of
+// its label.
 func (w *Writer) write(c api.Change, old *previous, h *Head, ttl int64) {
 	at := history.Cursor{Revision: w.state.Revision + 1, N: w.n}
 	w.n++

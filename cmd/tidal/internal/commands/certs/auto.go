@@ -24,7 +24,11 @@ func (a *app) autoCommand() *cli.Command {
 				"certificate by itself from then on. No request is refused, and clients with files keep working. Run it again to change\n" +
 				"the lifetime, or to publish a changed bundle.crt.",
 			Flags: append(shell.ConnectFlags(), authorityFlag(), lifeFlag("30d, or as before"), followTimeoutFlag(), yesOnTerminalFlag(),
-				&cli.StringSliceFlag{Name: "issuer", Usage: "make `NODE` an issuer (may be repeated)", DefaultText: "the voters of the metadata"}),
+				&cli.StringSliceFlag{
+					Name:        "issuer",
+					Usage:       "make `NODE` an issuer (may be repeated)",
+					DefaultText: "the voters of the metadata",
+				}),
 			Action: a.inClusterDir(a.autoOn),
 		}},
 	}

@@ -18,16 +18,26 @@ func (a *app) bundleCommand() *cli.Command {
 		Usage: "manage the authorities that nodes and clients trust",
 		Subcommands: []*cli.Command{
 			{
-				Name: "show", Usage: "list the authorities in the trust bundle, and the certificates that need them",
-				UsageText: "tidal certs bundle show [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleShow),
+				Name:      "show",
+				Usage:     "list the authorities in the trust bundle, and the certificates that need them",
+				UsageText: "tidal certs bundle show [--dir DIR]",
+				Flags:     flags,
+				Action:    a.inAuthority(a.bundleShow),
 			},
 			{
-				Name: "add", Usage: "add the authorities in a file to the trust bundle",
-				UsageText: "tidal certs bundle add FILE [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleAdd),
+				Name:      "add",
+				Usage:     "add the authorities in a file to the trust bundle",
+				UsageText: "tidal certs bundle add FILE [--dir DIR]",
+				Flags:     flags,
+				Action:    a.inAuthority(a.bundleAdd),
 			},
 			{
-				Name: "remove", Aliases: []string{"rm"}, Usage: "remove an authority from the trust bundle, unless certificates in DIR need it",
-				UsageText: "tidal certs bundle remove FINGERPRINT [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleRemove),
+				Name:      "remove",
+				Aliases:   []string{"rm"},
+				Usage:     "remove an authority from the trust bundle, unless certificates in DIR need it",
+				UsageText: "tidal certs bundle remove FINGERPRINT [--dir DIR]",
+				Flags:     flags,
+				Action:    a.inAuthority(a.bundleRemove),
 			},
 		},
 	}

@@ -58,7 +58,11 @@ func dirFlag() cli.Flag {
 
 // authorityFlag returns --dir for a command that finds the authority through the context.
 func authorityFlag() cli.Flag {
-	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority and the certificates", DefaultText: "that of the context's bundle"}
+	return &cli.StringFlag{
+		Name:        "dir",
+		Usage:       "`DIR` of the authority and the certificates",
+		DefaultText: "that of the context's bundle",
+	}
 }
 
 // inDir returns the action of a command that needs --dir.
@@ -72,7 +76,8 @@ func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	}
 }
 
-// inClusterDir is like inDir, for a command that talks to a cluster. --dir defaults to the directory that holds the context's trust bundle, if that directory has an authority.
+// inClusterDir is like inDir, for a command that talks to a cluster. --dir defaults to the
+// directory that holds the context's trust bundle, if that directory has an authority.
 func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.IsSet("dir") {
@@ -85,7 +90,9 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 	}
 }
 
-// inAuthority is like inDir, for a command that works on an authority's files. --dir defaults to the directory of the selected context. In that case a note tells the user which cluster and directory were chosen.
+// inAuthority is like inDir, for a command that works on an authority's files. --dir defaults to
+// the directory of the selected context. In that case a note tells the user which cluster and
+// directory were chosen.
 func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		t, err := a.Target(c)
@@ -99,7 +106,12 @@ func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.Act
 
 // lifeFlag returns --cert-ttl, for the commands that sign.
 func lifeFlag(preset string) cli.Flag {
-	return &cli.StringFlag{Name: "cert-ttl", Aliases: []string{"life"}, Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
+	return &cli.StringFlag{
+		Name:        "cert-ttl",
+		Aliases:     []string{"life"},
+		Usage:       "lifetime of the new certificates, a `DURATION` such as 90d or 12h",
+		DefaultText: preset,
+	}
 }
 
 // lifeOf returns the value of --cert-ttl, or 0 if it is not set.

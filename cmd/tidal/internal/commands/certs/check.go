@@ -132,11 +132,13 @@ type checkReport struct {
 	members    []*authority.Member
 	revoked    []api.Revocation
 	dueClients []string
-	// own holds the credentials with which this command has connected to the nodes. It is nil if only files were checked.
+	// own holds the credentials with which this command has connected to the nodes. It is nil if
+	// only files were checked.
 	own *pki.Keypair
 }
 
-// checkCluster asks the nodes for their certificates, revocations and recent handshakes, and adds them to the report.
+// checkCluster asks the nodes for their certificates, revocations and recent handshakes, and adds
+// them to the report.
 func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	t, err := a.Target(c)
 	if err != nil {

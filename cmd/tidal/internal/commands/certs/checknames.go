@@ -84,7 +84,8 @@ func checkNameInFile(path, name string) checkedName {
 	return checked
 }
 
-// servedName checks a name against the certificate that a node serves. It connects as if a client had dialled that name, for example through a load balancer.
+// servedName checks a name against the certificate that a node serves. It connects as if a client
+// had dialled that name, for example through a load balancer.
 func (a *app) servedName(ctx context.Context, url, name string, own *pki.Keypair) checkedName {
 	checked := checkedName{Name: name, Where: url, Detail: "the handshake has failed"}
 	host, port, _ := hostPort(url) // probe has already parsed this address

@@ -61,7 +61,8 @@ func issuingDirectories(paths []string, selected shell.Target, report *checkRepo
 	return dirs
 }
 
-// judge marks a file's entry as revoked, undelivered or unused, according to what the cluster reports. It skips files that are unusable anyway.
+// judge marks a file's entry as revoked, undelivered or unused, according to what the cluster
+// reports. It skips files that are unusable anyway.
 func (s *standing) judge(entry *checkEntry) {
 	if entry.Served || !entry.isUsable() {
 		return

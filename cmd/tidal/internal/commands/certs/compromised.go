@@ -17,7 +17,8 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// issuerRevoke implements `certs issuer remove --compromised`. It revokes a node's issuer key and its own key, for example after its disk was stolen.
+// issuerRevoke implements `certs issuer remove --compromised`. It revokes a node's issuer key and
+// its own key, for example after its disk was stolen.
 func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	ctx := c.Context
 	node, cl, err := a.connectForNode(c)
@@ -63,7 +64,9 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	return nil
 }
 
-// refuseLossOfQuorum returns an error if the metadata would lose its quorum without the node. The cluster checks this too, but only at the last step, when the earlier steps have already been taken.
+// refuseLossOfQuorum returns an error if the metadata would lose its quorum without the node. The
+// cluster checks this too, but only at the last step, when the earlier steps have already been
+// taken.
 func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cutOff []string) error {
 	s, err := cl.FreshStatus(ctx)
 	if err != nil {
@@ -79,7 +82,8 @@ func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cut
 		"first bring it to three nodes that serve, with `tidal node add`; nothing was done")
 }
 
-// evacuate retires a node's issuer, and waits for the nodes to get their certificates from other issuers. If it is the last issuer, others are added first.
+// evacuate retires a node's issuer, and waits for the nodes to get their certificates from other
+// issuers. If it is the last issuer, others are added first.
 func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string, issues bool) error {
 	r, err := authority.AutomaticRegistry(ctx, cl)
 	if err != nil {
@@ -101,7 +105,8 @@ func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string,
 	return nil
 }
 
-// revokeStolen revokes keys in the cluster. It first lists them in the trust record, so that clients refuse them too.
+// revokeStolen revokes keys in the cluster. It first lists them in the trust record, so that
+// clients refuse them too.
 func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys []string) error {
 	d, rotation, err := authority.EditTrust(ctx, cl, dir)
 	if err != nil {
@@ -121,7 +126,8 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	return nil
 }
 
-// clientsWith returns the names of the clients for which a live node has recorded a matching handshake. Expired certificates are ignored.
+// clientsWith returns the names of the clients for which a live node has recorded a matching
+// handshake. Expired certificates are ignored.
 func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handshake) bool) (clients []string) {
 	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
 	for _, n := range nodes {
@@ -135,5 +141,6 @@ func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handsh
 	return slices.Compact(clients)
 }
 
-// evacuationTimeout is how long the nodes get to replace the certificates from a stolen issuer before it is revoked.
+// evacuationTimeout is how long the nodes get to replace the certificates from a stolen issuer
+// before it is revoked.
 const evacuationTimeout = 20 * time.Second

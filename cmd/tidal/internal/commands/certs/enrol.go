@@ -37,7 +37,8 @@ func (a *app) enrolCommand() *cli.Command {
 	}
 }
 
-// tokenArgument returns the token in the command's only argument, as text and decoded. If the argument is "-", it reads the token from stdin.
+// tokenArgument returns the token in the command's only argument, as text and decoded. If the
+// argument is "-", it reads the token from stdin.
 func (a *app) tokenArgument(c *cli.Context) (string, api.TokenOrder, error) {
 	args, err := shell.Args(c, "TOKEN|-")
 	if err != nil {
@@ -67,7 +68,8 @@ func (a *app) readToken() (string, error) {
 	return line, err
 }
 
-// folderError attaches the exit code ExitConfig to a file system error, and returns other errors unchanged.
+// folderError attaches the exit code ExitConfig to a file system error, and returns other errors
+// unchanged.
 func folderError(err error) error {
 	if _, file := errors.AsType[*fs.PathError](err); file {
 		return shell.WithCode(shell.ExitConfig, err)
@@ -84,7 +86,8 @@ func (a *app) enrol(c *cli.Context, dir string) error {
 	}
 	f := newFolderWatch(a, folder, c.String("exec"))
 	held, err := a.enrolOnce(c, folder)
-	// A daemon that already has a certificate carries on after an error, because the cluster may just be down at the moment.
+	// A daemon that already has a certificate carries on after an error, because the cluster may
+	// just be down at the moment.
 	if err != nil && (!c.Bool("daemon") || held.Identity == "") {
 		return folderError(err)
 	}

@@ -22,9 +22,11 @@ const minIDPrefix = 8
 
 func (a *app) enrolledCommand() *cli.Command {
 	return &cli.Command{
-		Name: "enrolled", Usage: "list the keys that get automatic certificates, and the open tokens",
+		Name:      "enrolled",
+		Usage:     "list the keys that get automatic certificates, and the open tokens",
 		UsageText: "tidal certs enrolled [--cluster NAME]",
-		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.enrolled,
+		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+		Action:    a.enrolled,
 	}
 }
 
@@ -75,7 +77,9 @@ func (a *app) enrolled(c *cli.Context) error {
 
 func (a *app) forgetCommand() *cli.Command {
 	return &cli.Command{
-		Name: "remove", Aliases: []string{"forget"}, Usage: "revoke enrolled keys and withdraw tokens",
+		Name:      "remove",
+		Aliases:   []string{"forget"},
+		Usage:     "revoke enrolled keys and withdraw tokens",
 		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
@@ -145,7 +149,8 @@ func (a *app) forgetEntries(c *cli.Context, cl *client.Client, selected []api.En
 	return awaitRefused(c.Context, cl, api.Revocation{Key: lastKey})
 }
 
-// selectEnrolled returns the entries whose id begins with the argument, or else those of the holder that it names.
+// selectEnrolled returns the entries whose id begins with the argument, or else those of the holder
+// that it names.
 func selectEnrolled(all []api.Enrolment, arg string) []api.Enrolment {
 	var byID, byHolder []api.Enrolment
 	for _, e := range all {

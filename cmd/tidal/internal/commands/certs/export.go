@@ -36,7 +36,12 @@ func (a *app) exportK8s(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	text, err := pki.ExportSecret(dir, pki.Secret{Name: args[0], Namespace: c.String("namespace"), Node: c.String("node"), Client: c.String("client")})
+	text, err := pki.ExportSecret(dir, pki.Secret{
+		Name:      args[0],
+		Namespace: c.String("namespace"),
+		Node:      c.String("node"),
+		Client:    c.String("client"),
+	})
 	if err != nil {
 		return err
 	}

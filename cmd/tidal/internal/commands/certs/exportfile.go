@@ -55,7 +55,11 @@ func (a *app) exportPKCS12Command() *cli.Command {
 			exportFileHelp,
 		Flags: append(exportFileFlags(),
 			&cli.BoolFlag{Name: "truststore", Usage: "export the trusted roots instead of a key"},
-			&cli.StringFlag{Name: "password-file", Usage: "`FILE` whose first line is the password", DefaultText: "ask on the terminal"}),
+			&cli.StringFlag{
+				Name:        "password-file",
+				Usage:       "`FILE` whose first line is the password",
+				DefaultText: "ask on the terminal",
+			}),
 		Action: a.exportingFile(a.encodePKCS12),
 	}
 }

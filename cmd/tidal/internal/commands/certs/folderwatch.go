@@ -23,7 +23,9 @@ import (
 // execTimeout keeps a command that hangs from stopping the renewals.
 const execTimeout = 5 * time.Minute
 
-// folderWatch runs the --exec command when a folder's certificate or bundle has changed, whichever process changed it. After the command succeeds, a hash of those files is stored in the folder. If it fails, the old hash stays, so a later run of tidal tries again.
+// folderWatch runs the --exec command when a folder's certificate or bundle has changed, whichever
+// process changed it. After the command succeeds, a hash of those files is stored in the folder. If
+// it fails, the old hash stays, so a later run of tidal tries again.
 type folderWatch struct {
 	a            *app
 	folder       client.Folder
@@ -50,7 +52,8 @@ func (f *folderWatch) hashFile() string {
 
 func (f *folderWatch) remember(seen string) {
 	f.notifiedHash = seen
-	// The error is ignored. The folder may not exist yet, and if the disk is full, no new certificate can be stored either.
+	// The error is ignored. The folder may not exist yet, and if the disk is full, no new
+	// certificate can be stored either.
 	_ = files.Replace(f.hashFile(), []byte(seen), files.Public)
 }
 
@@ -60,7 +63,8 @@ func (f *folderWatch) publicFiles() string {
 	return fmt.Sprintf("%x\n", sha256.Sum256(content))
 }
 
-// readRegular returns the content of a file, and nothing if it is missing or is a pipe, which could block for ever.
+// readRegular returns the content of a file, and nothing if it is missing or is a pipe, which could
+// block for ever.
 func readRegular(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -87,7 +91,8 @@ func (f *folderWatch) notify(ctx context.Context) error {
 	return nil
 }
 
-// run renews until ctx ends, and prints each change of state once. held and err are the result of the first attempt.
+// run renews until ctx ends, and prints each change of state once. held and err are the result of
+// the first attempt.
 func (f *folderWatch) run(ctx context.Context, held client.Credentials, err error) error {
 	var state, problem string
 	for {

@@ -79,14 +79,22 @@ func genPlan(c *cli.Context) (pki.Plan, error) {
 	if err != nil {
 		return pki.Plan{}, err
 	}
-	plan := pki.Plan{Cluster: c.String("cluster"), Overwrite: c.Bool("overwrite"), Life: life, SharedLeaf: c.Bool("shared-leaf")}
+	plan := pki.Plan{
+		Cluster:    c.String("cluster"),
+		Overwrite:  c.Bool("overwrite"),
+		Life:       life,
+		SharedLeaf: c.Bool("shared-leaf"),
+	}
 	switch set := c.String("statefulset"); {
 	case set != "" && len(c.StringSlice("node")) > 0:
 		return plan, shell.Usagef("certs gen: --node and --statefulset exclude each other")
 	case set != "":
 		plan.Nodes, err = pki.StatefulSet{
-			Name: set, Service: c.String("service"), Namespace: c.String("namespace"),
-			Domain: c.String("cluster-domain"), Nodes: c.Int("nodes"),
+			Name:      set,
+			Service:   c.String("service"),
+			Namespace: c.String("namespace"),
+			Domain:    c.String("cluster-domain"),
+			Nodes:     c.Int("nodes"),
 		}.Expand()
 	default:
 		for _, name := range []string{"service", "namespace", "cluster-domain", "nodes"} {

@@ -18,17 +18,24 @@ func (a *app) issuerCommand() *cli.Command {
 		Usage: "list and change the nodes that sign automatic certificates",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the issuers", UsageText: "tidal certs issuer list [--cluster NAME]",
-				Flags: append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.issuerList,
+				Name:      "list",
+				Usage:     "list the issuers",
+				UsageText: "tidal certs issuer list [--cluster NAME]",
+				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action:    a.issuerList,
 			},
 			{
-				Name: "add", Usage: "let a node sign certificates", UsageText: "tidal certs issuer add NODE [--dir DIR] [--cluster NAME]",
+				Name:      "add",
+				Usage:     "let a node sign certificates",
+				UsageText: "tidal certs issuer add NODE [--dir DIR] [--cluster NAME]",
 				Description: "The node creates an issuer key, and the root in DIR certifies it. The key never leaves the node.\n" +
 					"DIR defaults to the directory of the context's bundle.",
-				Flags: append(shell.ConnectFlags(), authorityFlag(), followTimeoutFlag()), Action: a.inClusterDir(a.issuerAdd),
+				Flags:  append(shell.ConnectFlags(), authorityFlag(), followTimeoutFlag()),
+				Action: a.inClusterDir(a.issuerAdd),
 			},
 			{
-				Name: "remove", Usage: "stop a node from signing certificates",
+				Name:      "remove",
+				Usage:     "stop a node from signing certificates",
 				UsageText: "tidal certs issuer remove NODE [--cluster NAME] [--compromised [--dir DIR] [--yes]]",
 				Description: "The node deletes its issuer key, and all nodes and clients renew elsewhere. The key is revoked when its last\n" +
 					"certificate has expired. --compromised revokes it at once, together with the node's own key, which cuts the node off.",

@@ -64,7 +64,8 @@ func (a *app) join(c *cli.Context) error {
 		prepared := conf
 		if conf, err = joinConfig(id, &o, c.String("data")); err == nil {
 			nodefile.KeepTuning(&conf, &prepared)
-			// Write the file before enrolling, so that the token is not spent on a machine that cannot be set up.
+			// Write the file before enrolling, so that the token is not spent on a machine that
+			// cannot be set up.
 			err = writeConfig(path, conf)
 		}
 	}
@@ -82,8 +83,8 @@ func (a *app) join(c *cli.Context) error {
 	return nil
 }
 
-// existingConfig returns the configuration in a file, and whether it is that of the token's node. It refuses to
-// replace the file of a node that has run.
+// existingConfig returns the configuration in a file, and whether it is that of the token's node.
+// It refuses to replace the file of a node that has run.
 func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c config.Config, keep bool, _ error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return c, false, nil
@@ -138,7 +139,8 @@ func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config,
 	return c, c.Validate()
 }
 
-// writeConfig writes a configuration file that the node's user can read. An existing file is renamed to PATH.old.
+// writeConfig writes a configuration file that the node's user can read. An existing file is
+// renamed to PATH.old.
 func writeConfig(path string, c config.Config) error {
 	path, err := files.Resolve(path)
 	if err != nil {
@@ -156,7 +158,8 @@ func writeConfig(path string, c config.Config) error {
 	return err
 }
 
-// makePublicDir creates the missing folders of a path, so that the node's user can enter them whatever the umask is.
+// makePublicDir creates the missing folders of a path, so that the node's user can enter them
+// whatever the umask is.
 func makePublicDir(dir string) error {
 	const mode = 0o755
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {

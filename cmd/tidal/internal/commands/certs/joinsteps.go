@@ -16,7 +16,9 @@ import (
 	"tidal/pki"
 )
 
-// addressesFile records the URL that the printed instructions have proposed for each node, so that a later run does not propose the same port again. With a shared certificate, it is the directory's only record of the nodes. The file only improves advice, so it may be missing.
+// addressesFile records the URL that the printed instructions have proposed for each node, so that
+// a later run does not propose the same port again. With a shared certificate, it is the
+// directory's only record of the nodes. The file only improves advice, so it may be missing.
 const addressesFile = "addresses.json"
 
 // unknownMemberURL is the placeholder that the operator must fill in if no member's address is known.
@@ -78,7 +80,8 @@ func (s *standing) earlierNodes(added []pki.Node) int {
 	return max(len(folders), len(readAddresses(s.Dir)))
 }
 
-// memberURLs returns the addresses at which a new node can reach the cluster. It takes them from the members if possible, then from the context, and then from addressesFile.
+// memberURLs returns the addresses at which a new node can reach the cluster. It takes them from
+// the members if possible, then from the context, and then from addressesFile.
 func (s *standing) memberURLs() []string {
 	var urls []string
 	for _, m := range s.Members {
@@ -133,7 +136,8 @@ func isLoopbackURL(url string) bool {
 	return strings.Contains(url, "//127.") || strings.Contains(url, "//localhost:") || strings.Contains(url, "//[::1]")
 }
 
-// placeNewcomer chooses the address of a joining node. A node on this machine keeps the port from an earlier run, or else gets one that no other node has.
+// placeNewcomer chooses the address of a joining node. A node on this machine keeps the port from
+// an earlier run, or else gets one that no other node has.
 func (s *standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
 	remembered := readAddresses(s.Dir)
 	node := placeNode(n, index, plan, s.Dir)

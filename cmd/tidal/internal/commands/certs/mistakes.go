@@ -8,7 +8,8 @@ import (
 	"tidal/pki"
 )
 
-// findMistakes returns what some clients would reject in a report's files, and in the roots of its cluster.
+// findMistakes returns what some clients would reject in a report's files, and in the roots of its
+// cluster.
 func findMistakes(paths []string, report *checkReport) []pki.Finding {
 	var found []pki.Finding
 	for _, path := range paths {
@@ -32,7 +33,8 @@ func findMistakes(paths []string, report *checkReport) []pki.Finding {
 	return found
 }
 
-// concernsUsableFile reports whether a finding is about a listed file whose entry does not report a worse problem.
+// concernsUsableFile reports whether a finding is about a listed file whose entry does not report a
+// worse problem.
 func concernsUsableFile(f pki.Finding, entries []checkEntry) bool {
 	return slices.ContainsFunc(entries, func(e checkEntry) bool {
 		return e.isUsable() && (f.Where == e.Path || strings.HasPrefix(f.Where, e.Path+": "))

@@ -14,25 +14,39 @@ import (
 
 func (a *app) namesCommand() *cli.Command {
 	flags := func() []cli.Flag {
-		return append(shell.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{Name: "node", Usage: "change only the node with this `ID`", DefaultText: "all nodes"})
+		return append(shell.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{
+			Name:        "node",
+			Usage:       "change only the node with this `ID`",
+			DefaultText: "all nodes",
+		})
 	}
 	return &cli.Command{
 		Name:  "names",
 		Usage: "list and change the host names in the nodes' automatic certificates",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the names of each node", UsageText: "tidal certs names list [--cluster NAME]",
-				Flags: append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.namesList,
+				Name:      "list",
+				Usage:     "list the names of each node",
+				UsageText: "tidal certs names list [--cluster NAME]",
+				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action:    a.namesList,
 			},
 			{
-				Name: "add", Usage: "give running nodes another name, such as a load balancer's", UsageText: "tidal certs names add NAME-OR-IP … [--node ID] [--cluster NAME]",
+				Name:        "add",
+				Usage:       "give running nodes another name, such as a load balancer's",
+				UsageText:   "tidal certs names add NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "The nodes renew their certificates, and refuse no request. A new node gets the names that all others have.",
-				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Add: names} }),
+				Flags:       flags(),
+				Action:      a.changeNames(func(names []string) api.NameChange { return api.NameChange{Add: names} }),
 			},
 			{
-				Name: "remove", Aliases: []string{"rm"}, Usage: "take a name out of the nodes' certificates", UsageText: "tidal certs names remove NAME-OR-IP … [--node ID] [--cluster NAME]",
+				Name:        "remove",
+				Aliases:     []string{"rm"},
+				Usage:       "take a name out of the nodes' certificates",
+				UsageText:   "tidal certs names remove NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "A node keeps the host of its own address.",
-				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
+				Flags:       flags(),
+				Action:      a.changeNames(func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
 			},
 		},
 	}
@@ -66,7 +80,8 @@ func (a *app) namesList(c *cli.Context) error {
 	return a.WriteTable([]string{"NODE", "NAMES"}, rows)
 }
 
-// changeNames returns the action of `certs names add` or `certs names remove`. changeOf turns the command's arguments into the request.
+// changeNames returns the action of `certs names add` or `certs names remove`. changeOf turns the
+// command's arguments into the request.
 func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		names, err := nameArguments(c)

@@ -24,7 +24,8 @@ type newNode struct {
 	files           pki.Files
 }
 
-// noteNextSteps prints the commands to run after `certs gen`, which start a new cluster or add nodes to an existing one.
+// noteNextSteps prints the commands to run after `certs gen`, which start a new cluster or add
+// nodes to an existing one.
 func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Report) {
 	if set := c.String("statefulset"); set != "" {
 		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), c.String("namespace"))
@@ -95,7 +96,9 @@ func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pk
 		r.Cluster, shell.Quote(r.Dir))
 }
 
-// placeNode chooses a node's address for the printed commands. The host is the node's first name, with its id in place of a wildcard, so node a with *.example.com runs on a.example.com. A node on this machine gets the port firstPort+index.
+// placeNode chooses a node's address for the printed commands. The host is the node's first name,
+// with its id in place of a wildcard, so node a with *.example.com runs on a.example.com. A node on
+// this machine gets the port firstPort+index.
 func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 	node := newNode{id: n.ID, files: pki.NodeFiles(dir, n.ID)}
 	if plan.SharedLeaf {

@@ -52,7 +52,12 @@ func (o *otherSystem) checkServed(c *cli.Context) error {
 	}
 	var entries []checkEntry
 	for _, s := range all {
-		entries = append(entries, checkEntry{Entry: s.Entry, Served: s.Kind == "served", Stale: s.Stale, Silent: s.Silent})
+		entries = append(entries, checkEntry{
+			Entry:  s.Entry,
+			Served: s.Kind == "served",
+			Stale:  s.Stale,
+			Silent: s.Silent,
+		})
 	}
 	if o.system.Dir == "" {
 		o.Notef("note: the recipe's ca is in no folder of tidal's, so the certificates that were issued are unknown")

@@ -87,7 +87,9 @@ func checkOtherRotationFlags(c *cli.Context) error {
 	return err
 }
 
-// checkSoleUserOfFolder fails unless this cluster's context, and no other, uses the folder's trust bundle. This cluster's probes need that bundle to trust the new authority. Another cluster's nodes would keep the old authority, which the rotation removes from the bundle.
+// checkSoleUserOfFolder fails unless this cluster's context, and no other, uses the folder's trust
+// bundle. This cluster's probes need that bundle to trust the new authority. Another cluster's
+// nodes would keep the old authority, which the rotation removes from the bundle.
 func (o *otherSystem) checkSoleUserOfFolder() error {
 	bundlePath := authority.BundleFile(o.system.Dir)
 	bundle, err := os.Stat(bundlePath)
@@ -127,9 +129,21 @@ func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation)
 		incoming = "the authority in " + o.system.Dir
 	}
 	steps := []rotationStep{
-		{Phase: string(delivery.PhaseTrust), Does: "each node also trusts " + incoming, Until: "you confirm that the clients trust it too"},
-		{Phase: string(delivery.PhaseIssue), Does: "each node gets a certificate from it", Until: "you confirm that the clients have theirs"},
-		{Phase: string(delivery.PhaseDrop), Does: "the outgoing authority leaves each node's bundle", Until: "no node trusts it"},
+		{
+			Phase: string(delivery.PhaseTrust),
+			Does:  "each node also trusts " + incoming,
+			Until: "you confirm that the clients trust it too",
+		},
+		{
+			Phase: string(delivery.PhaseIssue),
+			Does:  "each node gets a certificate from it",
+			Until: "you confirm that the clients have theirs",
+		},
+		{
+			Phase: string(delivery.PhaseDrop),
+			Does:  "the outgoing authority leaves each node's bundle",
+			Until: "no node trusts it",
+		},
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return o.WriteJSON(map[string][]rotationStep{"steps": steps})

@@ -22,7 +22,9 @@ import (
 	"tidal/pki"
 )
 
-// examineAnyServer checks the connection to a server. A tidal node gets all of tidal's checks, and any other server only the general checks of TLS. If node is not empty, the server is taken to be a tidal node.
+// examineAnyServer checks the connection to a server. A tidal node gets all of tidal's checks, and
+// any other server only the general checks of TLS. If node is not empty, the server is taken to be
+// a tidal node.
 func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node string, files pki.Files) (pki.Exam, error) {
 	pair, unfitForTidal := pki.LoadClient(files, time.Now())
 	examineNode := func() (pki.Exam, error) {
@@ -65,7 +67,10 @@ func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
 	return pki.Exam{Host: address.Hostname(), Checks: []pki.Check{check}}, nil
 }
 
-// mayBeTidal reports whether a server could be a tidal node, and returns true in case of doubt. The certificate alone does not tell, since tidal issues certificates for other systems too, so it also sends an HTTP request. It does so only if the server announces HTTP, because Valkey would log the request as an attack.
+// mayBeTidal reports whether a server could be a tidal node, and returns true in case of doubt. The
+// certificate alone does not tell, since tidal issues certificates for other systems too, so it
+// also sends an HTTP request. It does so only if the server announces HTTP, because Valkey would
+// log the request as an attack.
 func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first handshake.Result) bool {
 	hasIdentity := slices.ContainsFunc(certrules.Identities(first.Chain[0]), func(uri string) bool {
 		_, err := pki.ParseIdentity(uri)
@@ -97,7 +102,12 @@ func judgeHandshake(host string, config *tls.Config, result handshake.Result) pk
 	leaf := result.Chain[0]
 	name := pki.Check{Name: "name", OK: true, Detail: "the certificate is valid for " + host}
 	if err := leaf.VerifyHostname(host); err != nil {
-		name = pki.Check{Name: "name", Side: pki.SideServer, Detail: err.Error(), Hint: "dial it by one of its names, or give it a certificate with this one"}
+		name = pki.Check{
+			Name:   "name",
+			Side:   pki.SideServer,
+			Detail: err.Error(),
+			Hint:   "dial it by one of its names, or give it a certificate with this one",
+		}
 	}
 	return pki.Exam{
 		Host:      host,
@@ -106,7 +116,11 @@ func judgeHandshake(host string, config *tls.Config, result handshake.Result) pk
 		NotBefore: leaf.NotBefore,
 		NotAfter:  leaf.NotAfter,
 		Checks: []pki.Check{
-			{Name: "handshake", OK: true, Detail: tls.VersionName(result.Version) + "; it is no node of tidal, so only TLS is checked"},
+			{
+				Name:   "handshake",
+				OK:     true,
+				Detail: tls.VersionName(result.Version) + "; it is no node of tidal, so only TLS is checked",
+			},
 			judgeDates(leaf),
 			judgeChain(result.Chain, config.RootCAs),
 			name,
@@ -173,7 +187,8 @@ func judgeAcceptance(result handshake.Result, hasCertificate bool) pki.Check {
 	return check
 }
 
-// serverAddress parses the value of --server. It drops the scheme, except for postgres and nats, which need their own handshakes.
+// serverAddress parses the value of --server. It drops the scheme, except for postgres and nats,
+// which need their own handshakes.
 func serverAddress(server string) (*url.URL, error) {
 	host, port, err := hostPort(server)
 	if err != nil {

@@ -58,7 +58,9 @@ func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*othe
 	return action(&otherSystem{app: a, target: t, system: system}, c)
 }
 
-// folderOfRecipe returns the certificate directory that holds a recipe's trust bundle, or "" if tidal does not manage that bundle. It first looks for a rotation in progress, because an interrupted one can leave the directory without an active authority.
+// folderOfRecipe returns the certificate directory that holds a recipe's trust bundle, or "" if
+// tidal does not manage that bundle. It first looks for a rotation in progress, because an
+// interrupted one can leave the directory without an active authority.
 func folderOfRecipe(t shell.Target) string {
 	dir := filepath.Dir(t.CA)
 	if progress, _ := delivery.ReadProgress(dir); t.CA != "" && progress.Phase != "" {
@@ -98,7 +100,8 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context) error {
 	return o.reportDelivered(c)
 }
 
-// reportDelivered connects to the nodes after a delivery, and prints the certificates that they now serve. It fails if any has a problem.
+// reportDelivered connects to the nodes after a delivery, and prints the certificates that they now
+// serve. It fails if any has a problem.
 func (o *otherSystem) reportDelivered(c *cli.Context) error {
 	served, err := o.system.Check(c.Context, nil)
 	if err != nil {

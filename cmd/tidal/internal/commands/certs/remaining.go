@@ -11,7 +11,8 @@ import (
 	"tidal/pki"
 )
 
-// stateWritten replaces the state "renewed" in the printed table until the node or client is known to use the new file.
+// stateWritten replaces the state "renewed" in the printed table until the node or client is known
+// to use the new file.
 const stateWritten = "written"
 
 // writtenReport is the JSON output of the commands that sign certificates.
@@ -77,7 +78,8 @@ func (s *standing) isInUse(holder authority.Holder) bool {
 	return s.Serves(serial) && !slices.ContainsFunc(s.Members, lacksIt)
 }
 
-// replacesAnother reports whether a new certificate replaces one that its node or client may still be using.
+// replacesAnother reports whether a new certificate replaces one that its node or client may still
+// be using.
 func (s *standing) replacesAnother(file *pki.Result) bool {
 	holder := authority.Holder{Kind: file.Kind, Name: file.Name}
 	if file.State == "made" {
@@ -269,12 +271,14 @@ func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note
 	note(s)
 }
 
-// noteRisky warns of each replaced certificate that is still valid and permits more than its successor.
+// noteRisky warns of each replaced certificate that is still valid and permits more than its
+// successor.
 func (s *standing) noteRisky() {
 	s.noteFormer(slices.DeleteFunc(s.Former(), func(former authority.Former) bool { return former.Risk == "" }))
 }
 
-// NoteKeysOfRemovedNodes tells the user which certificates of removed nodes are still valid, and how to revoke them.
+// NoteKeysOfRemovedNodes tells the user which certificates of removed nodes are still valid, and
+// how to revoke them.
 func NoteKeysOfRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes []string) {
 	a := &app{sh}
 	a.noteStanding(c, target, authority.DirectoryOf(target), func(s *standing) {

@@ -40,7 +40,8 @@ func (a *app) renewCommand() *cli.Command {
 	}
 }
 
-// namesCluster reports whether the command line selects a cluster, for commands that also work without one.
+// namesCluster reports whether the command line selects a cluster, for commands that also work
+// without one.
 func namesCluster(c *cli.Context) bool {
 	return c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
 }
@@ -51,7 +52,12 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return err
 	}
 	renewFiles := func() (pki.Report, error) {
-		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
+		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{
+			What:  renewedNames(c.Args().Slice()),
+			All:   c.Bool("all"),
+			Rekey: c.Bool("rekey"),
+			Life:  life,
+		}, time.Now())
 		if renewErr != nil {
 			return r, enrolledHint(renewErr, dir)
 		}
@@ -100,7 +106,8 @@ func enrolledHint(err error, dir string) error {
 	return err
 }
 
-// offlineHint adds a hint to copy the files by hand, if the error may come from an expired certificate.
+// offlineHint adds a hint to copy the files by hand, if the error may come from an expired
+// certificate.
 func offlineHint(err error) error {
 	if shell.Expired(err) {
 		return shell.WithHint(err, "renew without --cluster, and copy the files to the nodes whose certificates have expired")
@@ -108,7 +115,8 @@ func offlineHint(err error) error {
 	return err
 }
 
-// renewedNames converts the arguments to the form that pki.Renewal expects. For example, "app" becomes "client/app".
+// renewedNames converts the arguments to the form that pki.Renewal expects. For example, "app"
+// becomes "client/app".
 func renewedNames(args []string) []string {
 	var names []string
 	for _, name := range args {

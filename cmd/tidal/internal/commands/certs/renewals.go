@@ -29,7 +29,8 @@ func renewalsOf(all []*authority.Member) (out []renewal) {
 	return out
 }
 
-// keyDigits returns the last 16 digits of a serial number. In an automatic certificate, these are the first digits of the key's fingerprint.
+// keyDigits returns the last 16 digits of a serial number. In an automatic certificate, these are
+// the first digits of the key's fingerprint.
 func keyDigits(serial string) string {
 	if len(serial) != api.MinSerial {
 		return ""
@@ -37,7 +38,8 @@ func keyDigits(serial string) string {
 	return serial[16:]
 }
 
-// superseded reports whether an entry is a node's certificate file that is obsolete because the cluster has changed to automatic certificates.
+// superseded reports whether an entry is a node's certificate file that is obsolete because the
+// cluster has changed to automatic certificates.
 func superseded(dir string, e *pki.Entry) bool {
 	return e.Kind == "node" && authority.IsAutomatic(dir)
 }

@@ -41,7 +41,11 @@ func (a *app) revokeCommand() *cli.Command {
 		Flags: append(shell.ConnectFlags(),
 			&cli.StringFlag{Name: "reason", Usage: "`TEXT` to store with the revocation"},
 			&cli.BoolFlag{Name: "serial-only", Usage: "leave other certificates of the same key valid"},
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, which records the key", DefaultText: "that of FILE, or of the context's bundle"},
+			&cli.StringFlag{
+				Name:        "dir",
+				Usage:       "`DIR` of the certificates, which records the key",
+				DefaultText: "that of FILE, or of the context's bundle",
+			},
 			&cli.BoolFlag{Name: "list", Hidden: true, Usage: "the same as tidal certs revoked"},
 			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
 			&cli.BoolFlag{Name: "replaced", Usage: "with a name, revoke only the certificates with a former key, role or host name"},
@@ -75,7 +79,8 @@ func (a *app) revoke(c *cli.Context) error {
 	return a.revokeCertificate(c, serial, cert)
 }
 
-// revokeCertificate implements `certs revoke` for a file or a serial number. cert is nil if only a serial number was given.
+// revokeCertificate implements `certs revoke` for a file or a serial number. cert is nil if only a
+// serial number was given.
 func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certificate) error {
 	argument := c.Args().First()
 	t, err := a.Target(c)
@@ -129,7 +134,8 @@ func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certif
 // from a serial number. Shorter input is a prefix copied from a table.
 const droppedZeros = 8
 
-// serialOf returns the serial number that an argument names, either in hex or as a certificate file. For a file it also returns the certificate.
+// serialOf returns the serial number that an argument names, either in hex or as a certificate
+// file. For a file it also returns the certificate.
 func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	serial = strings.ToLower(strings.ReplaceAll(arg, ":", "")) // other programs print colons
 	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}
@@ -173,7 +179,8 @@ func inUseError(format string, args ...any) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
 }
 
-// mayRevoke returns an error if this client or a live node depends on the certificate. It warns of its other users.
+// mayRevoke returns an error if this client or a live node depends on the certificate. It warns of
+// its other users.
 func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
 	force := c.Bool("force")
 	if t.Cert != "" {
@@ -211,7 +218,8 @@ func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, seria
 	return nil
 }
 
-// sameKey reports whether two serial numbers are equal, or are those of automatic certificates of one key.
+// sameKey reports whether two serial numbers are equal, or are those of automatic certificates of
+// one key.
 func sameKey(a, b string) bool { return a == b || (keyDigits(a) != "" && keyDigits(a) == keyDigits(b)) }
 
 // issuerError refuses to revoke an authority in use, even with --force: the nodes would reject

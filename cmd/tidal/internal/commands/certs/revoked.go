@@ -11,9 +11,11 @@ import (
 
 func (a *app) revokedCommand() *cli.Command {
 	return &cli.Command{
-		Name: "revoked", Usage: "list the revoked certificates and keys",
+		Name:      "revoked",
+		Usage:     "list the revoked certificates and keys",
 		UsageText: "tidal certs revoked [--cluster NAME]",
-		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.listRevoked,
+		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+		Action:    a.listRevoked,
 	}
 }
 

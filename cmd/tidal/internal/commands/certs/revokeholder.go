@@ -34,7 +34,8 @@ func parseHolder(argument string) (authority.Holder, bool) {
 	return authority.Holder{Kind: "client", Name: name}, api.CheckClient(name) == nil
 }
 
-// holderArgument returns the argument of `certs revoke` that selects a node or client. A client gets the prefix client/ only if its name could be mistaken for a file or a serial number.
+// holderArgument returns the argument of `certs revoke` that selects a node or client. A client
+// gets the prefix client/ only if its name could be mistaken for a file or a serial number.
 func holderArgument(holder authority.Holder) string {
 	if holder.IsNode() || isFile(holder.Name) || len(holder.Name) >= api.MinSerial-droppedZeros {
 		return holder.Kind + "/" + holder.Name
@@ -61,7 +62,8 @@ type holderRevocation struct {
 	enrolments  []api.Enrolment
 }
 
-// revokeHolder implements `certs revoke` for the name of a node or client. It returns errUnknown if nothing is known of that name.
+// revokeHolder implements `certs revoke` for the name of a node or client. It returns errUnknown if
+// nothing is known of that name.
 func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, errUnknown error) error {
 	target, err := a.Target(c)
 	if err != nil {
@@ -167,7 +169,8 @@ func (a *app) approve(c *cli.Context, r *holderRevocation) error {
 	return a.confirmPermanent(c, fmt.Sprintf("%s of %s will be revoked.", which, r.holder), r.holder.Name)
 }
 
-// obstacle explains how the revocation would cut off this command or a node. It returns "" if it would not.
+// obstacle explains how the revocation would cut off this command or a node. It returns "" if it
+// would not.
 func (r *holderRevocation) obstacle() string {
 	if own, err := pki.ReadCert(r.target.Cert); err == nil && r.covers(pki.Serial(own), certrules.KeyOf(own)) {
 		return "this command uses one of the certificates, so the cluster would refuse you"
@@ -230,7 +233,9 @@ func (r *holderRevocation) submit(ctx context.Context, revocation *api.Revocatio
 	}
 }
 
-// awaitEnforced waits until every live node enforces the revocations. Nodes apply them in order, so it is enough to wait for the last. If this run has revoked nothing, as when the command is repeated, it waits for the last one in the cluster's list.
+// awaitEnforced waits until every live node enforces the revocations. Nodes apply them in order, so
+// it is enough to wait for the last. If this run has revoked nothing, as when the command is
+// repeated, it waits for the last one in the cluster's list.
 func (r *holderRevocation) awaitEnforced(ctx context.Context) error {
 	awaited, err := r.cl.Revoked(ctx)
 	if err != nil {

@@ -20,8 +20,9 @@ import (
 // keyLevel is the feature level from which a cluster stores revoked keys.
 const keyLevel = 3
 
-// renewingDir returns the directory that would renew a certificate: the given one, the one that holds its file, or
-// the one with the target's bundle. It returns "" if there is none on this machine.
+// renewingDir returns the directory that would renew a certificate: the given one, the one that
+// holds its file, or the one with the target's bundle. It returns "" if there is none on this
+// machine.
 func renewingDir(given, file string, t shell.Target) (string, error) {
 	if given != "" {
 		_, err := pki.ReadCert(authority.RootFile(given))
@@ -35,7 +36,8 @@ func renewingDir(given, file string, t shell.Target) (string, error) {
 	return authority.DirectoryOf(t), nil
 }
 
-// keyRevocation decides whether the revocation of a certificate includes its key, and records that key.
+// keyRevocation decides whether the revocation of a certificate includes its key, and records that
+// key.
 type keyRevocation struct {
 	a      *app
 	cl     *client.Client
@@ -46,7 +48,8 @@ type keyRevocation struct {
 	force  bool
 }
 
-// commit stores a revocation in the cluster. If withKey is set, it also revokes the certificate's key and records that in the directory. It prints a note if either is not possible.
+// commit stores a revocation in the cluster. If withKey is set, it also revokes the certificate's
+// key and records that in the directory. It prints a note if either is not possible.
 func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey bool) error {
 	var key string
 	var level api.ClusterLevel
@@ -85,10 +88,12 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 	return nil
 }
 
-// key returns the key to revoke. It returns "", and says why, if the key is unknown or the operator still uses it.
+// key returns the key to revoke. It returns "", and says why, if the key is unknown or the operator
+// still uses it.
 func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
-		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do not report that key, so it may still be in use.
+		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do
+		// not report that key, so it may still be in use.
 		return "", nil
 	}
 	leaves, err := authority.Leaves(k.dir)
@@ -134,12 +139,15 @@ func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authorit
 	return ""
 }
 
-// forcesCurrentCert reports whether the directory's current certificate is being revoked with --force. Its key is then revoked even if a node still uses an older certificate for that key.
+// forcesCurrentCert reports whether the directory's current certificate is being revoked with
+// --force. Its key is then revoked even if a node still uses an older certificate for that key.
 func (k *keyRevocation) forcesCurrentCert(leaves []pki.Entry) bool {
 	return k.force && slices.ContainsFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial })
 }
 
-// refuseRenewed returns an error if the nodes have seen a later certificate for the same key, unless --force is given. Either the owner or a thief may have renewed it, so the operator must decide.
+// refuseRenewed returns an error if the nodes have seen a later certificate for the same key,
+// unless --force is given. Either the owner or a thief may have renewed it, so the operator must
+// decide.
 func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*authority.Member) error {
 	for _, m := range all {
 		for _, h := range m.Handshakes {

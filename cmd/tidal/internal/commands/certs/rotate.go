@@ -35,18 +35,24 @@ func (a *app) rotateCommand() *cli.Command {
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
-			&cli.StringFlag{Name: "soak", Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h", Value: "0s"},
+			&cli.StringFlag{
+				Name:  "soak",
+				Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h",
+				Value: "0s",
+			},
 			shell.OutputFlag()),
 		Action: a.bySystem(a.rotating((*rotateRun).forward), (*otherSystem).rotate),
 		Subcommands: []*cli.Command{
 			{
-				Name: "status", Usage: "show the phase of a rotation and its obstacles",
+				Name:      "status",
+				Usage:     "show the phase of a rotation and its obstacles",
 				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
 				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()),
 				Action:    a.bySystem(a.rotating((*rotateRun).status), (*otherSystem).rotationStatus),
 			},
 			{
-				Name: "rollback", Usage: "return to the old authority; possible until its root is dropped",
+				Name:      "rollback",
+				Usage:     "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
 				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(), shell.OutputFlag()),
 				Action:    a.bySystem(a.rotating((*rotateRun).rollback), (*otherSystem).rollBack),
@@ -74,7 +80,14 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
-		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), rekey: c.Bool("rekey"), format: shell.Format(c), command: c}
+		r := &rotateRun{
+			app:     a,
+			dir:     dir,
+			dry:     c.Bool("dry-run"),
+			rekey:   c.Bool("rekey"),
+			format:  shell.Format(c),
+			command: c,
+		}
 		var err error
 		if text := c.String("soak"); text != "" {
 			if r.soak, err = duration.Parse(text); err != nil || r.soak < 0 {
@@ -90,7 +103,14 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		}
 		defer cl.Close()
 		r.rotation, err = rotation.Open(c.Context, rotation.Options{
-			Cluster: cl, Dir: dir, Notes: a, Force: c.Bool("force"), Timeout: shell.Timeout(c), Soak: r.soak, Rekey: c.Bool("rekey"), Allow: c.StringSlice("allow"),
+			Cluster: cl,
+			Dir:     dir,
+			Notes:   a,
+			Force:   c.Bool("force"),
+			Timeout: shell.Timeout(c),
+			Soak:    r.soak,
+			Rekey:   c.Bool("rekey"),
+			Allow:   c.StringSlice("allow"),
 		})
 		if err != nil {
 			return err

@@ -17,12 +17,17 @@ import (
 	"tidal/pki"
 )
 
-// askTimeout limits how long a command waits for the cluster if it can also do its work without an answer.
+// askTimeout limits how long a command waits for the cluster if it can also do its work without an
+// answer.
 const askTimeout = 5 * time.Second
 
-// standing compares a directory of certificates with what its cluster really uses. The commands use it to tell the operator what remains to be done. For example, after `certs renew` has written a new file, the standing shows that node a still serves the old certificate, and prints the command that delivers the new one.
+// standing compares a directory of certificates with what its cluster really uses. The commands use
+// it to tell the operator what remains to be done. For example, after `certs renew` has written a
+// new file, the standing shows that node a still serves the old certificate, and prints the command
+// that delivers the new one.
 //
-// The printed commands select the same cluster and directory. A standing never changes the cluster. If the cluster is unknown or does not answer, it goes by the directory alone.
+// The printed commands select the same cluster and directory. A standing never changes the cluster.
+// If the cluster is unknown or does not answer, it goes by the directory alone.
 type standing struct {
 	*authority.Inventory
 
@@ -36,7 +41,8 @@ func (a *app) standingOf(c *cli.Context, dir string) (*standing, error) {
 	return a.standingIn(c.Context, a.clusterOf(c, dir), dir)
 }
 
-// standingIn returns the standing of a directory in the given cluster. If the cluster does not answer, it records the reason in askErr and still succeeds.
+// standingIn returns the standing of a directory in the given cluster. If the cluster does not
+// answer, it records the reason in askErr and still succeeds.
 func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (*standing, error) {
 	inventory, err := authority.ReadInventory(dir)
 	if err != nil {

@@ -26,7 +26,11 @@ func (a *app) tokenCommand() *cli.Command {
 	flags := func(more ...cli.Flag) []cli.Flag {
 		return slices.Concat(shell.ConnectFlags(), more, []cli.Flag{
 			&cli.StringFlag{Name: "ttl", Usage: "the token expires after this `DURATION`", Value: "1h"},
-			&cli.StringSliceFlag{Name: "via", Usage: "`URL` at which the token is redeemed, such as a load balancer's (may be repeated)", DefaultText: "the members' addresses"},
+			&cli.StringSliceFlag{
+				Name:        "via",
+				Usage:       "`URL` at which the token is redeemed, such as a load balancer's (may be repeated)",
+				DefaultText: "the members' addresses",
+			},
 			shell.OutputFlag(),
 		})
 	}
@@ -35,13 +39,18 @@ func (a *app) tokenCommand() *cli.Command {
 		Usage: "print a token that lets one node or client enrol one key",
 		Subcommands: []*cli.Command{
 			{
-				Name: "node", Usage: "print a token for `tidal join`", UsageText: "tidal certs token node ID=HOST[:PORT][,NAME…] [--cluster NAME]",
+				Name:      "node",
+				Usage:     "print a token for `tidal join`",
+				UsageText: "tidal certs token node ID=HOST[:PORT][,NAME…] [--cluster NAME]",
 				Description: "HOST is the name or address by which the others reach the node; the port defaults to that of the members.\n" +
 					"Further names go into its certificate too. For a node that has lost its key, the id alone is enough.",
-				Flags: flags(), Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
+				Flags:  flags(),
+				Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
 			},
 			{
-				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--cert-ttl 30d]",
+				Name:      "client",
+				Usage:     "print a token for `tidal certs enrol`",
+				UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--cert-ttl 30d]",
 				Description: "The role is reader or writer: only the operator's authority signs admins. Each instance of an application takes a\n" +
 					"token of its own. Give a long --cert-ttl to a program that reads its certificate only when it starts. --table grants\n" +
 					"the role on a table, as `tidal access grant` does, so the client never reaches another.",
@@ -106,7 +115,8 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 	}
 }
 
-// noteOutlastsToken lists a client's existing credentials. They stay valid, although an operator may expect the new token to replace them.
+// noteOutlastsToken lists a client's existing credentials. They stay valid, although an operator
+// may expect the new token to replace them.
 func (s *standing) noteOutlastsToken(identity string) {
 	holder := authority.HolderOf(identity)
 	for _, certificate := range s.Valid(holder) {
@@ -128,7 +138,8 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 	return err
 }
 
-// grantOf returns the grant that --table asks for, which has no tables if the flag is missing. Its role is a placeholder that confine replaces.
+// grantOf returns the grant that --table asks for, which has no tables if the flag is missing. Its
+// role is a placeholder that confine replaces.
 func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
 	switch {
@@ -140,13 +151,15 @@ func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	return g, nil
 }
 
-// confine restricts a token's client to the tables of the grant. If the grant has no tables, it only warns if the client cannot reach any table.
+// confine restricts a token's client to the tables of the grant. If the grant has no tables, it
+// only warns if the client cannot reach any table.
 func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g api.AccessGrant) error {
 	id, err := pki.ParseIdentity(identity)
 	if err != nil || id.Node != "" {
 		return err
 	}
-	// An older release has no access list. The error is ignored, because such a release also refuses the grant below.
+	// An older release has no access list. The error is ignored, because such a release also
+	// refuses the grant below.
 	list, _ := cl.Access(ctx)
 	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
 	writes := func(t api.TableGrant) bool { return t.Role == api.RoleWriter.String() }
@@ -181,7 +194,8 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 	return nil
 }
 
-// keepsRights refuses the grant of a token if it would take rights from the client's other certificates.
+// keepsRights refuses the grant of a token if it would take rights from the client's other
+// certificates.
 func keepsRights(has *api.Access, g api.AccessGrant) error {
 	role, _ := api.ParseRole(g.Role)
 	if !has.HasAllTables() && !slices.ContainsFunc(g.Tables, func(table string) bool { return has.RoleOn(table) > role }) {
@@ -195,7 +209,8 @@ func reinstateAdvice(node string) string {
 	return fmt.Sprintf("the token retires the issuer of node %[1]s: when the node serves again, run `tidal certs issuer add %[1]s`", node)
 }
 
-// wholeSeconds converts a duration to seconds. It rounds up, because a result of 0 would select the default.
+// wholeSeconds converts a duration to seconds. It rounds up, because a result of 0 would select the
+// default.
 func wholeSeconds(d time.Duration) int64 { return int64(d/time.Second) + min(int64(d%time.Second), 1) }
 
 func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
@@ -223,7 +238,11 @@ func clientOrder(arg string, s *api.Status, _ *api.Registry) (api.TokenOrder, er
 	if err != nil {
 		return api.TokenOrder{}, err
 	}
-	return api.TokenOrder{Identity: pki.Identity{Cluster: s.Cluster, Role: clients[0].Role, Name: clients[0].Name}.String()}, nil
+	return api.TokenOrder{Identity: pki.Identity{
+		Cluster: s.Cluster,
+		Role:    clients[0].Role,
+		Name:    clients[0].Name,
+	}.String()}, nil
 }
 
 func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error) {
@@ -265,7 +284,9 @@ func membersPort(s *api.Status) string {
 	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
 }
 
-// OfferToken tells the user how a member gets a new key, if certificates are automatic. If stdout is not a terminal, it also creates and prints a token, because scripts for earlier releases expect one.
+// OfferToken tells the user how a member gets a new key, if certificates are automatic. If stdout
+// is not a terminal, it also creates and prints a token, because scripts for earlier releases
+// expect one.
 func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
 	r, err := cl.Registry(ctx)
 	if err != nil || r.Trust == nil {

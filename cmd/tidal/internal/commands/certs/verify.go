@@ -35,7 +35,11 @@ func (a *app) verifyCommand() *cli.Command {
 		Description: "Names the side that is at fault, and the fix. The exit code is 4 if the server does not answer, and 5 if\n" +
 			"a check fails. To test a connection between nodes, pass a node's certificate.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "cluster", Usage: "use the certificates of the context `NAME`", DefaultText: "TIDAL_CLUSTER, or the current context"},
+			&cli.StringFlag{
+				Name:        "cluster",
+				Usage:       "use the certificates of the context `NAME`",
+				DefaultText: "TIDAL_CLUSTER, or the current context",
+			},
 			&cli.StringFlag{Name: "ca", Usage: "`FILE` of trusted authorities, instead of a context"},
 			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate, with --ca"},
 			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key, with --ca"},
@@ -76,7 +80,11 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 	}
 	files := pki.Files{CA: c.String("ca"), Cert: c.String("cert"), Key: c.String("key")}
 	if dir := c.String("dir"); dir != "" {
-		files = pki.Files{CA: filepath.Join(dir, "bundle.crt"), Cert: filepath.Join(dir, "tls.crt"), Key: filepath.Join(dir, "tls.key")}
+		files = pki.Files{
+			CA:   filepath.Join(dir, "bundle.crt"),
+			Cert: filepath.Join(dir, "tls.crt"),
+			Key:  filepath.Join(dir, "tls.key"),
+		}
 	}
 	if files == (pki.Files{}) {
 		t, targetErr := a.Target(c)
@@ -120,7 +128,8 @@ func checkVerify(c *cli.Context) error {
 	return nil
 }
 
-// examine dials a server and checks the certificates of both sides. host is the name that the server must have.
+// examine dials a server and checks the certificates of both sides. host is the name that the
+// server must have.
 func (a *app) examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

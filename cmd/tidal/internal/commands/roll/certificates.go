@@ -42,7 +42,9 @@ func (c CertificateRolls) CheckFree(ctx context.Context, dir string) error {
 	return err
 }
 
-// unfinishedDelivery returns the open roll that delivers the certificates in dir, and its plan. The plan is nil if no roll is open. It fails if the open roll has another purpose, or if its operator is known to be still running.
+// unfinishedDelivery returns the open roll that delivers the certificates in dir, and its plan. The
+// plan is nil if no roll is open. It fails if the open roll has another purpose, or if its operator
+// is known to be still running.
 func (w *session) unfinishedDelivery(ctx context.Context, dir string) (api.Roll, *roll.Plan, error) {
 	last, err := w.journal.Roll(ctx, 0)
 	if api.CodeOf(err) == api.CodeRollNotFound {

@@ -35,17 +35,20 @@ type planner interface {
 
 // executor covers the run of a roll and its end.
 type executor interface {
-	// prepare sets the driver and the other fields of a runner that depend on the cluster. tell prints a message for the operator.
+	// prepare sets the driver and the other fields of a runner that depend on the cluster. tell
+	// prints a message for the operator.
 	prepare(r *roll.Runner, tell func(string))
 	// nextStep returns advice for the operator after a finished roll, or "".
 	nextStep(ctx context.Context, p *roll.Plan) string
-	// checkAborted fails if an aborted roll has left a node down or on trial, and nothing else would show it.
+	// checkAborted fails if an aborted roll has left a node down or on trial, and nothing else
+	// would show it.
 	checkAborted(ctx context.Context, r *api.Roll) error
 	printReport(r *roll.Report) error
 	claims() claimRules
 }
 
-// claimRules describes what happens to a node that a roll leaves drained, and holds the messages about that.
+// claimRules describes what happens to a node that a roll leaves drained, and holds the messages
+// about that.
 type claimRules struct {
 	expire        bool
 	undrainFailed string // a format that takes the node and the error

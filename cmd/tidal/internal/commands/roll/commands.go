@@ -33,44 +33,76 @@ func Command(sh shell.App) *cli.Command {
 		Action: a.start,
 		Subcommands: []*cli.Command{
 			{
-				Name: "plan", Hidden: true, Usage: "the same as tidal roll --dry-run",
+				Name:   "plan",
+				Hidden: true,
+				Usage:  "the same as tidal roll --dry-run",
 				Flags:  append(slices.Concat(rollFlags(), upgradeFlags()), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
 				Action: a.plan,
 			},
 			a.initCommand(),
 			{Name: "status", Usage: "show the progress of the newest roll", Flags: commonFlags(), Action: a.status},
 			{
-				Name: "watch", Usage: "follow the newest roll until it ends", Flags: commonFlags(), Action: a.watch,
+				Name:        "watch",
+				Usage:       "follow the newest roll until it ends",
+				Flags:       commonFlags(),
+				Action:      a.watch,
 				Description: "The exit code is 0 if the roll is done, 8 if it is paused, and 11 if it was aborted.",
 			},
-			{Name: "pause", Usage: "pause the running roll at the next safe point", Flags: commonFlags(), Action: a.pause},
 			{
-				Name: "resume", Usage: "continue a roll that is paused, or whose operator is gone", Action: a.resume,
-				Flags: append(commonFlags(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
+				Name:   "pause",
+				Usage:  "pause the running roll at the next safe point",
+				Flags:  commonFlags(),
+				Action: a.pause,
 			},
-			{Name: "abort", Usage: "end a roll: nodes that were not restarted yet take their tables back", Flags: commonFlags(), Action: a.abort},
 			{
-				Name: "rollback", Usage: "roll the nodes back to the binary that they ran before the last --binary", Action: a.rollback,
-				Flags: startFlags(),
+				Name:   "resume",
+				Usage:  "continue a roll that is paused, or whose operator is gone",
+				Action: a.resume,
+				Flags:  append(commonFlags(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
+			},
+			{
+				Name:   "abort",
+				Usage:  "end a roll: nodes that were not restarted yet take their tables back",
+				Flags:  commonFlags(),
+				Action: a.abort,
+			},
+			{
+				Name:   "rollback",
+				Usage:  "roll the nodes back to the binary that they ran before the last --binary",
+				Action: a.rollback,
+				Flags:  startFlags(),
 				Description: "Rolls to the previous binary, which each node has kept. It also ends a paused roll, and works while nodes\n" +
 					"keep crashing. Refused requests pause it only if --max-refusals is given. After `tidal cluster finalize` an\n" +
 					"older release cannot read the data, and the rollback is refused before any node stops.",
 			},
 			{
-				Name: "stage", Usage: "upload a binary to every node and check it there, without a restart", Action: a.stage,
-				Flags: append(commonFlags(), binaryFlag()),
+				Name:   "stage",
+				Usage:  "upload a binary to every node and check it there, without a restart",
+				Action: a.stage,
+				Flags:  append(commonFlags(), binaryFlag()),
 			},
 			{Name: "history", Usage: "list the last rolls", Flags: commonFlags(), Action: a.history},
-			{Name: "show", Usage: "show a roll's plan, journal and report", UsageText: "tidal roll show [ID]", Flags: commonFlags(), Action: a.show},
 			{
-				Name: "unlock", Usage: "end a roll in any state and release its lock", Action: a.unlock,
-				Flags: append(commonFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
+				Name:      "show",
+				Usage:     "show a roll's plan, journal and report",
+				UsageText: "tidal roll show [ID]",
+				Flags:     commonFlags(),
+				Action:    a.show,
+			},
+			{
+				Name:   "unlock",
+				Usage:  "end a roll in any state and release its lock",
+				Action: a.unlock,
+				Flags:  append(commonFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
 			},
 		},
 	}
 }
 
-// session holds the cluster and the journal that a roll command has opened. A command opens it with openSession, makes a plan, takes the roll's lock with begin, hands the plan to a roll.Runner with run, and finally closes the journal. The interfaces cluster and rollJournal hide the differences between tidal and other systems.
+// session holds the cluster and the journal that a roll command has opened. A command opens it with
+// openSession, makes a plan, takes the roll's lock with begin, hands the plan to a roll.Runner with
+// run, and finally closes the journal. The interfaces cluster and rollJournal hide the differences
+// between tidal and other systems.
 //
 // A session has no lock, and run changes its fields, so nothing else may use it during that call.
 type session struct {

@@ -43,7 +43,8 @@ func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bo
 }
 
 func nothingTo(verb string, r api.Roll) error {
-	// If the last roll was an automatic rollback, report the failed upgrade. The original command may have died just before it could do so.
+	// If the last roll was an automatic rollback, report the failed upgrade. The original command
+	// may have died just before it could do so.
 	p, unreadable := planOf(&r)
 	if verb == "resume" && r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p) {
 		return rolledBackError(p.Options.Undoes)
@@ -188,7 +189,12 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 		w.app.Notef("the report of the last pause is lost: %v", lost)
 		r.Report = nil
 	}
-	_, endErr := w.journal.ChangeRoll(ctx, api.RollEnd, r.ID, api.RollChange{Epoch: r.Epoch, Status: r.Status, Why: r.Why, Data: r.Report})
+	_, endErr := w.journal.ChangeRoll(ctx, api.RollEnd, r.ID, api.RollChange{
+		Epoch:  r.Epoch,
+		Status: r.Status,
+		Why:    r.Why,
+		Data:   r.Report,
+	})
 	return errors.Join(err, endErr)
 }
 

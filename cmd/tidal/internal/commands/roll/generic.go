@@ -101,7 +101,8 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	}
 }
 
-// hidingSecrets wraps a hook so that the cluster's secrets are removed from its errors. It returns nil if hook is nil.
+// hidingSecrets wraps a hook so that the cluster's secrets are removed from its errors. It returns
+// nil if hook is nil.
 func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) func(context.Context, string) error {
 	if hook == nil {
 		return nil
@@ -140,7 +141,8 @@ func (genericCluster) binaries(c *cli.Context) (*roll.Tidal, error) {
 	return nil, shell.WithHint(shell.Usagef("%s: only tidal nodes accept binaries", c.Command.HelpName), "install the binary yourself, then roll")
 }
 
-// checkResume refuses a plan that has another cluster's name, which can happen if two clusters are configured with the same journal.
+// checkResume refuses a plan that has another cluster's name, which can happen if two clusters are
+// configured with the same journal.
 func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 	if p.Cluster != g.Config.Name {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),

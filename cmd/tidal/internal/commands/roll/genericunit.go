@@ -12,7 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the node at boot. It takes the name of the systemd unit from the recipe's value "unit".
+// checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
+// node at boot. It takes the name of the systemd unit from the recipe's value "unit".
 func (g genericCluster) checkUnits(ctx context.Context, nodes []string) roll.Check {
 	const (
 		ssh         = "ssh " + sshopts.Unattended + " -- {host} "

@@ -17,7 +17,8 @@ type hangupWatcher struct {
 	done func()
 }
 
-// watch starts watching. It returns a copy of the app whose stdout and stderr report failed writes to the watcher.
+// watch starts watching. It returns a copy of the app whose stdout and stderr report failed writes
+// to the watcher.
 func (l *hangupWatcher) watch(a *app) *app {
 	// The signals are caught rather than ignored, since child processes inherit ignored signals.
 	// Network connections raise SIGPIPE too, so only a failed write proves a broken output.

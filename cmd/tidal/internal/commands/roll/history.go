@@ -13,14 +13,16 @@ import (
 
 // purpose describes why a roll was made. It is derived from the options in the roll's plan.
 type purpose struct {
-	// What is "restart", "certificates", "upgrade" or "rollback". It is empty if the plan cannot be read.
+	// What is "restart", "certificates", "upgrade" or "rollback". It is empty if the plan cannot be
+	// read.
 	What string `json:"what,omitempty"`
 	To   string `json:"to,omitempty"` // the wanted version, or the start of the binary's SHA-256
 	// RolledBackBy is the rollback that has taken all nodes of this upgrade back.
 	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
 }
 
-// purposeOf returns the purpose of a roll. history lists other rolls with their plans, and is searched for a rollback that has undone this one.
+// purposeOf returns the purpose of a roll. history lists other rolls with their plans, and is
+// searched for a rollback that has undone this one.
 func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	p, err := planOf(r)
 	if err != nil {
@@ -39,7 +41,8 @@ func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	return purpose{What: "restart"}
 }
 
-// rolledBackBy returns the id of the finished rollback that has undone an upgrade on all its nodes, or 0 if there is none.
+// rolledBackBy returns the id of the finished rollback that has undone an upgrade on all its nodes,
+// or 0 if there is none.
 func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
 	leftOut := func(n roll.Planned) bool {
 		mayRunIt := n.Binary == undone.Options.Binary || n.Binary == ""

@@ -29,10 +29,18 @@ func (a *app) initCommand() *cli.Command {
 			&cli.StringSliceFlag{Name: "node", Usage: "a node, `ID=HOST[:PORT]` (may be repeated)"},
 			&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster in the file", DefaultText: "the profile"},
 			&cli.StringSliceFlag{Name: "set", Usage: "change a value of the profile, `KEY=VALUE`, such as port=7000 (may be repeated)"},
-			&cli.StringFlag{Name: "unit", Usage: "restart this systemd `UNIT` over ssh; it may have {node}", DefaultText: "as in Debian"},
+			&cli.StringFlag{
+				Name:        "unit",
+				Usage:       "restart this systemd `UNIT` over ssh; it may have {node}",
+				DefaultText: "as in Debian",
+			},
 			&cli.StringFlag{Name: "statefulset", Usage: "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names"},
 			&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`", Value: "default"},
-			&cli.StringFlag{Name: "kube-context", Usage: "`NAME` of the StatefulSet's kubectl context", DefaultText: "the current one"},
+			&cli.StringFlag{
+				Name:        "kube-context",
+				Usage:       "`NAME` of the StatefulSet's kubectl context",
+				DefaultText: "the current one",
+			},
 			&cli.StringFlag{Name: "command", Usage: "restart with this shell `COMMAND`, with {node}, {host} and {port}; or make patch-ssh or reboot-ssh the default"},
 			&cli.StringSliceFlag{Name: "shares-hosts", Usage: "`NAME` of another cluster on the same machines, which reboots must respect (may be repeated)"},
 			&cli.BoolFlag{Name: "append", Usage: "print only the cluster, to be added to an existing file with >>"},
@@ -57,7 +65,8 @@ func (a *app) printProfile(c *cli.Context) error {
 	return err
 }
 
-// renderProfile returns the operator's file that the flags describe. It fails if a roll would not accept that file.
+// renderProfile returns the operator's file that the flags describe. It fails if a roll would not
+// accept that file.
 func renderProfile(c *cli.Context) (string, error) {
 	described, err := profileCluster(c)
 	if err != nil {
@@ -86,9 +95,15 @@ func renderProfile(c *cli.Context) (string, error) {
 // profileCluster reads the flags of `tidal roll init`.
 func profileCluster(c *cli.Context) (profile.Cluster, error) {
 	out := profile.Cluster{
-		Profile: c.String("profile"), Name: cmp.Or(c.String("cluster"), c.String("profile")), Secrets: c.StringSlice("secret"), Values: map[string]string{},
-		Unit: c.String("unit"), Command: c.String("command"),
-		StatefulSet: c.String("statefulset"), Namespace: c.String("namespace"), KubeContext: c.String("kube-context"),
+		Profile:     c.String("profile"),
+		Name:        cmp.Or(c.String("cluster"), c.String("profile")),
+		Secrets:     c.StringSlice("secret"),
+		Values:      map[string]string{},
+		Unit:        c.String("unit"),
+		Command:     c.String("command"),
+		StatefulSet: c.String("statefulset"),
+		Namespace:   c.String("namespace"),
+		KubeContext: c.String("kube-context"),
 	}
 	out.SharesHosts = c.StringSlice("shares-hosts")
 	switch out.Command {

@@ -66,7 +66,8 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		return err
 	}
 	part.Checks = append(part.Checks, h.machines.checkHosts(v, part.Pick(v)))
-	// The neighbour's own plan would begin with a node that is down. Here the main roll sets the order, so also check the node that really stops first.
+	// The neighbour's own plan would begin with a node that is down. Here the main roll sets the
+	// order, so also check the node that really stops first.
 	if len(roll.Blocked(part.Checks)) == 0 {
 		first := roll.Question{Nodes: o.Only[:1], AllowUnavailable: o.AllowUnavailable}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)

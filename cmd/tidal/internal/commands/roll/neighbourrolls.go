@@ -65,7 +65,9 @@ func neighboursOf(p *roll.Plan) []string {
 	return slices.DeleteFunc(slices.Clone(p.Options.SharesHosts), func(name string) bool { return len(sharedNodes(p, name)) == 0 })
 }
 
-// optionsAsNeighbour returns the options for this cluster's part of another cluster's roll. The cluster keeps its own hooks and its limit of refusals. It gets no settle time, because the main roll waits for its own node to settle afterwards.
+// optionsAsNeighbour returns the options for this cluster's part of another cluster's roll. The
+// cluster keeps its own hooks and its limit of refusals. It gets no settle time, because the main
+// roll waits for its own node to settle afterwards.
 func (w *session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 	defaults := w.target.Roll
 	o := roll.Options{
@@ -90,7 +92,8 @@ func (w *session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 	return w.cluster.fitOptions(c, o)
 }
 
-// execute runs a roll, together with its parts in the clusters that share the machines. If it cannot get the lock of one of those clusters, it pauses the roll at once.
+// execute runs a roll, together with its parts in the clusters that share the machines. If it
+// cannot get the lock of one of those clusters, it pauses the roll at once.
 func (w *session) execute(ctx context.Context, main *roll.Runner) (*roll.Report, error) {
 	if err := w.attachDelivery(ctx, main); err != nil {
 		return nil, pauseUnstarted(ctx, main, err)
@@ -111,10 +114,16 @@ func (w *session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 	return main.Run(ctx)
 }
 
-// pauseUnstarted pauses a roll whose runner could not be started, and the parts that were locked for it so far. Each keeps its last report.
+// pauseUnstarted pauses a roll whose runner could not be started, and the parts that were locked
+// for it so far. Each keeps its last report.
 func pauseUnstarted(ctx context.Context, main *roll.Runner, cause error) error {
 	pause := func(r *roll.Runner) error {
-		end := api.RollChange{Epoch: r.Roll.Epoch, Status: api.RollPaused, Why: clip.To(cause.Error(), api.MaxRollText), Data: r.Roll.Report}
+		end := api.RollChange{
+			Epoch:  r.Roll.Epoch,
+			Status: api.RollPaused,
+			Why:    clip.To(cause.Error(), api.MaxRollText),
+			Data:   r.Roll.Report,
+		}
 		_, err := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end)
 		return err
 	}

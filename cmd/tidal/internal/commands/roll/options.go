@@ -23,18 +23,38 @@ func planFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "only", Usage: "roll this `NODE` (may be repeated)", DefaultText: "every node"},
 		&cli.StringSliceFlag{Name: "skip", Usage: "skip this `NODE` (may be repeated)"},
-		&cli.IntFlag{Name: "max-unavailable", Usage: "restart up to `N` nodes at once, if every quorum survives", Value: 1},
+		&cli.IntFlag{
+			Name:  "max-unavailable",
+			Usage: "restart up to `N` nodes at once, if every quorum survives",
+			Value: 1,
+		},
 		&cli.BoolFlag{Name: "by-zone", Usage: "with --max-unavailable, restart only nodes of the same zone together"},
 		&cli.IntFlag{Name: "pause-after", Usage: "pause after `N` nodes", DefaultText: "never"},
-		&cli.StringFlag{Name: "settle", Usage: "`DURATION` for which a node must stay ready before the next node", Value: "10s"},
-		&cli.StringFlag{Name: "stall", Usage: "pause after this `DURATION` without progress; " + rebootStall + " with reboot-ssh and patch-ssh", Value: "60s"},
+		&cli.StringFlag{
+			Name:  "settle",
+			Usage: "`DURATION` for which a node must stay ready before the next node",
+			Value: "10s",
+		},
+		&cli.StringFlag{
+			Name:  "stall",
+			Usage: "pause after this `DURATION` without progress; " + rebootStall + " with reboot-ssh and patch-ssh",
+			Value: "60s",
+		},
 		&cli.Uint64Flag{Name: "max-refusals", Usage: "pause if more than `N` requests were refused"},
 		&cli.BoolFlag{Name: "allow-unavailable", Usage: "also restart nodes that hold the only replica of a table"},
 		&cli.BoolFlag{Name: "allow-config-change", Usage: "restart nodes although their files fail the check config, because the change is intended"},
 		&cli.StringFlag{Name: "upgrade-to", Usage: "`VERSION` that every node must run afterwards; nodes that already run it are skipped"},
 		binaryFlag(),
-		&cli.StringFlag{Name: "driver", Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)", Value: roll.DriverInPlace},
-		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or a preset: systemd-ssh, reboot-ssh, patch-ssh or fly-machines. Another system takes reboot-ssh, patch-ssh, or restart for that of its recipe", DefaultText: "none"},
+		&cli.StringFlag{
+			Name:  "driver",
+			Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)",
+			Value: roll.DriverInPlace,
+		},
+		&cli.StringFlag{
+			Name:        "command",
+			Usage:       "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or a preset: systemd-ssh, reboot-ssh, patch-ssh or fly-machines. Another system takes reboot-ssh, patch-ssh, or restart for that of its recipe",
+			DefaultText: "none",
+		},
 		&cli.StringFlag{Name: "if", Usage: "shell `COMMAND` that exits with 0 to restart a node, and with 1 to leave it running; or the preset reboot-required"},
 		&cli.StringSliceFlag{Name: "shares-hosts", Usage: "`NAME` of another cluster on the rebooted machines, whose nodes are checked and drained too (may be repeated)"},
 		&cli.StringFlag{Name: "hook-before", Usage: "shell `COMMAND` to run before each node, with TIDAL_NODE and TIDAL_ROLL set; a failure pauses the roll"},
@@ -71,7 +91,8 @@ func refusePlanFlags(c *cli.Context) error {
 	return nil
 }
 
-// flagOr chooses between a flag and the operator's file. A flag that was given wins, then a value in the file, and then the flag's default.
+// flagOr chooses between a flag and the operator's file. A flag that was given wins, then a value
+// in the file, and then the flag's default.
 func flagOr[T comparable](c *cli.Context, name string, valueOf func(string) T, file T) T {
 	var unset T
 	if !c.IsSet(name) && file != unset {
@@ -88,7 +109,9 @@ func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	}
 	commandOrPreset := flagOr(c, "command", c.String, file.Command)
 	o := roll.Options{
-		Only: c.StringSlice("only"), Skip: c.StringSlice("skip"), Version: c.String("upgrade-to"),
+		Only:             c.StringSlice("only"),
+		Skip:             c.StringSlice("skip"),
+		Version:          c.String("upgrade-to"),
 		MaxUnavailable:   flagOr(c, "max-unavailable", c.Int, file.MaxUnavailable),
 		ByZone:           flagOr(c, "by-zone", c.Bool, file.ByZone),
 		PauseAfter:       flagOr(c, "pause-after", c.Int, file.PauseAfter),
@@ -126,7 +149,8 @@ func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
 		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", c.Command.HelpName, o.MaxUnavailable, o.PauseAfter)
 	}
-	// Only the flag is refused. In the file, by_zone is a default for the rolls that do stop several nodes at once.
+	// Only the flag is refused. In the file, by_zone is a default for the rolls that do stop
+	// several nodes at once.
 	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 {
 		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", c.Command.HelpName), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}

@@ -89,7 +89,11 @@ func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 			}
 		}
 	}
-	return roll.Check{Name: "hosts", Level: roll.OK, Detail: "each node has a host of its own, which is not this machine"}
+	return roll.Check{
+		Name:   "hosts",
+		Level:  roll.OK,
+		Detail: "each node has a host of its own, which is not this machine",
+	}
 }
 
 // hostOf returns the host of a tidal node's URL, or of a recipe's host, which may begin with USER@.

@@ -66,7 +66,8 @@ func (a *app) rollback(c *cli.Context) error {
 	return pending.checkTarget(c.Context, p)
 }
 
-// pendingRollback is a rollback that has not begun. Its steps are retried for up to --stall, because the nodes may be crashing.
+// pendingRollback is a rollback that has not begun. Its steps are retried for up to --stall,
+// because the nodes may be crashing.
 type pendingRollback struct {
 	*session
 
@@ -82,7 +83,9 @@ func (w *session) newRollback(c *cli.Context, o roll.Options) (*pendingRollback,
 	return &pendingRollback{session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
 }
 
-// confirmAndRun asks the operator for confirmation once, and runs the rollback. Normally it shows the plan first. A running upgrade has to pause before there can be a plan, so in that case the question comes first.
+// confirmAndRun asks the operator for confirmation once, and runs the rollback. Normally it shows
+// the plan first. A running upgrade has to pause before there can be a plan, so in that case the
+// question comes first.
 func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 	last, err := b.newestRoll(c.Context)
 	if err != nil {
@@ -90,7 +93,8 @@ func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 	}
 	running, unreadable := planOf(&last)
 	if last.Status.Open() && unreadable == nil && running.Options.Binary == "" {
-		// Refuse, because the operator probably wants to undo this open roll. A rollback would instead undo an earlier upgrade that works.
+		// Refuse, because the operator probably wants to undo this open roll. A rollback would
+		// instead undo an earlier upgrade that works.
 		err = fmt.Errorf("roll %d is %s, and has sent no binary that a rollback could take back", last.ID, last.Status)
 		hint := "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary"
 		return b.notBegun(shell.WithHint(shell.WithCode(shell.ExitLocked, err), hint))
@@ -103,7 +107,8 @@ func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 	if err = b.app.Confirm(c, what, running.Cluster); err != nil {
 		return b.notBegun(err)
 	}
-	// Ask for a pause, because an abort would make the nodes install the binary that they run on trial.
+	// Ask for a pause, because an abort would make the nodes install the binary that they run on
+	// trial.
 	if _, err = b.askToStop(c.Context, last, api.RollAskPause); err != nil {
 		return b.notBegun(err)
 	}
@@ -112,8 +117,8 @@ func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 
 func alreadyConfirmed(*roll.Plan) error { return nil }
 
-// planAndRun plans the rollback, ends an open roll, and runs the rollback. The open roll stays as it is
-// if the rollback is refused.
+// planAndRun plans the rollback, ends an open roll, and runs the rollback. The open roll stays as
+// it is if the rollback is refused.
 func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Plan) error) error {
 	last, err := b.awaitIdleRoll(ctx)
 	if err != nil {
@@ -214,7 +219,8 @@ func (b *pendingRollback) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	return last, err
 }
 
-// endToGoBack aborts an open roll to make way for the rollback. Unlike `tidal roll abort`, it does not make the nodes install the binary that they run on trial.
+// endToGoBack aborts an open roll to make way for the rollback. Unlike `tidal roll abort`, it does
+// not make the nodes install the binary that they run on trial.
 func (b *pendingRollback) endToGoBack(ctx context.Context, r api.Roll) error {
 	why := "ended for a rollback by " + b.operator
 	report := lastReport(&r)
@@ -238,11 +244,17 @@ func (b *pendingRollback) endToGoBack(ctx context.Context, r api.Roll) error {
 	return err
 }
 
-// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If there is none, it returns an empty report with a caveat that nothing was counted.
+// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If
+// there is none, it returns an empty report with a caveat that nothing was counted.
 func lastReport(r *api.Roll) *roll.Report {
 	report := &roll.Report{}
 	if json.Unmarshal(r.Report, report) != nil {
-		return &roll.Report{Event: "report", Roll: r.ID, Nodes: []roll.NodeReport{}, Caveats: []string{"nothing was counted: the operator left no report"}}
+		return &roll.Report{
+			Event:   "report",
+			Roll:    r.ID,
+			Nodes:   []roll.NodeReport{},
+			Caveats: []string{"nothing was counted: the operator left no report"},
+		}
 	}
 	return report
 }
@@ -283,7 +295,8 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
 		return cmp.Or(err, rolledBackError(failure.Roll))
 	}
-	// Replace the rollback's exit code, because the code 7 of a refusal would say that nothing has changed.
+	// Replace the rollback's exit code, because the code 7 of a refusal would say that nothing has
+	// changed.
 	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
 }
 

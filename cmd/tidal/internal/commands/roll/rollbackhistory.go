@@ -12,7 +12,10 @@ import (
 	"tidal/roll"
 )
 
-// lastUpgrade returns the roll that a rollback should undo, which is the last one that changed the binary. Earlier rollbacks are skipped, so that repeating the command continues an unfinished one. The exception is a complete rollback that is the newest change of the binary: it is returned if it can be reversed.
+// lastUpgrade returns the roll that a rollback should undo, which is the last one that changed the
+// binary. Earlier rollbacks are skipped, so that repeating the command continues an unfinished one.
+// The exception is a complete rollback that is the newest change of the binary: it is returned if
+// it can be reversed.
 func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Programs) (upgrade, error) {
 	history, err := w.journal.Rolls(ctx)
 	if err != nil {
@@ -46,9 +49,12 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
 }
 
-// earlierUnfinishedUpgrade chooses between the last upgrade and an earlier one. It returns the earlier one if that was aborted half way, and no node runs the binary of the last one. Otherwise it returns last.
+// earlierUnfinishedUpgrade chooses between the last upgrade and an earlier one. It returns the
+// earlier one if that was aborted half way, and no node runs the binary of the last one. Otherwise
+// it returns last.
 //
-// For example, a bad release has reached one node, and its fix has failed its trial. The operator who asks for a rollback then means the bad release.
+// For example, a bad release has reached one node, and its fix has failed its trial. The operator
+// who asks for a rollback then means the bad release.
 func (b *pendingRollback) earlierUnfinishedUpgrade(ctx context.Context, last upgrade, answers map[string]api.Programs) (upgrade, error) {
 	if b.options.RollbackOnFailure || anyNodeRuns(answers, last.Options.Binary) {
 		return last, nil
@@ -89,7 +95,8 @@ func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string
 	return nil
 }
 
-// isReversible reports whether a complete rollback may itself be rolled back. It may not if it restarted no node, or if that would bring back the binary of an upgrade that did not succeed.
+// isReversible reports whether a complete rollback may itself be rolled back. It may not if it
+// restarted no node, or if that would bring back the binary of an upgrade that did not succeed.
 func isReversible(rollback *roll.Plan, history []api.Roll) bool {
 	upgradeFailed := slices.ContainsFunc(history, func(r api.Roll) bool { return r.ID == rollback.Options.Undoes && r.Status != api.RollDone })
 	return !upgradeFailed && len(rollback.Rolled()) > 0

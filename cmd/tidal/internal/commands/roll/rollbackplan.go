@@ -52,7 +52,8 @@ func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 		b.app.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)
 		o.Skip = append(o.Skip, id)
 	}
-	// Skipped nodes that are down must not count against --max-unavailable. The quorum checks still count them as down.
+	// Skipped nodes that are down must not count against --max-unavailable. The quorum checks still
+	// count them as down.
 	o.MaxUnavailable += max(len(b.view.Nodes)-len(b.answers), 0)
 	deadline := time.Now().Add(recoveryTime)
 	for {
@@ -83,7 +84,8 @@ func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.P
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
-	// Crashing nodes return to the old binary as soon as the rollback begins, so the checks that they fail must not keep it from beginning. The runner repeats these checks before each stop.
+	// Crashing nodes return to the old binary as soon as the rollback begins, so the checks that
+	// they fail must not keep it from beginning. The runner repeats these checks before each stop.
 	for i := range p.Checks {
 		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == roll.Block {
 			check.Level = roll.Warn
@@ -97,7 +99,9 @@ func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.P
 	return p, nil
 }
 
-// findUpgrade returns the upgrade to undo. It needs to know the binaries of every node that the upgrade has reached. Nodes that keep crashing may never be up at the same time, so it asks repeatedly and collects their answers.
+// findUpgrade returns the upgrade to undo. It needs to know the binaries of every node that the
+// upgrade has reached. Nodes that keep crashing may never be up at the same time, so it asks
+// repeatedly and collects their answers.
 func (b *pendingRollback) findUpgrade(ctx context.Context) (last upgrade, _ error) {
 	err := b.retry(ctx, func() (err error) {
 		if err = b.askNodes(ctx); err != nil {
@@ -198,7 +202,8 @@ func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 	}
 }
 
-// finalUnlessOutage marks an error as final, so that retry gives up, unless crashing nodes could have caused it.
+// finalUnlessOutage marks an error as final, so that retry gives up, unless crashing nodes could
+// have caused it.
 func finalUnlessOutage(err error) error {
 	noNodeServes := shell.CodeOf(err) == shell.ExitUnreachable || api.CodeOf(err) == api.CodeNotReady
 	answerIsLost := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
@@ -219,7 +224,8 @@ func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options
 	o.Back = true
 	o.Undoes = last.id
 	o.Trial = 0
-	// Releases up to 0.5.0 marked a rollback only with Back, without Undoes. A roll that reverses a rollback looks the same, except that it has a trial period.
+	// Releases up to 0.5.0 marked a rollback only with Back, without Undoes. A roll that reverses a
+	// rollback looks the same, except that it has a trial period.
 	isOldRollback := last.Options.Back && last.Options.Trial == 0
 	// Reversing a rollback is as risky as the upgrade was, so it gets a trial too.
 	if last.Options.Undoes != 0 || isOldRollback {
@@ -228,7 +234,8 @@ func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options
 	}
 	o.Skip = slices.Clone(o.Skip)
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		// A node that runs neither binary was no part of the upgrade, for example because it has another platform.
+		// A node that runs neither binary was no part of the upgrade, for example because it has
+		// another platform.
 		if running := answers[id].Running.SHA256; running != last.Options.Binary && running != target.SHA256 {
 			o.Skip = append(o.Skip, id)
 		}
@@ -294,9 +301,11 @@ func (u upgrade) binaryOf(id string) string {
 	return ""
 }
 
-// previousBinary returns the binary that a node ran before the upgrade, or nil. planned is the hash that the upgrade's plan recorded for it.
+// previousBinary returns the binary that a node ran before the upgrade, or nil. planned is the hash
+// that the upgrade's plan recorded for it.
 //
-// Usually that is p.Previous. It is p.Installed during a trial, and also after another node that shares the binary's path has rolled back.
+// Usually that is p.Previous. It is p.Installed during a trial, and also after another node that
+// shares the binary's path has rolled back.
 func previousBinary(p *api.Programs, planned string) *api.Program {
 	candidates := []*api.Program{p.Previous, p.Installed}
 	if p.Installed != nil && p.Installed.SHA256 == planned {

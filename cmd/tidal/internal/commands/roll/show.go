@@ -22,9 +22,11 @@ import (
 const (
 	// watchInterval is how often `tidal roll watch` reads the journal.
 	watchInterval = 500 * time.Millisecond
-	// silenceThreshold is the shortest silence of an operator that is shown. Heartbeats come every 2 s.
+	// silenceThreshold is the shortest silence of an operator that is shown. Heartbeats come every
+	// 2 s.
 	silenceThreshold = 5 * time.Second
-	// briefWait is how long the output must have been quiet before a wait is printed without --verbose.
+	// briefWait is how long the output must have been quiet before a wait is printed without
+	// --verbose.
 	briefWait = 20 * time.Second
 )
 
@@ -323,7 +325,9 @@ func (a *app) watch(c *cli.Context) error {
 	}
 }
 
-// newSteps returns the steps of a roll that have not been shown yet, in order of time. The map last holds the last step shown for each node, and is updated. It cannot hold indexes instead, because the journal drops old steps.
+// newSteps returns the steps of a roll that have not been shown yet, in order of time. The map last
+// holds the last step shown for each node, and is updated. It cannot hold indexes instead, because
+// the journal drops old steps.
 func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 	var out []roll.Event
 	for _, n := range r.Nodes {
@@ -337,7 +341,13 @@ func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 			}
 		}
 		for _, s := range fresh {
-			out = append(out, roll.Event{Event: "state", Roll: r.ID, Time: s.At, Node: n.Node, State: roll.State(s.State)})
+			out = append(out, roll.Event{
+				Event: "state",
+				Roll:  r.ID,
+				Time:  s.At,
+				Node:  n.Node,
+				State: roll.State(s.State),
+			})
 			last[n.Node] = s
 		}
 	}

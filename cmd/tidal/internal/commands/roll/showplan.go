@@ -12,7 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// printPlan prints a plan. The commands come first because they are long, and the steps and checks should be next to the request for confirmation.
+// printPlan prints a plan. The commands come first because they are long, and the steps and checks
+// should be next to the request for confirmation.
 func (w *session) printPlan(p *roll.Plan) error {
 	if rows := commandRows(p); len(rows) > 0 {
 		if err := w.printSection([]string{"NODE", "WHAT", "COMMAND"}, rows); err != nil {
@@ -78,7 +79,9 @@ func (w *session) printSection(headings []string, rows [][]string) error {
 // stepRows returns the table of a plan's nodes. Nodes that stop together have the same number.
 func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 	method := map[string]string{
-		roll.DriverInPlace: "restart in place", roll.DriverExec: "restart by command", roll.DriverManual: "you restart it",
+		roll.DriverInPlace:    "restart in place",
+		roll.DriverExec:       "restart by command",
+		roll.DriverManual:     "you restart it",
 		roll.DriverKubernetes: "replace its pod",
 		roll.KindGeneric:      "restart by commands",
 	}[p.Options.Driver]

@@ -141,7 +141,8 @@ func (w *session) start(c *cli.Context, o roll.Options, b *roll.Binary) error {
 	// Report an open roll first: it may be the cause of a blocking check.
 	if last, lastErr := w.journal.Roll(c.Context, 0); lastErr == nil && last.Status.Open() {
 		return w.notBegun(lockError(&api.Error{
-			Code: api.CodeRollLocked, Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
+			Code:    api.CodeRollLocked,
+			Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
 		}))
 	}
 	p, err := w.choosePlan(c, o, b)
@@ -230,7 +231,8 @@ func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*r
 	return p, checkSets(saved, p, path)
 }
 
-// checkSets compares a saved plan with the plan that was just made from its options. It fails if the new plan would stop two nodes together that the saved plan stops separately.
+// checkSets compares a saved plan with the plan that was just made from its options. It fails if
+// the new plan would stop two nodes together that the saved plan stops separately.
 func checkSets(saved, now *roll.Plan, path string) error {
 	for _, id := range now.Rolled() {
 		for _, other := range now.StopsWith(id) {
@@ -280,8 +282,13 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 // runner returns the runner of a roll. The caller sets Say and Stop.
 func (w *session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runner {
 	out := &roll.Runner{
-		Cluster: w.cluster, Journal: w.journal, Plan: p, Roll: r, By: r.By,
-		Before: hook(p.Options.HookBefore, p.Options.Limit(), r.ID), After: hook(p.Options.HookAfter, p.Options.Limit(), r.ID),
+		Cluster: w.cluster,
+		Journal: w.journal,
+		Plan:    p,
+		Roll:    r,
+		By:      r.By,
+		Before:  hook(p.Options.HookBefore, p.Options.Limit(), r.ID),
+		After:   hook(p.Options.HookAfter, p.Options.Limit(), r.ID),
 	}
 	w.cluster.prepare(out, tell)
 	return out
@@ -302,7 +309,8 @@ func rollError(id uint64, err error) error {
 		return shell.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
 	case errors.Is(err, roll.ErrAborted):
 		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err))
-	// A node has not installed its binary. The usual exit code 7 would wrongly say that nothing has changed.
+	// A node has not installed its binary. The usual exit code 7 would wrongly say that nothing has
+	// changed.
 	case api.CodeOf(err) == api.CodeCheckFailed:
 		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d: %w", id, err))
 	case errors.Is(err, roll.ErrTaken):

@@ -19,7 +19,8 @@ import (
 	"tidal/roll/kube"
 )
 
-// recheckPause is the pause after a failed check of a node's files. Each check starts a process on the node, so it should not be repeated quickly.
+// recheckPause is the pause after a failed check of a node's files. Each check starts a process on
+// the node, so it should not be repeated quickly.
 const recheckPause = 2 * time.Second
 
 // tidalCluster implements cluster for tidal nodes.
@@ -93,7 +94,8 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	if want := p.Options.Version; want != "" && want != release.Version {
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
-	// A node whose release has no trials never sets release.Trials, even for a binary that supports them. The plan has already warned about such nodes.
+	// A node whose release has no trials never sets release.Trials, even for a binary that supports
+	// them. The plan has already warned about such nodes.
 	nodesKnowTrials := slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Name == "trial" && c.Level == roll.OK })
 	if nodesKnowTrials && !release.Trials {
 		t.app.Notef("warning: %s cannot run on trial, so each node installs it at once", release.Version)
@@ -127,7 +129,9 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 	t.checkFilesBeforeEachStop(r)
 }
 
-// checkFilesBeforeEachStop makes the runner repeat the check "config" for each node, both before and after the node's --hook-before. The hook may deliver the node's files, so faulty files are tolerated until it has run, but not afterwards.
+// checkFilesBeforeEachStop makes the runner repeat the check "config" for each node, both before
+// and after the node's --hook-before. The hook may deliver the node's files, so faulty files are
+// tolerated until it has run, but not afterwards.
 func (t tidalCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 	var nodesAfterHook sync.Map
 	if runHook := r.Before; runHook != nil {

@@ -17,7 +17,8 @@ import (
 	"tidal/roll"
 )
 
-// The default trial period is a multiple of --settle, so that a short --settle also shortens the trial.
+// The default trial period is a multiple of --settle, so that a short --settle also shortens the
+// trial.
 const (
 	trialInSettleTimes = 3
 	maxDefaultTrial    = 30 * time.Second
@@ -31,8 +32,9 @@ func defaultTrial(settle time.Duration) time.Duration {
 func upgradeFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
-			Name: "trial", DefaultText: "30s, or three times a shorter --settle",
-			Usage: "`DURATION` for which an upgrade watches the first node before the second stops, and the last node before it ends",
+			Name:        "trial",
+			DefaultText: "30s, or three times a shorter --settle",
+			Usage:       "`DURATION` for which an upgrade watches the first node before the second stops, and the last node before it ends",
 		},
 		&cli.BoolFlag{Name: "rollback-on-failure", Usage: "with --binary, go back to the old binary instead of pausing, and exit with 11"},
 	}
@@ -71,17 +73,24 @@ func checkTrial(p *roll.Plan, binaries map[string]api.Programs) roll.Check {
 		}
 	}
 	if len(unable) == 0 {
-		return roll.Check{Name: "trial", Level: roll.OK, Detail: "each node keeps its old binary installed until the roll ends"}
+		return roll.Check{
+			Name:   "trial",
+			Level:  roll.OK,
+			Detail: "each node keeps its old binary installed until the roll ends",
+		}
 	}
 	slices.Sort(unable)
 	return roll.Check{
-		Name: "trial", Level: roll.Warn,
+		Name:  "trial",
+		Level: roll.Warn,
 		Detail: fmt.Sprintf("the release on node %s cannot run a trial, and installs the new binary at once: if that does not start, rename the file *.previous over it",
 			strings.Join(unable, ", ")),
 	}
 }
 
-// countTrialsAsOld changes the view for each node that runs the wanted binary only on trial, so that the view shows the node's installed binary instead. A plan would otherwise skip the node, and leave it on trial.
+// countTrialsAsOld changes the view for each node that runs the wanted binary only on trial, so
+// that the view shows the node's installed binary instead. A plan would otherwise skip the node,
+// and leave it on trial.
 func countTrialsAsOld(v *roll.View, wanted string, binaries map[string]api.Programs) {
 	for i := range v.Nodes {
 		node := &v.Nodes[i]
@@ -91,7 +100,8 @@ func countTrialsAsOld(v *roll.View, wanted string, binaries map[string]api.Progr
 	}
 }
 
-// checkAborted waits until the nodes have installed the binaries that they run. A node that is down is no error here, because `tidal status` shows it.
+// checkAborted waits until the nodes have installed the binaries that they run. A node that is down
+// is no error here, because `tidal status` shows it.
 func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	if p, err := planOf(r); err != nil || p.Options.Binary == "" {
 		return nil //nolint:nilerr // a plan that cannot be read must not prevent an abort

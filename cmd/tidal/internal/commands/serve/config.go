@@ -38,7 +38,8 @@ func (a *app) sources(c *cli.Context) config.Sources {
 	}
 }
 
-// nextConfig returns a function that reads the configuration again, for node.Options.NextConfig. It returns nil if there is no regular file, because a pipe, for example, cannot be read twice.
+// nextConfig returns a function that reads the configuration again, for node.Options.NextConfig. It
+// returns nil if there is no regular file, because a pipe, for example, cannot be read twice.
 func nextConfig(s config.Sources) func() (config.Config, error) {
 	if info, err := os.Stat(s.File); err != nil || !info.Mode().IsRegular() {
 		return nil

@@ -43,7 +43,8 @@ func (a *app) checkOperatorFile(c *cli.Context, path string, checkRolls ContextC
 	return err
 }
 
-// checkEndpoints checks the connection settings of a tidal cluster by making a client from them. The client contacts no node.
+// checkEndpoints checks the connection settings of a tidal cluster by making a client from them.
+// The client contacts no node.
 func checkEndpoints(t shell.Target, fileOnly bool) error {
 	if fileOnly {
 		t.CA, t.Cert, t.Key = "", "", ""

@@ -22,17 +22,23 @@ func DebugCommands(sh shell.App) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "identity", Usage: "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
+			Name:      "identity",
+			Usage:     "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
 			UsageText: "tidal debug identity --data DIR",
-			Flags:     flags(), Action: a.debugIdentity,
+			Flags:     flags(),
+			Action:    a.debugIdentity,
 		},
 		{
-			Name: "state", Usage: "list the replicas: applied position, terms, logs, rows, configuration",
+			Name:      "state",
+			Usage:     "list the replicas: applied position, terms, logs, rows, configuration",
 			UsageText: "tidal debug state --data DIR",
-			Flags:     flags(), Action: a.debugState,
+			Flags:     flags(),
+			Action:    a.debugState,
 		},
 		{
-			Name: "log", Usage: "list the entries of a group's log", UsageText: "tidal debug log --data DIR [--group TABLE] [--from INDEX] [--limit N]",
+			Name:      "log",
+			Usage:     "list the entries of a group's log",
+			UsageText: "tidal debug log --data DIR [--group TABLE] [--from INDEX] [--limit N]",
 			Flags: flags(
 				&cli.StringFlag{Name: "group", Usage: "`TABLE`, its id, or meta", Value: "meta"},
 				&cli.Uint64Flag{Name: "from", Usage: "`INDEX` of the first entry"},

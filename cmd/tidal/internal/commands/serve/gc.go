@@ -9,7 +9,11 @@ import (
 
 // These constants limit the garbage that may build up between two collections.
 //
-// By default, the collector runs when the garbage equals the live heap. A node's heap is usually small, so under load that happens many times a second, and makes up 3 % of the cost of a write. The pacer therefore lets a small heap gather up to gcMinGarbage. A fixed higher percentage would also multiply the memory of a large heap. A large heap consists mostly of large responses, which are cheap to mark, so the pacer aims at only gcMaxGarbage for it.
+// By default, the collector runs when the garbage equals the live heap. A node's heap is usually
+// small, so under load that happens many times a second, and makes up 3 % of the cost of a write.
+// The pacer therefore lets a small heap gather up to gcMinGarbage. A fixed higher percentage would
+// also multiply the memory of a large heap. A large heap consists mostly of large responses, which
+// are cheap to mark, so the pacer aims at only gcMaxGarbage for it.
 const (
 	gcMinGarbage = 64 << 20 // bytes
 	gcMaxGarbage = 256 << 20

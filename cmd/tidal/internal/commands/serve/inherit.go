@@ -18,8 +18,8 @@ import (
 )
 
 // After a restart by exec, inheritEnv holds the descriptors of the listener and of the data
-// directory's lock: "pid=7,port=9,lock=10,systemd=false". systemd passes a listener as descriptor 3, and
-// sets LISTEN_PID and LISTEN_FDS.
+// directory's lock: "pid=7,port=9,lock=10,systemd=false". systemd passes a listener as descriptor
+// 3, and sets LISTEN_PID and LISTEN_FDS.
 const (
 	inheritEnv  = "TIDAL_INHERIT"
 	systemdPID  = "LISTEN_PID"
@@ -28,7 +28,10 @@ const (
 	systemdPort = 3
 )
 
-// inheritance holds the descriptors that this process got from systemd, or from the node's previous incarnation in a restart in place. Because the listener stays open across the restart, clients wait in its backlog instead of being refused. The method listen hands the listener to the node at most once. An inheritance is not safe for concurrent use.
+// inheritance holds the descriptors that this process got from systemd, or from the node's previous
+// incarnation in a restart in place. Because the listener stays open across the restart, clients
+// wait in its backlog instead of being refused. The method listen hands the listener to the node at
+// most once. An inheritance is not safe for concurrent use.
 type inheritance struct {
 	port    net.Listener // nil if no listener was passed
 	lock    *os.File     // the lock of the data directory, or nil

@@ -23,7 +23,8 @@ import (
 type app struct{ shell.App }
 
 const (
-	// configSettleTime is how long a configuration file must be unchanged to count as completely written.
+	// configSettleTime is how long a configuration file must be unchanged to count as completely
+	// written.
 	configSettleTime = time.Second
 	// configRetryInterval is the pause before an invalid file that may be incomplete is read again.
 	configRetryInterval = 100 * time.Millisecond
@@ -77,7 +78,8 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
-	// A closed log pipe or terminal must not kill the node: without a drain, requests would be refused.
+	// A closed log pipe or terminal must not kill the node: without a drain, requests would be
+	// refused.
 	signal.Ignore(syscall.SIGPIPE)
 	reload := make(chan os.Signal, 1)
 	signal.Notify(reload, syscall.SIGHUP)

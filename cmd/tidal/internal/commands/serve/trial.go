@@ -31,7 +31,8 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 		return a.serve(c, faults, nil)
 	}
 	defer func() {
-		// main recovers a panic of this goroutine, so the runtime would not copy it to the trial's log.
+		// main recovers a panic of this goroutine, so the runtime would not copy it to the trial's
+		// log.
 		if cause := recover(); cause != nil {
 			_, _ = fmt.Fprintf(onTrial, "panic: %v\n%s", cause, debug.Stack()) // this writer never fails
 			panic(cause)                                                       //nolint:forbidigo // main reports it
@@ -69,7 +70,9 @@ func installedPath(onTrial *binaries.Running) (string, error) {
 	return ownProgram(os.Args[0])
 }
 
-// reportFailedTrial wraps a node's Notice callback, which may be nil. If the previous process was a binary that failed its trial, the wrapper logs the failure at its first call. By then the node has locked its data directory, which proves that the trial is over.
+// reportFailedTrial wraps a node's Notice callback, which may be nil. If the previous process was a
+// binary that failed its trial, the wrapper logs the failure at its first call. By then the node
+// has locked its data directory, which proves that the trial is over.
 func reportFailedTrial(ctx context.Context, log *slog.Logger, trials *binaries.Trials, notice func(node.Notice)) func(node.Notice) {
 	failed := trials.NoteFailure()
 	if failed == nil {

@@ -1,2 +1,3 @@
-// Package top implements `tidal top`. Package tui draws the screens; this package reads the flags and guards the terminal.
+// Package top implements `tidal top`. Package tui draws the screens; this package reads the flags
+// and guards the terminal.
 package top

@@ -35,7 +35,8 @@ const (
 	maxCrashBytes = 64 << 10 // limit for the printed crash output
 )
 
-// usesScreenProcess says whether a child process shows the screen. It is false on Windows, which cannot pass extra pipes to a child, so a single process does everything there.
+// usesScreenProcess says whether a child process shows the screen. It is false on Windows, which
+// cannot pass extra pipes to a child, so a single process does everything there.
 const usesScreenProcess = runtime.GOOS != "windows"
 
 // IsScreen reports whether this process is the screen process of `tidal top`.

@@ -22,7 +22,9 @@ import (
 	"tidal/tui"
 )
 
-// topApp runs `tidal top`. Without a terminal, or with --once, it prints one snapshot. Otherwise it starts the same command line as a child process that shows the screen, and waits, so that it can restore the terminal even after a crash. See screen.go.
+// topApp runs `tidal top`. Without a terminal, or with --once, it prints one snapshot. Otherwise it
+// starts the same command line as a child process that shows the screen, and waits, so that it can
+// restore the terminal even after a crash. See screen.go.
 type topApp struct {
 	app
 
@@ -44,9 +46,17 @@ func Command(sh shell.App, fault func() string) *cli.Command {
 			"cluster is degraded.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.BoolFlag{Name: "once", Usage: "print one snapshot and exit"},
-			&cli.StringFlag{Name: "sort", Usage: "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag", DefaultText: "-state on the screen, else name"},
+			&cli.StringFlag{
+				Name:        "sort",
+				Usage:       "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag",
+				DefaultText: "-state on the screen, else name",
+			},
 			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `TEXT`, such as 'owner=a lag>100'"},
-			&cli.StringFlag{Name: "interval", Usage: "`DURATION` between two refreshes; 2s for the probes of another system", Value: tui.DefaultInterval.String()},
+			&cli.StringFlag{
+				Name:  "interval",
+				Usage: "`DURATION` between two refreshes; 2s for the probes of another system",
+				Value: tui.DefaultInterval.String(),
+			},
 			&cli.BoolFlag{Name: "read-only", Usage: "disable the actions that change the cluster"},
 			&cli.StringFlag{Name: "theme", Usage: "colour `THEME`: " + strings.Join(tui.Themes(), ", "), Value: "auto"},
 			&cli.BoolFlag{Name: "ascii", Usage: "draw with ASCII only; automatic if the locale is not UTF-8"},
@@ -161,8 +171,13 @@ func (a *app) topOptions(c *cli.Context) (tui.Options, error) {
 		return tui.Options{}, shell.BadDuration(c, "interval", minInterval.String()+" to "+maxInterval.String())
 	}
 	o := tui.Options{
-		By: shell.Claimant(), Theme: c.String("theme"), ASCII: c.Bool("ascii"), ReadOnly: c.Bool("read-only"),
-		Sort: c.String("sort"), Filter: c.String("filter"), Interval: interval,
+		By:       shell.Claimant(),
+		Theme:    c.String("theme"),
+		ASCII:    c.Bool("ascii"),
+		ReadOnly: c.Bool("read-only"),
+		Sort:     c.String("sort"),
+		Filter:   c.String("filter"),
+		Interval: interval,
 	}
 	if !slices.Contains(tui.Themes(), o.Theme) {
 		return o, shell.Usagef("top: there is no theme %q: the themes are %s", o.Theme, strings.Join(tui.Themes(), ", "))
@@ -209,7 +224,8 @@ func topError(err error) error {
 	return err
 }
 
-// writeSnapshot prints a snapshot as text. On a terminal it fits the text to the width, and in a pipe it prints all columns.
+// writeSnapshot prints a snapshot as text. On a terminal it fits the text to the width, and in a
+// pipe it prints all columns.
 func (a *app) writeSnapshot(r *tui.Report) error {
 	width := shell.TerminalWidth(a.Stdout)
 	if width == 0 {
