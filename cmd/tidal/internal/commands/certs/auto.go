@@ -7,11 +7,17 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
+// autoOptions holds the flags of `certs auto on`.
+type autoOptions struct {
+	issuers cli.StringSlice
+}
+
 func followTimeoutFlag() cli.Flag {
 	return shell.TimeoutFlag("time limit for the nodes to follow", authority.FollowTimeout)
 }
 
 func (a *app) autoCommand() *cli.Command {
+	opts := &autoOptions{}
 	return &cli.Command{
 		Name:  "auto",
 		Usage: "let a cluster issue and renew its certificates",
@@ -28,13 +34,14 @@ func (a *app) autoCommand() *cli.Command {
 					Name:        "issuer",
 					Usage:       "make `NODE` an issuer (may be repeated)",
 					DefaultText: "the voters of the metadata",
+					Destination: &opts.issuers,
 				}),
-			Action: a.inClusterDir(a.autoOn),
+			Action: a.inClusterDir(func(c *cli.Context, dir string) error { return a.autoOn(c, opts, dir) }),
 		}},
 	}
 }
 
-func (a *app) autoOn(c *cli.Context, dir string) error {
+func (a *app) autoOn(c *cli.Context, opts *autoOptions, dir string) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
@@ -54,7 +61,7 @@ func (a *app) autoOn(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err = authority.MakeAutomatic(c.Context, a, cl, dir, authority.Conversion{Life: life, Issuers: c.StringSlice("issuer"), Timeout: shell.Timeout(c)}); err != nil {
+	if err = authority.MakeAutomatic(c.Context, a, cl, dir, authority.Conversion{Life: life, Issuers: opts.issuers.Value(), Timeout: shell.Timeout(c)}); err != nil {
 		return err
 	}
 	a.noteStanding(c, a.clusterOf(c, dir), dir, (*standing).noteRisky)

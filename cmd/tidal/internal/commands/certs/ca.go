@@ -9,7 +9,15 @@ import (
 	"tidal/pki"
 )
 
+// caInitOptions holds the flags of `certs ca init`.
+type caInitOptions struct {
+	cluster string
+	allow   cli.StringSlice
+	anyName bool
+}
+
 func (a *app) caCommand() *cli.Command {
+	opts := &caInitOptions{}
 	return &cli.Command{
 		Name:  "ca",
 		Usage: "create a certificate authority",
@@ -21,24 +29,32 @@ func (a *app) caCommand() *cli.Command {
 				"domains of --allow. An existing authority is kept.",
 			Flags: []cli.Flag{
 				dirFlag(),
-				&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
-				&cli.StringSliceFlag{Name: "allow", Usage: "allow signing for a `DOMAIN` with its subdomains (may be repeated)"},
-				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name"},
+				&cli.StringFlag{
+					Name:        flagCluster,
+					Usage:       "`NAME` of the cluster, as in the nodes' configuration",
+					Destination: &opts.cluster,
+				},
+				&cli.StringSliceFlag{
+					Name:        "allow",
+					Usage:       "allow signing for a `DOMAIN` with its subdomains (may be repeated)",
+					Destination: &opts.allow,
+				},
+				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name", Destination: &opts.anyName},
 				shell.OutputFlag(),
 			},
-			Action: inDir(a.caInit),
+			Action: inDir(func(c *cli.Context, dir string) error { return a.caInit(c, opts, dir) }),
 		}},
 	}
 }
 
-func (a *app) caInit(c *cli.Context, dir string) error {
+func (a *app) caInit(c *cli.Context, opts *caInitOptions, dir string) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	if c.String("cluster") == "" {
+	if opts.cluster == "" {
 		return shell.WithHint(shell.Usagef("certs ca init: --cluster is missing"), "tidal certs ca init --dir certs --cluster prod --allow example.com")
 	}
-	r, err := pki.InitCA(c.Context, dir, c.String("cluster"), pki.Scope{Allow: c.StringSlice("allow"), AnyName: c.Bool("any-name")}, time.Now())
+	r, err := pki.InitCA(c.Context, dir, opts.cluster, pki.Scope{Allow: opts.allow.Value(), AnyName: opts.anyName}, time.Now())
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 // app is the receiver of the commands in this package.
 type app struct{ shell.App }
 
-// Command returns `tidal certs`.
+// Command returns `tidal certs`. The result stores the values of its flags, so it may run only once.
 func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
@@ -53,13 +53,13 @@ func Command(sh shell.App) *cli.Command {
 
 // dirFlag returns --dir, the directory of certificates.
 func dirFlag() cli.Flag {
-	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, as created by tidal certs gen"}
+	return &cli.StringFlag{Name: flagDir, Usage: "`DIR` of the certificates, as created by tidal certs gen"}
 }
 
 // authorityFlag returns --dir for a command that finds the authority through the context.
 func authorityFlag() cli.Flag {
 	return &cli.StringFlag{
-		Name:        "dir",
+		Name:        flagDir,
 		Usage:       "`DIR` of the authority and the certificates",
 		DefaultText: "that of the context's bundle",
 	}
@@ -68,7 +68,7 @@ func authorityFlag() cli.Flag {
 // inDir returns the action of a command that needs --dir.
 func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		dir := c.String("dir")
+		dir := c.String(flagDir)
 		if dir == "" {
 			return shell.WithHint(shell.Usagef("%s: --dir is missing", c.Command.HelpName), "name the directory of certificates, as in --dir certs")
 		}
@@ -80,7 +80,7 @@ func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 // directory that holds the context's trust bundle, if that directory has an authority.
 func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if c.IsSet("dir") {
+		if c.IsSet(flagDir) {
 			return inDir(action)(c)
 		}
 		if t, err := a.Target(c); err == nil && authority.DirectoryOf(t) != "" {
@@ -96,7 +96,7 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		t, err := a.Target(c)
-		if c.IsSet("dir") || err != nil || authority.DirectoryOf(t) == "" {
+		if c.IsSet(flagDir) || err != nil || authority.DirectoryOf(t) == "" {
 			return inDir(action)(c)
 		}
 		a.Notef("cluster %s, with the authority in %s", t, authority.DirectoryOf(t))
@@ -107,7 +107,7 @@ func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.Act
 // lifeFlag returns --cert-ttl, for the commands that sign.
 func lifeFlag(preset string) cli.Flag {
 	return &cli.StringFlag{
-		Name:        "cert-ttl",
+		Name:        flagCertTTL,
 		Aliases:     []string{"life"},
 		Usage:       "lifetime of the new certificates, a `DURATION` such as 90d or 12h",
 		DefaultText: preset,
@@ -116,13 +116,13 @@ func lifeFlag(preset string) cli.Flag {
 
 // lifeOf returns the value of --cert-ttl, or 0 if it is not set.
 func lifeOf(c *cli.Context) (time.Duration, error) {
-	text := c.String("cert-ttl")
+	text := c.String(flagCertTTL)
 	if text == "" {
 		return 0, nil
 	}
 	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
-		return 0, shell.BadDuration(c, "cert-ttl", "a duration above 0")
+		return 0, shell.BadDuration(c, flagCertTTL, "a duration above 0")
 	}
 	return d, nil
 }

@@ -22,7 +22,17 @@ import (
 // shownSerial is the number of a serial number's digits that tables show.
 const shownSerial = 8
 
+// checkOptions holds the flags of `certs check`. The older `certs verify` uses it too, but sets
+// only node.
+type checkOptions struct {
+	names  cli.StringSlice
+	server string
+	node   string
+	dir    string
+}
+
 func (a *app) checkCommand() *cli.Command {
+	opts := &checkOptions{}
 	return &cli.Command{
 		Name:      "check",
 		Usage:     "find out what is wrong with certificates, and when they expire",
@@ -36,11 +46,27 @@ func (a *app) checkCommand() *cli.Command {
 			"--server examines one connection step by step, and names the side at fault and the fix. The exit code is 5 if\n" +
 			"a step fails. To examine a connection between nodes, pass a node's certificate.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
-			&cli.StringSliceFlag{Name: "name", Usage: "the certificate of each node must be valid for this `NAME-OR-IP` (may be repeated)"},
-			&cli.StringFlag{Name: "server", Usage: "examine the connection to `HOST[:PORT]`"},
-			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer at --server"},
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument; with --server, an application's folder to connect with"}),
-		Action: a.checkAnySystem,
+			&cli.StringSliceFlag{
+				Name:        flagName,
+				Usage:       "the certificate of each node must be valid for this `NAME-OR-IP` (may be repeated)",
+				Destination: &opts.names,
+			},
+			&cli.StringFlag{
+				Name:        flagServer,
+				Usage:       "examine the connection to `HOST[:PORT]`",
+				Destination: &opts.server,
+			},
+			&cli.StringFlag{
+				Name:        flagNode,
+				Usage:       "`ID` of the node that should answer at --server",
+				Destination: &opts.node,
+			},
+			&cli.StringFlag{
+				Name:        flagDir,
+				Usage:       "`DIR` of certificates, the same as an argument; with --server, an application's folder to connect with",
+				Destination: &opts.dir,
+			}),
+		Action: func(c *cli.Context) error { return a.checkAnySystem(c, opts) },
 	}
 }
 
@@ -59,18 +85,18 @@ type checkEntry struct {
 	Undelivered bool `json:"undelivered,omitempty"` // a running node should serve this file, and does not
 }
 
-func (a *app) check(c *cli.Context) error {
-	if c.IsSet("server") || c.IsSet("node") {
-		return a.checkServer(c)
+func (a *app) check(c *cli.Context, opts *checkOptions) error {
+	if c.IsSet(flagServer) || c.IsSet(flagNode) {
+		return a.checkServer(c, opts)
 	}
 	paths := c.Args().Slice()
-	if c.IsSet("dir") {
-		paths = append(paths, c.String("dir"))
+	if c.IsSet(flagDir) {
+		paths = append(paths, opts.dir)
 	}
 	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
 		return err
 	}
-	names, err := wantedNames(c)
+	names, err := wantedNames(opts)
 	if err != nil {
 		return err
 	}
@@ -221,7 +247,9 @@ func membersServed(ctx context.Context, cl *client.Client) ([]checkEntry, error)
 // probe fills in the certificate that the server presents.
 func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files []checkEntry) {
 	fail := func(problem, hint string) {
-		e.State, e.Problem, e.Hint = pki.StateBroken, problem, hint
+		e.State = pki.StateBroken
+		e.Problem = problem
+		e.Hint = hint
 	}
 	host, port, err := hostPort(e.Path)
 	if err != nil {
@@ -230,24 +258,33 @@ func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files
 	}
 	exam, err := a.examine(ctx, net.JoinHostPort(host, port), host, "", pair)
 	if err != nil {
-		e.Silent, e.Problem, e.Hint = true, err.Error(), shell.HintOf(err)
+		e.Silent = true
+		e.Problem = err.Error()
+		e.Hint = shell.HintOf(err)
 		return
 	}
-	e.Serial, e.Identity, e.NotBefore, e.NotAfter = exam.Serial, exam.Identity, exam.NotBefore, exam.NotAfter
+	e.Serial = exam.Serial
+	e.Identity = exam.Identity
+	e.NotBefore = exam.NotBefore
+	e.NotAfter = exam.NotAfter
 	e.State = exam.State
 	if id, ok := authority.NodeFolder(exam.Identity); ok {
 		e.Name = id
 	}
 	if bad := exam.Failed(); bad != nil {
 		// An error status or a wrong clock is not a fault of the certificate.
-		if bad.Name != "role" && bad.Name != "clock" && e.State != pki.StateExpired && e.State != pki.StateEarly {
+		concernsCertificate := bad.Name != "role" && bad.Name != "clock"
+		hasBadDates := e.State == pki.StateExpired || e.State == pki.StateEarly
+		if concernsCertificate && !hasBadDates {
 			fail(bad.Side+" is at fault: "+bad.Detail, bad.Hint)
 			return
 		}
-		e.Problem, e.Hint = bad.Detail, bad.Hint
+		e.Problem = bad.Detail
+		e.Hint = bad.Hint
 	}
 	for _, f := range files {
-		if f.Kind == "node" && f.Name == e.Name && f.Serial != "" && f.Serial != e.Serial {
+		isFileOfNode := f.Kind == "node" && f.Name == e.Name
+		if isFileOfNode && f.Serial != "" && f.Serial != e.Serial {
 			e.Stale = true
 			e.Problem = fmt.Sprintf("serves %s, and the file %s holds %s", shortSerial(e.Serial), f.Path, shortSerial(f.Serial))
 			e.Hint = "`tidal certs renew --cluster NAME` delivers a certificate, but a new key must be copied to the node"
@@ -264,9 +301,11 @@ func (a *app) printChecked(report *checkReport, format string) error {
 	all := report.Certificates
 	var rows [][]string
 	for _, e := range all {
-		expires, left := "-", "-"
+		expires := "-"
+		left := "-"
 		if !e.NotAfter.IsZero() {
-			expires, left = e.NotAfter.Format(time.DateOnly), leftText(time.Until(e.NotAfter))
+			expires = e.NotAfter.Format(time.DateOnly)
+			left = leftText(time.Until(e.NotAfter))
 		}
 		state := string(e.State)
 		switch {
@@ -319,7 +358,9 @@ func leftText(d time.Duration) string {
 func checkedVerdict(all []checkEntry) error {
 	entries := make([]pki.Entry, 0, len(all))
 	counts := map[pki.State]int{}
-	served, stale, silent := 0, 0, 0
+	served := 0
+	stale := 0
+	silent := 0
 	undelivered := 0
 	for _, e := range all {
 		entries = append(entries, e.Entry)

@@ -7,8 +7,6 @@ import (
 	"net"
 	"slices"
 
-	"github.com/urfave/cli/v2"
-
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
@@ -22,8 +20,8 @@ type checkedName struct {
 }
 
 // wantedNames returns the values of --name, and refuses a name that no client can dial.
-func wantedNames(c *cli.Context) ([]string, error) {
-	names := c.StringSlice("name")
+func wantedNames(opts *checkOptions) ([]string, error) {
+	names := opts.names.Value()
 	for _, name := range names {
 		if _, err := pki.Covers(&x509.Certificate{}, name); err != nil {
 			return nil, err
@@ -95,7 +93,8 @@ func (a *app) servedName(ctx context.Context, url, name string, own *pki.Keypair
 	}
 	for _, check := range exam.Checks {
 		if check.Name == "name" {
-			checked.Covers, checked.Detail = check.OK, check.Detail
+			checked.Covers = check.OK
+			checked.Detail = check.Detail
 		}
 	}
 	return checked

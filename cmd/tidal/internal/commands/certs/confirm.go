@@ -8,14 +8,14 @@ import (
 
 // yesOnTerminalFlag returns the --yes of a command that calls confirmPermanent.
 func yesOnTerminalFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"}
+	return &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for only on a terminal"}
 }
 
 // confirmPermanent announces a change that cannot be undone. It asks only on a terminal, because
 // scripts for earlier releases pass no --yes.
 func (a *app) confirmPermanent(c *cli.Context, change, word string) error {
 	announcement := change + " This cannot be undone."
-	if shell.IsTerminal(a.Stdin) && !c.Bool("yes") {
+	if shell.IsTerminal(a.Stdin) && !c.Bool(flagYes) {
 		return a.Confirm(c, announcement, word)
 	}
 	a.Notef("%s", announcement)

@@ -9,46 +9,72 @@ import (
 	"tidal/pki"
 )
 
+// requestOptions holds the flags of `certs csr` and `certs sign`. Only the former has --cluster.
+type requestOptions struct {
+	cluster   string
+	overwrite bool
+	nodes     cli.StringSlice
+	clients   cli.StringSlice
+}
+
 func (a *app) csrCommand() *cli.Command {
+	opts := &requestOptions{}
 	return &cli.Command{
 		Name:      "csr",
 		Usage:     "create a private key and a signing request for tidal certs sign",
 		UsageText: "tidal certs csr --dir DIR --cluster NAME (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
 		Description: "The key stays on this machine. Copy the request to the machine with the authority, and copy the\n" +
 			"certificate and the trust bundle back. An existing key is kept.",
-		Flags: append(requestFlags(),
-			&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
-			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing request; the key is kept"},
+		Flags: append(requestFlags(opts),
+			&cli.StringFlag{
+				Name:        flagCluster,
+				Usage:       "`NAME` of the cluster, as in the nodes' configuration",
+				Destination: &opts.cluster,
+			},
+			&cli.BoolFlag{
+				Name:        "overwrite",
+				Usage:       "replace an existing request; the key is kept",
+				Destination: &opts.overwrite,
+			},
 			shell.OutputFlag(),
 		),
-		Action: inDir(a.csr),
+		Action: inDir(func(c *cli.Context, dir string) error { return a.csr(c, opts, dir) }),
 	}
 }
 
 // requestFlags returns the flags that name the subject of a signing request.
-func requestFlags() []cli.Flag {
+func requestFlags(opts *requestOptions) []cli.Flag {
 	return []cli.Flag{
 		dirFlag(),
-		&cli.StringSliceFlag{Name: "node", Usage: "the node's id, host names and addresses, `ID[=NAME-OR-IP,…]`"},
-		&cli.StringSliceFlag{Name: "client", Usage: "the client's name and role, `NAME=ROLE`"},
+		&cli.StringSliceFlag{
+			Name:        flagNode,
+			Usage:       "the node's id, host names and addresses, `ID[=NAME-OR-IP,…]`",
+			Destination: &opts.nodes,
+		},
+		&cli.StringSliceFlag{
+			Name:        flagClient,
+			Usage:       "the client's name and role, `NAME=ROLE`",
+			Destination: &opts.clients,
+		},
 	}
 }
 
 // requestPlan reads the flags of requestFlags.
-func requestPlan(c *cli.Context) (plan pki.Plan, err error) {
-	plan.Cluster, plan.Overwrite = c.String("cluster"), c.Bool("overwrite")
-	if plan.Nodes, err = parseNodes(c.StringSlice("node")); err != nil {
+func requestPlan(opts *requestOptions) (plan pki.Plan, err error) {
+	plan.Cluster = opts.cluster
+	plan.Overwrite = opts.overwrite
+	if plan.Nodes, err = parseNodes(opts.nodes.Value()); err != nil {
 		return plan, err
 	}
-	plan.Clients, err = parseClients(c.StringSlice("client"))
+	plan.Clients, err = parseClients(opts.clients.Value())
 	return plan, err
 }
 
-func (a *app) csr(c *cli.Context, dir string) error {
+func (a *app) csr(c *cli.Context, opts *requestOptions, dir string) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	plan, err := requestPlan(c)
+	plan, err := requestPlan(opts)
 	if err != nil {
 		return err
 	}
@@ -60,12 +86,14 @@ func (a *app) csr(c *cli.Context, dir string) error {
 		return err
 	}
 	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
-		subject := "node"
+		subject := flagNode
+		values := opts.nodes.Value()
 		if len(plan.Nodes) == 0 {
-			subject = "client"
+			subject = flagClient
+			values = opts.clients.Value()
 		}
 		a.Notef("next: take the request to the machine with the authority, and sign it there; add --dir unless the context finds the authority:\n"+
-			"  tidal certs sign %s --%s %s", shell.Quote(r.Files[0].Path), subject, shell.Quote(c.StringSlice(subject)[0]))
+			"  tidal certs sign %s --%s %s", shell.Quote(r.Files[0].Path), subject, shell.Quote(values[0]))
 	}
 	return err
 }

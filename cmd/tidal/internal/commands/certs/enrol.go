@@ -17,7 +17,15 @@ import (
 
 const maxTokenInput = 16 << 10
 
+// enrolOptions holds the flags of `certs enrol`.
+type enrolOptions struct {
+	daemon bool
+	exec   string
+	via    cli.StringSlice
+}
+
 func (a *app) enrolCommand() *cli.Command {
+	opts := &enrolOptions{}
 	return &cli.Command{
 		Name:      "enrol",
 		Aliases:   []string{"enroll"},
@@ -27,13 +35,25 @@ func (a *app) enrolCommand() *cli.Command {
 			"out of the process list. Without a token it renews the certificate if that is due, also after its expiry. The Go client\n" +
 			"and tidal's commands renew such a folder by themselves; for other programs keep --daemon running.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the key and the certificates"},
-			&cli.BoolFlag{Name: "daemon", Usage: "keep running, and renew whenever it is due"},
-			&cli.StringFlag{Name: "exec", Usage: "shell `COMMAND` to run after the certificate or the bundle has changed"},
-			&cli.StringSliceFlag{Name: "via", Usage: "also renew at this `URL`, after all addresses have changed (may be repeated)"},
+			&cli.StringFlag{Name: flagDir, Usage: "`DIR` for the key and the certificates"},
+			&cli.BoolFlag{
+				Name:        "daemon",
+				Usage:       "keep running, and renew whenever it is due",
+				Destination: &opts.daemon,
+			},
+			&cli.StringFlag{
+				Name:        "exec",
+				Usage:       "shell `COMMAND` to run after the certificate or the bundle has changed",
+				Destination: &opts.exec,
+			},
+			&cli.StringSliceFlag{
+				Name:        "via",
+				Usage:       "also renew at this `URL`, after all addresses have changed (may be repeated)",
+				Destination: &opts.via,
+			},
 			shell.OutputFlag(),
 		},
-		Action: inDir(a.enrol),
+		Action: inDir(func(c *cli.Context, dir string) error { return a.enrol(c, opts, dir) }),
 	}
 }
 
@@ -77,21 +97,22 @@ func folderError(err error) error {
 	return err
 }
 
-func (a *app) enrol(c *cli.Context, dir string) error {
-	folder := client.Folder{Dir: dir, Endpoints: c.StringSlice("via"), Dial: a.Dial}
+func (a *app) enrol(c *cli.Context, opts *enrolOptions, dir string) error {
+	folder := client.Folder{Dir: dir, Endpoints: opts.via.Value(), Dial: a.Dial}
 	for _, endpoint := range folder.Endpoints {
 		if u, err := url.Parse(endpoint); err != nil || u.Scheme != "https" || u.Port() == "" {
 			return shell.WithHint(shell.Usagef("certs enrol: --via is %q", endpoint), "write it as https://HOST:PORT")
 		}
 	}
-	f := newFolderWatch(a, folder, c.String("exec"))
+	f := newFolderWatch(a, folder, opts.exec)
 	held, err := a.enrolOnce(c, folder)
 	// A daemon that already has a certificate carries on after an error, because the cluster may
 	// just be down at the moment.
-	if err != nil && (!c.Bool("daemon") || held.Identity == "") {
+	carriesOn := opts.daemon && held.Identity != ""
+	if err != nil && !carriesOn {
 		return folderError(err)
 	}
-	if c.Bool("daemon") {
+	if opts.daemon {
 		return f.run(c.Context, held, err)
 	}
 	if shell.Format(c) == shell.FormatJSON {

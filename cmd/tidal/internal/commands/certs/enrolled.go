@@ -59,7 +59,8 @@ func (a *app) enrolled(c *cli.Context) error {
 			}
 		}
 	}
-	keys, rows := []enrolledKey{}, [][]string(nil)
+	keys := []enrolledKey{}
+	rows := [][]string(nil)
 	for _, e := range r.Enrolled {
 		state := "enrolled"
 		if e.Key == "" {
@@ -83,7 +84,7 @@ func (a *app) forgetCommand() *cli.Command {
 		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
-		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
+		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
 		Action: a.forget,
 	}
 }
@@ -106,7 +107,8 @@ func (a *app) forget(c *cli.Context) error {
 	if len(selected) == 0 {
 		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID; `tidal certs revoke NAME` also covers certificates in files")
 	}
-	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
+	isNodeKey := func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }
+	if i := slices.IndexFunc(selected, isNodeKey); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
 		harm.WarnOfStop(c.Context, a, cl, node)
 		harm.WarnOfLastIssuer(c.Context, a, cl, node)

@@ -8,7 +8,15 @@ import (
 	"tidal/pki"
 )
 
+// exportK8sOptions holds the flags of `certs export k8s`.
+type exportK8sOptions struct {
+	namespace string
+	node      string
+	client    string
+}
+
 func (a *app) exportCommand() *cli.Command {
+	opts := &exportK8sOptions{}
 	return &cli.Command{
 		Name:  "export",
 		Usage: "export certificates for Java, HAProxy, Kubernetes and the like",
@@ -22,25 +30,33 @@ func (a *app) exportCommand() *cli.Command {
 				"The output contains private keys.",
 			Flags: []cli.Flag{
 				authorityFlag(),
-				&cli.StringFlag{Name: "namespace", Usage: "the secret's namespace `NS`"},
-				&cli.StringFlag{Name: "node", Usage: "export only the node with this `ID`"},
-				&cli.StringFlag{Name: "client", Usage: "export only the client with this `NAME`"},
+				&cli.StringFlag{
+					Name:        flagNamespace,
+					Usage:       "the secret's namespace `NS`",
+					Destination: &opts.namespace,
+				},
+				&cli.StringFlag{Name: flagNode, Usage: "export only the node with this `ID`", Destination: &opts.node},
+				&cli.StringFlag{
+					Name:        flagClient,
+					Usage:       "export only the client with this `NAME`",
+					Destination: &opts.client,
+				},
 			},
-			Action: a.inAuthority(a.exportK8s),
+			Action: a.inAuthority(func(c *cli.Context, dir string) error { return a.exportK8s(c, opts, dir) }),
 		}},
 	}
 }
 
-func (a *app) exportK8s(c *cli.Context, dir string) error {
+func (a *app) exportK8s(c *cli.Context, opts *exportK8sOptions, dir string) error {
 	args, err := shell.Args(c, "SECRET")
 	if err != nil {
 		return err
 	}
 	text, err := pki.ExportSecret(dir, pki.Secret{
 		Name:      args[0],
-		Namespace: c.String("namespace"),
-		Node:      c.String("node"),
-		Client:    c.String("client"),
+		Namespace: opts.namespace,
+		Node:      opts.node,
+		Client:    opts.client,
 	})
 	if err != nil {
 		return err
@@ -49,10 +65,11 @@ func (a *app) exportK8s(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	exportsAllNodes := !c.IsSet("node") && !c.IsSet("client")
+	exportsAllNodes := !c.IsSet(flagNode) && !c.IsSet(flagClient)
 	for _, leaf := range leaves {
-		isExported := c.String(leaf.Kind) == leaf.Name || (exportsAllNodes && leaf.Kind == "node")
-		if isExported && leaf.Problem != "" {
+		isExportedNode := leaf.Kind == "node" && (exportsAllNodes || leaf.Name == opts.node)
+		isExportedClient := leaf.Kind == "client" && leaf.Name == opts.client
+		if (isExportedNode || isExportedClient) && leaf.Problem != "" {
 			a.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
 		}
 	}

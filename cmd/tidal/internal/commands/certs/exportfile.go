@@ -23,12 +23,21 @@ import (
 	"tidal/pki"
 )
 
-func exportFileFlags() []cli.Flag {
+// exportFileOptions holds the flags of `certs export pem` and `certs export pkcs12`.
+type exportFileOptions struct {
+	node         string
+	client       string
+	overwrite    bool
+	trustStore   bool
+	passwordFile string
+}
+
+func exportFileFlags(opts *exportFileOptions) []cli.Flag {
 	return []cli.Flag{
 		authorityFlag(),
-		&cli.StringFlag{Name: "node", Usage: "export the node with this `ID`"},
-		&cli.StringFlag{Name: "client", Usage: "export the client with this `NAME`"},
-		&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE"},
+		&cli.StringFlag{Name: flagNode, Usage: "export the node with this `ID`", Destination: &opts.node},
+		&cli.StringFlag{Name: flagClient, Usage: "export the client with this `NAME`", Destination: &opts.client},
+		&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing FILE", Destination: &opts.overwrite},
 	}
 }
 
@@ -36,36 +45,46 @@ const exportFileHelp = "Only its owner can read FILE. Without --node and --clien
 	"as tidal certs enrol fills it. Export again after each renewal."
 
 func (a *app) exportPEMCommand() *cli.Command {
+	opts := &exportFileOptions{}
 	return &cli.Command{
 		Name:        "pem",
 		Usage:       "write a certificate, its chain and its key into one PEM file, as for HAProxy",
 		UsageText:   "tidal certs export pem FILE [--node ID | --client NAME] [--dir DIR]",
 		Description: exportFileHelp,
-		Flags:       exportFileFlags(),
-		Action:      a.exportingFile(a.encodeCombinedPEM),
+		Flags:       exportFileFlags(opts),
+		Action:      a.exportingFile(opts, a.encodeCombinedPEM),
 	}
 }
 
 func (a *app) exportPKCS12Command() *cli.Command {
+	opts := &exportFileOptions{}
 	return &cli.Command{
 		Name:      "pkcs12",
 		Usage:     "write a PKCS#12 key store or trust store, as for Java",
 		UsageText: "tidal certs export pkcs12 FILE [--node ID | --client NAME | --truststore] [--password-file FILE] [--dir DIR]",
 		Description: "A key store holds a certificate, its chain and its key. A trust store holds the roots of the bundle.\n" +
 			exportFileHelp,
-		Flags: append(exportFileFlags(),
-			&cli.BoolFlag{Name: "truststore", Usage: "export the trusted roots instead of a key"},
+		Flags: append(exportFileFlags(opts),
+			&cli.BoolFlag{
+				Name:        "truststore",
+				Usage:       "export the trusted roots instead of a key",
+				Destination: &opts.trustStore,
+			},
 			&cli.StringFlag{
-				Name:        "password-file",
+				Name:        flagPasswordFile,
 				Usage:       "`FILE` whose first line is the password",
 				DefaultText: "ask on the terminal",
+				Destination: &opts.passwordFile,
 			}),
-		Action: a.exportingFile(a.encodePKCS12),
+		Action: a.exportingFile(opts, a.encodePKCS12),
 	}
 }
 
+// exportEncoder returns the content of an exported file.
+type exportEncoder func(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error)
+
 // exportingFile returns the action that writes the result of encode to the command's argument.
-func (a *app) exportingFile(encode func(c *cli.Context, dir string) ([]byte, error)) cli.ActionFunc {
+func (a *app) exportingFile(opts *exportFileOptions, encode exportEncoder) cli.ActionFunc {
 	return a.inAuthority(func(c *cli.Context, dir string) error {
 		args, err := shell.Args(c, "FILE")
 		if err != nil {
@@ -75,11 +94,11 @@ func (a *app) exportingFile(encode func(c *cli.Context, dir string) ([]byte, err
 		if path == "" || path == "-" {
 			return shell.Usagef("%s: FILE is %q, and must name a file", c.Command.HelpName, path)
 		}
-		content, err := encode(c, dir)
+		content, err := encode(c, opts, dir)
 		if err != nil {
 			return err
 		}
-		err = writePrivate(path, content, c.Bool("overwrite"))
+		err = writePrivate(path, content, opts.overwrite)
 		if errors.Is(err, fs.ErrExist) {
 			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s exists", path)), "--overwrite replaces it")
 		}
@@ -117,7 +136,7 @@ func writePrivate(path string, content []byte, overwrite bool) error {
 }
 
 // exportedFiles returns the files that the flags select.
-func exportedFiles(c *cli.Context, dir string) (pki.Files, error) {
+func exportedFiles(c *cli.Context, opts *exportFileOptions, dir string) (pki.Files, error) {
 	selected := pki.Files{
 		CA:   authority.BundleFile(dir),
 		Cert: filepath.Join(dir, certrules.CertFile),
@@ -128,14 +147,14 @@ func exportedFiles(c *cli.Context, dir string) (pki.Files, error) {
 	}
 	var name string
 	switch {
-	case c.IsSet("node") && c.IsSet("client"):
+	case c.IsSet(flagNode) && c.IsSet(flagClient):
 		return selected, shell.Usagef("%s: --node and --client exclude each other", c.Command.HelpName)
-	case c.IsSet("node"):
-		name = "node/" + c.String("node")
-		selected = pki.NodeFiles(dir, c.String("node"))
-	case c.IsSet("client"):
-		name = "client/" + c.String("client")
-		selected = pki.ClientFiles(dir, c.String("client"))
+	case c.IsSet(flagNode):
+		name = "node/" + opts.node
+		selected = pki.NodeFiles(dir, opts.node)
+	case c.IsSet(flagClient):
+		name = "client/" + opts.client
+		selected = pki.ClientFiles(dir, opts.client)
 	case isFile(selected.Cert):
 		return selected, nil
 	default:
@@ -149,8 +168,8 @@ func exportedFiles(c *cli.Context, dir string) (pki.Files, error) {
 
 // loadExported returns the selected key with its chain. It refuses a certificate that is expired,
 // revoked or not made for the key, because the program that reads the export would not say why.
-func (a *app) loadExported(c *cli.Context, dir string) (crypto.PrivateKey, []*x509.Certificate, error) {
-	selected, err := exportedFiles(c, dir)
+func (a *app) loadExported(c *cli.Context, opts *exportFileOptions, dir string) (crypto.PrivateKey, []*x509.Certificate, error) {
+	selected, err := exportedFiles(c, opts, dir)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -172,8 +191,8 @@ func (a *app) loadExported(c *cli.Context, dir string) (crypto.PrivateKey, []*x5
 	return presented.PrivateKey, authority.ParseCerts(presented.Certificate), nil
 }
 
-func (a *app) encodeCombinedPEM(c *cli.Context, dir string) ([]byte, error) {
-	key, chain, err := a.loadExported(c, dir)
+func (a *app) encodeCombinedPEM(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error) {
+	key, chain, err := a.loadExported(c, opts, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -184,30 +203,30 @@ func (a *app) encodeCombinedPEM(c *cli.Context, dir string) ([]byte, error) {
 	return slices.Concat(certrules.EncodePEM(chain...), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey})), nil
 }
 
-func (a *app) encodePKCS12(c *cli.Context, dir string) ([]byte, error) {
-	if c.Bool("truststore") {
-		return a.encodeTrustStore(c, dir)
+func (a *app) encodePKCS12(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error) {
+	if opts.trustStore {
+		return a.encodeTrustStore(c, opts, dir)
 	}
-	key, chain, err := a.loadExported(c, dir)
+	key, chain, err := a.loadExported(c, opts, dir)
 	if err != nil {
 		return nil, err
 	}
-	password, err := a.exportPassword(c)
+	password, err := a.exportPassword(c, opts)
 	if err != nil {
 		return nil, err
 	}
 	return pkcs12.Modern2023.Encode(key, chain[0], chain[1:], password)
 }
 
-func (a *app) encodeTrustStore(c *cli.Context, dir string) ([]byte, error) {
-	if c.IsSet("node") || c.IsSet("client") {
+func (a *app) encodeTrustStore(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error) {
+	if c.IsSet(flagNode) || c.IsSet(flagClient) {
 		return nil, shell.Usagef("%s: --truststore takes neither --node nor --client", c.Command.HelpName)
 	}
 	trust, err := pki.LoadClient(pki.Files{CA: authority.BundleFile(dir)}, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	password, err := a.exportPassword(c)
+	password, err := a.exportPassword(c, opts)
 	if err != nil {
 		return nil, err
 	}

@@ -83,7 +83,9 @@ func (f *folderWatch) notify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", f.command) //nolint:gosec // the user's own command
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = f.a.Stderr, f.a.Stderr, time.Second
+	cmd.Stdout = f.a.Stderr
+	cmd.Stderr = f.a.Stderr
+	cmd.WaitDelay = time.Second
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return fmt.Errorf("the certificate is stored, but --exec failed, and is repeated by the next run: %w", err)
 	}

@@ -11,7 +11,25 @@ import (
 	"tidal/pki"
 )
 
+// genOptions holds the flags of `certs gen`.
+type genOptions struct {
+	dir           string
+	cluster       string
+	wildcard      string
+	nodes         cli.StringSlice
+	names         cli.StringSlice
+	clients       cli.StringSlice
+	statefulSet   string
+	service       string
+	namespace     string
+	clusterDomain string
+	podCount      int
+	sharedLeaf    bool
+	overwrite     bool
+}
+
 func (a *app) genCommand() *cli.Command {
+	opts := &genOptions{}
 	return &cli.Command{
 		Name:  "gen",
 		Usage: "create an authority, a certificate for each node, and an admin certificate",
@@ -21,45 +39,93 @@ func (a *app) genCommand() *cli.Command {
 		Description: "Prints the commands that start the cluster, or that change a running one. A --node without a name runs on this machine.\n" +
 			"Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
 			"A node's certificate is also valid for localhost, 127.0.0.1 and ::1.",
-		Flags:  genFlags(),
-		Action: a.gen,
+		Flags:  genFlags(opts),
+		Action: func(c *cli.Context) error { return a.gen(c, opts) },
 	}
 }
 
-func genFlags() []cli.Flag {
+func genFlags(opts *genOptions) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "dir", Usage: "`DIR` for the certificates; created if missing", Value: "certs"},
-		&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
-		&cli.StringFlag{Name: "wildcard", Usage: "create one certificate for all present and later hosts of a `NAME` such as '*.db.example.com'; its key can impersonate any node"},
-		&cli.StringSliceFlag{Name: "node", Usage: "a node's id, host names and addresses, `ID[=NAME-OR-IP,…]` (may be repeated)"},
-		&cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to every node's certificate (may be repeated)"},
-		&cli.StringSliceFlag{Name: "client", Usage: "an additional client, `NAME=ROLE`, with role reader, writer or admin (may be repeated)"},
-		&cli.StringFlag{Name: "statefulset", Usage: "create certificates for the pods of StatefulSet `S`, instead of --node"},
-		&cli.StringFlag{Name: "service", Usage: "the StatefulSet's headless service `SVC`"},
-		&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`"},
-		&cli.StringFlag{Name: "cluster-domain", Usage: "the Kubernetes cluster's `DOMAIN`", Value: "cluster.local"},
-		&cli.IntFlag{Name: "nodes", Usage: "create certificates for `N` pods"},
-		&cli.BoolFlag{Name: "shared-leaf", Usage: "create one certificate for all nodes; its key can impersonate any node"},
-		&cli.BoolFlag{Name: "overwrite", Usage: "replace the keys and certificates of the named nodes and clients; the authority is kept"},
+		&cli.StringFlag{
+			Name:        flagDir,
+			Usage:       "`DIR` for the certificates; created if missing",
+			Value:       "certs",
+			Destination: &opts.dir,
+		},
+		&cli.StringFlag{
+			Name:        flagCluster,
+			Usage:       "`NAME` of the cluster, as in the nodes' configuration",
+			Destination: &opts.cluster,
+		},
+		&cli.StringFlag{
+			Name:        flagWildcard,
+			Usage:       "create one certificate for all present and later hosts of a `NAME` such as '*.db.example.com'; its key can impersonate any node",
+			Destination: &opts.wildcard,
+		},
+		&cli.StringSliceFlag{
+			Name:        flagNode,
+			Usage:       "a node's id, host names and addresses, `ID[=NAME-OR-IP,…]` (may be repeated)",
+			Destination: &opts.nodes,
+		},
+		&cli.StringSliceFlag{
+			Name:        flagName,
+			Usage:       "add `NAME-OR-IP`, such as a load balancer's, to every node's certificate (may be repeated)",
+			Destination: &opts.names,
+		},
+		&cli.StringSliceFlag{
+			Name:        flagClient,
+			Usage:       "an additional client, `NAME=ROLE`, with role reader, writer or admin (may be repeated)",
+			Destination: &opts.clients,
+		},
+		&cli.StringFlag{
+			Name:        "statefulset",
+			Usage:       "create certificates for the pods of StatefulSet `S`, instead of --node",
+			Destination: &opts.statefulSet,
+		},
+		&cli.StringFlag{
+			Name:        flagService,
+			Usage:       "the StatefulSet's headless service `SVC`",
+			Destination: &opts.service,
+		},
+		&cli.StringFlag{Name: flagNamespace, Usage: "the StatefulSet's namespace `NS`", Destination: &opts.namespace},
+		&cli.StringFlag{
+			Name:        flagClusterDomain,
+			Usage:       "the Kubernetes cluster's `DOMAIN`",
+			Value:       "cluster.local",
+			Destination: &opts.clusterDomain,
+		},
+		&cli.IntFlag{Name: flagNodes, Usage: "create certificates for `N` pods", Destination: &opts.podCount},
+		&cli.BoolFlag{
+			Name:        "shared-leaf",
+			Usage:       "create one certificate for all nodes; its key can impersonate any node",
+			Destination: &opts.sharedLeaf,
+		},
+		&cli.BoolFlag{
+			Name:        "overwrite",
+			Usage:       "replace the keys and certificates of the named nodes and clients; the authority is kept",
+			Destination: &opts.overwrite,
+		},
 		lifeFlag("397d"),
 		shell.OutputFlag(),
 	}
 }
 
-func (a *app) gen(c *cli.Context) error {
+func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	for _, name := range []string{"dir", "cluster"} {
-		if c.String(name) == "" {
-			return shell.WithHint(shell.Usagef("certs gen: --%s is missing", name), "tidal certs gen --dir certs --cluster prod --node a=node-a.example.com --node b=… --node c=…")
-		}
+	const example = "tidal certs gen --dir certs --cluster prod --node a=node-a.example.com --node b=… --node c=…"
+	if opts.dir == "" {
+		return shell.WithHint(shell.Usagef("certs gen: --dir is missing"), example)
 	}
-	plan, err := genPlan(c)
+	if opts.cluster == "" {
+		return shell.WithHint(shell.Usagef("certs gen: --cluster is missing"), example)
+	}
+	plan, err := genPlan(c, opts)
 	if err != nil {
 		return err
 	}
-	report, err := pki.Gen(c.Context, c.String("dir"), plan, time.Now())
+	report, err := pki.Gen(c.Context, opts.dir, plan, time.Now())
 	if err != nil {
 		return err
 	}
@@ -70,52 +136,47 @@ func (a *app) gen(c *cli.Context) error {
 	if err != nil || shell.Format(c) == shell.FormatJSON {
 		return err
 	}
-	a.noteNextSteps(c, s, plan, report)
+	a.noteNextSteps(c, opts, s, plan, report)
 	return nil
 }
 
-func genPlan(c *cli.Context) (pki.Plan, error) {
+func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 	life, err := lifeOf(c)
 	if err != nil {
 		return pki.Plan{}, err
 	}
-	plan := pki.Plan{
-		Cluster:    c.String("cluster"),
-		Overwrite:  c.Bool("overwrite"),
-		Life:       life,
-		SharedLeaf: c.Bool("shared-leaf"),
-	}
-	switch set := c.String("statefulset"); {
-	case set != "" && len(c.StringSlice("node")) > 0:
+	plan := pki.Plan{Cluster: opts.cluster, Overwrite: opts.overwrite, Life: life, SharedLeaf: opts.sharedLeaf}
+	switch set := opts.statefulSet; {
+	case set != "" && len(opts.nodes.Value()) > 0:
 		return plan, shell.Usagef("certs gen: --node and --statefulset exclude each other")
 	case set != "":
 		plan.Nodes, err = pki.StatefulSet{
 			Name:      set,
-			Service:   c.String("service"),
-			Namespace: c.String("namespace"),
-			Domain:    c.String("cluster-domain"),
-			Nodes:     c.Int("nodes"),
+			Service:   opts.service,
+			Namespace: opts.namespace,
+			Domain:    opts.clusterDomain,
+			Nodes:     opts.podCount,
 		}.Expand()
 	default:
-		for _, name := range []string{"service", "namespace", "cluster-domain", "nodes"} {
+		for _, name := range []string{flagService, flagNamespace, flagClusterDomain, flagNodes} {
 			if c.IsSet(name) {
 				return plan, shell.WithHint(shell.Usagef("certs gen: --%s is for pods, and no --statefulset is given", name), "name nodes with --node, or the StatefulSet with --statefulset")
 			}
 		}
-		plan.Nodes, err = parseNodes(c.StringSlice("node"))
+		plan.Nodes, err = parseNodes(opts.nodes.Value())
 	}
 	if err != nil {
 		return plan, err
 	}
-	if c.IsSet("wildcard") {
-		if err = addWildcard(&plan, c.String("wildcard")); err != nil {
+	if c.IsSet(flagWildcard) {
+		if err = addWildcard(&plan, opts.wildcard); err != nil {
 			return plan, err
 		}
 	}
 	for i := range plan.Nodes {
-		plan.Nodes[i].Names = append(slices.Clone(plan.Nodes[i].Names), c.StringSlice("name")...)
+		plan.Nodes[i].Names = append(slices.Clone(plan.Nodes[i].Names), opts.names.Value()...)
 	}
-	plan.Clients, err = parseClients(c.StringSlice("client"))
+	plan.Clients, err = parseClients(opts.clients.Value())
 	return plan, err
 }
 

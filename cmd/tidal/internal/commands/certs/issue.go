@@ -9,15 +9,30 @@ import (
 	"tidal/pki"
 )
 
+// issueOptions holds the flags of `certs issue node` and `certs issue client`.
+type issueOptions struct {
+	overwrite bool
+	names     cli.StringSlice
+}
+
 func (a *app) issueCommand() *cli.Command {
+	opts := &issueOptions{}
 	flags := func() []cli.Flag {
 		return []cli.Flag{
 			authorityFlag(),
-			&cli.BoolFlag{Name: "overwrite", Usage: "replace existing keys and certificates"},
+			&cli.BoolFlag{
+				Name:        "overwrite",
+				Usage:       "replace existing keys and certificates",
+				Destination: &opts.overwrite,
+			},
 			lifeFlag("397d"), shell.OutputFlag(),
 		}
 	}
-	name := &cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to each certificate (may be repeated)"}
+	name := &cli.StringSliceFlag{
+		Name:        flagName,
+		Usage:       "add `NAME-OR-IP`, such as a load balancer's, to each certificate (may be repeated)",
+		Destination: &opts.names,
+	}
 	return &cli.Command{
 		Name:  "issue",
 		Usage: "create keys and certificates with an existing authority",
@@ -27,39 +42,39 @@ func (a *app) issueCommand() *cli.Command {
 				Usage:     "issue node certificates, each for an id with its host names and addresses",
 				UsageText: "tidal certs issue node ID[=NAME-OR-IP,…] … [--dir DIR]",
 				Flags:     append(flags(), name),
-				Action:    a.inAuthority(a.issueNode),
+				Action:    a.inAuthority(func(c *cli.Context, dir string) error { return a.issueNode(c, opts, dir) }),
 			},
 			{
 				Name:      "client",
 				Usage:     "issue client certificates, each for a name with the role reader, writer or admin",
 				UsageText: "tidal certs issue client NAME=ROLE … [--dir DIR]",
 				Flags:     flags(),
-				Action:    a.inAuthority(a.issueClient),
+				Action:    a.inAuthority(func(c *cli.Context, dir string) error { return a.issueClient(c, opts, dir) }),
 			},
 		},
 	}
 }
 
-func (a *app) issueNode(c *cli.Context, dir string) error {
+func (a *app) issueNode(c *cli.Context, opts *issueOptions, dir string) error {
 	nodes, err := parseNodes(c.Args().Slice())
 	if err != nil {
 		return err
 	}
 	for i := range nodes {
-		nodes[i].Names = append(nodes[i].Names, c.StringSlice("name")...)
+		nodes[i].Names = append(nodes[i].Names, opts.names.Value()...)
 	}
-	return a.issue(c, dir, pki.Plan{Nodes: nodes})
+	return a.issue(c, opts, dir, pki.Plan{Nodes: nodes})
 }
 
-func (a *app) issueClient(c *cli.Context, dir string) error {
+func (a *app) issueClient(c *cli.Context, opts *issueOptions, dir string) error {
 	clients, err := parseClients(c.Args().Slice())
 	if err != nil {
 		return err
 	}
-	return a.issue(c, dir, pki.Plan{Clients: clients})
+	return a.issue(c, opts, dir, pki.Plan{Clients: clients})
 }
 
-func (a *app) issue(c *cli.Context, dir string, plan pki.Plan) error {
+func (a *app) issue(c *cli.Context, opts *issueOptions, dir string, plan pki.Plan) error {
 	if len(plan.Nodes)+len(plan.Clients) == 0 {
 		return shell.WithHint(shell.Usagef("%s: no node or client is named", c.Command.HelpName), "usage: "+c.Command.UsageText)
 	}
@@ -67,14 +82,18 @@ func (a *app) issue(c *cli.Context, dir string, plan pki.Plan) error {
 	if err != nil {
 		return err
 	}
-	plan.Life, plan.Overwrite = life, c.Bool("overwrite")
+	plan.Life = life
+	plan.Overwrite = opts.overwrite
 	r, err := pki.Issue(c.Context, dir, plan, time.Now())
 	if err != nil {
 		return err
 	}
 	s, err := a.reportWritten(c, r)
-	if err == nil && s.Answered() && !s.runsOnKubernetes() && shell.Format(c) != shell.FormatJSON {
+	if err != nil {
+		return err
+	}
+	if s.Answered() && !s.runsOnKubernetes() && shell.Format(c) != shell.FormatJSON {
 		s.noteJoins(s.newcomers(plan.Nodes, plan, r), plan, r.Cluster)
 	}
-	return err
+	return nil
 }

@@ -12,7 +12,13 @@ import (
 	"tidal/node/client"
 )
 
+// issuerRemoveOptions holds the flags of `certs issuer remove`.
+type issuerRemoveOptions struct {
+	compromised bool
+}
+
 func (a *app) issuerCommand() *cli.Command {
+	opts := &issuerRemoveOptions{}
 	return &cli.Command{
 		Name:  "issuer",
 		Usage: "list and change the nodes that sign automatic certificates",
@@ -40,9 +46,13 @@ func (a *app) issuerCommand() *cli.Command {
 				Description: "The node deletes its issuer key, and all nodes and clients renew elsewhere. The key is revoked when its last\n" +
 					"certificate has expired. --compromised revokes it at once, together with the node's own key, which cuts the node off.",
 				Flags: append(shell.ConnectFlags(), authorityFlag(),
-					&cli.BoolFlag{Name: "compromised", Usage: "the node's disk was stolen or read"},
-					&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --compromised"}),
-				Action: a.issuerRemove,
+					&cli.BoolFlag{
+						Name:        "compromised",
+						Usage:       "the node's disk was stolen or read",
+						Destination: &opts.compromised,
+					},
+					&cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation of --compromised"}),
+				Action: func(c *cli.Context) error { return a.issuerRemove(c, opts) },
 			},
 		},
 	}
@@ -104,8 +114,8 @@ func (a *app) issuerAdd(c *cli.Context, dir string) error {
 	return d.Report(c.Context, a, shell.Timeout(c))
 }
 
-func (a *app) issuerRemove(c *cli.Context) error {
-	if c.Bool("compromised") {
+func (a *app) issuerRemove(c *cli.Context, opts *issuerRemoveOptions) error {
+	if opts.compromised {
 		return a.inClusterDir(a.issuerRevoke)(c)
 	}
 	node, cl, err := a.connectForNode(c)

@@ -28,8 +28,15 @@ const (
 	packageTLS    = "/var/lib/tidal/tls"
 )
 
+// joinOptions holds the flags of `tidal join`.
+type joinOptions struct {
+	config string
+	data   string
+}
+
 // JoinCommand returns `tidal join`.
 func JoinCommand(sh shell.App) *cli.Command {
+	opts := &joinOptions{}
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "join",
@@ -39,14 +46,24 @@ func JoinCommand(sh shell.App) *cli.Command {
 			"A configuration of the token's node is kept. Otherwise one is written, and a file that was there is renamed to FILE.old,\n" +
 			"unless its node has data. The node joins when it is started. `tidal certs token node ID=HOST` prints the token.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Usage: "`FILE` of the node's configuration", Value: packageConfig},
-			&cli.StringFlag{Name: "data", Usage: "data `DIR`, for a new configuration", Value: packageData},
+			&cli.StringFlag{
+				Name:        "config",
+				Usage:       "`FILE` of the node's configuration",
+				Value:       packageConfig,
+				Destination: &opts.config,
+			},
+			&cli.StringFlag{
+				Name:        "data",
+				Usage:       "data `DIR`, for a new configuration",
+				Value:       packageData,
+				Destination: &opts.data,
+			},
 		},
-		Action: a.join,
+		Action: func(c *cli.Context) error { return a.join(c, opts) },
 	}
 }
 
-func (a *app) join(c *cli.Context) error {
+func (a *app) join(c *cli.Context, opts *joinOptions) error {
 	token, o, err := a.tokenArgument(c)
 	if err != nil {
 		return err
@@ -55,14 +72,14 @@ func (a *app) join(c *cli.Context) error {
 	if err != nil || id.Node == "" {
 		return shell.WithHint(shell.Usagef("the token is for %s, which is not a node", o.Identity), "give it to `tidal certs enrol`")
 	}
-	path := c.String("config")
-	if path == "" || c.String("data") == "" {
+	path := opts.config
+	if path == "" || opts.data == "" {
 		return shell.Usagef("join: --config and --data must not be empty")
 	}
 	conf, keep, err := a.existingConfig(path, id, o.Advertise)
 	if err == nil && !keep {
 		prepared := conf
-		if conf, err = joinConfig(id, &o, c.String("data")); err == nil {
+		if conf, err = joinConfig(id, &o, opts.data); err == nil {
 			nodefile.KeepTuning(&conf, &prepared)
 			// Write the file before enrolling, so that the token is not spent on a machine that
 			// cannot be set up.
@@ -94,7 +111,9 @@ func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c 
 		return c, false, shell.WithHint(err, "correct or delete that file")
 	}
 	c = e.Config
-	if c.Node.ID == id.Node && c.Cluster.Name == id.Cluster && !c.Plaintext() && strings.EqualFold(hostOf(c.Node.Advertise), hostOf(advertise)) {
+	sameIdentity := c.Node.ID == id.Node && c.Cluster.Name == id.Cluster
+	sameHost := strings.EqualFold(hostOf(c.Node.Advertise), hostOf(advertise))
+	if sameIdentity && sameHost && !c.Plaintext() {
 		return c, true, nil
 	}
 	if _, err = os.Stat(filepath.Join(c.Node.Data, "db")); c.Node.Data != "" && !errors.Is(err, fs.ErrNotExist) {
@@ -130,7 +149,9 @@ func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config,
 	case ip != nil && ip.To4() == nil:
 		listen = "::"
 	}
-	c.Node.ID, c.Node.Advertise, c.Node.Listen = id.Node, o.Advertise, net.JoinHostPort(listen, u.Port())
+	c.Node.ID = id.Node
+	c.Node.Advertise = o.Advertise
+	c.Node.Listen = net.JoinHostPort(listen, u.Port())
 	c.Cluster = config.Cluster{Name: id.Cluster, Join: o.Endpoints}
 	c.TLS.Dir = c.TLSDir()
 	if c.Node.Data == packageData {

@@ -10,7 +10,13 @@ import (
 	"tidal/pki"
 )
 
+// lintOptions holds the flags of `certs lint`.
+type lintOptions struct {
+	names cli.StringSlice
+}
+
 func (a *app) lintCommand() *cli.Command {
+	opts := &lintOptions{}
 	return &cli.Command{
 		Name:      "lint",
 		Hidden:    true, // tidal certs check supersedes it
@@ -19,15 +25,20 @@ func (a *app) lintCommand() *cli.Command {
 		Description: "Checks certificates from any source for names that no client matches, missing key usages, chains in the\n" +
 			"wrong order and poorly supported keys. The exit code is 1 for errors, and 0 for warnings alone.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "name", Usage: "a `NAME-OR-IP` to check (may be repeated)"},
+			&cli.StringSliceFlag{
+				Name:        flagName,
+				Usage:       "a `NAME-OR-IP` to check (may be repeated)",
+				Destination: &opts.names,
+			},
 			shell.OutputFlag(),
 		},
-		Action: a.lint,
+		Action: func(c *cli.Context) error { return a.lint(c, opts) },
 	}
 }
 
-func (a *app) lint(c *cli.Context) error {
-	files, names := c.Args().Slice(), c.StringSlice("name")
+func (a *app) lint(c *cli.Context, opts *lintOptions) error {
+	files := c.Args().Slice()
+	names := opts.names.Value()
 	if len(files)+len(names) == 0 {
 		return shell.WithHint(shell.Usagef("certs lint: no file, directory or name is given"), "usage: "+c.Command.UsageText)
 	}

@@ -12,12 +12,19 @@ import (
 	"tidal/pki"
 )
 
+// namesOptions holds the flags of `certs names add` and `certs names remove`.
+type namesOptions struct {
+	node string
+}
+
 func (a *app) namesCommand() *cli.Command {
+	opts := &namesOptions{}
 	flags := func() []cli.Flag {
 		return append(shell.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{
-			Name:        "node",
+			Name:        flagNode,
 			Usage:       "change only the node with this `ID`",
 			DefaultText: "all nodes",
+			Destination: &opts.node,
 		})
 	}
 	return &cli.Command{
@@ -37,7 +44,7 @@ func (a *app) namesCommand() *cli.Command {
 				UsageText:   "tidal certs names add NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "The nodes renew their certificates, and refuse no request. A new node gets the names that all others have.",
 				Flags:       flags(),
-				Action:      a.changeNames(func(names []string) api.NameChange { return api.NameChange{Add: names} }),
+				Action:      a.changeNames(opts, func(names []string) api.NameChange { return api.NameChange{Add: names} }),
 			},
 			{
 				Name:        "remove",
@@ -46,7 +53,7 @@ func (a *app) namesCommand() *cli.Command {
 				UsageText:   "tidal certs names remove NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "A node keeps the host of its own address.",
 				Flags:       flags(),
-				Action:      a.changeNames(func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
+				Action:      a.changeNames(opts, func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
 			},
 		},
 	}
@@ -68,10 +75,12 @@ func (a *app) namesList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	all, rows := []nodeNames{}, [][]string(nil)
+	all := []nodeNames{}
+	rows := [][]string(nil)
 	for _, e := range r.Enrolled {
 		if node := api.NodeOf(e.Identity); node != "" && e.Key != "" {
-			all, rows = append(all, nodeNames{node, e.Names}), append(rows, []string{node, strings.Join(e.Names, ",")})
+			all = append(all, nodeNames{node, e.Names})
+			rows = append(rows, []string{node, strings.Join(e.Names, ",")})
 		}
 	}
 	if q.Format == shell.FormatJSON {
@@ -82,15 +91,15 @@ func (a *app) namesList(c *cli.Context) error {
 
 // changeNames returns the action of `certs names add` or `certs names remove`. changeOf turns the
 // command's arguments into the request.
-func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.ActionFunc {
+func (a *app) changeNames(opts *namesOptions, changeOf func(names []string) api.NameChange) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		names, err := nameArguments(c)
 		if err != nil {
 			return err
 		}
 		change := changeOf(names)
-		change.Node = c.String("node")
-		if c.IsSet("node") && api.CheckNode(change.Node) != nil {
+		change.Node = opts.node
+		if c.IsSet(flagNode) && api.CheckNode(change.Node) != nil {
 			return shell.Usagef("%s: %q is not a node id", c.Command.HelpName, change.Node)
 		}
 		cl, err := a.ConnectToChange(c)

@@ -26,14 +26,17 @@ type newNode struct {
 
 // noteNextSteps prints the commands to run after `certs gen`, which start a new cluster or add
 // nodes to an existing one.
-func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Report) {
-	if set := c.String("statefulset"); set != "" {
-		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), c.String("namespace"))
+func (a *app) noteNextSteps(c *cli.Context, opts *genOptions, s *standing, plan pki.Plan, r pki.Report) {
+	if set := opts.statefulSet; set != "" {
+		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), opts.namespace)
 		return
 	}
-	named, _ := parseNodes(c.StringSlice("node")) // genPlan has already validated them
+	named, _ := parseNodes(opts.nodes.Value()) // genPlan has already validated them
 	// A context without certificates cannot be asked, but its name shows that the cluster exists.
-	if namesake, err := a.Target(c); err == nil && namesake.CA == "" && !s.hasCluster() && r.Files[0].State == "kept" {
+	namesake, err := a.Target(c)
+	hasPlaintextContext := err == nil && namesake.CA == ""
+	authorityExisted := r.Files[0].State == "kept"
+	if hasPlaintextContext && authorityExisted && !s.hasCluster() {
 		s.target = namesake
 	}
 	added := s.newcomers(named, plan, r)
@@ -46,13 +49,13 @@ func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Re
 	case s.hasCluster() || extendsEarlierRun || leavesShared:
 		s.noteJoins(added, plan, r.Cluster)
 	default:
-		a.noteFounding(c, named, plan, r)
+		a.noteFounding(c, opts, named, plan, r)
 	}
 }
 
 // noteFounding prints the commands that start a new cluster.
-func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pki.Report) {
-	wildcard := []string{c.String("wildcard")}
+func (a *app) noteFounding(c *cli.Context, opts *genOptions, named []pki.Node, plan pki.Plan, r pki.Report) {
+	wildcard := []string{opts.wildcard}
 	if len(named) == 0 {
 		named = []pki.Node{{ID: "a", Names: wildcard}, {ID: "b", Names: wildcard}, {ID: "c", Names: wildcard}}
 		a.Notef("note: the hosts below are examples; for yours, repeat this command with --node ID=HOST for each, or with --node ID for this machine")
@@ -70,11 +73,13 @@ func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pk
 			endpoints = append(endpoints, node.url)
 		}
 	}
-	if slices.ContainsFunc(nodes, func(n newNode) bool { return (n.host == "") != (nodes[0].host == "") }) {
+	someLocal := slices.ContainsFunc(nodes, func(n newNode) bool { return n.host == "" })
+	someRemote := slices.ContainsFunc(nodes, func(n newNode) bool { return n.host != "" })
+	if someLocal && someRemote {
 		a.Notef("warning: other hosts cannot reach a node without a name; repeat this command with --node ID=HOST for each node, and --overwrite")
 		return
 	}
-	if c.IsSet("node") {
+	if c.IsSet(flagNode) {
 		rememberAddresses(r.Dir, nodes...)
 	}
 	join := "--cluster-join " + shell.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
@@ -88,7 +93,7 @@ func (a *app) noteFounding(c *cli.Context, named []pki.Node, plan pki.Plan, r pk
 	admin := pki.ClientFiles(r.Dir, "admin")
 	a.Notef("next: name the cluster on this machine:\n  tidal context add %s --endpoint %s --ca %s --cert %s --key %s",
 		r.Cluster, shell.Quote(strings.Join(endpoints, ",")), shell.Quote(admin.CA), shell.Quote(admin.Cert), shell.Quote(admin.Key))
-	if c.IsSet("wildcard") && nodes[0].host != "" {
+	if c.IsSet(flagWildcard) && nodes[0].host != "" {
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}

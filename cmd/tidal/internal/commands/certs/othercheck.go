@@ -14,23 +14,25 @@ import (
 )
 
 // checkAnySystem is the action of `certs check`.
-func (a *app) checkAnySystem(c *cli.Context) error {
-	namesOnlyFiles := (c.NArg() > 0 || c.IsSet("dir")) && !namesCluster(c)
-	if namesOnlyFiles || c.IsSet("server") || c.IsSet("node") {
-		return a.check(c)
+func (a *app) checkAnySystem(c *cli.Context, opts *checkOptions) error {
+	namesOnlyFiles := (c.NArg() > 0 || c.IsSet(flagDir)) && !namesCluster(c)
+	if namesOnlyFiles || c.IsSet(flagServer) || c.IsSet(flagNode) {
+		return a.check(c, opts)
 	}
-	return a.bySystem(a.check, (*otherSystem).checkServed)(c)
+	forTidal := func(c *cli.Context) error { return a.check(c, opts) }
+	forOther := func(o *otherSystem, c *cli.Context) error { return o.checkServed(c, opts) }
+	return a.bySystem(forTidal, forOther)(c)
 }
 
 // checkServed compares the certificates that are served with those that were issued.
-func (o *otherSystem) checkServed(c *cli.Context) error {
+func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	if c.NArg() > 0 {
 		o.system.Dir = c.Args().First()
 		if c.NArg() > 1 || !authority.IsIn(o.system.Dir) {
 			return shell.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`")
 		}
 	}
-	names, err := wantedNames(c)
+	names, err := wantedNames(opts)
 	if err != nil {
 		return err
 	}

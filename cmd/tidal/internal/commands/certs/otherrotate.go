@@ -12,16 +12,20 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
-func clientsReadyFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "clients-ready", Usage: "for another system: its clients are ready for this `PHASE`, issue or drop (may be repeated)"}
+func clientsReadyFlag(opts *rotateOptions) cli.Flag {
+	return &cli.StringSliceFlag{
+		Name:        flagClientsReady,
+		Usage:       "for another system: its clients are ready for this `PHASE`, issue or drop (may be repeated)",
+		Destination: &opts.clientsReady,
+	}
 }
 
-func (o *otherSystem) rotate(c *cli.Context) error {
-	choices, err := o.rotationChoices(c)
+func (o *otherSystem) rotate(c *cli.Context, opts *rotateOptions) error {
+	choices, err := o.rotationChoices(c, opts)
 	if err != nil {
 		return err
 	}
-	if c.Bool("dry-run") {
+	if opts.dryRun {
 		return o.previewRotation(c, choices)
 	}
 	if err = o.system.Rotate(c.Context, choices); err != nil {
@@ -31,8 +35,8 @@ func (o *otherSystem) rotate(c *cli.Context) error {
 	return o.reportDelivered(c)
 }
 
-func (o *otherSystem) rollBack(c *cli.Context) error {
-	choices, err := o.rotationChoices(c)
+func (o *otherSystem) rollBack(c *cli.Context, opts *rotateOptions) error {
+	choices, err := o.rotationChoices(c, opts)
 	if err != nil {
 		return err
 	}
@@ -44,15 +48,15 @@ func (o *otherSystem) rollBack(c *cli.Context) error {
 }
 
 // rotationChoices reads the command line of a rotation or a rollback, and checks the recipe.
-func (o *otherSystem) rotationChoices(c *cli.Context) (delivery.Rotation, error) {
-	choices := delivery.Rotation{Rekey: c.Bool("rekey"), Allow: c.StringSlice("allow")}
+func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (delivery.Rotation, error) {
+	choices := delivery.Rotation{Rekey: opts.rekey, Allow: opts.allow.Value()}
 	choices.Confirm = func(next delivery.Phase) bool {
-		if slices.Contains(c.StringSlice("clients-ready"), string(next)) {
+		if slices.Contains(opts.clientsReady.Value(), string(next)) {
 			return true
 		}
 		return shell.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
 	}
-	if err := checkOtherRotationFlags(c); err != nil {
+	if err := checkOtherRotationFlags(c, opts); err != nil {
 		return choices, err
 	}
 	if err := o.checkDeliverable(); err != nil {
@@ -62,23 +66,23 @@ func (o *otherSystem) rotationChoices(c *cli.Context) (delivery.Rotation, error)
 	if err != nil {
 		return choices, err
 	}
-	if progress.Phase == "" && c.IsSet("clients-ready") { // No client can be ready for an authority that does not exist yet.
+	if progress.Phase == "" && c.IsSet(flagClientsReady) { // No client can be ready for an authority that does not exist yet.
 		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.target.Name)
 		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), "this begins one: "+o.system.NextCommand(progress))
 	}
 	return choices, o.checkSoleUserOfFolder()
 }
 
-func checkOtherRotationFlags(c *cli.Context) error {
-	for _, name := range []string{"soak", "force", "timeout"} {
+func checkOtherRotationFlags(c *cli.Context, opts *rotateOptions) error {
+	for _, name := range []string{flagSoak, flagForce, flagTimeout} {
 		if c.IsSet(name) {
 			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
 		}
 	}
-	if c.Bool("yes") { // It would answer both questions before any client could have its new files.
+	if c.Bool(flagYes) { // It would answer both questions before any client could have its new files.
 		return shell.Usagef("%s: --yes cannot vouch for the clients of another system; confirm each phase with --clients-ready", c.Command.HelpName)
 	}
-	for _, text := range c.StringSlice("clients-ready") {
+	for _, text := range opts.clientsReady.Value() {
 		if phase := delivery.Phase(text); phase != delivery.PhaseIssue && phase != delivery.PhaseDrop {
 			return shell.Usagef("%s: --clients-ready is %q: want issue or drop", c.Command.HelpName, text)
 		}

@@ -31,7 +31,7 @@ func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli
 		if t, err := a.Target(c); err == nil && t.IsGeneric() {
 			return a.runOnOtherSystem(c, t, forOther)
 		}
-		if c.IsSet("clients-ready") {
+		if c.IsSet(flagClientsReady) {
 			return shell.Usagef("%s: --clients-ready is only for clusters of other systems", c.Command.HelpName)
 		}
 		return forTidal(c)
@@ -50,7 +50,7 @@ func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*othe
 		Rolls:   roll.CertificateRolls{App: a.App, Target: t},
 		Notef:   a.Notef,
 	}
-	if dir := cmp.Or(c.String("dir"), folderOfRecipe(t)); dir != "" {
+	if dir := cmp.Or(c.String(flagDir), folderOfRecipe(t)); dir != "" {
 		if system.Dir, err = filepath.Abs(dir); err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func (o *otherSystem) checkDeliverable() error {
 	return recipe.CheckSecrets(o.system.Cluster.Config)
 }
 
-func (o *otherSystem) renewAndDeliver(c *cli.Context) error {
+func (o *otherSystem) renewAndDeliver(c *cli.Context, opts *renewOptions) error {
 	life, err := lifeOf(c)
 	if err != nil {
 		return err
@@ -92,8 +92,8 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context) error {
 	if err = o.checkDeliverable(); err != nil {
 		return err
 	}
-	renewal := pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}
-	if err = o.system.Renew(c.Context, renewal, c.Bool("force")); err != nil {
+	renewal := pki.Renewal{What: renewedNames(c.Args().Slice()), All: opts.all, Rekey: opts.rekey, Life: life}
+	if err = o.system.Renew(c.Context, renewal, opts.force); err != nil {
 		return err
 	}
 	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)

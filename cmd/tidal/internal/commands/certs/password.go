@@ -17,13 +17,13 @@ const maxPasswordFile = 4 << 10
 
 // exportPassword returns the password of a PKCS#12 file. There is no flag for the password itself,
 // because other users can see the arguments of a process.
-func (a *app) exportPassword(c *cli.Context) (string, error) {
+func (a *app) exportPassword(c *cli.Context, opts *exportFileOptions) (string, error) {
 	var password string
 	var err error
 	terminal, _ := a.Stdin.(*os.File)
 	switch {
-	case c.IsSet("password-file"):
-		password, err = readPasswordFile(c.Context, c.String("password-file"))
+	case c.IsSet(flagPasswordFile):
+		password, err = readPasswordFile(c.Context, opts.passwordFile)
 	case shell.IsTerminal(a.Stdin):
 		password, err = a.askForPassword(c.Context, int(terminal.Fd()))
 	default:

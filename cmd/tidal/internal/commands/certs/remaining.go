@@ -34,7 +34,8 @@ func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing, error
 	var written []authority.Holder
 	for i, file := range report.Files {
 		holder := authority.Holder{Kind: file.Kind, Name: file.Name}
-		if file.Name == "" || (file.State != "made" && file.State != "renewed") {
+		isNew := file.State == "made" || file.State == "renewed"
+		if file.Name == "" || !isNew {
 			continue
 		}
 		written = append(written, holder)

@@ -14,7 +14,17 @@ import (
 	"tidal/pki"
 )
 
+// renewOptions holds the flags of `certs renew`.
+type renewOptions struct {
+	all   bool
+	rekey bool
+	force bool
+}
+
 func (a *app) renewCommand() *cli.Command {
+	opts := &renewOptions{}
+	renewInDir := func(c *cli.Context, dir string) error { return a.renew(c, opts, dir) }
+	renewOther := func(o *otherSystem, c *cli.Context) error { return o.renewAndDeliver(c, opts) }
 	return &cli.Command{
 		Name:      "renew",
 		Usage:     "renew certificates that are due or named, and deliver them to the nodes",
@@ -27,15 +37,23 @@ func (a *app) renewCommand() *cli.Command {
 			"For another system, --cluster installs the files as its recipe says, reloads or restarts each node, and checks what it serves.",
 		Flags: append(shell.ConnectFlags(),
 			authorityFlag(),
-			&cli.BoolFlag{Name: "all", Usage: "renew the certificates of all nodes and clients, due or not"},
-			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys"},
-			&cli.BoolFlag{Name: "force", Usage: "deliver the bundle even if it lacks a root that a node trusts"},
+			&cli.BoolFlag{
+				Name:        "all",
+				Usage:       "renew the certificates of all nodes and clients, due or not",
+				Destination: &opts.all,
+			},
+			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys", Destination: &opts.rekey},
+			&cli.BoolFlag{
+				Name:        flagForce,
+				Usage:       "deliver the bundle even if it lacks a root that a node trusts",
+				Destination: &opts.force,
+			},
 			lifeFlag("that of the old ones"), shell.OutputFlag()),
 		Action: func(c *cli.Context) error {
 			if namesCluster(c) {
-				return a.bySystem(a.inClusterDir(a.renew), (*otherSystem).renewAndDeliver)(c)
+				return a.bySystem(a.inClusterDir(renewInDir), renewOther)(c)
 			}
-			return a.inAuthority(a.renew)(c)
+			return a.inAuthority(renewInDir)(c)
 		},
 	}
 }
@@ -43,10 +61,10 @@ func (a *app) renewCommand() *cli.Command {
 // namesCluster reports whether the command line selects a cluster, for commands that also work
 // without one.
 func namesCluster(c *cli.Context) bool {
-	return c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
+	return c.IsSet(flagCluster) || c.IsSet(flagEndpoint) || c.IsSet(flagCA) || c.IsSet(flagCert) || c.IsSet(flagKey)
 }
 
-func (a *app) renew(c *cli.Context, dir string) error {
+func (a *app) renew(c *cli.Context, opts *renewOptions, dir string) error {
 	life, err := lifeOf(c)
 	if err != nil {
 		return err
@@ -54,8 +72,8 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	renewFiles := func() (pki.Report, error) {
 		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{
 			What:  renewedNames(c.Args().Slice()),
-			All:   c.Bool("all"),
-			Rekey: c.Bool("rekey"),
+			All:   opts.all,
+			Rekey: opts.rekey,
 			Life:  life,
 		}, time.Now())
 		if renewErr != nil {
@@ -64,7 +82,7 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return r, nil
 	}
 	if !namesCluster(c) {
-		if c.IsSet("force") {
+		if c.IsSet(flagForce) {
 			return shell.WithHint(shell.Usagef("certs renew: --force concerns the delivery, and no cluster is named"), "add --cluster NAME")
 		}
 		report, renewErr := renewFiles()
@@ -85,16 +103,20 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	deliveryErr := a.deliverToMembers(c, cl, dir)
+	deliveryErr := a.deliverToMembers(c, opts, cl, dir)
 	_, err = a.reportWritten(c, report)
 	return cmp.Or(deliveryErr, err)
 }
 
-func (a *app) deliverToMembers(c *cli.Context, cl authority.Cluster, dir string) error {
-	if r, readErr := authority.ReadRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
-		return readErr // the nodes renew by themselves
+func (a *app) deliverToMembers(c *cli.Context, opts *renewOptions, cl authority.Cluster, dir string) error {
+	registry, err := authority.ReadRegistry(c.Context, cl)
+	if err != nil {
+		return err
 	}
-	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return c.Bool("force") })
+	if registry.Trust != nil {
+		return nil // the nodes renew by themselves
+	}
+	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return opts.force })
 }
 
 // enrolledHint points to `certs enrol`, if the certificate that was not found may be an enrolled one.

@@ -25,7 +25,18 @@ import (
 // revokeTimeout is the time limit for a node to learn of a revocation.
 const revokeTimeout = 10 * time.Second
 
+// revokeOptions holds the flags of `certs revoke`.
+type revokeOptions struct {
+	reason     string
+	serialOnly bool
+	dir        string
+	list       bool
+	force      bool
+	replaced   bool
+}
+
 func (a *app) revokeCommand() *cli.Command {
+	opts := &revokeOptions{}
 	return &cli.Command{
 		Name:  "revoke",
 		Usage: "shut out a client, or revoke one certificate and its key",
@@ -39,25 +50,43 @@ func (a *app) revokeCommand() *cli.Command {
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",
 		Flags: append(shell.ConnectFlags(),
-			&cli.StringFlag{Name: "reason", Usage: "`TEXT` to store with the revocation"},
-			&cli.BoolFlag{Name: "serial-only", Usage: "leave other certificates of the same key valid"},
+			&cli.StringFlag{Name: flagReason, Usage: "`TEXT` to store with the revocation", Destination: &opts.reason},
+			&cli.BoolFlag{
+				Name:        flagSerialOnly,
+				Usage:       "leave other certificates of the same key valid",
+				Destination: &opts.serialOnly,
+			},
 			&cli.StringFlag{
-				Name:        "dir",
+				Name:        flagDir,
 				Usage:       "`DIR` of the certificates, which records the key",
 				DefaultText: "that of FILE, or of the context's bundle",
+				Destination: &opts.dir,
 			},
-			&cli.BoolFlag{Name: "list", Hidden: true, Usage: "the same as tidal certs revoked"},
-			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
-			&cli.BoolFlag{Name: "replaced", Usage: "with a name, revoke only the certificates with a former key, role or host name"},
+			&cli.BoolFlag{
+				Name:        "list",
+				Hidden:      true,
+				Usage:       "the same as tidal certs revoked",
+				Destination: &opts.list,
+			},
+			&cli.BoolFlag{
+				Name:        flagForce,
+				Usage:       "revoke even a certificate of a live node, of this client or of another cluster",
+				Destination: &opts.force,
+			},
+			&cli.BoolFlag{
+				Name:        "replaced",
+				Usage:       "with a name, revoke only the certificates with a former key, role or host name",
+				Destination: &opts.replaced,
+			},
 			yesOnTerminalFlag(),
 			shell.OutputFlag()),
-		Action: a.revoke,
+		Action: func(c *cli.Context) error { return a.revoke(c, opts) },
 	}
 }
 
-func (a *app) revoke(c *cli.Context) error {
-	if c.Bool("list") {
-		if c.IsSet("reason") || c.IsSet("force") || c.IsSet("serial-only") || c.IsSet("dir") {
+func (a *app) revoke(c *cli.Context, opts *revokeOptions) error {
+	if opts.list {
+		if c.IsSet(flagReason) || c.IsSet(flagForce) || c.IsSet(flagSerialOnly) || c.IsSet(flagDir) {
 			return shell.Usagef("certs revoke: --list takes neither --reason nor --force, --serial-only or --dir")
 		}
 		return a.listRevoked(c)
@@ -70,18 +99,18 @@ func (a *app) revoke(c *cli.Context) error {
 	holder, isName := parseHolder(args[0])
 	switch {
 	case err != nil && isName && !isFile(args[0]):
-		return a.revokeHolder(c, holder, err)
+		return a.revokeHolder(c, opts, holder, err)
 	case err != nil:
 		return err
-	case c.Bool("replaced"):
+	case opts.replaced:
 		return shell.Usagef("certs revoke: --replaced needs a client or node/ID, not a file or a serial number")
 	}
-	return a.revokeCertificate(c, serial, cert)
+	return a.revokeCertificate(c, opts, serial, cert)
 }
 
 // revokeCertificate implements `certs revoke` for a file or a serial number. cert is nil if only a
 // serial number was given.
-func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certificate) error {
+func (a *app) revokeCertificate(c *cli.Context, opts *revokeOptions, serial string, cert *x509.Certificate) error {
 	argument := c.Args().First()
 	t, err := a.Target(c)
 	if err != nil {
@@ -93,23 +122,23 @@ func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certif
 	}
 	defer cl.Close()
 	a.Notef("cluster %s", t)
-	if cert != nil && !c.Bool("force") {
+	if cert != nil && !opts.force {
 		if err = refuseForeign(t, argument); err != nil {
 			return err
 		}
 	}
-	if err = a.mayRevoke(c, cl, t, serial); err != nil {
+	if err = a.mayRevoke(c, opts, cl, t, serial); err != nil {
 		return err
 	}
-	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: c.Bool("force")}
-	if k.dir, err = renewingDir(c.String("dir"), argument, t); err != nil {
+	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: opts.force}
+	if k.dir, err = renewingDir(opts.dir, argument, t); err != nil {
 		return err
 	}
 	if err = a.confirmPermanent(c, "Certificate "+serial+" will be revoked.", "revoke"); err != nil {
 		return err
 	}
-	r := api.Revocation{Serial: serial, Reason: c.String("reason")}
-	if err = k.commit(c.Context, &r, !c.Bool("serial-only")); err != nil {
+	r := api.Revocation{Serial: serial, Reason: opts.reason}
+	if err = k.commit(c.Context, &r, !opts.serialOnly); err != nil {
 		return err
 	}
 	if err = awaitRefused(c.Context, cl, r); err != nil {
@@ -147,13 +176,13 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 		return r.Serial, nil, nil
 	}
 	cert, err := pki.ReadCert(arg)
-	if holder, isName := parseHolder(arg); err != nil && isName && !isFile(arg) && !strings.Contains(arg, ".") {
+	if err == nil {
+		return pki.Serial(cert), cert, nil
+	}
+	if holder, isName := parseHolder(arg); isName && !isFile(arg) && !strings.Contains(arg, ".") {
 		return "", nil, shell.WithHint(err, "the selected cluster has no certificate of "+holder.String()+" either; `tidal certs check DIR` and `tidal certs enrolled` list them")
 	}
-	if err != nil {
-		return "", nil, err
-	}
-	return pki.Serial(cert), cert, nil
+	return "", nil, err
 }
 
 // refuseForeign refuses a certificate that the cluster rejects anyway: the operator has
@@ -181,8 +210,8 @@ func inUseError(format string, args ...any) error {
 
 // mayRevoke returns an error if this client or a live node depends on the certificate. It warns of
 // its other users.
-func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
-	force := c.Bool("force")
+func (a *app) mayRevoke(c *cli.Context, opts *revokeOptions, cl *client.Client, t shell.Target, serial string) error {
+	force := opts.force
 	if t.Cert != "" {
 		own, err := pki.LoadClient(t.Files(), time.Now())
 		switch {

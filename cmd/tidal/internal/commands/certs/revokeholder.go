@@ -64,7 +64,7 @@ type holderRevocation struct {
 
 // revokeHolder implements `certs revoke` for the name of a node or client. It returns errUnknown if
 // nothing is known of that name.
-func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, errUnknown error) error {
+func (a *app) revokeHolder(c *cli.Context, opts *revokeOptions, holder authority.Holder, errUnknown error) error {
 	target, err := a.Target(c)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, errUnknown e
 	if target.CA == "" {
 		return errUnknown
 	}
-	dir, err := renewingDir(c.String("dir"), "", target)
+	dir, err := renewingDir(opts.dir, "", target)
 	if err != nil {
 		return err
 	}
@@ -92,17 +92,17 @@ func (a *app) revokeHolder(c *cli.Context, holder authority.Holder, errUnknown e
 		standing:     &standing{Inventory: inventory, notes: a, target: target},
 		cl:           cl,
 		holder:       holder,
-		onlyReplaced: c.Bool("replaced"),
+		onlyReplaced: opts.replaced,
 	}
-	if dir == "" && (r.onlyReplaced || !c.Bool("force")) {
+	if dir == "" && (r.onlyReplaced || !opts.force) {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s is no file, and only the authority's directory knows all certificates of %s", c.Args().First(), holder)),
 			"name it with --dir; without it, --force revokes those that are enrolled or that the nodes have seen")
 	}
-	r.choose(c.String("reason"), c.Bool("serial-only"))
+	r.choose(opts.reason, opts.serialOnly)
 	if len(r.Valid(holder))+len(enrolmentsOf(inventory, holder)) == 0 && r.Current(holder).Serial == "" {
 		return errUnknown
 	}
-	if err = a.approve(c, &r); err != nil {
+	if err = a.approve(c, opts, &r); err != nil {
 		return err
 	}
 	if err = r.commit(c.Context); err != nil {
@@ -144,11 +144,11 @@ func (r *holderRevocation) covers(serial, key string) bool {
 
 // approve refuses a revocation that would cut off this command or a node, unless it is forced. It
 // warns of the clients that it affects, and asks on a terminal.
-func (a *app) approve(c *cli.Context, r *holderRevocation) error {
+func (a *app) approve(c *cli.Context, opts *revokeOptions, r *holderRevocation) error {
 	if len(r.revocations)+len(r.enrolments) == 0 {
 		return nil
 	}
-	if obstacle := r.obstacle(); obstacle != "" && !c.Bool("force") {
+	if obstacle := r.obstacle(); obstacle != "" && !opts.force {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was revoked: %s", obstacle)),
 			"first put a new key into use, and then revoke with --replaced; --force revokes anyway")
 	}

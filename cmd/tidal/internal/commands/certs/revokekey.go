@@ -103,9 +103,11 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	var key string
 	var end time.Time
 	if k.cert != nil {
-		key, end = certrules.KeyOf(k.cert), k.cert.NotAfter
+		key = certrules.KeyOf(k.cert)
+		end = k.cert.NotAfter
 	} else if i := slices.IndexFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial }); i >= 0 {
-		key, end = leaves[i].Key, leaves[i].NotAfter
+		key = leaves[i].Key
+		end = leaves[i].NotAfter
 	} else {
 		k.a.Notef("note: only this serial is revoked; to revoke its key too, name the file of the key's current certificate")
 		return "", nil
@@ -129,7 +131,8 @@ func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authorit
 		}
 	}
 	for _, m := range all {
-		if m.Answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.forcesCurrentCert(leaves) {
+		servesOtherCertOfKey := m.Answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial
+		if servesOtherCertOfKey && !k.forcesCurrentCert(leaves) {
 			return "the certificate of node " + m.Node
 		}
 	}
@@ -151,7 +154,8 @@ func (k *keyRevocation) forcesCurrentCert(leaves []pki.Entry) bool {
 func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*authority.Member) error {
 	for _, m := range all {
 		for _, h := range m.Handshakes {
-			if h.Key == key && h.Serial != k.serial && h.NotAfter.After(end) && !k.force {
+			isLaterCertOfKey := h.Key == key && h.Serial != k.serial && h.NotAfter.After(end)
+			if isLaterCertOfKey && !k.force {
 				return shell.WithHint(shell.WithCode(shell.ExitRefused,
 					fmt.Errorf("%s has connected to node %s with a later certificate of the same key, serial %s", h.Identity, m.Node, h.Serial)),
 					"--serial-only revokes only the old certificate; --force revokes the key, and so both")

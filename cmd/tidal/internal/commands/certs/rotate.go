@@ -18,9 +18,27 @@ import (
 	"tidal/pki"
 )
 
+// rotateOptions holds the flags of `certs rotate` and its subcommands. They can share it, because
+// tidal passes all flags to the last command on the line.
+type rotateOptions struct {
+	force        bool
+	dryRun       bool
+	rekey        bool
+	allow        cli.StringSlice
+	soak         string
+	clientsReady cli.StringSlice
+}
+
 func (a *app) rotateCommand() *cli.Command {
-	force := &cli.BoolFlag{Name: "force", Usage: "do not wait for members that are down, nor for clients that are not connected; they will need new files by hand"}
+	opts := &rotateOptions{}
+	force := &cli.BoolFlag{
+		Name:        flagForce,
+		Usage:       "do not wait for members that are down, nor for clients that are not connected; they will need new files by hand",
+		Destination: &opts.force,
+	}
 	timeout := shell.TimeoutFlag("time limit of each phase, not counting the soak", 10*time.Minute)
+	rotateOther := func(o *otherSystem, c *cli.Context) error { return o.rotate(c, opts) }
+	rollBackOther := func(o *otherSystem, c *cli.Context) error { return o.rollBack(c, opts) }
 	return &cli.Command{
 		Name:      "rotate",
 		Usage:     "replace the certificate authority of a running cluster",
@@ -31,31 +49,44 @@ func (a *app) rotateCommand() *cli.Command {
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
 			"the context's bundle.\n" +
 			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --clients-ready.",
-		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(), yesOnTerminalFlag(),
-			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
-			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
-			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
+		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), yesOnTerminalFlag(),
+			&cli.BoolFlag{
+				Name:        "dry-run",
+				Usage:       "show the phases and current obstacles, and change nothing",
+				Destination: &opts.dryRun,
+			},
+			&cli.BoolFlag{
+				Name:        "rekey",
+				Usage:       "also replace the private keys in DIR and those of the nodes, as after a theft of DIR",
+				Destination: &opts.rekey,
+			},
+			&cli.StringSliceFlag{
+				Name:        "allow",
+				Usage:       "let the new authority also sign for this `DOMAIN` (may be repeated)",
+				Destination: &opts.allow,
+			},
 			&cli.StringFlag{
-				Name:  "soak",
-				Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h",
-				Value: "0s",
+				Name:        flagSoak,
+				Usage:       "keep both roots for this `DURATION` after the last connection under the old root, such as 1h",
+				Value:       "0s",
+				Destination: &opts.soak,
 			},
 			shell.OutputFlag()),
-		Action: a.bySystem(a.rotating((*rotateRun).forward), (*otherSystem).rotate),
+		Action: a.bySystem(a.rotating(opts, (*rotateRun).forward), rotateOther),
 		Subcommands: []*cli.Command{
 			{
 				Name:      "status",
 				Usage:     "show the phase of a rotation and its obstacles",
 				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
 				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()),
-				Action:    a.bySystem(a.rotating((*rotateRun).status), (*otherSystem).rotationStatus),
+				Action:    a.bySystem(a.rotating(opts, (*rotateRun).status), (*otherSystem).rotationStatus),
 			},
 			{
 				Name:      "rollback",
 				Usage:     "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(), shell.OutputFlag()),
-				Action:    a.bySystem(a.rotating((*rotateRun).rollback), (*otherSystem).rollBack),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), shell.OutputFlag()),
+				Action:    a.bySystem(a.rotating(opts, (*rotateRun).rollback), rollBackOther),
 			},
 		},
 	}
@@ -75,23 +106,16 @@ type rotateRun struct {
 }
 
 // rotating returns the action of a rotate command.
-func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFunc {
+func (a *app) rotating(opts *rotateOptions, do func(*rotateRun, context.Context) error) cli.ActionFunc {
 	return a.inClusterDir(func(c *cli.Context, dir string) error {
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
-		r := &rotateRun{
-			app:     a,
-			dir:     dir,
-			dry:     c.Bool("dry-run"),
-			rekey:   c.Bool("rekey"),
-			format:  shell.Format(c),
-			command: c,
-		}
+		r := &rotateRun{app: a, dir: dir, dry: opts.dryRun, rekey: opts.rekey, format: shell.Format(c), command: c}
 		var err error
-		if text := c.String("soak"); text != "" {
+		if text := opts.soak; text != "" {
 			if r.soak, err = duration.Parse(text); err != nil || r.soak < 0 {
-				return shell.BadDuration(c, "soak", "a duration of 0s or more")
+				return shell.BadDuration(c, flagSoak, "a duration of 0s or more")
 			}
 		}
 		if info, statErr := os.Stat(dir); statErr != nil || !info.IsDir() {
@@ -106,11 +130,11 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 			Cluster: cl,
 			Dir:     dir,
 			Notes:   a,
-			Force:   c.Bool("force"),
+			Force:   opts.force,
 			Timeout: shell.Timeout(c),
 			Soak:    r.soak,
-			Rekey:   c.Bool("rekey"),
-			Allow:   c.StringSlice("allow"),
+			Rekey:   opts.rekey,
+			Allow:   opts.allow.Value(),
 		})
 		if err != nil {
 			return err

@@ -10,26 +10,27 @@ import (
 )
 
 func (a *app) signCommand() *cli.Command {
+	opts := &requestOptions{}
 	return &cli.Command{
 		Name:      "sign",
 		Usage:     "sign a request from tidal certs csr",
 		UsageText: "tidal certs sign FILE.csr [--dir DIR] (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
 		Description: "The identity comes from --node or --client, not from the request. The requested names are checked, and\n" +
 			"limited to those of --node if it lists any. All other contents of the request are ignored.",
-		Flags: append(requestFlags(),
-			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate"},
+		Flags: append(requestFlags(opts),
+			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate", Destination: &opts.overwrite},
 			lifeFlag("397d"), shell.OutputFlag(),
 		),
-		Action: a.inAuthority(a.sign),
+		Action: a.inAuthority(func(c *cli.Context, dir string) error { return a.sign(c, opts, dir) }),
 	}
 }
 
-func (a *app) sign(c *cli.Context, dir string) error {
+func (a *app) sign(c *cli.Context, opts *requestOptions, dir string) error {
 	args, err := shell.Args(c, "FILE.csr")
 	if err != nil {
 		return err
 	}
-	plan, err := requestPlan(c)
+	plan, err := requestPlan(opts)
 	if err != nil {
 		return err
 	}

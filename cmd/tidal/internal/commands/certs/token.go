@@ -22,14 +22,23 @@ import (
 	"tidal/pki"
 )
 
+// tokenOptions holds the flags of `certs token node` and `certs token client`.
+type tokenOptions struct {
+	via    cli.StringSlice
+	tables cli.StringSlice
+	etcd   bool
+}
+
 func (a *app) tokenCommand() *cli.Command {
+	opts := &tokenOptions{}
 	flags := func(more ...cli.Flag) []cli.Flag {
 		return slices.Concat(shell.ConnectFlags(), more, []cli.Flag{
-			&cli.StringFlag{Name: "ttl", Usage: "the token expires after this `DURATION`", Value: "1h"},
+			&cli.StringFlag{Name: flagTTL, Usage: "the token expires after this `DURATION`", Value: "1h"},
 			&cli.StringSliceFlag{
 				Name:        "via",
 				Usage:       "`URL` at which the token is redeemed, such as a load balancer's (may be repeated)",
 				DefaultText: "the members' addresses",
+				Destination: &opts.via,
 			},
 			shell.OutputFlag(),
 		})
@@ -45,7 +54,7 @@ func (a *app) tokenCommand() *cli.Command {
 				Description: "HOST is the name or address by which the others reach the node; the port defaults to that of the members.\n" +
 					"Further names go into its certificate too. For a node that has lost its key, the id alone is enough.",
 				Flags:  flags(),
-				Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
+				Action: a.token(opts, "ID=HOST", nodeOrder, "tidal join -"),
 			},
 			{
 				Name:      "client",
@@ -55,9 +64,17 @@ func (a *app) tokenCommand() *cli.Command {
 					"token of its own. Give a long --cert-ttl to a program that reads its certificate only when it starts. --table grants\n" +
 					"the role on a table, as `tidal access grant` does, so the client never reaches another.",
 				Flags: flags(lifeFlag("the cluster's"),
-					&cli.StringSliceFlag{Name: "table", Usage: "confine the client to the table `NAME` (may be repeated)"},
-					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to that table"}),
-				Action: a.token("NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
+					&cli.StringSliceFlag{
+						Name:        "table",
+						Usage:       "confine the client to the table `NAME` (may be repeated)",
+						Destination: &opts.tables,
+					},
+					&cli.BoolFlag{
+						Name:        "etcd",
+						Usage:       "send the client's etcd calls to that table",
+						Destination: &opts.etcd,
+					}),
+				Action: a.token(opts, "NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
 			},
 		},
 	}
@@ -66,7 +83,7 @@ func (a *app) tokenCommand() *cli.Command {
 // orderFunc builds the request for a token from the command's argument.
 type orderFunc func(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error)
 
-func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionFunc {
+func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem string) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		args, err := shell.Args(c, argument)
 		if err != nil {
@@ -76,10 +93,10 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if err != nil {
 			return err
 		}
-		if shell.Duration(c, "ttl") < time.Second {
-			return shell.BadDuration(c, "ttl", "1s or more")
+		if shell.Duration(c, flagTTL) < time.Second {
+			return shell.BadDuration(c, flagTTL, "1s or more")
 		}
-		grant, err := grantOf(c)
+		grant, err := grantOf(opts)
 		if err != nil {
 			return err
 		}
@@ -95,7 +112,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 			if authority.IsIssuer(r, node) {
 				retired = node
 			}
-			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(shell.Duration(c, "ttl")), c.StringSlice("via")
+			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(shell.Duration(c, flagTTL)), opts.via.Value()
 			return o, orderErr
 		})
 		if err != nil {
@@ -140,8 +157,8 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 
 // grantOf returns the grant that --table asks for, which has no tables if the flag is missing. Its
 // role is a placeholder that confine replaces.
-func grantOf(c *cli.Context) (api.AccessGrant, error) {
-	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
+func grantOf(opts *tokenOptions) (api.AccessGrant, error) {
+	g := api.AccessGrant{Tables: opts.tables.Value(), Role: api.RoleReader.String(), Etcd: opts.etcd}
 	switch {
 	case len(g.Tables) > 0:
 		return g, shell.WithCode(shell.ExitUsage, g.Check())
@@ -211,7 +228,13 @@ func reinstateAdvice(node string) string {
 
 // wholeSeconds converts a duration to seconds. It rounds up, because a result of 0 would select the
 // default.
-func wholeSeconds(d time.Duration) int64 { return int64(d/time.Second) + min(int64(d%time.Second), 1) }
+func wholeSeconds(d time.Duration) int64 {
+	seconds := int64(d / time.Second)
+	if d%time.Second > 0 {
+		seconds++
+	}
+	return seconds
+}
 
 func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
 	r, err := authority.AutomaticRegistry(ctx, cl)
@@ -250,7 +273,8 @@ func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, erro
 	if err != nil {
 		return api.TokenOrder{}, err
 	}
-	id, names := nodes[0].ID, nodes[0].Names
+	id := nodes[0].ID
+	names := nodes[0].Names
 	if api.CheckNode(id) != nil {
 		return api.TokenOrder{}, shell.Usagef("%q is not a node id", id)
 	}
@@ -258,9 +282,11 @@ func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, erro
 	if len(names) > 0 {
 		host, port, splitErr := net.SplitHostPort(names[0])
 		if splitErr != nil {
-			host, port = strings.Trim(names[0], "[]"), membersPort(s)
+			host = strings.Trim(names[0], "[]")
+			port = membersPort(s)
 		}
-		o.Advertise, o.Names = "https://"+net.JoinHostPort(host, port), names[1:]
+		o.Advertise = "https://" + net.JoinHostPort(host, port)
+		o.Names = names[1:]
 		return o, nil
 	}
 	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == id })

@@ -27,6 +27,7 @@ const (
 )
 
 func (a *app) verifyCommand() *cli.Command {
+	opts := &checkOptions{}
 	return &cli.Command{
 		Name:      "verify",
 		Hidden:    true, // tidal certs check supersedes it
@@ -36,50 +37,50 @@ func (a *app) verifyCommand() *cli.Command {
 			"a check fails. To test a connection between nodes, pass a node's certificate.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{
-				Name:        "cluster",
+				Name:        flagCluster,
 				Usage:       "use the certificates of the context `NAME`",
 				DefaultText: "TIDAL_CLUSTER, or the current context",
 			},
-			&cli.StringFlag{Name: "ca", Usage: "`FILE` of trusted authorities, instead of a context"},
-			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate, with --ca"},
-			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key, with --ca"},
-			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer"},
+			&cli.StringFlag{Name: flagCA, Usage: "`FILE` of trusted authorities, instead of a context"},
+			&cli.StringFlag{Name: flagCert, Usage: "`FILE` of the client certificate, with --ca"},
+			&cli.StringFlag{Name: flagKey, Usage: "`FILE` of the client's private key, with --ca"},
+			&cli.StringFlag{Name: flagNode, Usage: "`ID` of the node that should answer", Destination: &opts.node},
 			shell.OutputFlag(),
 		},
-		Action: a.verify,
+		Action: func(c *cli.Context) error { return a.verify(c, opts) },
 	}
 }
 
-func (a *app) verify(c *cli.Context) error {
+func (a *app) verify(c *cli.Context, opts *checkOptions) error {
 	args, err := shell.Args(c, "HOST[:PORT]")
 	if err != nil {
 		return err
 	}
-	return a.examineServer(c, args[0])
+	return a.examineServer(c, opts, args[0])
 }
 
 // checkServer is certs check with --server.
-func (a *app) checkServer(c *cli.Context) error {
-	if !c.IsSet("server") {
+func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
+	if !c.IsSet(flagServer) {
 		return shell.Usagef("certs check: --node goes with --server")
 	}
-	if c.NArg() > 0 || c.IsSet("name") || c.IsSet("endpoint") {
+	if c.NArg() > 0 || c.IsSet(flagName) || c.IsSet(flagEndpoint) {
 		return shell.Usagef("certs check: --server takes neither files nor --name or --endpoint")
 	}
-	return a.examineServer(c, c.String("server"))
+	return a.examineServer(c, opts, opts.server)
 }
 
 // examineServer prints each step of a connection to a server.
-func (a *app) examineServer(c *cli.Context, server string) error {
+func (a *app) examineServer(c *cli.Context, opts *checkOptions, server string) error {
 	address, err := serverAddress(server)
 	if err != nil {
 		return err
 	}
-	if err = checkVerify(c); err != nil {
+	if err = checkVerify(c, opts); err != nil {
 		return err
 	}
-	files := pki.Files{CA: c.String("ca"), Cert: c.String("cert"), Key: c.String("key")}
-	if dir := c.String("dir"); dir != "" {
+	files := pki.Files{CA: c.String(flagCA), Cert: c.String(flagCert), Key: c.String(flagKey)}
+	if dir := opts.dir; dir != "" {
 		files = pki.Files{
 			CA:   filepath.Join(dir, "bundle.crt"),
 			Cert: filepath.Join(dir, "tls.crt"),
@@ -93,7 +94,7 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 		}
 		files = t.Files()
 	}
-	exam, err := a.examineAnyServer(c.Context, address, c.String("node"), files)
+	exam, err := a.examineAnyServer(c.Context, address, opts.node, files)
 	if err != nil {
 		return err
 	}
@@ -112,17 +113,17 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 }
 
 // checkVerify refuses conflicting flags.
-func checkVerify(c *cli.Context) error {
-	own := c.IsSet("cert") || c.IsSet("key")
+func checkVerify(c *cli.Context, opts *checkOptions) error {
+	own := c.IsSet(flagCert) || c.IsSet(flagKey)
 	switch {
-	case c.IsSet("cluster") && (own || c.IsSet("ca")):
+	case c.IsSet(flagCluster) && (own || c.IsSet(flagCA)):
 		return shell.Usagef("certs %s: --cluster cannot be combined with --ca, --cert or --key", c.Command.Name)
-	case c.IsSet("dir") && (own || c.IsSet("ca") || c.IsSet("cluster")):
+	case c.IsSet(flagDir) && (own || c.IsSet(flagCA) || c.IsSet(flagCluster)):
 		return shell.Usagef("certs %s: --dir cannot be combined with --cluster, --ca, --cert or --key", c.Command.Name)
-	case own && !c.IsSet("ca"):
+	case own && !c.IsSet(flagCA):
 		return shell.Usagef("certs %s: --cert and --key go with --ca", c.Command.Name)
 	}
-	if node := c.String("node"); node != "" {
+	if node := opts.node; node != "" {
 		return shell.WithCode(shell.ExitUsage, api.CheckNode(node))
 	}
 	return nil
@@ -162,11 +163,14 @@ func hostPort(text string) (host, port string, err error) {
 	}
 	host, port, err = net.SplitHostPort(text)
 	if err != nil { // no port
-		host, port = strings.Trim(text, "[]"), defaultPort
+		host = strings.Trim(text, "[]")
+		port = defaultPort
 	}
 	_, notIP := netip.ParseAddr(host)
 	n, err := strconv.ParseUint(port, 10, 16)
-	if host == "" || (strings.Contains(host, ":") && notIP != nil) || err != nil || n == 0 {
+	isMalformedIPv6 := strings.Contains(host, ":") && notIP != nil
+	hasBadPort := err != nil || n == 0
+	if host == "" || isMalformedIPv6 || hasBadPort {
 		return "", "", shell.WithHint(shell.Usagef("%q is not a server address", text), "write HOST or HOST:PORT")
 	}
 	return host, port, nil

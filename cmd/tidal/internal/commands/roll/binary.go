@@ -13,8 +13,7 @@ import (
 
 // readBinary reads the file of --binary and stores its hash in the options. Without the flag
 // it returns nil.
-func readBinary(c *cli.Context, o *roll.Options) (*roll.Binary, error) {
-	path := c.String("binary")
+func readBinary(c *cli.Context, path string, o *roll.Options) (*roll.Binary, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -33,9 +32,9 @@ func readBinary(c *cli.Context, o *roll.Options) (*roll.Binary, error) {
 	return b, nil
 }
 
-func (a *app) stage(c *cli.Context) error {
+func (a *app) stage(c *cli.Context, flags *stageFlags) error {
 	o := roll.Options{Driver: roll.DriverInPlace}
-	b, err := readBinary(c, &o)
+	b, err := readBinary(c, flags.binary, &o)
 	if err == nil && b == nil {
 		err = shell.WithHint(shell.Usagef("%s: --binary is missing", c.Command.HelpName), "tidal roll stage --binary FILE")
 	}

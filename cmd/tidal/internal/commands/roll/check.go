@@ -8,11 +8,11 @@ import (
 // CheckContext checks what a roll reads from a context of the operator's file at path, without
 // contacting a node. With fileOnly it reads no certificates.
 func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) error {
-	c, err := withoutFlags(t)
+	c, flags, err := withoutFlags(t)
 	if err != nil {
 		return err
 	}
-	o, err := optionsOf(c, t)
+	o, err := optionsOf(c, flags, t)
 	if err != nil {
 		return err
 	}

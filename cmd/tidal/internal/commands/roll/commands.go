@@ -18,7 +18,7 @@ type app struct{ shell.App }
 // Command returns `tidal roll`.
 func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
-	commonFlags := func() []cli.Flag { return append(shell.ConnectFlags(), shell.WideOutputFlag()) }
+	flags := &rollFlags{}
 	return &cli.Command{
 		Name:      "roll",
 		Usage:     "restart or upgrade the nodes one by one, and report the effect on clients",
@@ -27,18 +27,20 @@ func Command(sh shell.App) *cli.Command {
 			"has caught up and has its tables back. On a problem it pauses with exit code 8, and touches no further\n" +
 			"node. The final report shows refused requests and latencies.\n" +
 			"Ctrl-C pauses at the next safe point; a second Ctrl-C exits at once.",
-		Flags: append(slices.Concat(startFlags(), upgradeFlags()),
-			&cli.StringFlag{Name: "out", Usage: "with --dry-run, write the plan to `FILE` too"},
-			&cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
-		Action: a.start,
-		Subcommands: []*cli.Command{
-			{
-				Name:   "plan",
-				Hidden: true,
-				Usage:  "the same as tidal roll --dry-run",
-				Flags:  append(slices.Concat(rollFlags(), upgradeFlags()), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
-				Action: a.plan,
+		Flags: append(slices.Concat(startFlags(flags), upgradeFlags(flags)),
+			&cli.StringFlag{
+				Name:        flagOut,
+				Destination: &flags.outFile,
+				Usage:       "with --dry-run, write the plan to `FILE` too",
 			},
+			&cli.StringFlag{
+				Name:        flagPlan,
+				Destination: &flags.planFile,
+				Usage:       "run the plan in `FILE` with its saved flags; refused if the cluster has changed",
+			}),
+		Action: func(c *cli.Context) error { return a.start(c, flags) },
+		Subcommands: []*cli.Command{
+			a.planCommand(),
 			a.initCommand(),
 			{Name: "status", Usage: "show the progress of the newest roll", Flags: commonFlags(), Action: a.status},
 			{
@@ -54,33 +56,15 @@ func Command(sh shell.App) *cli.Command {
 				Flags:  commonFlags(),
 				Action: a.pause,
 			},
-			{
-				Name:   "resume",
-				Usage:  "continue a roll that is paused, or whose operator is gone",
-				Action: a.resume,
-				Flags:  append(commonFlags(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
-			},
+			a.resumeCommand(),
 			{
 				Name:   "abort",
 				Usage:  "end a roll: nodes that were not restarted yet take their tables back",
 				Flags:  commonFlags(),
 				Action: a.abort,
 			},
-			{
-				Name:   "rollback",
-				Usage:  "roll the nodes back to the binary that they ran before the last --binary",
-				Action: a.rollback,
-				Flags:  startFlags(),
-				Description: "Rolls to the previous binary, which each node has kept. It also ends a paused roll, and works while nodes\n" +
-					"keep crashing. Refused requests pause it only if --max-refusals is given. After `tidal cluster finalize` an\n" +
-					"older release cannot read the data, and the rollback is refused before any node stops.",
-			},
-			{
-				Name:   "stage",
-				Usage:  "upload a binary to every node and check it there, without a restart",
-				Action: a.stage,
-				Flags:  append(commonFlags(), binaryFlag()),
-			},
+			a.rollbackCommand(),
+			a.stageCommand(),
 			{Name: "history", Usage: "list the last rolls", Flags: commonFlags(), Action: a.history},
 			{
 				Name:      "show",
@@ -89,13 +73,70 @@ func Command(sh shell.App) *cli.Command {
 				Flags:     commonFlags(),
 				Action:    a.show,
 			},
-			{
-				Name:   "unlock",
-				Usage:  "end a roll in any state and release its lock",
-				Action: a.unlock,
-				Flags:  append(commonFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
-			},
+			a.unlockCommand(),
 		},
+	}
+}
+
+func (a *app) planCommand() *cli.Command {
+	flags := &rollFlags{}
+	return &cli.Command{
+		Name:   "plan",
+		Hidden: true,
+		Usage:  "the same as tidal roll --dry-run",
+		Flags: append(slices.Concat(commonFlags(), planFlags(flags), upgradeFlags(flags)),
+			&cli.StringFlag{Name: flagOut, Destination: &flags.outFile, Usage: "write the plan to `FILE` too"}),
+		Action: func(c *cli.Context) error { return a.plan(c, flags) },
+	}
+}
+
+func (a *app) resumeCommand() *cli.Command {
+	flags := &resumeFlags{}
+	return &cli.Command{
+		Name:  "resume",
+		Usage: "continue a roll that is paused, or whose operator is gone",
+		Flags: append(commonFlags(), verboseFlag(&flags.verbose),
+			&cli.BoolFlag{
+				Name:        "force",
+				Destination: &flags.force,
+				Usage:       "take the roll over even from an operator that is still running",
+			}),
+		Action: func(c *cli.Context) error { return a.resume(c, flags) },
+	}
+}
+
+func (a *app) rollbackCommand() *cli.Command {
+	flags := &rollFlags{}
+	return &cli.Command{
+		Name:  "rollback",
+		Usage: "roll the nodes back to the binary that they ran before the last --binary",
+		Flags: startFlags(flags),
+		Description: "Rolls to the previous binary, which each node has kept. It also ends a paused roll, and works while nodes\n" +
+			"keep crashing. Refused requests pause it only if --max-refusals is given. After `tidal cluster finalize` an\n" +
+			"older release cannot read the data, and the rollback is refused before any node stops.",
+		Action: func(c *cli.Context) error { return a.rollback(c, flags) },
+	}
+}
+
+func (a *app) stageCommand() *cli.Command {
+	flags := &stageFlags{}
+	return &cli.Command{
+		Name:   "stage",
+		Usage:  "upload a binary to every node and check it there, without a restart",
+		Flags:  append(commonFlags(), binaryFlag(&flags.binary)),
+		Action: func(c *cli.Context) error { return a.stage(c, flags) },
+	}
+}
+
+func (a *app) unlockCommand() *cli.Command {
+	flags := &unlockFlags{}
+	return &cli.Command{
+		Name:  "unlock",
+		Usage: "end a roll in any state and release its lock",
+		Flags: append(commonFlags(),
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
+			&cli.StringFlag{Name: "reason", Destination: &flags.reason, Usage: "`TEXT` for the history"}),
+		Action: func(c *cli.Context) error { return a.unlock(c, flags) },
 	}
 }
 

@@ -1,7 +1,6 @@
 package roll
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,13 +45,14 @@ func nothingTo(verb string, r api.Roll) error {
 	// If the last roll was an automatic rollback, report the failed upgrade. The original command
 	// may have died just before it could do so.
 	p, unreadable := planOf(&r)
-	if verb == "resume" && r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p) {
+	wasRolledBack := r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p)
+	if verb == "resume" && wasRolledBack {
 		return rolledBackError(p.Options.Undoes)
 	}
 	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("there is nothing to %s: roll %d is %s", verb, r.ID, r.Status)), "`tidal roll history` lists the last rolls")
 }
 
-func (a *app) resume(c *cli.Context) error {
+func (a *app) resume(c *cli.Context, flags *resumeFlags) error {
 	w, r, err := a.openRollIf(c, "resume", func(r *api.Roll) bool { return r.Status.Open() || owesRollback(r) })
 	if err != nil {
 		return err
@@ -62,11 +62,11 @@ func (a *app) resume(c *cli.Context) error {
 	if err != nil {
 		return w.notBegun(err)
 	}
-	w.brief = !c.Bool("verbose")
+	w.brief = !flags.verbose
 	if owesRollback(&r) {
 		return w.goBackAfterFailure(c, lastReport(&r), p.Options)
 	}
-	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: c.Bool("force")})
+	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: flags.force})
 	if err != nil {
 		err = lockError(fmt.Errorf("resume the roll: %w", err))
 		if api.CodeOf(err) == api.CodeRollLocked {
@@ -84,7 +84,10 @@ func (w *session) resumable(r *api.Roll) (*roll.Plan, error) {
 	if err != nil {
 		return nil, shell.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
 	}
-	return p, cmp.Or(refusePart("resume", r), w.cluster.checkResume(r.ID, p))
+	if err = refusePart("resume", r); err != nil {
+		return p, err
+	}
+	return p, w.cluster.checkResume(r.ID, p)
 }
 
 func (a *app) pause(c *cli.Context) error {
@@ -172,12 +175,14 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	}
 	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll unlock` ends the roll without an undrain"
 	stillDrained := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
-	r.Status, r.Why = api.RollAborted, "asked for by "+by
+	r.Status = api.RollAborted
+	r.Why = "asked for by " + by
 	if pause := lastReport(&r); pause.FailedNode != "" {
 		r.Why = clip.To(r.Why+" after a failure: "+pause.Why, api.MaxRollText)
 	}
 	if stillDrained != "" && !w.cluster.claims().expire {
-		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+stillDrained
+		r.Status = api.RollPaused
+		r.Why = "asked to abort by " + by + "; still drained: " + stillDrained
 		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", stillDrained)), "fix the undrain command, "+abortAgain)
 	}
 	if stuck := w.endParts(ctx, &r, func(n *session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
@@ -226,7 +231,7 @@ func (w *session) releaseClaims(ctx context.Context, r *api.Roll, by string) []s
 	return stillDrained
 }
 
-func (a *app) unlock(c *cli.Context) error {
+func (a *app) unlock(c *cli.Context, flags *unlockFlags) error {
 	w, r, err := a.openRoll(c, "unlock")
 	if err != nil {
 		return err
@@ -237,8 +242,8 @@ func (a *app) unlock(c *cli.Context) error {
 		return err
 	}
 	why := "unlocked by " + w.operator
-	if reason := c.String("reason"); reason != "" {
-		why += ": " + reason
+	if flags.reason != "" {
+		why += ": " + flags.reason
 	}
 	withPlan := r
 	if r, err = w.journal.ChangeRoll(c.Context, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {

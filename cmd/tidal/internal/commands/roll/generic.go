@@ -1,7 +1,6 @@
 package roll
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +37,7 @@ func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
 }
 
 func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {
-	for _, flag := range []string{"binary", "allow-config-change"} {
+	for _, flag := range []string{flagBinary, flagAllowConfigChange} {
 		if c.IsSet(flag) {
 			return o, shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, flag), "the commands of "+g.Config.Name+" are in the operator's file")
 		}
@@ -48,12 +47,15 @@ func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options
 	}
 	switch {
 	case g.Canary() != nil:
-	case c.IsSet("max-refusals"):
+	case c.IsSet(flagMaxRefusals):
 		return o, shell.WithHint(shell.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", c.Command.HelpName, g.Config.Name), canaryHint)
 	case o.MaxRefusals > 0:
 		return o, noCanary(g.Config.Name)
 	}
-	return o, cmp.Or(checkPlaceholders(g.Config, o), recipe.CheckSecrets(g.Config))
+	if err := checkPlaceholders(g.Config, o); err != nil {
+		return o, err
+	}
+	return o, recipe.CheckSecrets(g.Config)
 }
 
 const canaryHint = "give the cluster a canary: " + shell.ContextsHint
@@ -77,13 +79,17 @@ func checkPlaceholders(conf *generic.Config, o roll.Options) error {
 // prepare uses the commands and the canary of the current operator's file, and reports
 // differences from the plan.
 func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
-	r.Driver, r.Canary, r.Safe, r.DrainStops = g.Cluster, g.Canary(), g.CheckSafe, g.Config.DrainStops()
+	r.Driver = g.Cluster
+	r.Canary = g.Canary()
+	r.Safe = g.CheckSafe
+	r.DrainStops = g.Config.DrainStops()
 	r.RunForNode = g.RunForNode
 	if o := r.Plan.Options; reboots(o) {
 		r.Driver = &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: g.Cluster, Limit: o.Limit()}
 		r.AroundReboot = g.AroundReboot
 	}
-	r.Before, r.After = g.hidingSecrets(r.Before), g.hidingSecrets(r.After)
+	r.Before = g.hidingSecrets(r.Before)
+	r.After = g.hidingSecrets(r.After)
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
 			g.Begun(n.Node, r.Plan.Options.Stall)
@@ -155,7 +161,8 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	var touched []string
 	for _, n := range r.Nodes {
-		if roll.State(n.State) != roll.StateDone && slices.ContainsFunc(n.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck }) {
+		gotPastChecks := slices.ContainsFunc(n.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
+		if gotPastChecks && roll.State(n.State) != roll.StateDone {
 			touched = append(touched, n.Node)
 		}
 	}
@@ -169,7 +176,8 @@ func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	var down, only []string
 	for _, n := range v.Nodes {
 		if slices.Contains(touched, n.ID) && !n.Live() {
-			down, only = append(down, fmt.Sprintf("node %s down (%s)", n.ID, n.Silent)), append(only, "--only "+n.ID)
+			down = append(down, fmt.Sprintf("node %s down (%s)", n.ID, n.Silent))
+			only = append(only, "--only "+n.ID)
 		}
 	}
 	if len(down) == 0 {

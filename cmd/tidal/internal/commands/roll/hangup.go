@@ -24,7 +24,8 @@ func (l *hangupWatcher) watch(a *app) *app {
 	// Network connections raise SIGPIPE too, so only a failed write proves a broken output.
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)
-	hangups, ended := make(chan os.Signal, 1), make(chan struct{})
+	hangups := make(chan os.Signal, 1)
+	ended := make(chan struct{})
 	// Under nohup the signal is ignored, and must stay so.
 	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(hangups, syscall.SIGHUP)
@@ -42,7 +43,8 @@ func (l *hangupWatcher) watch(a *app) *app {
 		close(ended)
 	}
 	out := *a
-	out.Stdout, out.Stderr = watchedWriter{a.Stdout, l}, watchedWriter{a.Stderr, l}
+	out.Stdout = watchedWriter{a.Stdout, l}
+	out.Stderr = watchedWriter{a.Stderr, l}
 	return &out
 }
 

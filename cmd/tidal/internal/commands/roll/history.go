@@ -51,7 +51,8 @@ func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
 	for i := range history {
 		r := &history[i]
 		p, err := planOf(r)
-		if err == nil && r.Status == api.RollDone && p.Options.Undoes == undone.id && !slices.ContainsFunc(p.Nodes, leftOut) {
+		isFinishedRollback := err == nil && r.Status == api.RollDone && p.Options.Undoes == undone.id
+		if isFinishedRollback && !slices.ContainsFunc(p.Nodes, leftOut) {
 			return r.ID
 		}
 	}

@@ -17,7 +17,33 @@ import (
 	"tidal/roll/generic"
 )
 
+// These flags of `tidal roll init` are also looked up by name, to learn whether they were given.
+const (
+	flagKubeContext = "kube-context"
+	flagNamespace   = "namespace"
+)
+
+// initFlags holds the values of the flags of `tidal roll init`.
+type initFlags struct {
+	profile      string
+	nodes        cli.StringSlice
+	cluster      string
+	values       cli.StringSlice
+	unit         string
+	statefulSet  string
+	namespace    string
+	kubeContext  string
+	command      string
+	sharesHosts  cli.StringSlice
+	appendToFile bool
+	ca           string
+	cert         string
+	key          string
+	secrets      cli.StringSlice
+}
+
 func (a *app) initCommand() *cli.Command {
+	flags := &initFlags{}
 	return &cli.Command{
 		Name:      "init",
 		Usage:     "print an operator's file to watch and roll etcd, NATS, Valkey or Patroni",
@@ -25,39 +51,87 @@ func (a *app) initCommand() *cli.Command {
 		Description: "The file has comments and a canary, and is yours to edit. By default it restarts a node with systemd over ssh.\n" +
 			"This command contacts no node, and writes no file.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "profile", Usage: "the `SYSTEM`: " + strings.Join(profile.Names(), ", ")},
-			&cli.StringSliceFlag{Name: "node", Usage: "a node, `ID=HOST[:PORT]` (may be repeated)"},
-			&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster in the file", DefaultText: "the profile"},
-			&cli.StringSliceFlag{Name: "set", Usage: "change a value of the profile, `KEY=VALUE`, such as port=7000 (may be repeated)"},
+			&cli.StringFlag{
+				Name:        "profile",
+				Destination: &flags.profile,
+				Usage:       "the `SYSTEM`: " + strings.Join(profile.Names(), ", "),
+			},
+			&cli.StringSliceFlag{
+				Name:        "node",
+				Destination: &flags.nodes,
+				Usage:       "a node, `ID=HOST[:PORT]` (may be repeated)",
+			},
+			&cli.StringFlag{
+				Name:        "cluster",
+				Destination: &flags.cluster,
+				Usage:       "`NAME` of the cluster in the file",
+				DefaultText: "the profile",
+			},
+			&cli.StringSliceFlag{
+				Name:        "set",
+				Destination: &flags.values,
+				Usage:       "change a value of the profile, `KEY=VALUE`, such as port=7000 (may be repeated)",
+			},
 			&cli.StringFlag{
 				Name:        "unit",
+				Destination: &flags.unit,
 				Usage:       "restart this systemd `UNIT` over ssh; it may have {node}",
 				DefaultText: "as in Debian",
 			},
-			&cli.StringFlag{Name: "statefulset", Usage: "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names"},
-			&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`", Value: "default"},
 			&cli.StringFlag{
-				Name:        "kube-context",
+				Name:        "statefulset",
+				Destination: &flags.statefulSet,
+				Usage:       "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names",
+			},
+			&cli.StringFlag{
+				Name:        flagNamespace,
+				Destination: &flags.namespace,
+				Usage:       "the StatefulSet's namespace `NS`",
+				Value:       "default",
+			},
+			&cli.StringFlag{
+				Name:        flagKubeContext,
+				Destination: &flags.kubeContext,
 				Usage:       "`NAME` of the StatefulSet's kubectl context",
 				DefaultText: "the current one",
 			},
-			&cli.StringFlag{Name: "command", Usage: "restart with this shell `COMMAND`, with {node}, {host} and {port}; or make patch-ssh or reboot-ssh the default"},
-			&cli.StringSliceFlag{Name: "shares-hosts", Usage: "`NAME` of another cluster on the same machines, which reboots must respect (may be repeated)"},
-			&cli.BoolFlag{Name: "append", Usage: "print only the cluster, to be added to an existing file with >>"},
-			&cli.StringFlag{Name: "ca", Usage: "connect with TLS, and trust the authorities in `FILE`"},
-			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate"},
-			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key"},
-			&cli.StringSliceFlag{Name: "secret", Usage: "`NAME` of an environment variable with a password (may be repeated)"},
+			&cli.StringFlag{
+				Name:        "command",
+				Destination: &flags.command,
+				Usage:       "restart with this shell `COMMAND`, with {node}, {host} and {port}; or make patch-ssh or reboot-ssh the default",
+			},
+			&cli.StringSliceFlag{
+				Name:        "shares-hosts",
+				Destination: &flags.sharesHosts,
+				Usage:       "`NAME` of another cluster on the same machines, which reboots must respect (may be repeated)",
+			},
+			&cli.BoolFlag{
+				Name:        "append",
+				Destination: &flags.appendToFile,
+				Usage:       "print only the cluster, to be added to an existing file with >>",
+			},
+			&cli.StringFlag{
+				Name:        "ca",
+				Destination: &flags.ca,
+				Usage:       "connect with TLS, and trust the authorities in `FILE`",
+			},
+			&cli.StringFlag{Name: "cert", Destination: &flags.cert, Usage: "`FILE` of the client certificate"},
+			&cli.StringFlag{Name: "key", Destination: &flags.key, Usage: "`FILE` of the client's private key"},
+			&cli.StringSliceFlag{
+				Name:        "secret",
+				Destination: &flags.secrets,
+				Usage:       "`NAME` of an environment variable with a password (may be repeated)",
+			},
 		},
-		Action: a.printProfile,
+		Action: func(c *cli.Context) error { return a.printProfile(c, flags) },
 	}
 }
 
-func (a *app) printProfile(c *cli.Context) error {
+func (a *app) printProfile(c *cli.Context, flags *initFlags) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	text, err := renderProfile(c)
+	text, err := renderProfile(c, flags)
 	if err != nil {
 		return shell.WithHint(shell.Usagef("%s: %v", c.Command.HelpName, err), "`tidal roll init --help` has examples")
 	}
@@ -67,8 +141,8 @@ func (a *app) printProfile(c *cli.Context) error {
 
 // renderProfile returns the operator's file that the flags describe. It fails if a roll would not
 // accept that file.
-func renderProfile(c *cli.Context) (string, error) {
-	described, err := profileCluster(c)
+func renderProfile(c *cli.Context, flags *initFlags) (string, error) {
+	described, err := profileCluster(c, flags)
 	if err != nil {
 		return "", err
 	}
@@ -84,7 +158,7 @@ func renderProfile(c *cli.Context) (string, error) {
 	if _, err = generic.Read(described.Name, &settings); err != nil {
 		return "", errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
-	if c.Bool("append") {
+	if flags.appendToFile {
 		const heading = "\n[clusters."
 		_, cluster, _ := strings.Cut(text, heading)
 		return heading + cluster, nil
@@ -93,19 +167,19 @@ func renderProfile(c *cli.Context) (string, error) {
 }
 
 // profileCluster reads the flags of `tidal roll init`.
-func profileCluster(c *cli.Context) (profile.Cluster, error) {
+func profileCluster(c *cli.Context, flags *initFlags) (profile.Cluster, error) {
 	out := profile.Cluster{
-		Profile:     c.String("profile"),
-		Name:        cmp.Or(c.String("cluster"), c.String("profile")),
-		Secrets:     c.StringSlice("secret"),
+		Profile:     flags.profile,
+		Name:        cmp.Or(flags.cluster, flags.profile),
+		Secrets:     flags.secrets.Value(),
 		Values:      map[string]string{},
-		Unit:        c.String("unit"),
-		Command:     c.String("command"),
-		StatefulSet: c.String("statefulset"),
-		Namespace:   c.String("namespace"),
-		KubeContext: c.String("kube-context"),
+		Unit:        flags.unit,
+		Command:     flags.command,
+		StatefulSet: flags.statefulSet,
+		Namespace:   flags.namespace,
+		KubeContext: flags.kubeContext,
 	}
-	out.SharesHosts = c.StringSlice("shares-hosts")
+	out.SharesHosts = flags.sharesHosts.Value()
 	switch out.Command {
 	case roll.PresetPatch, roll.PresetReboot:
 		out.Preset = out.Command
@@ -115,15 +189,17 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 	case roll.PresetFly:
 		return out, errors.New("the preset fly-machines is only for tidal clusters")
 	}
+	unitConflicts := out.Unit != "" && (out.StatefulSet != "" || out.Command != "")
+	statefulSetConflicts := out.StatefulSet != "" && flags.command != ""
 	switch {
 	case out.Profile == "":
 		return out, fmt.Errorf("--profile is missing: want %s", strings.Join(profile.Names(), ", "))
-	case out.Unit != "" && out.StatefulSet+out.Command != "", out.StatefulSet != "" && c.String("command") != "":
+	case unitConflicts || statefulSetConflicts:
 		return out, errors.New("--unit, --statefulset and --command exclude each other")
-	case out.StatefulSet == "" && (c.IsSet("namespace") || c.IsSet("kube-context")):
+	case out.StatefulSet == "" && (c.IsSet(flagNamespace) || c.IsSet(flagKubeContext)):
 		return out, errors.New("--namespace and --kube-context go with --statefulset")
 	}
-	for _, text := range c.StringSlice("node") {
+	for _, text := range flags.nodes.Value() {
 		n := profile.Node{}
 		var ok bool
 		n.ID, n.Host, ok = strings.Cut(text, "=")
@@ -131,24 +207,29 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 			return out, fmt.Errorf("--node is %q: want ID=HOST or ID=HOST:PORT", text)
 		}
 		if host, port, err := net.SplitHostPort(n.Host); err == nil && port != "" && !strings.HasPrefix(port, "/") {
-			n.Host, n.Port = host, port
+			n.Host = host
+			n.Port = port
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
-	for _, text := range c.StringSlice("set") {
+	for _, text := range flags.values.Value() {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
 			return out, fmt.Errorf("--set is %q: want KEY=VALUE", text)
 		}
 		out.Values[key] = value
 	}
+	out.CA = flags.ca
+	out.Cert = flags.cert
+	out.Key = flags.key
 	// Relative paths would depend on where the file is saved.
-	for flag, to := range map[string]*string{"ca": &out.CA, "cert": &out.Cert, "key": &out.Key} {
-		if path := c.String(flag); path != "" {
-			var err error
-			if *to, err = filepath.Abs(path); err != nil {
-				return out, err
-			}
+	for _, path := range []*string{&out.CA, &out.Cert, &out.Key} {
+		if *path == "" {
+			continue
+		}
+		var err error
+		if *path, err = filepath.Abs(*path); err != nil {
+			return out, err
 		}
 	}
 	return out, nil

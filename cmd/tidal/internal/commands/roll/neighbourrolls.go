@@ -85,7 +85,7 @@ func (w *session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 	if w.target.IsGeneric() {
 		o.Driver = roll.KindGeneric
 	}
-	c, err := withoutFlags(w.target)
+	c, _, err := withoutFlags(w.target)
 	if err != nil {
 		return o, err
 	}

@@ -1,7 +1,6 @@
 package roll
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,8 +21,8 @@ import (
 const anyRefusals = math.MaxInt32
 
 // rollback returns the upgraded nodes to their previous binary.
-func (a *app) rollback(c *cli.Context) error {
-	for _, name := range []string{"binary", "upgrade-to"} {
+func (a *app) rollback(c *cli.Context, flags *rollFlags) error {
+	for _, name := range []string{flagBinary, flagUpgradeTo} {
 		if c.IsSet(name) {
 			return shell.Usagef("%s takes no --%s: each node has kept its previous binary", c.Command.HelpName, name)
 		}
@@ -33,7 +32,7 @@ func (a *app) rollback(c *cli.Context) error {
 		return err
 	}
 	defer w.journal.Close()
-	o, err := optionsOf(c, w.target)
+	o, err := optionsOf(c, flags, w.target)
 	if err != nil {
 		return err
 	}
@@ -44,15 +43,15 @@ func (a *app) rollback(c *cli.Context) error {
 		return shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", c.Command.HelpName, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}
-	if !c.IsSet("max-refusals") && o.MaxRefusals == 0 {
+	if !c.IsSet(flagMaxRefusals) && o.MaxRefusals == 0 {
 		o.MaxRefusals = anyRefusals
 	}
 	pending, err := w.newRollback(c, o)
 	if err != nil {
 		return err
 	}
-	if !c.Bool("dry-run") {
-		w.brief = !c.Bool("verbose")
+	if !flags.dryRun {
+		w.brief = !flags.verbose
 		w.announce()
 		return pending.confirmAndRun(c)
 	}
@@ -60,7 +59,7 @@ func (a *app) rollback(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = w.preview(c, p); err != nil {
+	if err = w.preview(p, flags.outFile); err != nil {
 		return err
 	}
 	return pending.checkTarget(c.Context, p)
@@ -268,7 +267,9 @@ func owesRollback(r *api.Roll) bool {
 	}
 	report := lastReport(r)
 	isUpgrade := p.Options.Undoes == 0
-	return p.Options.RollbackOnFailure && isUpgrade && report.Failed && (r.Status.Open() || report.GoesBack)
+	wantsRollback := p.Options.RollbackOnFailure && isUpgrade
+	rollbackIsPending := r.Status.Open() || report.GoesBack
+	return wantsRollback && report.Failed && rollbackIsPending
 }
 
 // runOrGoBack runs a roll, and follows a failure with a rollback if the plan asks for that.
@@ -276,7 +277,8 @@ func (w *session) runOrGoBack(c *cli.Context, r api.Roll, p *roll.Plan) error {
 	report, err := w.run(c.Context, r, p)
 	failed := report != nil && report.Failed && !errors.Is(err, roll.ErrTaken)
 	interrupted := c.Err() != nil
-	if !failed || interrupted || !p.Options.RollbackOnFailure || p.Options.Undoes != 0 {
+	wantsRollback := p.Options.RollbackOnFailure && p.Options.Undoes == 0
+	if !failed || interrupted || !wantsRollback {
 		return err
 	}
 	return w.goBackAfterFailure(c, report, p.Options)
@@ -292,8 +294,11 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 		return err
 	}
 	err = pending.planAndRun(c.Context, alreadyConfirmed)
-	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
-		return cmp.Or(err, rolledBackError(failure.Roll))
+	if err == nil {
+		return rolledBackError(failure.Roll)
+	}
+	if shell.CodeOf(err) == shell.ExitAborted {
+		return err
 	}
 	// Replace the rollback's exit code, because the code 7 of a refusal would say that nothing has
 	// changed.

@@ -40,7 +40,8 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 			continue
 		}
 		complete := r.Status == api.RollDone && allNodesRun(answers, p.Options.Binary)
-		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
+		canBeReversed := newest && complete && isReversible(p, history)
+		if !p.Options.Back || canBeReversed {
 			return upgrade{p, r.ID, r.Nodes}, checkNotSuperseded(p, installedByHand, answers)
 		}
 		newest = false

@@ -58,8 +58,14 @@ func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 	deadline := time.Now().Add(recoveryTime)
 	for {
 		p, err := b.planFromAnswers(last, o)
-		if err != nil || blocked(p) == nil || time.Now().After(deadline) || !sleep.For(ctx, retryInterval) {
+		if err != nil {
 			return p, err
+		}
+		if len(roll.Blocked(p.Checks)) == 0 || time.Now().After(deadline) {
+			return p, nil
+		}
+		if !sleep.For(ctx, retryInterval) {
+			return p, nil
 		}
 		if err = b.retry(ctx, func() error { return b.askNodes(ctx) }); err != nil {
 			return nil, err
@@ -77,7 +83,9 @@ func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.P
 		if !answered && !last.reached(node.ID) {
 			node.Binary = last.binaryOf(node.ID)
 		}
-		unstable = unstable || (answered && !node.Ready())
+		if answered && !node.Ready() {
+			unstable = true
+		}
 	}
 	countTrialsAsOld(b.view, o.Binary, b.answers)
 	p, err := roll.NewPlan(b.view, o)
@@ -259,7 +267,9 @@ func binaryBefore(last upgrade, answers map[string]api.Programs) (api.Program, e
 			kept = append(kept, "node "+id+" keeps none")
 			continue
 		}
-		agree = agree && (target.SHA256 == "" || target.SHA256 == previous.SHA256)
+		if target.SHA256 != "" && target.SHA256 != previous.SHA256 {
+			agree = false
+		}
 		target = *previous
 		kept = append(kept, fmt.Sprintf("node %s keeps %s (%.12s)", id, previous.Version, previous.SHA256))
 	}

@@ -292,7 +292,9 @@ func (a *app) watch(c *cli.Context) error {
 		return fmt.Errorf("read the roll: %w", err)
 	}
 	shown := &display{session: w}
-	seen, operatorWasGone, journalUnreachable := map[string]api.RollStep{}, false, false
+	seen := map[string]api.RollStep{}
+	operatorWasGone := false
+	journalUnreachable := false
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	ctx := c.Context

@@ -78,13 +78,14 @@ func (w *session) printSection(headings []string, rows [][]string) error {
 
 // stepRows returns the table of a plan's nodes. Nodes that stop together have the same number.
 func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
-	method := map[string]string{
+	methodsByDriver := map[string]string{
 		roll.DriverInPlace:    "restart in place",
 		roll.DriverExec:       "restart by command",
 		roll.DriverManual:     "you restart it",
 		roll.DriverKubernetes: "replace its pod",
 		roll.KindGeneric:      "restart by commands",
-	}[p.Options.Driver]
+	}
+	method := methodsByDriver[p.Options.Driver]
 	if p.Kind == roll.KindGeneric && reboots(p.Options) {
 		method = p.Options.Preset
 	}
@@ -99,7 +100,8 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		} else if others := p.StopsWith(n.Node); len(others) > 0 {
 			step += ", together with " + strings.Join(others, ", ")
 		}
-		ready, holds := "no", strconv.Itoa(n.Owned)
+		ready := "no"
+		holds := strconv.Itoa(n.Owned)
 		if n.Ready {
 			ready = "yes"
 		}
@@ -130,7 +132,8 @@ func commandRows(p *roll.Plan) [][]string {
 	for _, c := range all {
 		for _, line := range commandLines(c.Command) {
 			rows = append(rows, []string{c.Node, c.What, line})
-			c.Node, c.What = "", ""
+			c.Node = ""
+			c.What = ""
 		}
 	}
 	return rows
@@ -146,7 +149,9 @@ func commandLines(command string) []string {
 		const inner = `'\''`
 		// The first quote that does not stand for an inner one ends the script.
 		if end := strings.IndexByte(strings.ReplaceAll(quoted, inner, "    "), '\''); end >= 0 {
-			command = strings.TrimRight(strings.ReplaceAll(quoted[:end], inner, "'"), "\r\n") + "\n" + strings.TrimSpace(quoted[end+1:])
+			script := strings.ReplaceAll(quoted[:end], inner, "'")
+			afterScript := strings.TrimSpace(quoted[end+1:])
+			command = strings.TrimRight(script, "\r\n") + "\n" + afterScript
 		}
 	}
 	command = strings.NewReplacer("\r\n", "\n", "\t", "    ").Replace(command)

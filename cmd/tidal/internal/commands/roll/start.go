@@ -18,38 +18,38 @@ import (
 )
 
 // options returns the options of a new plan, and the binary to upload or nil.
-func (w *session) options(c *cli.Context) (roll.Options, *roll.Binary, error) {
-	o, err := optionsOf(c, w.target)
+func (w *session) options(c *cli.Context, flags *rollFlags) (roll.Options, *roll.Binary, error) {
+	o, err := optionsOf(c, flags, w.target)
 	if err != nil {
 		return o, nil, err
 	}
 	if o, err = w.cluster.fitOptions(c, o); err != nil {
 		return o, nil, err
 	}
-	if err = readUpgradeFlags(c, &o); err != nil {
+	if err = readUpgradeFlags(c, flags, &o); err != nil {
 		return o, nil, err
 	}
-	b, err := readBinary(c, &o)
+	b, err := readBinary(c, flags.binary, &o)
 	return o, b, err
 }
 
 // defaultOptions returns the options of a roll without flags.
 func (w *session) defaultOptions() (roll.Options, error) {
-	c, err := withoutFlags(w.target)
+	c, flags, err := withoutFlags(w.target)
 	if err != nil {
 		return roll.Options{}, err
 	}
-	o, _, err := w.options(c)
+	o, _, err := w.options(c, flags)
 	return o, err
 }
 
-func (a *app) plan(c *cli.Context) error {
+func (a *app) plan(c *cli.Context, flags *rollFlags) error {
 	w, err := a.openSession(c)
 	if err != nil {
 		return err
 	}
 	defer w.journal.Close()
-	o, b, err := w.options(c)
+	o, b, err := w.options(c, flags)
 	if err != nil {
 		return err
 	}
@@ -57,17 +57,18 @@ func (a *app) plan(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.preview(c, p)
+	return w.preview(p, flags.outFile)
 }
 
-// preview prints the plan of a dry run, and fails if a check blocks it.
-func (w *session) preview(c *cli.Context, p *roll.Plan) (err error) {
-	if out := c.String("out"); out != "" {
+// preview prints the plan of a dry run, and saves it to outFile unless that is empty. It fails if a
+// check blocks the plan.
+func (w *session) preview(p *roll.Plan, outFile string) (err error) {
+	if outFile != "" {
 		var text []byte
 		if text, err = json.MarshalIndent(p, "", "  "); err != nil {
 			return err
 		}
-		if err = files.Replace(out, append(text, '\n'), files.Private); err != nil {
+		if err = files.Replace(outFile, append(text, '\n'), files.Private); err != nil {
 			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the plan: %w", err))
 		}
 	}
@@ -110,16 +111,16 @@ func blocked(p *roll.Plan) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("check %s blocks the roll: %s", first.Name, first.Detail)), first.Hint)
 }
 
-func (a *app) start(c *cli.Context) error {
+func (a *app) start(c *cli.Context, flags *rollFlags) error {
 	switch {
-	case c.Bool("dry-run") && c.IsSet("plan"):
+	case flags.dryRun && c.IsSet(flagPlan):
 		return shell.Usagef("roll: --dry-run and --plan exclude each other")
-	case c.Bool("dry-run"):
-		return a.plan(c)
-	case c.IsSet("out"):
+	case flags.dryRun:
+		return a.plan(c, flags)
+	case c.IsSet(flagOut):
 		return shell.Usagef("roll: --out needs --dry-run")
 	}
-	if err := refusePlanFlags(c); err != nil {
+	if err := refusePlanFlags(c, flags); err != nil {
 		return err
 	}
 	w, err := a.openSession(c)
@@ -127,16 +128,16 @@ func (a *app) start(c *cli.Context) error {
 		return err
 	}
 	defer w.journal.Close()
-	o, b, err := w.options(c)
+	o, b, err := w.options(c, flags)
 	if err != nil {
 		return err
 	}
-	return w.start(c, o, b)
+	return w.start(c, flags, o, b)
 }
 
 // start makes and prints a plan, asks for confirmation, stages the binary and runs the roll.
-func (w *session) start(c *cli.Context, o roll.Options, b *roll.Binary) error {
-	w.brief = !c.Bool("verbose")
+func (w *session) start(c *cli.Context, flags *rollFlags, o roll.Options, b *roll.Binary) error {
+	w.brief = !flags.verbose
 	w.announce()
 	// Report an open roll first: it may be the cause of a blocking check.
 	if last, lastErr := w.journal.Roll(c.Context, 0); lastErr == nil && last.Status.Open() {
@@ -145,7 +146,7 @@ func (w *session) start(c *cli.Context, o roll.Options, b *roll.Binary) error {
 			Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
 		}))
 	}
-	p, err := w.choosePlan(c, o, b)
+	p, err := w.choosePlan(c, flags, o, b)
 	if err != nil {
 		return w.notBegun(err)
 	}
@@ -200,8 +201,8 @@ func (w *session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
 
 // choosePlan returns the plan of --plan, unless the cluster has changed since. Without the
 // flag it makes a new plan.
-func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
-	path := c.String("plan")
+func (w *session) choosePlan(c *cli.Context, flags *rollFlags, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	path := flags.planFile
 	if path == "" {
 		return w.plan(c.Context, o, b)
 	}

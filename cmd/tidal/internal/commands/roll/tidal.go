@@ -113,7 +113,8 @@ func stagedText(s roll.Staged) string {
 
 func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 	o := &r.Plan.Options
-	t.Binary, r.Running = o.Binary, t.Running
+	t.Binary = o.Binary
+	r.Running = t.Running
 	r.Programs = t.Programs
 	switch o.Driver {
 	case roll.DriverExec:

@@ -176,7 +176,8 @@ func (t *TopRoller) running() *topRun {
 func (t *TopRoller) begin(ctx context.Context, r api.Roll, p *roll.Plan) {
 	run := &topRun{id: r.ID, stop: make(chan struct{}), done: make(chan struct{})}
 	runner := t.w.runner(r, p, func(text string) { run.record(roll.Event{Note: text}) })
-	runner.Say, runner.Stop = run.record, run.stop
+	runner.Say = run.record
+	runner.Stop = run.stop
 	t.mu.Lock()
 	t.mu.run = run
 	t.mu.Unlock()

@@ -29,35 +29,40 @@ func defaultTrial(settle time.Duration) time.Duration {
 }
 
 // upgradeFlags returns the flags that only an upgrade takes. A plan stores their values.
-func upgradeFlags() []cli.Flag {
+func upgradeFlags(flags *rollFlags) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
-			Name:        "trial",
+			Name:        flagTrial,
+			Destination: &flags.trial,
 			DefaultText: "30s, or three times a shorter --settle",
 			Usage:       "`DURATION` for which an upgrade watches the first node before the second stops, and the last node before it ends",
 		},
-		&cli.BoolFlag{Name: "rollback-on-failure", Usage: "with --binary, go back to the old binary instead of pausing, and exit with 11"},
+		&cli.BoolFlag{
+			Name:        "rollback-on-failure",
+			Destination: &flags.rollbackOnFailure,
+			Usage:       "with --binary, go back to the old binary instead of pausing, and exit with 11",
+		},
 	}
 }
 
 // readUpgradeFlags stores the values of upgradeFlags in the options.
-func readUpgradeFlags(c *cli.Context, o *roll.Options) error {
-	sendsBinary := c.String("binary") != ""
-	o.RollbackOnFailure = c.Bool("rollback-on-failure")
+func readUpgradeFlags(c *cli.Context, flags *rollFlags, o *roll.Options) error {
+	sendsBinary := flags.binary != ""
+	o.RollbackOnFailure = flags.rollbackOnFailure
 	if o.RollbackOnFailure && !sendsBinary {
 		err := shell.Usagef("%s: --rollback-on-failure needs --binary, because tidal can only take back a binary that it has sent", c.Command.HelpName)
 		return shell.WithHint(err, "without the flag a failure pauses the roll; to go back, run `tidal roll abort`, put the former release back, and roll again")
 	}
 	upgrades := sendsBinary || o.Version != ""
-	if !c.IsSet("trial") {
+	if !c.IsSet(flagTrial) {
 		if upgrades {
 			o.Trial = defaultTrial(o.Settle)
 		}
 		return nil
 	}
-	period, err := duration.Parse(c.String("trial"))
+	period, err := duration.Parse(flags.trial)
 	if err != nil || period < 0 {
-		return shell.WithHint(shell.Usagef("%s: --trial is %q", c.Command.HelpName, c.String("trial")), duration.Units)
+		return shell.WithHint(shell.Usagef("%s: --trial is %q", c.Command.HelpName, flags.trial), duration.Units)
 	}
 	// The flag applies even without an upgrade, because a restart command may install a new release.
 	o.Trial = period

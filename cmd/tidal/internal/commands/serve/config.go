@@ -10,31 +10,40 @@ import (
 	"tidal/node/config"
 )
 
+// nodeFlags holds the values of the flags of `tidal serve` and `tidal config explain`. The flags
+// for the configuration keys have no fields, because config.Keys defines them and config.Load
+// asks for them by name.
+type nodeFlags struct {
+	file   string
+	single bool
+	check  bool // Only `tidal serve` has this flag.
+}
+
 // configFlags returns --config, --single, and a flag for each configuration key.
-func configFlags() []cli.Flag {
-	flags := []cli.Flag{
-		&cli.StringFlag{Name: "config", Usage: "read the configuration from this `FILE`"},
-		&cli.BoolFlag{Name: "single", Usage: "run as a single-node cluster"},
+func configFlags(flags *nodeFlags) []cli.Flag {
+	all := []cli.Flag{
+		&cli.StringFlag{Name: "config", Destination: &flags.file, Usage: "read the configuration from this `FILE`"},
+		&cli.BoolFlag{Name: "single", Destination: &flags.single, Usage: "run as a single-node cluster"},
 	}
 	for _, k := range config.Keys() {
-		flags = append(flags, &cli.StringFlag{
+		all = append(all, &cli.StringFlag{
 			Name:     k.Flag(),
 			Usage:    fmt.Sprintf("%s (`%s`, or %s)", k.Doc, k.Form, k.Env()),
 			Category: "Configuration",
 		})
 	}
-	return flags
+	return all
 }
 
 // sources returns the sources of a node's configuration: its file, the environment and the flags.
-func (a *app) sources(c *cli.Context) config.Sources {
+func (a *app) sources(c *cli.Context, flags *nodeFlags) config.Sources {
 	return config.Sources{
-		File: c.String("config"),
+		File: flags.file,
 		Env:  a.Env,
 		Flag: func(name string) (string, bool) {
 			return c.String(name), c.IsSet(name)
 		},
-		Single: c.Bool("single"),
+		Single: flags.single,
 	}
 }
 
@@ -54,13 +63,13 @@ func nextConfig(s config.Sources) func() (config.Config, error) {
 }
 
 // loadConfig reads a node's configuration without validating it. Errors have exit code 3.
-func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
-	e, err := a.load(c, a.sources(c))
+func (a *app) loadConfig(c *cli.Context, flags *nodeFlags) (config.Effective, error) {
+	e, err := a.load(c, a.sources(c, flags))
 	if err != nil || c.Command.Name != "serve" {
 		return e, err
 	}
 	// The caller reports the errors of Validate, so only the further ones of Check are returned here.
-	if c.Bool("check") && e.Validate() == nil {
+	if flags.check && e.Validate() == nil {
 		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
 	}
 	log, err := a.Logger(c)
@@ -102,6 +111,7 @@ func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
 // ConfigCommand returns `tidal config`.
 func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
 	a := &app{sh}
+	explainFlags := &nodeFlags{}
 	return &cli.Command{
 		Name:  "config",
 		Usage: "print, check and explain the configuration of a node",
@@ -111,18 +121,18 @@ func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
 			{
 				Name:   "explain",
 				Usage:  "print each value of a node's configuration and where it came from",
-				Flags:  append(configFlags(), shell.OutputFlag()),
-				Action: a.explainConfig,
+				Flags:  append(configFlags(explainFlags), shell.OutputFlag()),
+				Action: func(c *cli.Context) error { return a.explainConfig(c, explainFlags) },
 			},
 		},
 	}
 }
 
-func (a *app) explainConfig(c *cli.Context) error {
+func (a *app) explainConfig(c *cli.Context, flags *nodeFlags) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	e, err := a.loadConfig(c)
+	e, err := a.loadConfig(c, flags)
 	if err != nil {
 		return err
 	}

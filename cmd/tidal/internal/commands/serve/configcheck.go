@@ -10,7 +10,13 @@ import (
 	"tidal/node/config"
 )
 
+// checkFlags holds the values of the flags of `tidal config check`.
+type checkFlags struct {
+	fileOnly bool
+}
+
 func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
+	flags := &checkFlags{}
 	return &cli.Command{
 		Name:      "check",
 		Usage:     "check a node's configuration file, or the operator's file",
@@ -18,18 +24,22 @@ func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
 		Description: "Checks the keys and values, the certificates and the format of the data. The environment overrides the file, as for\n" +
 			"`tidal serve`. Run it as the node's user to check permissions too. The exit code is 3 if a node could not start.\n" +
 			"In an operator's file it checks each cluster's keys, commands, probes and certificates, and contacts no node.",
-		Flags:  []cli.Flag{&cli.BoolFlag{Name: "file-only", Usage: "read neither certificates nor data, for the file of another machine"}},
-		Action: func(c *cli.Context) error { return a.checkConfig(c, checkRolls) },
+		Flags: []cli.Flag{&cli.BoolFlag{
+			Name:        "file-only",
+			Destination: &flags.fileOnly,
+			Usage:       "read neither certificates nor data, for the file of another machine",
+		}},
+		Action: func(c *cli.Context) error { return a.checkConfig(c, flags, checkRolls) },
 	}
 }
 
-func (a *app) checkConfig(c *cli.Context, checkRolls ContextCheck) error {
+func (a *app) checkConfig(c *cli.Context, flags *checkFlags, checkRolls ContextCheck) error {
 	args, err := shell.Args(c, "FILE")
 	if err != nil {
 		return err
 	}
 	if shell.IsContexts(args[0]) {
-		return a.checkOperatorFile(c, args[0], checkRolls)
+		return a.checkOperatorFile(flags, args[0], checkRolls)
 	}
 	e, err := a.load(c, config.Sources{File: args[0], Env: a.Env})
 	if err != nil {
@@ -38,7 +48,7 @@ func (a *app) checkConfig(c *cli.Context, checkRolls ContextCheck) error {
 	if err = a.checkValues(&e); err != nil {
 		return shell.WithHint(err, "`tidal config example` prints a whole file")
 	}
-	if !c.Bool("file-only") {
+	if !flags.fileOnly {
 		if err = node.Check(e.Config, a.Version, node.Levels()); err != nil {
 			return shell.WithCode(shell.ExitConfig, err)
 		}

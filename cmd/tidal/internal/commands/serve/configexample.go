@@ -83,17 +83,22 @@ w3 = { host = "w3.example.com" }
 `
 
 func (a *app) configExampleCommand() *cli.Command {
+	var flags struct{ operator bool }
 	return &cli.Command{
 		Name:      "example",
 		Usage:     "print a whole configuration file, with comments",
 		UsageText: "tidal config example [--operator]",
-		Flags:     []cli.Flag{&cli.BoolFlag{Name: "operator", Usage: "print the operator's file of contexts instead of a node's file"}},
+		Flags: []cli.Flag{&cli.BoolFlag{
+			Name:        "operator",
+			Destination: &flags.operator,
+			Usage:       "print the operator's file of contexts instead of a node's file",
+		}},
 		Action: func(c *cli.Context) error {
 			if _, err := shell.Args(c); err != nil {
 				return err
 			}
 			text := nodeExample
-			if c.Bool("operator") {
+			if flags.operator {
 				text = operatorExample
 			}
 			_, err := io.WriteString(a.Stdout, text)

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/roll"
 )
@@ -17,7 +15,7 @@ import (
 type ContextCheck func(sh shell.App, path string, t shell.Target, fileOnly bool) error
 
 // checkOperatorFile is `tidal config check` for the operator's file. It contacts no node.
-func (a *app) checkOperatorFile(c *cli.Context, path string, checkRolls ContextCheck) error {
+func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls ContextCheck) error {
 	file, err := shell.ReadContexts(path)
 	if err != nil {
 		return err
@@ -30,10 +28,10 @@ func (a *app) checkOperatorFile(c *cli.Context, path string, checkRolls ContextC
 	for _, name := range names {
 		t := shell.Target{Name: name, ClusterContext: file.Clusters[name]}
 		if err = t.CheckKind(name, path); err == nil {
-			err = checkRolls(a.App, path, t, c.Bool("file-only"))
+			err = checkRolls(a.App, path, t, flags.fileOnly)
 		}
 		if err == nil && t.Kind != roll.KindGeneric {
-			err = checkEndpoints(t, c.Bool("file-only"))
+			err = checkEndpoints(t, flags.fileOnly)
 		}
 		if err != nil {
 			return shell.WithCode(shell.ExitConfig, err)
@@ -47,7 +45,9 @@ func (a *app) checkOperatorFile(c *cli.Context, path string, checkRolls ContextC
 // The client contacts no node.
 func checkEndpoints(t shell.Target, fileOnly bool) error {
 	if fileOnly {
-		t.CA, t.Cert, t.Key = "", "", ""
+		t.CA = ""
+		t.Cert = ""
+		t.Key = ""
 	}
 	cl, err := t.Connect()
 	if err == nil {

@@ -25,7 +25,8 @@ const (
 // percentFor returns the GC percentage for a live heap of that size.
 func percentFor(live uint64) int {
 	garbage := min(max(live, gcMinGarbage), gcMaxGarbage)
-	return int(min(max(garbage*100/max(live, 1), gcPercentMin), gcPercentMax))
+	percent := garbage * 100 / max(live, 1)
+	return int(min(max(percent, gcPercentMin), gcPercentMax))
 }
 
 // paceGC makes collections rarer while the heap is small and more frequent while it is large, until
@@ -67,7 +68,8 @@ func (p *gcPacer) adapt() {
 	}
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	want, now := percentFor(live[0].Value.Uint64()), p.mu.percent
+	want := percentFor(live[0].Value.Uint64())
+	now := p.mu.percent
 	// Setting the percentage stops the world, so small changes are ignored.
 	if max(want-now, now-want) > now/8 {
 		debug.SetGCPercent(want)

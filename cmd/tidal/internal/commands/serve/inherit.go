@@ -128,7 +128,9 @@ func sameAddress(have net.Addr, address string) (bool, error) {
 		return false, fmt.Errorf("node.listen %s: %w", address, err)
 	}
 	isWildcard := func(ip net.IP) bool { return len(ip) == 0 || ip.IsUnspecified() }
-	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || (isWildcard(bound.IP) && isWildcard(want.IP))), nil
+	bothAreWildcards := isWildcard(bound.IP) && isWildcard(want.IP)
+	sameIP := bound.IP.Equal(want.IP) || bothAreWildcards
+	return sameIP && bound.Port == want.Port, nil
 }
 
 // close closes an unused listener.

@@ -33,6 +33,7 @@ const (
 // Command returns `tidal serve`. In a build for tests, faults injects defects into the node.
 func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 	a := &app{sh}
+	flags := &nodeFlags{}
 	return &cli.Command{
 		Name:  "serve",
 		Usage: "run a node",
@@ -41,17 +42,21 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 			"Each configuration key is also a flag and an environment variable.\n" +
 			"--check tests whether the node could start. It reads the configuration, the certificates and the data's\n" +
 			"format, and opens neither the port nor a database that is in use.",
-		Flags: append(configFlags(),
-			&cli.BoolFlag{Name: "check", Usage: "check the configuration, the certificates and the data's format, and start nothing"},
+		Flags: append(configFlags(flags),
+			&cli.BoolFlag{
+				Name:        "check",
+				Destination: &flags.check,
+				Usage:       "check the configuration, the certificates and the data's format, and start nothing",
+			},
 			shell.LogFormatFlag(),
 			shell.LogLevelFlag(),
 		),
-		Action: func(c *cli.Context) error { return a.serveInRole(c, faults) },
+		Action: func(c *cli.Context) error { return a.serveInRole(c, flags, faults) },
 	}
 }
 
 // serve runs the node. onTrial is nil unless this binary runs on trial.
-func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *binaries.Running) error {
+func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options) error, onTrial *binaries.Running) error {
 	if _, err := shell.Args(c); err != nil {
 		return shell.WithHint(err, "name the configuration file with a flag: tidal serve --config FILE")
 	}
@@ -59,15 +64,15 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 	if err != nil {
 		return err
 	}
-	conf, levels, err := a.serveConfig(c)
-	for err != nil && !c.Bool("check") && beingWritten(c.String("config")) {
+	conf, levels, err := a.serveConfig(c, flags)
+	for err != nil && !flags.check && beingWritten(flags.file) {
 		time.Sleep(configRetryInterval)
-		conf, levels, err = a.serveConfig(c)
+		conf, levels, err = a.serveConfig(c, flags)
 	}
 	if err != nil {
 		return err
 	}
-	if c.Bool("check") {
+	if flags.check {
 		return shell.WithCode(shell.ExitConfig, node.Check(conf, a.Version, levels))
 	}
 	program, err := installedPath(onTrial)
@@ -106,7 +111,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 
 		PortInherited: inherited.port != nil,
 		PortFixed:     inherited.systemd,
-		NextConfig:    nextConfig(a.sources(c)),
+		NextConfig:    nextConfig(a.sources(c, flags)),
 	}
 	if err = faults(&o); err != nil {
 		return shell.WithCode(shell.ExitConfig, errors.Join(err, inherited.close()))
@@ -156,8 +161,8 @@ func beingWritten(path string) bool {
 }
 
 // serveConfig returns the validated configuration and the supported feature levels.
-func (a *app) serveConfig(c *cli.Context) (config.Config, api.Levels, error) {
-	e, err := a.loadConfig(c)
+func (a *app) serveConfig(c *cli.Context, flags *nodeFlags) (config.Config, api.Levels, error) {
+	e, err := a.loadConfig(c, flags)
 	if err != nil {
 		return config.Config{}, api.Levels{}, err
 	}
@@ -189,7 +194,9 @@ func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Tria
 func secondSignal() (stopNow <-chan struct{}, done func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	stop, ended, quit := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	stop := make(chan struct{})
+	ended := make(chan struct{})
+	quit := make(chan struct{})
 	go func() {
 		defer close(ended)
 		for range 2 {

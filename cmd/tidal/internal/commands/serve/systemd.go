@@ -65,13 +65,18 @@ func (a *app) watchdogNotifier(ctx context.Context) func() {
 	text, _ := a.Env("WATCHDOG_USEC")
 	micros, err := strconv.ParseInt(text, 10, 64)
 	pid, namesProcess := a.Env("WATCHDOG_PID")
-	if path == "" || err != nil || micros <= 0 || (namesProcess && pid != strconv.Itoa(os.Getpid())) {
+	hasPeriod := err == nil && micros > 0
+	isForOtherProcess := namesProcess && pid != strconv.Itoa(os.Getpid())
+	if path == "" || !hasPeriod || isForOtherProcess {
 		return nil
 	}
+	period := time.Duration(micros) * time.Microsecond
 	var lastPing atomic.Pointer[time.Time]
 	return func() {
-		now, last := time.Now(), lastPing.Load()
-		if (last == nil || now.Sub(*last) >= time.Duration(micros)*time.Microsecond/4) && lastPing.CompareAndSwap(last, &now) {
+		now := time.Now()
+		last := lastPing.Load()
+		isDue := last == nil || now.Sub(*last) >= period/4
+		if isDue && lastPing.CompareAndSwap(last, &now) {
 			a.NotifySystemd(ctx, "WATCHDOG=1")
 		}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // serveInRole runs this process as a node, as a node on trial, or as the guard of a trial.
-func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) error {
+func (a *app) serveInRole(c *cli.Context, flags *nodeFlags, faults func(*node.Options) error) error {
 	if binaries.IsGuard(a.Env) {
 		return binaries.RunGuard(a.Env, a.Stdin)
 	}
@@ -28,7 +28,7 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 		return shell.WithCode(shell.ExitFailed, err)
 	}
 	if onTrial == nil {
-		return a.serve(c, faults, nil)
+		return a.serve(c, flags, faults, nil)
 	}
 	defer func() {
 		// main recovers a panic of this goroutine, so the runtime would not copy it to the trial's
@@ -39,7 +39,7 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 		}
 	}()
 	a.Stderr = io.MultiWriter(onTrial, a.Stderr)
-	err = a.serve(c, faults, onTrial)
+	err = a.serve(c, flags, faults, onTrial)
 	if onTrial.Ended() {
 		return err
 	}

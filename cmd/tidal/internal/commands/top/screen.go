@@ -52,7 +52,8 @@ func asScreen(ctx context.Context) (context.Context, error) {
 	}
 	syscall.CloseOnExec(screenCrash)
 	syscall.CloseOnExec(screenLife)
-	crash, life := os.NewFile(screenCrash, "crash"), os.NewFile(screenLife, "life")
+	crash := os.NewFile(screenCrash, "crash")
+	life := os.NewFile(screenLife, "life")
 	if err := errors.Join(debug.SetCrashOutput(crash, debug.CrashOptions{}), crash.Close()); err != nil {
 		return nil, fmt.Errorf("%s: %w", screenEnv, err)
 	}
@@ -79,7 +80,9 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 	cmd := exec.Command(program) //nolint:gosec,noctx // this program; it is told to end, not killed
 	cmd.Args = os.Args
 	cmd.Env = append(os.Environ(), screenEnv+"="+strconv.Itoa(os.Getpid()))
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.Stdin, a.Stdout, a.Stderr
+	cmd.Stdin = a.Stdin
+	cmd.Stdout = a.Stdout
+	cmd.Stderr = a.Stderr
 	cmd.ExtraFiles = []*os.File{crashEnd, lifeEnd}
 
 	signals := make(chan os.Signal, 8)
@@ -102,7 +105,8 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 	for first := true; ; {
 		select {
 		case <-cancelled:
-			cancelled, _ = nil, life.Close()
+			_ = life.Close() // This asks the child to exit.
+			cancelled = nil
 		case s := <-signals: // The first signal has cancelled ctx, so only later ones are passed on.
 			if !first {
 				_ = cmd.Process.Signal(s) // fails if the child has just exited

@@ -37,6 +37,7 @@ type app struct{ shell.App }
 // Command returns `tidal top`. In a build for tests, fault names a defect to inject.
 func Command(sh shell.App, fault func() string) *cli.Command {
 	a := &topApp{app{sh}, fault}
+	flags := &topFlags{}
 	return &cli.Command{
 		Name:  "top",
 		Usage: "watch each node's lease and lag, the tables and the events",
@@ -44,43 +45,82 @@ func Command(sh shell.App, fault func() string) *cli.Command {
 			"the screen keeps the last data and shows its age.\n" +
 			"With --once, with -o json, or without a terminal, prints one snapshot. The exit code is then 10 if the\n" +
 			"cluster is degraded.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
-			&cli.BoolFlag{Name: "once", Usage: "print one snapshot and exit"},
-			&cli.StringFlag{
-				Name:        "sort",
-				Usage:       "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag",
-				DefaultText: "-state on the screen, else name",
-			},
-			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `TEXT`, such as 'owner=a lag>100'"},
-			&cli.StringFlag{
-				Name:  "interval",
-				Usage: "`DURATION` between two refreshes; 2s for the probes of another system",
-				Value: tui.DefaultInterval.String(),
-			},
-			&cli.BoolFlag{Name: "read-only", Usage: "disable the actions that change the cluster"},
-			&cli.StringFlag{Name: "theme", Usage: "colour `THEME`: " + strings.Join(tui.Themes(), ", "), Value: "auto"},
-			&cli.BoolFlag{Name: "ascii", Usage: "draw with ASCII only; automatic if the locale is not UTF-8"},
-		),
-		Action: a.top,
+		Flags:  flags.definitions(),
+		Action: func(c *cli.Context) error { return a.top(c, flags) },
 	}
 }
 
-// Bounds of --interval.
+// flagInterval is also looked up by name, to learn whether it was given.
+const flagInterval = "interval"
+
+// topFlags holds the values of the flags of `tidal top`.
+type topFlags struct {
+	once     bool
+	sort     string
+	filter   string
+	interval string
+	readOnly bool
+	theme    string
+	ascii    bool
+}
+
+// definitions returns the flags of `tidal top`, which store their values in the receiver.
+func (flags *topFlags) definitions() []cli.Flag {
+	return append(shell.ConnectFlags(), shell.OutputFlag(),
+		&cli.BoolFlag{Name: "once", Destination: &flags.once, Usage: "print one snapshot and exit"},
+		&cli.StringFlag{
+			Name:        "sort",
+			Destination: &flags.sort,
+			Usage:       "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag",
+			DefaultText: "-state on the screen, else name",
+		},
+		&cli.StringFlag{
+			Name:        "filter",
+			Destination: &flags.filter,
+			Usage:       "show only the tables that match `TEXT`, such as 'owner=a lag>100'",
+		},
+		&cli.StringFlag{
+			Name:        flagInterval,
+			Destination: &flags.interval,
+			Usage:       "`DURATION` between two refreshes; 2s for the probes of another system",
+			Value:       tui.DefaultInterval.String(),
+		},
+		&cli.BoolFlag{
+			Name:        "read-only",
+			Destination: &flags.readOnly,
+			Usage:       "disable the actions that change the cluster",
+		},
+		&cli.StringFlag{
+			Name:        "theme",
+			Destination: &flags.theme,
+			Usage:       "colour `THEME`: " + strings.Join(tui.Themes(), ", "),
+			Value:       "auto",
+		},
+		&cli.BoolFlag{
+			Name:        "ascii",
+			Destination: &flags.ascii,
+			Usage:       "draw with ASCII only; automatic if the locale is not UTF-8",
+		},
+	)
+}
+
+// These are the bounds of --interval.
 const (
 	minInterval = 100 * time.Millisecond
 	maxInterval = time.Minute
 )
 
-func (a *topApp) top(c *cli.Context) error {
+func (a *topApp) top(c *cli.Context, flags *topFlags) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	o, err := a.topOptions(c)
+	o, err := a.topOptions(c, flags)
 	if err != nil {
 		return err
 	}
-	out, screen := a.Stdout.(*os.File)
-	screen = screen && shell.Format(c) == shell.FormatTable && !c.Bool("once") && term.IsTerminal(int(out.Fd()))
+	out, isFile := a.Stdout.(*os.File)
+	wantsScreen := shell.Format(c) == shell.FormatTable && !flags.once
+	screen := wantsScreen && isFile && term.IsTerminal(int(out.Fd()))
 	o.Out = out
 	if screen && usesScreenProcess && !IsScreen(a.Env) {
 		return a.watchScreen(c.Context, out)
@@ -97,7 +137,9 @@ func (a *topApp) top(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	o.Source, o.Journal, o.Cluster = cl, cl, t.ShortName()
+	o.Source = cl
+	o.Journal = cl
+	o.Cluster = t.ShortName()
 	if !screen {
 		return a.topOnce(c, cl, o, shell.Format(c))
 	}
@@ -126,7 +168,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, scre
 		return err
 	}
 	interval := recipe.DefaultInterval
-	if c.IsSet("interval") {
+	if c.IsSet(flagInterval) {
 		interval = o.Interval
 	}
 	watch, err := recipe.NewWatch(&a.App, t, interval)
@@ -164,19 +206,19 @@ func (s stopChecker) StopWarnings(ctx context.Context, node string) []string {
 	return warnings
 }
 
-// topOptions reads the flags.
-func (a *app) topOptions(c *cli.Context) (tui.Options, error) {
-	interval, err := duration.Parse(c.String("interval"))
+// topOptions checks the flags, and converts them into the options of the screen.
+func (a *app) topOptions(c *cli.Context, flags *topFlags) (tui.Options, error) {
+	interval, err := duration.Parse(flags.interval)
 	if err != nil || interval < minInterval || interval > maxInterval {
-		return tui.Options{}, shell.BadDuration(c, "interval", minInterval.String()+" to "+maxInterval.String())
+		return tui.Options{}, shell.BadDuration(c, flagInterval, minInterval.String()+" to "+maxInterval.String())
 	}
 	o := tui.Options{
 		By:       shell.Claimant(),
-		Theme:    c.String("theme"),
-		ASCII:    c.Bool("ascii"),
-		ReadOnly: c.Bool("read-only"),
-		Sort:     c.String("sort"),
-		Filter:   c.String("filter"),
+		Theme:    flags.theme,
+		ASCII:    flags.ascii,
+		ReadOnly: flags.readOnly,
+		Sort:     flags.sort,
+		Filter:   flags.filter,
 		Interval: interval,
 	}
 	if !slices.Contains(tui.Themes(), o.Theme) {
@@ -202,7 +244,9 @@ func (a *app) detectTerminal(o *tui.Options) {
 	o.NoColor = env("NO_COLOR") != ""
 	o.Tmux = env("TMUX") != ""
 	if env("TERM") == "dumb" {
-		o.Theme, o.ASCII, o.NoColor = "mono", true, true
+		o.Theme = "mono"
+		o.ASCII = true
+		o.NoColor = true
 	}
 	// The default background is dark. The last number of COLORFGBG is the background colour: 7,
 	// and 9 or more, are light.

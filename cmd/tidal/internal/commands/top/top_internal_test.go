@@ -19,9 +19,10 @@ func TestTopASCIIFlagOverridesUTF8Locale(t *testing.T) {
 	}
 	for _, ascii := range []bool{false, true} {
 		var o tui.Options
-		top := Command(a.App, nil)
+		flags := &topFlags{}
+		top := &cli.Command{Name: "top", Flags: flags.definitions()}
 		top.Action = func(c *cli.Context) (err error) {
-			o, err = a.topOptions(c)
+			o, err = a.topOptions(c, flags)
 			return err
 		}
 		words := []string{"tidal", "top"}
