@@ -228,7 +228,8 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 }
 
 func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) error {
-	roots, inter := certrules.Pool(a.root), certrules.Pool(a.inter)
+	roots := certrules.Pool(a.root)
+	inter := certrules.Pool(a.inter)
 	_, err := verify(c, x509.VerifyOptions{
 		Roots:         roots,
 		Intermediates: inter,
@@ -269,10 +270,12 @@ type scope struct {
 // every chain with a constraint on IP addresses. Identities are limited by signerID.
 func (s scope) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = true
-	if s.anyName || (s.predecessor != nil && len(s.predecessor.PermittedDNSDomains) == 0) {
+	wasUnconstrained := s.predecessor != nil && len(s.predecessor.PermittedDNSDomains) == 0
+	if s.anyName || wasUnconstrained {
 		return
 	}
-	domains, limited := []string{"localhost"}, true
+	domains := []string{"localhost"}
+	limited := true
 	if s.predecessor != nil {
 		domains = slices.Clone(s.predecessor.PermittedDNSDomains)
 	}

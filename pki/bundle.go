@@ -104,7 +104,8 @@ func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, err
 		var added []*x509.Certificate
 		for _, c := range more {
 			if !slices.ContainsFunc(certs, c.Equal) {
-				certs, added = append(certs, c), append(added, c)
+				certs = append(certs, c)
+				added = append(added, c)
 			}
 		}
 		roots, err := r.dir.describe(certs, now)
@@ -128,7 +129,9 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 		}
 		var hits []int
 		for i, root := range roots {
-			if which != "" && (root.Subject == which || (len(which) >= 6 && strings.HasPrefix(root.Fingerprint, strings.ToLower(which)))) {
+			matchesSubject := which != "" && root.Subject == which
+			matchesFingerprint := len(which) >= 6 && strings.HasPrefix(root.Fingerprint, strings.ToLower(which))
+			if matchesSubject || matchesFingerprint {
 				hits = append(hits, i)
 			}
 		}

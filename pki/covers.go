@@ -53,8 +53,11 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 		if err != nil || got.String() != strings.ToLower(have) {
 			continue // clients disagree on names that are invalid or not normalized
 		}
-		if (got.IP == n.IP && got.DNS == "" && n.DNS == "") || (got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS)) {
-			out.Covers, out.By = true, have
+		matchesAddress := got.DNS == "" && n.DNS == "" && got.IP == n.IP
+		matchesHost := got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS)
+		if matchesAddress || matchesHost {
+			out.Covers = true
+			out.By = have
 			return out, nil
 		}
 	}

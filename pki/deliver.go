@@ -35,17 +35,22 @@ func (f Files) inEffect() Files {
 	if f.Delivered == "" {
 		return f
 	}
-	for kind, path := range map[string]*string{"bundle": &f.CA, "tls": &f.Cert} {
-		configured, err := readPEM(*path, anyMode)
-		if err != nil {
-			continue // loading the file will report this error
-		}
-		delivered := filepath.Join(f.Delivered, deliveredName(kind, configured))
-		if _, err = os.Lstat(delivered); err == nil {
-			*path = delivered
-		}
-	}
+	f.CA = f.pathInEffect("bundle", f.CA)
+	f.Cert = f.pathInEffect("tls", f.Cert)
 	return f
+}
+
+// pathInEffect returns the delivered file that overrides a configured path, or else that path.
+func (f Files) pathInEffect(kind, path string) string {
+	configured, err := readPEM(path, anyMode)
+	if err != nil {
+		return path // loading the file will report this error
+	}
+	delivered := filepath.Join(f.Delivered, deliveredName(kind, configured))
+	if _, err = os.Lstat(delivered); err != nil {
+		return path
+	}
+	return delivered
 }
 
 // InUse returns the paths from which the current certificate, key and bundle were loaded.
@@ -78,9 +83,13 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 		return nil
 	}
 	trial := k.files.inEffect()
-	what, configuredPath, tried := "the delivered bundle", k.files.CA, &trial.CA
+	what := "the delivered bundle"
+	configuredPath := k.files.CA
+	tried := &trial.CA
 	if kind == "tls" {
-		what, configuredPath, tried = "the delivered certificate", k.files.Cert, &trial.Cert
+		what = "the delivered certificate"
+		configuredPath = k.files.Cert
+		tried = &trial.Cert
 	}
 	certs, err := pemfile.Certificates(text)
 	if err != nil {
@@ -99,7 +108,8 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	d, staged := directory{path: k.files.Delivered}, kind+"-new.crt"
+	d := directory{path: k.files.Delivered}
+	staged := kind + "-new.crt"
 	if err = d.removeAllBut(kind, filepath.Base(*tried)); err != nil {
 		return err
 	}

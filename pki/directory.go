@@ -238,8 +238,9 @@ func (d directory) sweep() error {
 			continue // a step that needs this folder reports the error
 		}
 		for _, e := range entries {
-			left := strings.HasSuffix(e.Name(), tempSuffix) && slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(e.Name(), "."+n+".") })
-			if !left {
+			isTemporary := strings.HasSuffix(e.Name(), tempSuffix)
+			isOurs := slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(e.Name(), "."+n+".") })
+			if !isTemporary || !isOurs {
 				continue
 			}
 			if err = os.Remove(d.join(folder + "/" + e.Name())); err != nil {

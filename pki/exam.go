@@ -110,8 +110,11 @@ func (x *Exam) explainHandshake(err error) {
 // checkServer verifies the server's certificates.
 func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, cluster, node string, now time.Time) {
 	leaf := certs[0]
-	x.Serial, x.Identity, x.State = Serial(leaf), uriOf(leaf), stateOf(leaf, now)
-	x.NotBefore, x.NotAfter = leaf.NotBefore.UTC(), leaf.NotAfter.UTC()
+	x.Serial = Serial(leaf)
+	x.Identity = uriOf(leaf)
+	x.State = stateOf(leaf, now)
+	x.NotBefore = leaf.NotBefore.UTC()
+	x.NotAfter = leaf.NotAfter.UTC()
 	chain := chainOf(leaf, certs)
 	switch x.State {
 	case StateExpired:

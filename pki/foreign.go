@@ -31,7 +31,8 @@ func (k *Keypair) Foreign(path string) (string, error) {
 		if next == nil || len(chain) > len(known) {
 			return "no authority in this cluster's trust bundle signed the certificate", nil
 		}
-		c, chain = next, append(chain, next)
+		c = next
+		chain = append(chain, next)
 	}
 	if idErr == nil {
 		if wrong, ok := errors.AsType[*signerError](checkSigners(id, chain)); ok {

@@ -102,7 +102,8 @@ func gen(ctx context.Context, d directory, p Plan, now time.Time) (Report, error
 		return Report{}, err
 	}
 	r := newRun(ctx, d, p, now)
-	r.leaves, r.scope = leaves, scope{leaves: leaves}
+	r.leaves = leaves
+	r.scope = scope{leaves: leaves}
 	return r.work(r.prepareRoot, r.prepareIntermediate, r.prepareBundle, r.prepareLeaves)
 }
 
@@ -126,12 +127,14 @@ func (l leaf) String() string { return l.kind() + " " + l.name() }
 // subjectName returns the certificate's subject. tidal ignores it; other systems, such as
 // PostgreSQL, take the common name as the user.
 func (l leaf) subjectName() pkix.Name {
-	name, unit := l.id.Node, "node"
+	name := l.id.Node
+	unit := "node"
 	switch {
 	case l.id.Node == AnyNode:
 		name = "every node of " + l.id.Cluster
 	case !l.isNode():
-		name, unit = l.id.Name, l.id.Role
+		name = l.id.Name
+		unit = l.id.Role
 	}
 	// OpenSSL takes a dotted common name for a host name, which the root's name constraints would
 	// refuse.
@@ -193,7 +196,8 @@ func mergeNodeLeaves(cluster string, leaves []leaf) []leaf {
 			out = append(out, l)
 			continue
 		}
-		all.life, all.within = l.life, append(all.within, l.within...)
+		all.life = l.life
+		all.within = append(all.within, l.within...)
 		for _, n := range l.names {
 			if !slices.ContainsFunc(all.names, n.same) {
 				all.names = append(all.names, n)
@@ -389,7 +393,8 @@ func (r *run) prepareRoot() error {
 				Message: fmt.Sprintf("%s is the authority of cluster %q, and certificates of cluster %q are asked for", r.dir.join(rootCert), got, r.plan.Cluster),
 			}
 		}
-		r.ca.root, r.ca.rootKey = c, key
+		r.ca.root = c
+		r.ca.rootKey = key
 		r.add("root", "", "kept", rootCert, c)
 		return nil
 	}
@@ -432,7 +437,8 @@ func (r *run) prepareIntermediate() error {
 		if c.CheckSignatureFrom(r.ca.root) != nil {
 			return badFile(r.dir.join(interCert), "", "was not signed by %s", r.dir.join(rootCert))
 		}
-		r.ca.inter, r.ca.interKey = c, key
+		r.ca.inter = c
+		r.ca.interKey = key
 		r.add("intermediate", "", "kept", interCert, c)
 		return nil
 	}
@@ -454,7 +460,8 @@ func (r *run) prepareBundle() error {
 	if err != nil {
 		return err
 	}
-	state, certs := "kept", []*x509.Certificate{r.ca.root}
+	state := "kept"
+	certs := []*x509.Certificate{r.ca.root}
 	if !there {
 		state = "made"
 		r.writes = append(r.writes, writeCerts(bundleFile, r.ca.root))
@@ -543,7 +550,8 @@ func (r *run) keepLeaf(l leaf) error {
 	if r.revoked[certrules.KeyOf(p.leaf)] {
 		return refused(f.Cert, "the key of %s was revoked", l)
 	}
-	c, chain := p.leaf, chainOf(p.leaf, p.certs)
+	c := p.leaf
+	chain := chainOf(p.leaf, p.certs)
 	for _, use := range l.id.keyUsages() {
 		if err := verifyLeaf(f, chain, verifyFor{r.roots, r.now, use}); err != nil {
 			return withOverwriteHint(err)

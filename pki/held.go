@@ -66,7 +66,8 @@ func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 		}
 	}
 	m.server = k.serverConfig(m)
-	k.files, k.held = h.Files, m
+	k.files = h.Files
+	k.held = m
 	return true, nil
 }
 

@@ -279,7 +279,9 @@ func (f *findings) lintOrdinals(c *x509.Certificate) {
 	for _, d := range c.DNSNames {
 		first, parent, _ := strings.Cut(d, ".")
 		i := strings.LastIndexByte(first, '-')
-		if i > 0 && i < len(first)-1 && strings.Trim(first[i+1:], "0123456789") == "" && parent != "" {
+		ordinal := first[i+1:]
+		isNumber := ordinal != "" && strings.Trim(ordinal, "0123456789") == ""
+		if i > 0 && isNumber && parent != "" {
 			parents[first[:i]+"-N."+parent]++
 		}
 	}

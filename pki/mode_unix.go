@@ -19,7 +19,10 @@ func checkMode(path string, info fs.FileInfo) error {
 	if mode&0o007 != 0 {
 		return badFile(path, "chmod 600 "+path, "others than its owner can use this private key (mode %04o)", mode)
 	}
-	if st, ok := info.Sys().(*syscall.Stat_t); ok && mode&0o070 != 0 && st.Uid != 0 && int(st.Uid) != os.Geteuid() {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	hasForeignOwner := ok && st.Uid != 0 && int(st.Uid) != os.Geteuid()
+	groupHasAccess := mode&0o070 != 0
+	if groupHasAccess && hasForeignOwner {
 		return badFile(path, "chmod 600 "+path, "a group can use this private key (mode %04o), and its owner is neither root nor the user of this process", mode)
 	}
 	return nil

@@ -204,7 +204,8 @@ func (s StatefulSet) Expand() ([]Node, error) {
 	forms := []string{short + ".svc." + domain, short + ".svc"}
 	within := []string{s.Namespace + ".svc." + domain, s.Namespace + ".svc", s.Service}
 	if strings.Trim(s.Namespace, "0123456789") != "" { // a host name does not end in a number
-		forms, within = append(forms, short), append(within, short)
+		forms = append(forms, short)
+		within = append(within, short)
 	}
 	var names []string
 	for _, form := range forms {

@@ -26,7 +26,8 @@ const nodeIssuerUnit = "node issuer"
 // certificate, which only the operator may grant. Otherwise, whoever steals one node's disk could
 // become an admin and upload a binary to every node.
 func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
-	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
+	needsOperator := id.Role == "admin" || id.Node == AnyNode
+	if needsOperator && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
 		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip.Input(ca.Subject.SerialNumber))
 	}
 	return nil
@@ -76,7 +77,8 @@ func (k *RootKey) Sign(message []byte) ([]byte, error) {
 // CertifyIssuer signs a CA certificate for a node's issuer key, which is given in DER. The
 // certificate expires with the root. Its subject's serial number attribute holds the node's id.
 func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []byte, now time.Time) (*x509.Certificate, error) {
-	root, cluster := k.ca.root, certrules.SignsFor(k.ca.root)
+	root := k.ca.root
+	cluster := certrules.SignsFor(k.ca.root)
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, fmt.Errorf("the issuer key of node %s: %w", node, err)
@@ -144,7 +146,8 @@ func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publ
 	if l.names, err = parseNames(names); err != nil {
 		return nil, err
 	}
-	random, sum := make([]byte, 8), sha256.Sum256(publicKey)
+	random := make([]byte, 8)
+	sum := sha256.Sum256(publicKey)
 	_, _ = rand.Read(random) // never fails
 	l.serial = new(big.Int).SetBytes(append(random, sum[:8]...))
 	a := authority{root: i.Root, inter: i.Cert, interKey: i.Key}
@@ -188,6 +191,7 @@ func (k *Keypair) Switch(f Files, now time.Time) error {
 	if _, err := k.read(f, now); err != nil {
 		return err
 	}
-	k.files, k.held = f, nil
+	k.files = f
+	k.held = nil
 	return nil
 }

@@ -23,7 +23,8 @@ func (r *run) pair(folder string) (pair, error) {
 		return p, err
 	}
 	if leaf := leafOf(certs, p.key); leaf != nil {
-		p.leaf, p.keyMatches = leaf, true
+		p.leaf = leaf
+		p.keyMatches = true
 	}
 	return p, nil
 }

@@ -60,7 +60,8 @@ func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 		return false, err
 	}
 	k.loads.Taken++
-	k.loads.Since, k.loads.Problem = now, nil
+	k.loads.Since = now
+	k.loads.Problem = nil
 	return true, nil
 }
 

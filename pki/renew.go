@@ -98,7 +98,9 @@ func (r *run) renewIntermediate(w Renewal) error {
 		return err
 	}
 	named := slices.Contains(w.What, "ca")
-	if !named && (len(w.What) > 0 || w.All || !Due(r.ca.inter, r.now)) {
+	hasSelection := len(w.What) > 0 || w.All
+	selectedByDefault := !hasSelection && Due(r.ca.inter, r.now)
+	if !named && !selectedByDefault {
 		return nil
 	}
 	switch {
@@ -153,7 +155,11 @@ func (r *run) renewLeaf(o subject, w Renewal) error {
 	if !named && r.skipRevoked(o, p.leaf) {
 		return nil
 	}
-	if !named && !w.All && (len(w.What) > 0 || (!Due(p.leaf, r.now) && !p.broken())) {
+	selected := named || w.All
+	if !selected && len(w.What) == 0 {
+		selected = Due(p.leaf, r.now) || p.broken()
+	}
+	if !selected {
 		r.keep(o, p)
 		return nil
 	}

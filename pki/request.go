@@ -83,14 +83,20 @@ func (r *run) prepareRequest() error {
 // refuseIfKeyMoved refuses to create a key in the authority's directory next to a certificate whose
 // key was moved away. The two would not match, and later renewals would fail.
 func (r *run) refuseIfKeyMoved(l leaf) error {
-	var there [3]bool
-	for i, name := range []string{rootCert, l.folder() + "/tls.crt", l.folder() + "/tls.key"} {
-		var err error
-		if there[i], err = r.dir.exists(name); err != nil {
-			return err
-		}
+	hasAuthority, err := r.dir.exists(rootCert)
+	if err != nil {
+		return err
 	}
-	if there != [3]bool{true, true, false} {
+	hasCert, err := r.dir.exists(l.folder() + "/tls.crt")
+	if err != nil {
+		return err
+	}
+	hasKey, err := r.dir.exists(l.folder() + "/tls.key")
+	if err != nil {
+		return err
+	}
+	keyWasMoved := hasAuthority && hasCert && !hasKey
+	if !keyWasMoved {
 		return nil
 	}
 	return &Error{
@@ -262,7 +268,9 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 			return readErr
 		}
 		c := certs[0]
-		if sameKey(c.PublicKey, csr.PublicKey) && uriOf(c) == l.id.String() && slices.Equal(certrules.NamesOf(c), nameTexts(l.names)) && !Due(c, r.now) {
+		sameHolder := sameKey(c.PublicKey, csr.PublicKey) && uriOf(c) == l.id.String()
+		sameNames := slices.Equal(certrules.NamesOf(c), nameTexts(l.names))
+		if sameHolder && sameNames && !Due(c, r.now) {
 			r.add(l.kind(), l.name(), "kept", path, c)
 			return nil
 		}

@@ -38,8 +38,12 @@ func (k *Keypair) RevokeKeys(keys []string) { k.revokedKeys.Store(setOf(keys)) }
 
 // Refuses reports whether a serial number or a key is revoked.
 func (k *Keypair) Refuses(serial, key string) bool {
-	serials, keys := k.revoked.Load(), k.revokedKeys.Load()
-	return (serials != nil && (*serials)[serial]) || (keys != nil && (*keys)[key])
+	serials := k.revoked.Load()
+	keys := k.revokedKeys.Load()
+	if serials != nil && (*serials)[serial] {
+		return true
+	}
+	return keys != nil && (*keys)[key]
 }
 
 // refuses reports whether a certificate is revoked, by its serial number or by its key.
@@ -47,7 +51,8 @@ func (k *Keypair) refuses(c *x509.Certificate) bool { return k.Refuses(Serial(c)
 
 // Revoked returns an error if the peer's certificate or one of its issuers is revoked.
 func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
-	if (k.revoked.Load() == nil && k.revokedKeys.Load() == nil) || len(cs.PeerCertificates) == 0 {
+	nothingRevoked := k.revoked.Load() == nil && k.revokedKeys.Load() == nil
+	if nothingRevoked || len(cs.PeerCertificates) == 0 {
 		return nil
 	}
 	if i := slices.IndexFunc(cs.PeerCertificates, k.refuses); i >= 0 {

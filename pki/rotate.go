@@ -162,10 +162,10 @@ func RetireAuthority(dir string) (string, error) {
 	defer held.Close() //nolint:errcheck // only locked
 	for _, from := range []string{oldDir, nextDir} {
 		there, err := d.exists(from + "/root.crt")
-		if err != nil || !there {
-			if err != nil {
-				return "", err
-			}
+		if err != nil {
+			return "", err
+		}
+		if !there {
 			continue
 		}
 		certs, err := readCerts(d.join(from + "/root.crt"))
@@ -224,8 +224,11 @@ func (d directory) completeSwap() error {
 	}
 	old, err1 := d.exists(oldDir)
 	next, err2 := d.exists(nextDir)
-	if err = errors.Join(err1, err2); err != nil || !old || !next {
+	if err = errors.Join(err1, err2); err != nil {
 		return err
+	}
+	if !old || !next {
+		return nil
 	}
 	// Either authority will do: the caller's step swaps again if it needs the other.
 	return d.rename(nextDir, caDir)
@@ -258,7 +261,9 @@ func (r *rotating) readBoth() error {
 		return err
 	}
 	if old.root != nil {
-		r.old, r.next, r.switched = old, r.ca, true
+		r.old = old
+		r.next = r.ca
+		r.switched = true
 		return nil
 	}
 	r.old = r.ca

@@ -126,7 +126,9 @@ func (d directory) markRevoked(all []Entry) error {
 
 // MarkRevoked sets the state StateRevoked, with its problem and hint.
 func (e *Entry) MarkRevoked() {
-	e.State, e.Problem, e.Hint = StateRevoked, "it was revoked", ""
+	e.State = StateRevoked
+	e.Problem = "it was revoked"
+	e.Hint = ""
 	if e.Kind == "node" || e.Kind == "client" {
 		e.Hint = rekeyHint(subject{e.Kind, e.Name})
 	}
@@ -201,7 +203,9 @@ func (d directory) topLevelCerts(bundle string) ([]string, error) {
 	for _, e := range entries {
 		path := d.join(e.Name())
 		ext := strings.ToLower(filepath.Ext(path))
-		if path == bundle || strings.HasPrefix(e.Name(), ".") || (ext != ".crt" && ext != ".pem" && ext != ".cer") {
+		isHidden := strings.HasPrefix(e.Name(), ".")
+		hasCertExtension := ext == ".crt" || ext == ".pem" || ext == ".cer"
+		if path == bundle || isHidden || !hasCertExtension {
 			continue
 		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
@@ -248,14 +252,16 @@ func entryOf(kind, name, path string, c *x509.Certificate, now time.Time) Entry 
 	}
 	switch e.State {
 	case StateEarly, StateExpired:
-		e.Problem, e.Hint = dateProblem(now, []*x509.Certificate{c}), dateHint(now, []*x509.Certificate{c})
+		e.Problem = dateProblem(now, []*x509.Certificate{c})
+		e.Hint = dateHint(now, []*x509.Certificate{c})
 	case StateOK, StateDue, StateRevoked, StateBroken:
 	}
 	return e
 }
 
 func (e *Entry) setProblem(err error) {
-	e.State, e.Problem = StateBroken, err.Error()
+	e.State = StateBroken
+	e.Problem = err.Error()
 	if known, ok := errors.AsType[*Error](err); ok {
 		e.Hint = known.Hint
 	}
@@ -290,7 +296,10 @@ func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) En
 		e.setProblem(err)
 		return e
 	}
-	if e.State == StateExpired || e.State == StateEarly || roots == nil || o.kind == "file" {
+	if e.State == StateExpired || e.State == StateEarly || roots == nil {
+		return e
+	}
+	if o.kind == "file" {
 		return e // a certificate without an identity is for another program
 	}
 	uses := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}

@@ -151,7 +151,9 @@ func (k *Keypair) checkIdentity(f Files, leaf *x509.Certificate) error {
 // identityHint returns the remedy for a certificate without an identity. It shows placeholders for
 // the unknown parts of want.
 func identityHint(want Identity) string {
-	want.Cluster, want.Role, want.Name = cmp.Or(want.Cluster, "CLUSTER"), "ROLE", "NAME"
+	want.Cluster = cmp.Or(want.Cluster, "CLUSTER")
+	want.Role = "ROLE"
+	want.Name = "NAME"
 	return "it needs the URI " + want.String() + " among its subject alternative names; tidal certs gen and tidal certs csr add it"
 }
 

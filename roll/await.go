@@ -32,7 +32,8 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 	if !w.judgesStop {
 		ctx = withoutLinkProbes(ctx)
 	}
-	stall, interval := r.Plan.Options.Stall, r.Look
+	stall := r.Plan.Options.Stall
+	interval := r.Look
 	if interval == 0 {
 		interval = max(w.interval, pollInterval)
 	}
@@ -43,8 +44,10 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 	}
 	reported := time.Now()
 	for {
-		if err := r.checkStop(ctx); err != nil && (w.interruptible || !errors.Is(err, errStopRequested)) {
-			return err
+		stopErr := r.checkStop(ctx)
+		isPostponed := errors.Is(stopErr, errStopRequested) && !w.interruptible
+		if stopErr != nil && !isPostponed {
+			return stopErr
 		}
 		began := time.Now()
 		done, err := r.poll(ctx, &p, f)
@@ -60,7 +63,8 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 		}
 		r.publish(ctx, w, &p)
 		// Sleep at least as long as the poll took, so that a slow cluster is polled less often.
-		pause, sleepStart := max(interval, time.Since(began)), time.Now()
+		pause := max(interval, time.Since(began))
+		sleepStart := time.Now()
 		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
@@ -95,12 +99,14 @@ func (p *stallDetector) update(status string) {
 	text, numbers := splitNumbers(status)
 	least, seen := p.minima[text]
 	if !seen {
-		p.minima[text], p.lastProgress = numbers, time.Now()
+		p.minima[text] = numbers
+		p.lastProgress = time.Now()
 		return
 	}
 	for i, n := range numbers {
 		if n < least[i] {
-			least[i], p.lastProgress = n, time.Now()
+			least[i] = n
+			p.lastProgress = time.Now()
 		}
 	}
 }
@@ -109,10 +115,12 @@ func (p *stallDetector) update(status string) {
 // and [15]. A duration such as 1m5s is one number.
 func splitNumbers(text string) (string, []float64) {
 	var numbers []float64
-	rest := regexp.MustCompile(`(\d+h)?(\d+m)?\d+(\.\d+)?s\b|[\pL_-]?[\pL\d_-]*\d+(\.\d+)?`).ReplaceAllStringFunc(text, func(word string) string {
+	durationOrNumberedWord := regexp.MustCompile(`(\d+h)?(\d+m)?\d+(\.\d+)?s\b|[\pL_-]?[\pL\d_-]*\d+(\.\d+)?`)
+	rest := durationOrNumberedWord.ReplaceAllStringFunc(text, func(word string) string {
 		n, err := strconv.ParseFloat(word, 64)
 		if d, invalid := time.ParseDuration(word); invalid == nil {
-			n, err = d.Seconds(), nil
+			n = d.Seconds()
+			err = nil
 		}
 		if err != nil {
 			return word

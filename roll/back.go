@@ -34,7 +34,9 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 	for {
 		err := r.rollNode(ctx, id, batch)
 		trouble, paused := errors.AsType[*TroubleError](err)
-		if !paused || !trouble.byCrash || !r.Plan.Options.goesBack() || time.Now().After(deadline) {
+		mayBeCrash := paused && trouble.byCrash
+		mayRetry := r.Plan.Options.goesBack() && !time.Now().After(deadline)
+		if !mayBeCrash || !mayRetry {
 			return err
 		}
 		r.emit(Event{Event: "note", Node: id, Note: trouble.Why + "; trying again"})
@@ -51,7 +53,10 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 // started the old binary after a crash. A node that has crashed repeatedly is restarted all the same.
 // That resets its count of crashes, which would otherwise keep the mended cluster degraded.
 func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
-	if !r.Plan.Options.goesBack() || r.Programs == nil || !node.Live() || node.crashing {
+	if !r.Plan.Options.goesBack() || r.Programs == nil {
+		return false
+	}
+	if !node.Live() || node.crashing {
 		return false
 	}
 	binaries, err := r.programs(ctx, node.ID)

@@ -46,7 +46,7 @@ func platform(content []byte) string {
 	if err != nil {
 		return ""
 	}
-	arch, known := map[elf.Machine]string{
+	architectures := map[elf.Machine]string{
 		elf.EM_X86_64:    "amd64",
 		elf.EM_AARCH64:   "arm64",
 		elf.EM_386:       "386",
@@ -55,7 +55,8 @@ func platform(content []byte) string {
 		elf.EM_S390:      "s390x",
 		elf.EM_PPC64:     "ppc64le",
 		elf.EM_LOONGARCH: "loong64",
-	}[f.Machine]
+	}
+	arch, known := architectures[f.Machine]
 	if !known {
 		arch = f.Machine.String()
 	}
@@ -80,7 +81,8 @@ func (c *Tidal) Running(ctx context.Context, node string) (string, error) {
 // Ask fetches the binaries of each node, and stores the hash of the running binary in the
 // view. problems has the error of each node that did not answer.
 func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, problems map[string]error) {
-	all, problems = map[string]api.Programs{}, map[string]error{}
+	all = map[string]api.Programs{}
+	problems = map[string]error{}
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(queryConcurrency)
@@ -98,7 +100,8 @@ func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, 
 				problems[n.ID] = err
 				return nil
 			}
-			all[n.ID], n.Binary = p, p.Running.SHA256
+			all[n.ID] = p
+			n.Binary = p.Running.SHA256
 			return nil
 		})
 	}
@@ -124,16 +127,21 @@ func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[s
 	}
 	switch {
 	case len(wrong) > 0:
-		c.Level, c.Detail = Block, listed("node ", wrong, "; ")
+		c.Level = Block
+		c.Detail = listed("node ", wrong, "; ")
 		c.Hint = unfitHint(p.Options, b)
 		if p.Options.Driver != DriverInPlace {
-			c.Level, c.Hint = Warn, ""
+			c.Level = Warn
+			c.Hint = ""
 			c.Detail += "; the restart must install it"
 		}
 	case len(unknown) > 0 && p.Options.Binary != "":
-		c.Level, c.Detail, c.Hint = Block, "the binaries of these nodes are unknown: "+names(unknown), "bring them back first, or leave them out with --skip"
+		c.Level = Block
+		c.Detail = "the binaries of these nodes are unknown: " + names(unknown)
+		c.Hint = "bring them back first, or leave them out with --skip"
 	case len(unknown) > 0:
-		c.Level, c.Detail = Warn, "the installed binaries of these nodes are unknown: "+names(unknown)
+		c.Level = Warn
+		c.Detail = "the installed binaries of these nodes are unknown: " + names(unknown)
 	case b != nil:
 		c.Detail = want + " is sent and checked on every node before the first stop"
 	default:
@@ -241,7 +249,8 @@ func eachStaged(nodes []string, say func(Staged), stage func(id string) (Staged,
 		}
 		text := err.Error()
 		if e, ok := errors.AsType[*api.Error](err); ok {
-			text, hint = e.Message, e.Hint
+			text = e.Message
+			hint = e.Hint
 		}
 		failed[text] = append(failed[text], id)
 	}

@@ -109,7 +109,8 @@ func (c *Canary) enter(phase int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.updateGapLocked(time.Now())
-	c.mu.phase, c.mu.began = phase, time.Now()
+	c.mu.phase = phase
+	c.mu.began = time.Now()
 }
 
 // updateGapLocked updates the current phase's longest gap between successes.
@@ -188,10 +189,17 @@ func (r *Runner) withCanary(ctx context.Context, work func(context.Context) erro
 	}
 	life, end := context.WithCancel(ctx)
 	var g errgroup.Group
-	defer func() { end(); _ = g.Wait() }() // the function returns no error
+	defer func() {
+		end()
+		_ = g.Wait() // the function returns no error
+	}()
 	c.enter(canaryBefore)
 	g.Go(func() error { c.run(life); return nil })
-	for began := time.Now(); time.Since(began) < c.Around || (c.report().Before.Attempts == 0 && time.Since(began) < r.Plan.Options.Stall); {
+	canaryBegan := time.Now()
+	awaitsFirstAttempt := func() bool {
+		return c.report().Before.Attempts == 0 && time.Since(canaryBegan) < r.Plan.Options.Stall
+	}
+	for time.Since(canaryBegan) < c.Around || awaitsFirstAttempt() {
 		if err := r.checkStop(ctx); err != nil {
 			return r.giveUp(ctx, err)
 		}

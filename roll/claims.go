@@ -124,7 +124,10 @@ func (r *Runner) undrainUnstopped(ctx context.Context, id string) error {
 	}
 	for began := time.Now(); ; {
 		err := r.Cluster.Undrain(ctx, id, r.identity())
-		if !isNotYet(err) || time.Since(began) > r.Plan.Options.Stall || !sleep.For(ctx, undrainRetry) {
+		if !isNotYet(err) || time.Since(began) > r.Plan.Options.Stall {
+			return err
+		}
+		if !sleep.For(ctx, undrainRetry) {
 			return err
 		}
 	}

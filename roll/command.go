@@ -73,7 +73,9 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	defer cancel()
 	var out, errOutput lastBytes
 	cmd := groupCommand(ctx, p.Argv)
-	cmd.Stdout, cmd.Stderr, cmd.Env = &out, &errOutput, append(os.Environ(), p.Env...)
+	cmd.Stdout = &out
+	cmd.Stderr = &errOutput
+	cmd.Env = append(os.Environ(), p.Env...)
 	if p.Input != "" {
 		cmd.Stdin = strings.NewReader(p.Input)
 	}
@@ -140,7 +142,9 @@ func quoted(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) +
 
 // needsNoQuoting reports whether a character needs no quoting in any shell.
 func needsNoQuoting(r rune) bool {
-	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("@%_+=:,./-", r)
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return isLetter || isDigit || strings.ContainsRune("@%_+=:,./-", r)
 }
 
 // CheckWord refuses a value that is unsafe for a placeholder in a command. Quoting would not

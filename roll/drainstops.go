@@ -20,7 +20,8 @@ func (r *Runner) drainedEarlier(id string) bool {
 // when the plan was made, and is silent now, may still be serving clients. The exception is a node
 // that was drained by a command that ends its process.
 func (r *Runner) mustAnswer(id string) bool {
-	return r.Plan.answered(id) && (!r.DrainStops || !r.drainedEarlier(id))
+	stoppedByDrain := r.DrainStops && r.drainedEarlier(id)
+	return r.Plan.answered(id) && !stoppedByDrain
 }
 
 // blameDrain adds the probable cause to a pause, if a node is silent after its drain command.

@@ -23,7 +23,8 @@ type earlierRuns struct {
 func earlierOf(r *api.Roll) earlierRuns {
 	e := earlierRuns{epoch: r.Epoch}
 	var err error
-	switch e.report, err = readReport(r); {
+	e.report, err = readReport(r)
+	switch {
 	case err != nil:
 		e.gap = fmt.Sprintf("requests before epoch %d of the roll: %v", r.Epoch, err)
 	case e.report == nil && len(r.Nodes) > 0:
@@ -60,7 +61,9 @@ func ReportOf(r *api.Roll) (*Report, error) {
 		return out, err
 	}
 	e := earlierOf(r)
-	out.Status, out.Why, out.Epoch = string(r.Status), r.Why, r.Epoch
+	out.Status = string(r.Status)
+	out.Why = r.Why
+	out.Epoch = r.Epoch
 	for i := range out.Nodes {
 		out.Nodes[i].Unknown = joinGaps(out.Nodes[i].Unknown, e.gap)
 	}
@@ -91,7 +94,8 @@ func (e *earlierRuns) addTo(r *Report) {
 	r.Requests += was.Requests
 	r.Refused += was.Refused
 	r.ByReason = sums(was.ByReason, r.ByReason)
-	r.LongestMS, r.P99During = max(r.LongestMS, was.LongestMS), max(r.P99During, was.P99During)
+	r.LongestMS = max(r.LongestMS, was.LongestMS)
+	r.P99During = max(r.P99During, was.P99During)
 	// Keep the first run's baseline, because the minute before this run was part of the roll or its
 	// pause.
 	r.P99Before = was.P99Before
@@ -132,8 +136,10 @@ func (n *NodeReport) add(was *NodeReport) {
 	n.Requests += was.Requests
 	n.Refused += was.Refused
 	n.ByReason = sums(was.ByReason, n.ByReason)
-	n.LongestMS, n.ShutMS = max(n.LongestMS, was.LongestMS), max(n.ShutMS, was.ShutMS)
-	n.P99Before, n.P99During = was.P99Before, max(n.P99During, was.P99During)
+	n.LongestMS = max(n.LongestMS, was.LongestMS)
+	n.ShutMS = max(n.ShutMS, was.ShutMS)
+	n.P99Before = was.P99Before
+	n.P99During = max(n.P99During, was.P99During)
 }
 
 // sums returns the sum of two counts by reason, as a new map.
@@ -152,7 +158,8 @@ func sums(a, b map[api.Code]uint64) map[api.Code]uint64 {
 func (p *CanaryPhase) add(was *CanaryPhase) {
 	p.Attempts += was.Attempts
 	p.Failed += was.Failed
-	p.GapMS, p.SlowestMS = max(p.GapMS, was.GapMS), max(p.SlowestMS, was.SlowestMS)
+	p.GapMS = max(p.GapMS, was.GapMS)
+	p.SlowestMS = max(p.SlowestMS, was.SlowestMS)
 	for _, f := range was.Failures {
 		p.countFailures(f.How, f.Count)
 	}

@@ -74,7 +74,9 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 			return false, "", err
 		}
 		for _, done := range finished {
-			if now, member := v.Node(done.id); period > 0 && member && !now.Ready() && !now.Draining {
+			now, member := v.Node(done.id)
+			isUnhealthy := member && !now.Ready() && !now.Draining
+			if period > 0 && isUnhealthy {
 				return false, "", &unobservedError{fmt.Sprintf("node %s is not ready: %s", done.id, now.why())}
 			}
 		}

@@ -73,10 +73,12 @@ func Blocked(all []Check) []Check {
 func checkView(v *View, q Question) Check {
 	c := Check{Name: "view", Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", quantity(len(v.Nodes), "node"))}
 	if v.At.Before(q.After) || v.At.IsZero() {
-		c.Level, c.Detail = Block, "the view of the cluster is older than the previous step"
+		c.Level = Block
+		c.Detail = "the view of the cluster is older than the previous step"
 	}
 	if len(v.Nodes) == 0 {
-		c.Level, c.Detail = Block, "the cluster lists no nodes"
+		c.Level = Block
+		c.Detail = "the cluster lists no nodes"
 	}
 	if c.Level == Block {
 		c.Hint = "see whether the nodes answer: tidal status"
@@ -105,10 +107,12 @@ func checkMembers(v *View, q Question) Check {
 	}
 	switch {
 	case len(missing) > 0:
-		c.Level, c.Detail = Block, fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), names(missing))
+		c.Level = Block
+		c.Detail = fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), names(missing))
 		c.Hint = "if the change is intended, make a new plan: tidal roll plan"
 	case len(more) > 0:
-		c.Level, c.Detail = Block, "nodes that the plan does not know: "+names(more)
+		c.Level = Block
+		c.Detail = "nodes that the plan does not know: " + names(more)
 		c.Hint = "make a new plan: tidal roll plan"
 	}
 	return c
@@ -124,16 +128,20 @@ func checkBudget(v *View, q Question) Check {
 	}
 	var down, inOtherZones []string
 	for i := range v.Nodes {
-		n, rolled := &v.Nodes[i], slices.Contains(q.Nodes, v.Nodes[i].ID)
+		n := &v.Nodes[i]
+		rolled := slices.Contains(q.Nodes, v.Nodes[i].ID)
 		if !n.Ready() && !rolled {
 			down = append(down, fmt.Sprintf("%s (%s)", n.ID, n.why()))
 		}
-		if (!n.Ready() || rolled) && q.ByZone && len(q.Nodes) > 0 && q.zone(v, n.ID) != q.zone(v, q.Nodes[0]) {
+		wouldBeDown := !n.Ready() || rolled
+		isInOtherZone := q.ByZone && len(q.Nodes) > 0 && q.zone(v, n.ID) != q.zone(v, q.Nodes[0])
+		if wouldBeDown && isInOtherZone {
 			inOtherZones = append(inOtherZones, n.ID)
 		}
 	}
 	if len(down) > 0 {
-		c.Level, c.Detail = Warn, "not ready: "+names(down)
+		c.Level = Warn
+		c.Detail = "not ready: " + names(down)
 	}
 	switch {
 	case len(down) > 0 && len(down)+len(q.Nodes) > limit:
@@ -153,7 +161,8 @@ func checkClaims(v *View, q Question) Check {
 	c := Check{Name: "claims", Level: OK, Detail: "no other operator claims the node"}
 	for _, id := range q.Nodes {
 		if n, ok := v.Node(id); ok && n.Claim != "" {
-			c.Level, c.Detail = Block, fmt.Sprintf("the drain of node %s is claimed by %s", id, n.Claim)
+			c.Level = Block
+			c.Detail = fmt.Sprintf("the drain of node %s is claimed by %s", id, n.Claim)
 			c.Hint = "wait until the claim is released, or end it: tidal node undrain " + id
 		}
 	}
@@ -175,7 +184,8 @@ func checkMeta(v *View, q Question) Check {
 	if verdict.HasMajority() {
 		return c
 	}
-	c.Level, c.Detail = Block, fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), names(kept), verdict.Needed)
+	c.Level = Block
+	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), names(kept), verdict.Needed)
 	c.Hint = "bring the other voters back first: tidal status"
 	var lost []string
 	for i := range v.Nodes {
@@ -187,12 +197,14 @@ func checkMeta(v *View, q Question) Check {
 	case len(lost) > 0:
 		c.Detail += "; not available: " + names(lost)
 	case len(voters) == 0:
-		c.Detail, c.Hint = "the metadata has no known voter", "see whether the nodes answer: tidal status"
+		c.Detail = "the metadata has no known voter"
+		c.Hint = "see whether the nodes answer: tidal status"
 	case len(voters) == 1:
 		c.Detail = "the only voter of the metadata is restarted: the metadata is unavailable meanwhile"
 		c.Hint = "accept it with --allow-unavailable, or add nodes first"
 		if q.AllowUnavailable {
-			c.Level, c.Hint = Warn, ""
+			c.Level = Warn
+			c.Hint = ""
 		}
 	case len(voters) == 2:
 		c.Detail += ": with two voters, restarting either loses the quorum"
@@ -296,7 +308,8 @@ func checkTables(v *View, q Question) Check {
 		c.Detail = "its one table keeps its quorum"
 	}
 	if len(lost) > 0 {
-		c.Level, c.Detail = Block, listed("table ", lost, "; ")
+		c.Level = Block
+		c.Detail = listed("table ", lost, "; ")
 		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
 			"a table with two replicas needs a third"
 	}
@@ -312,7 +325,8 @@ func checkSingles(v *View, q Question) Check {
 		}
 	}
 	if len(alone) > 0 {
-		c.Level, c.Detail = Warn, "requests of these tables wait until the node is back, and fail after 8 s: "+names(alone)
+		c.Level = Warn
+		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + names(alone)
 		if !q.AllowUnavailable {
 			c.Level = Block
 			c.Hint = "give them more replicas, or accept it with --allow-unavailable"
@@ -335,9 +349,12 @@ func checkOwners(v *View, q Question) Check {
 	}
 	switch {
 	case len(here) > 0:
-		c.Level, c.Detail, c.Hint = Block, "tables without an owner have replicas here: "+names(here), "see what they wait for: tidal tables show NAME"
+		c.Level = Block
+		c.Detail = "tables without an owner have replicas here: " + names(here)
+		c.Hint = "see what they wait for: tidal tables show NAME"
 	case len(elsewhere) > 0:
-		c.Level, c.Detail = Warn, "tables without an owner: "+names(elsewhere)
+		c.Level = Warn
+		c.Detail = "tables without an owner: " + names(elsewhere)
 	}
 	return c
 }
@@ -351,7 +368,9 @@ func checkMoves(v *View, q Question) Check {
 		}
 	}
 	if len(moving) > 0 {
-		c.Level, c.Detail, c.Hint = Block, "replicas are moving: "+names(moving), "wait until the moves have finished"
+		c.Level = Block
+		c.Detail = "replicas are moving: " + names(moving)
+		c.Hint = "wait until the moves have finished"
 		if i := slices.IndexFunc(v.Nodes, func(n Node) bool { return !n.Live() }); i >= 0 {
 			c.Detail += fmt.Sprintf("; not available: %s (%s)", v.Nodes[i].ID, v.Nodes[i].why())
 			c.Hint += "; a move to an unavailable node finishes once the node is back: tidal status"
@@ -398,7 +417,8 @@ func names(list []string) string {
 func listed(before string, list []string, between string) string {
 	more := ""
 	if n := len(list) - shownNames; n > 0 {
-		list, more = list[:shownNames], fmt.Sprintf(" and %d more", n)
+		list = list[:shownNames]
+		more = fmt.Sprintf(" and %d more", n)
 	}
 	return before + strings.Join(list, between+before) + more
 }

@@ -13,14 +13,16 @@ const Unknown Level = "unknown"
 // genericChecks returns the checks of a generic cluster. Such a cluster has its quorum as long as a
 // configured number of nodes is ready.
 func genericChecks(v *View, q Question) []Check {
-	view, members := checkView(v, q), checkMembers(v, q)
+	view := checkView(v, q)
+	members := checkMembers(v, q)
 	if view.Level == OK {
 		view.Detail = fmt.Sprintf("of %d nodes, as seen from this machine; the nodes' own view is unknown", len(v.Nodes))
 	} else {
 		view.Hint = "check that the nodes are reachable from here, and run their probes by hand"
 	}
 	if same := equalIncarnations(v); view.Level == OK && same != "" {
-		view.Level, view.Detail = Warn, same
+		view.Level = Warn
+		view.Detail = same
 	}
 	if members.Level == OK {
 		members.Detail = "as configured; the cluster's own member list is unknown"
@@ -40,7 +42,10 @@ func checkGroups(v *View, q Question) []Check {
 	}
 	for _, id := range q.Nodes {
 		n, ok := v.Node(id)
-		for i := 0; ok && i < len(v.Nodes); i++ {
+		if !ok {
+			continue
+		}
+		for i := range v.Nodes {
 			switch other := &v.Nodes[i]; {
 			case other.ID == id || !shareGroup(n.Group, other.Group):
 			case slices.Contains(q.Nodes, other.ID):
@@ -64,7 +69,10 @@ func checkGroups(v *View, q Question) []Check {
 }
 
 func shareGroup(a, b string) bool {
-	return a != "" && b != "" && (a == b || a == GroupUnknown || b == GroupUnknown)
+	if a == "" || b == "" {
+		return false
+	}
+	return a == b || a == GroupUnknown || b == GroupUnknown
 }
 
 func groupText(a, b *Node) string {
@@ -147,7 +155,8 @@ func checkCount(v *View, q Question) Check {
 	switch {
 	case len(left) >= v.Quorum:
 	case len(v.Nodes) == 1 && q.AllowUnavailable:
-		c.Level, c.Detail = Warn, "the only node is restarted: the cluster is unavailable meanwhile"
+		c.Level = Warn
+		c.Detail = "the only node is restarted: the cluster is unavailable meanwhile"
 	default:
 		c.Level = Block
 		c.Detail = fmt.Sprintf("without %s %d of %d nodes would be ready (%s), and %s",

@@ -62,10 +62,13 @@ func checkKillTime(ctx context.Context, ask string, nodes []Node) Check {
 	slices.Sort(unknown)
 	switch {
 	case len(short) > 0:
-		c.Level, c.Detail = Block, fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, names(short))
+		c.Level = Block
+		c.Detail = fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, names(short))
 		c.Hint = "set TimeoutStopSec=30s in the unit"
 	case len(unknown) > 0:
-		c.Level, c.Detail, c.Hint = Block, "systemd's stop timeout cannot be read: "+names(unknown), "check the ssh connection, which the restart command uses too"
+		c.Level = Block
+		c.Detail = "systemd's stop timeout cannot be read: " + names(unknown)
+		c.Hint = "check the ssh connection, which the restart command uses too"
 	}
 	return c
 }

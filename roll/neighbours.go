@@ -101,7 +101,8 @@ func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 	neighbour.main = r
 	var mainErr error
 	_, err := neighbour.run(ctx, func(locked context.Context) error {
-		defer context.AfterFunc(locked, func() { r.requestStop(api.RollAskPause, lostLockText(name)) })()
+		stopWatchingLock := context.AfterFunc(locked, func() { r.requestStop(api.RollAskPause, lostLockText(name)) })
+		defer stopWatchingLock()
 		return neighbour.withCanary(locked, func(context.Context) error {
 			if unknown := neighbour.acceptKnownRestarts(locked); unknown != nil {
 				return neighbour.giveUp(locked, unknown)

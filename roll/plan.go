@@ -137,7 +137,8 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		Tables:    fingerprint(v),
 		Checks:    []Check{},
 	}
-	if o.If != "" || len(o.SharesHosts) > 0 || (v.Kind == KindGeneric && o.Preset != "") {
+	hasGenericPreset := v.Kind == KindGeneric && o.Preset != ""
+	if o.If != "" || len(o.SharesHosts) > 0 || hasGenericPreset {
 		p.Format = guardedPlanVersion
 	}
 	var rolled []string
@@ -192,7 +193,9 @@ func (p *Plan) addChecks(set []string, all []Check) {
 		if c.Name == "links" && c.Level == Warn && hasWarnedOfLinks {
 			continue // An upgrade from an old release would repeat this warning for every node.
 		}
-		if c.Level != OK && c.Level != Unknown && !slices.Contains([]string{"budget", "view", "leader"}, c.Name) {
+		warnsOrBlocks := c.Level != OK && c.Level != Unknown
+		isShownOnlyOnce := slices.Contains([]string{"budget", "view", "leader"}, c.Name)
+		if warnsOrBlocks && !isShownOnlyOnce {
 			c.Detail = subject + strings.Join(set, ", ") + ": " + c.Detail
 			p.Checks = append(p.Checks, c)
 		}
@@ -201,14 +204,16 @@ func (p *Plan) addChecks(set []string, all []Check) {
 
 // skipReason returns the reason for skipping a node, or "".
 func (o *Options) skipReason(n *Node) string {
+	runsWantedBinary := o.Binary != "" && n.Binary == o.Binary
+	runsWantedVersion := o.Binary == "" && o.Version != "" && n.Version == o.Version
 	switch {
 	case len(o.Only) > 0 && !slices.Contains(o.Only, n.ID):
 		return "not selected by --only"
 	case slices.Contains(o.Skip, n.ID):
 		return "excluded by --skip"
-	case o.Binary != "" && n.Binary == o.Binary && n.Ready():
+	case runsWantedBinary && n.Ready():
 		return fmt.Sprintf("it runs %s already, of the binary %.12s", n.Version, o.Binary)
-	case o.Binary == "" && o.Version != "" && n.Version == o.Version && n.Ready():
+	case runsWantedVersion && n.Ready():
 		return "it runs " + o.Version + " already"
 	}
 	return ""

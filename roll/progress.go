@@ -46,7 +46,8 @@ func (r *Runner) journalChange(node string, e journalEntry, waiting string) (api
 // publish records a wait in the journal when that is due, and leaves the node's state as it is.
 // The record only serves observers: after a failure the wait goes on without further records.
 func (r *Runner) publish(ctx context.Context, w waitOptions, p *stallDetector) {
-	if p.publishAt.IsZero() || time.Now().Before(p.publishAt) || !r.Plan.traits().countsRequests {
+	isDue := !p.publishAt.IsZero() && !time.Now().Before(p.publishAt)
+	if !isDue || !r.Plan.traits().countsRequests {
 		return
 	}
 	p.publishAt = time.Time{}
@@ -56,7 +57,11 @@ func (r *Runner) publish(ctx context.Context, w waitOptions, p *stallDetector) {
 	if !begun {
 		return
 	}
-	if c, err := r.journalChange(w.node, e, w.what+": "+p.status); err == nil && r.recordOnce(ctx, c) == nil {
+	c, err := r.journalChange(w.node, e, w.what+": "+p.status)
+	if err != nil {
+		return
+	}
+	if err = r.recordOnce(ctx, c); err == nil {
 		p.publishAt = time.Now().Add(publishEvery)
 	}
 }

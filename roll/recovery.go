@@ -16,18 +16,19 @@ import (
 func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
 	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
 		n, ok := v.Node(id)
+		restartIsInDoubt := resumed && ok && !n.Draining
 		switch {
 		case !ok:
 			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
-		case resumed && d.Before == "" && !n.Draining:
+		case restartIsInDoubt && d.Before == "":
 			return false, "", &retryError{"its previous incarnation is unknown"}
-		case resumed && r.DrainStops && n.Incarnation == "" && !n.Draining:
+		case restartIsInDoubt && r.DrainStops && n.Incarnation == "":
 			return false, "", &retryError{"its drain has stopped it, and it was not started"}
 		case n.Incarnation == "" && n.Silent != "":
 			return false, "", &unobservedError{n.Silent}
 		case n.Incarnation == "":
 			return false, n.why(), nil
-		case n.Incarnation == d.Before && resumed && n.Live() && !n.Draining:
+		case restartIsInDoubt && n.Incarnation == d.Before && n.Live():
 			return false, "", &retryError{"it runs as before, and was not restarted"}
 		case n.Incarnation == d.Before && n.Silent != "":
 			return false, "", &unobservedError{fmt.Sprintf("its peers still see incarnation %s, and it does not answer: %s", d.Before, n.Silent)}
@@ -74,9 +75,14 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 			}
 		}
 	}
-	if want := r.Plan.Options.Version; want != "" && version == "" {
+	want := r.Plan.Options.Version
+	if want == "" {
+		return nil
+	}
+	if version == "" {
 		return &unobservedError{"its version is unknown"}
-	} else if want != "" && version != want {
+	}
+	if version != want {
 		return &TroubleError{
 			Node: id,
 			Why:  fmt.Sprintf("node %s came back with version %s, and %s is wanted", id, version, want),
@@ -191,9 +197,12 @@ func (r *Runner) resumedOn(id string) bool {
 
 // check evaluates a condition on the node, and then checks its binary and version.
 func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done bool, how string, _ error) {
-	if n, ok := v.Node(x.id); ok && x.restartsTolerated > 0 && n.Incarnation != "" && n.Incarnation != x.data.Before && n.Incarnation != x.data.After {
-		x.data.After = n.Incarnation
-		x.restartsTolerated--
+	if n, ok := v.Node(x.id); ok && n.Incarnation != "" {
+		restartedAgain := n.Incarnation != x.data.Before && n.Incarnation != x.data.After
+		if restartedAgain && x.restartsTolerated > 0 {
+			x.data.After = n.Incarnation
+			x.restartsTolerated--
+		}
 	}
 	n, err := answeringNode(v, x.id, *x.data)
 	if err != nil {
@@ -234,7 +243,9 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 // awaitOwners waits until a node owns the tables for which it is the preferred owner. If no table
 // returns for the time ownersStall, the roll goes on without an error.
 func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
-	away, least, since := 0, -1, time.Now()
+	away := 0
+	least := -1
+	since := time.Now()
 	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
 		if _, err := sameIncarnation(v, id, d); err != nil {
 			return false, "", err
@@ -264,7 +275,9 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 // settle waits until a node has been ready for the settle time. A loss of readiness restarts
 // that time, up to maxFlaps times.
 func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
-	began, ready, lost := time.Now(), true, 0
+	began := time.Now()
+	ready := true
+	lost := 0
 	// Poll slowly: each view queries every node, and most of a roll is spent here.
 	interval := min(r.Plan.Options.Settle/10, settleInterval)
 	err := r.await(ctx, waitOptions{
@@ -283,7 +296,8 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 			if ready {
 				lost++
 			}
-			began, ready = time.Now(), false
+			began = time.Now()
+			ready = false
 			if lost > maxFlaps {
 				return false, "", &TroubleError{
 					Node: id,

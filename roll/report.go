@@ -186,7 +186,8 @@ func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
 	}
 	shut := x.addReading(now)
 	x.backlog.read(answeredAt{time.Now(), x.during.Answered}, shut)
-	x.lastFailed, x.at = false, asked
+	x.lastFailed = false
+	x.at = asked
 	return shut
 }
 
@@ -288,7 +289,10 @@ func (c *requestCounter) report(roll uint64, p *Plan) *Report {
 		before.Add(&x.before)
 		during.Add(&seen)
 	}
-	out.Requests, out.Refused, out.ByReason = during.Answered, during.RefusedSum(), during.Refused
-	out.P99Before, out.P99During = millis(before.Quantile(.99)), millis(during.Quantile(.99))
+	out.Requests = during.Answered
+	out.Refused = during.RefusedSum()
+	out.ByReason = during.Refused
+	out.P99Before = millis(before.Quantile(.99))
+	out.P99During = millis(during.Quantile(.99))
 	return out
 }

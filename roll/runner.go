@@ -251,7 +251,9 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 
 // run does some work while it holds the roll's lock, and records the result in the journal.
 func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
-	r.mu.heldClaims, r.mu.entries, r.mu.commandErrors = map[string]bool{}, map[string]journalEntry{}, map[string]error{}
+	r.mu.heldClaims = map[string]bool{}
+	r.mu.entries = map[string]journalEntry{}
+	r.mu.commandErrors = map[string]error{}
 	for _, n := range r.Roll.Nodes {
 		e := journalEntry{state: State(n.State), note: n.Note}
 		if len(n.Data) > 0 {
@@ -266,7 +268,9 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 		}
 	}
 	r.earlier = earlierOf(&r.Roll)
-	r.counter.cluster, r.counter.nodes, r.counter.emit = r.Cluster, r.Plan.Expected(), r.emit
+	r.counter.cluster = r.Cluster
+	r.counter.nodes = r.Plan.Expected()
+	r.counter.emit = r.emit
 	r.counter.begin(ctx)
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -316,22 +320,26 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 			err = trouble
 		}
 	case errors.Is(err, ErrAborted):
-		end.Status, end.Why = api.RollAborted, "asked for"
+		end.Status = api.RollAborted
+		end.Why = "asked for"
 	case !errors.As(err, &trouble):
 		trouble = &TroubleError{Why: err.Error()}
 	}
 	if trouble != nil {
-		end.Status, end.Why = api.RollPaused, trouble.Why
+		end.Status = api.RollPaused
+		end.Why = trouble.Why
 		r.explainPause(trouble, report)
 		err = trouble
 	}
 	report.GoesBack = end.Status == api.RollDone && r.Plan.Options.goesBack()
-	report.Status, report.Why = string(end.Status), end.Why
+	report.Status = string(end.Status)
+	report.Why = end.Why
 	data, encodeErr := json.Marshal(report)
 	if encodeErr != nil {
 		return report, errors.Join(err, fmt.Errorf("write the report: %w", encodeErr))
 	}
-	end.Data, end.Why = data, journalText(end.Why, api.MaxRollText)
+	end.Data = data
+	end.Why = journalText(end.Why, api.MaxRollText)
 	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); isLockLost(endErr) {
 		err = ErrTaken // the new operator deals with the original error
 	} else if endErr != nil {
@@ -354,7 +362,9 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	if slices.Contains(stopped, trouble.Node) {
 		report.FailedNode = trouble.Node
 	}
-	mayWantBack := r.main == nil && r.Change == nil && len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
+	isOrdinaryRoll := r.main == nil && r.Change == nil
+	failedOrUpgrades := report.Failed || r.Plan.Options.Binary != ""
+	mayWantBack := isOrdinaryRoll && len(stopped) > 0 && failedOrUpgrades
 	if mayWantBack || r.Plan.Options.goesBack() {
 		trouble.Hint += ". " + r.Plan.Options.rollbackHint()
 	}
@@ -368,11 +378,16 @@ func isLockLost(err error) bool {
 
 // untoldHint returns the hint for a roll whose end with status s was not recorded.
 func untoldHint(s api.RollStatus) string {
-	next := map[api.RollStatus]string{
-		api.RollPaused:  "`tidal roll resume`, from where all nodes can be reached",
-		api.RollDone:    "`tidal roll resume`, which records that the roll is done",
-		api.RollAborted: "`tidal roll abort`",
-	}[s]
+	var next string
+	switch s {
+	case api.RollPaused:
+		next = "`tidal roll resume`, from where all nodes can be reached"
+	case api.RollDone:
+		next = "`tidal roll resume`, which records that the roll is done"
+	case api.RollAborted:
+		next = "`tidal roll abort`"
+	case api.RollRunning: // A run never ends with this status.
+	}
 	return fmt.Sprintf("its lock is free within %s: then %s", api.RollSilence, next)
 }
 
@@ -434,7 +449,8 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		if err := g.Wait(); err != nil {
 			return err
 		}
-		done += len(slices.DeleteFunc(batch, func(id string) bool { return r.entryOf(id).wasSkipped() }))
+		notSkipped := slices.DeleteFunc(batch, func(id string) bool { return r.entryOf(id).wasSkipped() })
+		done += len(notSkipped)
 	}
 	return nil
 }
@@ -537,7 +553,8 @@ func (r *Runner) inProgress(rest []string) []string {
 // refusals.
 func (r *Runner) question(nodes []string) Question {
 	q := r.Plan.question(nodes)
-	q.Expected, q.Refused = r.Plan.Expected(), r.refused()
+	q.Expected = r.Plan.Expected()
+	q.Refused = r.refused()
 	r.mu.Lock()
 	q.After = r.mu.lastPassedView
 	r.mu.Unlock()
@@ -552,7 +569,8 @@ func (r *Runner) emit(e Event) {
 		r.main.emit(e)
 		return
 	}
-	e.Roll, e.Time = r.Roll.ID, time.Now().UTC()
+	e.Roll = r.Roll.ID
+	e.Time = time.Now().UTC()
 	r.emitting.Lock()
 	defer r.emitting.Unlock()
 	r.Say(e)
@@ -571,8 +589,11 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 		return err
 	}
 	for range recordAttempts {
-		if err = r.recordOnce(ctx, c); api.CodeOf(err) != api.CodeOutcomeUnknown && !errors.Is(err, context.DeadlineExceeded) {
-			break // only unknown outcomes are retried; the write is idempotent
+		err = r.recordOnce(ctx, c)
+		// Only an unknown outcome is retried. That is safe because the write is idempotent.
+		outcomeIsUnknown := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
+		if !outcomeIsUnknown {
+			break
 		}
 	}
 	switch {

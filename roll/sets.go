@@ -33,7 +33,9 @@ func (p *Plan) sets(v *View, order []string) [][]string {
 	for rest := slices.Clone(order); len(rest) > 0; {
 		most := p.Options.MaxUnavailable
 		if n := p.Options.PauseAfter; n > 0 {
-			most = min(most, n-(len(order)-len(rest))%n)
+			planned := len(order) - len(rest)
+			untilNextPause := n - planned%n
+			most = min(most, untilNextPause)
 		}
 		set := slices.Clone(nextSet(v, rest, most, p.question))
 		out = append(out, set)
@@ -46,9 +48,13 @@ func (p *Plan) sets(v *View, order []string) [][]string {
 // of a release before 0.3.0 has no sets, and allows all.
 func (p *Plan) StopsWith(id string) []string {
 	at := slices.IndexFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Skip == "" })
+	if at < 0 {
+		return nil
+	}
 	var out []string
 	for _, n := range p.Nodes {
-		if at >= 0 && n.Node != id && n.Skip == "" && n.Set == p.Nodes[at].Set {
+		isInSameSet := n.Skip == "" && n.Set == p.Nodes[at].Set
+		if isInSameSet && n.Node != id {
 			out = append(out, n.Node)
 		}
 	}
@@ -59,7 +65,8 @@ func (p *Plan) StopsWith(id string) []string {
 // of its set in the plan that the checks currently allow to be down with it.
 func (r *Runner) batch(v *View, rest []string, most int) []string {
 	order := Order(v, rest)
-	first, planned := order[0], r.Plan.StopsWith(order[0])
+	first := order[0]
+	planned := r.Plan.StopsWith(order[0])
 	order = slices.DeleteFunc(order, func(id string) bool { return id != first && !slices.Contains(planned, id) })
 	return nextSet(v, order, most, r.question)
 }

@@ -323,7 +323,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		if r.Plan.Options.goesBack() && !n.Live() {
 			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.why())}
 		}
-		node, stoppedAnswering = *n, answered && n.Silent != ""
+		node = *n
+		stoppedAnswering = answered && n.Silent != ""
 		if stoppedAnswering {
 			return false, "", &unobservedError{fmt.Sprintf("node %s has stopped answering: %s", id, n.Silent)}
 		}

@@ -24,7 +24,8 @@ func (r *Runner) checkStop(ctx context.Context) error {
 		}
 	}
 	r.mu.Lock()
-	ask, isNewRequest := r.mu.stopRequest, r.mu.stopRequest != r.mu.announced
+	ask := r.mu.stopRequest
+	isNewRequest := r.mu.stopRequest != r.mu.announced
 	r.mu.announced = ask
 	r.mu.Unlock()
 	// The request is announced here, and not by the renewal loop that receives it, because that

@@ -61,7 +61,8 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	v.At = at
 	c.remember(v)
 	c.addLinks(ctx, v)
-	targets, held := catchUpTargets{}, c.queryNodes(ctx, v, &s)
+	targets := catchUpTargets{}
+	held := c.queryNodes(ctx, v, &s)
 	for n := range catchUpPolls {
 		if n > 0 && !sleep.For(ctx, catchUpInterval) {
 			break
@@ -159,12 +160,17 @@ func (c *Tidal) leaderStatus(ctx context.Context) *api.Status {
 // membersOf returns a view with the members of a status.
 func membersOf(s *api.Status) *View {
 	v := &View{}
-	v.Cluster, v.ClusterID, v.MetaLeader = s.Cluster, s.ClusterID.String(), s.MetaLeader
+	v.Cluster = s.Cluster
+	v.ClusterID = s.ClusterID.String()
+	v.MetaLeader = s.MetaLeader
 	for _, m := range s.Members {
 		n := Node{ID: m.Node, Address: m.Address, Disk: m.Disk.String(), MetaVoter: m.Voter}
 		if l := m.Lease; l != nil {
-			n.Address, n.Zone, n.Version = l.Address, l.Zone, l.Version
-			n.Incarnation, n.Draining = l.Incarnation.String(), l.Draining
+			n.Address = l.Address
+			n.Zone = l.Zone
+			n.Version = l.Version
+			n.Incarnation = l.Incarnation.String()
+			n.Draining = l.Draining
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
@@ -384,7 +390,8 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 			now, err := c.Client.StatusOf(call, m.Lease.Address)
 			mu.Lock()
 			defer mu.Unlock()
-			if err != nil || slices.ContainsFunc(now.Tables, func(t api.Table) bool { return t.Owner == node && len(t.Replicas) > 1 }) {
+			isRoutedToNode := func(t api.Table) bool { return t.Owner == node && len(t.Replicas) > 1 }
+			if err != nil || slices.ContainsFunc(now.Tables, isRoutedToNode) {
 				out = append(out, m.Node)
 			}
 			return nil

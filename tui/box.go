@@ -37,7 +37,8 @@ func (rd renderer) frame(head string, lines []line, st style) []line {
 		w = max(w, l.width())
 	}
 	w = max(1, min(w, rd.w-4))
-	edge, side := rd.th.glyph("─", "-"), rd.th.glyph("│", "|")
+	edge := rd.th.glyph("─", "-")
+	side := rd.th.glyph("│", "|")
 	corners := []string{"┌", "┐", "└", "┘"}
 	if rd.th.ascii {
 		corners = []string{"+", "+", "+", "+"}

@@ -20,7 +20,8 @@ type browser struct {
 // focus returns which content the feed must read for the current view. While a single row is open,
 // the feed goes on reading the list from which it was opened.
 func (vs *viewState) focus() focus {
-	v, b := vs.view, &vs.browser
+	v := vs.view
+	b := &vs.browser
 	if v == viewRow {
 		v = vs.back[len(vs.back)-1]
 	}
@@ -76,7 +77,8 @@ func (m *model) syncEntries(height int) {
 func (m *model) browse(v view) {
 	switch t := m.selectedTable(); {
 	case m.view == viewRows || m.view == viewChanges:
-		m.view, m.browser = v, browser{table: m.browser.table, list: list{filter: m.browser.filter}}
+		m.view = v
+		m.browser = browser{table: m.browser.table, list: list{filter: m.browser.filter}}
 	case t != nil:
 		m.browser = browser{table: t.Name}
 		m.enter(v)
@@ -95,7 +97,8 @@ func (m *model) turnPage(by int) {
 	default:
 		return
 	}
-	m.browser.key, m.browser.index = "", 0
+	m.browser.key = ""
+	m.browser.index = 0
 }
 
 // selectedEntry returns the entry under the cursor, or the one that is shown.
@@ -115,7 +118,9 @@ func excerpt(text string, w int) string { return clean(text[:min(len(text), 8*ma
 
 // entryList renders the rows or the changes of a table.
 func (rd renderer) entryList(w, h int) []string {
-	c, all, key := rd.content(), rd.entries(), len("KEY")
+	c := rd.content()
+	all := rd.entries()
+	key := len("KEY")
 	for i := range all {
 		key = max(key, width(excerpt(all[i].key, w/2)))
 	}
@@ -130,7 +135,8 @@ func (rd renderer) entryList(w, h int) []string {
 		rest -= n + gap
 	}
 	if rest > 0 {
-		chosen, widths = append(chosen, len(cols)), append(widths, rest)
+		chosen = append(chosen, len(cols))
+		widths = append(widths, rest)
 	}
 	cols = append(cols, column{title: "VALUE"})
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
@@ -139,7 +145,8 @@ func (rd renderer) entryList(w, h int) []string {
 		cells := []cell{{excerpt(e.key, key), strong}, {e.version.String(), faint}, {bytesText(float64(e.size)), plain}}
 		value := cell{excerpt(e.value, rest), plain}
 		if e.deleted {
-			cells[2].text, value = none, cell{"deleted", moving}
+			cells[2].text = none
+			value = cell{"deleted", moving}
 		}
 		if rd.view == viewChanges {
 			cells = append(cells, cell{rd.p.clock(e.at, "15:04:05"), faint})
@@ -220,11 +227,14 @@ func (rd renderer) rowDetail(w int) []line {
 func breakLines(text string, w int) []string {
 	var out []string
 	text = clean(text)
-	start, used := 0, 0
+	start := 0
+	used := 0
 	for i, r := range text {
 		n := max(width(string(r)), 1) // also bounds a line of combining marks
 		if used+n > w && i > start {
-			out, start, used = append(out, text[start:i]), i, 0
+			out = append(out, text[start:i])
+			start = i
+			used = 0
 		}
 		used += n
 	}

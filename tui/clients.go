@@ -90,12 +90,16 @@ func (vs *viewState) selectedClient() *api.ClientTraffic {
 
 // clientList renders the list of clients, and below it the latest slow requests.
 func (rd renderer) clientList(w, h int) []string {
-	rows, cols := rd.clientRows(), clientColumns()
-	name, table := len("CLIENT")+1, len("TABLE")+1
+	rows := rd.clientRows()
+	cols := clientColumns()
+	name := len("CLIENT") + 1
+	table := len("TABLE") + 1
 	for i := range rows {
-		name, table = max(name, width(clean(rows[i].Client))), max(table, width(clean(rows[i].Table)))
+		name = max(name, width(clean(rows[i].Client)))
+		table = max(table, width(clean(rows[i].Table)))
 	}
-	cols[0].width, cols[1].width = min(name+1, cols[0].width), min(table, max(cols[1].width, w/6))
+	cols[0].width = min(name+1, cols[0].width)
+	cols[1].width = min(table, max(cols[1].width, w/6))
 	chosen, widths := chooseColumns(cols, w, min(name, max(12, w/6)))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.clients.sort), w, false)}
 	for _, note := range rd.trafficNotes() {
@@ -121,7 +125,8 @@ func clientCells(c *api.ClientTraffic) []cell {
 	if isIdle(c) {
 		rest = faint
 	}
-	refused, behind := rest, rest
+	refused := rest
+	behind := rest
 	if c.Recent.RefusedSum() > 0 {
 		refused = bad
 	}

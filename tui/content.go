@@ -132,7 +132,8 @@ func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
 }
 
 func (c *content) setPage(p *api.Page) {
-	c.entries, c.next = make([]entry, len(p.Rows)), p.Next
+	c.entries = make([]entry, len(p.Rows))
+	c.next = p.Next
 	for i, row := range p.Rows {
 		c.entries[i] = newEntry(row.Key, row.Value, row.Version)
 	}
@@ -143,7 +144,8 @@ func (c *content) setPage(p *api.Page) {
 func (c *content) addChanges(changes []api.RowChange, now time.Time) {
 	for _, change := range changes[max(0, len(changes)-changesHeld):] {
 		e := newEntry(change.Key, change.Value, change.Version)
-		e.deleted, e.at = change.Deleted, now
+		e.deleted = change.Deleted
+		e.at = now
 		c.entries = append(c.entries, e)
 	}
 	if len(c.entries) > 2*changesHeld {

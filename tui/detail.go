@@ -106,7 +106,8 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 		}
 		return out
 	}
-	s, st := &r.local.Status, plain
+	s := &r.local.Status
+	st := plain
 	var out []line
 	if !r.answered {
 		st = faint
@@ -179,12 +180,15 @@ func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 	}
 	out := []line{{}, heading("last handshakes")}
 	for _, h := range last {
-		own, end := st, "expires in "+span(h.NotAfter.Sub(rd.p.Now))
+		own := st
+		end := "expires in " + span(h.NotAfter.Sub(rd.p.Now))
 		switch {
 		case rd.p.Now.After(h.NotAfter):
-			own, end = faint, "expired"
+			own = faint
+			end = "expired"
 		case rd.p.Now.After(h.DueAt):
-			own, end = moving, "due, "+end
+			own = moving
+			end = "due, " + end
 		}
 		age := span(h.Age() + rd.p.Now.Sub(r.local.At))
 		out = append(out, fact(age+" ago", own, "%s, %s, from %s", clean(certrules.Holder(h.Identity)), end, clean(h.Issuer)))
@@ -213,7 +217,8 @@ func wrap(text string, w int) []string {
 			if head == "" {
 				break
 			}
-			out, word = append(out, head), word[len(head):]
+			out = append(out, head)
+			word = word[len(head):]
 		}
 		out = append(out, word)
 	}
@@ -233,7 +238,9 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 	symbol, st := rd.tableSymbol(t.State)
 	word := string(t.State)
 	if rd.p.stale() {
-		symbol, st, word = "?", unsure, "stale, was "+word
+		symbol = "?"
+		st = unsure
+		word = "stale, was " + word
 	}
 	frontier := none
 	if t.Frontier != nil {
@@ -280,15 +287,20 @@ func (rd renderer) replicaLine(t *api.Table, r *api.Replica) line {
 	what := "follows"
 	switch {
 	case !r.Live:
-		st, what = bad, rd.th.glyph("✗", "x")+" its node is down"
+		st = bad
+		what = rd.th.glyph("✗", "x") + " its node is down"
 	case r.Leaving:
-		st, what = moving, "goes once the table can do without it"
+		st = moving
+		what = "goes once the table can do without it"
 	case !r.Voter:
-		st, what = joining, "+ catches up"
+		st = joining
+		what = "+ catches up"
 	case r.Node == t.Owner:
-		st, what = good, rd.th.glyph("●", "*")+" owns"
+		st = good
+		what = rd.th.glyph("●", "*") + " owns"
 	}
-	lag, late := none, none
+	lag := none
+	late := none
 	if r.Lag != nil {
 		lag = amount(float64(*r.Lag))
 		switch rate := orNaN(t.Writes); {

@@ -294,7 +294,9 @@ func (m *model) askHandOver() {
 			fmt.Sprintf("It stays where it goes for %s, and then goes to its place. Its requests wait meanwhile.", span(api.DefaultStay)),
 		},
 	}
-	name, id, was := t.Name, t.ID, owner.Incarnation
+	name := t.Name
+	id := t.ID
+	was := owner.Incarnation
 	d.recheck = func(p *Picture) string {
 		if why := p.incarnationChange(was); why != "" {
 			return "its owner " + clean(was.Node) + ": " + why
@@ -335,7 +337,9 @@ func (vs *viewState) ownerCandidates(t *api.Table) []string {
 	var out []string
 	for _, r := range t.Replicas {
 		l := vs.lease(r.Node)
-		if r.Node != t.Owner && r.Voter && r.Live && !r.Leaving && l != nil && !l.Draining {
+		isStableVoter := r.Voter && r.Live && !r.Leaving
+		takesTables := l != nil && !l.Draining
+		if r.Node != t.Owner && isStableVoter && takesTables {
 			out = append(out, r.Node)
 		}
 	}

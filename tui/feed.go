@@ -137,8 +137,13 @@ func (f *feed) setQuery(q api.TableQuery) {
 }
 
 func sameQuery(a, b api.TableQuery) bool {
-	follow := (a.Follow == nil) == (b.Follow == nil) && (a.Follow == nil || *a.Follow == *b.Follow)
-	return follow && a.Sort == b.Sort && a.Filter == b.Filter && a.Offset == b.Offset && a.Limit == b.Limit
+	sameFollow := a.Follow == b.Follow
+	if a.Follow != nil && b.Follow != nil {
+		sameFollow = *a.Follow == *b.Follow
+	}
+	sameList := a.Sort == b.Sort && a.Filter == b.Filter
+	sameWindow := a.Offset == b.Offset && a.Limit == b.Limit
+	return sameFollow && sameList && sameWindow
 }
 
 // run starts polling the cluster status until ctx ends.
@@ -215,7 +220,9 @@ func (f *feed) fetchRolls(ctx context.Context, j Journal) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.picture.Rolls, f.mu.picture.Roll, f.mu.picture.RollsAt = list, newest, time.Now()
+	f.mu.picture.Rolls = list
+	f.mu.picture.Roll = newest
+	f.mu.picture.RollsAt = time.Now()
 }
 
 // answer is one node's response to a status request.
@@ -261,9 +268,11 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 			case a.err != nil:
 				lastErr = a.err
 			case a.status.HearsQuorum() && a.status.Waiting == "":
-				best, ended = &a, len(endpoints)
+				best = &a
+				ended = len(endpoints)
 			case best == nil:
-				best, stopWaiting = &a, time.After(hedgeAfter)
+				best = &a
+				stopWaiting = time.After(hedgeAfter)
 			}
 		case <-stopWaiting:
 			ended = len(endpoints)
@@ -324,7 +333,11 @@ func (f *feed) recordStatus(a answer) {
 	defer f.mu.Unlock()
 	p := &f.mu.picture
 	s := a.status
-	p.Status, p.At, p.From, p.Err, p.Tries = &s, time.Now(), a.endpoint, "", 0
+	p.Status = &s
+	p.At = time.Now()
+	p.From = a.endpoint
+	p.Err = ""
+	p.Tries = 0
 	if s.Window == nil {
 		return
 	}
@@ -371,7 +384,8 @@ func (f *feed) followNodes(ctx context.Context) {
 			address = m.Lease.Address
 		}
 		x := f.mu.nodes[m.Node]
-		if (x != nil && x.address == address) || address == "" {
+		alreadyPolled := x != nil && x.address == address
+		if alreadyPolled || address == "" {
 			continue
 		}
 		if x != nil {
@@ -442,7 +456,10 @@ func (f *feed) recordLocal(node string, s api.LocalStatus, err error) time.Durat
 
 // setRates computes the rates and the 99th percentile of the last seconds.
 func (l *Local) setRates(past []counts) {
-	l.Rate, l.Refused, l.P99, l.CPU = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+	l.Rate = math.NaN()
+	l.Refused = math.NaN()
+	l.P99 = math.NaN()
+	l.CPU = math.NaN()
 	newest := past[len(past)-1]
 	oldest := past[0]
 	for _, c := range past {

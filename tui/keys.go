@@ -75,21 +75,26 @@ func (m *model) swallowCommandLine(name, text string) bool {
 
 // moveKey handles cursor keys, and reports whether name is one.
 func (m *model) moveKey(name string) bool {
-	by, ok := map[string]int{
-		"up":     -1,
-		"k":      -1,
-		"down":   1,
-		"j":      1,
-		"pgup":   -max(m.page(), 1),
-		"pgdown": max(m.page(), 1),
-		"ctrl+u": -max(m.page()/2, 1),
-		"ctrl+d": max(m.page()/2, 1),
-		"home":   -1 << 30,
-		"g":      -1 << 30,
-		"end":    1 << 30,
-		"G":      1 << 30,
-	}[name]
-	if !ok {
+	const allTheWay = 1 << 30 // more rows than any list has
+	var by int
+	switch name {
+	case "up", "k":
+		by = -1
+	case "down", "j":
+		by = 1
+	case "pgup":
+		by = -max(m.page(), 1)
+	case "pgdown":
+		by = max(m.page(), 1)
+	case "ctrl+u":
+		by = -max(m.page()/2, 1)
+	case "ctrl+d":
+		by = max(m.page()/2, 1)
+	case "home", "g":
+		by = -allTheWay
+	case "end", "G":
+		by = allTheWay
+	default:
 		return false
 	}
 	if l := m.list(); l != nil {
@@ -130,7 +135,8 @@ func (m *model) viewKey(name string) tea.Cmd {
 	case "shift+tab":
 		m.showNext(lists - 1)
 	case "?", "h", "f1":
-		m.help, m.helpScroll = true, 0
+		m.help = true
+		m.helpScroll = 0
 	case "esc", "backspace", "left":
 		m.leave()
 	case "enter", "right", "l":
@@ -139,7 +145,8 @@ func (m *model) viewKey(name string) tea.Cmd {
 		m.frozen = !m.frozen
 		m.refresh()
 	case "f":
-		m.scalesFixed, m.scales = !m.scalesFixed, [2]float64{}
+		m.scalesFixed = !m.scalesFixed
+		m.scales = [2]float64{}
 	case "y":
 		m.copySelected()
 	case "d":
@@ -160,7 +167,9 @@ func (m *model) viewKey(name string) tea.Cmd {
 func (m *model) tableViewKey(name string) {
 	switch name {
 	case "c":
-		m.showActivity = m.showActivity != (m.view == viewTables)
+		if m.view == viewTables {
+			m.showActivity = !m.showActivity
+		}
 	case "b":
 		m.browse(viewRows)
 	case "F":
@@ -208,7 +217,11 @@ func (m *model) listKey(name string) {
 	}
 }
 
-func (m *model) show(v view) { m.view, m.back, m.detailTop = v, nil, 0 }
+func (m *model) show(v view) {
+	m.view = v
+	m.back = nil
+	m.detailTop = 0
+}
 
 // showNext moves forward by step tabs, skipping the tabs that this cluster does not have.
 func (m *model) showNext(step view) {
@@ -221,14 +234,16 @@ func (m *model) showNext(step view) {
 
 func (m *model) enter(v view) {
 	m.back = append(m.back, m.view)
-	m.view, m.detailTop = v, 0
+	m.view = v
+	m.detailTop = 0
 }
 
 // leave goes back one step: out of a detail, or out of a filter.
 func (m *model) leave() {
 	switch l := m.list(); {
 	case len(m.back) > 0:
-		m.view, m.back = m.back[len(m.back)-1], m.back[:len(m.back)-1]
+		m.view = m.back[len(m.back)-1]
+		m.back = m.back[:len(m.back)-1]
 	case l != nil && l.filter != "":
 		l.filter = ""
 	case m.view == viewNode || m.view == viewTable:
@@ -249,7 +264,8 @@ func (m *model) open() {
 		m.openTables("node=" + m.node)
 	case viewTables:
 		if t := m.selectedTable(); t != nil {
-			m.table, m.scales = t.ID, [2]float64{}
+			m.table = t.ID
+			m.scales = [2]float64{}
 			m.enter(viewTable)
 		}
 	case viewEvents:
@@ -276,7 +292,9 @@ func (m *model) openTables(filter string) {
 	if !m.offers(viewTables) {
 		return
 	}
-	m.tables.filter, m.tables.key, m.tables.index = filter, "", 0
+	m.tables.filter = filter
+	m.tables.key = ""
+	m.tables.index = 0
 	m.enter(viewTables)
 }
 
@@ -371,14 +389,17 @@ func (m *model) typeFilter(text string) {
 	case viewClients:
 		_, err = api.ParseFilter(text, api.TrafficColumns())
 	case viewRows, viewChanges: // any text is a prefix
-		m.browser.pageStarts, l.key, l.index = nil, "", 0
+		m.browser.pageStarts = nil
+		l.key = ""
+		l.index = 0
 	case viewRolls, viewProblems, viewNode, viewTable, viewRow:
 	}
 	if err != nil {
 		m.notify(true, "%s", clean(err.Error()))
 		return
 	}
-	l.filter, m.notice = text, notice{}
+	l.filter = text
+	m.notice = notice{}
 }
 
 func (m *model) helpKey(name string) {

@@ -26,7 +26,8 @@ func (l *list) sync(n, height int, find func(string) (int, bool), keyOf func(int
 		l.key = ""
 		i = min(l.index, n-1)
 		if i > 0 {
-			l.index, l.key = i, keyOf(i)
+			l.index = i
+			l.key = keyOf(i)
 		} else {
 			l.index = 0
 		}
@@ -35,7 +36,10 @@ func (l *list) sync(n, height int, find func(string) (int, bool), keyOf func(int
 	if l.key == "" && l.index > 0 {
 		l.key = keyOf(l.index)
 	}
-	l.top = max(min(l.top, l.index, n-l.height), l.index-l.height+1, 0)
+	// Scroll up if the cursor is above the screen, or if lines at the bottom would stay empty.
+	l.top = min(l.top, l.index, n-l.height)
+	// Scroll down if the cursor is below the screen.
+	l.top = max(l.top, l.index-l.height+1, 0)
 }
 
 // move moves the cursor among n rows.
@@ -90,9 +94,11 @@ func chooseColumns(cols []column, w, narrowest int) (chosen, widths []int) {
 	for i, c := range cols {
 		switch {
 		case i == 0:
-			chosen, widths = append(chosen, i), append(widths, max(1, min(first, w-gutter)))
+			chosen = append(chosen, i)
+			widths = append(widths, max(1, min(first, w-gutter)))
 		case take[i]:
-			chosen, widths = append(chosen, i), append(widths, c.width)
+			chosen = append(chosen, i)
+			widths = append(widths, c.width)
 		}
 	}
 	return chosen, widths
@@ -104,7 +110,8 @@ func (t *theme) heading(cols []column, chosen, widths []int, by string) line {
 	l.add(faint, "  ")
 	for n, i := range chosen {
 		c := cols[i]
-		text, st := c.title, faint
+		text := c.title
+		st := faint
 		if c.id != "" && (by == c.id || by == "-"+c.id) {
 			st = accent
 			mark := t.glyph("▴", "^")

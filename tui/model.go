@@ -50,12 +50,15 @@ type (
 
 func newModel(o Options, th theme, w pictureSource) *model {
 	m := &model{viewState: viewState{o: o, th: th, now: time.Now}, pictures: w, copy: func(string) error { return nil }}
-	m.nodes.sort, m.tables.sort, m.tables.filter = worstFirst, worstFirst, o.Filter
+	m.nodes.sort = worstFirst
+	m.tables.sort = worstFirst
+	m.tables.filter = o.Filter
 	m.clients.sort = busiestFirst
 	if o.Sort != "" {
 		m.tables.sort = o.Sort
 	}
-	m.p.Now, m.p.Cluster = m.now(), o.Cluster
+	m.p.Now = m.now()
+	m.p.Cluster = o.Cluster
 	return m
 }
 
@@ -85,7 +88,8 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case newMsg:
 		m.refresh()
 	case tea.WindowSizeMsg:
-		m.w, m.h = msg.Width, msg.Height
+		m.w = msg.Width
+		m.h = msg.Height
 	case tea.KeyMsg:
 		cmd = m.keys(msg)
 	case planMsg:

@@ -67,7 +67,8 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 		x := &view.Members[i]
 		l := Local{Err: x.Error, Rate: math.NaN(), Refused: math.NaN(), P99: math.NaN(), CPU: math.NaN()}
 		if x.Local != nil {
-			l.Status, l.At = *x.Local, view.At
+			l.Status = *x.Local
+			l.At = view.At
 		}
 		p.Locals[x.Node] = l
 		r.Nodes = append(r.Nodes, NodeNow{
@@ -89,7 +90,8 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 			r.Findings = append(r.Findings, x)
 		}
 	}
-	r.Degraded, r.picture = api.Degraded(problems), p
+	r.Degraded = api.Degraded(problems)
+	r.picture = p
 	return r, nil
 }
 
@@ -151,7 +153,8 @@ func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int
 		for _, r := range rows {
 			w = max(w, width(r[i].text))
 		}
-		kept, widths = append(kept, i), append(widths, w)
+		kept = append(kept, i)
+		widths = append(widths, w)
 	}
 	for maxWidth > 0 && len(kept) > 1 && tableWidth(widths) > maxWidth {
 		leastImportant := 0

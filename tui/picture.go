@@ -142,8 +142,10 @@ func (p *Picture) overview() *api.Overview {
 			answer = &l.Status
 		}
 		v := o.View(m, answer, l.Err)
-		if !m.Live && !m.Voter && l.At.IsZero() && l.Err == "" {
-			v.State, v.Why = api.MemberJoining, "it has no lease, and has not been asked yet"
+		notAskedYet := l.At.IsZero() && l.Err == ""
+		if !m.Live && !m.Voter && notAskedYet {
+			v.State = api.MemberJoining
+			v.Why = "it has no lease, and has not been asked yet"
 		}
 		o.Members = append(o.Members, v)
 	}
@@ -151,7 +153,8 @@ func (p *Picture) overview() *api.Overview {
 }
 
 func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
-	m, nan := &v.Member, math.NaN()
+	m := &v.Member
+	nan := math.NaN()
 	r := nodeRow{
 		id:        clean(m.Node),
 		lease:     nan,
@@ -181,11 +184,15 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 		r.meta = "leader"
 	}
 	if w := p.Status.Window; w != nil {
-		r.owned, r.held = float64(w.Nodes[m.Node].Owned), float64(w.Nodes[m.Node].Held)
+		r.owned = float64(w.Nodes[m.Node].Owned)
+		r.held = float64(w.Nodes[m.Node].Held)
 		r.lag = orNaN(w.Nodes[m.Node].Lag)
 	}
 	if l := m.Lease; l != nil {
-		r.zone, r.version, r.incarnation, r.address = clean(l.Zone), clean(l.Version), clean(l.Incarnation.String()), clean(l.Address)
+		r.zone = clean(l.Zone)
+		r.version = clean(l.Version)
+		r.incarnation = clean(l.Incarnation.String())
+		r.address = clean(l.Address)
 		if l.EndsIn != nil && !p.stale() {
 			r.lease = max(0, (time.Duration(*l.EndsIn)*time.Millisecond - p.age()).Seconds())
 		}
@@ -200,7 +207,8 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 		r.fromLocal(p.Now)
 	}
 	if free, low, known := v.FreeSpace(); known {
-		r.space, r.low = free, low
+		r.space = free
+		r.low = low
 	}
 	r.setState(p, th, v)
 	return r
@@ -209,10 +217,15 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 // fromLocal fills in the fields that come from the node's local status.
 func (r *nodeRow) fromLocal(now time.Time) {
 	s := &r.local.Status
-	r.rate, r.p99, r.refused = r.local.Rate, r.local.P99, float64(s.Requests.RefusedSum())
-	r.sync, r.roundTrip = syncP99(s), roundTripP99(s)
+	r.rate = r.local.Rate
+	r.p99 = r.local.P99
+	r.refused = float64(s.Requests.RefusedSum())
+	r.sync = syncP99(s)
+	r.roundTrip = roundTripP99(s)
 	if u := s.Process; u != nil {
-		r.cpu, r.memory, r.conns = 100*r.local.CPU, float64(u.MemoryBytes), float64(u.Connections)
+		r.cpu = 100 * r.local.CPU
+		r.memory = float64(u.MemoryBytes)
+		r.conns = float64(u.Connections)
 	}
 	if s.Certificate != nil {
 		r.cert = s.Certificate.Sub(now).Seconds()
@@ -222,14 +235,17 @@ func (r *nodeRow) fromLocal(now time.Time) {
 
 // setState sets the node's state, symbol and style.
 func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
-	r.state, r.why = v.State, clean(v.Why)
+	r.state = v.State
+	r.why = clean(v.Why)
 	if p.stale() {
-		r.state, r.why = api.MemberStale, "this is "+span(p.age())+" old"
+		r.state = api.MemberStale
+		r.why = "this is " + span(p.age()) + " old"
 	}
 	r.style, r.symbol = stateLook(th, r.state)
 	r.restarting = p.restarting(v)
 	if r.restarting {
-		r.style, r.symbol = draining, "-"
+		r.style = draining
+		r.symbol = "-"
 	}
 }
 
@@ -291,7 +307,11 @@ func (p *Picture) problems() []api.Finding {
 
 // scaling reports whether replicas move, or a node joins or leaves.
 func (p *Picture) scaling() bool {
-	return len(p.moves()) > 0 || (p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }))
+	if len(p.moves()) > 0 {
+		return true
+	}
+	joinsOrLeaves := func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }
+	return p.Status != nil && slices.ContainsFunc(p.overview().Members, joinsOrLeaves)
 }
 
 // justJoined reports whether a node is a new member that has not become ready yet. Nothing depends
@@ -301,7 +321,10 @@ func justJoined(m *api.MemberView, now time.Time) bool {
 		return m.State == api.MemberJoining
 	}
 	starting := m.State == api.MemberJoining || m.State == api.MemberNotReady
-	return starting && !m.Voter && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
+	startedRecently := now.Sub(m.Local.Started) < 30*time.Second
+	hasDuties := m.Voter || m.Local.Held != 0
+	hasFault := m.Local.Apart() || m.DiskFull
+	return starting && startedRecently && !hasDuties && !hasFault
 }
 
 // field returns a node's field for filtering and sorting.
@@ -384,7 +407,8 @@ func sortNodes(rows []nodeRow, names []string, by, filter string) ([]nodeRow, er
 	}
 	rows = slices.DeleteFunc(rows, func(r nodeRow) bool { return !f.Match(r.id, r.field) })
 	slices.SortStableFunc(rows, func(a, b nodeRow) int {
-		x, y := a.field(col), b.field(col)
+		x := a.field(col)
+		y := b.field(col)
 		var c int
 		switch {
 		case col == "name":

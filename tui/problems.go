@@ -76,13 +76,15 @@ func (m *model) syncProblems(height int) {
 
 // problemList draws the list of problems.
 func (rd renderer) problemList(w, h int) []string {
-	rows, subject := rd.problemRows(), len("SUBJECT")
+	rows := rd.problemRows()
+	subject := len("SUBJECT")
 	for i := range rows {
 		subject = max(subject, width(rows[i].subject))
 	}
 	subject = min(subject, w/4)
 	cols := []column{{title: "SUBJECT"}, {title: "PROBLEM"}}
-	chosen, widths := []int{0, 1}, []int{subject, w - gutter - subject - gap}
+	chosen := []int{0, 1}
+	widths := []int{subject, w - gutter - subject - gap}
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
 	if len(rows) == 0 {
 		return append(out, rd.empty(w, "there is no problem"))
@@ -131,9 +133,13 @@ func (m *model) openProblem() {
 		m.node = clean(r.Node)
 	case viewTable:
 		// Clear the filter, which could hide the table.
-		m.table, m.scales, m.tables.filter = r.table, [2]float64{}, ""
+		m.table = r.table
+		m.scales = [2]float64{}
+		m.tables.filter = ""
 	case viewTables:
-		m.tables.filter, m.tables.key, m.tables.index = "state="+string(r.Tables), "", 0
+		m.tables.filter = "state=" + string(r.Tables)
+		m.tables.key = ""
+		m.tables.index = 0
 	default:
 	}
 	m.enter(r.target)

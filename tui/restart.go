@@ -41,7 +41,9 @@ func (p *Picture) restarting(v *api.MemberView) bool {
 }
 
 func (p *Picture) isRecentShutdown(e api.Event) bool {
-	orderly := (e.Kind == api.EventPhase && e.To == "drain") || (e.Kind == api.EventLeaseEnded && e.Why == "given up")
+	beganDrain := e.Kind == api.EventPhase && e.To == "drain"
+	gaveUpLease := e.Kind == api.EventLeaseEnded && e.Why == "given up"
+	orderly := beganDrain || gaveUpLease
 	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 

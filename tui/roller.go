@@ -122,7 +122,8 @@ func (m *model) planned(msg planMsg) {
 		return ""
 	}
 	d.do = func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Start(ctx) }
-	m.dialog, m.notice = d, notice{}
+	m.dialog = d
+	m.notice = notice{}
 }
 
 func (vs *viewState) newestRoll() uint64 {
@@ -146,7 +147,8 @@ func (m *model) askPause(r *api.Roll) {
 }
 
 func (m *model) askResume(r *api.Roll) {
-	id, epoch := r.ID, r.Epoch
+	id := r.ID
+	epoch := r.Epoch
 	d := &dialog{
 		title:      fmt.Sprintf("resume roll %d", id),
 		verb:       "resume",
@@ -168,7 +170,9 @@ func (m *model) askResume(r *api.Roll) {
 
 // sameRoll returns a dialog's recheck function, which detects changes to a roll.
 func sameRoll(was *api.Roll) func(*Picture) string {
-	id, epoch, status := was.ID, was.Epoch, was.Status
+	id := was.ID
+	epoch := was.Epoch
+	status := was.Status
 	return func(p *Picture) string {
 		switch r := p.Roll; {
 		case r == nil || r.ID != id:

@@ -38,14 +38,16 @@ func (rd renderer) rollDetail(w int) []line {
 		return nil
 	}
 	var nodes []line
-	done, rolled := 0, 0
+	done := 0
+	rolled := 0
 	for _, p := range plannedNodes(r) {
 		n := api.RollNode{Node: p.Node, State: "waits"}
 		if i := slices.IndexFunc(r.Nodes, func(x api.RollNode) bool { return x.Node == p.Node }); i >= 0 {
 			n = r.Nodes[i]
 		}
 		if p.Skip != "" {
-			n.State, n.Note = "skipped", p.Skip
+			n.State = "skipped"
+			n.Note = p.Skip
 		} else {
 			rolled++
 		}
@@ -75,7 +77,8 @@ func rollHeadline(r *api.Roll) string {
 	if r.Status != api.RollRunning {
 		return text
 	}
-	done, at := 0, ""
+	done := 0
+	at := ""
 	for i := range r.Nodes {
 		if n := &r.Nodes[i]; n.State == "done" {
 			done++
@@ -105,12 +108,15 @@ func plannedNodes(r *api.Roll) []plannedNode {
 
 // rollNodeLines shows a node's state in the roll, and the condition that the roll waits for.
 func (rd renderer) rollNodeLines(n *api.RollNode, w int) []line {
-	st, took, note := moving, "", n.Note
+	st := moving
+	took := ""
+	note := n.Note
 	switch k := len(n.Steps); {
 	case k == 0:
 		st = faint
 	case n.State == "done":
-		st, took = good, "in "+span(n.Steps[k-1].At.Sub(n.Steps[0].At))
+		st = good
+		took = "in " + span(n.Steps[k-1].At.Sub(n.Steps[0].At))
 	default:
 		took = "for " + span(max(0, rd.p.Now.Sub(n.Steps[k-1].At)))
 	}

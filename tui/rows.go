@@ -52,7 +52,8 @@ func (rd renderer) nodeLayout(rows []nodeRow, w int) ([]column, func(*nodeRow) [
 	cols := lagBesideLease(nodeColumns())
 	if versions := rd.versions(); len(versions) > 1 { // an upgrade is under way
 		c := &cols[slices.IndexFunc(cols, func(c column) bool { return c.id == "version" })]
-		c.rank, c.width = 1, len(c.title)
+		c.rank = 1
+		c.width = len(c.title)
 		for _, v := range versions {
 			c.width = min(max(c.width, width(v)), 24)
 		}
@@ -292,7 +293,9 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 	symbol, st := rd.tableSymbol(t.State)
 	rest := plain
 	if rd.p.stale() {
-		symbol, st, rest = "?", unsure, faint
+		symbol = "?"
+		st = unsure
+		rest = faint
 	}
 	owner := cell{orNone(clean(t.Owner)), rest}
 	if t.State == api.TableUnsure || rd.p.stale() {
@@ -391,10 +394,12 @@ func eventColumns() []column {
 
 // eventList renders the list of events, the newest first.
 func (rd renderer) eventList(w, h int) []string {
-	rows, cols := rd.eventRows(), eventColumns()
+	rows := rd.eventRows()
+	cols := eventColumns()
 	chosen, widths := chooseColumns(cols, w, min(60, max(10, w-2)))
 	if len(chosen) > 1 { // move the description to the last column
-		chosen, widths = append(chosen[1:], chosen[0]), append(widths[1:], widths[0])
+		chosen = append(chosen[1:], chosen[0])
+		widths = append(widths[1:], widths[0])
 	}
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
 	if len(rows) == 0 {

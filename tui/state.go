@@ -81,7 +81,8 @@ func (vs *viewState) query(height int) api.TableQuery {
 	q.Offset = max(0, vs.tables.top-height/2)
 	q.Limit = min(2*height, api.MaxWindow)
 	if vs.currentTab() != viewTables {
-		q.Offset, q.Limit = 0, 0
+		q.Offset = 0
+		q.Limit = 0
 	}
 	follow := vs.tables.key
 	if vs.view == viewTable || slices.Contains(vs.back, viewTable) {

@@ -43,7 +43,9 @@ func clean(s string) string {
 const joiner = '\u200d'
 
 func harmful(r rune) bool {
-	return unicode.IsControl(r) || (unicode.Is(unicode.Cf, r) && r != joiner) || r == '\u2028' || r == '\u2029'
+	isFormat := unicode.Is(unicode.Cf, r) && r != joiner
+	isLineBreak := r == '\u2028' || r == '\u2029'
+	return unicode.IsControl(r) || isFormat || isLineBreak
 }
 
 // width returns the width of s in terminal cells.
@@ -118,7 +120,8 @@ func amount(n float64) string {
 		n /= 1000
 		i++
 	}
-	if (i == 0 && n == math.Trunc(n)) || math.Abs(n) >= 99.95 {
+	isSmallInteger := i == 0 && n == math.Trunc(n)
+	if isSmallInteger || math.Abs(n) >= 99.95 {
 		return strconv.FormatFloat(n, 'f', 0, 64) + units[i]
 	}
 	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]
@@ -185,7 +188,8 @@ func lastMinute(values []float64, every time.Duration, n int) []float64 {
 		if size == 0 {
 			size = per
 		}
-		sum, count := 0.0, 0
+		sum := 0.0
+		count := 0
 		for _, v := range values[:size] {
 			if !math.IsNaN(v) && !math.IsInf(v, 0) {
 				sum += v

@@ -176,7 +176,8 @@ const narrowMark = 12
 // ellipsis.
 func (t *theme) draw(l line, w int, fill bool) string {
 	var b strings.Builder
-	left, mark := w, ""
+	left := w
+	mark := ""
 	if w >= narrowMark && width(strings.TrimRight(l.text(), " ")) > w {
 		mark = t.ellipsis()
 		left -= width(mark)

@@ -33,7 +33,9 @@ func (f *feed) pollTraffic(ctx context.Context, src trafficSource) {
 		sum, err := f.fetchTraffic(ctx, src)
 		f.mu.Lock()
 		if c := &f.mu.picture.content; c.focus.view == viewClients && ctx.Err() == nil {
-			c.traffic, c.err, c.read = sum, err, true
+			c.traffic = sum
+			c.err = err
+			c.read = true
 		}
 		f.mu.Unlock()
 	}
@@ -56,7 +58,8 @@ func (f *feed) fetchTraffic(ctx context.Context, src trafficSource) (sum traffic
 			defer mu.Unlock()
 			sum.Add(&t)
 			if err != nil {
-				sum.missing, failure = append(sum.missing, id), err
+				sum.missing = append(sum.missing, id)
+				failure = err
 			}
 		})
 	}

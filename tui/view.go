@@ -225,7 +225,10 @@ func (rd renderer) headPieces() []line {
 		t.add(moving, " %s%d moving", rd.th.glyph("»", ">"), n)
 	}
 	switch x := w.Tolerance; {
-	case x == nil || x.Failures < 0 || rd.p.stale() || hasKind(w.Findings, finding.Link, finding.Lag):
+	case x == nil || x.Failures < 0:
+	// There is no figure to show.
+	case rd.p.stale() || hasKind(w.Findings, finding.Link, finding.Lag):
+		// The figure may be too optimistic.
 	case x.Failures == 0:
 		piece("can lose", moving, "no node")
 	default:

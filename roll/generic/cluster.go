@@ -210,7 +210,8 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	}
 	if !cfg.version.empty() {
 		if n.Version, err = ask(cfg.version); err != nil {
-			n.Version, n.Wrong = "", append(n.Wrong, "its version is not known: "+err.Error())
+			n.Version = ""
+			n.Wrong = append(n.Wrong, "its version is not known: "+err.Error())
 			failures[probed.Version] = err
 		}
 		n.Version = clip.To(n.Version, maxVersion)
@@ -244,9 +245,11 @@ func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 		n.RoleError = err.Error()
 	case unanswered:
 	case err == nil:
-		state.follows, n.Role = false, roll.RoleLeader
+		state.follows = false
+		n.Role = roll.RoleLeader
 	default:
-		state.follows, n.Role = true, roll.RoleFollower
+		state.follows = true
+		n.Role = roll.RoleFollower
 	}
 	n.Leads = !state.follows
 }
@@ -256,8 +259,10 @@ func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 // as syntax.
 func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
 	argv := t.argv(vars)
-	for i := 0; i < len(argv) && !t.shell; i++ {
-		argv[i] = c.Config.secrets.inArgument(argv[i])
+	if !t.shell {
+		for i := range argv {
+			argv[i] = c.Config.secrets.inArgument(argv[i])
+		}
 	}
 	out, err := roll.Process{Argv: argv, Limit: limit, Env: slices.Concat(c.Env, env), Input: t.input}.Run(ctx)
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
@@ -307,7 +312,10 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 	c.mu.Lock()
 	state := c.stateLocked(id)
 	state.claimed = true
-	drained, incarnation, failed, lastDrainAt := state.drained || c.Config.drain.empty(), state.incarnation, state.drainError, state.lastDrainAt
+	drained := state.drained || c.Config.drain.empty()
+	incarnation := state.incarnation
+	failed := state.drainError
+	lastDrainAt := state.lastDrainAt
 	c.mu.Unlock()
 	if c.Config.drainStops {
 		return 0, nil
@@ -321,7 +329,10 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 		}
 		err = c.commandWithPeer(ctx, c.Config.drain, m, h)
 		c.mu.Lock()
-		state.drained, state.drainedAs, state.drainError, state.lastDrainAt = err == nil, incarnation, "", time.Now()
+		state.drained = err == nil
+		state.drainedAs = incarnation
+		state.drainError = ""
+		state.lastDrainAt = time.Now()
 		if err != nil {
 			state.drainError = "its drain failed: " + failureText(err)
 			state.drainFailures++
@@ -348,9 +359,11 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 		return err
 	}
 	if !c.Config.undrain.empty() {
-		if err = c.Holds(ctx, h); api.CodeOf(err) == api.CodeStaleEpoch {
+		err = c.Holds(ctx, h)
+		if api.CodeOf(err) == api.CodeStaleEpoch {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return &roll.NotYetError{How: "the journal cannot confirm the roll's lock: " + err.Error()}
 		}
 		if err = c.commandWithPeer(ctx, c.Config.undrain, m, h); err != nil {

@@ -197,7 +197,11 @@ func awaitLock(ctx context.Context, file *os.File, most time.Duration) error {
 	if !errors.Is(err, files.ErrLocked) {
 		return err
 	}
-	return fmt.Errorf("%s: %w", file.Name(), cmp.Or[error](context.Cause(ctx), &BusyError{Path: file.Name(), For: most}))
+	cause := context.Cause(ctx)
+	if cause == nil {
+		cause = &BusyError{Path: file.Name(), For: most}
+	}
+	return fmt.Errorf("%s: %w", file.Name(), cause)
 }
 
 // Holder reports whether the process that holds the newest roll is running, and describes it.

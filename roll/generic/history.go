@@ -80,7 +80,9 @@ func (b *history) roll(id uint64) (*api.Roll, error) {
 func (b *history) list() []api.Roll {
 	out := []api.Roll{}
 	for _, r := range slices.Backward(b.Rolls) {
-		r.Plan, r.Report, r.Nodes = nil, nil, nil
+		r.Plan = nil
+		r.Report = nil
+		r.Nodes = nil
 		out = append(out, r)
 	}
 	return out
@@ -155,7 +157,8 @@ func (b *history) start(now time.Time, c *api.RollChange, holder func() (bool, s
 		if last.Status.Open() {
 			return *last, lockedError(last, holder)
 		}
-		r.ID, r.Epoch = last.ID+1, last.Epoch+1
+		r.ID = last.ID + 1
+		r.Epoch = last.Epoch + 1
 	}
 	b.Rolls = append(b.Rolls, r)
 	b.Rolls = b.Rolls[max(0, len(b.Rolls)-keepRolls):]
@@ -173,7 +176,12 @@ func applyTake(now time.Time, r *api.Roll, c *api.RollChange, holder func() (boo
 			return refuse(api.CodeRollLocked, "roll %d is held by %s, which is still running (%s)", r.ID, r.By, who)
 		}
 	}
-	r.Epoch, r.By, r.Status, r.Changed, r.Ask, r.Why = r.Epoch+1, c.By, api.RollRunning, now, "", ""
+	r.Epoch = r.Epoch + 1
+	r.By = c.By
+	r.Status = api.RollRunning
+	r.Changed = now
+	r.Ask = ""
+	r.Why = ""
 	return nil
 }
 
@@ -190,7 +198,9 @@ func applyNote(now time.Time, r *api.Roll, c *api.RollChange) error {
 		n.Steps = append(n.Steps, api.RollStep{State: c.State, At: now})
 		n.Steps = n.Steps[max(0, len(n.Steps)-keepSteps):]
 	}
-	n.State, n.Note, n.Data = c.State, c.Note, c.Data
+	n.State = c.State
+	n.Note = c.Note
+	n.Data = c.Data
 	return nil
 }
 
@@ -201,7 +211,11 @@ func applyEnd(now time.Time, r *api.Roll, c *api.RollChange) error {
 	if r.Status != api.RollRunning {
 		return refuse(api.CodeConflict, "roll %d is %s", r.ID, r.Status)
 	}
-	r.Status, r.Why, r.Report, r.Changed, r.Ask = c.Status, c.Why, c.Data, now, ""
+	r.Status = c.Status
+	r.Why = c.Why
+	r.Report = c.Data
+	r.Changed = now
+	r.Ask = ""
 	return nil
 }
 
@@ -219,6 +233,11 @@ func applyUnlock(now time.Time, r *api.Roll, c *api.RollChange) error {
 	if !r.Status.Open() {
 		return refuse(api.CodeConflict, "roll %d is %s: it holds no lock", r.ID, r.Status)
 	}
-	r.Epoch, r.By, r.Status, r.Why, r.Changed, r.Ask = r.Epoch+1, c.By, api.RollAborted, c.Why, now, ""
+	r.Epoch = r.Epoch + 1
+	r.By = c.By
+	r.Status = api.RollAborted
+	r.Why = c.Why
+	r.Changed = now
+	r.Ask = ""
 	return nil
 }

@@ -119,7 +119,10 @@ func checkFiles(m *member) error {
 			return fmt.Errorf("tls names the file %s twice", name)
 		}
 	}
-	return cmp.Or(roll.CheckWord("tls.dir", files.Dir), roll.CheckWord("tls.owner", files.Owner))
+	if err := roll.CheckWord("tls.dir", files.Dir); err != nil {
+		return err
+	}
+	return roll.CheckWord("tls.owner", files.Owner)
 }
 
 // RunInstall gives a script to the shell that tls.install starts on a node, and returns its output.

@@ -37,7 +37,8 @@ func (c *Cluster) probeLag(ctx context.Context, m *member) (float64, error) {
 		return math.NaN(), nil
 	}
 	lag, err := strconv.ParseFloat(text, 64)
-	if err != nil || lag < 0 || math.IsNaN(lag) || math.IsInf(lag, 0) {
+	isFinite := !math.IsNaN(lag) && !math.IsInf(lag, 0)
+	if err != nil || !isFinite || lag < 0 {
 		return 0, fmt.Errorf("its answer %.40q is not a number of 0 or more", text)
 	}
 	if lag > math.MaxUint64 { // Its digits would push the other columns off the screen.

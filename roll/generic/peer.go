@@ -46,7 +46,9 @@ func (c *Cluster) peerOf(m *member) (*member, error) {
 	for i := range c.Config.members {
 		other := &c.Config.members[i]
 		otherState := c.stateLocked(other.id)
-		if other.id == m.id || !otherState.ready || otherState.claimed || otherState.group != state.group {
+		isInSameGroup := other.id != m.id && otherState.group == state.group
+		isAvailable := otherState.ready && !otherState.claimed
+		if !isInSameGroup || !isAvailable {
 			continue
 		}
 		rank := 0

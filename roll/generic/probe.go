@@ -40,7 +40,7 @@ func probeOf(v any, vars map[string]string) (Probe, error) {
 	table, ok := v.(map[string]any)
 	if !ok {
 		table = map[string]any{"command": v}
-		if s, isText := v.(string); isText && (strings.HasPrefix(fill(s, vars), "http://") || strings.HasPrefix(fill(s, vars), "https://")) {
+		if s, isText := v.(string); isText && isHTTPURL(fill(s, vars)) {
 			table = map[string]any{"url": s}
 		}
 	}
@@ -64,10 +64,16 @@ func probeOf(v any, vars map[string]string) (Probe, error) {
 			return Probe{}, err
 		}
 	}
-	if !p.empty() && (p.url == "") == p.command.empty() {
+	hasURL := p.url != ""
+	hasCommand := !p.command.empty()
+	if !p.empty() && hasURL == hasCommand {
 		return Probe{}, errors.New("needs a url or a command, and not both")
 	}
 	return p, nil
+}
+
+func isHTTPURL(text string) bool {
+	return strings.HasPrefix(text, "http://") || strings.HasPrefix(text, "https://")
 }
 
 func (p Probe) empty() bool { return p.url == "" && p.command.empty() && p.find == "" && p.jq == "" }
@@ -80,7 +86,8 @@ func (p Probe) check(vars map[string]string, s secrets) error {
 		return err
 	}
 	if p.url != "" {
-		if u, err := url.Parse(s.replace(fill(p.url, vars), func(string) string { return "0" })); err != nil || u.Host == "" {
+		withDummySecrets := s.replace(fill(p.url, vars), func(string) string { return "0" })
+		if u, err := url.Parse(withDummySecrets); err != nil || u.Host == "" {
 			return fmt.Errorf("is %q, which is not a URL", fill(p.url, vars))
 		}
 	}
@@ -181,7 +188,10 @@ func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error
 	if found == nil {
 		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, withoutTimesAndIDs(shortened(roll.LastLine(s.hide(text)))))
 	}
-	return s.hide(found[min(1, len(found)-1)]), nil
+	if len(found) > 1 {
+		return s.hide(found[1]), nil
+	}
+	return s.hide(found[0]), nil
 }
 
 // probeWithPeer runs a probe that may name a peer.

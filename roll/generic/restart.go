@@ -87,7 +87,8 @@ func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (m
 // connection.
 func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]string, h roll.Hold) error {
 	cfg := c.Config
-	patience, failed := cfg.limit, c.command(ctx, cfg.drain, vars, h)
+	patience := cfg.limit
+	failed := c.command(ctx, cfg.drain, vars, h)
 	if failed != nil {
 		patience = cfg.probeLimit
 	}

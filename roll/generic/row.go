@@ -43,7 +43,9 @@ func (r *Row) read(ctx context.Context) (*history, client.WriteOptions, error) {
 	row, err := r.Client.Get(ctx, r.Table, r.Key, client.ReadOptions{})
 	o := client.WriteOptions{IfMatch: []api.Version{row.Version}}
 	if api.CodeOf(err) == api.CodeRowNotFound {
-		row.Value, o, err = nil, client.WriteOptions{IfAbsent: true}, nil
+		row.Value = nil
+		o = client.WriteOptions{IfAbsent: true}
+		err = nil
 	}
 	if err != nil {
 		return nil, o, fmt.Errorf("read the journal: %w", err)
@@ -88,7 +90,8 @@ func (r *Row) silence(b *history) *int64 {
 	defer r.seen.Unlock()
 	first := r.seen.since.IsZero()
 	if b.Write != r.seen.write {
-		r.seen.write, r.seen.since = b.Write, time.Now()
+		r.seen.write = b.Write
+		r.seen.since = time.Now()
 	}
 	if first {
 		return nil
@@ -146,7 +149,8 @@ func (r *Row) wrote(ctx context.Context, write string) bool {
 
 // alive polls the row to find out whether the holder still writes it.
 func (r *Row) alive(ctx context.Context, was *history) (alive bool, who string) {
-	interval, maxSilence := r.pollInterval, r.maxSilence
+	interval := r.pollInterval
+	maxSilence := r.maxSilence
 	if interval == 0 {
 		interval = time.Second
 	}

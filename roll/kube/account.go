@@ -71,8 +71,11 @@ func (a account) call(ctx context.Context, method string, o object, query string
 		return nil, err
 	}
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxObject))
-	if err = errors.Join(err, res.Body.Close()); err != nil || res.StatusCode/100 == 2 {
+	if err = errors.Join(err, res.Body.Close()); err != nil {
 		return body, err
+	}
+	if res.StatusCode/100 == 2 {
+		return body, nil
 	}
 	var status struct{ Message string }
 	_ = json.Unmarshal(body, &status) // a proxy's answer has no message
