@@ -37,7 +37,9 @@ import (
 
 // build creates and connects the node's parts without starting them.
 func (n *node) build() error {
-	c, f, limits := n.o.Config, n.o.Faults, n.o.Limits
+	c := n.o.Config
+	f := n.o.Faults
+	limits := n.o.Limits
 	err := n.buildSnapshots()
 	if err != nil {
 		return err
@@ -106,7 +108,8 @@ func (n *node) build() error {
 		Known:     func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
 	}
 	if n.keys != nil {
-		p.TLS, p.Names = n.keys.NodeTLS, n.keys.Names
+		p.TLS = n.keys.NodeTLS
+		p.Names = n.keys.Names
 	}
 	n.net = peer.New(p)
 	n.meters = metrics.New(n.o.Version)
@@ -152,7 +155,8 @@ func (n *node) build() error {
 
 // buildServices creates the parts that administer and observe the cluster.
 func (n *node) buildServices() {
-	c, f := n.o.Config, n.o.Faults
+	c := n.o.Config
+	f := n.o.Faults
 	n.admin = admin.New(c.Node.ID, n.cluster, n.host, n.db)
 	n.overview = overview.New(overview.Options{
 		Node:      c.Node.ID,

@@ -38,7 +38,8 @@ func certSetup(c config.Config) registry.Setup {
 
 func (n *node) certSetup() registry.Setup {
 	s := certSetup(n.o.Config)
-	s.Folder.Dial, s.IssuerClock = n.o.Dial, n.o.Faults.IssuerClock
+	s.Folder.Dial = n.o.Dial
+	s.IssuerClock = n.o.Faults.IssuerClock
 	return s
 }
 

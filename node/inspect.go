@@ -125,7 +125,8 @@ func (s *Stopped) Identity() (DiskIdentity, error) {
 		ReadsUpTo: store.Format,
 	}
 	if f := id.Formation; f != nil {
-		out.Cluster, out.ClusterID = f.Cluster, &f.ClusterID
+		out.Cluster = f.Cluster
+		out.ClusterID = &f.ClusterID
 		for _, m := range f.Members {
 			out.Founders = append(out.Founders, api.DiskMember{Node: m.Node, Disk: m.Disk, Address: m.Address})
 		}
@@ -167,7 +168,8 @@ func (s *Stopped) replica(group uint64, v *meta.View) (api.DiskReplica, error) {
 	}
 	first, _ := l.FirstIndex() // neither fails
 	last, _ := l.LastIndex()
-	hard, applied := l.Hard(), l.Applied()
+	hard := l.Hard()
+	applied := l.Applied()
 	r := api.DiskReplica{
 		Group:       api.TableID(group),
 		Name:        nameOf(group, v),

@@ -103,7 +103,8 @@ func (n *node) checkIdentity(next config.Config) error {
 	if !slices.ContainsFunc(keys.Roots(), trusted) {
 		return fmt.Errorf("tls.ca is %s, which has no root that the node trusts", next.TLS.CA)
 	}
-	if _, err = keys.Leaf().Verify(x509.VerifyOptions{Roots: certrules.Pool(n.keys.Roots()...), Intermediates: certrules.Pool(keys.Issuers()...)}); err != nil {
+	againstRunningRoots := x509.VerifyOptions{Roots: certrules.Pool(n.keys.Roots()...), Intermediates: certrules.Pool(keys.Issuers()...)}
+	if _, err = keys.Leaf().Verify(againstRunningRoots); err != nil {
 		return fmt.Errorf("tls.cert is %s, which the running bundle does not accept: %w", next.TLS.Cert, err)
 	}
 	for _, c := range append(keys.Issuers(), keys.Leaf()) {
@@ -139,8 +140,11 @@ func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 	if next.Node.Listen == running.Node.Listen && next.Node.Advertise == running.Node.Advertise {
 		return nil
 	}
-	if n.o.PortFixed && (!accepts(next.Node.Listen, running.Node.Listen) || !accepts(running.Node.Listen, next.Node.Listen)) {
-		return fmt.Errorf("node.listen is %s, and the supervisor passes the socket %s", next.Node.Listen, running.Node.Listen)
+	if n.o.PortFixed {
+		sameSocket := accepts(next.Node.Listen, running.Node.Listen) && accepts(running.Node.Listen, next.Node.Listen)
+		if !sameSocket {
+			return fmt.Errorf("node.listen is %s, and the supervisor passes the socket %s", next.Node.Listen, running.Node.Listen)
+		}
 	}
 	return n.checkAdvertised(ctx, next)
 }
@@ -150,7 +154,8 @@ func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 	running := n.o.Config
 	advertised := config.HostPort(next.Node.Advertise)
 	members := n.cluster.View().Members
-	if len(members) > 1 && isLoopback(advertised) && !isLoopback(config.HostPort(running.Node.Advertise)) {
+	becomesLoopback := isLoopback(advertised) && !isLoopback(config.HostPort(running.Node.Advertise))
+	if len(members) > 1 && becomesLoopback {
 		return fmt.Errorf("node.advertise is %s, which other machines cannot reach", next.Node.Advertise)
 	}
 	for _, m := range members {
@@ -158,10 +163,12 @@ func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 			return fmt.Errorf("node.advertise is %s, the address of node %s", next.Node.Advertise, m.Node)
 		}
 	}
-	switch before, after := accepts(running.Node.Listen, advertised), accepts(next.Node.Listen, advertised); {
-	case before && !after:
+	acceptedNow := accepts(running.Node.Listen, advertised)
+	acceptedNext := accepts(next.Node.Listen, advertised)
+	switch {
+	case acceptedNow && !acceptedNext:
 		return fmt.Errorf("node.listen is %s, and node.advertise leads to %s", next.Node.Listen, advertised)
-	case after && !before: // the address answers only after the restart
+	case acceptedNext && !acceptedNow: // the address answers only after the restart
 		return nil
 	}
 	conn, err := n.o.Dial(ctx, "tcp", advertised)

@@ -132,11 +132,15 @@ type node struct {
 func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	n := newNode(&o)
 	n.enter(ready.Prepare)
-	defer n.reportTrialProgress(ctx)()
+	stopTrialReports := n.reportTrialProgress(ctx)
+	defer stopTrialReports()
 	start, cancelStart := until(ctx, stopNow)
 	defer cancelStart()
 	defer n.closePort()
-	if failed, err := n.guarded(func() error { return watchdog.WhileAlive(n.alive, func() error { return n.prepare(start) }) }); err != nil {
+	prepare := func() error {
+		return watchdog.WhileAlive(n.alive, func() error { return n.prepare(start) })
+	}
+	if failed, err := n.guarded(prepare); err != nil {
 		if failed {
 			return err // closing a failed database may block forever
 		}
@@ -234,18 +238,20 @@ func (n *node) alive() {
 func (n *node) currentPhase() ready.Phase { return *n.phase.Load() }
 
 func (n *node) enter(p ready.Phase) {
-	if was := n.phase.Swap(&p); was == nil || *was != p {
-		if p == ready.Drain && *was == ready.Serving {
-			n.drainBegan = time.Now()
+	was := n.phase.Swap(&p)
+	if was != nil && *was == p {
+		return
+	}
+	if p == ready.Drain && *was == ready.Serving {
+		n.drainBegan = time.Now()
+	}
+	n.log.Info("phase", "phase", string(p))
+	if n.events != nil {
+		e := api.Event{Kind: api.EventPhase, Member: n.o.Config.Node.ID, To: string(p)}
+		if was != nil {
+			e.From = string(*was)
 		}
-		n.log.Info("phase", "phase", string(p))
-		if n.events != nil {
-			e := api.Event{Kind: api.EventPhase, Member: n.o.Config.Node.ID, To: string(p)}
-			if was != nil {
-				e.From = string(*was)
-			}
-			n.events.Emit(e)
-		}
+		n.events.Emit(e)
 	}
 }
 
@@ -348,7 +354,8 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
-	if run.Err() == nil && ctx.Err() == nil && n.restart.ordered.Load() == nil {
+	stopping := run.Err() != nil || ctx.Err() != nil
+	if !stopping && n.restart.ordered.Load() == nil {
 		n.enter(ready.Serving)
 		n.server.OpenHTTP2()
 		n.notice(NoticeReady)

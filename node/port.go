@@ -60,7 +60,8 @@ func (n *node) startupHealth(check server.Check) api.Health {
 	h := api.Health{Status: "ok", Node: n.o.Config.Node.ID, Phase: string(ready.Prepare)}
 	if check != server.CheckLive {
 		detail := fmt.Sprintf("the node started %v ago and is %s", time.Since(n.started).Round(100*time.Millisecond), *n.port.step.Load())
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "starting", Detail: detail}}
+		h.Status = "unavailable"
+		h.Reasons = []api.Reason{{Code: "starting", Detail: detail}}
 	}
 	return h
 }
@@ -80,7 +81,8 @@ func (n *node) listen(ctx context.Context) error {
 	if n.keys != nil {
 		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seenHandshakes}, n.log)
 	}
-	n.port.web, n.port.served = n.server.HTTPServer(), make(chan struct{})
+	n.port.web = n.server.HTTPServer()
+	n.port.served = make(chan struct{})
 	n.setBaseContext(ctx, n.port.web)
 	go func() {
 		defer close(n.port.served)
@@ -131,7 +133,11 @@ func (n *node) brakeHandshakes() bool {
 // tried again: monitoring must not keep the node from serving rows.
 func (n *node) serveMetrics(ctx context.Context) error {
 	address := n.o.Config.Metrics.Listen
-	for logged := ""; address != "" && ctx.Err() == nil; sleep.For(ctx, startRetry) {
+	if address == "" {
+		return nil
+	}
+	logged := ""
+	for ctx.Err() == nil {
 		l, err := n.o.Listen(ctx, "tcp", address)
 		if err == nil {
 			err = n.meters.Serve(ctx, l, n.files.Metrics, n.log)
@@ -140,6 +146,7 @@ func (n *node) serveMetrics(ctx context.Context) error {
 			logged = err.Error()
 			n.log.WarnContext(ctx, "metrics.listen is not served; retrying", "address", address, "error", err)
 		}
+		sleep.For(ctx, startRetry)
 	}
 	return nil
 }

@@ -105,7 +105,11 @@ func (n *node) drainForStop(run context.Context) {
 	ctx, cancel := context.WithTimeout(run, drainBudget)
 	defer cancel()
 	// Linger before the withdrawal: peers keep this node's routes current only while it has a lease.
-	n.gracePeriod(ctx, n.handOver(ctx, func() error { n.linger(ctx); return nil }))
+	err := n.handOver(ctx, func() error {
+		n.linger(ctx)
+		return nil
+	})
+	n.gracePeriod(ctx, err)
 }
 
 // handOver transfers all tables, waits for peers to confirm the new owners, and calls last. If last
@@ -202,7 +206,8 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	}
 	waits, cancelWaits := context.WithCancel(run)
 	defer cancelWaits()
-	defer context.AfterFunc(stop, cancelWaits)()
+	unregister := context.AfterFunc(stop, cancelWaits)
+	defer unregister()
 	transferDeadline := time.Now().Add(transferLimit)
 	n.awaitRunningTransfers(waits, transferDeadline)
 	ctx, cancel := context.WithTimeout(run, drainBudget)
@@ -283,7 +288,8 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 		n.restart.failed = errors.Join(fmt.Errorf("%w: %w", ErrPort, err), port.Close())
 		return
 	}
-	n.restart.port, n.restart.portShutAt = port, time.Now()
+	n.restart.port = port
+	n.restart.portShutAt = time.Now()
 	n.server.DrainEtcdClients()
 	time.AfterFunc(closeTimeout, func() { close(n.restart.timedOut) })
 	n.restart.onlyClientsAreSlow = n.awaitLastRequests(waits)

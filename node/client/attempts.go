@@ -32,7 +32,9 @@ type attempts struct {
 // fails for a write that has a position or an unknown outcome: the new cluster knows neither that
 // position nor whether the write was applied.
 func (t *attempts) bind(current *chooser.Identity) (*chooser.Identity, error) {
-	if (t.hasPosition || t.unknownOutcome != nil) && t.cluster != nil && t.cluster != current {
+	tiedToCluster := t.hasPosition || t.unknownOutcome != nil
+	clusterChanged := t.cluster != nil && t.cluster != current
+	if tiedToCluster && clusterChanged {
 		return nil, errClusterReplaced
 	}
 	t.cluster = current
@@ -61,15 +63,17 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	if !errors.As(err, &e) {
 		return 0, false
 	}
-	wait, kind := max(e.RetryAfter, retryPause), api.KindOf(e.Code)
+	wait := max(e.RetryAfter, retryPause)
+	kind := api.KindOf(e.Code)
 	if q.proxied {
 		wait = retryPause
 	}
+	lacksCapacity := e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull
 	switch {
 	case q.proxied && e.Code == api.CodeNotFound: // another node may have a later release
 		t.unsupported++
 		return wait, true
-	case q.proxied && t.unknownOutcome == nil && (e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull):
+	case q.proxied && t.unknownOutcome == nil && lacksCapacity:
 		return 0, false
 	case e.Code == api.CodeTableFull && t.unknownOutcome == nil: // a retry is useless until somebody makes room
 		return 0, false
@@ -88,11 +92,14 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 // there are only a few, they may be load balancers, which can pick another node next time. That
 // does not help with TLS errors or unknown host names.
 func (t *attempts) mayReachAnotherNode(endpoints int) bool {
-	return endpoints < manyEndpoints && len(t.unanswered) < balancedAttempts &&
-		slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool {
-			dns, lookup := errors.AsType[*net.DNSError](e.Err)
-			return !errors.Is(e.Err, ErrTLS) && (!lookup || !dns.IsNotFound)
-		})
+	if endpoints >= manyEndpoints || len(t.unanswered) >= balancedAttempts {
+		return false
+	}
+	return slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool {
+		dns, lookup := errors.AsType[*net.DNSError](e.Err)
+		unknownHost := lookup && dns.IsNotFound
+		return !errors.Is(e.Err, ErrTLS) && !unknownHost
+	})
 }
 
 // causes returns the first failure of each endpoint. A later one may only tell that the time ran out.
@@ -106,7 +113,12 @@ func (t *attempts) causes() (first []*EndpointError) {
 }
 
 func (t *attempts) metOnlyForeignClusters() bool {
-	return len(t.foreignAddresses) > 0 && !slices.ContainsFunc(t.unanswered, func(e *EndpointError) bool { return !slices.Contains(t.foreignAddresses, e.Endpoint) })
+	for _, e := range t.unanswered {
+		if !slices.Contains(t.foreignAddresses, e.Endpoint) {
+			return false
+		}
+	}
+	return len(t.foreignAddresses) > 0
 }
 
 // final is the call's error after the last attempt.

@@ -73,7 +73,8 @@ type watch struct {
 // or the error that ends the watch.
 func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
-		address, opened := w.c.nodes.Route()[0], time.Now()
+		address := w.c.nodes.Route()[0]
+		opened := time.Now()
 		err := w.read(ctx, address, f)
 		if err == nil || isFinal(err) {
 			return err
@@ -112,7 +113,9 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 			}
 		case refusal != nil:
 			return refusal
-		case err == nil, isFinal(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
+		case err == nil:
+			return nil
+		case isFinal(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
 			return err
 		case ctx.Err() == nil && w.o.Interrupted != nil:
 			w.o.Interrupted(err)
@@ -164,7 +167,8 @@ func (w *watch) read(ctx context.Context, endpoint string, f func(api.Revision) 
 		case w.begun && line.Version.Index <= w.o.After.Index:
 			continue // no progress
 		}
-		w.o.After, w.begun = line.Version, true
+		w.o.After = line.Version
+		w.begun = true
 		if !f(line.Revision) {
 			return nil
 		}

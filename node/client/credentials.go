@@ -80,7 +80,8 @@ func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	}
 	c := describe(h)
 	if former != nil && !bytes.Equal(former.PublicKey(), h.PublicKey()) {
-		c.Replaced, c.Unrevoked = certrules.Fingerprint(former.PublicKey()), h.StillEnrolled(ctx, former.PublicKey())
+		c.Replaced = certrules.Fingerprint(former.PublicKey())
+		c.Unrevoked = h.StillEnrolled(ctx, former.PublicKey())
 	}
 	return c, nil
 }
@@ -109,7 +110,8 @@ func folderOptions(dir string, dial dialFunc) renew.Options {
 func describe(h *renew.Holder) Credentials {
 	c := Credentials{Identity: h.Identity(), Endpoints: h.Endpoints(), Interval: h.Interval()}
 	if chain := h.Chain(); chain != nil {
-		c.NotAfter, c.RenewAt = chain[0].NotAfter.UTC(), renew.DueAt(chain[0]).UTC().Truncate(time.Second)
+		c.NotAfter = chain[0].NotAfter.UTC()
+		c.RenewAt = renew.DueAt(chain[0]).UTC().Truncate(time.Second)
 	}
 	return c
 }
@@ -143,13 +145,16 @@ func newRenewer(o *Options, dial dialFunc) (*renewer, error) {
 		return nil, errors.New("the option Credentials excludes TLS and Renewed")
 	}
 	h, err := renew.Open(folderOptions(o.Credentials, dial))
-	if missing, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrNotExist) && filepath.Base(missing.Path) == certrules.RenewalFile {
+	missing, isPathError := errors.AsType[*fs.PathError](err)
+	lacksFile := isPathError && errors.Is(err, fs.ErrNotExist)
+	if lacksFile && filepath.Base(missing.Path) == certrules.RenewalFile {
 		return nil, fmt.Errorf("the credentials: `tidal certs enrol` has not filled %s; for a certificate in files, set Endpoints and TLS instead: %w", o.Credentials, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the credentials: %w", err)
 	}
-	o.TLS, o.Renewed = h.TLS(), h.Generation
+	o.TLS = h.TLS()
+	o.Renewed = h.Generation
 	if len(o.Endpoints) == 0 {
 		o.Endpoints = h.Endpoints()
 	}

@@ -105,8 +105,10 @@ func isNetwork(err error) bool {
 		dns *net.DNSError
 		out net.Error
 	)
-	return errors.As(err, &op) || errors.As(err, &dns) || (errors.As(err, &out) && out.Timeout()) ||
-		errors.Is(err, io.EOF) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	connectionFailed := errors.As(err, &op) || errors.As(err, &dns) || errors.Is(err, io.EOF)
+	timedOut := errors.As(err, &out) && out.Timeout()
+	contextEnded := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	return connectionFailed || timedOut || contextEnded
 }
 
 // outcomeUnknown returns the error for a write that was sent and got no response.

@@ -38,8 +38,12 @@ func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *
 // *api.Error, or another error if the response is not from tidal.
 func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
 	a, err := c.exchange(ctx, endpoint, q)
-	if err != nil || a.status < http.StatusBadRequest || (q.forPosition && a.position().Index != 0) {
-		return a, err
+	if err != nil {
+		return nil, err
+	}
+	hasWantedPosition := q.forPosition && a.position().Index != 0
+	if a.status < http.StatusBadRequest || hasWantedPosition {
+		return a, nil
 	}
 	return nil, refusal(endpoint, q.method, a)
 }
@@ -74,7 +78,8 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 // open sends a request, and returns its response with the body unread. It returns a *transportError
 // or a *ChangedClusterError, unless the request is invalid.
 func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) (*http.Response, error) {
-	beats, sent := c.nodes.SendsHeartbeats(endpoint), false
+	beats := c.nodes.SendsHeartbeats(endpoint)
+	sent := false
 	ctx, g := c.guard(ctx, endpoint, q, beats)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) {
@@ -185,8 +190,9 @@ func refusal(endpoint, method string, a *answer) error {
 		e.At = v
 	}
 	// A proxy that reports a failure of the node may have passed the request on.
-	proxy := a.status >= http.StatusBadGateway && a.status <= http.StatusGatewayTimeout &&
-		a.header.Get("Content-Type") != "application/problem+json" && a.header.Get(api.HeaderRouteError) == ""
+	isGatewayError := a.status >= http.StatusBadGateway && a.status <= http.StatusGatewayTimeout
+	isFromNode := a.header.Get("Content-Type") == "application/problem+json" || a.header.Get(api.HeaderRouteError) != ""
+	proxy := isGatewayError && !isFromNode
 	if method == http.MethodHead && !proxy {
 		e.Message = endpoint + " answered " + status
 		return e
@@ -199,7 +205,10 @@ func refusal(endpoint, method string, a *answer) error {
 		}
 		return foreign
 	}
-	e.Code, e.Message, e.Hint, e.Owner = p.Code, p.Detail, p.Hint, p.Owner
+	e.Code = p.Code
+	e.Message = p.Detail
+	e.Hint = p.Hint
+	e.Owner = p.Owner
 	e.Cause = p.Cause
 	explainOlderRelease(endpoint, e)
 	return e

@@ -35,7 +35,9 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 	defer cancel()
 	q.headerTimeout = maxSilence
 	q.idempotent = true
-	addresses, results, next := c.nodes.NewTurn(), make(chan hedgeResult), time.NewTimer(0)
+	addresses := c.nodes.NewTurn()
+	results := make(chan hedgeResult)
+	next := time.NewTimer(0)
 	defer next.Stop()
 	failure := errors.New("no node has answered")
 	failures := map[string]error{} // the last one of each address

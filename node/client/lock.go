@@ -72,7 +72,8 @@ func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) er
 		return fmt.Errorf("%w by %s", ErrLocked, q.describeHolder(ctx))
 	}
 	held := make(chan struct{})
-	s.tasks.Go(func() { s.fail(l.follow(running, q, sync.OnceFunc(func() { close(held) }))) })
+	signalHeld := sync.OnceFunc(func() { close(held) })
+	s.tasks.Go(func() { s.fail(l.follow(running, q, signalHeld)) })
 	select {
 	case <-held:
 		return s.err()
@@ -187,7 +188,8 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("lock %s has more than %d contenders, or their rows exceed 1 MiB", q.name, api.MaxRows)}
 	}
 	q.cluster = q.c.nodes.Cluster()
-	q.version, q.rows = result.Version, result.Results[len(writes)].Rows
+	q.version = result.Version
+	q.rows = result.Results[len(writes)].Rows
 	slices.SortStableFunc(q.rows, func(a, b api.HistoryRow) int { return cmp.Compare(a.Created.Index, b.Created.Index) })
 	return nil
 }
@@ -196,7 +198,13 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if _, refusal := q.c.outlook(); err == nil || refusal != nil || isFinal(err) || !sleepInTime(ctx, maxResumePause) {
+		if err == nil {
+			return nil
+		}
+		if _, refusal := q.c.outlook(); refusal != nil || isFinal(err) {
+			return err
+		}
+		if !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}

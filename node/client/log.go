@@ -23,11 +23,9 @@ type LogOptions struct {
 // feature level 4.
 func (c *Client) Log(ctx context.Context, table string, o LogOptions) (api.LogPage, error) {
 	q := url.Values{}
-	for name, v := range map[string]string{"prefix": o.Prefix, "key": o.Key, "after": o.After} {
-		if v != "" {
-			q.Set(name, v)
-		}
-	}
+	setUnlessEmpty(q, "prefix", o.Prefix)
+	setUnlessEmpty(q, "key", o.Key)
+	setUnlessEmpty(q, "after", o.After)
 	if o.KeysOnly {
 		q.Set("keys_only", "true")
 	}

@@ -91,7 +91,8 @@ func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
 func moreTables(ctx context.Context, src Source, a *statusAnswer, q api.TableQuery) error {
 	s := &a.status
 	for most := q.Limit; s.Window != nil && len(s.Tables) < min(most, s.Window.Matched); {
-		q.Offset, q.Limit = len(s.Tables), min(most-len(s.Tables), api.MaxWindow)
+		q.Offset = len(s.Tables)
+		q.Limit = min(most-len(s.Tables), api.MaxWindow)
 		next, err := src.Window(ctx, a.from, q)
 		if err != nil {
 			return err
@@ -159,15 +160,19 @@ func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
 // leaderStatus returns the status of the metadata leader that best names, or best if that is not
 // available.
 func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statusAnswer) *statusAnswer {
-	if knowledge(&best.status) == knowsLeader {
-		for i := range best.status.Members {
-			if m := &best.status.Members[i]; m.Node == best.status.MetaLeader {
-				call, end := progress.WithTimeout(ctx, localLimit)
-				defer end()
-				if s, err := src.Window(call, addressOf(m), q); err == nil && knowledge(&s) == knowsAll && s.ClusterID == best.status.ClusterID {
-					return &statusAnswer{from: addressOf(m), status: s, at: time.Now()}
-				}
-			}
+	if knowledge(&best.status) != knowsLeader {
+		return best
+	}
+	for i := range best.status.Members {
+		m := &best.status.Members[i]
+		if m.Node != best.status.MetaLeader {
+			continue
+		}
+		call, end := progress.WithTimeout(ctx, localLimit)
+		defer end()
+		s, err := src.Window(call, addressOf(m), q)
+		if err == nil && knowledge(&s) == knowsAll && s.ClusterID == best.status.ClusterID {
+			return &statusAnswer{from: addressOf(m), status: s, at: time.Now()}
 		}
 	}
 	return best
@@ -231,7 +236,8 @@ func better(best, next *statusAnswer) *statusAnswer {
 		return next
 	}
 	id := best.status.ClusterID
-	if (id.IsZero() || id == next.status.ClusterID) && knowledge(&next.status) > knowledge(&best.status) {
+	sameCluster := id.IsZero() || id == next.status.ClusterID
+	if sameCluster && knowledge(&next.status) > knowledge(&best.status) {
 		return next
 	}
 	return best

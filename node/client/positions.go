@@ -95,7 +95,8 @@ func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 // refuses the read or answers without a position, the result is the zero position and no error. The
 // write is then sent anyway, and its own answer reports any problem.
 func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
-	k, t := knownPosition{asked: time.Now()}, &attempts{}
+	k := knownPosition{asked: time.Now()}
+	t := &attempts{}
 	a, err := c.doAfter(ctx, call{
 		method:      http.MethodGet,
 		path:        rowPath(table, positionKey),
@@ -117,7 +118,8 @@ func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition
 // storedPosition returns the stored position of a table, and whether a write can use it.
 func (c *Client) storedPosition(table string, id api.TableID) (k knownPosition, usable bool) {
 	k = c.positions.get(table)
-	return k, k.isRecent() && k.cluster == c.nodes.Cluster() && (id == 0 || id == k.Table)
+	sameTable := id == 0 || id == k.Table
+	return k, sameTable && k.isRecent() && k.cluster == c.nodes.Cluster()
 }
 
 // positionFor returns the position for a write to a table, from the cache if possible. If id is not
@@ -156,12 +158,14 @@ func (c *Client) withPosition(ctx context.Context, table string, given api.Posit
 		if err != nil {
 			return err
 		}
-		t, asked := &attempts{hasPosition: true, cluster: k.cluster}, time.Now()
+		t := &attempts{hasPosition: true, cluster: k.cluster}
+		asked := time.Now()
 		reached, err := write(k.Position, t)
 		if err == nil && reached.Table == k.Table && reached.Index > k.Index {
 			c.positions.set(table, knownPosition{reached, k.cluster, asked})
 		}
-		outdated := errors.Is(err, errClusterReplaced) || (api.CodeOf(err) == api.CodeTableNotFound && !fetched)
+		tableMayBeRecreated := api.CodeOf(err) == api.CodeTableNotFound && !fetched
+		outdated := errors.Is(err, errClusterReplaced) || tableMayBeRecreated
 		if err != nil && (outdated || t.unknownOutcome != nil) {
 			c.positions.set(table, knownPosition{})
 		}

@@ -114,7 +114,9 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	if o.Key == "" && !c.o.Once {
 		o.Key = rand.Text()
 	}
-	req.IfMatch, req.IfExists, req.IfNoneMatch = o.IfMatch, o.IfExists && len(o.IfMatch) == 0, o.IfAbsent
+	req.IfMatch = o.IfMatch
+	req.IfExists = o.IfExists && len(o.IfMatch) == 0
+	req.IfNoneMatch = o.IfAbsent
 	req.Born = o.Position
 	var expiry http.Header
 	if req.Op == api.OpPut {
@@ -225,9 +227,13 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, expiry ht
 	if err != nil {
 		return r, err
 	}
-	r.Value, r.Size, r.Owner, r.node = a.body, len(a.body), a.header.Get(api.HeaderOwner), a.header.Get(api.HeaderNode)
+	r.Value = a.body
+	r.Size = len(a.body)
+	r.Owner = a.header.Get(api.HeaderOwner)
+	r.node = a.header.Get(api.HeaderNode)
 	if q.Op == api.OpHead {
-		r.Value, r.Size = nil, -1
+		r.Value = nil
+		r.Size = -1
 		if n, bad := strconv.Atoi(a.header.Get("Content-Length")); bad == nil {
 			r.Size = n
 		}

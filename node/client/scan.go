@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -70,14 +69,17 @@ func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64,
 	switch {
 	case o.At == (api.Version{}) && (code == api.CodeTooLarge || older): // a large table, or an older release
 		return c.countPages(ctx, table, o)
-	case err != nil || p.Count == nil:
-		return 0, cmp.Or(err, errors.New("read the answer: it has no count"))
+	case err != nil:
+		return 0, err
+	case p.Count == nil:
+		return 0, errors.New("read the answer: it has no count")
 	}
 	return *p.Count, nil
 }
 
 func (c *Client) countPages(ctx context.Context, table string, o ScanOptions) (n int64, _ error) {
-	o.KeysOnly, o.Limit = true, math.MaxInt
+	o.KeysOnly = true
+	o.Limit = math.MaxInt
 	for _, err := range c.Rows(ctx, table, o) {
 		if err != nil {
 			return 0, err
@@ -95,11 +97,10 @@ func scanCall(table string, o ScanOptions, q url.Values) call {
 	if o.At != (api.Version{}) {
 		q.Set("at", o.At.String())
 	}
-	for name, v := range map[string]string{"prefix": o.Prefix, "from": o.From, "to": o.To, "after": o.After} {
-		if v != "" {
-			q.Set(name, v)
-		}
-	}
+	setUnlessEmpty(q, "prefix", o.Prefix)
+	setUnlessEmpty(q, "from", o.From)
+	setUnlessEmpty(q, "to", o.To)
+	setUnlessEmpty(q, "after", o.After)
 	if o.Limit != 0 {
 		q.Set("limit", strconv.Itoa(o.Limit))
 	}
@@ -111,6 +112,12 @@ func scanCall(table string, o ScanOptions, q url.Values) call {
 		path += "?" + q.Encode()
 	}
 	return call{method: http.MethodGet, path: path, idempotent: true}
+}
+
+func setUnlessEmpty(q url.Values, name, value string) {
+	if value != "" {
+		q.Set(name, value)
+	}
 }
 
 func pageOf(a *answer, o ScanOptions) (p Page, err error) {
@@ -139,7 +146,8 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 // consistent snapshot, but the table may change between pages, unless At is set.
 func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq2[api.Row, error] {
 	return func(yield func(api.Row, error) bool) {
-		left, after := o.Limit, o.After
+		left := o.Limit
+		after := o.After
 		for {
 			one := o
 			one.After = after

@@ -153,8 +153,11 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 		t.refusal = refusal
 		return false
 	}
-	// A write whose outcome is unknown is retried until the timeout.
-	return (undecided && len(t.foreignAddresses) > 0) || t.unknownOutcome != nil || t.mayReachAnotherNode(addresses.Tried())
+	if t.unknownOutcome != nil {
+		return true // a write whose outcome is unknown is retried until the timeout
+	}
+	maySwitchCluster := undecided && len(t.foreignAddresses) > 0
+	return maySwitchCluster || t.mayReachAnotherNode(addresses.Tried())
 }
 
 // attemptTimeout returns the time limit for attempt n of a call, counted from 0, so that one hung
@@ -165,7 +168,8 @@ func attemptTimeout(ctx context.Context, q call, n, untried int) time.Duration {
 	if !ok || !q.idempotent || q.timeout > 0 {
 		return 0
 	}
-	left, row := time.Until(deadline), q.table != ""
+	left := time.Until(deadline)
+	row := q.table != ""
 	limit := left / time.Duration(untried)
 	if row && q.writes {
 		limit = left // a write that is abandoned has an unknown outcome, so only silence ends it

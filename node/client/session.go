@@ -67,7 +67,9 @@ func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration
 		}
 	}
 	running, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	s.end, s.done, s.cause = end, running.Done(), func() error { return context.Cause(running) }
+	s.end = end
+	s.done = running.Done()
+	s.cause = func() error { return context.Cause(running) }
 	s.tasks.Go(func() { s.fail(s.renew(running)) })
 	return s, running, nil
 }
@@ -78,7 +80,9 @@ func (s *Session) fail(cause error) { s.end(fmt.Errorf("%w: %w", ErrSessionEnded
 // renew keeps the lease until that fails or ctx ends.
 func (s *Session) renew(ctx context.Context) error {
 	for {
-		if !sleep.For(ctx, time.Until(s.Expires().Add(s.ttl/renewalsPerTTL-s.ttl))) {
+		lastRenewal := s.Expires().Add(-s.ttl)
+		nextRenewal := lastRenewal.Add(s.ttl / renewalsPerTTL)
+		if !sleep.For(ctx, time.Until(nextRenewal)) {
 			return ctx.Err()
 		}
 		if err := s.renewOnce(ctx); err != nil {

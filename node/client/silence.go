@@ -52,7 +52,7 @@ func (c *Client) guard(ctx context.Context, address string, q *call, beats bool)
 		c:          c,
 		address:    address,
 		repeatable: q.idempotent && !c.o.Once,
-		grace:      missedAfter << min(q.silences/2, 3),
+		grace:      graceFor(q.silences),
 		lastHeard:  time.Now(),
 		limit:      q.headerTimeout,
 	}
@@ -65,8 +65,18 @@ func (c *Client) guard(ctx context.Context, address string, q *call, beats bool)
 	ctx, g.cancel = context.WithCancelCause(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.timer = time.AfterFunc(min(chooser.ProbeGap, cmp.Or(g.limit, chooser.ProbeGap)), g.check)
+	firstCheck := chooser.ProbeGap
+	if g.limit != 0 {
+		firstCheck = min(firstCheck, g.limit)
+	}
+	g.timer = time.AfterFunc(firstCheck, g.check)
 	return ctx, g
+}
+
+// graceFor returns how late a heartbeat may be: 1 s, doubled after every second unanswered attempt,
+// up to 8 s.
+func graceFor(unansweredAttempts int) time.Duration {
+	return missedAfter << min(unansweredAttempts/2, 3)
 }
 
 func (g *guard) end() {

@@ -65,7 +65,8 @@ func (p *streamSlot) shouldDial(now time.Time) bool {
 func newStreams(c *Client) *streams {
 	ss := &streams{c: c, httpFallbacks: make(chan struct{}, c.o.Conns)}
 	ss.ctx, ss.cancel = context.WithCancelCause(context.Background()) //nolint:forbidigo // streams outlive single calls
-	ss.mu.all, ss.mu.owners = map[*stream]bool{}, map[string]string{}
+	ss.mu.all = map[*stream]bool{}
+	ss.mu.owners = map[string]string{}
 	ss.mu.slots = map[string]*streamSlot{}
 	return ss
 }
@@ -186,10 +187,12 @@ func (ss *streams) anyDialLocked(now time.Time) <-chan struct{} {
 
 // dialLocked starts a dial and returns a channel that is closed when it ends.
 func (ss *streams) dialLocked(p *streamSlot) <-chan struct{} {
-	dialled, serial := make(chan struct{}), ss.mu.serial
+	dialled := make(chan struct{})
+	serial := ss.mu.serial
 	p.dialling = dialled
 	if !ss.goLocked(func() { ss.dial(p, serial) }) {
-		p.dialling, p.failed = nil, time.Now()
+		p.dialling = nil
+		p.failed = time.Now()
 		close(dialled)
 	}
 	return dialled

@@ -40,7 +40,8 @@ func (s *stream) check(p *streamCheckState) {
 	wasPaused := time.Since(p.checked) > streamCheck+chooser.ProbeGap
 	p.checked = time.Now()
 	s.mu.Lock()
-	pending, calls := len(s.mu.pending), s.mu.last
+	pending := len(s.mu.pending)
+	calls := s.mu.last
 	hasOldCall := s.hasCallUpToLocked(p.calls)
 	s.mu.Unlock()
 	if !hasOldCall {
@@ -51,7 +52,8 @@ func (s *stream) check(p *streamCheckState) {
 	if calls != p.calls || pending > 0 {
 		p.idle = 0
 	}
-	reads, frames := s.received.Load(), s.frames.Load()
+	reads := s.received.Load()
+	frames := s.frames.Load()
 	heard := reads != p.reads
 	p.silent++
 	if heard || pending == 0 || wasPaused {

@@ -51,6 +51,7 @@ func (c *Client) keyed(q call, o BatchOptions) call {
 	}
 	q.header = rowHeader(&wire.ClientRequest{Request: api.Request{Born: o.Position}, Idem: o.Key})
 	q.position = o.Position
-	q.idempotent, q.writes = true, true
+	q.idempotent = true
+	q.writes = true
 	return q
 }

@@ -197,8 +197,10 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 	select {
 	case <-time.After(max(time.Until(r.began.Add(a.o.BaseEvery)), a.o.Every)):
 	case <-r.successor:
-		a.earlyRunEnds = slices.DeleteFunc(append(a.earlyRunEnds, time.Now()), func(t time.Time) bool { return time.Since(t) > crashMemory })
-		sleep.For(ctx, time.Until(r.began.Add(pauseAfter(len(a.earlyRunEnds)))))
+		a.earlyRunEnds = append(a.earlyRunEnds, time.Now())
+		a.earlyRunEnds = slices.DeleteFunc(a.earlyRunEnds, func(t time.Time) bool { return time.Since(t) > crashMemory })
+		nextBase := r.began.Add(pauseAfter(len(a.earlyRunEnds)))
+		sleep.For(ctx, time.Until(nextBase))
 	case <-ctx.Done():
 	}
 	for retry := firstBaseRetry; ctx.Err() == nil; {
@@ -259,7 +261,8 @@ func (a *Archiver) prepare(ctx context.Context) error {
 func (a *Archiver) listTables(ctx context.Context) (api.Status, error) {
 	s, err := a.o.Client.FreshStatus(ctx)
 	if changed, ok := errors.AsType[*client.ChangedClusterError](err); ok {
-		s.ClusterID, err = changed.Got, nil
+		s.ClusterID = changed.Got
+		err = nil
 	}
 	if err != nil {
 		return s, fmt.Errorf("list the tables: %w", err)

@@ -191,7 +191,10 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 		}
 	}
 	for len(rest) > 0 {
-		i := max(slices.IndexFunc(rest, func(r *storedRun) bool { return newer[r] == 0 }), 0) // only forged manifests form a circle
+		i := slices.IndexFunc(rest, func(r *storedRun) bool { return newer[r] == 0 })
+		if i < 0 { // the runs supersede each other in a cycle, which only forged manifests can cause
+			i = 0
+		}
 		r := rest[i]
 		order = append(order, r)
 		rest = slices.Delete(rest, i, i+1)

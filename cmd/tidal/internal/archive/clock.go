@@ -26,7 +26,8 @@ func (c clock) now() time.Time {
 // the clock follows drift but not jumps.
 func (c clock) toward(reading time.Time) clock {
 	passed := time.Since(c.taken)
-	own, limit := c.reading.Add(passed), passed/100
+	own := c.reading.Add(passed)
+	limit := passed / 100
 	if reading.Sub(own).Abs() <= time.Second { // the delay of an answer explains that much
 		return clockAt(reading)
 	}

@@ -42,7 +42,8 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 	for i := range s.Tables {
 		source := &s.Tables[i].Source
 		if source.History != "" {
-			source.Revision, source.Time = max(source.Revision, end.highest), end.time
+			source.Revision = max(source.Revision, end.highest)
+			source.Time = end.time
 			delete(end.History, source.Name)
 		}
 	}
@@ -63,13 +64,15 @@ func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err e
 			switch {
 			case errors.Is(err, ErrWrongIdentity), errors.Is(err, ErrEncrypted):
 				o.Warn("the later run " + r.name + " has another key, so its revocations and revisions are not taken into account")
-				i = 0
+				i = 0 // skip the rest of this run
 			case isDamage(err):
 				o.Warn(err.Error() + "; this is after the restored moment")
-			case err != nil, next == i:
+			case err != nil:
 				return end, err
+			case next == i:
+				return end, nil
 			case next >= 0 && next < i:
-				i = next + 1
+				i = next + 1 // continue at the segment with the settings
 			}
 		}
 	}
@@ -95,7 +98,8 @@ func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settin
 		return -1, err
 	}
 	if end.time.IsZero() {
-		end.time, end.highest = r.segments[i].time, last.Highest
+		end.time = r.segments[i].time
+		end.highest = last.Highest
 	}
 	if settings != nil {
 		end.Settings = *settings

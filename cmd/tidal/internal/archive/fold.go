@@ -121,7 +121,9 @@ func (f *fold) beginSegment(h *header) {
 			}
 		}
 	}
-	f.time, f.behind, f.current = h.Time, map[string]string{}, nil
+	f.time = h.Time
+	f.behind = map[string]string{}
+	f.current = nil
 }
 
 // segmentIsAfter reports whether the current segment is later than the target.
@@ -166,7 +168,8 @@ func (f *fold) addCopy(c *tableCopy) error {
 		t.last = start.Revision
 		t.complete = true
 		t.history = start.Revision != 0
-		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
+		matchesID := f.target.Version.Table == 0 || f.target.Version.Table == start.ID
+		wanted := f.target.has(start.Name) && matchesID
 		// The base is taken before the run's first segment, so it can seem later than the target
 		// time only if the nodes' clocks differ. That case is ignored.
 		after := f.target.isAfter(start.Time, start.Revision) && (!isBase || f.target.Version.Index != 0)
@@ -177,7 +180,8 @@ func (f *fold) addCopy(c *tableCopy) error {
 		case after && t.start.Revision == 0:
 			t.ended = true
 		case after && !t.ended:
-			t.ended, t.problem = true, "its later changes were compacted before they were stored"
+			t.ended = true
+			t.problem = "its later changes were compacted before they were stored"
 		case !after && !t.reached:
 			f.startAt(t, c, start)
 		}
@@ -207,7 +211,8 @@ func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
 // checkVersion marks the table as finished if it has reached the target's version.
 func (t *foldedTable) checkVersion(target *Target) {
 	if target.Version.Index != 0 && uint64(t.through) == target.Version.Index {
-		t.ended, t.reached = true, true
+		t.ended = true
+		t.reached = true
 	}
 }
 
@@ -217,7 +222,8 @@ func (f *fold) drop(id api.TableID) {
 	case t == nil || t.reached:
 	case f.segmentIsAfter() && t.ended && f.scans:
 	case f.segmentIsAfter():
-		t.ended, t.problem = true, cmp.Or(t.problem, "it was dropped before "+timeText(f.time)+", and its last changes may be missing")
+		t.ended = true
+		t.problem = cmp.Or(t.problem, "it was dropped before "+timeText(f.time)+", and its last changes may be missing")
 	default:
 		if t.copied != nil {
 			f.dropped[tableKey{id, t.start.Name}] = t.asOf
@@ -299,7 +305,8 @@ func (f *fold) addRow(t *foldedTable, row *api.Change) error {
 // change the result.
 func (f *fold) endSegment() (done bool) {
 	done = f.target.isAfter(f.time.Add(-hintAge), 0)
-	known, reached := map[string]bool{}, false
+	known := map[string]bool{}
+	reached := false
 	for _, t := range f.tables {
 		known[t.start.Name] = known[t.start.Name] || t.copied != nil
 		reached = reached || t.reached
@@ -321,7 +328,10 @@ func (f *fold) endSegment() (done bool) {
 	// Keep reading while a wanted table lacks a copy. A later segment may announce a copy that was
 	// taken before the target.
 	for name := range f.uncopied {
-		done = done && (known[name] || !f.target.has(name) || f.behind[name] == "")
+		awaitsCopy := !known[name] && f.behind[name] != ""
+		if done && awaitsCopy && f.target.has(name) {
+			done = false
+		}
 	}
 	return done
 }

@@ -70,8 +70,10 @@ func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (an
 func (ts *tableSet) checkAnchor(ctx context.Context, p *tableProgress, m mark) error {
 	found, err := ts.a.readAnchor(ctx, p.name, p.anchor)
 	switch {
-	case err != nil, found == p.anchor:
+	case err != nil:
 		return err
+	case found == p.anchor:
+		return nil
 	case p.anchor.known && !found.compacted:
 		return wentBack(p.name)
 	case !m.hasOwnerOf(p.mark):
@@ -142,7 +144,9 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 // cannot go on.
 func (ts *tableSet) recordReadError(ctx context.Context, p *tableProgress, err error) error {
 	switch code := api.CodeOf(err); {
-	case err == nil, isBrokenRun(err):
+	case err == nil:
+		return nil
+	case isBrokenRun(err):
 		return err
 	case code == api.CodeFutureRevision:
 		return wentBack(p.name)
@@ -214,9 +218,11 @@ func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, throug
 func (c *changeWriter) revisionLine(p *tableProgress, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
+	tooNew := r.Time.Sub(now) > hintAge
 	// A write is stamped before it is committed, so a correct timestamp can be up to api.Patience
-	// older.
-	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience {
+	// older than the commit.
+	tooOld := p.asOf.Sub(r.Time) > hintAge+api.Patience
+	if tooNew || tooOld {
 		dated.Time = now
 		dated.Inexact = true
 	}

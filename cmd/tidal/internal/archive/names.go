@@ -81,7 +81,9 @@ func partName(stem string, number int, extension string) string {
 func isPartName(name string) bool {
 	stem, extension := cutExtension(name)
 	kind, numbers, _ := strings.Cut(stem, "-")
-	return extension != "" && (kind == baseStem || kind == copyStem) && numbers != "" && strings.Trim(numbers, "0123456789-") == ""
+	knownKind := kind == baseStem || kind == copyStem
+	isNumbered := numbers != "" && strings.Trim(numbers, "0123456789-") == ""
+	return extension != "" && knownKind && isNumbered
 }
 
 func noteName(number int) string { return fmt.Sprintf("note-%09d.json", number) }

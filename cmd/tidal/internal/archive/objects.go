@@ -76,7 +76,13 @@ func (f folder) put(ctx context.Context, object string, content []byte) error {
 func (f folder) putPatiently(ctx context.Context, object string, content []byte, patience time.Duration) error {
 	for end := time.Now().Add(patience); ; {
 		err := f.put(ctx, object, content)
-		if err == nil || errors.Is(err, bucket.ErrRefused) || time.Now().After(end) || !sleep.For(ctx, retryPause) {
+		if err == nil {
+			return nil
+		}
+		if errors.Is(err, bucket.ErrRefused) || time.Now().After(end) {
+			return err
+		}
+		if !sleep.For(ctx, retryPause) {
 			return err
 		}
 	}
@@ -91,7 +97,12 @@ func (f folder) get(ctx context.Context, object string, into *bytes.Buffer) erro
 			return f.damaged(object, errMissing)
 		case into.Len() > maxObject:
 			return f.damaged(object, fmt.Errorf("it has more than %d MiB", maxObject>>20))
-		case err == nil, errors.Is(err, bucket.ErrRefused), errors.Is(err, fs.ErrPermission), attempt == readAttempts, !sleep.For(ctx, retryPause):
+		case err == nil:
+			return nil
+		case errors.Is(err, bucket.ErrRefused), errors.Is(err, fs.ErrPermission):
+			return err
+		}
+		if attempt == readAttempts || !sleep.For(ctx, retryPause) {
 			return err
 		}
 	}
@@ -145,7 +156,8 @@ type partWriter struct {
 func (w *partWriter) Write(p []byte) (n int, _ error) {
 	for n < len(p) {
 		piece := p[n:min(len(p), n+partBytes-len(w.buffer))]
-		w.buffer, n = append(w.buffer, piece...), n+len(piece)
+		w.buffer = append(w.buffer, piece...)
+		n = n + len(piece)
 		if len(w.buffer) < partBytes {
 			break
 		}
@@ -162,11 +174,8 @@ func (w *partWriter) flush() error {
 	}
 	name, err := w.store(len(w.parts)+1, w.buffer)
 	if err == nil {
-		w.parts, w.buffer = append(w.parts, part{
-			Name:   name,
-			Size:   int64(len(w.buffer)),
-			SHA256: checksum(w.buffer),
-		}), w.buffer[:0]
+		w.parts = append(w.parts, part{Name: name, Size: int64(len(w.buffer)), SHA256: checksum(w.buffer)})
+		w.buffer = w.buffer[:0]
 	}
 	return err
 }

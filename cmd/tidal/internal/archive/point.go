@@ -62,7 +62,9 @@ func (r *storedRun) firstSegments(count int) *storedRun {
 func (r *storedRun) asOfEndOf(other *storedRun) *storedRun {
 	count := slices.IndexFunc(r.segments, func(n segmentName) bool { return n.time.After(other.to()) })
 	switch {
-	case count < 0, other.follows(r) && isFuture(r.from(), other.to()): // a wrong clock has dated the earlier run
+	case count < 0:
+		return r
+	case other.follows(r) && isFuture(r.from(), other.to()): // a wrong clock has dated the earlier run
 		return r
 	case count == 0:
 		return nil

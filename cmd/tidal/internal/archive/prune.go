@@ -25,8 +25,11 @@ const (
 )
 
 func (a *Archiver) keepPruning(ctx context.Context) {
-	for again := true; again; again = sleep.For(ctx, min(pruneEvery, a.o.BaseEvery)) {
+	for {
 		a.freeSpace(ctx)
+		if !sleep.For(ctx, min(pruneEvery, a.o.BaseEvery)) {
+			return
+		}
 	}
 }
 

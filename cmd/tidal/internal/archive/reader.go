@@ -66,14 +66,20 @@ func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParse
 // classifyError turns an error about the content of an object into a *DamageError. Errors with
 // another cause, such as a missing key or a full local disk, are not reported as damage.
 func (r *runReader) classifyError(object string, err error) error {
+	if err == nil {
+		return nil
+	}
+	// A key that has already decrypted a segment of this run is the right one, so a later mismatch
+	// is damage.
+	wrongKey := errors.Is(err, ErrWrongIdentity) && r.lastGoodTime.IsZero()
 	switch {
 	case errors.Is(err, backup.ErrNoRoom):
 		return noRoom(err)
-	case err == nil, isDamage(err), errors.Is(err, errNotInRun), errors.Is(err, ErrNoRoom), errors.Is(err, context.Canceled):
+	case isDamage(err), errors.Is(err, errNotInRun), errors.Is(err, ErrNoRoom), errors.Is(err, context.Canceled):
 		return err
-	case errors.Is(err, ErrWrongIdentity) && r.lastGoodTime.IsZero() && len(r.manifest.Keys) > 0:
+	case wrongKey && len(r.manifest.Keys) > 0:
 		return fmt.Errorf("%s: %w, which begins with %s", r.nameOf(object), err, strings.Join(r.manifest.Keys, " or "))
-	case errors.Is(err, ErrEncrypted), errors.Is(err, ErrNewer), errors.Is(err, backup.ErrNewer), errors.Is(err, ErrWrongIdentity) && r.lastGoodTime.IsZero():
+	case errors.Is(err, ErrEncrypted), errors.Is(err, ErrNewer), errors.Is(err, backup.ErrNewer), wrongKey:
 		return fmt.Errorf("%s: %w", r.nameOf(object), err)
 	}
 	return r.damaged(object, err)

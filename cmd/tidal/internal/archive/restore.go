@@ -116,8 +116,12 @@ func (a *Archive) runsCovering(target *Target) []*storedRun {
 		case !isFuture(target.Time, a.now) && r.credibleEnd(a.now).Before(target.Time):
 			return true
 		}
+		if r.to().Before(target.Time) || r.began.After(target.Time) {
+			return true
+		}
 		// A run whose first segments are missing may have had the target.
-		return r.to().Before(target.Time) || r.began.After(target.Time) || (r.segments[0].number == 1 && r.from().After(target.Time))
+		hasFirstSegment := r.segments[0].number == 1
+		return hasFirstSegment && r.from().After(target.Time)
 	})
 }
 
@@ -126,11 +130,14 @@ func (a *Archive) runsCovering(target *Target) []*storedRun {
 func (a *Archive) clockWarning(runs []*storedRun, target *Target) string {
 	chosen := runs[0]
 	for _, other := range a.order {
+		if other.name == chosen.name {
+			continue
+		}
+		clockWasSetBack := chosen.supersedes(other) && isFuture(other.credibleEnd(a.now), chosen.from())
 		switch {
-		case other.name == chosen.name:
 		case target.isEnd() && !other.superseded && isFuture(other.to(), a.now):
 			return fmt.Sprintf("run %s is dated in the future, and may be newer than run %s; its last moment is %s", other.name, chosen.name, timeText(other.to()))
-		case !target.Time.IsZero() && len(runs) > 1 && chosen.supersedes(other) && isFuture(other.credibleEnd(a.now), chosen.from()):
+		case !target.Time.IsZero() && len(runs) > 1 && clockWasSetBack:
 			return fmt.Sprintf("a clock was set back, so the earlier run %s has that moment too", runs[1].name)
 		}
 	}
@@ -154,7 +161,8 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 		if len(wanted) == 0 {
 			continue
 		}
-		other, err := (&runReader{storedRun: r, o: o}).snapshot(ctx, Target{Time: target.Time, Has: func(name string) bool { return wanted[name] }})
+		reader := &runReader{storedRun: r, o: o}
+		other, err := reader.snapshot(ctx, Target{Time: target.Time, Has: func(name string) bool { return wanted[name] }})
 		if concernsOneRun(err) {
 			o.Warn(fmt.Sprintf("run %s may have more of the tables that are behind: %v", r.name, err))
 			continue
@@ -188,7 +196,9 @@ func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]boo
 		return wanted
 	}
 	for _, t := range s.Tables {
-		if t.AsOf.Before(s.Time) && t.AsOf.Before(r.to()) && (t.Stale != "" || target.isEnd()) {
+		runMayBeNewer := t.AsOf.Before(s.Time) && t.AsOf.Before(r.to())
+		needsNewer := t.Stale != "" || target.isEnd()
+		if runMayBeNewer && needsNewer {
 			wanted[t.Name] = true
 		}
 	}

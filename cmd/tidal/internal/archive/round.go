@@ -60,7 +60,9 @@ func (r *run) readClocks(ctx context.Context, status *api.Status, v *survey) {
 	own := r.a.o.Now()
 	r.clock = r.clock.toward(status.Time)
 	v.clockFault = describeSkew(status.Node, status.Time, own)
-	if off := status.Time.Sub(r.clock.now()).Abs(); v.clockFault == "" && off > hintAge+2*status.Time.Sub(own).Abs() {
+	runClockError := status.Time.Sub(r.clock.now()).Abs()
+	tolerance := hintAge + 2*status.Time.Sub(own).Abs()
+	if v.clockFault == "" && runClockError > tolerance {
 		v.clockFault = "the clock has jumped since the run began"
 		r.askForSuccessor(ctx, v.clockFault)
 	}

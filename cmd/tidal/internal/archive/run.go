@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -159,7 +158,9 @@ func (r *run) follow(ctx context.Context) (err error) {
 		}
 		err = r.round(ctx, false)
 		if !endsRun(err) {
-			err = cmp.Or(r.reporter.audit(ctx), err)
+			if auditErr := r.reporter.audit(ctx); auditErr != nil {
+				err = auditErr
+			}
 		}
 		r.reporter.report(ctx, err)
 	}

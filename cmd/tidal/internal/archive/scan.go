@@ -195,7 +195,8 @@ func (sc *scanner) scanChanged(ctx context.Context, v *survey) error {
 			small = append(small, p)
 		}
 	}
-	if len(large) > 0 && sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.restUntil)) {
+	largeMayStart := sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.restUntil))
+	if len(large) > 0 && largeMayStart {
 		next := slices.MinFunc(large, func(a, b *tableProgress) int { return a.scanned.Compare(b.scanned) })
 		sc.startLane(ctx, &sc.large, []*tableProgress{next}, v, math.MaxInt64)
 	}

@@ -162,7 +162,13 @@ func (p *segmentParser) parse(text []byte) (l line, _ error) {
 		return l, fmt.Errorf("line %d: %w", p.number, err)
 	}
 	fields := []bool{l.Settings != nil, l.Copy != nil, l.Table != 0, l.Revision != nil, l.Through != 0, l.Behind != nil, l.Dropped != 0, l.End != nil}
-	if len(slices.DeleteFunc(fields, func(set bool) bool { return !set })) != 1 {
+	setFields := 0
+	for _, isSet := range fields {
+		if isSet {
+			setFields++
+		}
+	}
+	if setFields != 1 {
 		return l, fmt.Errorf("line %d is of no known kind", p.number)
 	}
 	if l.Copy != nil && !l.Copy.isValid() {
@@ -173,7 +179,9 @@ func (p *segmentParser) parse(text []byte) (l line, _ error) {
 
 // isValid reports whether the names are safe to use in paths and requests.
 func (c *tableCopy) isValid() bool {
-	return len(c.Parts) > 0 &&
-		!slices.ContainsFunc(c.Parts, func(p part) bool { return !isPartName(p.Name) }) &&
-		!slices.ContainsFunc(c.Tables, func(t copiedTable) bool { return api.CheckTable(t.Name) != nil || t.ID == 0 || t.Revision < 0 })
+	hasBadPart := slices.ContainsFunc(c.Parts, func(p part) bool { return !isPartName(p.Name) })
+	hasBadTable := slices.ContainsFunc(c.Tables, func(t copiedTable) bool {
+		return api.CheckTable(t.Name) != nil || t.ID == 0 || t.Revision < 0
+	})
+	return len(c.Parts) > 0 && !hasBadPart && !hasBadTable
 }

@@ -90,22 +90,27 @@ func (s *sorter) spill() (err error) {
 		for n < len(rest) && rest[n].table == rest[0].table {
 			n++
 		}
-		err, rest = s.writeChunk(rest[:n]), rest[n:]
+		err = s.writeChunk(rest[:n])
+		rest = rest[n:]
 	}
-	s.records, s.bytes = nil, 0
+	s.records = nil
+	s.bytes = 0
 	return noRoom(err)
 }
 
 func (s *sorter) writeChunk(records []record) error {
-	table, start := records[0].table, s.size
-	out, settled := bufio.NewWriter(io.NewOffsetWriter(s.file, start)), s.settled(table)
+	table := records[0].table
+	start := s.size
+	out := bufio.NewWriter(io.NewOffsetWriter(s.file, start))
+	settled := s.settled(table)
 	var head []byte
 	for i := range records {
 		r := &records[i]
 		if i+1 < len(records) && records[i+1].key == r.key && records[i+1].Revision <= settled {
 			continue
 		}
-		r.KeyBytes, r.LineBytes = uint32(len(r.key)), uint32(len(r.line))
+		r.KeyBytes = uint32(len(r.key))
+		r.LineBytes = uint32(len(r.line))
 		head, _ = binary.Append(head[:0], binary.LittleEndian, &r.recordHead) // its size is fixed
 		head = append(head, r.key...)
 		_, _ = out.Write(head) // Flush repeats an error
@@ -146,7 +151,8 @@ func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c
 	}
 	var key, line []byte
 	for len(readers) > 0 {
-		key, line = append(key[:0], readers[0].key...), line[:0]
+		key = append(key[:0], readers[0].key...)
+		line = line[:0]
 		var ttl int64
 		for len(readers) > 0 && bytes.Equal(readers[0].key, key) {
 			var err error
@@ -211,11 +217,15 @@ func (h *chunkHeap) advance() error {
 	return err
 }
 
-func (h *chunkHeap) Len() int      { return len(*h) }
-func (h *chunkHeap) Swap(i, j int) { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+func (h *chunkHeap) Len() int { return len(*h) }
+func (h *chunkHeap) Swap(i, j int) {
+	(*h)[i] = (*h)[j]
+	(*h)[j] = (*h)[i]
+}
 
 func (h *chunkHeap) Less(i, j int) bool {
-	a, b := (*h)[i], (*h)[j]
+	a := (*h)[i]
+	b := (*h)[j]
 	return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.Order, b.Order)) < 0
 }
 

@@ -233,8 +233,9 @@ func (ts *tableSet) release() {
 // table no longer has history.
 func (ts *tableSet) checkIdentity(id api.TableID, name string, history bool) error {
 	p := ts.byID[id]
-	switch {
-	case ts.dropped[id], p != nil && p.name != name, p != nil && p.history && !history:
+	renamed := p != nil && p.name != name
+	lostHistory := p != nil && p.history && !history
+	if ts.dropped[id] || renamed || lostHistory {
 		return wentBack(name)
 	}
 	return nil
@@ -254,7 +255,10 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 			ts.byID[t.ID] = &tableProgress{id: t.ID, name: t.Name, needsCopy: true, asOf: ts.absentAt(t.Name, v)}
 		}
 		p := ts.byID[t.ID]
-		p.needsCopy = p.needsCopy || (!p.history && t.History != "")
+		switchedToHistory := !p.history && t.History != ""
+		if switchedToHistory {
+			p.needsCopy = true
+		}
 		hint := hints[t.ID]
 		v.marks[t.ID] = mark{owner: v.marks[t.ID].owner, frontier: frontierOf(&hint)}
 		restored := t.Restore.Index != 0 // the hint may be from before its restore has ended
@@ -370,7 +374,8 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 			ts.wanted = append(ts.wanted, p)
 		}
 		routine := slices.Contains([]string{storedNotCopied, storedBacklog, storedSmallScan, storedLargeScan, storedStopped}, cause)
-		if ctx.Err() == nil && cause != p.logged && (!routine || v.time.Sub(p.asOf) > smallLag) {
+		worthLogging := !routine || v.time.Sub(p.asOf) > smallLag
+		if ctx.Err() == nil && cause != p.logged && worthLogging {
 			p.logged = cause
 			troubled = append(troubled, backup.Gap{Table: p.name, Reason: describeCause(cause)})
 		}

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"cmp"
 	"time"
 )
 
@@ -43,7 +42,8 @@ func assess(runs []RunStatus) Verdict {
 			v.Fault = "run " + r.Name + " is dated in the future: a clock was ahead, or this machine's clock is behind"
 		}
 		// A restore takes a table that is behind from any run that has more of it.
-		if r.Damage == "" && (newest.To.IsZero() || (newest.Partial && !isFuture(r.To, newest.To))) {
+		mayFillGaps := newest.Partial && !isFuture(r.To, newest.To)
+		if r.Damage == "" && (newest.To.IsZero() || mayFillGaps) {
 			v.Stored = later(v.Stored, r.stored)
 		}
 	}
@@ -62,8 +62,9 @@ func assess(runs []RunStatus) Verdict {
 		v.Fault = "the newest run is damaged: " + newest.Damage
 	case newest.Unreadable != "":
 		v.Fault = "the newest run cannot be read: " + newest.Unreadable
-	case v.Fault != "", newest.fault != "":
-		v.Fault = cmp.Or(v.Fault, newest.fault)
+	case v.Fault != "": // keep the fault about a run that is dated in the future
+	case newest.fault != "":
+		v.Fault = newest.fault
 	case v.Stored.IsZero():
 		v.Fault = "no segment has all tables: " + v.Explanation()
 	}

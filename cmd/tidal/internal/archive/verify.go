@@ -23,7 +23,10 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 		reader.o.Progress = func(step string, done, total int64) { o.Progress("run "+r.name+": "+step, done, total) }
 		f := newFold(Target{}, r.manifest.Scans)
 		err := reader.foldSegments(ctx, f)
-		err = cmp.Or(reader.readCopies(ctx, f.copies, backup.Verify, func(*tableCopy, *backup.File) {}), err)
+		copyErr := reader.readCopies(ctx, f.copies, backup.Verify, func(*tableCopy, *backup.File) {})
+		if copyErr != nil {
+			err = copyErr
+		}
 		s.Losses = f.losses
 		switch {
 		case err == nil:

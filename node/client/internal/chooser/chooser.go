@@ -227,7 +227,8 @@ func (ch *Chooser) Observe(address string, resp *http.Response) {
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	n, named := ch.stateLocked(address), resp.Header.Get(api.HeaderCluster)
+	n := ch.stateLocked(address)
+	named := resp.Header.Get(api.HeaderCluster)
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		n.sendsHeartbeats = resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted
 	}
@@ -274,7 +275,8 @@ func (ch *Chooser) learnMembersLocked(status *api.LocalStatus) {
 		listed = append(listed, without(ch.members, listed...)...)
 	}
 	gone := without(ch.members, listed...)
-	if len(listed) == 0 || (len(gone) == 0 && len(listed) == len(ch.members)) {
+	unchanged := len(gone) == 0 && len(listed) == len(ch.members)
+	if len(listed) == 0 || unchanged {
 		return
 	}
 	if ch.o.MembersChanged != nil && ch.members != nil {
@@ -296,7 +298,8 @@ func (ch *Chooser) learnMembersLocked(status *api.LocalStatus) {
 // reorderLocked brings the order up to date after an address has answered for the cluster.
 func (ch *Chooser) reorderLocked(address string) {
 	order := slices.Clone(ch.order)
-	if (ch.useMembers || slices.Contains(ch.o.Endpoints, address)) && !slices.Contains(order, address) {
+	mayUse := ch.useMembers || slices.Contains(ch.o.Endpoints, address)
+	if mayUse && !slices.Contains(order, address) {
 		order = append(order, address)
 	}
 	order = slices.DeleteFunc(order, func(a string) bool { return ch.stateLocked(a).former })
@@ -304,7 +307,8 @@ func (ch *Chooser) reorderLocked(address string) {
 		ch.order = order
 	}
 	first := ch.stateLocked(ch.order[0])
-	if ch.stateLocked(address).rank > first.rank && (ch.ranked || first.rank == rankCutOff) {
+	mayReplaceFirst := ch.ranked || first.rank == rankCutOff
+	if mayReplaceFirst && ch.stateLocked(address).rank > first.rank {
 		ch.preferLocked(address)
 	}
 }

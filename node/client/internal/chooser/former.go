@@ -13,7 +13,8 @@ const (
 // noteEndpointCluster puts the cluster id with which an endpoint has answered into the hints, and
 // records the previous id as a former cluster. It fails if Options.Cluster fixes the id.
 func (s *survey) noteEndpointCluster(p *Probe) error {
-	h, id := &s.hints, p.Status.ClusterID
+	h := &s.hints
+	id := p.Status.ClusterID
 	if want := s.ch.o.Cluster; !want.IsZero() {
 		return &ChangedClusterError{Endpoint: p.Address, Got: id, Want: want}
 	}
@@ -45,8 +46,14 @@ func (s *survey) formerAddresses() []string {
 // surveys wait only for chooseLimit, and not for addresses that are known to be silent.
 func (s *survey) awaitsFormerCluster() bool {
 	return slices.ContainsFunc(s.formerAddresses(), func(address string) bool {
-		_, silent := s.hints.Silent[address]
-		return s.ranks[address] == rankSilent && (s.changed || (!silent && !s.overdue))
+		if s.ranks[address] != rankSilent {
+			return false
+		}
+		if s.changed {
+			return true
+		}
+		_, knownSilent := s.hints.Silent[address]
+		return !knownSilent && !s.overdue
 	})
 }
 

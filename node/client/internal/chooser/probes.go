@@ -88,7 +88,8 @@ func (ch *Chooser) probeLocked(address string, routine bool) bool {
 //
 //nolint:contextcheck,nolintlint // a probe serves all calls, and outlives the one that starts it
 func (ch *Chooser) startProbeLocked(address string, routine bool) {
-	n, began := ch.stateLocked(address), time.Now()
+	n := ch.stateLocked(address)
+	began := time.Now()
 	n.probedAt = began
 	n.probes = append(n.probes, began)
 	ch.probes.Go(func() {
@@ -118,7 +119,8 @@ func (ch *Chooser) Record(p *Probe) {
 }
 
 func (ch *Chooser) recordLocked(p *Probe) {
-	n, id := ch.stateLocked(p.Address), p.Status.ClusterID
+	n := ch.stateLocked(p.Address)
+	id := p.Status.ClusterID
 	n.rank = p.rank()
 	if n.rank == rankCutOff || errors.Is(p.Err, context.DeadlineExceeded) {
 		n.failedAt = p.Began
@@ -213,7 +215,8 @@ func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidenc
 // them, such an address gets one probe for each member during the first seconds of the silence.
 func (ch *Chooser) probeSilentLocked(address string, silence time.Duration) {
 	isMember := slices.Contains(ch.members, address)
-	if !ch.probeLocked(address, isMember) || isMember || silence > 2*probeOverdue {
+	started := ch.probeLocked(address, isMember)
+	if !started || isMember || silence > 2*probeOverdue {
 		return
 	}
 	for range len(ch.members) - 1 {

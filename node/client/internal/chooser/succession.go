@@ -33,15 +33,20 @@ func (n *nodeState) noteForeignCluster(id api.ClusterID) {
 // to switch if Options.Cluster fixes the id, if the names of the clusters differ, or if its own
 // cluster was recovered from the other.
 func (ch *Chooser) mayFollowLocked(p *Probe) bool {
-	n, own, id := ch.stateLocked(p.Address), ch.cluster.Load(), p.Status.ClusterID
+	n := ch.stateLocked(p.Address)
+	own := ch.cluster.Load()
+	id := p.Status.ClusterID
 	if n.foreignProbes == 0 || own == nil || ch.changing {
 		return false
 	}
-	if !wire.RecoveredFrom(id, own.ID) && (n.foreignProbes < settledAfter || !ch.hasTakenAddressesLocked(&p.Status)) {
+	if !wire.RecoveredFrom(id, own.ID) {
 		if n.foreignProbes < settledAfter {
 			ch.scheduleLocked(ProbeGap)
+			return false
 		}
-		return false
+		if !ch.hasTakenAddressesLocked(&p.Status) {
+			return false
+		}
 	}
 	renamed := ch.name != "" && p.Status.Cluster != "" && p.Status.Cluster != ch.name
 	if !ch.o.Cluster.IsZero() || renamed || wire.RecoveredFrom(own.ID, id) {
@@ -61,7 +66,8 @@ func (ch *Chooser) hasTakenAddressesLocked(other *api.LocalStatus) bool {
 	if len(own) == 0 {
 		own = ch.o.Endpoints
 	}
-	return 2*len(without(own, ch.usable(other.Members)...)) < len(own)
+	notTaken := without(own, ch.usable(other.Members)...)
+	return 2*len(notTaken) < len(own)
 }
 
 // follow switches the client to the cluster that has answered a probe. It calls Options.Changed
@@ -93,7 +99,10 @@ func (ch *Chooser) Outlook() (undecided bool, refusal *ChangedClusterError) {
 	}
 	for _, address := range ch.order {
 		n := ch.stateLocked(address)
-		undecided = undecided || (n.foreignProbes < settledAfter && (n.foreignProbes > 0 || len(n.probes) > 0))
+		mayBeForeign := n.foreignProbes > 0 || len(n.probes) > 0
+		if mayBeForeign && n.foreignProbes < settledAfter {
+			undecided = true
+		}
 	}
 	return undecided || ch.changing, nil
 }

@@ -105,10 +105,12 @@ func (s *survey) run(ctx context.Context) error {
 	ctx, cancel := progress.WithTimeout(ctx, rescueLimit)
 	defer cancel()
 	s.ask(ctx, s.ch.o.Endpoints)
-	soon, limit := time.After(membersAfter), time.After(chooseLimit)
+	soon := time.After(membersAfter)
+	limit := time.After(chooseLimit)
 	for {
 		s.ask(ctx, s.formerAddresses())
-		if (s.late || len(s.awaited()) == 0) && !s.awaitsFormerCluster() {
+		waitedForEndpoints := s.late || len(s.awaited()) == 0
+		if waitedForEndpoints && !s.awaitsFormerCluster() {
 			// A refusal concerns the client's role: other nodes would refuse too.
 			if best := s.ranks[s.order()[0]]; best == rankReady || best == rankRefused {
 				return nil
@@ -211,7 +213,9 @@ func (s *survey) addAnswer(p *Probe) error {
 	case id != s.hints.Cluster:
 		return &MixedClustersError{Endpoints: [2]string{s.first.Address, p.Address}, Clusters: [2]api.ClusterID{s.hints.Cluster, id}}
 	}
-	if id == s.hints.Cluster && len(p.Status.Members) > 0 && (p.Status.Ready || len(s.hints.Members) == 0) {
+	listsMembers := id == s.hints.Cluster && len(p.Status.Members) > 0
+	mayReplaceMembers := p.Status.Ready || len(s.hints.Members) == 0
+	if listsMembers && mayReplaceMembers {
 		s.hints.Members = p.Status.Members
 	}
 	s.identified = append(s.identified, *p)
@@ -240,9 +244,12 @@ func (s *survey) save() {
 			s.hints.Silent[w] = time.Now()
 		}
 	}
-	h, old := s.hints, s.old
-	same := h.Cluster == old.Cluster && len(h.Former) == len(old.Former) && slices.Equal(h.Members, old.Members) && maps.EqualFunc(h.Silent, old.Silent, time.Time.Equal)
-	if s.ch.o.Hints != nil && !same {
+	h := s.hints
+	old := s.old
+	sameClusters := h.Cluster == old.Cluster && len(h.Former) == len(old.Former)
+	sameAddresses := slices.Equal(h.Members, old.Members) && maps.EqualFunc(h.Silent, old.Silent, time.Time.Equal)
+	unchanged := sameClusters && sameAddresses
+	if s.ch.o.Hints != nil && !unchanged {
 		s.ch.o.Hints.Save(h)
 	}
 }
