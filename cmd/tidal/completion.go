@@ -170,7 +170,8 @@ func parsePartial(root *cli.App, words []string) *partialLine {
 	for _, w := range words[:last] {
 		switch {
 		case u.flag != "":
-			u.flags, u.flag = append(u.flags, w), ""
+			u.flags = append(u.flags, w)
+			u.flag = ""
 		case u.dashes || len(w) < 2 || w[0] != '-':
 			u.word(w)
 		case w == "--":
@@ -184,7 +185,8 @@ func parsePartial(root *cli.App, words []string) *partialLine {
 	}
 	u.last = words[last]
 	if name, value, ok := strings.Cut(u.last, "="); ok && u.flag == "" && !u.dashes && strings.HasPrefix(name, "-") {
-		u.flag, u.last = strings.TrimLeft(name, "-"), value
+		u.flag = strings.TrimLeft(name, "-")
+		u.last = value
 		if !bash { // bash treats the text after = as a separate word
 			u.assigned = name + "="
 		}
@@ -199,7 +201,9 @@ func (u *partialLine) word(w string) {
 		u.args = append(u.args, w)
 		return
 	}
-	u.command, u.commands, u.path = c, c.Subcommands, append(u.path, c.Name)
+	u.command = c
+	u.commands = c.Subcommands
+	u.path = append(u.path, c.Name)
 }
 
 // joinAssigned rejoins the words that bash splits at "=", and reports whether the last word

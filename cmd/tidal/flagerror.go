@@ -14,7 +14,8 @@ func flagError(c *cli.Context, err error) error {
 	if m == nil {
 		return shell.Usagef("%s: %w", c.Command.HelpName, err)
 	}
-	value, name := m[1], m[2]
+	value := m[1]
+	name := m[2]
 	return shell.WithHint(shell.Usagef("%s: %s: %q is not %s", c.Command.HelpName, dashed(name), value, flagType(c.Command.Flags, name)),
 		"`"+c.Command.HelpName+" --help` lists the flags and their values")
 }

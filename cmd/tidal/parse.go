@@ -29,7 +29,8 @@ type commandLine struct {
 func parse(app *cli.App, words []string) (commandLine, error) {
 	var l commandLine
 	takesValue := flagArity(app.Commands)
-	commands, dashes := app.Commands, false
+	commands := app.Commands
+	dashes := false
 	for i := 0; i < len(words); i++ {
 		w := words[i]
 		switch {
@@ -54,7 +55,8 @@ func parse(app *cli.App, words []string) (commandLine, error) {
 				l.args = append(l.args, w)
 				continue
 			}
-			l.path, commands = append(l.path, c), c.Subcommands
+			l.path = append(l.path, c)
+			commands = c.Subcommands
 		}
 	}
 	return l, l.check(app)
@@ -107,11 +109,13 @@ func mayBeEmpty(command *cli.Command, name string) bool {
 
 // check refuses unknown commands and flags, and empty values.
 func (l *commandLine) check(app *cli.App) error {
-	commands, called := app.Commands, app.Name
+	commands := app.Commands
+	called := app.Name
 	var flags []cli.Flag
 	if len(l.path) > 0 {
 		last := l.path[len(l.path)-1]
-		commands, flags = last.Subcommands, last.Flags
+		commands = last.Subcommands
+		flags = last.Flags
 		called = l.called(app.Name)
 	}
 	if len(commands) > 0 && len(l.args) > 0 {

@@ -82,7 +82,8 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 }
 
 func (a *app) writeHelp(root *cli.App, l *commandLine) error {
-	c, called := rootCommand(root), l.called(root.Name)
+	c := rootCommand(root)
+	called := l.called(root.Name)
 	if len(l.path) > 0 {
 		c = l.path[len(l.path)-1]
 	}

@@ -99,7 +99,8 @@ func FoldEvents(list []Event) (folded []Event) {
 		for i := len(folded) - 1; i >= max(len(folded)-lookBack, 0); i-- {
 			earlier := &folded[i]
 			if e.repeats(earlier) {
-				e.ID, e.Count = earlier.ID, e.Count+earlier.Count
+				e.ID = earlier.ID
+				e.Count = e.Count + earlier.Count
 				folded = slices.Delete(folded, i, i+1)
 				break
 			}
@@ -222,7 +223,9 @@ func (e Event) layoutChange() string {
 
 // audited is String for an administrative request and for a refusal of rights.
 func (e Event) audited() string {
-	who, what, times := "client "+e.Client, cmp.Or(e.Request, "other requests"), ""
+	who := "client " + e.Client
+	what := cmp.Or(e.Request, "other requests")
+	times := ""
 	if e.Client == "" {
 		who = "an unnamed client"
 	}

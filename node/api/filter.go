@@ -68,17 +68,20 @@ func ParseFilter(text string, fields []string) (Filter, error) {
 func parseTerm(word string, fields []string) (term, error) {
 	t := term{}
 	body, not := strings.CutPrefix(word, "!")
-	t.not, t.value = not, body
+	t.not = not
+	t.value = body
 	if len(body) > 1 && body[0] == '/' {
 		re, err := regexp.Compile("(?i)" + strings.TrimSuffix(body[1:], "/"))
 		if err != nil {
 			return t, badFilter("%s is not a regular expression: %v", clip.Input(body), err)
 		}
-		t.op, t.re = "/", re
+		t.op = "/"
+		t.re = re
 		return t, nil
 	}
 	if i := strings.IndexAny(body, "=<>!"); i > 0 {
-		t.field, t.op = body[:i], body[i:i+1]
+		t.field = body[:i]
+		t.op = body[i : i+1]
 		if strings.HasPrefix(body[i:], "!=") {
 			t.op = "!="
 		}

@@ -377,7 +377,8 @@ func plainPrefix(b []byte) (n int) {
 	const ones, tops = 0x0101010101010101, 0x8080808080808080
 	for ; len(b) >= 8; b, n = b[8:], n+8 {
 		x := binary.LittleEndian.Uint64(b)
-		quotes, backslashes := x^(ones*'"'), x^(ones*'\\')
+		quotes := x ^ (ones * '"')
+		backslashes := x ^ (ones * '\\')
 		if ((x-ones*' ')|(quotes-ones)|(backslashes-ones))&^x&tops != 0 {
 			break
 		}
@@ -394,19 +395,22 @@ func (p *batchParser) escaped(i int, what string) ([]byte, *Error) {
 		ch := rest[0]
 		switch {
 		case ch == '"':
-			p.b, p.arena = rest[1:], out
+			p.b = rest[1:]
+			p.arena = out
 			return out[at:len(out):len(out)], nil
 		case ch < ' ':
 			return nil, badLine("%s holds a control character, which must be escaped in JSON", what)
 		case ch != '\\':
-			out, rest = append(out, ch), rest[1:]
+			out = append(out, ch)
+			rest = rest[1:]
 			continue
 		}
 		r, n := unescape(rest)
 		if n == 0 {
 			return nil, badLine("%s has a broken escape", what)
 		}
-		out, rest = utf8.AppendRune(out, r), rest[n:]
+		out = utf8.AppendRune(out, r)
+		rest = rest[n:]
 	}
 	return nil, badLine("%s does not end, or the line is cut off", what)
 }

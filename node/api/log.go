@@ -73,7 +73,8 @@ func (c *LogChange) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	*c = LogChange(j.fields)
-	c.Key, c.Value = c.Key+string(j.KeyBase64), j.ValueBase64
+	c.Key = c.Key + string(j.KeyBase64)
+	c.Value = j.ValueBase64
 	if j.Text != nil {
 		c.Value = []byte(*j.Text)
 	}

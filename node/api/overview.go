@@ -145,7 +145,8 @@ func (s *Status) Hears(m *Member) bool {
 
 // HearsQuorum reports whether the answering node hears a majority of the metadata's voters.
 func (s *Status) HearsQuorum() bool {
-	voters, heard := 0, 0
+	voters := 0
+	heard := 0
 	for i := range s.Members {
 		if m := &s.Members[i]; m.Voter {
 			voters++

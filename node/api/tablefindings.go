@@ -83,7 +83,8 @@ func (s *Status) tableFindings() []Finding {
 
 // nameTables names the tables whose names are known, and counts the others.
 func nameTables(n int, names []string) string {
-	text, more := strings.Join(names, ", "), n-len(names)
+	text := strings.Join(names, ", ")
+	more := n - len(names)
 	switch {
 	case n == 1 && more == 0:
 		return "table " + text

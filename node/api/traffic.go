@@ -118,7 +118,8 @@ func (c *ClientTraffic) add(other *ClientTraffic) {
 	c.WatchesBehind += other.WatchesBehind
 	c.WatchLag = max(c.WatchLag, other.WatchLag)
 	if other.Last.After(c.Last) {
-		c.Address, c.Last = other.Address, other.Last
+		c.Address = other.Address
+		c.Last = other.Last
 	}
 }
 

@@ -144,12 +144,15 @@ func (p *batchParser) operation() (op Operation, _ *Error) {
 	if err != nil {
 		return op, err
 	}
-	kind, allowed := "put", []string{fieldKey, fieldValue, "lease", "ttl"}
+	kind := "put"
+	allowed := []string{fieldKey, fieldValue, "lease", "ttl"}
 	switch {
 	case op.Get:
-		kind, allowed = "get", []string{fieldKey, "prefix", "get", "limit", "keys_only"}
+		kind = "get"
+		allowed = []string{fieldKey, "prefix", "get", "limit", "keys_only"}
 	case op.Delete:
-		kind, allowed = "delete", []string{fieldKey, "prefix", fieldDelete}
+		kind = "delete"
+		allowed = []string{fieldKey, "prefix", fieldDelete}
 	case op.Value == nil:
 		return op, badLine(`an operation needs a value, "get":true or "delete":true`)
 	}

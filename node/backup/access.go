@@ -132,7 +132,8 @@ func (r *RestoredAccess) restore(ctx context.Context, cl *client.Client, list []
 		case err != nil:
 			return fmt.Errorf("the grants of client %s: %w", a.Client, err)
 		default:
-			r.Restored, r.Unconfirmed = append(r.Restored, a.Client), result.Unconfirmed
+			r.Restored = append(r.Restored, a.Client)
+			r.Unconfirmed = result.Unconfirmed
 		}
 	}
 	return nil

@@ -68,7 +68,8 @@ func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, er
 			return nil, err
 		}
 	}
-	c.Issuers, c.PrunedUntil = r.Issuers, r.PrunedUntil
+	c.Issuers = r.Issuers
+	c.PrunedUntil = r.PrunedUntil
 	if r.Stale || !hasMergeLevel(ctx, cl) { // the cluster may return to release 0.3.0, which does not read Issuers
 		c.Revoked = append(c.Revoked, retiredKeys(r.Issuers)...)
 	}

@@ -78,13 +78,16 @@ func (c *creation) copyCurrent(ctx context.Context, name string) error {
 		if hopeless {
 			break
 		}
-		began, last := time.Now(), waited >= limit || round == maxRounds
+		began := time.Now()
+		last := waited >= limit || round == maxRounds
 		var err error
 		if failures, err = c.round(ctx, attempt{table: name, wait: time.Duration(round) * time.Second, last: last}); failures == nil {
 			return err
 		}
 		if slices.ContainsFunc(failures, func(e *sourceError) bool { return e.brokeOff }) {
-			began, last = time.Now(), false // a transfer is no wait
+			// a transfer is no wait
+			began = time.Now()
+			last = false
 		}
 		if last {
 			break

@@ -254,7 +254,8 @@ func (c *creation) carry(name string) error {
 	}
 	base := c.o.Since.last()
 	h := base.table(name).TableHeader
-	h.Incremental, h.Carried = true, true
+	h.Incremental = true
+	h.Carried = true
 	unchanged := func(func(api.Change, error) bool) {}
 	err := c.w.table(h, unchanged, base.terms[name]...)
 	if errors.Is(err, errSpoolFailed) {
@@ -274,7 +275,8 @@ func (c *creation) finish() (Contents, error) {
 	for _, reason := range c.lacking {
 		r := remark{Missing: TableList, Reason: reason}
 		if c.o.AllowStale {
-			r.Missing, r.Stale = "", TableList
+			r.Missing = ""
+			r.Stale = TableList
 		}
 		if err := c.w.remark(r); err != nil {
 			return Contents{}, err

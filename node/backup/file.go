@@ -56,7 +56,8 @@ func OpenStream(ctx context.Context, name string, r io.Reader) (*File, error) {
 		_ = kept.Close() // its content is not needed
 		return nil, err
 	}
-	f.data, f.closer = kept, kept
+	f.data = kept
+	f.closer = kept
 	return f, nil
 }
 

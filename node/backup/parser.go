@@ -243,7 +243,8 @@ func (p *parser) finish(want string) error {
 	case err != nil:
 		return p.readError(err)
 	}
-	p.checksum, p.trailing = want, int64(len(rest))
+	p.checksum = want
+	p.trailing = int64(len(rest))
 	return nil
 }
 
@@ -309,6 +310,8 @@ func verify(r io.Reader) (Contents, error) {
 	for _, r := range p.remarks {
 		c.record(r)
 	}
-	c.SHA256, c.Trailing, c.Access = p.checksum, p.trailing, p.access
+	c.SHA256 = p.checksum
+	c.Trailing = p.trailing
+	c.Access = p.access
 	return c, nil
 }

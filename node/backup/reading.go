@@ -35,9 +35,12 @@ func (c *creation) export(ctx context.Context, address string, a attempt) (readi
 	case e.Closed:
 		err = &api.Error{Code: api.CodeNotReady, Message: "its restore or import has not finished"}
 	case e.Revision != 0:
-		h.History, h.Revision = cmp.Or(e.History, c.view.tables[a.table].History), e.Revision
+		h.History = cmp.Or(e.History, c.view.tables[a.table].History)
+		h.Revision = e.Revision
 	case e.History != "" && revisions: // the replica has not switched yet, so its versions are log indexes
-		h.History, h.Revision, h.Unswitched = e.History, max(int64(e.Position.Index), 1), true
+		h.History = e.History
+		h.Revision = max(int64(e.Position.Index), 1)
+		h.Unswitched = true
 	case e.History != "": // it was turned on after the tables were listed, and the rows may not fit the format
 		err = &api.Error{Code: api.CodeConflict, Message: "it became a history table during the backup"}
 	}
@@ -56,7 +59,8 @@ func (c *creation) scan(ctx context.Context, address string, a attempt) (reading
 	if _, err := c.cl.PageAt(limited, address, a.table, client.ScanOptions{Limit: 1, Local: a.local}); err != nil {
 		return reading{}, err
 	}
-	began, o := time.Now(), client.ScanOptions{Limit: api.MaxRows, Local: a.local}
+	began := time.Now()
+	o := client.ScanOptions{Limit: api.MaxRows, Local: a.local}
 	first, err := c.cl.PageAt(ctx, address, a.table, o)
 	if err != nil {
 		return reading{}, err

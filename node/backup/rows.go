@@ -34,11 +34,13 @@ func diff(base, current Rows) Rows {
 // and yields the elements that pick keeps.
 func merge(left, right Rows, pick func(l, r *api.Change) (_ api.Change, keep bool)) Rows {
 	return func(yield func(api.Change, error) bool) {
-		l, r := newCursor(left), newCursor(right)
+		l := newCursor(left)
+		r := newCursor(right)
 		defer l.stop()
 		defer r.stop()
 		for l.err == nil && r.err == nil && (l.valid || r.valid) {
-			a, b := l.unlessAfter(r), r.unlessAfter(l)
+			a := l.unlessAfter(r)
+			b := r.unlessAfter(l)
 			if c, keep := pick(a, b); keep && !yield(c, nil) {
 				return
 			}

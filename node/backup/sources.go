@@ -62,7 +62,8 @@ func newSources(cl *client.Client) *sources { return &sources{cl: cl, changed: m
 
 // probe starts a probe of each address that does not answer, or is not ready.
 func (ss *sources) probe(ctx context.Context, status *api.Status) {
-	addresses, cluster := ss.cl.Endpoints(), status.ClusterID
+	addresses := ss.cl.Endpoints()
+	cluster := status.ClusterID
 	for _, m := range status.Members {
 		addresses = append(addresses, m.Address)
 	}
@@ -90,7 +91,12 @@ func (ss *sources) ask(ctx context.Context, address string, cluster api.ClusterI
 	if err != nil {
 		local = api.LocalStatus{}
 	}
-	ss.update(address, func(s *source) { s.node, s.ready, s.probing, s.err = local.Node, local.Ready, false, err })
+	ss.update(address, func(s *source) {
+		s.node = local.Node
+		s.ready = local.Ready
+		s.probing = false
+		s.err = err
+	})
 	select {
 	case ss.changed <- struct{}{}:
 	default:
@@ -128,10 +134,12 @@ func (ss *sources) answering() []source {
 
 // await waits for the probes: up to limit for the first answer, and then up to probeGrace.
 func (ss *sources) await(ctx context.Context, limit time.Duration) {
-	end, answered := time.After(limit), false
+	end := time.After(limit)
+	answered := false
 	for len(ss.where(func(s *source) bool { return s.probing })) > 0 {
 		if !answered && len(ss.answering()) > 0 {
-			end, answered = time.After(probeGrace), true
+			end = time.After(probeGrace)
+			answered = true
 		}
 		select {
 		case <-ss.changed:
@@ -145,7 +153,11 @@ func (ss *sources) await(ctx context.Context, limit time.Duration) {
 
 // lose stops the use of an address until it answers another probe.
 func (ss *sources) lose(address string, err error) {
-	ss.update(address, func(s *source) { s.node, s.ready, s.err = "", false, err })
+	ss.update(address, func(s *source) {
+		s.node = ""
+		s.ready = false
+		s.err = err
+	})
 }
 
 // demote makes an address the last resort.

@@ -47,7 +47,8 @@ func (c *pipeCopy) Write(p []byte) (n int, err error) {
 		}
 		last := &c.blocks[len(c.blocks)-1]
 		part := p[n:min(len(p), n+blockSize-len(*last))]
-		*last, n = append(*last, part...), n+len(part)
+		*last = append(*last, part...)
+		n = n + len(part)
 	}
 	return n, nil
 }
@@ -57,7 +58,8 @@ func (c *pipeCopy) ReadAt(p []byte, at int64) (n int, _ error) {
 		return c.file.ReadAt(p, at)
 	}
 	for n < len(p) {
-		block, offset := int((at+int64(n))/blockSize), int((at+int64(n))%blockSize)
+		block := int((at + int64(n)) / blockSize)
+		offset := int((at + int64(n)) % blockSize)
 		if block >= len(c.blocks) || offset >= len(c.blocks[block]) {
 			return n, io.EOF
 		}

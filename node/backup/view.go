@@ -44,7 +44,8 @@ func (v *view) load(ctx context.Context) (err error) {
 		fresh, err := v.cl.FreshStatus(limited)
 		cancel()
 		if err == nil {
-			v.status, v.unconfirmed = fresh, ""
+			v.status = fresh
+			v.unconfirmed = ""
 			break
 		}
 		if ctx.Err() != nil || v.status.ClusterID.IsZero() {

@@ -90,13 +90,16 @@ func (e *Effective) single() {
 	const origin = "flag --single"
 	c := &e.Config
 	if c.Node.ID == "" {
-		c.Node.ID, e.Origin["node.id"] = "a", origin
+		c.Node.ID = "a"
+		e.Origin["node.id"] = origin
 	}
 	if c.Cluster.Name == "" {
-		c.Cluster.Name, e.Origin["cluster.name"] = "single", origin
+		c.Cluster.Name = "single"
+		e.Origin["cluster.name"] = origin
 	}
 	if e.Origin["disk.ballast"] == "default" { // auto would take too much of a workstation's disk
-		c.Disk.Ballast, e.Origin["disk.ballast"] = "16MiB", origin
+		c.Disk.Ballast = "16MiB"
+		e.Origin["disk.ballast"] = origin
 	}
 	if len(c.Cluster.Members) == 0 {
 		address := c.Node.Advertise

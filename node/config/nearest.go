@@ -2,13 +2,15 @@ package config
 
 // Nearest returns the known name most similar to name, or "" if none is close.
 func Nearest(name string, known []string) string {
-	best, bestAt := "", max(1, len(name)/3)+1
+	best := ""
+	bestAt := max(1, len(name)/3) + 1
 	for _, k := range known {
 		if len(name)-len(k) >= bestAt {
 			continue // the name may be a whole file long
 		}
 		if d := distance(name, k); d < bestAt {
-			best, bestAt = k, d
+			best = k
+			bestAt = d
 		}
 	}
 	return best
@@ -16,7 +18,9 @@ func Nearest(name string, known []string) string {
 
 // distance returns the edit distance in bytes. A transposition counts as one edit.
 func distance(a, b string) int {
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	last := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range row {
 		last[j] = j
 	}

@@ -57,7 +57,8 @@ func (w *walker) walk(t reflect.Type) *KeyError {
 	var p unstable.Parser
 	section := scope{t: t}
 	for p.Reset(w.text); p.NextExpression(); {
-		e, from := p.Expression(), section
+		e := p.Expression()
+		from := section
 		if e.Kind != unstable.KeyValue {
 			from = scope{t: t}
 		}
@@ -79,7 +80,8 @@ func (w *walker) tooMany() *KeyError {
 // keys checks the keys of an expression and its value. It returns the scope that they select.
 func (w *walker) keys(e *unstable.Node, s scope) (scope, *KeyError) {
 	s.path = slices.Clip(s.path)
-	unknown, first := false, -1
+	unknown := false
+	first := -1
 	for keys := e.Key(); keys.Next(); {
 		name := string(keys.Node().Data)
 		w.offset = int(keys.Node().Raw.Offset)
@@ -151,7 +153,8 @@ func field(t reflect.Type, name string) (next reflect.Type, right string) {
 		switch {
 		case f.Anonymous && tag == "":
 			if inner, other := field(f.Type, name); inner != nil || other != "" {
-				next, right = inner, other
+				next = inner
+				right = other
 			}
 		case tag == name:
 			return f.Type, ""

@@ -31,7 +31,8 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	for total, next := int64(0), max(info.Size()+1, chunk); total <= limit && info.Size() <= limit; next = chunk {
 		part := make([]byte, next)
 		n, err := io.ReadFull(f, part)
-		parts, total = append(parts, part[:n]), total+int64(n)
+		parts = append(parts, part[:n])
+		total = total + int64(n)
 		end := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		switch {
 		case err != nil && !end:

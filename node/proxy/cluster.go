@@ -148,7 +148,10 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	if !k.clusterID.IsZero() && k.clusterID != status.ClusterID {
 		return &client.ChangedClusterError{Endpoint: endpoint, Got: status.ClusterID, Want: k.clusterID}
 	}
-	k.clusterID, k.caller, k.access, k.heard = status.ClusterID, list.Caller, nil, time.Now()
+	k.clusterID = status.ClusterID
+	k.caller = list.Caller
+	k.access = nil
+	k.heard = time.Now()
 	if own := slices.IndexFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }); own >= 0 {
 		k.access = &list.Clients[own]
 	}
@@ -222,11 +225,14 @@ func (k *cluster) health(check server.Check) api.Health {
 	switch {
 	case check == server.CheckLive:
 	case k.refusal != nil:
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "refused", Detail: unserved + k.refusal.Error()}}
+		h.Status = "unavailable"
+		h.Reasons = []api.Reason{{Code: "refused", Detail: unserved + k.refusal.Error()}}
 	case time.Since(k.served) > lostAfter:
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "isolated", Detail: unserved + k.failure.Error()}}
+		h.Status = "unavailable"
+		h.Reasons = []api.Reason{{Code: "isolated", Detail: unserved + k.failure.Error()}}
 	case k.access != nil && len(k.access.Grants) == 0:
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "refused", Detail: k.caller + " has no grant" + grant + "`"}}
+		h.Status = "unavailable"
+		h.Reasons = []api.Reason{{Code: "refused", Detail: k.caller + " has no grant" + grant + "`"}}
 	case k.access != nil && k.access.Etcd == "": // an application of the HTTP API needs none
 		h.Reasons = []api.Reason{{Code: "no-etcd-table", Detail: k.caller + " has no table for etcd calls" + grant + " --etcd`"}}
 	}

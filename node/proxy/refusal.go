@@ -69,7 +69,8 @@ func withoutRepeats(report func(error)) func(error) {
 		mu.Lock()
 		repeated := err.Error() == last && time.Since(told) < time.Hour
 		if !repeated {
-			last, told = err.Error(), time.Now()
+			last = err.Error()
+			told = time.Now()
 		}
 		mu.Unlock()
 		if !repeated {

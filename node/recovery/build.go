@@ -106,10 +106,15 @@ func (p *Plan) build(ctx context.Context, work string, o Options) error {
 // config returns the configuration of the building node. Its address is never dialled, and
 // is replaced by the configured one at the node's first real start.
 func (p *Plan) config(work string) config.Config {
-	c, id := config.Default(), p.Survivors[0].Node
+	c := config.Default()
+	id := p.Survivors[0].Node
 	member, _ := p.view.Member(id)
 	address := "http://" + cmp.Or(config.HostPort(member.Address), c.Node.Listen)
-	c.Node.ID, c.Node.Data, c.Node.Zone, c.Node.Advertise, c.Node.DrainDelay = id, work, member.Zone, address, "0s"
+	c.Node.ID = id
+	c.Node.Data = work
+	c.Node.Zone = member.Zone
+	c.Node.Advertise = address
+	c.Node.DrainDelay = "0s"
 	c.Disk = config.Disk{Ballast: "16MiB", Reserve: "64MiB"} // the survivor's own ballast is still there
 	c.Cluster = config.Cluster{Name: p.Cluster, Members: map[string]string{id: address}}
 	return c
@@ -131,7 +136,8 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 // reached returns how far the names have come: those of dropped and lost tables, and those whose copies may be from
 // before a jump of their revision.
 func (p *Plan) reached() []api.Reached {
-	all, copied := slices.Clone(p.rights.Reached), map[string]bool{}
+	all := slices.Clone(p.rights.Reached)
+	copied := map[string]bool{}
 	for _, s := range p.sources {
 		copied[s.Name] = true
 	}

@@ -66,7 +66,10 @@ func (d *disk) readMetadata() error {
 	if err != nil {
 		return err
 	}
-	d.Node, d.metaCommit, d.metaLast, d.view = id.Node, committed(log), log.Last(), state.View()
+	d.Node = id.Node
+	d.metaCommit = committed(log)
+	d.metaLast = log.Last()
+	d.view = state.View()
 	if d.metaTerm, err = log.Term(d.metaLast); err != nil {
 		return err
 	}

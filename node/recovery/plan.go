@@ -116,7 +116,8 @@ func (p *Plan) open(dirs []string, levels api.Levels) error {
 		if err != nil {
 			return err
 		}
-		p.disks, p.Survivors = append(p.disks, d), append(p.Survivors, d.Survivor)
+		p.disks = append(p.disks, d)
+		p.Survivors = append(p.Survivors, d.Survivor)
 		if first, id := p.disks[0].view.Formation.ClusterID, d.view.Formation.ClusterID; id != first {
 			return &Error{
 				Err:  fmt.Errorf("%s belongs to cluster id %s, and %s to %s", dirs[0], first, dir, id),
@@ -135,7 +136,8 @@ func (p *Plan) survey(ctx context.Context) error {
 	p.rights = slices.MaxFunc(p.disks, func(a, b *disk) int {
 		return cmp.Or(cmp.Compare(a.metaTerm, b.metaTerm), cmp.Compare(a.metaLast, b.metaLast))
 	}).latest
-	p.Cluster, p.ClusterID = p.view.Formation.Cluster, p.view.Formation.ClusterID
+	p.Cluster = p.view.Formation.Cluster
+	p.ClusterID = p.view.Formation.ClusterID
 	for _, m := range p.view.Members {
 		if !slices.ContainsFunc(p.Survivors, func(s Survivor) bool { return s.Node == m.Node }) {
 			p.Absent = append(p.Absent, m.Node)

@@ -13,7 +13,8 @@ import (
 // certificates returns the revocations and the enrolled keys for the new cluster, without which every automatic
 // certificate would expire. The survivor adds the trust record and the active issuers from its folder when it starts.
 func (p *Plan) certificates() *backup.Certificates {
-	v, survivor := p.rights, p.Survivors[0].Node
+	v := p.rights
+	survivor := p.Survivors[0].Node
 	c := &backup.Certificates{Life: int64(v.Trust.Life), Time: time.Now(), PrunedUntil: time.Unix(int64(v.KeyHistory.PrunedUntil), 0)}
 	for i := range v.Revoked {
 		r := v.Revoked[i].Public()

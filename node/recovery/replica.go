@@ -113,7 +113,9 @@ func (r *replica) source(name string, setting api.History) (backup.Source, error
 	source := backup.Source{Name: name, Rows: r.rows, History: setting, Revision: int64(r.log.Last())}
 	err := r.read(func(s *table.Snapshot) (failed error) {
 		if h := s.History; h != nil {
-			source.History, source.Revision, source.Closed = cmp.Or(setting, api.HistoryOf(h.Retention)), h.Revision, h.Closed
+			source.History = cmp.Or(setting, api.HistoryOf(h.Retention))
+			source.Revision = h.Revision
+			source.Closed = h.Closed
 			source.Leases, failed = s.Terms()
 		}
 		return failed

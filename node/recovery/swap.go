@@ -79,7 +79,8 @@ func identify(dir string) (Result, error) {
 
 // retire moves the old database into kept, which becomes a data directory of its own.
 func retire(dir, kept string) error {
-	layout, work := node.DataLayout(), filepath.Join(dir, workFolder)
+	layout := node.DataLayout()
+	work := filepath.Join(dir, workFolder)
 	db := filepath.Join(dir, layout.Database)
 	if err := os.Mkdir(kept, 0o700); err != nil {
 		return err
@@ -97,7 +98,8 @@ func retire(dir, kept string) error {
 // install moves the new format and level files, and then the new database, into the data directory.
 // That completes the recovery: later errors become the result's warning.
 func install(dir string, result Result) (Result, error) {
-	layout, work := node.DataLayout(), filepath.Join(dir, workFolder)
+	layout := node.DataLayout()
+	work := filepath.Join(dir, workFolder)
 	for _, name := range append(layout.Notes, layout.Database) {
 		if err := renameIfExists(filepath.Join(work, name), filepath.Join(dir, name)); err != nil {
 			return Result{}, changeError(fmt.Errorf("install the new database: %w", err))

@@ -62,7 +62,8 @@ func (md *Metadata) metaCaughtUp() bool {
 // it hears the leader, and the leader renews its lease.
 func (md *Metadata) Follows() bool {
 	md.mu.Lock()
-	caughtUp, renewed := md.mu.meta.CaughtUp(), md.mu.renewed
+	caughtUp := md.mu.meta.CaughtUp()
+	renewed := md.mu.renewed
 	md.mu.Unlock()
 	return caughtUp && md.hearsLeader() && (renewed.IsZero() || time.Since(renewed) <= leaseTTL+leaseSkew)
 }
@@ -93,11 +94,13 @@ func (md *Metadata) noteRenewal(at time.Time) {
 // catchUp requests the other members' rosters while this node does not follow the metadata leader.
 // Usually the leader makes contact before the first request.
 func (md *Metadata) catchUp(ctx context.Context) error {
-	ask, delay := md.boot.Admitted(), rosterRetry
+	ask := md.boot.Admitted()
+	delay := rosterRetry
 	for ctx.Err() == nil {
 		change := md.changed.Wait()
 		if md.Follows() {
-			ask, delay = false, rosterRetry
+			ask = false
+			delay = rosterRetry
 			md.setLeaderless(false)
 			sleep.OrWake(ctx, notify.UntilTick(followCheck), change)
 			continue

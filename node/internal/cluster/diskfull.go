@@ -74,7 +74,8 @@ func (ps *Peers) MayWrite(id api.TableID) error {
 	if !ok {
 		return nil
 	}
-	voters, full := 0, 0
+	voters := 0
+	full := 0
 	for _, r := range t.Replicas {
 		if !r.Voter {
 			continue

@@ -38,7 +38,8 @@ func (gt *Gate) Hello(kind wire.ConnKind) wire.Hello {
 
 // Admit returns an error if a remote's hello conflicts with the known membership.
 func (gt *Gate) Admit(remote wire.Hello) error {
-	own, node := gt.o.Identity, remote.Incarnation.Node
+	own := gt.o.Identity
+	node := remote.Incarnation.Node
 	f := gt.boot.Formation()
 	switch {
 	case remote.Cluster != gt.o.Name:
@@ -138,7 +139,8 @@ func (gt *Gate) deadDisk(remote *wire.Hello) *api.Error {
 // rises, so a remote that is too old is always refused. A remote that seems too new is admitted
 // while this node's metadata may be stale.
 func (gt *Gate) checkFeatureLevel(remote *wire.Hello) error {
-	level, speaks := gt.View().Level, remote.Levels()
+	level := gt.View().Level
+	speaks := remote.Levels()
 	if level == 0 || speaks.Speaks(level) || (speaks.Min > level && gt.metadata.mayBeStale()) {
 		return nil
 	}

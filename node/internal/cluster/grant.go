@@ -26,7 +26,8 @@ type renewals struct {
 func (l *renewals) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.renewed, l.checked = map[api.Incarnation]time.Time{}, time.Time{}
+	l.renewed = map[api.Incarnation]time.Time{}
+	l.checked = time.Time{}
 }
 
 func (l *renewals) renew(inc api.Incarnation, now time.Time) {

@@ -292,7 +292,8 @@ func (pl *Placement) transfer(ctx context.Context, w *wire.HandOver) (to string,
 
 // targets returns the other nodes that could own a table: by zone, its place first, then by fewest owned tables.
 func (pl *Placement) targets(t *wire.Table) []string {
-	place, owned := pl.places()[t.ID], map[string]int{}
+	place := pl.places()[t.ID]
+	owned := map[string]int{}
 	for _, o := range pl.directory.Owners(pl.o.Node) {
 		owned[o.Node]++
 	}
@@ -319,7 +320,9 @@ func (pl *Placement) transferTo(ctx context.Context, t *wire.Table, w *wire.Hand
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	pinOrder := *w
-	pinOrder.Keep, pinOrder.To, pinOrder.Owner = true, node, nil
+	pinOrder.Keep = true
+	pinOrder.To = node
+	pinOrder.Owner = nil
 	if _, err := pl.peers.Ask(ctx, node, wire.MethodHandOver, wire.AppendHandOver(nil, &pinOrder)); err != nil {
 		pl.o.Log.DebugContext(ctx, "a table could not be announced", "table", t.Name, "to", node, "error", err)
 		return &api.Error{Code: api.CodeNotReady, Message: "node " + node + " does not answer, or runs a release without hand-over orders", RetryAfter: time.Second}

@@ -50,9 +50,11 @@ func (md *Metadata) noteReport(from string, r *wire.Roster) {
 	md.mu.Lock()
 	defer md.mu.Unlock()
 	l := &md.mu.leaderless
-	l.reporter, l.reported = from, time.Now()
+	l.reporter = from
+	l.reported = time.Now()
 	if r.Index != 0 {
-		l.leader, l.led = from, time.Now()
+		l.leader = from
+		l.led = time.Now()
 	}
 }
 

@@ -32,7 +32,8 @@ func (md *Metadata) successors() []string {
 // transferLeadership makes a successor the metadata leader, if there is one.
 func (md *Metadata) transferLeadership(ctx context.Context) {
 	for ctx.Err() == nil && md.state.Load().Leads {
-		change, successors := md.changed.Wait(), md.successors()
+		change := md.changed.Wait()
+		successors := md.successors()
 		if len(successors) == 0 || md.transferToAny(ctx, successors) || !sleep.OrWake(ctx, 50*time.Millisecond, change) {
 			return
 		}
@@ -119,7 +120,8 @@ func (md *Metadata) inBetterZones() []string {
 func (md *Metadata) compareLinks(voter string) (fewer, more bool) {
 	heard := append(md.peers.detector.HeardBy(voter), voter)
 	for _, m := range md.View().Members {
-		here, there := m.Node == md.o.Node || md.peers.up(m.Node), slices.Contains(heard, m.Node)
+		here := m.Node == md.o.Node || md.peers.up(m.Node)
+		there := slices.Contains(heard, m.Node)
 		fewer = fewer || (here && !there)
 		more = more || (there && !here)
 	}

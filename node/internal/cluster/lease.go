@@ -135,9 +135,12 @@ func (ls *Lease) renewOnce(ctx context.Context) (wire.Renewal, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	l := ls.request()
-	ask, leader := ls.peers.Ask, ls.metadata.leader()
+	ask := ls.peers.Ask
+	leader := ls.metadata.leader()
 	if leader == "" && !ls.granted() {
-		ask, leader = ls.o.Net.Call, ls.metadata.reportedLeader() // that leader has no connection to this node yet
+		// that leader has no connection to this node yet
+		ask = ls.o.Net.Call
+		leader = ls.metadata.reportedLeader()
 	}
 	switch leader {
 	case "":

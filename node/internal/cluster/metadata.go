@@ -153,7 +153,8 @@ func (md *Metadata) Elsewhere() string {
 	if !md.peers.selfStalled() {
 		return ""
 	}
-	living, leader := md.peers.detector.Up(), md.leader()
+	living := md.peers.detector.Up()
+	leader := md.leader()
 	if len(living) == 0 || slices.Contains(living, leader) {
 		return leader
 	}

@@ -32,7 +32,8 @@ func (m *moveWaits) note(id api.TableID, w moveWait, now time.Time) {
 	defer m.mu.Unlock()
 	w.since = now
 	if old, known := m.of[id]; known && old.stage == w.stage && old.lag <= w.lag {
-		w.since, w.lag = old.since, old.lag
+		w.since = old.since
+		w.lag = old.lag
 	}
 	m.of[id] = w
 }
@@ -70,7 +71,8 @@ func (pl *Placement) noteWait(id api.TableID, p *rafthost.Progress, g *place.Gro
 		w.what = "a quorum to commit the change of its replicas" + pl.voterStates(id, p, g)
 	case learner >= 0:
 		x := &p.Peers[learner]
-		w.lag, w.what = p.Last-x.Match, "its replica on node "+x.Node+", which "+pl.replicaState(id, x, p.Last)
+		w.lag = p.Last - x.Match
+		w.what = "its replica on node " + x.Node + ", which " + pl.replicaState(id, x, p.Last)
 		if x.Match == 0 && pl.peers.up(x.Node) {
 			w.receiver = x.Node
 		}

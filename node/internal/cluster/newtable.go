@@ -51,7 +51,8 @@ func (l *loads) get(v *meta.View) map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.view == nil {
-		l.view, l.held = &meta.View{}, map[string]int{}
+		l.view = &meta.View{}
+		l.held = map[string]int{}
 	}
 	_ = meta.EachChange(l.view, v, func(was, is *wire.Table) error { // f returns no errors
 		l.add(was, -1)

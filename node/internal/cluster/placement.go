@@ -65,7 +65,8 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 	if len(owned) == 0 {
 		return false
 	}
-	places, crashed := pl.places(), pl.recentlyCrashed(time.Now())
+	places := pl.places()
+	crashed := pl.recentlyCrashed(time.Now())
 	var g errgroup.Group
 	g.SetLimit(64)
 	tried := false
@@ -112,7 +113,8 @@ func (pl *Placement) standIn(id api.TableID, place string, crashed map[string]bo
 	if zones == "" {
 		return ""
 	}
-	own, since := zoneRank(v, zones, pl.o.Node), time.Now().Add(-pl.o.ReturnAfter)
+	own := zoneRank(v, zones, pl.o.Node)
+	since := time.Now().Add(-pl.o.ReturnAfter)
 	for _, node := range pl.holders(id) {
 		unfit := node == place || crashed[node] || pl.isSlow(node) || pl.peers.detector.RecoveredSince(node, since)
 		if !unfit && zoneRank(v, zones, node) < own {
@@ -136,7 +138,8 @@ func (pl *Placement) quickest(id api.TableID, place string) string {
 func (pl *Placement) recentlyCrashed(now time.Time) map[string]bool {
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
-	since, out := map[api.Incarnation]time.Time{}, map[string]bool{}
+	since := map[api.Incarnation]time.Time{}
+	out := map[string]bool{}
 	for _, l := range pl.View().Leases {
 		if !l.Crashed {
 			continue

@@ -36,7 +36,9 @@ func (p *placeCache) get(v *meta.View, draining bool, owners func() map[api.Tabl
 	}
 	p.owners = owners()
 	p.version++
-	p.view, p.draining, p.at = v, draining, now
+	p.view = v
+	p.draining = draining
+	p.at = now
 	p.took = time.Since(now)
 	return p.owners, p.version
 }
@@ -55,7 +57,8 @@ func (pl *Placement) places() map[api.TableID]string {
 
 // Places returns each table's preferred owner in a read-only map, and a version that changes with it.
 func (pl *Placement) Places() (map[api.TableID]string, uint64) {
-	v, draining := pl.View(), pl.draining.Load()
+	v := pl.View()
+	draining := pl.draining.Load()
 	return pl.cache.get(v, draining, func() map[api.TableID]string { return place.Owners(pl.candidates(v, draining)) })
 }
 

@@ -19,7 +19,8 @@ func (ps *Peers) missingQuorum(group string, voters []string) string {
 			down = append(down, node)
 		}
 	}
-	up, quorum := len(voters)-len(down), len(voters)/2+1
+	up := len(voters) - len(down)
+	quorum := len(voters)/2 + 1
 	if len(down) == 0 || up >= quorum {
 		return ""
 	}
@@ -54,7 +55,8 @@ func (ps *Peers) Explain(table string, err error) error {
 func (md *Metadata) unanswered(what string, last error) *api.Error {
 	e := &api.Error{Code: api.CodeNotReady, Message: what + ": " + apierr.Message(last), Hint: "see whether a quorum of the nodes is up: tidal status"}
 	if why := md.peers.missingQuorum("the metadata", md.View().MetaVoters()); why != "" {
-		e.Message, e.Hint = why+": "+e.Message, quorumHint
+		e.Message = why + ": " + e.Message
+		e.Hint = quorumHint
 	}
 	return e
 }

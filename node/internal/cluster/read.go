@@ -84,7 +84,8 @@ func (md *Metadata) answerMetaRead(ctx context.Context, payload []byte) ([]byte,
 	}
 	read := wire.MetaRead{Index: md.gauge.Applied.Load()}
 	if last := md.View().LastRoll(); last != nil && last.Status == api.RollRunning {
-		read.Epoch, read.Silent = last.Epoch, md.rolls.silence(last.Epoch, time.Now())
+		read.Epoch = last.Epoch
+		read.Silent = md.rolls.silence(last.Epoch, time.Now())
 	}
 	return wire.AppendMetaRead(nil, read), nil
 }

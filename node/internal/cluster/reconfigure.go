@@ -29,15 +29,18 @@ func (pl *Placement) reconfigure(ctx context.Context) error {
 	var moving []*wire.Table
 	metaDone := metaCheckpoint{}
 	for {
-		change, delay := pl.changed.Wait(), time.Second
+		change := pl.changed.Wait()
+		delay := time.Second
 		if v := pl.View(); v != seen {
-			seen, moving = v, movingTables(v)
+			seen = v
+			moving = movingTables(v)
 		}
 		if now := (metaCheckpoint{seen, pl.metadata.state.Load().Term}); pl.metadata.leads() && metaDone != now {
 			if pl.reconfigureMeta(ctx, seen) {
 				metaDone = now
 			} else {
-				change, delay = nil, reconfigurePoll
+				change = nil
+				delay = reconfigurePoll
 			}
 		}
 		pl.waits.keep(func(id api.TableID) bool {
@@ -50,7 +53,8 @@ func (pl *Placement) reconfigure(ctx context.Context) error {
 		})
 		switch pl.reconfigureTables(ctx, moving) {
 		case soon:
-			change, delay = nil, reconfigurePoll
+			change = nil
+			delay = reconfigurePoll
 		case waiting:
 			change = nil // ignore changes: the wait may be long, and they may be frequent
 		case idle:

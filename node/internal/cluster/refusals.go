@@ -35,7 +35,8 @@ type refusalKey struct {
 }
 
 func (r *refusals) init() {
-	r.mu.all, r.mu.admitted = map[refusalKey]api.Refusal{}, map[string]api.Incarnation{}
+	r.mu.all = map[refusalKey]api.Refusal{}
+	r.mu.admitted = map[string]api.Incarnation{}
 }
 
 // admit removes the refusals of an incarnation that is admitted after all. The first
@@ -61,7 +62,8 @@ func (r *refusals) note(x api.Refusal, now time.Time) (added bool) {
 	if !known && len(r.mu.all) >= maxRefusals { // the keys come from untrusted hellos
 		return false
 	}
-	x.Since, x.Last = now, now
+	x.Since = now
+	x.Last = now
 	if known {
 		x.Since = old.Since
 	}
@@ -147,7 +149,10 @@ func (gt *Gate) refusedBy(now time.Time) []api.Refusal {
 			Reason: why.Message, Hint: why.Hint, Since: now, Last: now,
 		}
 		if why.Code == api.CodeUnauthorized { // the peer's incarnation is unknown, since it sent no hello
-			x.Node, x.Incarnation, x.Disk, x.By = m.Node, api.Incarnation{Node: m.Node}, api.DiskID{}, gt.o.Node
+			x.Node = m.Node
+			x.Incarnation = api.Incarnation{Node: m.Node}
+			x.Disk = api.DiskID{}
+			x.By = gt.o.Node
 		}
 		out = append(out, x)
 	}
@@ -156,7 +161,9 @@ func (gt *Gate) refusedBy(now time.Time) []api.Refusal {
 
 // RefusedBy returns one message for each reason for which peers refuse this node, or this node their certificates.
 func (gt *Gate) RefusedBy() []string {
-	by, of := map[string][]string{}, map[string][]string{} // reason to the other nodes
+	// reason to the other nodes
+	by := map[string][]string{}
+	of := map[string][]string{}
 	for _, x := range gt.refusedBy(time.Time{}) {
 		reason := x.Reason
 		if x.Hint != "" {

@@ -132,7 +132,8 @@ func (md *Metadata) askConfs(ctx context.Context, tables []*wire.Table, except s
 	ctx, cancel := context.WithTimeout(ctx, confTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	newest, silent := map[api.TableID]wire.Conf{}, queryFailures{}
+	newest := map[api.TableID]wire.Conf{}
+	silent := queryFailures{}
 	var g errgroup.Group
 	for node, held := range heldBy(tables) {
 		if node == except {

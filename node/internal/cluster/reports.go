@@ -77,7 +77,8 @@ func (ps *Peers) Backlog(id api.TableID) (some, quorum bool) {
 	if !ok || !ps.backlogs.any.Load() {
 		return false, false
 	}
-	voters, quick := 0, 0
+	voters := 0
+	quick := 0
 	for _, r := range t.Replicas {
 		if !r.Voter {
 			continue

@@ -22,7 +22,8 @@ func (h *rollContact) renew(epoch uint64, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if epoch >= h.epoch {
-		h.epoch, h.at = epoch, now
+		h.epoch = epoch
+		h.at = now
 	}
 }
 
@@ -32,7 +33,8 @@ func (h *rollContact) silence(epoch uint64, now time.Time) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.epoch != epoch || h.at.IsZero() {
-		h.epoch, h.at = epoch, now
+		h.epoch = epoch
+		h.at = now
 	}
 	return now.Sub(h.at)
 }

@@ -21,7 +21,8 @@ func (ps *Peers) Find(name string) (Route, bool) {
 	}
 	r := Route{Table: t.ID, Born: api.Position{Table: t.ID}}
 	announced := ps.directory.Announcement(t.ID)
-	r.Owner, r.Term = announced.By.Node, announced.Term
+	r.Owner = announced.By.Node
+	r.Term = announced.Term
 	r.Born.Index = announced.Frontier.Index
 	l, here := ps.o.Tables.Local(t.ID)
 	if !here {
@@ -32,11 +33,15 @@ func (ps *Peers) Find(name string) (Route, bool) {
 	case s.Term < announced.Term:
 		// The replica missed an election: it is behind, or the raft loop is stalled.
 	case s.Leads && !ps.selfStalled():
-		r.Owner, r.Term = ps.o.Node, s.Term
+		r.Owner = ps.o.Node
+		r.Term = s.Term
 	case s.Lead != 0 && !s.Leads:
-		r.Owner, r.Term = l.Leader, s.Term
+		r.Owner = l.Leader
+		r.Term = s.Term
 	case s.Term > announced.Term || r.Owner == ps.o.Node || s.Leads:
-		r.Owner, r.Term = "", s.Term // an election is running or imminent
+		// an election is running or imminent
+		r.Owner = ""
+		r.Term = s.Term
 	}
 	return r, true
 }

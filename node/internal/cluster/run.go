@@ -83,10 +83,12 @@ func (c *Cluster) maintain(ctx context.Context) error {
 	var noAccess bool
 	var revoked []wire.Revocation
 	for {
-		change, delay := c.changed.Wait(), notify.UntilTick(time.Second)
+		change := c.changed.Wait()
+		delay := notify.UntilTick(time.Second)
 		v := c.View()
 		if !slices.Equal(v.Access, access) || v.Defaults.NoAccess != noAccess { // before reconcile, so that Replicas.AwaitReconciled covers it
-			access, noAccess = v.Access, v.Defaults.NoAccess
+			access = v.Access
+			noAccess = v.Defaults.NoAccess
 			c.o.OnAccess()
 		}
 		if !meta.SameRevocations(v.Revoked, revoked) {
@@ -116,7 +118,8 @@ func (c *Cluster) maintain(ctx context.Context) error {
 // Observe handles a group's change of state. The host's loop calls it, so it must not block.
 func (c *Cluster) Observe(e rafthost.Event) {
 	if e.Group == uint64(api.MetaGroup) {
-		s, was := e.State, c.Metadata.state.Load()
+		s := e.State
+		was := c.Metadata.state.Load()
 		if s.Owns && !was.Owns {
 			c.Lease.renewals.reset() // before the new state is visible
 			c.Metadata.rolls.reset(time.Now())

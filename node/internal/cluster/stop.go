@@ -36,7 +36,8 @@ func (a *stopRequests) note(node string, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.at == nil {
-		a.at, a.uncertain = map[string]time.Time{}, map[string]time.Time{}
+		a.at = map[string]time.Time{}
+		a.uncertain = map[string]time.Time{}
 	}
 	a.at[node] = now
 }
@@ -201,7 +202,8 @@ func inAnyReachableQuorum(v *meta.View, node string, heard map[string]bool) bool
 // inReachableQuorum reports whether a voter and the reachable nodes form a quorum. Groups of one or two
 // voters are ignored, because waiting cannot make the stop safe for them.
 func inReachableQuorum(voters []string, node string, heard map[string]bool) bool {
-	quorum, live := len(voters)/2+1, 1
+	quorum := len(voters)/2 + 1
+	live := 1
 	for _, n := range voters {
 		if heard[n] {
 			live++

@@ -68,7 +68,8 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat {
 		DedupFullMade: c.o.DedupFull(false), DedupFullKeyed: c.o.DedupFull(true), Quarantined: c.o.Quarantined(),
 	}
 	if c.View().Level >= wire.LoadLevel {
-		hb.Backlog, hb.Overloaded = c.o.DB.Load() >= store.LoadBusy, c.Peers.detector.Overloaded()
+		hb.Backlog = c.o.DB.Load() >= store.LoadBusy
+		hb.Overloaded = c.Peers.detector.Overloaded()
 		hb.Headroom = new(c.o.Headroom())
 	}
 	c.directory.FillHeartbeat(peer, hb, func(id api.TableID) uint64 {

@@ -55,8 +55,10 @@ func zonesOf(v *meta.View, group api.TableID) api.Zones {
 
 // Preference scores a voter of a group: the highest score campaigns first. It does not block.
 func (sh *shared) Preference(group uint64, node string) uint64 {
-	v, id := sh.View(), api.TableID(group)
-	score, zones := place.Preference(id, node), zonesOf(v, id)
+	v := sh.View()
+	id := api.TableID(group)
+	score := place.Preference(id, node)
+	zones := zonesOf(v, id)
 	if zones == "" { // as in the releases without zones
 		return score
 	}

@@ -82,7 +82,9 @@ func DraftTrust(ctx context.Context, cl Cluster, dir string) (*Draft, error) {
 			continue
 		}
 		if t, decodeErr := s.Decode(); decodeErr == nil && t.Number > d.Current.Number {
-			d.Current, d.signed, d.life = t, s, t.Lifetime()
+			d.Current = t
+			d.signed = s
+			d.life = t.Lifetime()
 		}
 	}
 	for _, c := range ParseCerts(d.Current.Issuers) {
@@ -189,7 +191,8 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 	case err != nil:
 		return fmt.Errorf("publish the trust record: %w", err)
 	}
-	d.Current, d.signed = next, signed
+	d.Current = next
+	d.signed = signed
 	text, err := json.Marshal(signed)
 	if err != nil {
 		return err

@@ -42,7 +42,9 @@ func Work(ctx context.Context, a shell.App, timeout time.Duration, left func(con
 		}
 		if text != printed && time.Since(printedAt) >= pause {
 			a.Notef("%s", text)
-			printed, printedAt, pause = text, time.Now(), min(pause+progressStep, progressMaxPause)
+			printed = text
+			printedAt = time.Now()
+			pause = min(pause+progressStep, progressMaxPause)
 		}
 		return errors.New(text)
 	})

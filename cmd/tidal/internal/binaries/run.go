@@ -37,7 +37,8 @@ func runProgram(ctx context.Context, program string, environ []string, args ...s
 	cmd.Env = environ
 	cmd.WaitDelay = time.Second
 	var answer, out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &answer, &out
+	cmd.Stdout = &answer
+	cmd.Stderr = &out
 	began := time.Now()
 	err := cmd.Start()
 	if err == nil {

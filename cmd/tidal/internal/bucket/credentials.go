@@ -73,7 +73,8 @@ func publicRoots() *x509.CertPool {
 // credentials chooses one source, by the variables of Amazon's own tools. It never falls back to the metadata service.
 func (o Options) credentials(transport http.RoundTripper) (*credentials.Credentials, error) {
 	web := &http.Client{Transport: transport, Timeout: credentialsTimeout}
-	id, secret := o.first("AWS_ACCESS_KEY_ID"), o.first("AWS_SECRET_ACCESS_KEY")
+	id := o.first("AWS_ACCESS_KEY_ID")
+	secret := o.first("AWS_SECRET_ACCESS_KEY")
 	switch {
 	case o.Instance:
 		return credentials.New(&credentials.IAM{Client: web}), nil
@@ -84,7 +85,8 @@ func (o Options) credentials(transport http.RoundTripper) (*credentials.Credenti
 	case o.first("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
 		return o.webIdentity(web), nil
 	}
-	file, home := o.first("AWS_SHARED_CREDENTIALS_FILE"), o.first("HOME", "USERPROFILE")
+	file := o.first("AWS_SHARED_CREDENTIALS_FILE")
+	home := o.first("HOME", "USERPROFILE")
 	if file == "" && home != "" && exists(filepath.Join(home, ".aws", "credentials")) {
 		file = filepath.Join(home, ".aws", "credentials")
 	}

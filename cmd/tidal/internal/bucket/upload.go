@@ -104,7 +104,8 @@ func (s *s3) putParts(ctx context.Context, name, upload string, part *bytes.Buff
 	var parts []minio.CompletePart
 	whole := md5.New() //nolint:gosec // S3's checksum
 	for part.Len() > 0 {
-		number, size := len(parts)+1, int64(part.Len())
+		number := len(parts) + 1
+		size := int64(part.Len())
 		whole.Write(part.Bytes())
 		sum, _ := checksum(bytes.NewReader(part.Bytes())) // it reads memory
 		sent, err := s.client.PutObjectPart(ctx, s.bucket, s.key(name), upload, number, bytes.NewReader(part.Bytes()), size, minio.PutObjectPartOptions{Md5Base64: sum})

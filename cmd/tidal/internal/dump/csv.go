@@ -44,7 +44,8 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 	}
 	r := &recordReader{in: in, quoting: o.Quoting}
 	if m := regexp.MustCompile(`^"?sep=([^"\r\n])"?(\r\n?|\n)`).FindSubmatch(head); m != nil && len(m[1]) == 1 { // as Excel reads it
-		o.Separator, r.ended = cmp.Or(o.Separator, m[1][0]), 1
+		o.Separator = cmp.Or(o.Separator, m[1][0])
+		r.ended = 1
 		head = head[len(m[0]):]
 		_, _ = in.Discard(len(m[0])) // it was peeked, and head stays valid until the next read
 	}
@@ -53,7 +54,8 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 		return err
 	}
 	l.describe(out)
-	r.separator, r.trim = l.separator, l.trim
+	r.separator = l.separator
+	r.trim = l.trim
 	end := bytes.IndexAny(head, "\r\n")
 	carriageReturns := end >= 0 && head[end] == '\r'
 	r.keepsCR = o.Quoting == Backslashes && !carriageReturns // mysql does not escape it
@@ -88,7 +90,8 @@ func (l layout) add(out *output, rec record) error {
 	if err := l.check(rec); err != nil {
 		return err
 	}
-	key, value := rec.cells[l.key].text, rec.cells[l.value].text
+	key := rec.cells[l.key].text
+	value := rec.cells[l.value].text
 	if l.quoting != Backslashes {
 		return out.add(rec.line, key, value)
 	}
@@ -147,7 +150,8 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 			find = numberedColumns
 		}
 		if l, found := find(records, o); found {
-			l.separator, l.quoting = separator, o.Quoting
+			l.separator = separator
+			l.quoting = o.Quoting
 			fits = append(fits, l)
 			if !slices.ContainsFunc(records[l.above:], l.lacks) {
 				even = append(even, l)

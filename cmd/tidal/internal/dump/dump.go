@@ -150,7 +150,8 @@ func (o *output) add(number int, key, value []byte) error {
 	if err := row.check(); err != nil {
 		return fmt.Errorf("%s %d: %w", o.Unit, number, err)
 	}
-	k, v := digestOf(key), digestOf(value)
+	k := digestOf(key)
+	v := digestOf(value)
 	if first, known := o.seen[k]; !known {
 		o.seen[k] = origin{number, v}
 	} else if first.value != v {

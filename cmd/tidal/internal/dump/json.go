@@ -89,7 +89,8 @@ func decodeEntry[E consulEntry | etcdEntry](r *entryReader) (e E, err error) {
 	if err = r.d.Decode(&text); err != nil {
 		return e, r.broken(err)
 	}
-	r.n, r.room.N = r.n+1, api.MaxBatch
+	r.n = r.n + 1
+	r.room.N = api.MaxBatch
 	if !utf8.Valid(text) { // the decoder would replace such bytes
 		return e, fmt.Errorf("row %d is not UTF-8", r.n)
 	}
@@ -136,7 +137,8 @@ func convertConsul(out *output, in *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	r, flagged := newEntryReader(in), 0
+	r := newEntryReader(in)
+	flagged := 0
 	var first consulEntry
 	err = r.each(head, func() error {
 		e, bad := decodeEntry[consulEntry](r)

@@ -73,7 +73,8 @@ func (d *doubts) see(rec record) error {
 	if d.lacks(rec) || (d.separator != '\t' && d.separator != '|') {
 		return nil
 	}
-	key, value := rec.cells[d.key], rec.cells[d.value]
+	key := rec.cells[d.key]
+	value := rec.cells[d.value]
 	for _, c := range []cell{key, value} {
 		d.seeBackslashes(rec.line, c)
 	}

@@ -80,7 +80,8 @@ func (r *recordReader) next() (record, error) {
 			if err != nil {
 				return record{}, fmt.Errorf("line %d: %w", rec.line, err)
 			}
-			rec.cells, more = append(rec.cells, c), end == r.separator
+			rec.cells = append(rec.cells, c)
+			more = end == r.separator
 		}
 		if rec.width() > 0 {
 			return rec, nil

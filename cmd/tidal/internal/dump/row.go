@@ -148,7 +148,8 @@ func (o object) change() []byte {
 	if o.has("table") && o.has("etag") && !o.has("delete") { // with delete, an etag would be meant as a condition
 		dropped = append(dropped, "table", "etag", "size", "node", "owner", "lag")
 	}
-	out, first := []byte("{"), true
+	out := []byte("{")
+	first := true
 	for _, f := range o {
 		if slices.Contains(dropped, f.name) {
 			out = append(out, bytes.Repeat([]byte("\n"), bytes.Count(f.lead, []byte("\n")))...)

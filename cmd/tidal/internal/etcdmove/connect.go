@@ -81,7 +81,8 @@ func parseURLs(list string, certificates bool) (addresses []resolver.Address, se
 		case i > 0 && secure != (u.Scheme == "https"):
 			return nil, false, errors.New("it mixes http and https")
 		}
-		addresses, secure = append(addresses, resolver.Address{Addr: u.Host, ServerName: u.Host}), u.Scheme == "https"
+		addresses = append(addresses, resolver.Address{Addr: u.Host, ServerName: u.Host})
+		secure = u.Scheme == "https"
 	}
 	return addresses, secure, nil
 }

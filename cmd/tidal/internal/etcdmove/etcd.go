@@ -159,7 +159,8 @@ func (e *Etcd) scan(ctx context.Context, revision int64, f func(*api.Change) err
 			if err = f(row); err != nil {
 				return err
 			}
-			size, q.Key = size+len(row.Key)+len(row.Value), []byte(row.Key+"\x00")
+			size = size + len(row.Key) + len(row.Value)
+			q.Key = []byte(row.Key + "\x00")
 		}
 		if !page.GetMore() {
 			return nil
@@ -203,7 +204,8 @@ func receive(stream etcdserverpb.Watch_WatchClient, last int64) (events []*mvccp
 		for _, event := range a.GetEvents() {
 			reached = event.GetKv().GetModRevision()
 			if reached <= last {
-				events, size = append(events, event), size+len(event.GetKv().GetKey())+len(event.GetKv().GetValue())
+				events = append(events, event)
+				size = size + len(event.GetKv().GetKey()) + len(event.GetKv().GetValue())
 			}
 		}
 	}

@@ -189,7 +189,8 @@ func (x *exporter) write(ctx context.Context, leases map[api.LeaseID]int64, rows
 // sameRevision returns how many of the first rows go into one transaction. Rows of different leases never do: the
 // contenders of a lock with equal revisions would all hold it.
 func sameRevision(rows []api.Change) int {
-	size, lease := 0, api.LeaseID(0)
+	size := 0
+	lease := api.LeaseID(0)
 	for n, row := range rows {
 		size += 2*len(row.Key) + len(row.Value) // the key is also compared
 		lease = cmp.Or(lease, row.Head.Lease)
@@ -227,7 +228,9 @@ func (x *exporter) compare(ctx context.Context, copied *tableState) (s Summary, 
 	if err != nil {
 		return s, err
 	}
-	s.Table, s.Rows, s.Leases = x.table, len(theirs), len(live)
+	s.Table = x.table
+	s.Rows = len(theirs)
+	s.Leases = len(live)
 	endedHere := func(_ string, f fingerprint) bool { return f.head.Lease != 0 && now.leases[f.head.Lease] == 0 }
 	maps.DeleteFunc(copied.rows, endedHere)
 	if keys := copied.rows.differences(now.rows); len(keys) > 0 {

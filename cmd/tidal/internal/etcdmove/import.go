@@ -165,7 +165,8 @@ func (im *importer) run(ctx context.Context) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
-	s.Rows, s.Revision = len(im.to.rows), im.openingRevision()
+	s.Rows = len(im.to.rows)
+	s.Revision = im.openingRevision()
 	err = im.tidal.EndLoad(ctx, im.table, s.Revision)
 	s.Switch = time.Since(since).Seconds()
 	return s, err
@@ -183,7 +184,8 @@ func (im *importer) openingRevision() int64 {
 
 // follow applies etcd's changes until stopped is closed.
 func (im *importer) follow(ctx context.Context, stopped <-chan struct{}) error {
-	reported, at := im.applied, time.Now()
+	reported := im.applied
+	at := time.Now()
 	for {
 		select {
 		case <-stopped:
@@ -197,7 +199,8 @@ func (im *importer) follow(ctx context.Context, stopped <-chan struct{}) error {
 		}
 		if im.applied > reported && time.Since(at) >= reportEvery {
 			im.Notef("at revision %d, after %s in %s", im.applied, shell.Quantity(im.applied-reported, "write"), time.Since(at).Round(time.Second))
-			reported, at = im.applied, time.Now()
+			reported = im.applied
+			at = time.Now()
 		}
 	}
 }
@@ -229,7 +232,9 @@ func (im *importer) catchUp(ctx context.Context) error {
 
 // copyAll makes the table equal to etcd at a revision.
 func (im *importer) copyAll(ctx context.Context, revision int64) error {
-	progress, stale, n := im.NewProgressLine(), maps.Clone(im.to.rows), int64(0)
+	progress := im.NewProgressLine()
+	stale := maps.Clone(im.to.rows)
+	n := int64(0)
 	defer progress.End()
 	err := im.etcd.scan(ctx, revision, func(row *api.Change) error {
 		delete(stale, row.Key)
@@ -277,9 +282,11 @@ func (im *importer) apply(ctx context.Context, events []*mvccpb.Event) (err erro
 		switch row := rowOf(event.GetKv()); {
 		case seen[row.Key]:
 		case event.GetType() == mvccpb.DELETE:
-			seen[row.Key], err = true, im.to.remove(ctx, row.Key)
+			seen[row.Key] = true
+			err = im.to.remove(ctx, row.Key)
 		default:
-			seen[row.Key], err = true, im.to.put(ctx, row)
+			seen[row.Key] = true
+			err = im.to.put(ctx, row)
 		}
 		if err != nil {
 			return err

@@ -48,13 +48,16 @@ func (m *Move) surveyOnce(ctx context.Context) (keyspace, Summary, error) {
 		return nil, s, err
 	}
 	var over []error
-	rows, attached, size := keyspace{}, map[api.LeaseID]int{}, int64(0)
+	rows := keyspace{}
+	attached := map[api.LeaseID]int{}
+	size := int64(0)
 	progress := m.NewProgressLine()
 	err = m.etcd.scan(ctx, s.Revision, func(row *api.Change) error {
 		if bad := checkSize(row); bad != nil {
 			over = append(over, bad)
 		}
-		rows[row.Key], size = fingerprintOf(row), size+int64(len(row.Key)+len(row.Value))
+		rows[row.Key] = fingerprintOf(row)
+		size = size + int64(len(row.Key)+len(row.Value))
 		attached[row.Head.Lease]++
 		progress.Show(m.table+", checking etcd", int64(len(rows)))
 		return nil

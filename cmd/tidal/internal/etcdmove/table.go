@@ -62,7 +62,8 @@ func listKeys(keys []string) string {
 
 // readEtcd returns etcd's keys at a revision.
 func (m *Move) readEtcd(ctx context.Context, revision int64) (keyspace, error) {
-	rows, progress := keyspace{}, m.NewProgressLine()
+	rows := keyspace{}
+	progress := m.NewProgressLine()
 	defer progress.End()
 	return rows, m.etcd.scan(ctx, revision, func(row *api.Change) error {
 		rows[row.Key] = fingerprintOf(row)
@@ -144,7 +145,8 @@ func (l *loader) put(ctx context.Context, row *api.Change) error {
 			return err
 		}
 	}
-	l.rows[row.Key], l.lines = f, api.AppendChange(l.lines, row)
+	l.rows[row.Key] = f
+	l.lines = api.AppendChange(l.lines, row)
 	return l.added(ctx)
 }
 
@@ -161,7 +163,8 @@ func (l *loader) setLease(ctx context.Context, id api.LeaseID, ttl int64) error 
 	if l.leases[id] == ttl {
 		return nil
 	}
-	l.leases[id], l.lines = ttl, api.AppendLeaseTerm(l.lines, api.LeaseTerm{ID: id, TTL: ttl})
+	l.leases[id] = ttl
+	l.lines = api.AppendLeaseTerm(l.lines, api.LeaseTerm{ID: id, TTL: ttl})
 	return l.added(ctx)
 }
 
@@ -178,6 +181,7 @@ func (l *loader) flush(ctx context.Context) error {
 		return nil
 	}
 	lines := l.lines
-	l.lines, l.count = nil, 0
+	l.lines = nil
+	l.count = 0
 	return l.tidal.Load(ctx, l.Table, lines)
 }

@@ -16,7 +16,8 @@ func KeepTuning(c, prepared *config.Config) {
 	preset := config.Default()
 	c.Node.DrainDelay = cmp.Or(prepared.Node.DrainDelay, preset.Node.DrainDelay)
 	c.Disk = config.Disk{Ballast: cmp.Or(prepared.Disk.Ballast, preset.Disk.Ballast), Reserve: cmp.Or(prepared.Disk.Reserve, preset.Disk.Reserve), Cache: prepared.Disk.Cache}
-	c.Metrics, c.Etcd = prepared.Metrics, prepared.Etcd
+	c.Metrics = prepared.Metrics
+	c.Etcd = prepared.Etcd
 }
 
 // Text returns a node's file. It leaves out the keys that are empty, and those of KeepTuning if they have their defaults,

@@ -92,7 +92,8 @@ func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automa
 	automatic = registry.Trust != nil
 	if err == nil && !automatic && cr.automatic {
 		cr.Notef("all nodes serve")
-		automatic, err = true, authority.MakeAutomatic(ctx, cr, cl, cr.dir, authority.Conversion{Timeout: authority.FollowTimeout})
+		automatic = true
+		err = authority.MakeAutomatic(ctx, cr, cl, cr.dir, authority.Conversion{Timeout: authority.FollowTimeout})
 	}
 	if err != nil {
 		return automatic, err
@@ -128,7 +129,8 @@ func (cr *creation) chooseContext() error {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("context %s exists in %s, for other machines or another authority", cr.name, cr.contexts)),
 			"choose another name, or run `tidal context remove "+cr.name+"`")
 	}
-	cr.context.ClusterID, cr.context.KubeContext = old.ClusterID, old.KubeContext
+	cr.context.ClusterID = old.ClusterID
+	cr.context.KubeContext = old.KubeContext
 	return nil
 }
 

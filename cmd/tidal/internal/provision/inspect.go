@@ -109,7 +109,10 @@ func parseFacts(output string) (f facts, _ error) {
 	if err := toml.Unmarshal([]byte(strings.TrimPrefix(found["config"], "\ufeff")), &f.config); err != nil {
 		return f, shell.WithHint(fmt.Errorf("%s: %w", configFile, err), "correct or delete that file")
 	}
-	f.bundle, f.hasData, f.running, f.automatic = found["bundle"], has("data"), has("running"), has("automatic")
+	f.bundle = found["bundle"]
+	f.hasData = has("data")
+	f.running = has("running")
+	f.automatic = has("automatic")
 	f.configured = has("config")
 	return f, nil
 }

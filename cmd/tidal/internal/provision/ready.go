@@ -20,7 +20,8 @@ const (
 
 // awaitServing waits until the hosts' nodes serve, and says what is missing meanwhile.
 func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout time.Duration) error {
-	told, toldAt := "", time.Now()
+	told := ""
+	toldAt := time.Now()
 	late := all
 	err := shell.WaitFor(ctx, timeout, readyInterval, func(ctx context.Context) error {
 		o, err := cl.Overview(ctx, api.TableQuery{})
@@ -29,7 +30,8 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 		}
 		isNewObstacle := err != nil && ctx.Err() == nil && err.Error() != told
 		if isNewObstacle && time.Since(toldAt) > readyReport {
-			told, toldAt = err.Error(), time.Now()
+			told = err.Error()
+			toldAt = time.Now()
 			j.Notef("waiting: %s", told)
 		}
 		return err
@@ -67,7 +69,8 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 			}
 			reason = cmp.Or(v.Why, v.Error, "it does not answer")
 		}
-		late, why = append(late, h), append(why, fmt.Sprintf("node %s: %s", h.id, reason))
+		late = append(late, h)
+		why = append(why, fmt.Sprintf("node %s: %s", h.id, reason))
 	}
 	if len(late) == 0 {
 		return nil, nil

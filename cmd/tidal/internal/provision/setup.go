@@ -26,13 +26,18 @@ const (
 // nodeConfig returns the configuration of a host's node, without the way to find its cluster.
 func (h *host) nodeConfig(cluster string, tls config.TLS) config.Config {
 	c := config.Default()
-	c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise, c.Node.Zone = h.id, dataFolder, "0.0.0.0:"+Port, h.address(), h.zone
+	c.Node.ID = h.id
+	c.Node.Data = dataFolder
+	c.Node.Listen = "0.0.0.0:" + Port
+	c.Node.Advertise = h.address()
+	c.Node.Zone = h.zone
 	c.Node.Data = cmp.Or(h.found.config.Node.Data, c.Node.Data) // the operator may have chosen a volume
 	if old := h.found.config.Node; old.ID == h.id {
 		c.Node.Zone = cmp.Or(h.zone, old.Zone)
 	}
 	nodefile.KeepTuning(&c, &h.found.config)
-	c.Cluster, c.TLS = config.Cluster{Name: cluster}, tls
+	c.Cluster = config.Cluster{Name: cluster}
+	c.TLS = tls
 	return c
 }
 

@@ -54,7 +54,9 @@ func SSH(ctx context.Context, s Script) (string, error) {
 	//nolint:gosec // the operator names the destination, and -- keeps it from being an option
 	cmd := exec.CommandContext(limited, "ssh", append(strings.Fields(sshopts.Unattended), "-T", "--", s.Login, "sh")...)
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(asRoot(s.Text)), &stdout, &stderr
+	cmd.Stdin = strings.NewReader(asRoot(s.Text))
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	cmd.WaitDelay = time.Second // a ControlMaster keeps the pipes open
 	err := cmd.Run()
 	_, output, began := strings.Cut(stdout.String(), outputMark)

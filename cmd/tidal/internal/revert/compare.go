@@ -47,7 +47,8 @@ func (r *Revert) Differences(ctx context.Context) iter.Seq2[Difference, error] {
 }
 
 func (r *Revert) compare(ctx context.Context, yield func(Difference) bool) error {
-	old, current := r.scan(ctx, r.To), r.scan(ctx, r.From)
+	old := r.scan(ctx, r.To)
+	current := r.scan(ctx, r.From)
 	defer old.stop()
 	defer current.stop()
 	for old.err == nil && current.err == nil && (old.row != nil || current.row != nil) {
@@ -136,7 +137,8 @@ type cursor struct {
 func (r *Revert) scan(ctx context.Context, at api.Version) *cursor {
 	o := client.ScanOptions{Prefix: r.Prefix, At: at}
 	if r.Key != "" {
-		o.From, o.Limit = r.Key, 1
+		o.From = r.Key
+		o.Limit = 1
 	}
 	c := &cursor{only: r.Key}
 	c.next, c.stop = iter.Pull2(r.Client.Rows(ctx, r.Table, o))
@@ -146,7 +148,8 @@ func (r *Revert) scan(ctx context.Context, at api.Version) *cursor {
 
 func (c *cursor) advance() {
 	row, err, more := c.next()
-	c.row, c.err = &row, err
+	c.row = &row
+	c.err = err
 	if !more || (c.only != "" && row.Key != c.only) {
 		c.row = nil
 	}

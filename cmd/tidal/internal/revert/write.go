@@ -112,7 +112,8 @@ func (w *writer) writeAll(ctx context.Context) error {
 
 // writePart writes differences that fit into one transaction. It ends, because each conflict takes at least one out.
 func (w *writer) writePart(ctx context.Context, part []Difference) error {
-	size, conflicts := len(part), 0
+	size := len(part)
+	conflicts := 0
 	for len(part) > 0 {
 		size = min(size, len(part))
 		err := w.send(ctx, part[:size])

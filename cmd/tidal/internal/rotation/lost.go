@@ -40,7 +40,8 @@ func (r *Rotation) beginAfterLoss(ctx context.Context) error {
 	if err = r.endOrphan(ctx); err != nil {
 		return err
 	}
-	r.lost, r.state = true, api.Rotation{Old: pki.Fingerprint(old), New: pki.Fingerprint(root)}
+	r.lost = true
+	r.state = api.Rotation{Old: pki.Fingerprint(old), New: pki.Fingerprint(root)}
 	if err = r.askRekey(); err != nil {
 		return err
 	}

@@ -192,7 +192,8 @@ func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.C
 
 // awaitGate waits until open names no obstacle, and pauses the rotation if that takes too long.
 func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(context.Context) ([]string, error)) error {
-	begun, printed := time.Now(), ""
+	begun := time.Now()
+	printed := ""
 	blocked := begun // start of the wait for an obstacle other than the soak
 	for {
 		left, err := open(ctx)

@@ -115,7 +115,9 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.Kind == roll.KindGeneric {
 		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal status`, `check`, `top`, `wait ready`, `roll` and `certs check|renew|rotate` work on it")
 	}
-	o.Endpoints, o.Choose, o.Dial = t.Endpoints, true, t.dial
+	o.Endpoints = t.Endpoints
+	o.Choose = true
+	o.Dial = t.dial
 	if err := t.expectCluster(&o); err != nil {
 		return nil, err
 	}
@@ -132,11 +134,13 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		o.TLS, o.Renewed = pair.ClientTLS(certsInterval), func() uint64 { return pair.Renewed(certsInterval) }
+		o.TLS = pair.ClientTLS(certsInterval)
+		o.Renewed = func() uint64 { return pair.Renewed(certsInterval) }
 	}
 	if t.KubeContext != "" || kube.Forwarded(t.Endpoints) {
 		tunnel := kube.NewTunnel(t.KubeContext)
-		o.Tunnel, o.Dial = tunnel, tunnel.DialContext
+		o.Tunnel = tunnel
+		o.Dial = tunnel.DialContext
 	}
 	cl, err := client.New(o)
 	if _, file := errors.AsType[*fs.PathError](err); file {

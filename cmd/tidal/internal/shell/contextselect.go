@@ -75,7 +75,8 @@ func without(text string, path ...string) string {
 			if e.heading && (kept == "\n" || strings.HasSuffix(kept, "\n\n")) {
 				kept = kept[:len(kept)-1] // the empty line above a section
 			}
-			out, at = append(out, kept...), e.lines.to
+			out = append(out, kept...)
+			at = e.lines.to
 		}
 	}
 	return string(out) + text[at:]

@@ -152,18 +152,21 @@ type section struct {
 // findSection looks for the section [clusters.NAME].
 func findSection(text, name string) (section, bool) {
 	s := section{lines: map[string]span{}, vals: map[string]span{}}
-	found, inside := false, false
+	found := false
+	inside := false
 	for _, e := range expressions(text) {
 		switch {
 		case e.heading:
 			inside = slices.Equal(e.path, []string{"clusters", name})
 			if inside {
-				found, s.end = true, e.lines.to
+				found = true
+				s.end = e.lines.to
 			}
 		case inside:
 			s.end = e.lines.to
 			if len(e.path) == 3 {
-				s.lines[e.path[2]], s.vals[e.path[2]] = e.lines, e.value
+				s.lines[e.path[2]] = e.lines
+				s.vals[e.path[2]] = e.value
 			}
 		}
 	}
@@ -274,8 +277,12 @@ func verifyEdit(text, old []byte, name string, c ClusterContext) error {
 		want.Clusters = map[string]ClusterContext{}
 	}
 	mine := want.Clusters[name] // keeps the unmanaged keys
-	mine.Endpoints, mine.CA, mine.Cert, mine.Key = c.Endpoints, c.CA, c.Cert, c.Key
-	mine.KubeContext, mine.ClusterID = c.KubeContext, c.ClusterID
+	mine.Endpoints = c.Endpoints
+	mine.CA = c.CA
+	mine.Cert = c.Cert
+	mine.Key = c.Key
+	mine.KubeContext = c.KubeContext
+	mine.ClusterID = c.ClusterID
 	want.Clusters[name] = mine
 	if !reflect.DeepEqual(got, want) {
 		return fmt.Errorf("the section clusters.%s is written in a way that this program cannot edit", name)

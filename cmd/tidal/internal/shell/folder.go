@@ -32,7 +32,8 @@ func (a *App) FolderOptions(c *cli.Context, log *slog.Logger) (client.Options, e
 }
 
 func (a *App) folderOptions(c *cli.Context, log *slog.Logger) (client.Options, error) {
-	dir, o := c.String("dir"), client.Options{Endpoints: c.StringSlice("endpoint"), Dial: a.Dial}
+	dir := c.String("dir")
+	o := client.Options{Endpoints: c.StringSlice("endpoint"), Dial: a.Dial}
 	secure := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http:") }
 	switch {
 	case dir == "" && (len(o.Endpoints) == 0 || slices.ContainsFunc(o.Endpoints, secure)):
@@ -59,6 +60,7 @@ func (a *App) folderOptions(c *cli.Context, log *slog.Logger) (client.Options, e
 	if len(o.Endpoints) == 0 {
 		return o, WithHint(Usagef("%s: --endpoint is missing, and %s is not an enrolled folder", c.Command.Name, dir), "name a node with --endpoint https://HOST:8433")
 	}
-	o.TLS, o.Renewed = pair.ClientTLS(folderInterval), func() uint64 { return pair.Renewed(folderInterval) }
+	o.TLS = pair.ClientTLS(folderInterval)
+	o.Renewed = func() uint64 { return pair.Renewed(folderInterval) }
 	return o, nil
 }

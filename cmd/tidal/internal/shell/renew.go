@@ -36,7 +36,8 @@ func (t Target) enrolledFolder() string {
 //nolint:contextcheck,nolintlint // no caller needs to pass a context for local files
 func (t Target) renewOwn() {
 	folder := filepath.Dir(t.Cert)
-	dir, name := filepath.Dir(filepath.Dir(folder)), filepath.Base(folder)
+	dir := filepath.Dir(filepath.Dir(folder))
+	name := filepath.Base(folder)
 	if pki.ClientFiles(dir, name).Cert != filepath.Clean(t.Cert) || !exists(dir, TrustFile) {
 		return
 	}

@@ -138,7 +138,9 @@ func (a *App) directTarget(ctx context.Context, direct ClusterContext) (Target, 
 	}
 	name, _ := a.Env("TIDAL_CLUSTER")
 	now := file.Clusters[cmp.Or(name, file.Current)]
-	direct.CA, direct.Cert, direct.Key = now.CA, now.Cert, now.Key
+	direct.CA = now.CA
+	direct.Cert = now.Cert
+	direct.Key = now.Key
 	return a.TargetAt(direct), nil
 }
 

@@ -32,7 +32,8 @@ func Quantity[N int | int64 | uint64](n N, noun string) string {
 
 // ByteSize returns a number of bytes in a binary unit.
 func ByteSize(n int64) string {
-	text, size := fmt.Sprintf("%d B", n), float64(n)
+	text := fmt.Sprintf("%d B", n)
+	size := float64(n)
 	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
 		size /= 1024
 		if size >= 1 {
@@ -46,7 +47,8 @@ func ByteSize(n int64) string {
 func FirstFew(list []string) string {
 	more := ""
 	if n := len(list) - maxListed; n > 0 {
-		list, more = list[:maxListed], fmt.Sprintf("; and %d more", n)
+		list = list[:maxListed]
+		more = fmt.Sprintf("; and %d more", n)
 	}
 	return strings.Join(list, "; ") + more
 }

@@ -26,7 +26,10 @@ func Nodes(o *api.Overview) []Node {
 			n.Owned = w.Nodes[v.Node].Owned
 		}
 		if l := v.Local; l != nil {
-			n.Phase, n.Claim, n.Certificates, n.Owned = l.Phase, l.Claim, l.Certificates, l.Owned
+			n.Phase = l.Phase
+			n.Claim = l.Claim
+			n.Certificates = l.Certificates
+			n.Owned = l.Owned
 		} else if v.Live {
 			n.Node.Silent = v.Error //nolint:staticcheck // the member has a field of that name too
 		}

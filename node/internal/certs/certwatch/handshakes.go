@@ -58,7 +58,8 @@ func (r *Handshakes) add(h api.Handshake) {
 	if known && have.Last.After(h.Last) {
 		return
 	}
-	r.last[h.Serial+h.Key], r.unsaved = h, true
+	r.last[h.Serial+h.Key] = h
+	r.unsaved = true
 	if known {
 		return
 	}
@@ -79,7 +80,8 @@ func (r *Handshakes) List(now time.Time) []api.Handshake {
 	r.mu.Unlock()
 	slices.SortFunc(all, func(a, b api.Handshake) int { return b.Last.Compare(a.Last) })
 	for i := range all {
-		all[i].Ago, all[i].Last = max(0, now.Sub(all[i].Last).Milliseconds()), all[i].Last.UTC()
+		all[i].Ago = max(0, now.Sub(all[i].Last).Milliseconds())
+		all[i].Last = all[i].Last.UTC()
 	}
 	return all
 }

@@ -99,7 +99,8 @@ func New(o Options) *Watcher {
 // Run reloads certificates when their files change, announces those that are due, and closes
 // connections whose certificate is expired or revoked.
 func (w *Watcher) Run(run context.Context, signals <-chan os.Signal, onSignal func(context.Context)) error {
-	look, tidy := time.NewTicker(certsPoll), time.NewTicker(connectionSweep)
+	look := time.NewTicker(certsPoll)
+	tidy := time.NewTicker(connectionSweep)
 	defer look.Stop()
 	defer tidy.Stop()
 	for {
@@ -125,7 +126,9 @@ func (w *Watcher) renewOutdated() {
 	if w.keys == nil {
 		return
 	}
-	leaf, roots, retiring := w.keys.Leaf(), w.keys.Roots(), w.retiringRoot()
+	leaf := w.keys.Leaf()
+	roots := w.keys.Roots()
+	retiring := w.retiringRoot()
 	w.server.RecycleIf(func(c server.Conn) bool {
 		if retiring == "" {
 			return lostRoot(c.Peer, roots)
@@ -173,7 +176,9 @@ func (w *Watcher) Reload(ctx context.Context) {
 	if w.keys == nil {
 		return
 	}
-	before, roots, problem := w.keys.Leaf(), w.keys.Roots(), w.keys.Loads().Problem
+	before := w.keys.Leaf()
+	roots := w.keys.Roots()
+	problem := w.keys.Loads().Problem
 	changed, err := w.keys.Reload(time.Now())
 	switch {
 	case err != nil:
@@ -219,14 +224,17 @@ func (w *Watcher) Report() *api.Certificates {
 	if w.keys == nil {
 		return nil
 	}
-	chain, loads := w.keys.Chain(), w.keys.Loads()
+	chain := w.keys.Chain()
+	loads := w.keys.Loads()
 	leaf := chain[0]
 	c := &api.Certificates{
 		Serial: pki.Serial(leaf), NotBefore: leaf.NotBefore.UTC(), NotAfter: pki.ValidUntil(chain).UTC(),
 		Due: pki.Due(leaf, time.Now()), Revoked: w.revokedCount(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
 	}
-	c.Identity, c.Key = identityIn(leaf), pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
-	c.Condemned, c.Names = w.condemned(c.Serial, c.Key), certrules.NamesOf(leaf)
+	c.Identity = identityIn(leaf)
+	c.Key = pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
+	c.Condemned = w.condemned(c.Serial, c.Key)
+	c.Names = certrules.NamesOf(leaf)
 	if len(chain) > 1 {
 		c.Issuer = pki.Fingerprint(chain[len(chain)-1])
 	}
@@ -279,7 +287,8 @@ func (w *Watcher) Connections() []api.CertConns {
 		}
 		if len(state.PeerCertificates) > 0 {
 			leaf := state.PeerCertificates[0]
-			c.Peer, c.NotAfter = pki.Serial(leaf), pki.ValidUntil(state.PeerCertificates).UTC()
+			c.Peer = pki.Serial(leaf)
+			c.NotAfter = pki.ValidUntil(state.PeerCertificates).UTC()
 			c.Identity = identityIn(leaf)
 		}
 		counts[c]++

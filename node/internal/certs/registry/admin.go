@@ -30,7 +30,8 @@ func (s *Service) Registry(ctx context.Context) api.Registry {
 	if h, v := s.holder.Load(), s.o.Metadata.View(); !stale && h != nil && !v.Automatic() {
 		stale = s.republish(ctx, v, h.Record()) != nil
 	}
-	v, now := s.o.Metadata.View(), unix(s.o.Folder.Now())
+	v := s.o.Metadata.View()
+	now := unix(s.o.Folder.Now())
 	out := api.Registry{Stale: stale, Issuers: []api.Issuer{}, Enrolled: []api.Enrolment{}, PrunedUntil: timeOf(v.KeyHistory.PrunedUntil)}
 	for _, m := range v.Members {
 		if v.CutOff(m.Node) {
@@ -179,7 +180,8 @@ func (s *Service) ChangeNames(ctx context.Context, c api.NameChange) error {
 	}
 	for _, m := range v.Members {
 		u, parseErr := url.Parse(m.Address)
-		before, after := v.EnrolledNode(m.Node), next.EnrolledNode(m.Node)
+		before := v.EnrolledNode(m.Node)
+		after := next.EnrolledNode(m.Node)
 		if parseErr == nil && before != nil && renew.Covers(before.Names, u.Hostname()) && !renew.Covers(after.Names, u.Hostname()) {
 			return apierr.Conflict("node %s is dialled as %s, and needs that name", m.Node, u.Hostname())
 		}

@@ -44,7 +44,8 @@ func (s *Service) Certificate(ctx context.Context, key string, relay bool, host 
 	if err != nil {
 		return api.Renewal{}, err
 	}
-	v, r := s.o.Metadata.View(), h.Record()
+	v := s.o.Metadata.View()
+	r := h.Record()
 	e, err := s.renewable(v, key)
 	if err != nil {
 		return api.Renewal{}, err
@@ -84,7 +85,9 @@ func atHost(e *wire.Enrolment, r *renew.Record, statement []byte) (*wire.Enrolme
 		return e, nil
 	}
 	moved := *e
-	moved.ID, moved.Names = e.ID+" "+names[0], append(slices.Clone(e.Names), names[0]) // the id is that of its cached chain
+	// the id is that of its cached chain
+	moved.ID = e.ID + " " + names[0]
+	moved.Names = append(slices.Clone(e.Names), names[0])
 	return &moved, nil
 }
 
@@ -120,7 +123,8 @@ func (s *Service) signed(ctx context.Context, v *meta.View, r *renew.Record, e *
 	if i := r.IssuerOf(c.chain); i != nil && c.fresh(s.o.Folder.Now()) && !slices.Contains(withdrawn, i.Key) && renew.HasNames(c.chain[0], e.Names) {
 		return c.chain, nil
 	}
-	key, own := s.issuer.Load(), s.ownIssuer(v, r)
+	key := s.issuer.Load()
+	own := s.ownIssuer(v, r)
 	if key == nil || own == nil || own.Key != key.fingerprint {
 		return nil, nil
 	}

@@ -29,7 +29,8 @@ type keeper struct {
 }
 
 func (k *keeper) step(ctx context.Context) {
-	v, h := k.o.Metadata.View(), k.holder.Load()
+	v := k.o.Metadata.View()
+	h := k.holder.Load()
 	if h == nil {
 		if !v.Automatic() || !k.o.Leased() {
 			return
@@ -41,13 +42,16 @@ func (k *keeper) step(ctx context.Context) {
 		}
 		k.holder.Store(h)
 	}
-	names, enrolledKey := certrules.NamesOf(k.o.Keys.Leaf()), ""
+	names := certrules.NamesOf(k.o.Keys.Leaf())
+	enrolledKey := ""
 	if own := v.EnrolledNode(k.o.Node); own != nil {
-		names, enrolledKey = own.Names, own.Key
+		names = own.Names
+		enrolledKey = own.Key
 	}
 	names = k.o.withHost(names)
 	from := k.o.sources(ctx, k.issuer.Load(), names)
-	from.Retired, from.Informed = retired(v, h.Record()), k.o.Leased() && v.Automatic()
+	from.Retired = retired(v, h.Record())
+	from.Informed = k.o.Leased() && v.Automatic()
 	if from.Informed && enrolledKey != "" {
 		from.Names = names
 	}
@@ -106,7 +110,9 @@ func (k *keeper) due(state string, h *renew.Holder, informed bool) bool {
 	if state == k.seen && time.Since(k.last) < pause-tick/2 {
 		return false
 	}
-	k.seen, k.last, k.backoff = state, time.Now(), min(k.backoff+tick, maxBackoff)
+	k.seen = state
+	k.last = time.Now()
+	k.backoff = min(k.backoff+tick, maxBackoff)
 	return true
 }
 

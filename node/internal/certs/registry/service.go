@@ -111,7 +111,8 @@ func (s *Service) Run(ctx context.Context) error {
 
 // Status describes the node's automatic certificate, or returns nil if the node and the cluster use files.
 func (s *Service) Status() *api.RenewalStatus {
-	h, v := s.holder.Load(), s.o.Metadata.View()
+	h := s.holder.Load()
+	v := s.o.Metadata.View()
 	if s.o.Keys == nil || (h == nil && !v.Automatic()) {
 		return nil
 	}
@@ -119,10 +120,14 @@ func (s *Service) Status() *api.RenewalStatus {
 	if h == nil {
 		return out
 	}
-	r, chain := h.Record(), s.o.Keys.Chain()
-	out.Trust, out.Issuer = r.Number, s.ownIssuer(v, r) != nil
+	r := h.Record()
+	chain := s.o.Keys.Chain()
+	out.Trust = r.Number
+	out.Issuer = s.ownIssuer(v, r) != nil
 	if i := r.IssuerOf(chain); i != nil {
-		out.IssuedBy, out.Root, out.Next = i.Node, pki.Fingerprint(i.Root), renew.DueAt(chain[0]).UTC().Truncate(time.Second)
+		out.IssuedBy = i.Node
+		out.Root = pki.Fingerprint(i.Root)
+		out.Next = renew.DueAt(chain[0]).UTC().Truncate(time.Second)
 	}
 	return out
 }

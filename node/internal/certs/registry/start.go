@@ -118,7 +118,8 @@ func (s *Setup) loadFolder(h *renew.Holder) (*pki.Keypair, error) {
 
 // held returns what the node presents and trusts.
 func (s *Setup) held(h *renew.Holder, added []*x509.Certificate) pki.Held {
-	r, chain := h.Record(), h.Chain()
+	r := h.Record()
+	chain := h.Chain()
 	held := pki.Held{Files: s.folderFiles(), Roots: slices.Concat(r.Roots, r.Newer(added)), Chain: chain}
 	// A connection ends with the first certificate of its chain, so the bridge must outlast the node's own.
 	if r.Bridge != nil && r.Bridge.NotAfter.After(chain[0].NotAfter) && chain[len(chain)-1].CheckSignatureFrom(r.Bridge) == nil {

@@ -40,7 +40,8 @@ func (s *Service) CreateToken(ctx context.Context, o api.TokenOrder) (api.Token,
 	if err != nil {
 		return api.Token{}, err
 	}
-	root, v := h.Record().Signer, s.o.Metadata.View()
+	root := h.Record().Signer
+	v := s.o.Metadata.View()
 	e, err := s.tokenEntry(&o, root)
 	if err != nil {
 		return api.Token{}, err
@@ -213,7 +214,8 @@ func (s *Service) openToken(ctx context.Context, id string) (*wire.Enrolment, er
 	if e := s.o.Metadata.View().Enrolment(id); e != nil {
 		return e, nil
 	}
-	last, now := s.strangeRead.Load(), time.Now().UnixNano()
+	last := s.strangeRead.Load()
+	now := time.Now().UnixNano()
 	if time.Duration(now-last).Abs() < strangeReadGap || !s.strangeRead.CompareAndSwap(last, now) {
 		return nil, &api.Error{Code: api.CodeTooMany, Message: "node " + s.o.Node + " is getting too many unknown tokens", RetryAfter: time.Second}
 	}

@@ -37,7 +37,8 @@ type upkeep struct {
 }
 
 func (u *upkeep) step(ctx context.Context) {
-	h, v := u.holder.Load(), u.o.Metadata.View()
+	h := u.holder.Load()
+	v := u.o.Metadata.View()
 	if !u.o.Leased() || v.Allows(wire.MetaRegistry) != nil {
 		return
 	}
@@ -95,12 +96,15 @@ func (u *upkeep) extendIssuers(ctx context.Context, v *meta.View) error {
 
 // usedUntil returns the latest expiry among an issuer's certificates with which enrolled clients have last connected.
 func (u *upkeep) usedUntil(v *meta.View, issuer string, now time.Time) (until uint64) {
-	seen, recorded := map[string]bool{}, map[string]bool{} // by key, and by serial
+	// by key, and by serial
+	seen := map[string]bool{}
+	recorded := map[string]bool{}
 	for _, h := range u.o.Handshakes(now) {
 		if !seen[h.Key] && h.OfClient() && certrules.NamesIssuer(h.Issuer, issuer) && v.EnrolledKey(h.Key) != nil {
 			until = max(until, unix(h.NotAfter))
 		}
-		seen[h.Key], recorded[h.Serial] = true, true
+		seen[h.Key] = true
+		recorded[h.Serial] = true
 	}
 	// A long connection outlasts its entry in a full record, and may then be from any issuer.
 	for _, c := range u.o.Connections() {

@@ -18,7 +18,8 @@ func lifetime(leaf *x509.Certificate) time.Duration {
 
 // DueAt returns the time to renew a certificate: after 40 to 50 % of its life. The serial number supplies the jitter.
 func DueAt(leaf *x509.Certificate) time.Time {
-	life, serial := lifetime(leaf), append([]byte{0}, leaf.SerialNumber.Bytes()...)
+	life := lifetime(leaf)
+	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...)
 	return leaf.NotAfter.Add(-life/2 - life/10/256*time.Duration(serial[len(serial)-1]))
 }
 
@@ -95,7 +96,8 @@ func (j *judge) grade(chain []*x509.Certificate) grade {
 
 // best returns the chain to use: current, unless an offer is better.
 func (j *judge) best(current []*x509.Certificate, offers [][]*x509.Certificate) []*x509.Certificate {
-	best, have := current, j.grade(current)
+	best := current
+	have := j.grade(current)
 	for _, offer := range offers {
 		g := j.grade(offer)
 		// A certificate from the operator's authority works until it expires, so an issuer in doubt does not replace it.
@@ -103,7 +105,8 @@ func (j *judge) best(current []*x509.Certificate, offers [][]*x509.Certificate) 
 			continue
 		}
 		if g > have || (g == due && have == due && offer[0].NotAfter.After(best[0].NotAfter)) {
-			best, have = offer, g
+			best = offer
+			have = g
 		}
 	}
 	return best

@@ -35,7 +35,8 @@ func occupied(format string, args ...any) error {
 // Enrol redeems a token for a new key, and fills the folder. A key of the same identity in the folder is revoked, and is
 // replaced once the new one has its certificate. Repeating the call with the same token completes or renews the enrolment.
 func Enrol(ctx context.Context, o Options, t Token) (*Holder, error) {
-	next, id := filepath.Join(o.Dir, nextKeyFile), TokenID(t.Secret[:])
+	next := filepath.Join(o.Dir, nextKeyFile)
+	id := TokenID(t.Secret[:])
 	former, err := load(o.Dir)
 	switch {
 	case err == nil && former.Identity != t.Identity:

@@ -62,7 +62,8 @@ func Enrolled(dir string) bool {
 
 // load reads a folder. A missing or damaged certificate is no error, because renewal replaces it.
 func load(dir string) (*holding, error) {
-	h, path := &holding{}, filepath.Join(dir, certrules.RenewalFile)
+	h := &holding{}
+	path := filepath.Join(dir, certrules.RenewalFile)
 	text, err := readFile(path)
 	if err != nil {
 		return nil, err
@@ -99,7 +100,8 @@ func (h *holding) setKey(key crypto.Signer) (err error) {
 // save writes the public files that differ. The bundle precedes the certificate that may need it, and the state is last,
 // so that an interrupted save is repeated.
 func (h *holding) save(dir string) error {
-	h.Version, h.Trust = stateVersion, h.record.Signed
+	h.Version = stateVersion
+	h.Trust = h.record.Signed
 	text, err := json.MarshalIndent(h.state, "", "  ")
 	if err != nil {
 		return err

@@ -221,7 +221,8 @@ func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 	answers := o.askAll(ctx, others, keyPath(held.public), func(a *answer) bool {
 		return fine && bytes.Equal(a.Trust.Record, held.record.Signed.Record) && !slices.Contains(a.Retired, certrules.KeyOf(held.chain[1]))
 	})
-	j.now, held.unanswered = o.Now(), len(offersOf(answers)) == 0
+	j.now = o.Now()
+	held.unanswered = len(offersOf(answers)) == 0
 	j.retired = append(j.retired, held.learn(answers, s.Added, j.now)...)
 	j.record = held.record
 	if slices.ContainsFunc(offersOf(answers), j.lacksHost) {
@@ -284,7 +285,8 @@ func (h *holding) learn(answers []answer, added []*x509.Certificate, now time.Ti
 	var members []string
 	for _, a := range answers {
 		if a.err == nil && h.record.verifyNode(a.server, "", now) == nil {
-			retired, members = append(retired, a.Retired...), append(members, a.Endpoints...)
+			retired = append(retired, a.Retired...)
+			members = append(members, a.Endpoints...)
 		}
 	}
 	if len(members) > 0 {

@@ -27,7 +27,8 @@ func Covers(names []string, host string) bool {
 
 // HasNames reports whether a certificate has exactly these names, in any order.
 func HasNames(c *x509.Certificate, names []string) bool {
-	has, wanted := slices.Sorted(slices.Values(certrules.NamesOf(c))), slices.Sorted(slices.Values(names))
+	has := slices.Sorted(slices.Values(certrules.NamesOf(c)))
+	wanted := slices.Sorted(slices.Values(names))
 	return slices.Equal(slices.Compact(has), slices.Compact(wanted))
 }
 

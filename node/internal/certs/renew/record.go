@@ -145,7 +145,8 @@ func (r *Record) verifyNode(chain []*x509.Certificate, host string, now time.Tim
 }
 
 func (r *Record) verifyChain(chain []*x509.Certificate, o x509.VerifyOptions) error {
-	o.Roots, o.Intermediates = certrules.Pool(r.Roots...), certrules.Pool(chain[1:]...)
+	o.Roots = certrules.Pool(r.Roots...)
+	o.Intermediates = certrules.Pool(chain[1:]...)
 	paths, err := chain[0].Verify(o)
 	if err != nil {
 		return err

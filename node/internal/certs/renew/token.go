@@ -77,7 +77,8 @@ func readToken(r *wire.Reader) (t Token, _ error) {
 	if copy(t.Root[:], r.Bytes("root", len(t.Root))) < len(t.Root) || copy(t.Secret[:], r.Bytes("secret", len(t.Secret))) < len(t.Secret) {
 		r.Fail("root or secret", "too short")
 	}
-	t.Identity, t.Advertise = r.String("identity", maxURL), r.String("advertise", maxURL)
+	t.Identity = r.String("identity", maxURL)
+	t.Advertise = r.String("advertise", maxURL)
 	for range r.Count("endpoints", 1) {
 		t.Endpoints = append(t.Endpoints, r.String("endpoint", maxURL))
 	}

@@ -40,7 +40,9 @@ func (a *Announcement) Covers(disk api.DiskID, start uint64) bool {
 // New returns an empty Book.
 func New() *Book {
 	a := &Book{}
-	a.mu.announced, a.mu.reported, a.mu.stored = map[string]Announcement{}, map[string]map[string]string{}, map[string]string{}
+	a.mu.announced = map[string]Announcement{}
+	a.mu.reported = map[string]map[string]string{}
+	a.mu.stored = map[string]string{}
 	return a
 }
 

@@ -62,9 +62,11 @@ type Bootstrap struct {
 // New returns a Bootstrap that starts from the stored identity.
 func New(o Options) *Bootstrap {
 	bs := &Bootstrap{o: o, formed: make(chan struct{}), suspects: make(chan wire.Hello, 1)}
-	bs.mu.undelivered, bs.mu.callers = map[string]string{}, map[string]wire.Hello{}
+	bs.mu.undelivered = map[string]string{}
+	bs.mu.callers = map[string]wire.Hello{}
 	if f := o.Identity.Formation; f != nil {
-		bs.mu.formation, bs.mu.replica = f, o.Identity.Replica
+		bs.mu.formation = f
+		bs.mu.replica = o.Identity.Replica
 		close(bs.formed)
 	}
 	return bs
@@ -178,7 +180,9 @@ func (bs *Bootstrap) becomeMember(f *wire.Formation, replica uint64) error {
 	if err := identity.WriteMembership(bs.o.DB, f, replica); err != nil {
 		return err
 	}
-	bs.mu.formation, bs.mu.replica, bs.mu.waiting = f, replica, ""
+	bs.mu.formation = f
+	bs.mu.replica = replica
+	bs.mu.waiting = ""
 	close(bs.formed)
 	if replica != 0 {
 		bs.o.Log.Info("admitted to the cluster", "cluster", f.Cluster, "cluster_id", f.ClusterID.String(), "replica", replica)

@@ -64,7 +64,8 @@ func (a *agreement) lasted(found map[string]probeResult, now time.Time) time.Dur
 		founders[id] = p.hello.Incarnation
 	}
 	if !maps.Equal(founders, a.founders) {
-		a.founders, a.since = founders, now
+		a.founders = founders
+		a.since = now
 	}
 	return now.Sub(a.since)
 }

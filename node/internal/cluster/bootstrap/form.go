@@ -28,7 +28,8 @@ func (bs *Bootstrap) tryForm(ctx context.Context) (string, error) {
 	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: wire.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range ids {
-		m, p := wire.Founder{Node: id, Address: bs.o.Members[id], Disk: found[id].hello.Disk}, found[id]
+		m := wire.Founder{Node: id, Address: bs.o.Members[id], Disk: found[id].hello.Disk}
+		p := found[id]
 		if p.err != nil && !p.hello.ClusterID.IsZero() {
 			return bs.askToJoin(ctx, m.Address) // there is a cluster: it cannot be formed again
 		}

@@ -114,7 +114,8 @@ func (bs *Bootstrap) proposeCluster(ctx context.Context, named []string) (*wire.
 	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: wire.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(bs.o.Members)) {
-		m, p := wire.Founder{Node: id, Address: bs.o.Members[id]}, found[id]
+		m := wire.Founder{Node: id, Address: bs.o.Members[id]}
+		p := found[id]
 		isNamed := slices.Contains(named, id)
 		switch {
 		case p.err != nil && !p.hello.ClusterID.IsZero():

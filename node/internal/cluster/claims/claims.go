@@ -49,7 +49,10 @@ func (s *State) Acquire(epoch uint64, by string, now time.Time, ttl time.Duratio
 			Hint:    "claim the node again, with a higher epoch or none",
 		}
 	}
-	s.by, s.epoch, s.until, s.roll = by, epoch, now.Add(ttl), 0
+	s.by = by
+	s.epoch = epoch
+	s.until = now.Add(ttl)
+	s.roll = 0
 	return epoch, nil
 }
 
@@ -67,7 +70,10 @@ func (s *State) AcquireForRoll(o api.NodeOrder, now time.Time, ttl time.Duration
 	case !live || s.rollEpoch != o.Epoch:
 		s.epoch++
 	}
-	s.by, s.until, s.roll, s.rollEpoch = o.By, now.Add(ttl), o.Roll, o.Epoch
+	s.by = o.By
+	s.until = now.Add(ttl)
+	s.roll = o.Roll
+	s.rollEpoch = o.Epoch
 	return s.epoch, nil
 }
 
@@ -123,13 +129,15 @@ func (s *State) Release(o api.NodeOrder, now time.Time) error {
 		case s.liveLocked(now) && s.roll == 0:
 			return s.takenLocked()
 		}
-		s.rollEpoch, s.until = epoch, time.Time{}
+		s.rollEpoch = epoch
+		s.until = time.Time{}
 		return nil
 	}
 	if epoch != 0 && epoch < s.epoch {
 		return s.takenLocked()
 	}
-	s.epoch, s.until = max(s.epoch, epoch), time.Time{}
+	s.epoch = max(s.epoch, epoch)
+	s.until = time.Time{}
 	return nil
 }
 
@@ -142,7 +150,8 @@ func (s *State) Evaluate(now time.Time, drain *atomic.Bool) (claim *api.Claim, c
 	if live {
 		claim = &api.Claim{By: s.by, Epoch: s.epoch, EndsIn: s.until.Sub(now).Round(100 * time.Millisecond).String(), Roll: s.roll}
 	} else if !s.until.IsZero() {
-		s.until, expired = time.Time{}, true
+		s.until = time.Time{}
+		expired = true
 	}
 	must := live || s.stopping || s.diskFull || s.removing
 	return claim, drain.Swap(must) != must, expired

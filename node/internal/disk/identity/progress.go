@@ -44,7 +44,8 @@ func (m *Progress) Load(db *store.DB) error {
 		if err != nil {
 			return fmt.Errorf("stored disk progress of node %s: %w", k[len(lo):], err)
 		}
-		m.mu.disks[s.Disk], m.mu.nodes[string(k[len(lo):])] = &s, &s
+		m.mu.disks[s.Disk] = &s
+		m.mu.nodes[string(k[len(lo):])] = &s
 		return nil
 	})
 }
@@ -71,7 +72,8 @@ func (m *Progress) Hello(h *wire.Hello, now time.Time) {
 	if h.Incarnation.Start > s.Incarnation.Start {
 		s.Incarnation = h.Incarnation
 	}
-	s.Pass, s.At = max(s.Pass, h.Pass), now
+	s.Pass = max(s.Pass, h.Pass)
+	s.At = now
 	m.mu.nodes[h.Incarnation.Node] = s
 	m.mu.dirty[h.Incarnation.Node] = true
 }

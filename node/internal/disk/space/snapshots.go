@@ -24,7 +24,8 @@ type Snapshot struct {
 // Fits reports whether the disk has space for the rest of a snapshot. A snapshot may use the reserve down to the floor if
 // its install leaves the disk with space, or with more than it had.
 func (s *Monitor) Fits(x Snapshot) bool {
-	free, reserve := s.free.Load(), s.reserve.Load()
+	free := s.free.Load()
+	reserve := s.reserve.Load()
 	lowest := free - (x.Total - x.Received)
 	gains := x.Replaces > x.Total || (lowest+x.Replaces >= reserve && (x.Received > 0 || !s.Full()))
 	return s.total.Load() == 0 || (gains && lowest >= floor(reserve))

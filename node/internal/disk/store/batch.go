@@ -77,9 +77,11 @@ func (b *Batch) Commit(sync bool) error {
 		b.db.changes.add(b.changes)
 		return errors.Join(err, b.Close())
 	}
-	how, note := pebble.NoSync, (*extent)(nil)
+	how := pebble.NoSync
+	note := (*extent)(nil)
 	if sync {
-		how, note = pebble.Sync, b.db.recordManifest(b)
+		how = pebble.Sync
+		note = b.db.recordManifest(b)
 		b.db.unsynced.Store(false) // clear first: this sync may not cover concurrent commits
 	}
 	size := b.b.Len() // pebble takes the data of a large batch away
@@ -119,7 +121,8 @@ func (b *Batch) Cut() error {
 // Close drops the batch unapplied.
 func (b *Batch) Close() error {
 	b.db.side.adopt(b.sideloaded)
-	b.sideloaded, b.changes = nil, nil
+	b.sideloaded = nil
+	b.changes = nil
 	_ = b.closeRuns() // their pairs are dropped, so their errors do not matter
 	return errors.Join(b.removeFiles(), b.b.Close())
 }

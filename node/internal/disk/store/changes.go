@@ -33,7 +33,9 @@ func keyspaceOf(key []byte) (k keyspace, inGroup bool) {
 
 // merge adds another change of the same keyspace.
 func (c *change) merge(o change) {
-	c.sets, c.deletes, c.bytes = c.sets+o.sets, c.deletes+o.deletes, c.bytes+o.bytes
+	c.sets = c.sets + o.sets
+	c.deletes = c.deletes + o.deletes
+	c.bytes = c.bytes + o.bytes
 	if o.lo != nil && (c.lo == nil || bytes.Compare(o.lo, c.lo) < 0) {
 		c.lo = o.lo
 	}

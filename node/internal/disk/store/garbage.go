@@ -42,7 +42,8 @@ func (l levels) from(level int) []*pebble.SSTableInfo {
 func (l levels) overlapping(level int, lo, hi []byte) []*pebble.SSTableInfo {
 	var out []*pebble.SSTableInfo
 	for ; level < len(l); level++ {
-		files, i := l[level], 0
+		files := l[level]
+		i := 0
 		if level > 0 {
 			i, _ = slices.BinarySearchFunc(files, lo, func(f pebble.SSTableInfo, key []byte) int { return bytes.Compare(f.Largest.UserKey, key) })
 		}
@@ -76,7 +77,8 @@ func shadowed(keys int64, files []*pebble.SSTableInfo) (size int64) {
 	})
 	for _, f := range files {
 		n := min(keys, entries(f))
-		keys, size = keys-n, size+int64(f.Size)*n/entries(f)
+		keys = keys - n
+		size = size + int64(f.Size)*n/entries(f)
 	}
 	return size
 }
@@ -109,7 +111,9 @@ func (l levels) garbage(newest pebble.SeqNum) (all []garbage, known bool) {
 }
 
 func (l levels) garbageBelow(level int, f *pebble.SSTableInfo) garbage {
-	lo, hi, stats := f.Smallest.UserKey, f.Largest.UserKey, f.TableStats
+	lo := f.Smallest.UserKey
+	hi := f.Largest.UserKey
+	stats := f.TableStats
 	below := l.overlapping(level+1, lo, hi)
 	gain := int64(stats.RangeDeletionsBytesEstimate)
 	if level == 0 {
@@ -160,7 +164,8 @@ func (d *DB) cutFiles(l levels, free int64) {
 	var size int64
 	for _, f := range files {
 		if size > 0 && size+int64(f.Size) > piece {
-			cuts, size = append(cuts, f.Smallest.UserKey), 0
+			cuts = append(cuts, f.Smallest.UserKey)
+			size = 0
 		}
 		size += int64(f.Size)
 	}

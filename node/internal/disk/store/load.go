@@ -67,7 +67,8 @@ func (d *DB) Load() Load {
 
 // WatchLoad samples the load until ctx ends, and calls eased when it drops. It also runs the periodic background sync.
 func (d *DB) WatchLoad(ctx context.Context, eased func()) error {
-	t, notes := time.NewTicker(sampleInterval), time.NewTicker(syncInterval)
+	t := time.NewTicker(sampleInterval)
+	notes := time.NewTicker(syncInterval)
 	t.Stop()
 	defer t.Stop()
 	defer notes.Stop()

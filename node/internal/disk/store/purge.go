@@ -33,15 +33,18 @@ func (l *skipLog) add(keys int64, lo, hi []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.keys += keys
-	l.lo, l.hi = lo, hi
+	l.lo = lo
+	l.hi = hi
 }
 
 // take returns the count, and the range unless an earlier call has taken it.
 func (l *skipLog) take() (keys int64, lo, hi []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lo, hi = l.lo, l.hi
-	l.lo, l.hi = nil, nil
+	lo = l.lo
+	hi = l.hi
+	l.lo = nil
+	l.hi = nil
 	return l.keys, lo, hi
 }
 

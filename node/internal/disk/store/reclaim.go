@@ -86,7 +86,8 @@ func (r *reclaimer) free() int64 {
 
 // watchSpace keeps files narrow while space is scarce, so that their compactions still fit when the disk is full.
 func (r *reclaimer) watchSpace() error {
-	free, commits := r.free(), r.db.changes.commits.Load()+1
+	free := r.free()
+	commits := r.db.changes.commits.Load() + 1
 	if free >= scarceSpace {
 		r.cutAt = 0
 		r.db.bulk.setCuts(nil)
@@ -132,7 +133,8 @@ func (r *reclaimer) poll(ctx context.Context) error {
 	r.owed = r.owed || retry || in.excised != r.seen.excised
 	r.failed = time.Time{}
 	complete, err := r.round(ctx, e)
-	r.ended, r.owed = time.Now(), !complete
+	r.ended = time.Now()
+	r.owed = !complete
 	if complete {
 		r.seen = in
 	}
@@ -188,7 +190,8 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 func (r *reclaimer) unflushedGarbage(l levels, e effort) (deleted, other int64, err error) {
 	for _, c := range r.db.changes.list() {
 		if c.holdsRows() {
-			c.lo, c.hi = GroupKey(c.group, c.sub), GroupEnd(c.group, c.sub)
+			c.lo = GroupKey(c.group, c.sub)
+			c.hi = GroupEnd(c.group, c.sub)
 		}
 		usage, err := r.db.DiskUsage(c.lo, c.hi)
 		if err != nil {
@@ -292,7 +295,8 @@ func (r *reclaimer) compact(ctx context.Context, g garbage) bool {
 	if _, may := r.effort(); !may {
 		return false
 	}
-	room, obsolete := r.free(), r.db.obsoleteBytes()
+	room := r.free()
+	obsolete := r.db.obsoleteBytes()
 	if r.db.db.Compact(ctx, g.key, append(slices.Clip(g.key), 0), false) != nil {
 		if r.failed.IsZero() {
 			r.room = room

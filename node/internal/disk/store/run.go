@@ -63,7 +63,8 @@ func (m *merger) peek() (first *operation) {
 	}
 	for i := range m.heads {
 		if head := &m.heads[i]; head.key != nil && (first == nil || bytes.Compare(head.key, first.key) < 0) {
-			first, m.taken = head, i
+			first = head
+			m.taken = i
 		}
 	}
 	return first

@@ -70,7 +70,8 @@ func (s *scheduler) reserve() bool {
 	if !s.mu.waiting || !s.freeLocked() {
 		return false
 	}
-	s.mu.waiting, s.mu.running = false, true
+	s.mu.waiting = false
+	s.mu.running = true
 	return true
 }
 

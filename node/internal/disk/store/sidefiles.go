@@ -83,7 +83,9 @@ func (s *sideFiles) acquire(key []byte, size int) *sideFile {
 	for i, f := range slices.Backward(s.mu.free) {
 		if f.size <= 2*size && size <= 2*f.size {
 			s.mu.free = slices.Delete(s.mu.free, i, i+1)
-			f.key, f.size, f.idle = slices.Clone(key), max(f.size, size), 0
+			f.key = slices.Clone(key)
+			f.size = max(f.size, size)
+			f.idle = 0
 			return f
 		}
 	}
@@ -119,7 +121,9 @@ func (s *sideFiles) recycle(files []*sideFile) (expired []*sideFile) {
 	for _, f := range files {
 		delete(s.mu.used, f.number)
 	}
-	bytes, backlog := 0, len(s.mu.free)/8 // deletion must keep up with any rate of writes
+	// deletion must keep up with any rate of writes
+	bytes := 0
+	backlog := len(s.mu.free) / 8
 	s.mu.free = slices.DeleteFunc(append(s.mu.free, files...), func(f *sideFile) bool {
 		f.idle++
 		if f.idle <= keepSweeps || (bytes >= sweepBytes && len(expired) >= backlog) {

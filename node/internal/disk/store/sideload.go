@@ -114,7 +114,8 @@ func (d *DB) SideloadedSize(value []byte) (int, error) {
 
 // Sideloaded reads and verifies the payload that a key's value refers to. The key must not change during the call.
 func (d *DB) Sideloaded(key, value []byte) ([]byte, error) {
-	ref, header := readReference(value), sideHeader(key)
+	ref := readReference(value)
+	header := sideHeader(key)
 	f, err := d.fs.Open(d.side.path(ref.file))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, d.sideDamaged(ref, fs.ErrNotExist)

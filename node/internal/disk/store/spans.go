@@ -62,7 +62,8 @@ func (s *bulkSpans) count(changes []change) {
 }
 
 func (s *bulkSpans) markLocked(k keyspace) {
-	id, values := k.group, k.sub == SubValue
+	id := k.group
+	values := k.sub == SubValue
 	i := 0
 	for i < len(s.mu.groups) && s.mu.groups[i].id < id {
 		i++

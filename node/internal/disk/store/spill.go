@@ -133,9 +133,11 @@ func (b *Batch) writeFile(m *merger) error {
 		case !o.isRange():
 			err = f.w.Delete(o.key)
 		case !covered && bytes.Compare(o.key, o.value) < 0:
-			err, deletedTo = f.w.DeleteRange(o.key, o.value), o.value
+			err = f.w.DeleteRange(o.key, o.value)
+			deletedTo = o.value
 		case covered && bytes.Compare(deletedTo, o.value) < 0:
-			err, deletedTo = f.w.DeleteRange(deletedTo, o.value), o.value
+			err = f.w.DeleteRange(deletedTo, o.value)
+			deletedTo = o.value
 		}
 		size += len(o.key) + len(o.value)
 		if !b.spend(len(o.key) + len(o.value)) {

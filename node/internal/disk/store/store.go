@@ -123,17 +123,22 @@ func Open(dir string, o Options) (*DB, error) {
 	ev.disk = &watchedFS{FS: disk, log: ev.log, report: func(e *DiskError) { ev.reportFatal(e) }, hasFatal: o.Fatal != nil, opening: o.Opening, synced: o.Synced}
 	cache := pebble.NewCache(cmp.Or(o.CacheBytes, max(quota.ProcessMemory().Scale(cacheBytes), minCacheBytes)))
 	defer cache.Unref()
-	po, pace := pebbleOptions(o), &pacer{yield: o.Yield, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
-	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev
+	po := pebbleOptions(o)
+	pace := &pacer{yield: o.Yield, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
+	po.Cache = cache
+	po.FS = bufferedFS{ev.disk}
+	po.Logger = ev
 	if o.Paced {
 		po.FS = bufferedFS{pacedFS{ev.disk, pace}}
 		po.Experimental.CompactionScheduler = &pace.scheduler
 		pace.scheduler.hold()
 	}
 	po.EventListener = ev.listener()
-	bulk, pending := &bulkSpans{}, &unflushed{}
+	bulk := &bulkSpans{}
+	pending := &unflushed{}
 	po.Experimental.SpanPolicyFunc = bulk.policy
-	po.EventListener.WALCreated, po.EventListener.FlushBegin = pending.rotate, pending.beginFlush
+	po.EventListener.WALCreated = pending.rotate
+	po.EventListener.FlushBegin = pending.beginFlush
 	po.EventListener.FlushEnd = func(info pebble.FlushInfo) {
 		bulk.flushed(info)
 		pending.endFlush(info)

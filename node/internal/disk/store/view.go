@@ -54,7 +54,9 @@ func openView(v *View, lo, hi []byte, open func(*pebble.IterOptions) (*pebble.It
 		return nil, fmt.Errorf("view the database: %w", err)
 	}
 	v.it = it
-	v.lo, v.hi = bytes.Clone(lo), bytes.Clone(hi) // callers reuse their buffers
+	// callers reuse their buffers
+	v.lo = bytes.Clone(lo)
+	v.hi = bytes.Clone(hi)
 	return v, nil
 }
 

@@ -30,6 +30,7 @@ func (f *syncedFile) Write(p []byte) (int, error) {
 	if err = f.SyncData(); f.uncached {
 		evict(f.File)
 	}
-	f.unsynced, f.next = 0, begun.Add(2*time.Since(begun))
+	f.unsynced = 0
+	f.next = begun.Add(2 * time.Since(begun))
 	return n, err
 }

@@ -109,7 +109,9 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 	a := &Answer{Header: Header{Table: api.TableID(r.Uvarint("table")), Term: r.Uvarint("term"), Revision: r.number("revision")}}
 	a.Result = r.result(0)
 	a.Leases = list(r, "leases", 4, r.lease)
-	a.Floor, a.Lost, a.Next = r.number("floor"), r.Bool("lost"), r.cursor()
+	a.Floor = r.number("floor")
+	a.Lost = r.Bool("lost")
+	a.Next = r.cursor()
 	a.Events = list(r, "events", minRow, r.event)
 	if len(r.Rest()) > 0 {
 		a.Log = r.log(len(a.Events))

@@ -265,7 +265,8 @@ func appendCursor(dst []byte, c Cursor) []byte {
 }
 
 func (r reader) cursor() Cursor {
-	revision, n := r.number("cursor"), r.Uvarint("cursor")
+	revision := r.number("cursor")
+	n := r.Uvarint("cursor")
 	if n > 1<<32-1 {
 		r.Fail("cursor", "the number has more than 32 bits")
 	}

@@ -58,6 +58,10 @@ func decodeWord(r *wire.Reader, kind byte) RaftMessage {
 	k.term = r.Uvarint("term of a group heartbeat")
 	k.commit = r.Uvarint("commit of a group heartbeat")
 	k.word.Frontier = r.Uvarint("frontier")
-	k.m.Type, k.m.To, k.m.From, k.m.Term, k.m.Commit = &k.typ, &k.to, &k.from, &k.term, &k.commit
+	k.m.Type = &k.typ
+	k.m.To = &k.to
+	k.m.From = &k.from
+	k.m.Term = &k.term
+	k.m.Commit = &k.commit
 	return RaftMessage{Group: group, Message: &k.m, GroupHeartbeat: &k.word}
 }

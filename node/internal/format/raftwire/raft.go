@@ -153,7 +153,10 @@ func decodeMessage(r *wire.Reader, aliasFrom int) RaftMessage {
 	k.to = r.Uvarint("raft message to")
 	k.from = r.Uvarint("raft message from")
 	k.term = r.Uvarint("raft message term")
-	k.m.Type, k.m.To, k.m.From, k.m.Term = &k.typ, &k.to, &k.from, &k.term
+	k.m.Type = &k.typ
+	k.m.To = &k.to
+	k.m.From = &k.from
+	k.m.Term = &k.term
 	if flags&raftReject != 0 {
 		k.reject = true
 		k.m.Reject = &k.reject
@@ -161,13 +164,16 @@ func decodeMessage(r *wire.Reader, aliasFrom int) RaftMessage {
 	if flags&raftPosition != 0 {
 		k.logTerm = r.Uvarint("raft message log term")
 		k.index = r.Uvarint("raft message index")
-		k.m.LogTerm, k.m.Index = &k.logTerm, &k.index
+		k.m.LogTerm = &k.logTerm
+		k.m.Index = &k.index
 	}
 	if flags&raftExtra != 0 {
 		k.commit = r.Uvarint("raft message commit")
 		k.vote = r.Uvarint("raft message vote")
 		k.hints = r.Uvarint("raft message reject hint")
-		k.m.Commit, k.m.Vote, k.m.RejectHint = &k.commit, &k.vote, &k.hints
+		k.m.Commit = &k.commit
+		k.m.Vote = &k.vote
+		k.m.RejectHint = &k.hints
 	}
 	if flags&raftContext != 0 {
 		k.m.Context = append([]byte(nil), r.Bytes("raft message context", 1<<10)...)
@@ -196,7 +202,9 @@ func decodeEntries(r *wire.Reader, aliasFrom int) []*pb.Entry {
 		k.term = r.Uvarint("raft entry term")
 		k.index = r.Uvarint("raft entry index")
 		k.e.Data = r.Bytes("raft entry data", limit)
-		k.e.Type, k.e.Term, k.e.Index = &k.typ, &k.term, &k.index
+		k.e.Type = &k.typ
+		k.e.Term = &k.term
+		k.e.Index = &k.index
 		total += len(k.e.Data)
 		out[i] = &k.e
 	}
@@ -239,7 +247,9 @@ func DecodeEntry(index uint64, b []byte) (*pb.Entry, error) {
 	if rest := r.Rest(); len(rest) > 0 {
 		k.e.Data = rest
 	}
-	k.e.Type, k.e.Term, k.e.Index = &k.typ, &k.term, &k.index
+	k.e.Type = &k.typ
+	k.e.Term = &k.term
+	k.e.Index = &k.index
 	return &k.e, nil
 }
 

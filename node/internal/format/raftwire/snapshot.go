@@ -66,7 +66,11 @@ func DecodeSnapshotOffer(b []byte) (transfer uint64, ok bool) {
 
 // Message returns the snapshot's MsgSnap.
 func (s *Snapshot) Message() *pb.Message {
-	index, term, from, to, of := s.Index, s.IndexTerm, s.From, s.To, s.Term
+	index := s.Index
+	term := s.IndexTerm
+	from := s.From
+	to := s.To
+	of := s.Term
 	return &pb.Message{
 		Type: pb.MsgSnap.Enum(), From: &from, To: &to, Term: &of,
 		Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: s.Conf, Index: &index, Term: &term}},

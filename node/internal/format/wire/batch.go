@@ -88,14 +88,16 @@ func (c *Changes) Next() bool {
 	if kind > changePut|changeIf {
 		c.r.Fail("change", fmt.Sprintf("unknown: %d", kind))
 	}
-	c.Delete, c.IfVersion = kind&^changeIf == changeDelete, (api.Version{})
+	c.Delete = kind&^changeIf == changeDelete
+	c.IfVersion = (api.Version{})
 	if kind&changeIf != 0 {
 		c.IfVersion = c.r.position("condition")
 		if c.IfVersion == (api.Version{}) {
 			c.r.Fail("condition", "the version is zero")
 		}
 	}
-	c.Key, c.Value = c.r.Bytes("key", api.MaxHistoryKey), nil
+	c.Key = c.r.Bytes("key", api.MaxHistoryKey)
+	c.Value = nil
 	if !c.Delete {
 		c.Value = c.r.Bytes("value", api.MaxValue)
 	}

@@ -41,9 +41,13 @@ func readCertificates(r *Reader) *api.Certificates {
 		Serial: r.String("serial", maxText), Identity: r.String("identity", maxText),
 		Issuer: r.String("issuer", maxText), Problem: r.String("problem", maxText),
 	}
-	c.NotBefore, c.NotAfter, c.Since = readSecond(r, "not before"), readSecond(r, "not after"), readSecond(r, "since")
+	c.NotBefore = readSecond(r, "not before")
+	c.NotAfter = readSecond(r, "not after")
+	c.Since = readSecond(r, "since")
 	c.Due = r.Bool("due")
-	c.Revoked, c.Taken, c.Failed = r.Uvarint("revoked"), r.Uvarint("taken"), r.Uvarint("failed")
+	c.Revoked = r.Uvarint("revoked")
+	c.Taken = r.Uvarint("taken")
+	c.Failed = r.Uvarint("failed")
 	c.Roots = make([]api.Root, r.Count("roots", 3))
 	for i := range c.Roots {
 		c.Roots[i] = api.Root{Fingerprint: r.String("fingerprint", maxText), Subject: r.String("subject", maxText), NotAfter: readSecond(r, "not after")}

@@ -116,7 +116,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	stamped := flags&flagStamped != 0
 	flags &^= flagStamped
 	if c.Op == api.OpTxn {
-		c.NoPuts, c.WideDelete = flags&flagNoPuts != 0, flags&flagWideDelete != 0
+		c.NoPuts = flags&flagNoPuts != 0
+		c.WideDelete = flags&flagWideDelete != 0
 		flags &^= flagNoPuts | flagWideDelete
 	}
 	ofRow := c.Op == api.OpPut || c.Op == api.OpDelete

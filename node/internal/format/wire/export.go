@@ -42,7 +42,8 @@ func DecodeExportCall(b []byte) (ExportCall, error) {
 		Cursor:   r.Uvarint("cursor"), Table: api.TableID(r.Uvarint("table")), Local: r.Bool("local"), Close: r.Bool("close"),
 	}
 	if c.Extended {
-		c.Revisions, c.Principal = r.Bool("revisions"), api.Principal{Name: r.String("client", maxText), Role: api.Role(r.Byte("role"))}
+		c.Revisions = r.Bool("revisions")
+		c.Principal = api.Principal{Name: r.String("client", maxText), Role: api.Role(r.Byte("role"))}
 	}
 	return c, r.Done()
 }
@@ -89,7 +90,8 @@ func DecodeExportPart(b []byte) (ExportPart, error) {
 		p.Rows = r.changeList()
 		return p, r.Done()
 	}
-	p.Revision, p.Closed = int64(r.Uvarint("revision")), r.Bool("closed")
+	p.Revision = int64(r.Uvarint("revision"))
+	p.Closed = r.Bool("closed")
 	for range r.Count("leases", 2) {
 		p.Terms = append(p.Terms, api.LeaseTerm{ID: api.LeaseID(r.Uvarint("lease")), TTL: int64(r.Uvarint("ttl"))})
 	}

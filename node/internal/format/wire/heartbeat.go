@@ -125,7 +125,8 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	}
 	h.Age = r.millis("age of the last turn")
 	h.DiskFull = r.Bool("crowded")
-	h.DedupFullMade, h.DedupFullKeyed = r.Bool("answers of nodes"), r.Bool("answers of keys")
+	h.DedupFullMade = r.Bool("answers of nodes")
+	h.DedupFullKeyed = r.Bool("answers of keys")
 	if n := r.Count("quarantined tables", 1); n > 0 {
 		h.Quarantined = make([]api.TableID, n)
 	}
@@ -136,7 +137,8 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	if len(r.Rest()) > 0 {
 		flags = r.Byte("flags")
 	}
-	h.Backlog, h.Overloaded = flags&flagBacklog != 0, flags&flagOverloaded != 0
+	h.Backlog = flags&flagBacklog != 0
+	h.Overloaded = flags&flagOverloaded != 0
 	if flags&flagHeadroom != 0 {
 		h.Headroom = new(int64(min(r.Uvarint("headroom"), math.MaxInt64)))
 	}

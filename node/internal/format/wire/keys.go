@@ -84,9 +84,12 @@ func readKeysCommand(r *Reader) KeysCommand {
 	case KeysMerge:
 		c.Past = readPast(r)
 	case KeysRename:
-		c.Node, c.Add, c.Remove = r.String("node", api.MaxNode), readTexts(r, "names to add"), readTexts(r, "names to remove")
+		c.Node = r.String("node", api.MaxNode)
+		c.Add = readTexts(r, "names to add")
+		c.Remove = readTexts(r, "names to remove")
 	case KeysExtend:
-		c.Key, c.Until = r.String("key", maxFingerprint), r.Uvarint("until")
+		c.Key = r.String("key", maxFingerprint)
+		c.Until = r.Uvarint("until")
 	case KeysPrune:
 		c.Rotated = r.Bool("rotated")
 	default:

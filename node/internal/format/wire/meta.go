@@ -173,7 +173,8 @@ func readLease(r *Reader) Lease {
 	if flags&^leaseFlags != 0 {
 		r.Fail("flags of a lease", fmt.Sprintf("unknown bits in %#x", flags))
 	}
-	l.Draining, l.Crashed = flags&leaseDraining != 0, flags&leaseCrashed != 0
+	l.Draining = flags&leaseDraining != 0
+	l.Crashed = flags&leaseCrashed != 0
 	return l
 }
 
@@ -244,7 +245,9 @@ func DecodeMember(b []byte) (Member, error) {
 	}
 	m := readMember(r)
 	if version >= scaleVersion {
-		m.Demoting, m.Leaving, m.Retired = r.Bool("demoting"), r.Bool("leaving"), r.Bool("retired")
+		m.Demoting = r.Bool("demoting")
+		m.Leaving = r.Bool("leaving")
+		m.Retired = r.Bool("retired")
 	}
 	if err := r.Done(); err != nil {
 		return Member{}, fmt.Errorf("member: %w", err)

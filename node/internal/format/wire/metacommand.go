@@ -290,7 +290,8 @@ func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 func readTableCommand(r *Reader, c *MetaCommand) {
 	c.Name = r.String("name", api.MaxTable)
 	if c.Kind.CreatesTable() {
-		c.Wanted, c.Nodes = readWanted(r), readNodes(r)
+		c.Wanted = readWanted(r)
+		c.Nodes = readNodes(r)
 	} else {
 		c.Table = api.TableID(r.Uvarint("table"))
 	}

@@ -36,7 +36,8 @@ func DecodeOrder(b []byte) (Order, error) {
 	o := Order{Action: api.NodeAction(r.Byte("action"))}
 	o.Order = api.NodeOrder{TTL: r.String("ttl", maxText), Epoch: r.Uvarint("epoch"), By: r.String("by", maxText)}
 	o.Principal = api.Principal{Name: r.String("name", maxText), Role: api.Role(r.Byte("role"))}
-	o.Order.Roll, o.Order.Binary = r.Uvarint("roll"), r.String("binary", maxText)
+	o.Order.Roll = r.Uvarint("roll")
+	o.Order.Binary = r.String("binary", maxText)
 	if err := r.Err(); err != nil {
 		return Order{}, fmt.Errorf("order: %w", err)
 	}

@@ -77,7 +77,8 @@ func readRegistryCommand(r *Reader) RegistryCommand {
 	if c.Action < RegistryPublish || c.Action > RegistrySweep {
 		r.Fail("action", fmt.Sprintf("unknown: %d", c.Action))
 	}
-	c.Entry, c.Trust = readEnrolment(r), readTrust(r)
+	c.Entry = readEnrolment(r)
+	c.Trust = readTrust(r)
 	return c
 }
 
@@ -165,8 +166,11 @@ func appendEnrolment(dst []byte, e *Enrolment) []byte {
 
 func readEnrolment(r *Reader) Enrolment {
 	e := Enrolment{ID: r.String("id", maxFingerprint), Identity: r.String("identity", maxText), Names: readTexts(r, "names")}
-	e.PublicKey, e.Key = copyBytes(r, "public key", MaxPublicKey), r.String("key", maxFingerprint)
-	e.Life, e.Expires, e.Used = r.Uvarint("life"), r.Uvarint("expires"), r.Uvarint("used")
+	e.PublicKey = copyBytes(r, "public key", MaxPublicKey)
+	e.Key = r.String("key", maxFingerprint)
+	e.Life = r.Uvarint("life")
+	e.Expires = r.Uvarint("expires")
+	e.Used = r.Uvarint("used")
 	return e
 }
 

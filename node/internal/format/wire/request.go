@@ -63,7 +63,9 @@ func (r *Reader) requestFlags(q *api.Request) uint64 {
 	if flags&^requestFlags != 0 {
 		r.Fail("flags", fmt.Sprintf("unknown bits in %#x", flags))
 	}
-	q.Local, q.IfNoneMatch, q.IfExists = flags&requestLocal != 0, flags&requestIfNoneMatch != 0, flags&requestIfExists != 0
+	q.Local = flags&requestLocal != 0
+	q.IfNoneMatch = flags&requestIfNoneMatch != 0
+	q.IfExists = flags&requestIfExists != 0
 	return flags
 }
 
@@ -100,7 +102,9 @@ func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 	q := &api.Request{}
 	flags := r.requestFlags(q)
 	q.Keyed = flags&requestKeyed != 0
-	q.ID, q.Op, q.Hops = r.Array16("request id"), api.Op(r.Byte("operation")), r.Byte("hops")
+	q.ID = r.Array16("request id")
+	q.Op = api.Op(r.Byte("operation"))
+	q.Hops = r.Byte("hops")
 	q.Principal.Role = api.Role(r.Byte("role"))
 	q.Principal.Name = r.String("principal", maxPrincipal)
 	if left := r.millis("deadline"); left > 0 {

@@ -37,7 +37,8 @@ func readReshape(r *Reader, c *MetaCommand) {
 	case MetaSettleTable:
 		c.Table = api.TableID(r.Uvarint("table"))
 		c.Index = r.Uvarint("position")
-		c.Voters, c.Learners = r.ids("voter"), r.ids("learner")
+		c.Voters = r.ids("voter")
+		c.Learners = r.ids("learner")
 	}
 }
 

@@ -139,7 +139,8 @@ func readScale(r *Reader, c *MetaCommand) {
 	case MetaSetVoters, MetaRetireNodes, MetaForgetNodes, MetaKeepNodes:
 		c.Nodes = readNodes(r)
 	case MetaRemoveNodes:
-		c.Nodes, c.Dead = readNodes(r), r.Bool("dead")
+		c.Nodes = readNodes(r)
+		c.Dead = r.Bool("dead")
 	case MetaSetBalancing:
 		c.Balancing = readBalancing(r)
 	}

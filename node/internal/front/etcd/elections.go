@@ -90,9 +90,11 @@ func (c *call) observeLeader(ctx context.Context, name []byte, room *answer.Rese
 		room.SendTo(c.client.Receiver()) // it stays, for the later events of a notice
 		return c.reply(ctx, &v3electionpb.LeaderResponse{Header: c.s.header(h), Kv: keyValue(row)}, nil)
 	}
-	w, leader := watch.Watch{Span: queueOf(name), Start: a.Revision + 1}, ""
+	w := watch.Watch{Span: queueOf(name), Start: a.Revision + 1}
+	leader := ""
 	if rows := a.Result.Results[0].Rows; len(rows) > 0 {
-		w.Span, leader = history.Key(rows[0].Key), rows[0].Key
+		w.Span = history.Key(rows[0].Key)
+		leader = rows[0].Key
 		if err = send(a.Header, &rows[0]); err != nil {
 			return err
 		}

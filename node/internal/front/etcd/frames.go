@@ -24,15 +24,19 @@ func newFrames() frames { return frames{skip: prefaceBytes} }
 func (f *frames) scan(p []byte) (opened bool) {
 	for len(p) > 0 {
 		n := min(f.skip, len(p))
-		f.skip, p = f.skip-n, p[n:]
+		f.skip = f.skip - n
+		p = p[n:]
 		n = copy(f.header[f.filled:], p)
-		f.filled, p = f.filled+n, p[n:]
+		f.filled = f.filled + n
+		p = p[n:]
 		if f.filled < frameHeader {
 			break
 		}
-		f.filled, f.skip = 0, int(binary.BigEndian.Uint32(f.header[:])>>8)
+		f.filled = 0
+		f.skip = int(binary.BigEndian.Uint32(f.header[:]) >> 8)
 		if stream := binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31); f.header[3] == frameHeaders && stream > f.last {
-			f.last, opened = stream, true
+			f.last = stream
+			opened = true
 		}
 	}
 	return opened

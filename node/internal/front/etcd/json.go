@@ -15,7 +15,8 @@ import (
 // and varies its spacing on purpose, while shell scripts match etcd's output by text. No response has a map or a float.
 func writeMessage(out *answer.Writer, m protoreflect.Message) {
 	out.Text("{")
-	fields, separator := m.Descriptor().Fields(), `"`
+	fields := m.Descriptor().Fields()
+	separator := `"`
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		if !m.Has(f) {

@@ -50,7 +50,8 @@ func (c *call) timeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (
 	}
 	out := &pb.LeaseTimeToLiveResponse{Header: c.s.header(a.Header), ID: req.GetID(), TTL: -1}
 	for _, l := range a.Leases {
-		out.TTL, out.GrantedTTL = l.Remaining, l.TTL
+		out.TTL = l.Remaining
+		out.GrantedTTL = l.TTL
 		for _, key := range l.Keys {
 			out.Keys = append(out.Keys, []byte(key))
 		}
@@ -89,7 +90,8 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	requests, ended := receiveAll[pb.LeaseKeepAliveRequest](ctx, c)
-	finished, closing := make(chan struct{}, 1), make(chan struct{})
+	finished := make(chan struct{}, 1)
+	closing := make(chan struct{})
 	var queue []*renewal
 	var last error // the result of the call once the queue is empty
 	waits := false // the last of the queue has not started
@@ -117,10 +119,14 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 			queue = append(queue, &renewal{id: req.GetID(), begun: time.Now(), room: c.s.renewals.For(c.Holder()), done: make(chan struct{})})
 			waits = true
 		case last = <-ended:
-			requests, ending = nil, nil
+			requests = nil
+			ending = nil
 			close(closing)
 		case <-ending:
-			requests, ending, ended, last = nil, nil, nil, errStopping
+			requests = nil
+			ending = nil
+			ended = nil
+			last = errStopping
 			close(closing)
 		case <-ctx.Done():
 			return context.Cause(ctx)

@@ -105,7 +105,8 @@ func closed(c <-chan struct{}) bool {
 func (c *call) enter(ctx context.Context, k *contender) (_ history.Header, first bool, _ error) {
 	key := fmt.Sprintf("%s/%x", k.name, int64(k.lease))
 	put := history.Op{Put: &history.Put{Key: key, Value: k.value, Lease: k.lease}}
-	own, holder := history.Op{Range: &history.Range{Span: history.Key(key)}}, history.Op{Range: oldest(k.name)}
+	own := history.Op{Range: &history.Range{Span: history.Key(key)}}
+	holder := history.Op{Range: oldest(k.name)}
 	holder.Range.KeysOnly = true
 	t := &history.Txn{If: createdAt(key, 0), Then: []history.Op{put, own, holder}, Else: []history.Op{own, holder}}
 	for {
@@ -117,7 +118,8 @@ func (c *call) enter(ctx context.Context, k *contender) (_ history.Header, first
 			return a.Header, false, rpctypes.ErrGRPCTimeout
 		}
 		reads := a.Result.Results[len(a.Result.Results)-2:]
-		k.row, first = reads[0].Rows[0], reads[1].Rows[0].Key == key
+		k.row = reads[0].Rows[0]
+		first = reads[1].Rows[0].Key == key
 		outdated := k.proclaims && !bytes.Equal(k.row.Value, k.value)
 		k.row.Value = nil
 		if a.Result.Succeeded || (first && !outdated) {

@@ -70,7 +70,8 @@ func compareOf(c *pb.Compare) (history.Compare, error) {
 	if !isTarget || !isResult {
 		return out, errCompare
 	}
-	out.Span, out.Relation = spanOf(c.GetKey(), c.GetRangeEnd()), relation
+	out.Span = spanOf(c.GetKey(), c.GetRangeEnd())
+	out.Relation = relation
 	return out, nil
 }
 

@@ -92,7 +92,8 @@ func txnResponse(h *pb.ResponseHeader, t *history.Txn, r *history.Result) *pb.Tx
 	}
 	out := &pb.TxnResponse{Header: h, Succeeded: r.Succeeded, Responses: make([]*pb.ResponseOp, len(ops))}
 	for i, op := range ops {
-		result, response := &r.Results[i], &pb.ResponseOp{}
+		result := &r.Results[i]
+		response := &pb.ResponseOp{}
 		at := &pb.ResponseHeader{Revision: result.Revision}
 		switch {
 		case op.Range != nil:

@@ -339,7 +339,8 @@ func (c *call) receiveOne(ctx context.Context, req proto.Message, body *kv.Body)
 
 // receiveAll passes on the requests of a stream until ctx ends. ended then gets the cause, or nil after the last request.
 func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-chan P, ended <-chan error) {
-	out, end := make(chan P), make(chan error, 1)
+	out := make(chan P)
+	end := make(chan error, 1)
 	c.receivers.Go(func() {
 		var body kv.Body
 		defer body.Release()

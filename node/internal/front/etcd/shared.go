@@ -25,7 +25,8 @@ import (
 // ahead, whether the node has room for it or not.
 func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, waiters kv.Waiters) {
 	w.Header().Set("Content-Type", "application/grpc")
-	m, ctx := s.method(r.URL.Path), r.Context()
+	m := s.method(r.URL.Path)
+	ctx := r.Context()
 	if timeout, given := parseTimeout(r.Header.Get("Grpc-Timeout")); given {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout)

@@ -42,7 +42,8 @@ func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reserva
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}
 	reservation.Shrink(cap(bytes))
-	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{}), unary: unary}, reservation.Detach()
+	e := &encoded{unsent: u, bytes: bytes, left: make(chan struct{}), unary: unary}
+	room := reservation.Detach()
 	room.SendTo(client.Receiver())
 	if unary {
 		e.download = client.BeginTransfer(server.Download)

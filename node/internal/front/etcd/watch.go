@@ -140,7 +140,9 @@ func (w *watchCall) work(ctx context.Context) {
 
 func (w *watchCall) enqueue(ctx context.Context, run func(context.Context) error) {
 	executed := make(chan struct{})
-	w.queuedAt, w.executed, w.isProgress = time.Now(), executed, false
+	w.queuedAt = time.Now()
+	w.executed = executed
+	w.isProgress = false
 	request := func(ctx context.Context) error {
 		defer close(executed)
 		return w.persist(ctx, nil, run)
@@ -230,7 +232,8 @@ func (w *watchCall) register(req *pb.WatchCreateRequest) (watch.ID, bool) {
 		return 0, false
 	}
 	w.last++
-	w.ids[id], w.states[w.last] = w.last, watchState{id: id, fragment: req.GetFragment()}
+	w.ids[id] = w.last
+	w.states[w.last] = watchState{id: id, fragment: req.GetFragment()}
 	return w.last, true
 }
 
@@ -286,13 +289,16 @@ func (w *watchCall) notify(ctx context.Context, n *watch.Notice) error {
 	case watch.Created:
 		resp.Created = true
 	case watch.Refused:
-		resp.WatchId, resp.Created, resp.Canceled = noWatch, true, true
+		resp.WatchId = noWatch
+		resp.Created = true
+		resp.Canceled = true
 		_, record := w.track(ctx, time.Now())
 		record.End(refusalIn(n.Err))
 	case watch.Cancelled:
 		resp.Canceled = true
 	case watch.Compacted:
-		resp.Canceled, resp.CompactRevision = true, n.Floor
+		resp.Canceled = true
+		resp.CompactRevision = n.Floor
 	case watch.StreamProgress:
 		resp.WatchId = noWatch
 	case watch.Progress:
@@ -312,7 +318,8 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 	w.sending.Lock()
 	defer w.sending.Unlock()
 	w.room.Encode(ctx, w.room.Bytes())
-	resp, size := &pb.WatchResponse{Header: h, WatchId: state.id}, 0
+	resp := &pb.WatchResponse{Header: h, WatchId: state.id}
+	size := 0
 	for i := range events {
 		e := events[i]
 		if e.Row.Modified <= state.floor {
@@ -326,7 +333,8 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 				return err
 			}
 			w.room.Encode(ctx, fragmentBytes)
-			resp, size = &pb.WatchResponse{Header: h, WatchId: state.id}, e.Size()
+			resp = &pb.WatchResponse{Header: h, WatchId: state.id}
+			size = e.Size()
 		}
 		resp.Events = append(resp.Events, event(&e))
 	}

@@ -35,7 +35,8 @@ func (r *refusals) note(ctx context.Context, client net.Addr, err error) {
 		return
 	}
 	r.log.WarnContext(ctx, "a TLS handshake was refused", "client", client.String(), "cause", fmt.Sprintf("%.300s", err), "others_not_logged", r.skipped)
-	r.last, r.skipped = time.Now(), 0
+	r.last = time.Now()
+	r.skipped = 0
 }
 
 // hasLeft reports whether a client has only gone away or kept silent, as a probe of the port does.

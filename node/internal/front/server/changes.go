@@ -95,7 +95,8 @@ func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) 
 
 // spanOf returns the span of a query's key or prefix.
 func spanOf(q url.Values) (history.Span, error) {
-	prefix, key := q.Get("prefix"), q.Get("key")
+	prefix := q.Get("prefix")
+	key := q.Get("key")
 	switch {
 	case len(prefix) > api.MaxHistoryKey, len(key) > api.MaxHistoryKey, q.Has("key") && key == "":
 		return history.Span{}, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxHistoryKey)
@@ -129,7 +130,8 @@ func boolean(q url.Values, name string) (bool, error) {
 
 // beginWatch creates the watch, and returns the version that it begins after.
 func (x *exchange) beginWatch(ctx context.Context, stream *watch.Stream, c kv.Caller, w watch.Watch, after api.Version) (api.Version, error) {
-	limited, cancel := ctx, func() {}
+	limited := ctx
+	cancel := func() {}
 	if x.timeout > 0 {
 		limited, cancel = context.WithDeadline(ctx, x.deadline())
 	}

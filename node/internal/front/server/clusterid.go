@@ -23,7 +23,8 @@ func (s *Server) clusterHeader() []string {
 
 // checkCluster names the node's cluster in the response, and refuses a request that is meant for another one.
 func (x *exchange) checkCluster() error {
-	own, wanted := x.s.clusterHeader(), x.r.Header[api.HeaderCluster]
+	own := x.s.clusterHeader()
+	wanted := x.r.Header[api.HeaderCluster]
 	if own != nil {
 		x.w.Header()[api.HeaderCluster] = own
 	}

@@ -189,7 +189,8 @@ func (s *Server) holderOf(nc net.Conn) api.Principal {
 
 // tryAdmit reports whether the connection is admitted, if necessary instead of an idle connection.
 func (s *Server) tryAdmit(nc net.Conn, h api.Principal) bool {
-	c, now := &s.conns, time.Now()
+	c := &s.conns
+	now := time.Now()
 	b := &c.budget
 	var victims []net.Conn
 	defer func() { s.closeEvicted(victims) }()
@@ -232,7 +233,8 @@ func (s *Server) closeEvicted(victims []net.Conn) {
 
 // countShed counts connections that were closed or refused, and logs that at intervals.
 func (s *Server) countShed(n int) {
-	b, now := &s.conns.budget, time.Now()
+	b := &s.conns.budget
+	now := time.Now()
 	s.conns.mu.Lock()
 	b.shed += uint64(n)
 	if now.Before(b.nextLog) {

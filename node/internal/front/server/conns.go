@@ -122,11 +122,13 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 		entry = &conn{accepted: now, handshaking: secure, occupant: plainRequests{}}
 		c.add(nc, entry)
 	}
-	entry.active, entry.lastActive = state == http.StateActive, now
+	entry.active = state == http.StateActive
+	entry.lastActive = now
 	entry.used = entry.used || entry.active
 	if t, ok := nc.(*tls.Conn); ok && entry.active && entry.tls == nil {
 		cs := t.ConnectionState() // the handshake is over
-		entry.tls, entry.handshaking = &cs, false
+		entry.tls = &cs
+		entry.handshaking = false
 	}
 }
 
@@ -136,7 +138,8 @@ func (s *Server) HandshakeDone(nc *tls.Conn) {
 	s.conns.mu.Lock()
 	defer s.conns.mu.Unlock()
 	if entry := s.conns.open[nc]; entry != nil && entry.handshaking {
-		entry.handshaking, entry.lastActive = false, time.Now()
+		entry.handshaking = false
+		entry.lastActive = time.Now()
 		if cs.HandshakeComplete {
 			entry.tls = &cs
 		}
@@ -226,7 +229,8 @@ func (c *conns) handBack(nc, wrapped net.Conn) {
 	entry := c.open[nc]
 	c.forget(nc)
 	entry.occupant = plainRequests{}
-	entry.handedBack, entry.active = true, true
+	entry.handedBack = true
+	entry.active = true
 	c.add(wrapped, entry)
 }
 
@@ -245,7 +249,8 @@ func (c *conns) setActive(entry *conn, active bool) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	entry.active, entry.lastActive = active, now
+	entry.active = active
+	entry.lastActive = now
 	return now
 }
 
@@ -291,7 +296,8 @@ func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
 	defer s.conns.mu.Unlock()
 	for nc, entry := range s.conns.open {
 		if !entry.stale && match(nc, entry) {
-			entry.stale, entry.staleSince = true, time.Now()
+			entry.stale = true
+			entry.staleSince = time.Now()
 			entry.occupant.leave(connStale)
 		}
 	}

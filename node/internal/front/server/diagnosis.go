@@ -111,7 +111,8 @@ func (x *exchange) profile() error {
 	if err != nil {
 		return err
 	}
-	kind, kinds := values.Get("kind"), []string{"cpu", "heap", "goroutine"}
+	kind := values.Get("kind")
+	kinds := []string{"cpu", "heap", "goroutine"}
 	if !slices.Contains(kinds, kind) {
 		return apierr.BadRequest("query parameter kind is %q: want one of %s", clip.Input(kind), strings.Join(kinds, ", "))
 	}

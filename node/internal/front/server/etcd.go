@@ -162,7 +162,8 @@ func (c *conn) outstays(now time.Time) bool {
 func (c *conns) addEtcdClient(nc net.Conn, o occupant, cs *tls.ConnectionState) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entry, draining := c.open[nc], !c.drainEtcdAt.IsZero()
+	entry := c.open[nc]
+	draining := !c.drainEtcdAt.IsZero()
 	if entry == nil {
 		return false
 	}
@@ -172,8 +173,10 @@ func (c *conns) addEtcdClient(nc net.Conn, o occupant, cs *tls.ConnectionState) 
 			return false
 		}
 		c.streams.Add(1)
-		entry.tls, entry.handshaking = cs, false
-		entry.used, entry.active = true, false
+		entry.tls = cs
+		entry.handshaking = false
+		entry.used = true
+		entry.active = false
 	}
 	entry.occupant = o
 	if entry.stale || c.ended || (draining && !late) {

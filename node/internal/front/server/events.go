@@ -114,7 +114,9 @@ func (x *exchange) follow(out *eventWriter, last string, more <-chan struct{}) e
 			if err != nil {
 				return nil // too late for an error response
 			}
-			list, last, more = next, id, again
+			list = next
+			last = id
+			more = again
 		case <-beat.C:
 			list = []api.Event{{ID: last, Time: time.Now().UTC(), Node: x.s.o.Node, Kind: api.EventHeartbeat}}
 		case <-x.s.drainStarted:

@@ -118,7 +118,8 @@ func (x *exchange) fail(err error) {
 	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
 		x.s.o.Log.Error("a request failed", "route", x.route, "method", x.method, "error", err)
 	}
-	x.code, x.refusal = e.Code, e
+	x.code = e.Code
+	x.refusal = e
 	h := x.w.Header()
 	h["Cache-Control"] = []string{"no-store"}
 	if e.Code == api.CodeUnauthorized {
@@ -181,7 +182,8 @@ func (x *exchange) writeHeader(status int) {
 		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
 		x.announceIfLast(x.s.conns.termsOf(nc, time.Now()), x.rt)
 	}
-	x.status, x.wrote = status, true
+	x.status = status
+	x.wrote = true
 	x.w.WriteHeader(status)
 }
 

@@ -55,7 +55,8 @@ func parseObject(body []byte, to any, what string) error {
 		why, offset = checkFields(body, to)
 	}
 	if _, more := d.Token(); why == "" && !errors.Is(more, io.EOF) {
-		why, offset = "unexpected data follows the JSON object", d.InputOffset()
+		why = "unexpected data follows the JSON object"
+		offset = d.InputOffset()
 	}
 	if why == "" {
 		return nil
@@ -105,17 +106,20 @@ func objectError(body []byte, at int64, err error) (why string, offset int64) {
 		syntax *json.SyntaxError
 		typed  *json.UnmarshalTypeError
 	)
-	why, offset = strings.TrimPrefix(err.Error(), "json: "), at
+	why = strings.TrimPrefix(err.Error(), "json: ")
+	offset = at
 	switch {
 	case errors.As(err, &typed):
-		offset, why = typed.Offset, fmt.Sprintf("%s: a %s does not fit", typed.Field, typed.Value)
+		offset = typed.Offset
+		why = fmt.Sprintf("%s: a %s does not fit", typed.Field, typed.Value)
 		if typed.Field == "" {
 			why = fmt.Sprintf("a %s does not fit: want an object", typed.Value)
 		}
 	case errors.As(err, &syntax):
 		offset = syntax.Offset
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		offset, why = int64(len(body)), "the JSON object is cut off"
+		offset = int64(len(body))
+		why = "the JSON object is cut off"
 	}
 	return why, offset
 }

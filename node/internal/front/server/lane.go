@@ -137,7 +137,8 @@ func (l *lane) run(ctx context.Context) {
 		case stepServe:
 			open = l.serve()
 		case stepHandBack:
-			open, handedBack = false, stop()
+			open = false
+			handedBack = stop()
 			if handedBack {
 				l.handBack()
 			}

@@ -32,7 +32,8 @@ func (p *laneRequest) inherit(r *http.Request) {
 	p.Request = r
 	r.Header = make(http.Header, laneMaxHeaders)
 	r.URL = &p.url
-	r.TransferEncoding, r.Trailer = nil, nil
+	r.TransferEncoding = nil
+	r.Trailer = nil
 }
 
 // headLength returns the length of the request head at the start of b, or -1 if it is incomplete.
@@ -63,7 +64,8 @@ func (p *laneRequest) parseLines(lines []byte) bool {
 		return false
 	}
 	clear(p.Header)
-	p.Host, p.ContentLength = "", 0
+	p.Host = ""
+	p.ContentLength = 0
 	for n := 0; rest != ""; n++ {
 		line, rest, _ = strings.Cut(rest, "\r\n")
 		if n == laneMaxHeaders || !p.header(line, &p.values[n]) {

@@ -19,12 +19,17 @@ type laneResponse struct {
 	err    error  // first write error
 }
 
-func (a *laneResponse) attach(l *lane) { a.l, a.header = l, make(http.Header, 8) }
+func (a *laneResponse) attach(l *lane) {
+	a.l = l
+	a.header = make(http.Header, 8)
+}
 
 // reset prepares the next response.
 func (a *laneResponse) reset() {
 	clear(a.header)
-	a.status, a.left, a.last = 0, 0, false
+	a.status = 0
+	a.left = 0
+	a.last = false
 }
 
 // Header implements http.ResponseWriter.

@@ -18,7 +18,8 @@ const headerTTL = "Tidal-Ttl"
 
 // expiry parses the headers that make a put's row expire. Both results are zero without them.
 func (x *exchange) expiry() (lease api.LeaseID, ttl time.Duration, err error) {
-	leases, ttls := x.r.Header[api.HeaderLease], x.r.Header[headerTTL]
+	leases := x.r.Header[api.HeaderLease]
+	ttls := x.r.Header[headerTTL]
 	switch {
 	case len(leases)+len(ttls) > 1:
 		err = apierr.BadRequest("a put takes either one header %s or one header %s", api.HeaderTTL, api.HeaderLease)

@@ -77,7 +77,8 @@ func (x *exchange) proxiedBody(table string) ([]byte, error) {
 
 // serveProxied executes a request. A poll mostly waits for changes, so it is no row request, and a drain ends it.
 func (x *exchange) serveProxied(req *api.Request, idempotencyKey string) (*api.Response, error) {
-	s, ctx := x.s, x.reserving(x.r.Context(), req.Table)
+	s := x.s
+	ctx := x.reserving(x.r.Context(), req.Table)
 	if req.Op != api.OpPoll {
 		s.begin()
 		defer s.end()

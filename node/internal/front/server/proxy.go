@@ -29,7 +29,9 @@ type ProxyOptions struct {
 func NewProxy(o ProxyOptions) *Server {
 	s := newServer(o.Name, o.Log)
 	s.o = Options{Node: o.Name, Rows: o.Rows, Etcd: o.Etcd, Identify: o.Identify, Observe: func(Event) {}, Audit: func(*Audit) {}, Log: o.Log}
-	s.bodies, s.tables, s.proxy = o.Rows.Bodies(), o.Tables, true
+	s.bodies = o.Rows.Bodies()
+	s.tables = o.Tables
+	s.proxy = true
 	s.routes = newRoutes(append(rowEndpoints(), healthEndpoints(o.Health)...))
 	return s
 }

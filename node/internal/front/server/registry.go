@@ -58,7 +58,8 @@ func (l *openLimit) allow(address string, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now.Sub(l.since) >= time.Second {
-		l.since, l.counts = now, map[string]int{}
+		l.since = now
+		l.counts = map[string]int{}
 	}
 	l.counts[address]++
 	return l.counts[address] <= openRate

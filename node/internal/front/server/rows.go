@@ -190,7 +190,8 @@ func (x *exchange) conditions(req *api.Request) (err error) {
 
 // idempotencyKey parses a write's Idempotency-Key, and its Tidal-Position into req.Born.
 func (x *exchange) idempotencyKey(req *api.Request) (string, error) {
-	keys, known := x.r.Header[api.HeaderIdempotency], x.r.Header[api.HeaderPosition]
+	keys := x.r.Header[api.HeaderIdempotency]
+	known := x.r.Header[api.HeaderPosition]
 	if len(keys) == 0 {
 		if len(known) > 0 {
 			return "", apierr.BadRequest("header %s requires an %s", api.HeaderPosition, api.HeaderIdempotency)

@@ -65,7 +65,8 @@ func (x *exchange) listRows() error {
 		x.w.Header()["Link"] = []string{"</v1/tables/" + req.Table + "/rows?" + q.Encode() + `>; rel="next"`}
 	}
 	if o.KeysOnly { // in a field of their own, so that nobody takes them for rows with empty values
-		page.Rows, page.Keys = []api.Row{}, make([]api.HistoryRow, len(resp.Rows))
+		page.Rows = []api.Row{}
+		page.Keys = make([]api.HistoryRow, len(resp.Rows))
 		for i, row := range resp.Rows {
 			page.Keys[i] = api.HistoryRow{Key: row.Key, Version: row.Version, Lease: row.Lease}
 		}

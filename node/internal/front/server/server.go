@@ -181,7 +181,9 @@ func (s *Server) Configure(o Options) {
 	if o.Audit == nil {
 		o.Audit = func(*Audit) {}
 	}
-	s.o, s.bodies, s.tables = o, o.Rows.Bodies(), o.Tables
+	s.o = o
+	s.bodies = o.Rows.Bodies()
+	s.tables = o.Tables
 	s.routes = newRoutes(allEndpoints(o))
 }
 
@@ -295,7 +297,10 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		})
 		return x
 	}
-	x.rt, x.route, x.param, x.rawKey = rt, rt.path, param, key
+	x.rt = rt
+	x.route = rt.path
+	x.param = param
+	x.rawKey = key
 	if r.ContentLength != 0 {
 		x.expectBody() // net/http drains an unread body after the response
 	}
@@ -311,7 +316,8 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		})
 		return x
 	}
-	x.method, x.needs = r.Method, e.needs
+	x.method = r.Method
+	x.needs = e.needs
 	if err := x.execute(e, nc, link.waiting); err != nil { //nolint:contextcheck // it has the context of its request
 		x.fail(err)
 	}

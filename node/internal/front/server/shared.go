@@ -47,7 +47,9 @@ func (c *sharedConn) traits() traits {
 func (s *Server) serveShared(ctx context.Context, nc *tls.Conn) {
 	leaving, goAway := context.WithCancel(context.WithoutCancel(ctx))
 	defer goAway()
-	shared, state, closed := &sharedConn{goAway: goAway}, nc.ConnectionState(), make(chan struct{})
+	shared := &sharedConn{goAway: goAway}
+	state := nc.ConnectionState()
+	closed := make(chan struct{})
 	s.conns.share(nc, shared, &state)
 	// Bodies that wait must never fill the connection's window: the bodies that they wait for would get no bytes.
 	waiters := make(kv.Waiters, sharedConnWindow/2/sharedRequestWindow)
@@ -94,7 +96,9 @@ func (c *conns) share(nc net.Conn, shared *sharedConn, cs *tls.ConnectionState) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if entry := c.open[nc]; entry != nil {
-		entry.occupant, entry.tls, entry.handshaking = shared, cs, false
+		entry.occupant = shared
+		entry.tls = cs
+		entry.handshaking = false
 	}
 }
 
@@ -176,7 +180,8 @@ func (p *sharedRequest) applyDeadlineLocked() {
 func (p *sharedRequest) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.writing, p.deadline = true, time.Now().Add(kv.ChunkTimeout)
+	p.writing = true
+	p.deadline = time.Now().Add(kv.ChunkTimeout)
 	p.applyDeadlineLocked()
 	p.control = nil
 }

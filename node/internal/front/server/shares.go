@@ -30,7 +30,8 @@ func (s *shares) add(client api.Principal, count int64) {
 func (s *shares) largest() (largest api.Principal, count int64) {
 	for client, held := range s.held {
 		if held > count {
-			largest, count = client, held
+			largest = client
+			count = held
 		}
 	}
 	return largest, count

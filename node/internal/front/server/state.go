@@ -24,7 +24,8 @@ func health(probe func(Check) api.Health, check Check) handler {
 		}
 		answer := probe(asked)
 		if slices.Contains(q["exclude"], "NOSPACE") && len(answer.Reasons) == 1 && answer.Reasons[0].Code == "disk-full" {
-			answer.Status, answer.Reasons = "ok", nil
+			answer.Status = "ok"
+			answer.Reasons = nil
 		}
 		status := http.StatusOK
 		answer.Health = strconv.FormatBool(answer.Status == "ok")

@@ -73,7 +73,8 @@ func (x *exchange) stream() error {
 	if err != nil {
 		return fmt.Errorf("take the connection over: %w", err)
 	}
-	x.status, x.wrote = http.StatusSwitchingProtocols, true
+	x.status = http.StatusSwitchingProtocols
+	x.wrote = true
 	ahead, err := rw.Peek(rw.Reader.Buffered()) // bytes that net/http has read ahead
 	if err != nil {
 		return errors.Join(err, conn.Close())
@@ -221,7 +222,8 @@ func (st *stream) dispatch(ctx context.Context, c streamCall) {
 func (st *stream) refuse(id uint64, event Event, refusal *api.Error) {
 	st.s.begin()
 	defer st.s.end()
-	event.Status, event.Code = http.StatusTooManyRequests, api.CodeTooMany
+	event.Status = http.StatusTooManyRequests
+	event.Code = api.CodeTooMany
 	st.s.observeRow(event)
 	_ = st.reply(id, nil, refusal, nil) // fails only on a closed stream
 }

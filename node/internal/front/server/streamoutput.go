@@ -59,7 +59,8 @@ func (st *stream) push(frame []byte, reservation *answer.Reservation) error {
 	o.Lock()
 	for len(o.queued.bytes) > 0 {
 		next := o.queued
-		o.queued, o.spare = frames{bytes: o.spare}, nil
+		o.queued = frames{bytes: o.spare}
+		o.spare = nil
 		o.changed.Broadcast()
 		o.Unlock()
 		err := st.write(next.bytes)

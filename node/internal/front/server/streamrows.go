@@ -47,7 +47,8 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 	case err != nil && ctx.Err() != nil && api.CodeOf(err) == "":
 		// The client disconnected or the node is stopping. Close the stream without an error reply, which
 		// would keep the client from retrying on another node.
-		a.event.Status, a.event.Cut = statusClientLeft, cancelledByNode(ctx)
+		a.event.Status = statusClientLeft
+		a.event.Cut = cancelledByNode(ctx)
 		st.close()
 	default:
 		refusal = a.refusal(ctx, err)
@@ -92,7 +93,9 @@ func (a *rowCall) refusal(ctx context.Context, err error) *api.Error {
 	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
 		a.st.s.o.Log.ErrorContext(ctx, "a request failed", "route", rowPath, "method", a.event.Method, "error", err)
 	}
-	a.event.Status, a.event.Code, a.event.Limited = kind.Status, e.Code, e.Limited
+	a.event.Status = kind.Status
+	a.event.Code = e.Code
+	a.event.Limited = e.Limited
 	return e
 }
 
@@ -148,7 +151,8 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	case req.Op.Writes():
 		a.event.Status = http.StatusNoContent
 	case !resp.Found:
-		a.event.Status, a.event.Code = http.StatusNotFound, api.CodeRowNotFound
+		a.event.Status = http.StatusNotFound
+		a.event.Code = api.CodeRowNotFound
 	}
 	return wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *resp, Position: committedPosition(req, resp)}), nil
 }
@@ -167,7 +171,8 @@ func callEvent(op api.Op) (event Event, offered bool) {
 	case api.OpDelete:
 		event.Method = http.MethodDelete
 	case api.OpBatch:
-		event.Method, event.Route = http.MethodPost, rowsPath
+		event.Method = http.MethodPost
+		event.Route = rowsPath
 	default:
 		return event, false
 	}
@@ -177,7 +182,8 @@ func callEvent(op api.Op) (event Event, offered bool) {
 // admit checks what belongs to the stream.
 func (a *rowCall) admit(q *wire.ClientRequest) error {
 	event, offered := callEvent(q.Op)
-	a.event.Method, a.event.Route = event.Method, event.Route
+	a.event.Method = event.Method
+	a.event.Route = event.Route
 	switch {
 	case !offered:
 		return apierr.BadRequest("a stream has no operation %s", q.Op)

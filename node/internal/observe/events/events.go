@@ -37,7 +37,9 @@ type Feed struct {
 // New returns a Feed that calls count for each event.
 func New(self api.Incarnation, log *slog.Logger, count func(api.EventKind)) *Feed {
 	e := &Feed{self: self, log: log, count: count}
-	e.mu.next, e.mu.more, e.mu.folds = 1, make(chan struct{}), map[foldKey]*fold{}
+	e.mu.next = 1
+	e.mu.more = make(chan struct{})
+	e.mu.folds = map[foldKey]*fold{}
 	return e
 }
 
@@ -67,14 +69,18 @@ func (e *Feed) publish(x api.Event) (id string) {
 
 // After implements server.Watch.
 func (e *Feed) After(id string) (list []api.Event, last string, more <-chan struct{}, err error) { //nolint:revive // all four belong together
-	inc, from, known, lost := e.self, uint64(0), false, 0
+	inc := e.self
+	from := uint64(0)
+	known := false
+	lost := 0
 	if id != "" {
 		of, n, err := api.ParseEventID(id)
 		if err != nil {
 			return nil, "", nil, &api.Error{Code: api.CodeBadRequest, Message: err.Error(), Hint: "name the id of the last event that you have, or none"}
 		}
 		if of == inc {
-			from, known = n, true
+			from = n
+			known = true
 		}
 	}
 	e.mu.Lock()
@@ -128,6 +134,8 @@ func (e *Feed) Run(ctx context.Context, p Polled) error {
 				e.Emit(api.Event{Kind: api.EventSnapshot, Member: e.self.Node, Count: int(count), Why: why})
 			}
 		}
-		sent, failed, taken = s, f, r
+		sent = s
+		failed = f
+		taken = r
 	}
 }

@@ -70,7 +70,8 @@ func (e *Feed) logAudit(a *server.Audit, count int) {
 
 // emitFolded publishes an event, or counts it as a repeat. audit is nil unless the event comes from one.
 func (e *Feed) emitFolded(x api.Event, audit *server.Audit) {
-	x.Member, x.Count = e.self.Node, 1
+	x.Member = e.self.Node
+	x.Count = 1
 	if !e.repeats(&x, audit) {
 		e.emitOfClient(x, audit)
 	}
@@ -115,7 +116,8 @@ func (e *Feed) keyOfLocked(x *api.Event) foldKey {
 	if e.mu.folds[key] != nil {
 		return key
 	}
-	ofKind, ofClient := 0, 0
+	ofKind := 0
+	ofClient := 0
 	for other := range e.mu.folds {
 		if other.kind == key.kind {
 			ofKind++
@@ -150,7 +152,9 @@ func (e *Feed) takeRepeats(now time.Time) (due []fold) {
 			delete(e.mu.folds, key)
 		default:
 			due = append(due, *f)
-			f.repeats.Count, f.repeats.Tables, f.until = 0, nil, now.Add(foldPeriod)
+			f.repeats.Count = 0
+			f.repeats.Tables = nil
+			f.until = now.Add(foldPeriod)
 		}
 	}
 	slices.SortFunc(due, func(a, b fold) int { return a.until.Compare(b.until) })

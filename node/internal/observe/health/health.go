@@ -132,7 +132,8 @@ func (s *State) Reasons() []api.Reason {
 	in := ready.Input{Phase: s.o.Phase()}
 	s.o.Cluster.Replicas.Ready(&in)
 	if stalledFor, stalled := s.o.Stall(); stalled {
-		in.Stalled, in.StallCause = stalledFor, s.o.StallCause()
+		in.Stalled = stalledFor
+		in.StallCause = s.o.StallCause()
 	}
 	in.Full = s.o.Space.FullReason()
 	for _, l := range s.o.Tables.Quarantined() {

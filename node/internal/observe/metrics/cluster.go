@@ -51,7 +51,8 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	ctx := context.Background() //nolint:forbidigo // a collector has no context, and Summary limits its own time
-	w, tables := m.overview.Summary(ctx), m.overview.LocalActivity(ctx)
+	w := m.overview.Summary(ctx)
+	tables := m.overview.LocalActivity(ctx)
 	for _, h := range m.history {
 		out <- h.metric(tables)
 	}

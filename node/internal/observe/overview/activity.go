@@ -59,7 +59,8 @@ func (x *tableRow) addActivity(nodes map[string]nodeReport) {
 	sum.Watches, x.activity = 0, &sum
 	for _, report := range nodes {
 		a := report.activity[x.table.ID]
-		sum.Watches, sum.WatchLag = sum.Watches+a.Watches, max(sum.WatchLag, a.WatchLag)
+		sum.Watches = sum.Watches + a.Watches
+		sum.WatchLag = max(sum.WatchLag, a.WatchLag)
 	}
 }
 

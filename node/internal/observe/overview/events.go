@@ -96,7 +96,8 @@ func (ov *Overview) emitLeases(was, now *meta.View) {
 
 // emitTables emits events for created and dropped tables, and for changed voters.
 func (ov *Overview) emitTables(was, now *meta.View) {
-	created, dropped := api.Event{Kind: api.EventTableCreated}, api.Event{Kind: api.EventTableDropped}
+	created := api.Event{Kind: api.EventTableCreated}
+	dropped := api.Event{Kind: api.EventTableDropped}
 	_ = meta.EachChange(was, now, func(old, is *wire.Table) error { // f returns no errors
 		switch {
 		case old == nil:
@@ -147,7 +148,8 @@ func (ov *Overview) emitOwners(was, now *observation) {
 	moves := map[way]*api.Event{}
 	places, _ := ov.o.Placement.Places()
 	for _, t := range now.view.Tables {
-		old, owner := was.owners[t.ID], now.owners[t.ID]
+		old := was.owners[t.ID]
+		owner := now.owners[t.ID]
 		if owner.Node == "" || owner.Term < old.Term {
 			// Keep the last owner until there is a new one. An announcement from an earlier term is stale.
 			if old.Node != "" {

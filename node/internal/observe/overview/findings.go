@@ -61,7 +61,8 @@ func (l *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Findi
 
 // vitalZone returns a zone whose loss would cost a group its quorum, or "". It ignores a group that survives the loss of no node.
 func (l *tableScan) vitalZone(all []indexedReplica) string {
-	voters, live := 0, 0
+	voters := 0
+	live := 0
 	inZone := map[string]int{}
 	for _, r := range all {
 		if r.voter {
@@ -106,7 +107,8 @@ func (l *tableScan) zoneFindings() (out []api.Finding) {
 			continue
 		}
 		if len(zones) == 2 {
-			f.Kind, f.Planned = finding.TwoZones, true
+			f.Kind = finding.TwoZones
+			f.Planned = true
 			f.Text += "; add a third zone"
 		}
 		out = append(out, f)

@@ -69,7 +69,8 @@ func (ov *Overview) currentIndex() *index {
 		l.owners = owners
 	}
 	if places, n := ov.o.Placement.Places(); n != l.placesVersion {
-		l.placesVersion, l.places = n, make([]int16, len(v.Tables))
+		l.placesVersion = n
+		l.places = make([]int16, len(v.Tables))
 		for i, t := range v.Tables {
 			l.places[i] = l.number(places[t.ID])
 		}
@@ -104,7 +105,8 @@ func (l *index) number(node string) int16 {
 	n, known := l.numbers[node]
 	if !known {
 		n = int16(len(l.nodes))
-		l.numbers[node], l.nodes = n, append(l.nodes, node)
+		l.numbers[node] = n
+		l.nodes = append(l.nodes, node)
 	}
 	return n
 }
@@ -150,16 +152,19 @@ type nodeScan struct {
 func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
 	l := &tableScan{index: in, replicas: in.replicas, now: make([]nodeScan, len(in.nodes)), fresh: newest != nil, vital: map[string]int{}}
 	for i := range l.now {
-		n, id := &l.now[i], in.nodes[i]
+		n := &l.now[i]
+		id := in.nodes[i]
 		if i < len(in.members) { // nothing is known about former members
-			n.full, n.self = ov.o.Peers.DiskFull(id), id == ov.o.Node
+			n.full = ov.o.Peers.DiskFull(id)
+			n.self = id == ov.o.Node
 			n.zone = in.members[i].Zone
 			_, n.leased = in.view.Lease(id)
 			n.heard = n.leased && (id == ov.o.Node || ov.o.Peers.Heard(id))
 		}
 		if newest != nil {
 			s, reported := newest.nodes[id]
-			n.positions.rest, n.p99 = s.all, s.p99
+			n.positions.rest = s.all
+			n.p99 = s.p99
 			if reported {
 				n.load.Lag = &n.lag
 			}
@@ -169,7 +174,8 @@ func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
 		l.is.rest = newest.highest
 	}
 	if older != nil {
-		l.was.rest, l.took = older.highest, newest.at.Sub(older.at).Seconds()
+		l.was.rest = older.highest
+		l.took = newest.at.Sub(older.at).Seconds()
 		l.sampledView = newest.view
 	}
 	return l
@@ -178,7 +184,9 @@ func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
 // table fills in the row of the i-th table, and returns the number of its replicas with unknown
 // positions. Calls must be in table order.
 func (l *tableScan) table(x *tableRow, i int) (silent int) {
-	x.table, x.index, x.place = l.view.Tables[i], l.index, l.places[i]
+	x.table = l.view.Tables[i]
+	x.index = l.index
+	x.place = l.places[i]
 	all := l.replicas[:len(x.table.Replicas)]
 	l.replicas = l.replicas[len(all):]
 	l.owner(x, l.owners[i], all)
@@ -195,9 +203,14 @@ func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
 	heard := false
 	if o.node != noNode && l.now[o.node].leased {
 		by := &l.now[o.node]
-		x.owner, x.term, heard = o.node, o.term, by.heard
+		x.owner = o.node
+		x.term = o.term
+		heard = by.heard
 	}
-	voters, live, hearing, moving := 0, 0, 0, false
+	voters := 0
+	live := 0
+	hearing := 0
+	moving := false
 	for i, r := range all {
 		n := &l.now[r.node]
 		n.load.Held++
@@ -214,7 +227,8 @@ func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
 	}
 	switch {
 	case live <= voters/2, hearing <= voters/2 && (!heard || l.now[o.node].self):
-		x.state, x.owner = api.TableNoQuorum, noNode
+		x.state = api.TableNoQuorum
+		x.owner = noNode
 	case x.owner == noNode:
 		x.state = api.TableNoOwner
 	case !heard:
@@ -231,7 +245,10 @@ func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
 // lag fills in a table's frontier, lag, write rate and latency. It returns the number of replicas
 // with unknown positions.
 func (l *tableScan) lag(x *tableRow, all []indexedReplica) (silent int) {
-	x.frontier, x.lag, x.writes, x.p99 = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+	x.frontier = math.NaN()
+	x.lag = math.NaN()
+	x.writes = math.NaN()
+	x.p99 = math.NaN()
 	if !l.fresh {
 		return len(all)
 	}

@@ -172,16 +172,20 @@ func (ov *Overview) collectOnce(ctx context.Context) *sample {
 
 // highest merges the nodes' reports into one frontier per table.
 func highest(nodes map[string]nodeReport) []frontier {
-	rest, most := make([]cursor, 0, len(nodes)), 0
+	rest := make([]cursor, 0, len(nodes))
+	most := 0
 	for _, s := range nodes {
-		rest, most = append(rest, cursor{s.all}), max(most, len(s.all))
+		rest = append(rest, cursor{s.all})
+		most = max(most, len(s.all))
 	}
 	out := make([]frontier, 0, most)
 	for {
-		next, more := api.TableID(math.MaxUint64), false
+		next := api.TableID(math.MaxUint64)
+		more := false
 		for i := range rest {
 			if p := rest[i].rest; len(p) > 0 {
-				next, more = min(next, p[0].table), true
+				next = min(next, p[0].table)
+				more = true
 			}
 		}
 		if !more {
@@ -215,7 +219,8 @@ func (ov *Overview) localReport() nodeReport {
 	})
 	ov.o.Watches(func(table api.TableID, watches, lag int64) {
 		a := s.activity[table]
-		a.Watches, a.WatchLag = watches, lag
+		a.Watches = watches
+		a.WatchLag = lag
 		s.activity[table] = a
 	})
 	s.unreached = strings.Join(ov.o.Peers.Unreached(), " ")
@@ -237,7 +242,8 @@ func appendReport(b []byte, s nodeReport) []byte {
 		b = wire.AppendUvarint(wire.AppendUvarint(b, p.commit), p.applied)
 		last = p.table
 	}
-	b, last = wire.AppendUvarint(b, uint64(len(s.p99))), 0
+	b = wire.AppendUvarint(b, uint64(len(s.p99)))
+	last = 0
 	for _, id := range slices.Sorted(maps.Keys(s.p99)) {
 		b = wire.AppendUvarint(b, uint64(id-last))
 		b = wire.AppendUvarint(b, uint64(s.p99[id].Microseconds()))

@@ -30,7 +30,8 @@ func appendUsages(b []byte, all usages) []byte {
 			flags |= usagePartial
 		}
 		if u.Reads != nil {
-			flags, milliReads = flags|usageHasReads, uint64(*u.Reads*1000)
+			flags = flags | usageHasReads
+			milliReads = uint64(*u.Reads * 1000)
 		}
 		for _, n := range []uint64{uint64(id - last), flags, u.Rows, u.Bytes, milliReads} {
 			b = wire.AppendUvarint(b, n)
@@ -46,7 +47,8 @@ func readUsages(b []byte) (all usages, rest []byte, _ error) {
 	if len(b) == 0 {
 		return all, nil, nil
 	}
-	r, last := wire.NewReader(b), api.TableID(0)
+	r := wire.NewReader(b)
+	last := api.TableID(0)
 	for range r.Count("measured tables", 5) {
 		last += api.TableID(r.Uvarint("table id"))
 		flags := r.Uvarint("flags")
@@ -107,7 +109,8 @@ func readUsedSizes(b []byte, all usages) (rest []byte, _ error) {
 	for range r.Count("limited tables", 3) {
 		u, bytes, full := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("used bytes"), r.Bool("full")
 		if u != nil {
-			u.Used, u.Full = &bytes, full
+			u.Used = &bytes
+			u.Full = full
 		}
 	}
 	return r.Rest(), r.Err()
@@ -152,12 +155,16 @@ func (ov *Overview) FullestTable(ctx context.Context) (share float64) {
 
 // addUsage fills in the size of the table as its owner counted it, and the reads of all replicas.
 func (x *tableRow) addUsage(nodes map[string]nodeReport) {
-	x.rows, x.size, x.reads = math.NaN(), math.NaN(), math.NaN()
+	x.rows = math.NaN()
+	x.size = math.NaN()
+	x.reads = math.NaN()
 	own := nodes[x.index.name(x.owner)].usage[x.table.ID]
 	if own == nil {
 		return
 	}
-	x.counted, x.rows, x.size = own, float64(own.Rows), float64(own.Bytes)
+	x.counted = own
+	x.rows = float64(own.Rows)
+	x.size = float64(own.Bytes)
 	if own.DiskBytes != nil {
 		x.size = float64(*own.DiskBytes)
 	}

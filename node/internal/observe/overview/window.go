@@ -83,7 +83,8 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	if visible != nil {
 		names = slices.DeleteFunc(slices.Clone(names), func(i int32) bool { return !visible(p.tables[i].table.Name) })
 		w.States, w.Broken = p.statesOf(names)
-		w.Full, w.FullTables = 0, nil
+		w.Full = 0
+		w.FullTables = nil
 		w.Misplaced = &api.Misplaced{}
 		for _, i := range names {
 			addFull(&w, &p.tables[i])
@@ -92,7 +93,8 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	}
 	w.Total = len(names)
 	order := p.rowOrder(names, f, column, down)
-	w.Matched, w.Offset = len(order), windowAt(order, p.tables, &q)
+	w.Matched = len(order)
+	w.Offset = windowAt(order, p.tables, &q)
 	shown := order[w.Offset:min(len(order), w.Offset+q.Limit)]
 	of := positionsOf(p.newest)
 	s.Tables = make([]api.Table, 0, len(shown))
@@ -105,7 +107,8 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 
 // statesOf returns the fields States and Broken of a window over some of the tables.
 func (p *snapshot) statesOf(rows []int32) (map[api.TableState]int, map[api.TableState][]string) {
-	states, broken := map[api.TableState]int{}, map[api.TableState][]string{}
+	states := map[api.TableState]int{}
+	broken := map[api.TableState][]string{}
 	for _, i := range rows {
 		x := &p.tables[i]
 		states[x.state]++
@@ -148,7 +151,8 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 	p := &snapshot{at: now, newest: newest, tables: make([]tableRow, len(in.view.Tables))}
 	p.window = api.Window{States: map[api.TableState]int{}, Nodes: map[string]api.Load{}, Misplaced: &api.Misplaced{}}
 	scan := ov.newTableScan(in, newest, older)
-	lag, writes := math.NaN(), math.NaN()
+	lag := math.NaN()
+	writes := math.NaN()
 	for i := range p.tables {
 		x := &p.tables[i]
 		p.window.Unknown += scan.table(x, i)
@@ -184,7 +188,8 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 			p.window.States[s] = n
 		}
 	}
-	p.window.MaxLag, p.window.Writes = optionalInt(lag), optionalFloat(writes)
+	p.window.MaxLag = optionalInt(lag)
+	p.window.Writes = optionalFloat(writes)
 	p.window.Findings = slices.Concat(scan.nodeFindings(positionsOf(newest)), scan.zoneFindings(), unfinished(in.view))
 	p.window.LagUndecided = scan.undecided
 	return p
@@ -210,9 +215,11 @@ func (l *tableScan) tally(x *tableRow, all []indexedReplica) {
 
 // addFaults adds a table to the window's broken tables and to its tolerance.
 func (p *snapshot) addFaults(x *tableRow) {
-	w, spare := &p.window, x.usable-(x.voters/2+1)
+	w := &p.window
+	spare := x.usable - (x.voters/2 + 1)
 	if w.Tolerance == nil {
-		w.Tolerance, w.Broken = &api.Tolerance{Failures: spare}, map[api.TableState][]string{}
+		w.Tolerance = &api.Tolerance{Failures: spare}
+		w.Broken = map[api.TableState][]string{}
 	}
 	w.Tolerance.Failures = min(w.Tolerance.Failures, spare)
 	switch {
@@ -263,9 +270,11 @@ func (p *snapshotCache) byName(of *snapshot) []int32 {
 	if same {
 		return p.names
 	}
-	p.names, p.ids = make([]int32, len(of.tables)), make([]api.TableID, len(of.tables))
+	p.names = make([]int32, len(of.tables))
+	p.ids = make([]api.TableID, len(of.tables))
 	for i := range of.tables {
-		p.names[i], p.ids[i] = int32(i), of.tables[i].table.ID
+		p.names[i] = int32(i)
+		p.ids[i] = of.tables[i].table.ID
 	}
 	slices.SortFunc(p.names, func(i, j int32) int { return strings.Compare(of.tables[i].table.Name, of.tables[j].table.Name) })
 	return p.names
@@ -275,7 +284,8 @@ func (p *snapshotCache) byName(of *snapshot) []int32 {
 func compareBy(column string, down bool) func(a, b *tableRow) int {
 	text := func(of func(*tableRow) string) func(a, b *tableRow) int {
 		return func(a, b *tableRow) int {
-			x, y := of(a), of(b)
+			x := of(a)
+			y := of(b)
 			if x == "" || y == "" || !down {
 				return cmp.Or(cmp.Compare(cmp.Compare(len(y), 0), cmp.Compare(len(x), 0)), strings.Compare(x, y))
 			}

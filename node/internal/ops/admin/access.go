@@ -162,14 +162,16 @@ func (ad *Admin) commitAccess(ctx context.Context, client string, plan accessPla
 		var old *api.Access
 		change := wire.AccessChange{Access: api.Access{Client: client}, Delete: true}
 		if stored := v.AccessOf(client); stored != nil {
-			old, change.Before = &stored.Access, stored.Version
+			old = &stored.Access
+			change.Before = stored.Version
 		}
 		next, err := plan(old)
 		if err != nil || next.Equal(old) {
 			return api.AccessResult{Access: next}, err
 		}
 		if next != nil {
-			change.Access, change.Delete = *next, false
+			change.Access = *next
+			change.Delete = false
 		}
 		err = change.Check()
 		if err == nil && change.HasAllTables() {

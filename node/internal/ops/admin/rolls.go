@@ -137,7 +137,8 @@ func briefRoll(r *wire.Roll) api.Roll {
 
 func fullRoll(r *wire.Roll) api.Roll {
 	out := briefRoll(r)
-	out.Plan, out.Report = r.Plan, r.Report
+	out.Plan = r.Plan
+	out.Report = r.Report
 	for _, n := range r.Nodes {
 		node := api.RollNode{Node: n.Node, State: n.State, Note: n.Note, Data: n.Data, Steps: []api.RollStep{}}
 		for _, s := range n.Steps {

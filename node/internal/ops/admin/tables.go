@@ -118,7 +118,8 @@ func (ad *Admin) changeMarks(ctx context.Context, name string, c *wire.MetaComma
 	if err != nil {
 		return api.Table{}, err
 	}
-	c.Name, c.Table = name, t.ID
+	c.Name = name
+	c.Table = t.ID
 	if err = ad.cluster.Metadata.Propose(ctx, c); err != nil {
 		return api.Table{}, err
 	}

@@ -258,11 +258,14 @@ func compareDigests(info *wire.Table, list []digestResult) (check api.TableCheck
 		r := api.CheckedReplica{Node: info.Replicas[i].Node, ID: strconv.FormatUint(info.Replicas[i].ID, 16)}
 		switch {
 		case f.err != nil:
-			r.State, r.Why = api.ReplicaUnchecked, peer.FailureText(f.err)
+			r.State = api.ReplicaUnchecked
+			r.Why = peer.FailureText(f.err)
 		case f.digest.Index != mark:
-			r.State, r.Why = api.ReplicaUnchecked, "its digest is for another log position"
+			r.State = api.ReplicaUnchecked
+			r.Why = "its digest is for another log position"
 		default:
-			r.State, r.Hash = api.ReplicaDiffers, hex.EncodeToString(f.digest.Hash[:])
+			r.State = api.ReplicaDiffers
+			r.Hash = hex.EncodeToString(f.digest.Hash[:])
 			if states == 1 || 2*count[f.digest] > len(list) {
 				r.State = api.ReplicaSame
 			}

@@ -45,7 +45,8 @@ func newCursor(ctx context.Context, snapshot Snapshot, at moment) *cursor {
 func (c *cursor) read() (part wire.ExportPart, more bool, _ error) {
 	part = wire.ExportPart{Index: c.at.index, Extended: c.extended, Revision: c.at.revision, Closed: c.at.closed}
 	if n := min(len(c.terms), api.MaxChanges); n > 0 {
-		part.Terms, c.terms = c.terms[:n], c.terms[n:]
+		part.Terms = c.terms[:n]
+		c.terms = c.terms[n:]
 		return part, true, nil
 	}
 	for size := 0; size < partBytes && len(part.Rows) < api.MaxChanges; {
@@ -99,7 +100,8 @@ func (cs *cursors) keep(c *cursor) (id uint64, evicted *cursor) {
 		}
 		for other, o := range cs.idle {
 			if evicted == nil || cmp.Or(held[evicted.client]-held[o.client], o.used.Compare(evicted.used)) < 0 {
-				id, evicted = other, o
+				id = other
+				evicted = o
 			}
 		}
 		delete(cs.idle, id)
@@ -172,7 +174,8 @@ func (ex *Exporter) openCursor(ctx context.Context, call wire.ExportCall) (*curs
 		return nil, err
 	}
 	c := newCursor(ctx, snapshot, at)
-	c.extended, c.client = call.Extended, call.Principal.Name
+	c.extended = call.Extended
+	c.client = call.Principal.Name
 	return c, nil
 }
 

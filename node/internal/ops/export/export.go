@@ -88,7 +88,8 @@ func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool)
 		}
 	}
 	if len(reasons) == 0 {
-		refusal.Code, reasons = api.CodeNoOwner, []string{"node " + ex.o.Node + " hears no node that has a replica"}
+		refusal.Code = api.CodeNoOwner
+		reasons = []string{"node " + ex.o.Node + " hears no node that has a replica"}
 	}
 	refusal.Message = "table " + name + " cannot be exported: " + strings.Join(reasons, "; ")
 	return api.Export{}, nil, refusal

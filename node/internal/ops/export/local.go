@@ -72,11 +72,14 @@ func (ex *Exporter) openLocal(ctx context.Context, call wire.ExportCall) (Snapsh
 // describe reads the state of a snapshot. With revisions, that of a history table includes the leases.
 func describe(snapshot *table.Snapshot, revisions bool) (stored, moment, error) {
 	applied, err := raftlog.ReadApplied(snapshot.Applied)
-	s, at := stored{snapshot: snapshot}, moment{index: applied.Index}
+	s := stored{snapshot: snapshot}
+	at := moment{index: applied.Index}
 	switch h := snapshot.History; {
 	case err != nil || h == nil:
 	case revisions:
-		s.heads, at.revision, at.closed = true, h.Revision, h.Closed
+		s.heads = true
+		at.revision = h.Revision
+		at.closed = h.Closed
 		s.terms, err = snapshot.Terms()
 	case h.Closed:
 		err = apierr.NotReady("the table is being restored")

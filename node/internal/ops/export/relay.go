@@ -29,7 +29,8 @@ func (r *relayed) open(ctx context.Context, call wire.ExportCall) error {
 		if err := r.fetch(ctx, call); err != nil || len(r.part.Terms) == 0 {
 			return err
 		}
-		r.terms, call = append(r.terms, r.part.Terms...), wire.ExportCall{Cursor: r.part.Cursor}
+		r.terms = append(r.terms, r.part.Terms...)
+		call = wire.ExportCall{Cursor: r.part.Cursor}
 	}
 }
 

@@ -144,7 +144,9 @@ func (r *Reporter) local(ctx context.Context, client api.Principal, t *wire.Tabl
 		return api.KeyUsage{}, err
 	}
 	usage := s.result(leases)
-	usage.Table, usage.Node, usage.Sampled = t.Name, r.o.Node, !t.History.On
+	usage.Table = t.Name
+	usage.Node = r.o.Node
+	usage.Sampled = !t.History.On
 	usage.Total.Changes = max(usage.Total.Changes, allSampled*perMinute) // with those of deleted rows
 	return usage, nil
 }

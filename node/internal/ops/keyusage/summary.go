@@ -99,7 +99,8 @@ func (s *summary) result(leases int64) api.KeyUsage {
 		Total: s.total, Used: s.total.Bytes + s.total.History + (s.items+leases)*owner.ItemBytes, Compacted: s.compacted, Leases: leases,
 		Prefixes: s.prefixes.result(), Largest: s.largest.result(), Hottest: s.hottest.result(),
 	}
-	out.Rest, out.OtherPrefixes = s.prefixes.rest, s.prefixes.others
+	out.Rest = s.prefixes.rest
+	out.OtherPrefixes = s.prefixes.others
 	out.Largest = slices.DeleteFunc(out.Largest, func(f api.KeyFigures) bool { return f.Bytes+f.History == 0 })
 	out.Hottest = slices.DeleteFunc(out.Hottest, func(f api.KeyFigures) bool { return f.Changes == 0 })
 	return out

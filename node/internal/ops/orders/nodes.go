@@ -57,7 +57,9 @@ func (s *Nodes) Nodes(ctx context.Context) ([]api.Node, error) {
 				x.Silent = peer.FailureText(err)
 				return nil
 			}
-			x.Phase, x.Claim, x.Certificates = r.Phase, r.Claim, r.Certificates
+			x.Phase = r.Phase
+			x.Claim = r.Claim
+			x.Certificates = r.Certificates
 			x.OnTrial = r.OnTrial
 			return nil
 		})

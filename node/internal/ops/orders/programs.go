@@ -49,7 +49,8 @@ func (p Programs) Programs(ctx context.Context) (api.Programs, error) {
 		return api.Programs{}, err
 	}
 	list, err := p.Binaries.List(ctx)
-	list.Node, list.Incarnation = p.Self.Node, p.Self
+	list.Node = p.Self.Node
+	list.Incarnation = p.Self
 	return list, err
 }
 

@@ -86,10 +86,12 @@ func (c *Controller) Run(ctx context.Context) error {
 	seen := c.o.Cluster.View()
 	var idleUntil time.Time
 	for ctx.Err() == nil {
-		change, in := c.o.Cluster.Changed(), c.input()
+		change := c.o.Cluster.Changed()
+		in := c.input()
 		if in.View != seen {
 			c.emit(seen, in.View)
-			seen, idleUntil = in.View, time.Time{}
+			seen = in.View
+			idleUntil = time.Time{}
 		}
 		c.local.track(in.View)
 		if in.Leader == c.o.Node && in.View.Level >= wire.LevelScale && time.Now().After(idleUntil) && c.step(ctx) {
@@ -126,13 +128,16 @@ func (c *Controller) step(ctx context.Context) (idle bool) {
 func (c *Controller) input() *balance.Input {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	v, now := c.o.Cluster.View(), time.Now()
+	v := c.o.Cluster.View()
+	now := time.Now()
 	if !slices.Equal(v.Leases, c.mu.leases) {
-		c.mu.leases, c.mu.leasesSince = v.Leases, now
+		c.mu.leases = v.Leases
+		c.mu.leasesSince = now
 	}
 	in := &balance.Input{View: v, IsQuarantined: c.o.IsQuarantined, Nodes: map[string]balance.Node{}, Unsettled: c.mu.leasesSince.Add(c.o.SettleAfter).Sub(now)}
 	if v != c.mu.view {
-		c.mu.view, c.mu.manual = v, slices.ContainsFunc(v.Tables, movedByOperator)
+		c.mu.view = v
+		c.mu.manual = slices.ContainsFunc(v.Tables, movedByOperator)
 	}
 	if v.Balancing.Off {
 		c.mu.manualUntil = time.Time{}
@@ -176,7 +181,8 @@ func (c *Controller) measured(ctx context.Context, maxAge time.Duration) (*balan
 	in.Bytes = u.bytes
 	for node, n := range in.Nodes {
 		room, answered := u.room[node]
-		n.Room, n.Silent = room, !answered
+		n.Room = room
+		n.Silent = !answered
 		in.Nodes[node] = n
 	}
 	c.mu.Lock()

@@ -90,7 +90,8 @@ func moveEvents(was, now *meta.View) []api.Event {
 		e := api.Event{Kind: api.EventMove, From: strings.Join(from, ", "), To: strings.Join(to, ", "), Why: string(t.Reason.Public())}
 		i := slices.IndexFunc(out, func(x api.Event) bool { return x.From == e.From && x.To == e.To && x.Why == e.Why })
 		if i < 0 {
-			i, out = len(out), append(out, e)
+			i = len(out)
+			out = append(out, e)
 		}
 		out[i].Count++
 		if out[i].Count <= api.MaxEventTables {

@@ -22,7 +22,8 @@ func (c *Controller) Balance(ctx context.Context) (api.Balance, error) {
 		t, _ := in.View.TableNamed(m.Table)
 		if r, arriving := u.arriving[t.ID]; arriving {
 			part := float64(r.Received) / 1000
-			m.Progress, m.Rate = &part, int64(part*float64(m.Bytes)/r.Elapsed.Seconds())
+			m.Progress = &part
+			m.Rate = int64(part * float64(m.Bytes) / r.Elapsed.Seconds())
 		}
 	}
 	return b, nil
@@ -57,7 +58,8 @@ func (c *Controller) RemoveNodes(ctx context.Context, r api.Removal) error {
 		kind = wire.MetaKeepNodes
 	}
 	return c.submit(ctx, kind, func(cmd *wire.MetaCommand) error {
-		cmd.Nodes, cmd.Dead = r.Nodes, r.Dead
+		cmd.Nodes = r.Nodes
+		cmd.Dead = r.Dead
 		if r.Cancel {
 			return nil
 		}
@@ -92,7 +94,8 @@ func (c *Controller) SetReplicas(ctx context.Context, id api.TableID, count api.
 	return c.submit(ctx, wire.MetaPlaceReplicas, func(cmd *wire.MetaCommand) error {
 		in, _ := c.measured(ctx, surveyNow)
 		p, err := balance.Resize(in, id, count.Replicas)
-		cmd.Layout, cmd.Placements = in.View.Layout(), []wire.Placement{p}
+		cmd.Layout = in.View.Layout()
+		cmd.Placements = []wire.Placement{p}
 		return err
 	})
 }

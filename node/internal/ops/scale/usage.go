@@ -58,14 +58,16 @@ type sizes struct {
 // track notes the snapshots that have begun to arrive. Only Run calls it.
 func (l *localUsage) track(v *meta.View) {
 	if v != l.view {
-		l.view, l.incoming = v, nil
+		l.view = v
+		l.incoming = nil
 		for _, t := range v.Tables {
 			if r, held := t.Replica(l.node); held && !r.Voter {
 				l.incoming = append(l.incoming, t.ID)
 			}
 		}
 	}
-	before, now := l.arriving(), map[api.TableID]arrival{}
+	before := l.arriving()
+	now := map[api.TableID]arrival{}
 	for _, id := range l.incoming {
 		part, arriving := l.disk.Receiving(id)
 		if !arriving {

@@ -38,14 +38,16 @@ func (c *changes) track(v *meta.View, now time.Time) {
 			known = slices.Equal(was.Replicas, t.Replicas)
 		}
 		if !known {
-			since, c.last = now, now
+			since = now
+			c.last = now
 		}
 		tables[t.ID] = since
 	}
 	if len(tables) != len(c.tables) {
 		c.last = now
 	}
-	c.view, c.tables = v, tables
+	c.view = v
+	c.tables = tables
 }
 
 // overdue returns the moving tables whose records are older than balance.StalledAfter.

@@ -127,7 +127,8 @@ func Next(in *Input) *wire.MetaCommand {
 	if voters, _ := in.voters(s); !slices.Equal(voters, in.members(wire.Member.WillVote)) {
 		return command(wire.MetaSetVoters, voters)
 	}
-	s.repairs, s.optional = !v.Balancing.Off, s.optional && !v.Balancing.Off
+	s.repairs = !v.Balancing.Off
+	s.optional = s.optional && !v.Balancing.Off
 	l := newLayout(in, s)
 	if !l.improve() {
 		return nil

@@ -62,7 +62,8 @@ type table struct {
 func newLayout(in *Input, s scope) *layout {
 	v := in.View
 	l := &layout{scope: s, in: in}
-	byName, usable := map[string]*node{}, 0.0
+	byName := map[string]*node{}
+	usable := 0.0
 	for i, m := range v.Members {
 		n := &node{
 			Member: &v.Members[i], live: v.Live(m.Node), usable: in.usable(&m), dead: in.downFor(m.Node, in.RepairAfter()),
@@ -72,7 +73,8 @@ func newLayout(in *Input, s scope) *layout {
 			n.room = in.Nodes[m.Node].Room
 			n.capacity = min(n.room, maxRoom)
 		}
-		l.nodes, byName[m.Node] = append(l.nodes, n), n
+		l.nodes = append(l.nodes, n)
+		byName[m.Node] = n
 		if n.usable {
 			usable++
 		}
@@ -98,7 +100,8 @@ func (l *layout) add(t *table, byName map[string]*node) {
 	l.tables = append(l.tables, t)
 	copying := t.Moving() && l.stalled(t) == "" // a stalled move must not hold up others
 	for _, r := range t.Replicas {
-		n, counts := byName[r.Node], !r.Leaving
+		n := byName[r.Node]
+		counts := !r.Leaving
 		if counts {
 			t.holders = append(t.holders, n)
 		}
@@ -175,7 +178,8 @@ func (l *layout) assign(t *table, holders []*node, reason wire.Reason) bool {
 	}
 	t.holders = holders
 	if !t.changed {
-		t.changed, t.reason = true, reason
+		t.changed = true
+		t.reason = reason
 	}
 	return true
 }

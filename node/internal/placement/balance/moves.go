@@ -18,7 +18,8 @@ const (
 // changed any.
 func (l *layout) improve() bool {
 	l.blocked = nil
-	changed, waiting := false, false
+	changed := false
+	waiting := false
 	var degraded, others []*table
 	for _, t := range l.tables {
 		if slices.ContainsFunc(t.holders, func(n *node) bool { return !n.live }) {
@@ -31,10 +32,12 @@ func (l *layout) improve() bool {
 	for _, t := range slices.Concat(degraded, others) {
 		holders, reason := l.evacuate(t)
 		if holders == nil && l.repairs {
-			holders, reason = l.leaveFull(t), wire.ReasonRepair
+			holders = l.leaveFull(t)
+			reason = wire.ReasonRepair
 		}
 		if holders == nil && l.optional {
-			holders, reason = l.grow(t, t.wanted(members)), wire.ReasonCount
+			holders = l.grow(t, t.wanted(members))
+			reason = wire.ReasonCount
 		}
 		if holders != nil {
 			waiting = true
@@ -107,7 +110,8 @@ func (l *layout) spread(t *table) bool {
 		return false
 	}
 	var best []*node
-	bestZones, bestGain := 0, l.margin(t)
+	bestZones := 0
+	bestGain := l.margin(t)
 	for _, from := range t.holders {
 		rest := without(t.holders, from)
 		to := l.target(t, rest, func(n *node) bool { return n != from && l.hasAmpleRoom(t, n) })
@@ -117,7 +121,9 @@ func (l *layout) spread(t *table) bool {
 		zones := inZone(rest, from) - inZone(rest, to)
 		gain := from.pressure(t) - to.pressure(t) - 1 - t.size*t.size // half the fall of the sum of squares
 		if cmp.Or(cmp.Compare(zones, bestZones), cmp.Compare(gain, bestGain)) > 0 {
-			best, bestZones, bestGain = append(rest, to), zones, gain
+			best = append(rest, to)
+			bestZones = zones
+			bestGain = gain
 		}
 	}
 	switch {

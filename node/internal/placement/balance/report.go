@@ -46,8 +46,10 @@ func Report(in *Input) api.Balance {
 			out.Plan = append(out.Plan, x)
 		}
 	}
-	out.Moving, out.Planned = len(out.Moves), len(out.Plan)
-	out.Moves, out.Plan = out.Moves[:min(out.Moving, api.MaxListedMoves)], out.Plan[:min(out.Planned, api.MaxListedMoves)]
+	out.Moving = len(out.Moves)
+	out.Planned = len(out.Plan)
+	out.Moves = out.Moves[:min(out.Moving, api.MaxListedMoves)]
+	out.Plan = out.Plan[:min(out.Planned, api.MaxListedMoves)]
 	out.Blocked = append(out.Blocked, l.blocked...)
 	if out.Moving == 0 && len(out.Blocked) == 0 && in.Unchanged >= StalledAfter {
 		out.Blocked = in.notStarted(out.Plan)
@@ -75,7 +77,8 @@ func (t *table) planned() api.Transfer {
 }
 
 func (l *layout) loads(voters []string) []api.NodeLoad {
-	out, byName := make([]api.NodeLoad, len(l.nodes)), map[string]*api.NodeLoad{}
+	out := make([]api.NodeLoad, len(l.nodes))
+	byName := map[string]*api.NodeLoad{}
 	for i, n := range l.nodes {
 		out[i] = api.NodeLoad{
 			Node: n.Node, Zone: n.Zone, Live: n.live, Leaving: n.Leaving, Retired: n.Retired,

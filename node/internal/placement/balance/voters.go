@@ -38,16 +38,19 @@ func (in *Input) voters(s scope) (nodes []string, blocked string) {
 		stuck := !m.Voter && !m.Disk.IsZero() && in.deadVoter(m)
 		return m.Leaving || stuck || (!m.WillVote() && !in.usable(&m))
 	})
-	n, fewest := min(meta.VoterCount(len(candidates)), len(candidates)), v.FewestVoters()
+	n := min(meta.VoterCount(len(candidates)), len(candidates))
+	fewest := v.FewestVoters()
 	if in.Defect == DeadVoterDropped {
-		n, fewest = min(n, meta.VoterCount(len(v.Leases))), 0
+		n = min(n, meta.VoterCount(len(v.Leases)))
+		fewest = 0
 	}
 	nodes = in.elect(candidates, min(max(n, fewest), len(candidates)), s)
 	if s.optional && len(nodes) > zoneVoters && in.dependOnZone(nodes) {
 		// A node that is down must not lower the number of voters.
 		mayShrink := fewest <= zoneVoters || (len(candidates) == len(v.Members) && len(v.Leases) == len(v.Members))
 		if fewer := in.elect(candidates, zoneVoters, s); mayShrink && !in.dependOnZone(fewer) {
-			nodes, fewest = fewer, zoneVoters
+			nodes = fewer
+			fewest = zoneVoters
 		}
 	}
 	live := len(nodes) - len(slices.DeleteFunc(slices.Clone(nodes), v.Live))

@@ -36,7 +36,9 @@ func (u *lockUsage) reset() {
 // countLocks continues the count of the replica's locks if one is due, and returns the cost. A table without leases or
 // without new revisions costs nothing.
 func (r *replica) countLocks(db table.Scanner, now time.Time, budget int) (cost int) {
-	u, group, state := &r.usage.locks, uint64(r.info.ID), r.history()
+	u := &r.usage.locks
+	group := uint64(r.info.ID)
+	state := r.history()
 	if state == nil || state.Leases == 0 {
 		u.reset()
 		return 0
@@ -47,13 +49,16 @@ func (r *replica) countLocks(db table.Scanner, now time.Time, budget int) (cost 
 		}
 		u.running = &lockCount{revision: state.Revision, from: store.GroupKey(group, mvcc.SubAttached), names: map[string]struct{}{}}
 	}
-	c, stopped := u.running, false
+	c := u.running
+	stopped := false
 	err := db.Scan(c.from, store.GroupEnd(group, mvcc.SubAttached), func(key, _ []byte) error {
 		if cost >= budget {
-			c.from, stopped = slices.Clone(key), true
+			c.from = slices.Clone(key)
+			stopped = true
 			return store.ErrStop
 		}
-		c.rows, cost = c.rows+1, cost+len(key)+rowCost
+		c.rows = c.rows + 1
+		cost = cost + len(key) + rowCost
 		if name, ok := mvcc.LockName(key); ok {
 			c.names[string(name)] = struct{}{}
 			c.contenders++
@@ -64,8 +69,10 @@ func (r *replica) countLocks(db table.Scanner, now time.Time, budget int) (cost 
 	case err != nil: // the store reports its own failures
 		u.reset()
 	case !stopped:
-		c.locks, c.names = int64(len(c.names)), nil
-		u.running, u.due = nil, now.Add(time.Duration(c.rows)*pausePerRow)
+		c.locks = int64(len(c.names))
+		c.names = nil
+		u.running = nil
+		u.due = now.Add(time.Duration(c.rows) * pausePerRow)
 		u.complete.Store(c)
 	}
 	return cost + scanCost
@@ -85,7 +92,8 @@ func (r *replica) activity() *api.TableActivity {
 	}
 	a := &api.TableActivity{Revision: s.Revision, Compacted: s.Floor, Closed: s.Closed || r.closedForRestore(), Leases: s.Leases}
 	if c := r.usage.locks.complete.Load(); c != nil {
-		a.Locks, a.Waiters = c.locks, c.contenders-c.locks
+		a.Locks = c.locks
+		a.Waiters = c.contenders - c.locks
 	}
 	return a
 }

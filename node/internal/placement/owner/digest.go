@@ -138,7 +138,8 @@ func (t *Tables) Mark(ctx context.Context, id api.TableID) error {
 // pacer returns a rate limiter to call after reading n bytes. It fails once ctx has ended, even if it has
 // no reason to wait.
 func pacer(ctx context.Context, rate int) func(n int) error {
-	began, done := time.Now(), 0
+	began := time.Now()
+	done := 0
 	return func(n int) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

@@ -186,14 +186,18 @@ func (r *replica) noRoomError(op api.Op, g mvcc.Growth, d disk) error {
 		g.Bytes>>10, r.info.Name, d.node, d.headroom>>10)}
 	switch {
 	case isTooLarge(g, d) && op == api.OpRevoke:
-		e.Code, e.Hint = api.CodeTooLarge, "delete the lease's rows first, in several requests"
+		e.Code = api.CodeTooLarge
+		e.Hint = "delete the lease's rows first, in several requests"
 	case isTooLarge(g, d):
-		e.Code, e.Hint = api.CodeTooLarge, "change fewer rows in one request, as `tidal rows remove --prefix` and `tidal rows load` do"
+		e.Code = api.CodeTooLarge
+		e.Hint = "change fewer rows in one request, as `tidal rows remove --prefix` and `tidal rows load` do"
 	case g.Bytes > d.headroom:
-		e.Code, e.RetryAfter = api.CodeDiskFull, 5*time.Second
+		e.Code = api.CodeDiskFull
+		e.RetryAfter = 5 * time.Second
 		e.Hint = "free the rows that are deleted so far with " + r.compactHint() + ", drop a table or enlarge the disk; then repeat the request"
 	default:
-		e.Code, e.RetryAfter = api.CodeTooMany, time.Second
+		e.Code = api.CodeTooMany
+		e.RetryAfter = time.Second
 		e.Message = "too many deletes wait for space on the disks of table " + r.info.Name
 	}
 	return e

@@ -135,7 +135,8 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	if index == 0 { // the answer may show entries that Applied does not count yet
 		index = max(r.gauge.Commit.Load(), r.gauge.Applied.Load())
 	}
-	a.Table, a.Term = r.info.ID, r.state.Load().Term
+	a.Table = r.info.ID
+	a.Term = r.state.Load().Term
 	return &api.Response{
 		Found: true, Value: history.EncodeAnswer(a),
 		Version: api.Version{Table: r.info.ID, Index: uint64(a.Revision)}, Applied: api.Position{Table: r.info.ID, Index: index},
@@ -149,7 +150,8 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	}
 	does := effect{frees: call.Frees(), wide: call.Wide(), adds: call.Adds()}
 	if call.Txn != nil {
-		does.deletesRange, does.marksCompaction = call.Txn.DeletesRange(), marksCompaction(call.Txn)
+		does.deletesRange = call.Txn.DeletesRange()
+		does.marksCompaction = marksCompaction(call.Txn)
 	}
 	applied, err := t.write(ctx, r, req, does)
 	if err != nil {

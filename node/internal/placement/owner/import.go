@@ -21,7 +21,8 @@ func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, chang
 	defer done()
 	var condition func() error
 	if c.Op == api.OpBatch && c.IfAbsent {
-		c.IfAbsent, condition = false, t.rangeIsEmpty(r, changes)
+		c.IfAbsent = false
+		condition = t.rangeIsEmpty(r, changes)
 	}
 	trace.From(ctx).Enter(trace.Commit)
 	answer, err := t.o.Host.ProposeIf(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, c), condition)

@@ -39,7 +39,8 @@ func bucketOf(d time.Duration) int {
 
 // bucketEnd returns the upper bound of a bucket.
 func bucketEnd(bucket int) time.Duration {
-	e, part := bucket/bucketsPerDoubling+minExponent, bucket%bucketsPerDoubling
+	e := bucket/bucketsPerDoubling + minExponent
+	part := bucket % bucketsPerDoubling
 	return time.Duration((uint64(bucketsPerDoubling+part+1)<<e)/bucketsPerDoubling) * time.Microsecond
 }
 
@@ -53,7 +54,8 @@ func (l *histogram) advance(span int64) {
 	default:
 		l.previous = [numBuckets]uint32{}
 	}
-	l.current, l.span = [numBuckets]uint32{}, span
+	l.current = [numBuckets]uint32{}
+	l.span = span
 }
 
 // add counts one write.

@@ -181,7 +181,8 @@ func New(o Options) *Tables {
 	t.swept.Store(-1)
 	t.heads = mvcc.NewCache(int(quota.ProcessMemory().Scale(headCacheBytes)))
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
-	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
+	t.mu.open = map[api.TableID]*replica{}
+	t.mu.histories = map[api.TableID]*replica{}
 	return t
 }
 
@@ -236,7 +237,8 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	}
 	m.Join(t.budget)
 	t.mu.Lock()
-	t.mu.open[info.ID], t.mu.order = r, nil
+	t.mu.open[info.ID] = r
+	t.mu.order = nil
 	t.mu.Unlock()
 	if err := t.o.Host.Add(ctx, g); err != nil {
 		t.forget(info.ID)

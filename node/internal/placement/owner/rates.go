@@ -58,7 +58,8 @@ func (b *bucket) charge(units int) {
 }
 
 func (b *bucket) refillLocked(rate int) {
-	now, perSecond := time.Now(), float64(rate)
+	now := time.Now()
+	perSecond := float64(rate)
 	b.units = max(b.units, -perSecond*longestDebt.Seconds())
 	b.units = min(b.units+perSecond*now.Sub(b.at).Seconds(), perSecond)
 	b.at = now
@@ -82,9 +83,13 @@ func isUnlimited(req *api.Request) bool {
 // atRate serves a request unless its table has used up its rate. The admins together have that rate for themselves.
 func (t *Tables) atRate(ctx context.Context, r *replica, req *api.Request, serve serveFunc) (*api.Response, error) {
 	limits := t.limitsOf(r)
-	buckets, rate, kind := &r.reads, limits.Reads, "reads"
+	buckets := &r.reads
+	rate := limits.Reads
+	kind := "reads"
 	if req.Op.Writes() {
-		buckets, rate, kind = &r.writes, limits.Writes, "writes"
+		buckets = &r.writes
+		rate = limits.Writes
+		kind = "writes"
 	}
 	if rate == 0 || isUnlimited(req) || r.closedForRestore() {
 		return serve(ctx, r, req)

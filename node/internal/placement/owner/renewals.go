@@ -43,7 +43,8 @@ func (q *renewals) join(id history.LeaseID) (b *renewalBatch, place int, earlier
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.last == nil || q.last.sealed || len(q.last.leases) == mvcc.MaxRenewals {
-		earlier, q.last = q.last, &renewalBatch{done: make(chan struct{})}
+		earlier = q.last
+		q.last = &renewalBatch{done: make(chan struct{})}
 	}
 	q.last.leases = append(q.last.leases, id)
 	return q.last, len(q.last.leases) - 1, earlier

@@ -76,7 +76,9 @@ func (t *Tables) admitSize(ctx context.Context, r *replica, req *api.Request, do
 	if does.frees {
 		return func() {}, nil
 	}
-	g, bytes, limit := &r.size, int64(req.Size()+does.adds*ItemBytes), int64(t.limitsOf(r).Size)
+	g := &r.size
+	bytes := int64(req.Size() + does.adds*ItemBytes)
+	limit := int64(t.limitsOf(r).Size)
 	restores := req.Op == api.OpLoad || r.closedForRestore()
 	if limit == 0 || restores || r.table.Load().Knows(req.ID) { // a repeat gets its first answer
 		limit = math.MaxInt64
@@ -151,12 +153,14 @@ func (t *Tables) countingError(r *replica) error {
 }
 
 func (t *Tables) fullError(r *replica, c *sizeCount) error {
-	name, limit := r.info.Name, int64(t.limitsOf(r).Size)
+	name := r.info.Name
+	limit := int64(t.limitsOf(r).Size)
 	e := &api.Error{
 		Code: api.CodeTableFull, Limited: true, RetryAfter: 5 * time.Second,
 		Message: fmt.Sprintf("table %s is at its size limit of %s: its rows take %s", name, sizeText(limit), sizeText(c.rows)),
 	}
-	remedy, compact := "delete rows", r.compactHint()
+	remedy := "delete rows"
+	compact := r.compactHint()
 	switch {
 	case c.used() < limit:
 		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", sizeText(c.compacted))
@@ -197,7 +201,8 @@ func (t *Tables) wantCountLocked(r *replica) {
 	if r.size.counted != nil {
 		return
 	}
-	r.size.counted, r.size.wantedAt = make(chan struct{}), time.Now()
+	r.size.counted = make(chan struct{})
+	r.size.wantedAt = time.Now()
 	t.uncounted.mu.Lock()
 	defer t.uncounted.mu.Unlock()
 	t.uncounted.replicas = append(t.uncounted.replicas, r)
@@ -236,7 +241,9 @@ func (t *Tables) countSize(ctx context.Context, r *replica) {
 	g.mu.Lock()
 	c := &sizeCount{term: r.state.Load().Term, applied: r.gauge.Applied.Load(), ended: g.ended}
 	g.mu.Unlock()
-	owned, begun := r.state.Load().Owns, time.Now() // a leader that does not own the table yet lacks entries
+	// a leader that does not own the table yet lacks entries
+	owned := r.state.Load().Owns
+	begun := time.Now()
 	leases, err := t.walk(ctx, r, 0, c.add)
 	c.leases = leases * ItemBytes
 	c.at = time.Now()
@@ -261,7 +268,8 @@ func (c *sizeCount) add(use *mvcc.KeyUse) error {
 
 // endCount publishes a count, which is nil after a failure. It reports whether the table has become full.
 func (t *Tables) endCount(r *replica, c *sizeCount) (filled bool) {
-	g, limit := &r.size, int64(t.limitsOf(r).Size)
+	g := &r.size
+	limit := int64(t.limitsOf(r).Size)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	close(g.counted)
@@ -270,7 +278,8 @@ func (t *Tables) endCount(r *replica, c *sizeCount) (filled bool) {
 		return false
 	}
 	was := g.full
-	g.count, g.full = c, limit > 0 && c.full(limit)
+	g.count = c
+	g.full = limit > 0 && c.full(limit)
 	return g.full && !was
 }
 
@@ -284,6 +293,7 @@ func (t *Tables) reportSize(r *replica, out *api.TableUsage) {
 		t.wantCountLocked(r)
 	}
 	if c != nil {
-		out.Used, out.Full = new(uint64(c.used())), c.full(limit)
+		out.Used = new(uint64(c.used()))
+		out.Full = c.full(limit)
 	}
 }

@@ -42,7 +42,8 @@ func (t *Tables) estimateSizes(now time.Time) {
 	}
 	begun := time.Now()
 	for _, r := range t.ordered() {
-		last, applied := r.usage.size.Load(), r.gauge.Applied.Load()
+		last := r.usage.size.Load()
+		applied := r.gauge.Applied.Load()
 		if last != nil && last.applied == applied && last.bytes <= settledSize {
 			continue
 		}

@@ -55,12 +55,14 @@ func (t *Tables) keepHistories(ctx context.Context) {
 	var acquired <-chan struct{}
 	for pause := mvcc.UpkeepEvery; sleep.OrWake(ctx, notify.UntilTick(pause), acquired); {
 		// The pause is long while no history table is owned here. The first one ends it, because its clock stands still.
-		pause, acquired = maintainEvery, t.acquired.Wait()
+		pause = maintainEvery
+		acquired = t.acquired.Wait()
 		for _, r := range t.histories() {
 			if !r.state.Load().Owns {
 				continue
 			}
-			pause, acquired = mvcc.UpkeepEvery, nil
+			pause = mvcc.UpkeepEvery
+			acquired = nil
 			t.reserveAhead(ctx, r, &running)
 			if !r.upkeep.busy.CompareAndSwap(false, true) {
 				continue
@@ -90,14 +92,16 @@ func (t *Tables) runUpkeep(ctx context.Context, r *replica, entry []byte) {
 
 // nextUpkeep returns the entry that a table needs now, or nil.
 func (t *Tables) nextUpkeep(r *replica) []byte {
-	raft, state := r.state.Load(), r.history()
+	raft := r.state.Load()
+	state := r.history()
 	if !raft.Owns || r.quarantined.Load() {
 		return nil
 	}
 	if entry := t.configureEntry(r); entry != nil || state == nil {
 		return entry
 	}
-	u, now := &r.upkeep, t.o.Host.Clock()
+	u := &r.upkeep
+	now := t.o.Host.Clock()
 	if u.policy == nil {
 		u.policy = mvcc.NewUpkeep(r.info.ID)
 	}

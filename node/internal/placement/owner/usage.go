@@ -65,7 +65,9 @@ func (t *Tables) measure(now time.Time) {
 	}
 	m.at = now
 	t.estimateSizes(now)
-	all, first, budget := t.ordered(), m.next, stepCost
+	all := t.ordered()
+	first := m.next
+	budget := stepCost
 	for n := range all {
 		i := (first + n) % len(all)
 		r := all[i]
@@ -73,7 +75,8 @@ func (t *Tables) measure(now time.Time) {
 		owns := s != nil && s.Owns
 		switch {
 		case !owns:
-			r.usage.running, r.usage.complete = nil, nil
+			r.usage.running = nil
+			r.usage.complete = nil
 			r.usage.locks.reset()
 		case budget > 0:
 			budget -= r.countLocks(t.o.DB, now, budget/2+1)
@@ -86,7 +89,8 @@ func (t *Tables) measure(now time.Time) {
 
 // countRows continues the count of the replica's rows if one is due, and returns the cost.
 func (r *replica) countRows(db table.Scanner, now time.Time, budget int) (cost int) {
-	u, group := &r.usage, uint64(r.info.ID)
+	u := &r.usage
+	group := uint64(r.info.ID)
 	if u.running == nil {
 		applied := r.gauge.Applied.Load()
 		if u.complete != nil && (u.complete.applied == applied || now.Before(u.due)) {
@@ -94,14 +98,18 @@ func (r *replica) countRows(db table.Scanner, now time.Time, budget int) (cost i
 		}
 		u.running = &rowCount{applied: applied, from: store.GroupKey(group, table.SubRow)}
 	}
-	c, stopped := u.running, false
+	c := u.running
+	stopped := false
 	err := db.Scan(c.from, store.GroupEnd(group, table.SubRow), func(key, value []byte) error {
 		if cost >= budget {
-			c.from, stopped = slices.Clone(key), true
+			c.from = slices.Clone(key)
+			stopped = true
 			return store.ErrStop
 		}
 		size := len(key) - store.GroupPrefix - 1 + len(value)
-		c.rows, c.bytes, cost = c.rows+1, c.bytes+uint64(size), cost+size+rowCost
+		c.rows = c.rows + 1
+		c.bytes = c.bytes + uint64(size)
+		cost = cost + size + rowCost
 		if head, damaged := mvcc.DecodeHead(value); damaged == nil && head.Apart() {
 			c.bytes += uint64(head.Size)
 		}
@@ -109,9 +117,12 @@ func (r *replica) countRows(db table.Scanner, now time.Time, budget int) (cost i
 	})
 	switch {
 	case err != nil: // the size is unknown; the store reports its own failures
-		u.running, u.complete = nil, nil
+		u.running = nil
+		u.complete = nil
 	case !stopped:
-		u.running, u.complete, u.due = nil, c, now.Add(time.Duration(c.rows)*pausePerRow)
+		u.running = nil
+		u.complete = c
+		u.due = now.Add(time.Duration(c.rows) * pausePerRow)
 	}
 	return cost + scanCost
 }
@@ -126,11 +137,13 @@ func (u *usage) publish(elapsed time.Duration, owns bool) {
 	}
 	out := &api.TableUsage{Partial: u.complete == nil}
 	if c := u.complete; c != nil {
-		out.Rows, out.Bytes = c.rows, c.bytes
+		out.Rows = c.rows
+		out.Bytes = c.bytes
 	} else {
 		c = u.running
 		if c != nil {
-			out.Rows, out.Bytes = c.rows, c.bytes
+			out.Rows = c.rows
+			out.Bytes = c.bytes
 		}
 	}
 	size := u.size.Load()

@@ -26,7 +26,9 @@ type walkPace struct {
 func (p *walkPace) begin(ctx context.Context) error {
 	select {
 	case p.slot <- struct{}{}:
-		p.held, p.since, p.rows = true, time.Now(), 0
+		p.held = true
+		p.since = time.Now()
+		p.rows = 0
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -79,7 +81,8 @@ func (t *Tables) walk(ctx context.Context, r *replica, period time.Duration, f f
 	state, err := table.HistoryIn(view, r.info.ID)
 	var since time.Duration
 	if state != nil {
-		leases, since = state.Leases, state.Clock+idle-period
+		leases = state.Leases
+		since = state.Clock + idle - period
 	}
 	if err == nil {
 		err = mvcc.WalkUse(view, r.info.ID, state, since, f)
@@ -116,7 +119,8 @@ func (s *changeSample) add(key string) {
 // SampleChanges counts for a time the changes of a table that keeps no history of them. byKey may lack some of the keys.
 // Only one sample of a table runs at a time.
 func (t *Tables) SampleChanges(ctx context.Context, id api.TableID, period time.Duration) (byKey map[string]int64, all int64) {
-	r, s := t.find(id), &changeSample{byKey: map[string]int64{}}
+	r := t.find(id)
+	s := &changeSample{byKey: map[string]int64{}}
 	if r == nil || !r.sample.CompareAndSwap(nil, s) {
 		return nil, 0
 	}
@@ -124,6 +128,9 @@ func (t *Tables) SampleChanges(ctx context.Context, id api.TableID, period time.
 	r.sample.Store(nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	byKey, s.byKey, s.bytes = s.byKey, nil, maxSampleBytes // the loop may still hold s
+	// the loop may still hold s
+	byKey = s.byKey
+	s.byKey = nil
+	s.bytes = maxSampleBytes
 	return byKey, s.all
 }

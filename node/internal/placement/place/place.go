@@ -116,7 +116,8 @@ func Owners(in Input) map[api.TableID]string {
 	}
 	tables := slices.Clone(in.Tables)
 	slices.SortFunc(tables, func(a, b Table) int { return cmp.Compare(a.ID, b.ID) })
-	holding, held := 0, 0
+	holding := 0
+	held := 0
 	for _, t := range tables {
 		live := false
 		for _, h := range t.Holders {
@@ -170,14 +171,16 @@ func pick(t Table, nodes map[string]*load, bound int) *load {
 // before reports whether a is a better owner than b. Nodes below the bound come first, ordered by preference; the rest
 // are ordered by load.
 func before(id api.TableID, a, b *load, bound int) bool {
-	aRoom, bRoom := a.owned < bound, b.owned < bound
+	aRoom := a.owned < bound
+	bRoom := b.owned < bound
 	switch {
 	case aRoom != bRoom:
 		return aRoom
 	case !aRoom && a.owned != b.owned:
 		return a.owned < b.owned
 	}
-	x, y := score(uint64(id), a.hash), score(uint64(id), b.hash)
+	x := score(uint64(id), a.hash)
+	y := score(uint64(id), b.hash)
 	return x > y || (x == y && a.node < b.node)
 }
 

@@ -115,7 +115,8 @@ func report(g *Group) Step {
 // configuration without a quorum can neither serve nor leave it.
 func exchange(g *Group, promoted, leaving []uint64) Step {
 	step := Step{AddVoters: promoted}
-	voters, caughtUp := len(promoted), len(promoted)
+	voters := len(promoted)
+	caughtUp := len(promoted)
 	for _, id := range g.Voters {
 		switch {
 		case !slices.Contains(leaving, id):

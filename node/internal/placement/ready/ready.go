@@ -117,7 +117,8 @@ func serving(in Input) []api.Reason {
 	reasons = append(reasons, quarantined(in.Quarantined)...)
 	if !in.Meta.Latch.CaughtUp() {
 		r := behind(&in.Meta)
-		r.Code, r.Table = "meta-behind", ""
+		r.Code = "meta-behind"
+		r.Table = ""
 		reasons = append(reasons, r)
 	} else if in.Leaderless != "" {
 		reasons = append(reasons, api.Reason{Code: "meta-behind", Detail: in.Leaderless})

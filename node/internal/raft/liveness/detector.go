@@ -93,7 +93,8 @@ func (d *Detector) Hello(inc api.Incarnation) {
 	case p != nil && inc.Start < p.inc.Start:
 		return
 	case p != nil && inc == p.inc:
-		p.silent, p.refused = 0, false
+		p.silent = 0
+		p.refused = false
 		d.updateLocked(p)
 		return
 	case p != nil:
@@ -121,7 +122,10 @@ func (d *Detector) Heartbeat(inc api.Incarnation, hb *wire.Heartbeat) (changed b
 	if p == nil || p.inc != inc {
 		return false
 	}
-	p.silent, p.stalled, p.reachable, p.overloaded = 0, hb.Age, hb.Hears, hb.Overloaded
+	p.silent = 0
+	p.stalled = hb.Age
+	p.reachable = hb.Hears
+	p.overloaded = hb.Overloaded
 	changed = d.updateLocked(p)
 	p.beating = true
 	return changed
@@ -149,14 +153,16 @@ func (d *Detector) Check(now time.Time, elapsed, due time.Duration, lastByte fun
 	for _, node := range slices.Sorted(maps.Keys(d.mu.peers)) {
 		p := d.mu.peers[node]
 		if inc, at := lastByte(node); inc == p.inc && at.After(p.lastByte) {
-			p.lastByte, p.silent = at, min(now.Sub(at), elapsed)
+			p.lastByte = at
+			p.silent = min(now.Sub(at), elapsed)
 		} else {
 			p.silent += elapsed
 		}
 		changed = d.updateLocked(p) || changed
 		d.noteSluggishLocked(p, now)
 		if p.recovered {
-			p.outage, p.recovered = now, false
+			p.outage = now
+			p.recovered = false
 		}
 	}
 	return changed
@@ -192,7 +198,8 @@ func (d *Detector) updateLocked(p *peer) (changed bool) {
 		d.o.Listener.Dead(p.inc.Node)
 		p.session.end(fmt.Errorf("%s is not heard: %w", p.inc, reason))
 	case reason == nil && p.down():
-		p.session, p.recovered = newSession(), p.beating
+		p.session = newSession()
+		p.recovered = p.beating
 		d.o.Listener.Alive(p.inc.Node, p.inc.Start)
 	default:
 		return false

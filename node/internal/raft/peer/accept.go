@@ -54,7 +54,8 @@ func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // shouldWarn rate-limits the warnings for each refusal reason. A refused peer redials several
 // times a second.
 func (t *Transport) shouldWarn(err error) bool {
-	reason, now := withoutDigits(err), time.Now()
+	reason := withoutDigits(err)
+	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if last, logged := t.mu.refused[reason]; logged && now.Sub(last) < refusalLogInterval {

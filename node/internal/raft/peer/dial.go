@@ -120,7 +120,8 @@ func (t *Transport) dialHandshake(ctx context.Context, conn net.Conn, to target,
 			return nil, err
 		}
 		cs := c.ConnectionState()
-		state, conn = &cs, c
+		state = &cs
+		conn = c
 	}
 	s := newSession(conn, conn, t.started)
 	s.own = own

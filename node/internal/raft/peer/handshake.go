@@ -34,7 +34,8 @@ func (t *Transport) hello(kind wire.ConnKind) wire.Hello {
 	h.Kind = kind
 	if h.Max == 0 {
 		own := wire.Levels()
-		h.Min, h.Max = own.Min, own.Max
+		h.Min = own.Min
+		h.Max = own.Max
 	}
 	return h
 }
@@ -139,7 +140,8 @@ func (t *Transport) checkFenced() error {
 // is unauthorized only if this node is the one that refuses.
 func (t *Transport) Refusal(node string) *api.Error {
 	t.mu.Lock()
-	ls, fenced := t.mu.links[node], t.mu.fenced
+	ls := t.mu.links[node]
+	fenced := t.mu.fenced
 	t.mu.Unlock()
 	if fenced != nil {
 		if fenced.By.Node == node {
@@ -174,7 +176,8 @@ func (s *session) setTLS(state *tls.ConnectionState) {
 	if state == nil || len(state.PeerCertificates) == 0 {
 		return
 	}
-	s.state, s.expires = state, state.PeerCertificates[0].NotAfter
+	s.state = state
+	s.expires = state.PeerCertificates[0].NotAfter
 	for _, c := range state.PeerCertificates[1:] {
 		if c.NotAfter.Before(s.expires) {
 			s.expires = c.NotAfter

@@ -55,7 +55,8 @@ func newLink(t *Transport, node string, kind wire.ConnKind, address string) *lin
 	if kind == wire.ConnRaft {
 		l.unreached = make(chan struct{}, 1)
 	}
-	l.mu.configured, l.mu.address = address, address
+	l.mu.configured = address
+	l.mu.address = address
 	l.mu.settled = make(chan struct{})
 	return l
 }
@@ -158,7 +159,9 @@ func (l *link) dialError() error {
 // ready returns the connection. Without one, it waits for one dial, unless a dial has just failed.
 func (l *link) ready(ctx context.Context) (*caller, error) {
 	l.mu.Lock()
-	cur, failed, settled := l.mu.cur, l.mu.failed, l.mu.settled
+	cur := l.mu.cur
+	failed := l.mu.failed
+	settled := l.mu.settled
 	recent := failed != nil && time.Since(l.mu.dialledAt) < failFastFor
 	gone := l.mu.retired
 	l.mu.Unlock()
@@ -189,7 +192,8 @@ func (l *link) ready(ctx context.Context) (*caller, error) {
 
 // settleLocked records the result of a dial and wakes its waiters.
 func (l *link) settleLocked(err error) {
-	l.mu.failed, l.mu.dialledAt = err, time.Now()
+	l.mu.failed = err
+	l.mu.dialledAt = time.Now()
 	close(l.mu.settled)
 	l.mu.settled = make(chan struct{})
 }
@@ -219,7 +223,8 @@ func (l *link) run(ctx context.Context) {
 			pause = l.backOff(ctx, pause)
 			continue
 		}
-		logged, pause = "", 0
+		logged = ""
+		pause = 0
 		since := time.Now()
 		c, err = l.serveWithRenewals(ctx, c, &departing)
 		lost = &disconnect{inc: c.remote.Incarnation, err: err}
@@ -319,7 +324,11 @@ func (l *link) serve(ctx context.Context, c *caller) error {
 		if report := l.t.o.RoundTrip; report != nil {
 			c.trips.report = func(took time.Duration) { report(l.node, took) }
 		}
-		p.beat, p.interval, p.nudge, p.alignBeat, p.alignOthers = l.beat(), l.t.o.Interval, l.nudge, l.alignBeat, l.t.alignBeats
+		p.beat = l.beat()
+		p.interval = l.t.o.Interval
+		p.nudge = l.nudge
+		p.alignBeat = l.alignBeat
+		p.alignOthers = l.t.alignBeats
 		read = func(kind wire.FrameKind, _ []byte) error { return unexpected(kind) }
 	}
 	untrack := l.t.trackOutbound(c.session)
@@ -371,7 +380,8 @@ func (l *link) reportDown(ctx context.Context, lost *disconnect, redial error) {
 	if lost.reported && (lost.refused || !refused) {
 		return
 	}
-	lost.reported, lost.refused = true, refused || redial == nil
+	lost.reported = true
+	lost.refused = refused || redial == nil
 	why := lost.err
 	if redial != nil {
 		why = fmt.Errorf("%w; dialled again: %w", lost.err, redial)

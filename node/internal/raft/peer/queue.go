@@ -64,9 +64,11 @@ func (q *queue) push(it item) error {
 // that is closed when there is room again. An empty queue takes any frame.
 func (q *queue) pushLocked(it item) (<-chan struct{}, error) {
 	n := wire.FrameHeader + len(it.payload)
-	at, limit := len(q.mu.items), maxQueue
+	at := len(q.mu.items)
+	limit := maxQueue
 	if it.control && n <= maxDirect {
-		at, limit = q.mu.head, maxQueue+controlQueue
+		at = q.mu.head
+		limit = maxQueue + controlQueue
 		for at < len(q.mu.items) && q.mu.items[at].control {
 			at++
 		}
@@ -96,7 +98,8 @@ func (q *queue) pushWait(ctx context.Context, it item) (isWriter bool, err error
 		case len(it.payload) > maxDirect:
 			signal(q.wake) // a large write may block
 		default:
-			q.mu.writing, isWriter = true, true
+			q.mu.writing = true
+			isWriter = true
 		}
 		q.mu.Unlock()
 		if !errors.Is(err, errFull) {
@@ -159,7 +162,8 @@ func (q *queue) take(buf []byte, limit, longest int) (frames, tail []byte) {
 		switch {
 		case it.call != nil && !it.call.markSent():
 		case len(it.payload) >= writeChunk:
-			buf, tail = wire.AppendFrameHeader(buf, it.kind, len(it.payload)), it.payload
+			buf = wire.AppendFrameHeader(buf, it.kind, len(it.payload))
+			tail = it.payload
 		default:
 			buf = wire.AppendFrame(buf, it.kind, it.payload)
 		}
@@ -167,7 +171,8 @@ func (q *queue) take(buf []byte, limit, longest int) (frames, tail []byte) {
 	if 2*m.head >= len(m.items) {
 		n := copy(m.items, m.items[m.head:])
 		clear(m.items[n:])
-		m.items, m.head = m.items[:n], 0
+		m.items = m.items[:n]
+		m.head = 0
 	}
 	if len(m.items) > 0 {
 		signal(q.wake)
@@ -181,7 +186,9 @@ func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.closed = true
-	q.mu.items, q.mu.head, q.mu.size = nil, 0, 0
+	q.mu.items = nil
+	q.mu.head = 0
+	q.mu.size = 0
 	q.freeLocked()
 }
 

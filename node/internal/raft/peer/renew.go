@@ -112,7 +112,8 @@ func (t *Transport) trackOutbound(s *session) (untrack func()) {
 // the background, and do not delay a redial.
 func (l *link) serveWithRenewals(ctx context.Context, c *caller, departing *sync.WaitGroup) (*caller, error) {
 	for {
-		ended, over := make(chan error, 1), make(chan struct{})
+		ended := make(chan error, 1)
+		over := make(chan struct{})
 		run := c
 		run.renew = func() { signal(l.renew) }
 		departing.Go(func() {

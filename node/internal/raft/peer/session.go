@@ -244,7 +244,8 @@ func (s *session) drain(limit, longest int) int {
 // unheard returns the bytes written since data last arrived from the peer.
 func (s *session) unheard() int {
 	if heard := s.tap.bytes.Load(); heard != s.received {
-		s.received, s.sent = heard, 0
+		s.received = heard
+		s.sent = 0
 	}
 	return s.sent
 }
@@ -447,7 +448,8 @@ func (q *silence) check(now time.Time, bytes uint64) error {
 	late := now.Sub(q.last) > pingInterval+pingInterval/2
 	q.last = now
 	if bytes != q.bytes || late {
-		q.bytes, q.count = bytes, 0
+		q.bytes = bytes
+		q.count = 0
 		return nil
 	}
 	q.count++

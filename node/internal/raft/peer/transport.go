@@ -364,7 +364,8 @@ func (t *Transport) register(s *session) error {
 		}
 	}
 	if _, inbound := t.mu.accepted[s]; inbound {
-		t.mu.accepted[s], k.source = inc.Node, ipOf(s.conn.RemoteAddr())
+		t.mu.accepted[s] = inc.Node
+		k.source = ipOf(s.conn.RemoteAddr())
 	}
 	s.tap.contact = k.contact
 	s.tap.touch()

@@ -51,7 +51,8 @@ func (s *Stepper) handleCommit(g *group, m *pb.Message) {
 		return
 	}
 	if from != g.announcer {
-		g.announcer, g.announced = from, 0
+		g.announcer = from
+		g.announced = 0
 	}
 	g.announced = max(g.announced, m.GetCommit())
 	s.markDirty(g)

@@ -131,11 +131,13 @@ func (s *Stepper) finish(g *group, a *application) error {
 	var answers []func()
 	applied := g.log.Applied()
 	for i, e := range entries {
-		applied.Index, applied.Term = e.GetIndex(), e.GetTerm()
+		applied.Index = e.GetIndex()
+		applied.Term = e.GetTerm()
 		r := &a.results[i]
 		switch {
 		case e.GetType() != pb.EntryNormal:
-			applied.Conf, g.settleAfter = a.conf, g.lastAppended
+			applied.Conf = a.conf
+			g.settleAfter = g.lastAppended
 			g.retryReads()
 		case g.appended[r.id] != nil:
 			answers = append(answers, g.takeProposals(r.id, r.data, r.answer))

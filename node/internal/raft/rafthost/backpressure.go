@@ -88,8 +88,10 @@ func (s *Stepper) admit(g *group, m *pb.Message) int {
 	p := &s.pressure
 	required, _ := binary.Uvarint(m.GetContext()) // 0 from a leader that sends none
 	for i, e := range m.GetEntries() {
-		data, size := command(e), len(e.GetData())
-		older, needed := e.GetTerm() < m.GetTerm(), e.GetIndex() <= required
+		data := command(e)
+		size := len(e.GetData())
+		older := e.GetTerm() < m.GetTerm()
+		needed := e.GetIndex() <= required
 		switch {
 		case len(data) == 0:
 		case g.lags(s.now) || !p.allows(g.id, size):
@@ -169,7 +171,8 @@ func (s *Stepper) SetFullPeers(nodes map[string]bool) { s.pressure.fullPeers = n
 func (s *Stepper) Slow(slow bool) {
 	s.pressure.slowDisk = slow
 	if !slow {
-		s.pressure.allowed, s.pressure.allowedTotal = nil, 0
+		s.pressure.allowed = nil
+		s.pressure.allowedTotal = 0
 	}
 }
 

@@ -47,7 +47,8 @@ func (s *Stepper) SnapshotProgress(sh Shipment, index uint64, sent int64) {
 	}
 	if sent > c.sent {
 		c.credit += (sent - c.sent) / copyShare
-		c.sent, c.stalled = sent, 0
+		c.sent = sent
+		c.stalled = 0
 	}
 	if len(g.queued) > 0 {
 		s.markActive(g)
@@ -81,7 +82,8 @@ func (s *Stepper) updateCatchUp(g *group, c *catchUp, match uint64) bool {
 	c.tick = s.ticks
 	if match > c.index {
 		c.credit += (g.log.SizeAfter(c.index) - g.log.SizeAfter(match)) / replayShare
-		c.index, c.stalled = match, 0
+		c.index = match
+		c.stalled = 0
 	}
 	retained := g.log.SizeAfter(c.index)
 	if match == c.index && retained <= s.o.LogBytes/2 {

@@ -20,7 +20,8 @@ import (
 func (g *group) addCommitHint(m *pb.Message) {
 	if m.GetType() == pb.MsgPreVote || (m.GetType() == pb.MsgPreVoteResp && m.GetReject() && !g.isVoter()) {
 		a := g.log.Applied()
-		m.Commit, m.RejectHint = &a.Index, &a.Term
+		m.Commit = &a.Index
+		m.RejectHint = &a.Term
 	}
 }
 

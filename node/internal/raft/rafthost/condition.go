@@ -17,7 +17,8 @@ func (g *group) proposable() (count, size int) {
 		if err == nil {
 			break
 		}
-		g.queued, g.queuedBytes = slices.Delete(g.queued, 0, 1), g.queuedBytes-len(p.data)
+		g.queued = slices.Delete(g.queued, 0, 1)
+		g.queuedBytes = g.queuedBytes - len(p.data)
 		p.done(nil, err)
 	}
 	for ; count < len(g.queued) && (count == 0 || g.queued[count].condition == nil); count++ {

@@ -84,7 +84,8 @@ func (d *delivery) seek(ctx context.Context, parts uint64) error {
 		return errNoCheckpoint // the receiver has restarted; raft asks again if it still has to
 	}
 	if parts > d.confirmed {
-		d.confirmed, d.advanced = parts, time.Now()
+		d.confirmed = parts
+		d.advanced = time.Now()
 	}
 	d.box.resumed.Add(1)
 	d.box.o.Log.InfoContext(ctx, "snapshot resumed", "group", d.shipment.Group, "to", d.shipment.Node, "parts", parts)
@@ -103,7 +104,8 @@ func (d *delivery) next(ctx context.Context) ([]byte, error) {
 	}
 	d.box.bytes.Add(uint64(len(part)))
 	if index, sent := d.export.Progress(); sent > d.furthest {
-		d.furthest, d.advanced = sent, time.Now()
+		d.furthest = sent
+		d.advanced = time.Now()
 		// If the inbox is full, the next part reports for both.
 		_ = d.host.post(0, func(s *Stepper) { s.SnapshotProgress(d.shipment, index, sent) })
 	}

@@ -49,7 +49,8 @@ func (s *Stepper) suspect(g *group, leader uint64) {
 	}
 	if !g.campaign.active {
 		g.campaign = g.campaign.reset()
-		g.campaign.active, g.campaign.suspect = true, leader
+		g.campaign.active = true
+		g.campaign.suspect = leader
 		s.campaigns = append(s.campaigns, g)
 	}
 	if m := g.campaign.preVote; m != nil && s.ticks-g.campaign.preVoteTick <= campaignAfterTicks && s.forgetsLeader() {
@@ -62,7 +63,8 @@ func (s *Stepper) suspect(g *group, leader uint64) {
 // failure need not retry.
 func (s *Stepper) deferPreVote(g *group, m *pb.Message) {
 	if st := g.rn.BasicStatus(); st.Lead != raft.None && st.Lead != g.state.Replica && m.GetTerm() == st.GetTerm()+1 {
-		g.campaign.preVote, g.campaign.preVoteTick = m, s.ticks
+		g.campaign.preVote = m
+		g.campaign.preVoteTick = s.ticks
 	}
 }
 
@@ -75,7 +77,8 @@ func (s *Stepper) forgetsLeader() bool {
 func (s *Stepper) NextCampaign() (at time.Duration, waits bool) {
 	for _, g := range s.campaigns {
 		if t := g.campaign.at; g.campaign.scheduled && (!waits || t < at) {
-			at, waits = t, true
+			at = t
+			waits = true
 		}
 	}
 	return at, waits
@@ -106,7 +109,8 @@ func (s *Stepper) runCampaign(g *group, now time.Duration) bool {
 	case count == 0:
 		return true // no live quorum, or this replica is not a voter
 	case !r.scheduled:
-		r.scheduled, r.at = true, now+time.Duration(rank)*s.o.Stagger
+		r.scheduled = true
+		r.at = now + time.Duration(rank)*s.o.Stagger
 	}
 	if r.at > now {
 		return false
@@ -156,7 +160,8 @@ func (s *Stepper) SetOverloaded(overloaded bool) { s.overloaded = overloaded }
 func (s *Stepper) tickLeaderless(g *group) {
 	g.campaign.leaderless++
 	if g.state.Lead != raft.None {
-		g.campaign.leaderless, g.campaign.ledTerm = 0, g.state.Term
+		g.campaign.leaderless = 0
+		g.campaign.ledTerm = g.state.Term
 	}
 	slowVotes := s.overloaded && g.campaign.ledTerm != 0 && g.state.Term == g.campaign.ledTerm+1
 	switch {

@@ -108,7 +108,9 @@ func (e *Export) measure() error {
 	if a.Index == 0 || a.Term > e.head.Term {
 		return errStaleShipment
 	}
-	e.head.Index, e.head.IndexTerm, e.head.Conf = a.Index, a.Term, a.Conf
+	e.head.Index = a.Index
+	e.head.IndexTerm = a.Term
+	e.head.Conf = a.Conf
 	if e.o.Estimate {
 		e.head.Estimated = true
 		e.head.Bytes, err = e.db.DiskUsage(store.GroupKey(e.head.Group, store.SubState), store.GroupKey(e.head.Group, store.SubBeyond))
@@ -185,7 +187,8 @@ func (e *Export) Resume(parts uint64) error {
 	if i < 0 {
 		return errNoCheckpoint
 	}
-	e.at, e.checkpoints = e.checkpoints[i], e.checkpoints[:i+1]
+	e.at = e.checkpoints[i]
+	e.checkpoints = e.checkpoints[:i+1]
 	if e.at.key != nil && !e.view.Seek(e.at.key) {
 		return errors.Join(errNoCheckpoint, e.view.Err())
 	}

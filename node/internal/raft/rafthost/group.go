@@ -221,11 +221,13 @@ func (g *group) propose(now time.Duration) {
 	}
 	g.spendCredit(size)
 	g.writers = g.writers * (writersDecay - 1) / writersDecay
-	g.stamped, g.stampedTerm = at, g.state.Term
+	g.stamped = at
+	g.stampedTerm = g.state.Term
 	for _, p := range g.queued[:count] {
 		g.appended[p.id] = append(g.appended[p.id], p)
 	}
-	g.queued, g.queuedBytes = slices.Delete(g.queued, 0, count), g.queuedBytes-size
+	g.queued = slices.Delete(g.queued, 0, count)
+	g.queuedBytes = g.queuedBytes - size
 	if len(g.queued) == 0 {
 		g.queued = nil // an idle group keeps no memory
 	}
@@ -301,7 +303,8 @@ func (g *group) refuseQueued(err error) {
 	for _, p := range g.queued {
 		p.done(nil, err)
 	}
-	g.queued, g.queuedBytes = nil, 0
+	g.queued = nil
+	g.queuedBytes = 0
 }
 
 // failPending ends all requests that depend on this replica's leadership. Appended proposals get the error
@@ -318,12 +321,14 @@ func (g *group) failPending(appendedErr error) {
 		refuse(r.done, ErrNotLeader)
 	}
 	refuse(g.newReads, ErrNotLeader)
-	g.reads, g.newReads = nil, nil
+	g.reads = nil
+	g.newReads = nil
 	if g.transfer != nil {
 		g.transfer.done(nil)
 		g.transfer = nil
 	}
-	g.catchUps, g.backoffs = nil, nil
+	g.catchUps = nil
+	g.backoffs = nil
 	g.abortConf()
 }
 
@@ -369,7 +374,8 @@ func (g *group) observe(soft *raft.SoftState, term uint64) bool {
 	was := g.state
 	g.state.Term = term
 	if soft != nil {
-		g.state.Lead, g.state.Leads = soft.Lead, soft.RaftState == raft.StateLeader
+		g.state.Lead = soft.Lead
+		g.state.Leads = soft.RaftState == raft.StateLeader
 	}
 	g.state.Owns = g.state.Leads && g.log.Applied().Term == term
 	if !was.Leads {

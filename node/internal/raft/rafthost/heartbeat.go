@@ -214,5 +214,7 @@ func (s *Stepper) finishHeartbeats(g *group, rd *raft.Ready, allQuiesced bool) {
 	case g.ticked && !g.state.Leads && g.state.Lead != raft.None:
 		s.sendHeartbeatResp(g, false)
 	}
-	g.ticked, g.dropResponse, g.quiescing = false, false, false
+	g.ticked = false
+	g.dropResponse = false
+	g.quiescing = false
 }

@@ -190,7 +190,10 @@ func (h *Host) take() []item {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	items := h.mu.items
-	h.mu.items, h.mu.batchBytes, h.mu.calls, h.mu.callBytes = nil, 0, 0, 0
+	h.mu.items = nil
+	h.mu.batchBytes = 0
+	h.mu.calls = 0
+	h.mu.callBytes = 0
 	return items
 }
 
@@ -198,7 +201,8 @@ func (h *Host) end() {
 	defer close(h.ended)
 	h.mu.Lock()
 	items := h.mu.items
-	h.mu.items, h.mu.ended = nil, true
+	h.mu.items = nil
+	h.mu.ended = true
 	h.mu.Unlock()
 	for _, i := range items {
 		if i.call != nil {
@@ -366,7 +370,8 @@ func (h *Host) followerExpiry() <-chan struct{} {
 	if now >= h.mu.expiryUntil {
 		expiry := make(chan struct{})
 		time.AfterFunc(followerWait, func() { close(expiry) })
-		h.mu.expiry, h.mu.expiryUntil = expiry, now+followerWait/10
+		h.mu.expiry = expiry
+		h.mu.expiryUntil = now + followerWait/10
 	}
 	return h.mu.expiry
 }

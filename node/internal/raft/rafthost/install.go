@@ -103,7 +103,8 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 
 // sendSnapshot passes raft's MsgSnap to the Shipper. Raft pauses the follower until ReportSnapshot.
 func (s *Stepper) sendSnapshot(g *group, m *pb.Message) {
-	to, node := m.GetTo(), g.nodes[m.GetTo()]
+	to := m.GetTo()
+	node := g.nodes[m.GetTo()]
 	if node == "" || s.o.Shipper == nil || s.withholdsSnapshot(g, to) {
 		g.rn.ReportSnapshot(to, raft.SnapshotFailure)
 		s.markActive(g)

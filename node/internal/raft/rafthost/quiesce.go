@@ -34,7 +34,8 @@ type tickList struct {
 
 // add marks a quiesced group as awake.
 func (l *tickList) add(g *group) {
-	g.awake, g.idleTicks = true, 0
+	g.awake = true
+	g.idleTicks = 0
 	l.awake++
 	if !g.listed {
 		g.listed = true
@@ -165,8 +166,10 @@ func (s *Stepper) mayQuiesce(g *group, rd *raft.Ready) (may, allQuiesced bool) {
 		return false, false
 	}
 	last, _ := g.log.LastIndex()
-	may, allQuiesced = true, true
-	voters, alive := 1, 1
+	may = true
+	allQuiesced = true
+	voters := 1
+	alive := 1
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == g.state.Replica {
 			return

@@ -132,7 +132,8 @@ func (s *Stage) rotateFile() error {
 	if err := s.awaitSync(); err != nil {
 		return err
 	}
-	f, result := s.detachFile(), make(chan error, 1)
+	f := s.detachFile()
+	result := make(chan error, 1)
 	s.syncing = result
 	go func() { result <- f.Close() }()
 	return nil
@@ -148,7 +149,8 @@ func (s *Stage) closeFile() error {
 
 func (s *Stage) detachFile() *store.File {
 	f := s.file
-	s.file, s.files = nil, append(s.files, f.Path())
+	s.file = nil
+	s.files = append(s.files, f.Path())
 	s.stored += f.Size()
 	return f
 }

@@ -341,7 +341,8 @@ func (w *work) bytes() int {
 // messages that promise durability. now is the node's monotonic clock. An error is fatal to the node.
 func (s *Stepper) Pass(now time.Duration) error {
 	todo := s.dirty
-	s.dirty, s.now = nil, now
+	s.dirty = nil
+	s.now = now
 	works := make([]work, 0, len(todo))
 	size := 0
 	for i, g := range todo {
@@ -390,7 +391,8 @@ func (s *Stepper) ready(g *group) work {
 	for _, m := range rd.Messages {
 		switch m.GetTo() {
 		case raft.LocalAppendThread:
-			w.appendMsg, w.appendResps = m, m.GetResponses()
+			w.appendMsg = m
+			w.appendResps = m.GetResponses()
 			g.confAppended(m.GetEntries())
 			g.noteDeletes(m.GetEntries())
 			if m.Term != nil { // the message has a hard state

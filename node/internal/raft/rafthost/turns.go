@@ -54,7 +54,8 @@ func (t *turn) nearlyOver() bool { return t.used >= t.rows-t.rows/8 || t.took >=
 // need their share, and leave it to the others.
 func (s *Stepper) apply(works []work) error {
 	queue := s.turnOrder(works)
-	rows, left := s.o.PassRows, passTime
+	rows := s.o.PassRows
+	left := passTime
 	for i, g := range queue {
 		shares := len(queue) - i
 		s.turn = turn{
@@ -62,7 +63,8 @@ func (s *Stepper) apply(works []work) error {
 			rows: max(rows/shares, s.o.PassRows/maxShares, 1), time: max(left/time.Duration(shares), passTime/maxShares),
 		}
 		if g.vital || s.o.Defect == NoTurns {
-			s.turn.rows, s.turn.time = math.MaxInt, math.MaxInt64
+			s.turn.rows = math.MaxInt
+			s.turn.time = math.MaxInt64
 		}
 		if err := s.takeTurn(g); err != nil {
 			return err

@@ -119,7 +119,8 @@ func (l *Log) cut(b *store.Batch, index uint64) error {
 	if first := l.tailStart(); first <= index {
 		l.evict(int(index - first + 1))
 	}
-	l.startIndex, l.startTerm = index, term
+	l.startIndex = index
+	l.startTerm = term
 	l.sizes.dropPrefix(index)
 	if index == l.last {
 		l.sizes.reset(index)

@@ -149,14 +149,16 @@ func (l *Log) loadRaft() error {
 		return errors.New("the start of the log is missing")
 	}
 	r := wire.NewReader(v)
-	l.startIndex, l.startTerm = r.Uvarint("log start index"), r.Uvarint("log start term")
+	l.startIndex = r.Uvarint("log start index")
+	l.startTerm = r.Uvarint("log start term")
 	return r.Done()
 }
 
 func (l *Log) loadLast() error {
 	l.last = l.startIndex
 	l.sizes.reset(l.last)
-	lo, hi := store.GroupKey(l.group, store.SubEntry), store.GroupEnd(l.group, store.SubEntry)
+	lo := store.GroupKey(l.group, store.SubEntry)
+	hi := store.GroupEnd(l.group, store.SubEntry)
 	err := l.db.Scan(lo, hi, func(key, value []byte) error {
 		size, err := l.storedSize(value)
 		l.last = entryIndex(key)

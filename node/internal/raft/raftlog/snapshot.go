@@ -43,7 +43,12 @@ func Records(group, replica uint64, a Applied, h HardState) ([]Record, error) {
 // Restore resets the in-memory state after the Records for a and h have replaced the stored log.
 func (l *Log) Restore(a Applied, h HardState) {
 	l.evict(len(l.tail))
-	l.hard, l.written, l.applied, l.partial = h, h, a, false
-	l.startIndex, l.startTerm, l.last = a.Index, a.Term, a.Index
+	l.hard = h
+	l.written = h
+	l.applied = a
+	l.partial = false
+	l.startIndex = a.Index
+	l.startTerm = a.Term
+	l.last = a.Index
 	l.sizes.reset(a.Index)
 }

@@ -129,7 +129,8 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 	}
 	imports := m == wire.MethodImport
 	if imports && len(payload) > 0 {
-		m, payload = wire.Method(payload[0]), payload[1:]
+		m = wire.Method(payload[0])
+		payload = payload[1:]
 	}
 	req, err := wire.DecodeRequest(payload, time.Now())
 	if err != nil {

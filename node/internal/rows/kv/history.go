@@ -118,8 +118,10 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 	if err := s.Check(&api.Request{Op: api.OpPoll, Table: c.Table, Principal: c.Principal}); err != nil {
 		return nil, err
 	}
-	o.Table, o.Client = c.Table, c.Principal.Name
-	o.Role, o.Meter = c.Principal.Role, s.o.Meter
+	o.Table = c.Table
+	o.Client = c.Principal.Name
+	o.Role = c.Principal.Role
+	o.Meter = s.o.Meter
 	o.MaxRevisionBytes = s.o.Answers.Largest()
 	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
 		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too

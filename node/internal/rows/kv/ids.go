@@ -25,7 +25,8 @@ func (s *Service) assignID(ctx context.Context, req *api.Request, key string) er
 	}
 	table, err := s.pin(ctx, req)
 	if err == nil {
-		req.Keyed, req.ID = true, keyedID(table, req.Principal.Name, key)
+		req.Keyed = true
+		req.ID = keyedID(table, req.Principal.Name, key)
 	}
 	return err
 }

@@ -88,7 +88,8 @@ func (s *Service) pollLog(ctx context.Context, c Caller, p history.Poll) (*histo
 func revisionsOf(a *history.Answer, withValues bool) []api.LogRevision {
 	all := []api.LogRevision{}
 	for i := range a.Events {
-		e, label := &a.Events[i], &a.Log.Labels[i]
+		e := &a.Events[i]
+		label := &a.Log.Labels[i]
 		row := rowOf(a.Table, &e.Row, withValues && !e.Deleted)
 		if len(all) == 0 || all[len(all)-1].Version != row.Version {
 			all = append(all, api.LogRevision{Version: row.Version, Time: timeOf(label.Stamp.Time), Client: label.Stamp.Client})
@@ -115,7 +116,8 @@ func (s *Service) Moment(ctx context.Context, c Caller, at time.Time) (api.Momen
 	if err != nil {
 		return api.Moment{}, err
 	}
-	m, asked := api.Moment{Version: Version(a.Table, a.Log.Moment.Revision), Time: timeOf(a.Log.Moment.Time)}, at.UTC().Format(time.RFC3339)
+	m := api.Moment{Version: Version(a.Table, a.Log.Moment.Revision), Time: timeOf(a.Log.Moment.Time)}
+	asked := at.UTC().Format(time.RFC3339)
 	hint := keepHint
 	if oldest := max(a.Log.Oldest, 1); oldest < a.Log.Moment.Revision {
 		hint = fmt.Sprintf("name a version instead of a time: the table has them from %s on, and `tidal rows log %s` lists them; older rows need a backup",

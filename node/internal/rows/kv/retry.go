@@ -55,7 +55,8 @@ func RetryOnOverload(ctx context.Context, leaving <-chan struct{}, try func() er
 		var wake <-chan struct{}
 		if e.Limited { // an earlier attempt would only be forwarded in vain
 			wait += e.RetryAfter
-			stage, wake = trace.Limit, leaving
+			stage = trace.Limit
+			wake = leaving
 		}
 		if time.Until(deadline) < max(wait, pause)+pause {
 			return err

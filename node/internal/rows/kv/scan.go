@@ -50,7 +50,9 @@ func (s *Service) tryScanAt(ctx context.Context, req *api.Request, o Scan) (*api
 		return nil, 0, err
 	}
 	r := &a.Result.Results[0]
-	resp.Version, resp.More, resp.Rows = Version(table, cmp.Or(q.Revision, a.Result.Revision)), r.More, make([]api.Row, len(r.Rows))
+	resp.Version = Version(table, cmp.Or(q.Revision, a.Result.Revision))
+	resp.More = r.More
+	resp.Rows = make([]api.Row, len(r.Rows))
 	for i := range r.Rows {
 		resp.Rows[i] = api.Row{Key: r.Rows[i].Key, Version: Version(table, r.Rows[i].Modified), Value: r.Rows[i].Value, Lease: api.LeaseID(r.Rows[i].Lease)}
 	}
@@ -60,7 +62,8 @@ func (s *Service) tryScanAt(ctx context.Context, req *api.Request, o Scan) (*api
 // readKept reads a range, also of a compacted revision that the table keeps. It asks for that only after a refusal, since
 // an owner below feature level 4 cannot read the question.
 func (s *Service) readKept(ctx context.Context, req *api.Request, q *history.Range) (*history.Answer, *api.Response, error) {
-	again, t := *req, &history.Txn{Then: []history.Op{{Range: q}}}
+	again := *req
+	t := &history.Txn{Then: []history.Op{{Range: q}}}
 	a, resp, refusal := s.transact(ctx, req, t, "")
 	if api.CodeOf(refusal) != api.CodeCompacted {
 		return a, resp, refusal
@@ -78,7 +81,8 @@ const countTime = api.Patience / 2
 
 // Count counts the rows of a scan's range: at one revision in a history table, and otherwise page by page.
 func (s *Service) Count(ctx context.Context, req *api.Request) (*api.Response, int64, error) {
-	page, whole := *req, *req
+	page := *req
+	whole := *req
 	resp, count, err := s.ScanAt(ctx, &whole, Scan{Count: true})
 	if api.CodeOf(err) != api.CodeNoHistory {
 		return resp, count, err

@@ -54,7 +54,8 @@ func (s *Service) tryTransact(ctx context.Context, req *api.Request, t api.Txn, 
 		case ran[i].Delete:
 			out.Deleted = r.Count
 		case ran[i].Get:
-			out.Rows, out.More = make([]api.HistoryRow, len(r.Rows)), r.More
+			out.Rows = make([]api.HistoryRow, len(r.Rows))
+			out.More = r.More
 			for j := range r.Rows {
 				out.Rows[j] = rowOf(table, &r.Rows[j], !ran[i].KeysOnly)
 			}
@@ -83,7 +84,8 @@ func (s *Service) transactWithin(ctx context.Context, req *api.Request, t *histo
 	}
 	if !t.Writes() {
 		trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
-		req.Op, req.Value = api.OpQuery, history.AppendTxn(nil, t)
+		req.Op = api.OpQuery
+		req.Value = history.AppendTxn(nil, t)
 		return s.callOnce(ctx, req, "")
 	}
 	trace.From(ctx).Describe(api.OpTxn, t.FirstKey())
@@ -122,9 +124,13 @@ func (s *Service) tryPutExpiring(ctx context.Context, req *api.Request, lease ap
 		Else: operations([]api.Operation{{Key: req.Key, Value: req.Value, Lease: lease, TTL: ttl}}),
 	}
 	if len(t.If) == 0 {
-		t.Then, t.Else = t.Else, nil
+		t.Then = t.Else
+		t.Else = nil
 	}
-	req.Key, req.IfMatch, req.IfExists, req.IfNoneMatch = "", nil, false, false
+	req.Key = ""
+	req.IfMatch = nil
+	req.IfExists = false
+	req.IfNoneMatch = false
 	a, resp, err := s.transact(ctx, req, t, idempotencyKey)
 	if err != nil {
 		return nil, err
@@ -164,7 +170,8 @@ func (s *Service) GrantLeaseOnce(ctx context.Context, req *api.Request, ttl time
 		random = keyedID(0, req.Principal.Name, idempotencyKey)
 	}
 	q := history.LeaseRequest{ID: leaseID(random), TTL: seconds(ttl)}
-	req.Op, req.Value = api.OpGrant, history.AppendLeaseRequest(nil, q)
+	req.Op = api.OpGrant
+	req.Value = history.AppendLeaseRequest(nil, q)
 	_, resp, err := s.callOnce(ctx, req, idempotencyKey)
 	return api.TableLease{ID: api.LeaseID(q.ID), TTL: q.TTL, Remaining: q.TTL}, resp, err
 }
@@ -181,11 +188,13 @@ func compare(table api.TableID, c *api.Condition) history.Compare {
 		out.Relation = history.NotEqual
 	case c.Exists != nil:
 	case c.Value != nil:
-		out.Field, out.Value = history.FieldValue, c.Value
+		out.Field = history.FieldValue
+		out.Value = c.Value
 	case c.Created != api.Version{}:
 		out.Number = rowRevision(table, c.Created)
 	default:
-		out.Field, out.Number = history.FieldModified, rowRevision(table, c.Version)
+		out.Field = history.FieldModified
+		out.Number = rowRevision(table, c.Version)
 	}
 	return out
 }

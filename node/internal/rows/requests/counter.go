@@ -96,7 +96,8 @@ func refusalCode(o kv.Outcome) api.Code {
 func (q *Counter) Count(o kv.Outcome) { q.count(o, time.Now()) }
 
 func (q *Counter) count(o kv.Outcome, now time.Time) {
-	micros, refused := o.Took.Microseconds(), refusalCode(o)
+	micros := o.Took.Microseconds()
+	refused := refusalCode(o)
 	slot := now.UnixNano() / int64(recentSlot)
 	q.mu.Lock()
 	defer q.mu.Unlock()

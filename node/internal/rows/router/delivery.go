@@ -61,7 +61,9 @@ func (d *delivery) run(ctx context.Context) (*api.Response, error) {
 	if err = d.r.o.Directory.Fresh(ctx); err != nil {
 		return nil, d.final(err)
 	}
-	d.req.Born, d.tried, d.refreshed = api.Position{}, nil, true
+	d.req.Born = api.Position{}
+	d.tried = nil
+	d.refreshed = true
 	return d.runBound(ctx)
 }
 
@@ -286,7 +288,8 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 	case <-ctx.Done():
 	case <-changed:
 	case <-d.roundTimer.C:
-		d.tried, d.retriedBehind = d.tried[:0], false
+		d.tried = d.tried[:0]
+		d.retriedBehind = false
 		d.roundTimer.Reset(retryInterval)
 	}
 	d.waited += time.Since(start)

@@ -200,7 +200,8 @@ func (r *Router) Serve(ctx context.Context, req *api.Request) (*api.Response, er
 		return r.executeLocal(ctx, route, req)
 	}
 	trace.From(ctx).Enter(trace.Queue)
-	start, t := time.Now(), r.forwarded.ticket(req.Op, holderOf(req), req.Size())
+	start := time.Now()
+	t := r.forwarded.ticket(req.Op, holderOf(req), req.Size())
 	if err = t.hold(ctx, r.o.Node); err != nil {
 		return nil, err
 	}
@@ -241,7 +242,8 @@ func (r *Router) forward(ctx context.Context, owner string, req *api.Request) (*
 	if err != nil {
 		return nil, err
 	}
-	resp.Owner, resp.Hops = owner, forwarded.Hops
+	resp.Owner = owner
+	resp.Hops = forwarded.Hops
 	return resp, nil
 }
 
@@ -265,7 +267,8 @@ func (r *Router) executeLocal(ctx context.Context, route Route, req *api.Request
 	if err != nil {
 		return nil, r.withHint(err, route)
 	}
-	resp.Owner, resp.Hops = r.o.Node, req.Hops
+	resp.Owner = r.o.Node
+	resp.Hops = req.Hops
 	return resp, nil
 }
 

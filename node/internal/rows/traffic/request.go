@@ -50,7 +50,8 @@ func (t *Table) Begin(from Origin, begun time.Time) *Request {
 	f.settle(begun)
 	f.active++
 	f.window.Current.requests++
-	f.address, f.last = from.Address, begun
+	f.address = from.Address
+	f.last = begun
 	r.figures = f
 	return r
 }
@@ -112,10 +113,13 @@ func (r *Request) End(refusal *api.Error) {
 	if r == nil {
 		return
 	}
-	facts, now := r.trace.Facts(), time.Now()
-	took, code := now.Sub(r.begun), refusalCode(refusal)
+	facts := r.trace.Facts()
+	now := time.Now()
+	took := now.Sub(r.begun)
+	code := refusalCode(refusal)
 	r.t.mu.Lock()
-	f, timed := r.figuresLocked(now), !r.ended
+	f := r.figuresLocked(now)
+	timed := !r.ended
 	if timed {
 		r.ended = true
 		f.active--
@@ -126,13 +130,15 @@ func (r *Request) End(refusal *api.Error) {
 	}
 	if code != "" {
 		one := map[api.Code]uint64{code: 1}
-		f.refused, f.window.Current.refused = addCounts(f.refused, one), addCounts(f.window.Current.refused, one)
+		f.refused = addCounts(f.refused, one)
+		f.window.Current.refused = addCounts(f.window.Current.refused, one)
 	}
 	warn := code == api.CodeTooMany && now.Sub(f.warned) >= warnEvery
 	if warn {
 		f.warned = now
 	}
-	received, sent := r.received, r.sent
+	received := r.received
+	sent := r.sent
 	r.t.mu.Unlock()
 	if warn {
 		r.t.slow.o.Log.Warn("a budget refuses requests of a client", "client", r.from.Client, "table", r.from.Table, "address", r.from.Address,

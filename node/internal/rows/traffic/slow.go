@@ -42,8 +42,11 @@ type slowLog struct {
 // add completes a request from its trace, and logs it unless there are too many.
 func (l *slowLog) add(r *api.SlowRequest, facts *trace.Facts) {
 	l.count.Add(1)
-	r.Node, r.Owner, r.Rows = l.o.Node, facts.Owner, facts.Rows
-	r.Table, r.Key = strings.Clone(r.Table), clip.Key(facts.Key, shownKey)
+	r.Node = l.o.Node
+	r.Owner = facts.Owner
+	r.Rows = facts.Rows
+	r.Table = strings.Clone(r.Table)
+	r.Key = clip.Key(facts.Key, shownKey)
 	if facts.Op != 0 {
 		r.Op = facts.Op.String()
 	}
@@ -85,7 +88,8 @@ func (l *slowLog) keep(r *api.SlowRequest) (omitted int, kept bool) {
 	}
 	l.logged.Current = append(l.logged.Current, r.Client)
 	l.kept = append(l.kept[max(len(l.kept)+1-slowKept, 0):], *r)
-	omitted, l.omitted = l.omitted, 0
+	omitted = l.omitted
+	l.omitted = 0
 	return omitted, true
 }
 

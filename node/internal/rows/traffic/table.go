@@ -101,7 +101,8 @@ func (t *Table) mergeQuietestLocked(now time.Time) {
 	for of, f := range t.pairs {
 		f.settle(now)
 		if quietest == nil || f.quieterThan(quietest) {
-			name, quietest = of, f
+			name = of
+			quietest = f
 		}
 		seen++
 		if seen == candidates {
@@ -121,7 +122,8 @@ func (t *Table) mergeQuietestLocked(now time.Time) {
 func (f *figures) quieterThan(other *figures) bool {
 	weight := func(of *figures) time.Duration {
 		const leastCost = 100 * time.Microsecond // a refusal takes hardly any time
-		current, previous := &of.window.Current, &of.window.Previous
+		current := &of.window.Current
+		previous := &of.window.Previous
 		return current.busy + previous.busy + time.Duration(current.requests+previous.requests+int64(of.active))*leastCost
 	}
 	if weight(f) != weight(other) {
@@ -170,7 +172,8 @@ func (t *Table) Report(watches []watch.ClientLoad, client string) api.Traffic {
 	}
 	out := api.Traffic{Clients: make([]api.ClientTraffic, 0, len(rows)), Slow: t.slow.latest(client)}
 	for of, row := range rows {
-		row.Client, row.Table = of.client, of.table
+		row.Client = of.client
+		row.Table = of.table
 		out.Clients = append(out.Clients, row)
 	}
 	_ = out.Sort("-load") // the column exists

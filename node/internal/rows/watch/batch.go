@@ -90,7 +90,8 @@ func (s *Stream) nextBatch(ctx context.Context, w *watcher, r revisions) (batch,
 	case size > 0:
 		r = revisions{b.events[0].Row.Modified, b.through}
 	default:
-		r, size = revisions{b.through + 1, b.through + 1}, b.omitted
+		r = revisions{b.through + 1, b.through + 1}
+		size = b.omitted
 	}
 	// Only the size of b is kept: the ring may drop its events during the wait.
 	b, err := s.awaitBatch(ctx, w, r, size)
@@ -112,7 +113,8 @@ func (s *Stream) awaitBatch(ctx context.Context, w *watcher, r revisions, size i
 		if err := s.reserve(ctx, size); err != nil {
 			return batch{}, errRetry
 		}
-		b, needed := s.feed.collect(w, r), 0
+		b := s.feed.collect(w, r)
+		needed := 0
 		if b.through < r.first {
 			p, read, err := s.feed.readRevision(ctx, w, r.first, size)
 			if err != nil {

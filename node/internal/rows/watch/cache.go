@@ -24,7 +24,8 @@ type cached struct {
 func (c *cache) add(f *feed, p *page) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	keep, size := len(c.entries), p.bytes
+	keep := len(c.entries)
+	size := p.bytes
 	for ; keep > 0 && len(c.entries)-keep+1 < cachePages; keep-- {
 		size += c.entries[keep-1].page.bytes
 		if size > c.limit {

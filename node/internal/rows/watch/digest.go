@@ -58,7 +58,9 @@ type sieve struct {
 // add matches an event against the index. The events of first are kept before those of other groups. If first is not
 // nil, the sieve works for the scan, and keeps events only for watches that are behind.
 func (s *sieve) add(x *index, e *history.Event, first *group, limit int) {
-	size, small, keep := e.Size()+eventBytes, limit/16, false
+	size := e.Size() + eventBytes
+	small := limit / 16
+	keep := false
 	bare := history.Event{Row: e.Row}
 	x.root.match(e.Row.Key, func(g *group) {
 		if g.serial > s.serial {

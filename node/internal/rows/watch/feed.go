@@ -191,7 +191,8 @@ func (f *feed) nextPoll() history.Poll {
 func (f *feed) receive(p history.Poll, a *history.Answer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.term, f.floor = max(f.term, a.Term), max(f.floor, a.Floor)
+	f.term = max(f.term, a.Term)
+	f.floor = max(f.floor, a.Floor)
 	switch {
 	case a.Lost:
 		f.skipLocked(a.Revision)
@@ -248,7 +249,8 @@ func (f *feed) fit() {
 }
 
 func (f *feed) fitLocked() {
-	share, held := f.hub.share(), 0
+	share := f.hub.share()
+	held := 0
 	for _, r := range []*pager{&f.pager, &f.scan.pager} {
 		if r.held() > share/2 {
 			r.restart(r.next.Revision)

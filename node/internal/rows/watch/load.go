@@ -54,7 +54,8 @@ func (h *Hub) ClientLoads() (all []ClientLoad) {
 func (f *feed) clientLoads() map[string]ClientLoad {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	loads, now := map[string]ClientLoad{}, time.Now()
+	loads := map[string]ClientLoad{}
+	now := time.Now()
 	for s := range f.streams {
 		if s.open > 0 {
 			loads[s.o.Client] = ClientLoad{Client: s.o.Client, Table: f.table.Name, Watches: loads[s.o.Client].Watches + s.open}

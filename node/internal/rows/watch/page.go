@@ -114,7 +114,8 @@ func (p *page) firstChange(w *watcher) int64 {
 // find iterates over the events of a span in the revisions from first to last, in order.
 func (p *page) find(span history.Span, first, last int64) iter.Seq[*history.Event] {
 	return func(yield func(*history.Event) bool) {
-		lo, hi := search(p.events, first), search(p.events, last+1)
+		lo := search(p.events, first)
+		hi := search(p.events, last+1)
 		indexes, sparse := p.lookUp(span, hi-lo)
 		if sparse {
 			for _, i := range indexes {

@@ -36,18 +36,23 @@ func (r *pager) restart(revision int64) {
 
 // add takes the answer to poll, and returns the pages that it completes. It holds at most limit bytes afterwards.
 func (r *pager) add(x *index, a *history.Answer, limit int) (pages []*page) {
-	events, base := a.Events, r.next.Revision
+	events := a.Events
+	base := r.next.Revision
 	if r.sieve != nil && a.Next.Revision > base {
 		n := search(events, base+1)
 		r.sift(x, events[:n], limit)
 		pages = append(pages, r.sieve.page(r.scope, base))
-		events, base, r.sieve = events[n:], base+1, nil
+		events = events[n:]
+		base = base + 1
+		r.sieve = nil
 	}
 	if a.Next.Revision > base {
 		n := search(events, a.Next.Revision)
 		whole := appendCopies(r.partial, events[:n]...)
 		pages = append(pages, newPage(r.scope, base, a.Next.Revision-1, whole))
-		events, r.partial, r.bytes = events[n:], nil, 0
+		events = events[n:]
+		r.partial = nil
+		r.bytes = 0
 	}
 	r.next = a.Next
 	r.hold(x, events, limit)
@@ -58,13 +63,15 @@ func (r *pager) add(x *index, a *history.Answer, limit int) (pages []*page) {
 func (r *pager) hold(x *index, events []history.Event, limit int) {
 	size := r.bytes + sizeOf(events)
 	if r.sieve == nil && size <= limit {
-		r.partial, r.bytes = appendCopies(r.partial, events...), size
+		r.partial = appendCopies(r.partial, events...)
+		r.bytes = size
 		return
 	}
 	if r.sieve == nil {
 		r.sieve = &sieve{serial: x.serial, parts: map[*group]part{}}
 		r.sift(x, r.partial, limit)
-		r.partial, r.bytes = nil, 0
+		r.partial = nil
+		r.bytes = 0
 	}
 	r.sift(x, events, limit)
 }

@@ -40,7 +40,8 @@ func (s *Stream) beginRound() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		s.round.header = f.headerLocked()
-		s.round.queue, s.ready = s.ready, nil
+		s.round.queue = s.ready
+		s.ready = nil
 	}
 }
 
@@ -62,7 +63,8 @@ func (s *Stream) serve(ctx context.Context, w *watcher) bool {
 	}
 	if len(b.events) > 0 {
 		header := s.round.header
-		header.Revision, w.active = b.through, true
+		header.Revision = b.through
+		w.active = true
 		w.resume = b.events[len(b.events)-1].Row.Modified + 1
 		s.outbox = append(s.outbox, Notice{Kind: Events, Watch: w.id, Header: header, Events: b.events})
 	}
@@ -138,7 +140,8 @@ func (s *Stream) reportWatchesLocked() {
 		candidates = s.watchers
 	}
 	for _, w := range candidates {
-		header, lags := s.round.header, s.lagsLocked(w)
+		header := s.round.header
+		lags := s.lagsLocked(w)
 		if lags {
 			header.Revision = w.next - 1
 		}

@@ -46,7 +46,8 @@ func (s *scan) plan() bool {
 	var first *watcher
 	for w := range s.behind {
 		if first == nil {
-			first, s.pager.span = w, w.Span
+			first = w
+			s.pager.span = w.Span
 		}
 		if s.precedes(w, first) {
 			first = w
@@ -56,7 +57,8 @@ func (s *scan) plan() bool {
 	if first == nil {
 		return false
 	}
-	s.pager.first, s.pager.next = first.group, history.Cursor{Revision: first.next}
+	s.pager.first = first.group
+	s.pager.next = history.Cursor{Revision: first.next}
 	return true
 }
 

@@ -215,7 +215,8 @@ type reading struct {
 
 // current returns the table's current revision and floor.
 func (s *Stream) current(ctx context.Context) (*reading, error) {
-	table, era := Table{Name: s.o.Table}, s.hub.era.Load()
+	table := Table{Name: s.o.Table}
+	era := s.hub.era.Load()
 	if last := s.last.Load(); last != nil && last.era == era {
 		table.ID = last.Table
 	}
@@ -277,7 +278,8 @@ func (s *Stream) remove(w *watcher, last Notice) {
 	delete(s.future, w.id)
 	s.hub.dismiss(s.o.holder(), 1)
 	s.feed.remove(w)
-	last.Watch, last.Header = w.id, s.feed.header()
+	last.Watch = w.id
+	last.Header = s.feed.header()
 	s.outbox = append(s.outbox, last)
 }
 
@@ -291,7 +293,10 @@ func (s *Stream) leaveOutdatedFeed() {
 		s.remove(w, Notice{Kind: Compacted, Floor: floor})
 	}
 	s.hub.leave(s, s.feed)
-	s.feed, s.ready, s.round, s.wanted = nil, nil, round{}, 0
+	s.feed = nil
+	s.ready = nil
+	s.round = round{}
+	s.wanted = 0
 }
 
 // Next waits for the next notice. After an error the stream has ended: with io.EOF after Finish, with an *api.Error

@@ -178,7 +178,11 @@ func (d *draft) grantLease(l wire.Lease) wire.MetaAnswer {
 	}
 	d.record(d.putLease(l))
 	next := m
-	next.Address, next.Zone, next.Last, next.Left, next.Levels = l.Address, l.Zone, inc, false, l.Levels
+	next.Address = l.Address
+	next.Zone = l.Zone
+	next.Last = inc
+	next.Left = false
+	next.Levels = l.Levels
 	if next != m {
 		d.record(d.putMember(next))
 	}

@@ -8,7 +8,8 @@ import (
 // for one that came, is nil for one that went. Views share what did not change,
 // so that comparing 10,000 tables costs microseconds.
 func EachChange(before, after *View, f func(was, is *wire.Table) error) error {
-	a, b := before.Tables, after.Tables
+	a := before.Tables
+	b := after.Tables
 	for len(a) > 0 || len(b) > 0 {
 		var was, is *wire.Table
 		if len(a) > 0 && (len(b) == 0 || a[0].ID <= b[0].ID) {

@@ -95,7 +95,8 @@ func (d *draft) sweepIssuers(now uint64) wire.MetaAnswer {
 	if !d.NeedsSweep(now) {
 		return wire.MetaAnswer{}
 	}
-	t, longest := d.Trust, d.Trust.Life
+	t := d.Trust
+	longest := d.Trust.Life
 	if !d.tracksKeys() { // no node extends a deadline
 		for _, e := range d.Enrolled {
 			longest = max(longest, e.Life)

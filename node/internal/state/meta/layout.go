@@ -102,7 +102,8 @@ func (d *draft) placeReplicas(c *wire.MetaCommand) wire.MetaAnswer {
 // replicas, after the table's group has removed them.
 func (d *draft) place(t *wire.Table, p wire.Placement) wire.MetaAnswer {
 	next := *t
-	next.Wanted, next.Replicas = p.Wanted, slices.Clone(t.Replicas)
+	next.Wanted = p.Wanted
+	next.Replicas = slices.Clone(t.Replicas)
 	for i, r := range t.Replicas {
 		next.Replicas[i].Leaving = d.Lost(r) || !slices.Contains(p.Nodes, r.Node)
 	}
@@ -156,7 +157,8 @@ func (d *draft) setVoters(c *wire.MetaCommand) wire.MetaAnswer {
 		if wanted && (m.Leaving || !d.Live(m.Node)) {
 			return conflict("node %s is down or leaving: it cannot become a metadata voter", m.Node)
 		}
-		m.Promoting, m.Demoting = wanted, !wanted
+		m.Promoting = wanted
+		m.Demoting = !wanted
 		d.record(d.putMember(m))
 	}
 	if voters == 0 || voters != len(c.Nodes) {

@@ -51,7 +51,9 @@ func (d *draft) admit(c *wire.MetaCommand) wire.MetaAnswer {
 	case !known:
 		m = wire.Member{Node: j.Node, Replica: d.newReplica()}
 	}
-	m.Disk, m.Address, m.Zone = j.Disk, j.Address, j.Zone
+	m.Disk = j.Disk
+	m.Address = j.Address
+	m.Zone = j.Zone
 	d.record(d.putMember(m))
 	return wire.MetaAnswer{Changed: true, Replica: m.Replica}
 }
@@ -124,7 +126,8 @@ func (d *draft) moveReplica(c *wire.MetaCommand) wire.MetaAnswer {
 		return refuse("table %s: from and to are both node %s", t.Name, c.From)
 	}
 	next := *t
-	next.Replicas, next.Reason = slices.Clone(t.Replicas), wire.ReasonOperator
+	next.Replicas = slices.Clone(t.Replicas)
+	next.Reason = wire.ReasonOperator
 	back := there && to.Leaving && !from.Voter && !from.Leaving
 	switch {
 	case back:
@@ -169,7 +172,10 @@ func (d *draft) settleMeta(c *wire.MetaCommand) wire.MetaAnswer {
 	changed := false
 	for _, m := range d.Members {
 		if votes := slices.Contains(c.Voters, m.Replica); (m.Promoting && votes) || (m.Demoting && !votes) {
-			m.Voter, m.Promoting, m.Demoting, changed = votes, false, false, true
+			m.Voter = votes
+			m.Promoting = false
+			m.Demoting = false
+			changed = true
 			d.record(d.putMember(m))
 		}
 	}
@@ -187,7 +193,8 @@ func (d *draft) settle(c *wire.MetaCommand) wire.MetaAnswer {
 		return wire.MetaAnswer{Table: c.Table} // a stale report
 	}
 	next := *t
-	next.Settled, next.Replicas = c.Index, nil
+	next.Settled = c.Index
+	next.Replicas = nil
 	for _, r := range t.Replicas {
 		voter := slices.Contains(c.Voters, r.ID)
 		if r.Leaving && !voter && !slices.Contains(c.Learners, r.ID) {

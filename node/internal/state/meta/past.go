@@ -56,7 +56,8 @@ func (d *draft) mergeRevocations(all []wire.Revocation) {
 	}
 	// One pass, where an insertion each would copy the list a hundred times.
 	sortRevocations(added)
-	merged, rest := make([]wire.Revocation, 0, len(d.Revoked)+len(added)), d.Revoked
+	merged := make([]wire.Revocation, 0, len(d.Revoked)+len(added))
+	rest := d.Revoked
 	for _, r := range added {
 		i, _ := search(rest, revokedName(r), revokedName)
 		merged = append(append(merged, rest[:i]...), r)

@@ -92,7 +92,8 @@ func (v *View) NeedsPrune(now uint64, rotated bool) bool {
 
 // prune takes up to pruneBatch revocations one step further.
 func (d *draft) prune(now uint64, rotated bool) {
-	a, history := d.ageingAt(now, rotated), d.KeyHistory
+	a := d.ageingAt(now, rotated)
+	history := d.KeyHistory
 	kept := make([]wire.Revocation, 0, len(d.Revoked))
 	for _, r := range d.Revoked {
 		next, stays := a.step(&r)

@@ -131,7 +131,8 @@ func forbidden(message string) wire.MetaAnswer {
 
 // redeemToken binds a token to a key. Repeating it with the same key succeeds, so a lost answer does no harm.
 func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
-	token, same := d.Enrolment(c.ID), d.EnrolledKey(c.Key)
+	token := d.Enrolment(c.ID)
+	same := d.EnrolledKey(c.Key)
 	switch {
 	case token == nil:
 		return forbidden("the token is not known: it has expired, or was withdrawn")
@@ -164,7 +165,10 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 			bound.Life = d.longestLife(same)
 		}
 	}
-	bound.PublicKey, bound.Key, bound.Expires, bound.Used = c.PublicKey, c.Key, 0, now
+	bound.PublicKey = c.PublicKey
+	bound.Key = c.Key
+	bound.Expires = 0
+	bound.Used = now
 	d.record(d.putEnrolment(&bound))
 	return wire.MetaAnswer{}
 }

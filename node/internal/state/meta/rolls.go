@@ -122,7 +122,8 @@ func (d *draft) startRoll(id api.RequestID, c *wire.RollCommand) wire.MetaAnswer
 				Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time", last.ID, last.By, last.Status),
 			}
 		}
-		next.ID, next.Epoch = last.ID+1, last.Epoch+1
+		next.ID = last.ID + 1
+		next.Epoch = last.Epoch + 1
 	}
 	for _, m := range d.Members {
 		if m.Leaving {
@@ -154,8 +155,13 @@ func (d *draft) takeRoll(id api.RequestID, r *wire.Roll, c *wire.RollCommand) wi
 		return StaleEpoch(r, c.Epoch)
 	}
 	next := *r
-	next.Epoch, next.By, next.Status, next.Taken, next.Changed = r.Epoch+1, c.By, api.RollRunning, id, c.At
-	next.Ask, next.Why = "", ""
+	next.Epoch = r.Epoch + 1
+	next.By = c.By
+	next.Status = api.RollRunning
+	next.Taken = id
+	next.Changed = c.At
+	next.Ask = ""
+	next.Why = ""
 	d.record(d.putRoll(next))
 	return rollAnswer(&next, true)
 }
@@ -174,7 +180,10 @@ func (d *draft) noteRoll(r *wire.Roll, c *wire.RollCommand) wire.MetaAnswer {
 	if n.State != c.State {
 		n.Step(wire.RollStep{State: c.State, At: c.At})
 	}
-	n.Node, n.State, n.Note, n.Data = c.Node, c.State, c.Note, c.Data
+	n.Node = c.Node
+	n.State = c.State
+	n.Note = c.Note
+	n.Data = c.Data
 	d.record(d.putRollNode(r.ID, n))
 	return rollAnswer(r, true)
 }
@@ -189,7 +198,11 @@ func (d *draft) endRoll(r *wire.Roll, c *wire.RollCommand) wire.MetaAnswer {
 		return conflict("roll %d is %s", r.ID, r.Status)
 	}
 	next := *r
-	next.Status, next.Why, next.Report, next.Changed, next.Ask = c.Status, c.Why, c.Data, c.At, ""
+	next.Status = c.Status
+	next.Why = c.Why
+	next.Report = c.Data
+	next.Changed = c.At
+	next.Ask = ""
 	d.record(d.putRoll(next))
 	return rollAnswer(&next, true)
 }
@@ -215,7 +228,12 @@ func (d *draft) unlockRoll(id api.RequestID, r *wire.Roll, c *wire.RollCommand) 
 		return conflict("roll %d is %s: it holds no lock", r.ID, r.Status)
 	}
 	next := *r
-	next.Epoch, next.By, next.Status, next.Why, next.Taken, next.Changed = r.Epoch+1, c.By, api.RollAborted, c.Why, id, c.At
+	next.Epoch = r.Epoch + 1
+	next.By = c.By
+	next.Status = api.RollAborted
+	next.Why = c.Why
+	next.Taken = id
+	next.Changed = c.At
 	next.Ask = ""
 	d.record(d.putRoll(next))
 	return rollAnswer(&next, true)

@@ -8,7 +8,8 @@ import (
 // rotate advances a rotation of the certificate authority. Repeating the current phase has no effect, so
 // retries are safe. A phase out of order and a second concurrent rotation are refused.
 func (d *draft) rotate(c *wire.MetaCommand) wire.MetaAnswer {
-	want, have := api.Rotation(c.Rotation), api.Rotation(d.Rotation)
+	want := api.Rotation(c.Rotation)
+	have := api.Rotation(d.Rotation)
 	if err := want.Check(); err != nil {
 		return refuse("%s", api.AsError(err).Message)
 	}

@@ -21,7 +21,9 @@ const (
 
 // checkBulk refuses a bulk delete beyond its limits.
 func (d *data) checkBulk(span history.Span) error {
-	rows, leased, size := 0, 0, 0
+	rows := 0
+	leased := 0
+	size := 0
 	return d.each(span, latest(), func(key, stored []byte) error {
 		h, err := DecodeHead(stored)
 		rows += history.Weight(len(key))
@@ -88,7 +90,8 @@ func (d *deletions) Next() (key, value []byte) {
 	if d.begun {
 		more = d.rows.Next()
 	} else {
-		more, d.begun = d.rows.Seek(nil), true
+		more = d.rows.Seek(nil)
+		d.begun = true
 	}
 	if !more {
 		return nil, nil

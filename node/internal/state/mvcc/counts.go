@@ -38,7 +38,8 @@ func (c *Counts) nearest(to remainder) (best remainder, found bool) {
 	for _, r := range &c.recent {
 		covers := r.table == to.table && r.at == to.at && r.span.To == to.span.To && r.span.From <= to.span.From
 		if covers && r.span.From >= best.span.From {
-			best, found = r, true
+			best = r
+			found = true
 		}
 	}
 	return best, found

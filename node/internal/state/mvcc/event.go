@@ -85,7 +85,8 @@ func (d *data) lastRevision(old, newest int64, passes func(*event) bool) (_ int6
 		case passes(&e):
 			old = middle
 		default:
-			young, next = middle, &e
+			young = middle
+			next = &e
 		}
 	}
 	return old, next, nil

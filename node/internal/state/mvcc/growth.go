@@ -128,7 +128,8 @@ func (r *Reader) addOp(g *Growth, op history.Op, left *budget) error {
 	switch {
 	case op.Txn != nil:
 		nested, err := r.branchGrowth(op.Txn, left)
-		g.Bytes, g.Rows = g.Bytes+nested.Bytes, g.Rows+nested.Rows
+		g.Bytes = g.Bytes + nested.Bytes
+		g.Rows = g.Rows + nested.Rows
 		return err
 	case op.Delete != nil:
 		return r.each(op.Delete.Span, latest(), func(key, stored []byte) error {
@@ -167,7 +168,8 @@ func (r *Reader) leaseGrowth(id history.LeaseID) (g Growth, err error) {
 func (r *Reader) trimGrowth() (g Growth, err error) {
 	err = scan(r.src, bytes.Clone(r.event(r.state.freed)), r.event(after(r.state.kept)), func(key, value []byte) error {
 		_, e, failed := decodeEvent(key, value)
-		g.Bytes, g.Rows = g.Bytes+int64(changeBytes+len(e.key)), g.Rows+1
+		g.Bytes = g.Bytes + int64(changeBytes+len(e.key))
+		g.Rows = g.Rows + 1
 		if failed == nil && g.Rows == trimEvents {
 			return store.ErrStop
 		}
@@ -180,7 +182,8 @@ func (r *Reader) trimGrowth() (g Growth, err error) {
 // is left. A lease with many rows thus delays no other.
 func (r *Reader) FitExpiry(c *wire.Command, limit int64) (entry []byte, growth int64, err error) {
 	var fitting []overdue
-	rows, list := 0, leaseReader(c.Value)
+	rows := 0
+	list := leaseReader(c.Value)
 	for range list.Count("leases", 2) {
 		l := overdue{history.LeaseID(list.Uvarint("lease")), int64(list.Uvarint("deadline"))}
 		g, failed := r.leaseGrowth(l.id)
@@ -188,7 +191,9 @@ func (r *Reader) FitExpiry(c *wire.Command, limit int64) (entry []byte, growth i
 			return nil, 0, failed
 		}
 		if growth+g.Bytes <= limit {
-			fitting, growth, rows = append(fitting, l), growth+g.Bytes, rows+g.Rows
+			fitting = append(fitting, l)
+			growth = growth + g.Bytes
+			rows = rows + g.Rows
 		}
 		if rows >= expiryRows {
 			break

@@ -44,8 +44,11 @@ func DecodeHead(b []byte) (Head, error) {
 	h.created = h.Modified
 	switch {
 	case format == headFormat:
-		h.n, h.created, h.writes = uint32(r.Uvarint("change")), h.Modified-int64(r.Uvarint("age")), int64(r.Uvarint("writes"))
-		h.lease, h.number = history.LeaseID(r.Uvarint("lease")), r.Uvarint("value")
+		h.n = uint32(r.Uvarint("change"))
+		h.created = h.Modified - int64(r.Uvarint("age"))
+		h.writes = int64(r.Uvarint("writes"))
+		h.lease = history.LeaseID(r.Uvarint("lease"))
+		h.number = r.Uvarint("value")
 	case format != plainFormat && len(b) > 0:
 		return Head{}, fmt.Errorf("format %d: %w", format, wire.ErrNewer)
 	}

@@ -106,7 +106,8 @@ func appendUnescaped(dst, shared []byte) []byte {
 		if !found {
 			return dst
 		}
-		dst, rest = append(dst, 0), after
+		dst = append(dst, 0)
+		rest = after
 	}
 }
 

@@ -83,7 +83,8 @@ func (d *data) existingLease(id history.LeaseID) (lease, error) {
 // eachDue calls f for the leases whose deadlines are in [from, to), in that order. It leaves their rows out.
 func (k *keys) eachDue(db Viewer, from, to int64, f func(history.LeaseID, lease) error) error {
 	return scan(db, bytes.Clone(k.due(from, 0)), k.due(to, 0), func(key, value []byte) error {
-		at, r := wire.NewReader(key[prefixBytes:]), leaseReader(value)
+		at := wire.NewReader(key[prefixBytes:])
+		r := leaseReader(value)
 		l := lease{deadline: int64(at.Uint64("deadline")), ttl: int64(r.Uvarint("ttl"))}
 		id := history.LeaseID(at.Uint64("lease"))
 		if err := cmp.Or(at.Done(), r.Done()); err != nil {
@@ -95,7 +96,8 @@ func (k *keys) eachDue(db Viewer, from, to int64, f func(history.LeaseID, lease)
 
 // eachAttached calls f for the keys of a lease, in order.
 func (d *data) eachAttached(id history.LeaseID, f func(key string) error) error {
-	lo, hi := bytes.Clone(d.attached(id, "")), d.end(SubAttached)
+	lo := bytes.Clone(d.attached(id, ""))
+	hi := d.end(SubAttached)
 	if id != -1 { // the last id as an unsigned number
 		hi = d.attached(history.LeaseID(uint64(id)+1), "")
 	}
@@ -236,7 +238,8 @@ func (w *Writer) expire(request []byte) error {
 	r := leaseReader(request)
 	rows := int64(0)
 	for range r.Count("leases", 2) {
-		id, deadline := history.LeaseID(r.Uvarint("lease")), int64(r.Uvarint("deadline"))
+		id := history.LeaseID(r.Uvarint("lease"))
+		deadline := int64(r.Uvarint("deadline"))
 		l, found, err := w.findLease(id)
 		if err != nil {
 			return err
@@ -281,7 +284,8 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 // LockRows returns the rows that are named after their leases, as the contenders of a lock are. For each lock it adds
 // the oldest row below its name that is not, since that row may block it.
 func (r *Reader) LockRows() (rows []history.Row, err error) {
-	names, keys := map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	keys := map[string]bool{}
 	add := func(key string) error {
 		if keys[key] {
 			return nil
@@ -329,7 +333,8 @@ func (r *Reader) oldestBelow(name string, skipped map[string]bool) (oldest strin
 		}
 		h, failed := DecodeHead(stored)
 		if row := h.row(""); failed == nil && (oldest == "" || row.Created < created) {
-			oldest, created = string(key), row.Created
+			oldest = string(key)
+			created = row.Created
 		}
 		return failed
 	})

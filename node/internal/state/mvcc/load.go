@@ -55,7 +55,8 @@ func (w *Writer) endLoad(revision int64) error {
 
 func (w *Writer) checkLoad(l *history.Load) error {
 	p := plan{budget: applyBudget(false)}
-	rows, leases := map[history.LeaseID]int64{}, w.state.Leases
+	rows := map[history.LeaseID]int64{}
+	leases := w.state.Leases
 	for _, loaded := range l.Leases {
 		old, found, err := w.findLease(loaded.ID)
 		if err != nil {

@@ -31,7 +31,8 @@ func (d *data) mergePast(span history.Span, changed *changedRows, f func(key, st
 	if err != nil {
 		return err
 	}
-	lo, hi := bytes.Clone(d.pastBound(span.From)), d.end(SubPast)
+	lo := bytes.Clone(d.pastBound(span.From))
+	hi := d.end(SubPast)
 	if span.To != "" {
 		hi = d.pastBound(span.To)
 	}
@@ -49,7 +50,8 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 		}
 		return f(key, stored)
 	}
-	more, err := heads.Seek(nil), past.start()
+	more := heads.Seek(nil)
+	err := past.start()
 	for err == nil && (more || past.valid) {
 		order := 1
 		switch {

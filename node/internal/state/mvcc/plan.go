@@ -34,7 +34,9 @@ func noBudget() budget {
 }
 
 func (b *budget) spend(compared, changed, size int) error {
-	b.compared, b.changed, b.bytes = b.compared-compared, b.changed-changed, b.bytes-size
+	b.compared = b.compared - compared
+	b.changed = b.changed - changed
+	b.bytes = b.bytes - size
 	switch {
 	case b.compared < 0 || b.changed < 0:
 		return refusalError(TooManyRows)
@@ -75,14 +77,16 @@ func (d *data) prepare(t *history.Txn, b budget) (plan, error) {
 }
 
 func (p *plan) choose(t *history.Txn) error {
-	ops, branch := t.Then, byte(1)
+	ops := t.Then
+	branch := byte(1)
 	for i := range t.If {
 		holds, err := p.compare(&t.If[i])
 		if err != nil {
 			return err
 		}
 		if !holds {
-			ops, branch = t.Else, 0
+			ops = t.Else
+			branch = 0
 			break
 		}
 	}
@@ -235,13 +239,15 @@ func (p *plan) join(id history.LeaseID, rows int64, key string, stored []byte) e
 
 func (p *plan) checkDelete(del *history.Delete) error {
 	p.deletes = append(p.deletes, del.Span)
-	rows, before := 0, p.budget
+	rows := 0
+	before := p.budget
 	err := p.d.each(del.Span, latest(), func(key, stored []byte) error {
 		rows++
 		return p.budget.spend(0, history.Weight(len(key)), len(stored))
 	})
 	if _, refused := errors.AsType[refusalError](err); refused && before.bulk && p.bulk == nil {
-		p.budget, p.bulk = before, del
+		p.budget = before
+		p.bulk = del
 		return p.d.checkBulk(del.Span)
 	}
 	if err == nil && rows == 0 {

@@ -31,7 +31,8 @@ func (r *Reader) Poll(p history.Poll, maxBytes int) (*history.Answer, error) {
 		}
 	}
 	a.Next = after(r.state.Revision)
-	seen, size := 0, 0
+	seen := 0
+	size := 0
 	err := scan(r.src, bytes.Clone(r.event(p.From)), r.end(SubEvent), func(key, value []byte) error {
 		at, e, err := decodeEvent(key, value)
 		if err != nil {
@@ -50,7 +51,8 @@ func (r *Reader) Poll(p history.Poll, maxBytes int) (*history.Answer, error) {
 			err = r.addLabel(a, at, e.label)
 			size += labelBytes
 		}
-		a.Events, size = append(a.Events, change), size+change.Size()
+		a.Events = append(a.Events, change)
+		size = size + change.Size()
 		return err
 	})
 	return a, err

@@ -141,7 +141,8 @@ func (s *selection) order(a, b *candidate) int {
 
 // truncate keeps the first n rows. It fails if the answer is too large even so.
 func (s *selection) truncate(n int) error {
-	size, dropped := 0, s.rows[n:]
+	size := 0
+	dropped := s.rows[n:]
 	for i := range dropped {
 		size += dropped[i].size()
 	}

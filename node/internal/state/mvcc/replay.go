@@ -33,7 +33,8 @@ func (b *branches) next(t *history.Txn) (ops []history.Op, succeeded bool, err e
 	if len(b.left) == 0 {
 		return nil, false, errors.New("a transaction does not match its stored outcome")
 	}
-	succeeded, b.left = b.left[0] == 1, b.left[1:]
+	succeeded = b.left[0] == 1
+	b.left = b.left[1:]
 	if succeeded {
 		return t.Then, true, nil
 	}

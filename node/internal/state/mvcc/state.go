@@ -67,7 +67,9 @@ func ReadState(r *wire.Reader) State {
 	}
 	if len(r.Rest()) > 0 {
 		s.freed = history.Cursor{Revision: number("freed revision"), N: uint32(number("freed change"))}
-		s.Keep, s.firstTime, s.lastTime = time.Duration(number("keep")), number("first time"), number("last time")
+		s.Keep = time.Duration(number("keep"))
+		s.firstTime = number("first time")
+		s.lastTime = number("last time")
 	}
 	return s
 }

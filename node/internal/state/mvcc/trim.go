@@ -37,10 +37,12 @@ func (w *Writer) configure(request []byte) error {
 		w.discardPast()
 	}
 	if s := &w.state; keep != s.Keep {
-		s.Keep, s.keptAt = keep, min(s.keptAt, s.Clock+TrimDelay)
+		s.Keep = keep
+		s.keptAt = min(s.keptAt, s.Clock+TrimDelay)
 	}
 	if s := &w.state; retention != s.Retention {
-		s.Retention, s.retainAt = retention, min(s.retainAt, s.Clock)
+		s.Retention = retention
+		s.retainAt = min(s.retainAt, s.Clock)
 		if s.Revision <= max(s.Floor, 1) {
 			s.retainAt = s.Clock + retention
 		}
@@ -51,7 +53,10 @@ func (w *Writer) configure(request []byte) error {
 // discardPast compacts at the current revision, and trims at once.
 func (w *Writer) discardPast() {
 	s := &w.state
-	s.Floor, s.kept, s.nextKept, s.trimming = s.Revision, s.Revision, 0, true
+	s.Floor = s.Revision
+	s.kept = s.Revision
+	s.nextKept = 0
+	s.trimming = true
 	s.firstTime = w.stamp.Time
 }
 
@@ -75,7 +80,8 @@ func (w *Writer) compact(request []byte) error {
 func (w *Writer) scheduleTrim() {
 	s := &w.state
 	if s.nextKept == 0 && s.Floor > s.kept {
-		s.nextKept, s.keptAt = s.Floor, s.Clock+TrimDelay
+		s.nextKept = s.Floor
+		s.keptAt = s.Clock + TrimDelay
 		if w.defect == TrimAtOnce {
 			s.keptAt = s.Clock
 		}
@@ -141,7 +147,9 @@ func (w *Writer) advanceKept() error {
 			return err
 		}
 	}
-	s.kept, s.nextKept, s.trimming = old, 0, true
+	s.kept = old
+	s.nextKept = 0
+	s.trimming = true
 	w.scheduleTrim()
 	if next != nil {
 		s.keptAt = max(s.keptAt, next.clock+s.Keep, s.Clock+s.Keep/retentionSteps)
@@ -165,7 +173,8 @@ func (w *Writer) trim() error {
 		case err != nil:
 			return err
 		case n > trimEvents:
-			end, w.state.trimming = at, true
+			end = at
+			w.state.trimming = true
 			return store.ErrStop
 		case first == nil:
 			first = bytes.Clone(key)
@@ -188,7 +197,8 @@ func (w *Writer) trim() error {
 // The events stay, because a watch may start there.
 func (w *Writer) freeReplaced() error {
 	s := &w.state
-	from, end := history.Cursor{Revision: s.kept}, after(s.kept)
+	from := history.Cursor{Revision: s.kept}
+	end := after(s.kept)
 	if from.Before(s.freed) {
 		from = s.freed
 	}

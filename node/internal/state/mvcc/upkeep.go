@@ -76,10 +76,14 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 	}
 	switch {
 	case o.Term != u.term:
-		u.term, u.started, u.clock, u.clockAt = o.Term, u.defect == NoClockEntries, o.State.Clock, o.Now
+		u.term = o.Term
+		u.started = u.defect == NoClockEntries
+		u.clock = o.State.Clock
+		u.clockAt = o.Now
 		u.lookAt = 0
 	case o.State.Clock != u.clock:
-		u.clock, u.clockAt = o.State.Clock, min(o.Applied, o.Now)
+		u.clock = o.State.Clock
+		u.clockAt = min(o.Applied, o.Now)
 	}
 	if (o.State != u.looked || o.Applied != u.applied) && u.defect != KeepsFirstDeadline {
 		u.lookAt = min(u.lookAt, (u.looked.Clock + history.MinTTL*time.Second).Milliseconds())
@@ -87,13 +91,15 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 	u.calledAt = o.Now
 	entry, err := u.choose(db, &o)
 	if entry != nil && !u.started {
-		u.started, u.clockAt = true, o.Now
+		u.started = true
+		u.clockAt = o.Now
 	}
 	return entry, err
 }
 
 func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
-	idle, due := o.Now-u.clockAt, o.State.tickDue(o.Level)
+	idle := o.Now - u.clockAt
+	due := o.State.tickDue(o.Level)
 	leases := o.State.Leases > 0 && !o.State.Closed
 	if leases && o.Now >= u.resumeAt {
 		list, err := u.overdue(db, o)
@@ -138,8 +144,10 @@ func (u *Upkeep) overdue(db Viewer, o *Ownership) (list []overdue, err error) {
 	})
 	if err == nil {
 		// An entry that is applied later sets deadlines beyond the clock of the last commit.
-		u.from, u.lookAt = min(first, u.clock.Milliseconds()), first
-		u.looked, u.applied = o.State, o.Applied
+		u.from = min(first, u.clock.Milliseconds())
+		u.lookAt = first
+		u.looked = o.State
+		u.applied = o.Applied
 	}
 	return list, err
 }

@@ -35,9 +35,11 @@ type useWalk struct {
 // that is stored apart. view covers all keyspaces of the table, and shows the state s, which is nil for a table without
 // history. Changes counts those from a time on the table's clock.
 func WalkUse(view *store.View, table api.TableID, s *State, since time.Duration, f func(*KeyUse) error) (err error) {
-	d, w := data{keys: newKeys(table), src: view}, useWalk{recentFrom: math.MaxInt64}
+	d := data{keys: newKeys(table), src: view}
+	w := useWalk{recentFrom: math.MaxInt64}
 	if s != nil {
-		d.state, w.floor = *s, s.Oldest()
+		d.state = *s
+		w.floor = s.Oldest()
 		if w.recentFrom, err = d.firstSince(since); err != nil {
 			return err
 		}
@@ -86,7 +88,8 @@ func (w *useWalk) readPast(valid bool) error {
 	}
 	shared, at, err := splitPast(w.past.Key())
 	if err == nil {
-		w.pastKey, w.replacedAt = appendUnescaped(w.pastKey[:0], shared), at.Revision
+		w.pastKey = appendUnescaped(w.pastKey[:0], shared)
+		w.replacedAt = at.Revision
 	}
 	return err
 }
@@ -99,7 +102,8 @@ func (w *useWalk) measure(use *KeyUse) error {
 		if current, err = DecodeHead(w.rows.Value()); err != nil {
 			return err
 		}
-		use.Current, use.Bytes = true, int64(len(use.Key)+current.Size)
+		use.Current = true
+		use.Bytes = int64(len(use.Key) + current.Size)
 		w.countCreation(use, &current)
 		w.hasRow = w.rows.Next()
 	}

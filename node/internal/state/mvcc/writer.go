@@ -67,7 +67,10 @@ func NewWriter(table api.TableID, s State, onChange func(Change)) *Writer {
 func (w *Writer) UseCache(c *Cache) { w.records.cache = c }
 
 // InjectDefect gives the writer a defect, before its first command.
-func (w *Writer) InjectDefect(d Defect) { w.defect, w.records.defect = d, d }
+func (w *Writer) InjectDefect(d Defect) {
+	w.defect = d
+	w.records.defect = d
+}
 
 // Closed reports whether the table refuses the commands of clients.
 func (w *Writer) Closed() bool { return w.state.Closed }
@@ -85,12 +88,15 @@ func (w *Writer) Advance(elapsed time.Duration) {
 // Committed notifies the writer that all batches passed to it are in the database.
 func (w *Writer) Committed() {
 	w.records.committed()
-	w.b, w.src, w.committed = nil, nil, w.state.Revision
+	w.b = nil
+	w.src = nil
+	w.committed = w.state.Revision
 }
 
 // Version returns the revision that wrote a row, or 0 if there is none.
 func (w *Writer) Version(b *store.Batch, key string) (uint64, error) {
-	w.b, w.src = b, b
+	w.b = b
+	w.src = b
 	stored, err := w.current(key)
 	if err != nil || stored == nil {
 		return 0, err
@@ -102,14 +108,17 @@ func (w *Writer) Version(b *store.Batch, key string) (uint64, error) {
 // Apply writes the effect of a command into b. The caller evaluates the conditions of a put or a
 // delete.
 func (w *Writer) Apply(b *store.Batch, c *wire.Command) (*Outcome, error) {
-	w.b, w.src = b, b
+	w.b = b
+	w.src = b
 	w.takeStamp(c.Stamp)
 	o := &Outcome{}
 	err := w.execute(c, o)
 	if refusal, refused := errors.AsType[refusalError](err); refused {
-		o.Refusal, err = Refusal(refusal), nil
+		o.Refusal = Refusal(refusal)
+		err = nil
 	}
-	o.Revision, o.Floor = w.state.Revision, w.state.Floor
+	o.Revision = w.state.Revision
+	o.Floor = w.state.Floor
 	return o, err
 }
 
@@ -185,7 +194,8 @@ func (w *Writer) txn(t *history.Txn, b budget, o *Outcome) error {
 	if err != nil {
 		return err
 	}
-	o.Branches, o.Changes = p.branches, w.n
+	o.Branches = p.branches
+	o.Changes = w.n
 	if w.defect == EmptyTakesRevision && w.n == 0 {
 		w.state.Revision++
 	}
@@ -236,7 +246,9 @@ func (w *Writer) put(p *history.Put) error {
 	}
 	value := p.Value
 	if p.KeepValue {
-		value, h.number, h.Size = old.inline, old.number, old.Size
+		value = old.inline
+		h.number = old.number
+		h.Size = old.Size
 	}
 	if !h.Apart() {
 		w.storeValue(&h, value)
@@ -302,7 +314,8 @@ func (w *Writer) replace(key string, old *previous, h *Head) {
 	if h == nil {
 		w.records.delete(w.b, w.row(key))
 	} else {
-		w.record, to = appendHead(w.record[:0], h), h.lease
+		w.record = appendHead(w.record[:0], h)
+		to = h.lease
 		w.records.set(w.b, w.row(key), w.record)
 	}
 	if old.lease != to && old.lease != 0 {

@@ -23,7 +23,8 @@ type share struct {
 // NewBudget returns a budget with byte limits for node-generated ids and for idempotency keys.
 func NewBudget(generated, keyed int64) *Budget {
 	b := &Budget{}
-	b.generated.max, b.keyed.max = generated, keyed
+	b.generated.max = generated
+	b.keyed.max = keyed
 	return b
 }
 

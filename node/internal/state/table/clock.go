@@ -48,7 +48,9 @@ func decodeClock(v []byte) (clockRecord, error) {
 }
 
 func (m *Machine) loadClock(c clockRecord) {
-	m.clock, m.generated.evicted, m.keyed.evicted = c.clock, c.generatedEvicted, c.keyedEvicted
+	m.clock = c.clock
+	m.generated.evicted = c.generatedEvicted
+	m.keyed.evicted = c.keyedEvicted
 	if c.history != nil {
 		m.history = m.newWriter(*c.history)
 		m.published.Store(c.history)

@@ -161,7 +161,8 @@ func (i *dedupIndex) remove(id api.RequestID) {
 func (i *dedupIndex) replace(known map[api.RequestID]uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.mu.known, i.peak = known, len(known)
+	i.mu.known = known
+	i.peak = len(known)
 }
 
 func (i *dedupIndex) nonEmpty() bool {
@@ -242,7 +243,8 @@ func (m *Machine) readRecord(index uint64) (dedupRecord, error) {
 }
 
 func (m *Machine) loadRecords(db Scanner) error {
-	lo, hi := store.GroupKey(uint64(m.id), SubID), store.GroupEnd(uint64(m.id), SubID)
+	lo := store.GroupKey(uint64(m.id), SubID)
+	hi := store.GroupEnd(uint64(m.id), SubID)
 	return db.Scan(lo, hi, func(k, v []byte) error { return m.loadRecord(k[len(lo):], v) })
 }
 

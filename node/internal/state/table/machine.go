@@ -124,7 +124,8 @@ const (
 func (m *Machine) InjectDefect(d Defect) {
 	m.defect = d
 	if d == ForgottenEarly {
-		m.generated.early, m.keyed.early = GeneratedTTL-GeneratedTTL/100, KeyedTTL-KeyedTTL/100
+		m.generated.early = GeneratedTTL - GeneratedTTL/100
+		m.keyed.early = KeyedTTL - KeyedTTL/100
 	}
 }
 
@@ -250,12 +251,14 @@ func (m *Machine) Committed() {
 
 // Bound sets the memory limits of the dedup cache, in bytes. 0 selects MaxGeneratedBytes or MaxKeyedBytes.
 func (m *Machine) Bound(generated, keyed int64) {
-	m.generated.max, m.keyed.max = cmp.Or(generated, MaxGeneratedBytes), cmp.Or(keyed, MaxKeyedBytes)
+	m.generated.max = cmp.Or(generated, MaxGeneratedBytes)
+	m.keyed.max = cmp.Or(keyed, MaxKeyedBytes)
 }
 
 // Join charges the dedup cache to a node's budget, until Leave.
 func (m *Machine) Join(b *Budget) {
-	m.generated.share, m.keyed.share = &b.generated, &b.keyed
+	m.generated.share = &b.generated
+	m.keyed.share = &b.keyed
 	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		l.share.used.Add(l.bytes.Load())
 	}
@@ -392,7 +395,8 @@ func (m *Machine) checkConditions(b *store.Batch, c *wire.Command) (result, erro
 // checkVersions is checkConditions for the changes of a batch. A row's version is stored with its value, so the bytes
 // that the raft loop reads for them have a limit. They come from b, so that every replica counts the same.
 func (m *Machine) checkVersions(b *store.Batch, c *wire.Command) (result, error) {
-	each, read := wire.ReadChanges(c.Value), 0
+	each := wire.ReadChanges(c.Value)
+	read := 0
 	for n := uint64(1); each.Next(); n++ {
 		if each.IfVersion == (api.Version{}) {
 			continue
@@ -486,15 +490,20 @@ func (m *Machine) answer(r result, index uint64) *Answer {
 	a := &Answer{Version: r.version, Index: index, History: r.history}
 	switch {
 	case r.outcome == outcomeChangeFailed:
-		a.Code, a.Version, a.FailedChange = api.CodePreconditionFailed, 0, int(r.version)
+		a.Code = api.CodePreconditionFailed
+		a.Version = 0
+		a.FailedChange = int(r.version)
 		a.Message = fmt.Sprintf("change %d of the batch: the row does not have its if_version", r.version)
 	case r.outcome == outcomeFailed && r.version == 0:
-		a.Code, a.Message = api.CodePreconditionFailed, "the row does not exist"
+		a.Code = api.CodePreconditionFailed
+		a.Message = "the row does not exist"
 	case r.outcome == outcomeFailed:
-		a.Code, a.Message = api.CodePreconditionFailed, "the row's version is "+api.ETag(api.Version{Table: m.id, Index: r.version})
+		a.Code = api.CodePreconditionFailed
+		a.Message = "the row's version is " + api.ETag(api.Version{Table: m.id, Index: r.version})
 	case r.history != nil && r.history.Refusal != 0:
 		refusal := r.history.Err()
-		a.Code, a.Message = refusal.Code, refusal.Message
+		a.Code = refusal.Code
+		a.Message = refusal.Message
 	case r.history != nil:
 		a.Version = uint64(r.history.Revision)
 	}

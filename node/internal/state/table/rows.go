@@ -45,7 +45,8 @@ func Get(db Reader, table api.TableID, key string) (Row, bool, error) {
 // Count returns how many rows a table has. It reads them all.
 func Count(db Scanner, table api.TableID) (int, error) {
 	n := 0
-	lo, hi := store.GroupKey(uint64(table), SubRow), store.GroupEnd(uint64(table), SubRow)
+	lo := store.GroupKey(uint64(table), SubRow)
+	hi := store.GroupEnd(uint64(table), SubRow)
 	err := db.Scan(lo, hi, func(_, _ []byte) error {
 		n++
 		return nil

@@ -58,7 +58,8 @@ func (p *pool) tidy(s *share) {
 // fits reports whether a reservation that holds some bytes here may hold more. While another holder starves, a holder
 // gets only one portion, unless the reservation is larger already.
 func (p *pool) fits(s *share, holds, wants int, starving bool) bool {
-	others, portion := s.used-holds, p.limit/portions
+	others := s.used - holds
+	portion := p.limit / portions
 	if starving && holds <= portion && others+wants > portion {
 		return false
 	}
@@ -93,7 +94,8 @@ func (p *pool) hold(r *Reservation, bytes int) {
 	if r.client != nil {
 		r.client.held.Add(int64(bytes - r.bytes))
 	}
-	r.pool, r.bytes = p, bytes
+	r.pool = p
+	r.bytes = bytes
 }
 
 // drop removes a reservation, and passes its memory on.

@@ -33,7 +33,8 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 	r := From(ctx)
 	tr := trace.From(ctx)
 	tr.Enter(trace.Read)
-	size, visited := 0, 0
+	size := 0
+	visited := 0
 	defer func() { tr.AddRows(visited) }()
 	if r == nil {
 		count := func(rows int) error {

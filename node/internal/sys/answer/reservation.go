@@ -137,7 +137,8 @@ func (r *Reservation) Release() {
 		return
 	}
 	r.Rest()
-	r.rows, r.begun = 0, false
+	r.rows = 0
+	r.begun = false
 	if r.pool == nil {
 		return
 	}

@@ -114,7 +114,8 @@ func (r *Reservation) needsSlice(rows int) bool {
 
 // takeSlice ends the reservation's time slice, if it has one, and waits for the next. Without wait it takes only a time slice that is free.
 func (r *Reservation) takeSlice(ctx context.Context, wait bool) bool {
-	b, w := r.budget, &timeSlice{granted: make(chan struct{})}
+	b := r.budget
+	w := &timeSlice{granted: make(chan struct{})}
 	end := func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -144,7 +145,8 @@ func (r *Reservation) takeSlice(ctx context.Context, wait bool) bool {
 	}
 	w.since = time.Now()
 	w.limit = time.AfterFunc(sliceLimit, end)
-	r.slice, r.begun = w, true
+	r.slice = w
+	r.begun = true
 	return true
 }
 

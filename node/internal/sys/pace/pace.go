@@ -103,14 +103,17 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	m := &l.mu
 	switch {
 	case l.idleLocked(now):
-		m.rate, m.usual = l.highest, m.baseline.usual(now)
+		m.rate = l.highest
+		m.usual = m.baseline.usual(now)
 		if m.usual > 0 {
 			m.rate = l.lowest()
 		}
-		m.adjusted, m.recent = now, tally{}
+		m.adjusted = now
+		m.recent = tally{}
 	case now.Sub(m.adjusted) >= adjustEvery:
 		m.rate = l.nextRate(m.rate, m.recent)
-		m.adjusted, m.recent = now, tally{}
+		m.adjusted = now
+		m.recent = tally{}
 	}
 	delay := max(m.next.Sub(now), -maxBurst)
 	m.next = now.Add(delay + time.Duration(int64(bytes)*int64(time.Second)/m.rate))
@@ -150,9 +153,11 @@ func (h *histogram) add(now time.Time, took time.Duration) {
 		return
 	}
 	if p := h.p99(); p <= h.usual(now) {
-		h.best, h.bestAt = p, now
+		h.best = p
+		h.bestAt = now
 	}
-	h.total, h.halved = h.total/2, now
+	h.total = h.total / 2
+	h.halved = now
 	for i := range h.buckets {
 		h.buckets[i] /= 2
 	}

@@ -23,7 +23,8 @@ type Descriptors struct {
 // DivideDescriptors returns the shares of this process. A memory limit bounds its connections too.
 func DivideDescriptors() Descriptors {
 	limit := openFileLimit()
-	database, rest := min(limit/4, 4096), min(limit/4, 1024)
+	database := min(limit/4, 4096)
+	rest := min(limit/4, 1024)
 	connections := limit - database - rest
 	if memory := quota.ProcessMemory(); memory != 0 {
 		connections = min(connections, int(memory.Scale(nominalConnections)))

@@ -38,7 +38,9 @@ func Trim(ctx context.Context, groupsAwake func() int) error {
 func releasable() uint64 {
 	s := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(s)
-	free, objects, live := s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()
+	free := s[0].Value.Uint64()
+	objects := s[1].Value.Uint64()
+	live := s[2].Value.Uint64()
 	return free + objects - min(live, objects)
 }
 

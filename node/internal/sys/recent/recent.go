@@ -20,9 +20,13 @@ func (w *Window[T]) Advance(now time.Time, slot time.Duration) (period time.Dura
 	var empty T
 	switch age := now.Sub(w.begun); {
 	case age >= 2*slot:
-		w.Previous, w.Current, w.begun = empty, empty, now
+		w.Previous = empty
+		w.Current = empty
+		w.begun = now
 	case age >= slot:
-		w.Previous, w.Current, w.begun = w.Current, empty, w.begun.Add(slot)
+		w.Previous = w.Current
+		w.Current = empty
+		w.begun = w.begun.Add(slot)
 	}
 	return slot + max(now.Sub(w.begun), 0)
 }

@@ -24,7 +24,8 @@ func Direct(c net.Conn) net.Conn {
 		return c
 	}
 	d := &conn{TCPConn: tcp, raw: raw}
-	d.in.try, d.out.try = d.in.tryRead, d.out.tryWrite
+	d.in.try = d.in.tryRead
+	d.out.try = d.out.tryWrite
 	return d
 }
 

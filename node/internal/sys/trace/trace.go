@@ -82,7 +82,8 @@ func (t *Trace) Enter(next Stage) (was Stage) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.settleLocked()
-	was, t.stage = t.stage, next
+	was = t.stage
+	t.stage = next
 	return was
 }
 
@@ -101,7 +102,8 @@ func (t *Trace) Describe(op api.Op, key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.facts.Op == 0 {
-		t.facts.Op, t.facts.Key = op, key
+		t.facts.Op = op
+		t.facts.Key = key
 	}
 }
 

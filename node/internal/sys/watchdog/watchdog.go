@@ -32,7 +32,8 @@ func (s *stallTimer) update(now, lastPass time.Duration) time.Duration {
 	elapsed := min(now-s.checked, 2*poll)
 	s.checked = now
 	if lastPass != s.lastPass {
-		s.lastPass, s.stalledFor = lastPass, 0
+		s.lastPass = lastPass
+		s.stalledFor = 0
 	} else {
 		s.stalledFor += elapsed
 	}

@@ -97,7 +97,8 @@ func (a *app) accessGrant(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name, role := args[0], c.String("role")
+	name := args[0]
+	role := c.String("role")
 	if !c.IsSet("role") {
 		name, role, _ = strings.Cut(name, "=")
 	}

@@ -58,7 +58,8 @@ func (r *registryRestore) spareOwnKey() error {
 	if err != nil {
 		return nil //nolint:nilerr // a plaintext cluster
 	}
-	serial, key := pki.Serial(own), certrules.KeyOf(own)
+	serial := pki.Serial(own)
+	key := certrules.KeyOf(own)
 	if !slices.ContainsFunc(r.past.Revoked, func(v api.Revocation) bool { return v.Covers(serial, key) }) {
 		return nil
 	}

@@ -89,7 +89,8 @@ func (a *app) createBackup(c *cli.Context) error {
 	}
 	defer o.Since.Close()
 	progress := a.NewProgressLine()
-	o.Progress, o.Warn = withTotals(c.Context, cmd.Client, progress), func(message string) { a.Notef("warning: %s", message) }
+	o.Progress = withTotals(c.Context, cmd.Client, progress)
+	o.Warn = func(message string) { a.Notef("warning: %s", message) }
 	contents, err := to.create(c.Context, o)
 	took := progress.End()
 	if err != nil && !errors.Is(err, backup.ErrPartial) {
@@ -109,7 +110,8 @@ func (a *app) createBackup(c *cli.Context) error {
 // withTotals shows the progress of a backup. Once that takes a while, it asks for the owners' counts of rows.
 func withTotals(ctx context.Context, cl *client.Client, progress *shell.ProgressLine) backup.Progress {
 	const askEvery, patience = 2 * time.Second, 500 * time.Millisecond
-	asked, counted := time.Now(), map[string]bool{}
+	asked := time.Now()
+	counted := map[string]bool{}
 	return func(table string, rows int64) {
 		if !counted[table] && time.Since(asked) >= askEvery {
 			limited, cancel := context.WithTimeout(ctx, patience)
@@ -154,7 +156,9 @@ func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptio
 	if err != nil {
 		return o, err
 	}
-	o.Tables, o.Exclude, o.AllowStale = selected.only, selected.except, c.Bool("allow-stale")
+	o.Tables = selected.only
+	o.Exclude = selected.except
+	o.AllowStale = c.Bool("allow-stale")
 	if o.Rate, err = readRate(c); err != nil {
 		return o, err
 	}

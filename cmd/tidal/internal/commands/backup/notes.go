@@ -13,9 +13,13 @@ func describeBackup(c *backup.Contents) string {
 	for _, t := range c.Tables {
 		rows += t.Rows + t.Deleted
 	}
-	kind, unit, base := "full", "row", ""
+	kind := "full"
+	unit := "row"
+	base := ""
 	if c.Base != "" {
-		kind, unit, base = "incremental", "change", fmt.Sprintf(", needs base %.12s", c.Base)
+		kind = "incremental"
+		unit = "change"
+		base = fmt.Sprintf(", needs base %.12s", c.Base)
 	}
 	switch {
 	case len(c.Missing) > 0 && c.Base == "":

@@ -278,7 +278,8 @@ func renameSources(c *cli.Context, sources []backup.Source) error {
 		return shell.WithHint(shell.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
 	}
 	for i, s := range sources {
-		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
+		sources[i].Name = cmp.Or(c.String("as"), s.Name)
+		sources[i].Replicas = cmp.Or(c.Int("replicas"), s.Replicas)
 		if c.IsSet("as") {
 			new(backup.Marks).ApplyTo(&sources[i]) // a copy keeps only its replica count and its history
 		}

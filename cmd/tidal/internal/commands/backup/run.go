@@ -100,7 +100,9 @@ func (a *app) runOptions(c *cli.Context) (o archive.Options, err error) {
 	case !encrypts && !c.Bool("no-encryption"):
 		return o, shell.WithHint(shell.Usagef("backup run: --recipient is missing"), "`tidal backup keygen FILE` prints one; --no-encryption stores the rows as they are")
 	}
-	o.Every, o.BaseEvery, o.Keep = shell.Duration(c, "every"), shell.Duration(c, "base-every"), shell.Duration(c, "keep")
+	o.Every = shell.Duration(c, "every")
+	o.BaseEvery = shell.Duration(c, "base-every")
+	o.Keep = shell.Duration(c, "keep")
 	switch {
 	case o.Every < 100*time.Millisecond || o.Every > time.Hour:
 		return o, shell.BadDuration(c, "every", "a duration from 100ms to 1h")

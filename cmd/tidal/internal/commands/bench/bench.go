@@ -193,7 +193,8 @@ func (a *app) bench(c *cli.Context) error {
 	}
 	defer load.Close()
 	b := newBench(plan, load)
-	b.out.Cluster, b.out.Endpoints = t.Name, t.Endpoints
+	b.out.Cluster = t.Name
+	b.out.Endpoints = t.Endpoints
 	err = a.benchTables(c.Context, control, b)
 	if err == nil {
 		err = a.benchRun(c.Context, b)
@@ -274,7 +275,8 @@ func (a *app) benchRun(ctx context.Context, b *bench) error {
 	}
 	a.Notef("measuring for %s", b.plan.length)
 	return b.load(ctx, b.plan.length, func(since time.Duration) {
-		w, r := b.write.totals(), b.read.totals()
+		w := b.write.totals()
+		r := b.read.totals()
 		a.Notef("%5.0f s  %8.0f requests/s  %d not done", since.Seconds(), float64(w.done+r.done)/since.Seconds(), w.failed+r.failed)
 	})
 }

@@ -43,7 +43,8 @@ func newBench(plan benchPlan, cl *client.Client) *bench {
 
 // reset clears the results.
 func (b *bench) reset() {
-	b.write, b.read = newSeries(), newSeries()
+	b.write = newSeries()
+	b.read = newSeries()
 	b.out = Result{Cluster: b.out.Cluster, Endpoints: b.out.Endpoints, Plan: b.plan}
 }
 

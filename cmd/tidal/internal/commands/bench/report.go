@@ -44,7 +44,8 @@ func bucketOf(n uint64) int {
 
 // quantile returns the q-quantile of the latencies.
 func (h *histogram) quantile(q float64) time.Duration {
-	rank, seen := uint64(math.Ceil(q*float64(h.count))), uint64(0)
+	rank := uint64(math.Ceil(q * float64(h.count)))
+	seen := uint64(0)
 	for i, n := range h.buckets {
 		seen += n
 		if n > 0 && seen >= rank {
@@ -140,8 +141,10 @@ type Result struct {
 // finish fills in the results of a run.
 func (o *Result) finish(b *bench, took time.Duration) {
 	o.Seconds = took.Seconds()
-	o.Write, o.Read = b.write.result(took), b.read.result(took)
-	w, r := b.write.totals(), b.read.totals()
+	o.Write = b.write.result(took)
+	o.Read = b.read.result(took)
+	w := b.write.totals()
+	r := b.read.totals()
 	due := b.plan.Rate * b.plan.length.Seconds()
 	if sent := w.done + w.failed + r.done + r.failed; took >= b.plan.length && float64(sent) < due-1 {
 		o.Unsent = uint64(due) - sent

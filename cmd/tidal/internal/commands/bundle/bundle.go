@@ -149,7 +149,8 @@ func (a *app) readme(o *api.Overview, missing []string) []byte {
 
 func writeArchive(out io.Writer, contents []file) error {
 	compressed := gzip.NewWriter(out)
-	archive, now := tar.NewWriter(compressed), time.Now()
+	archive := tar.NewWriter(compressed)
+	now := time.Now()
 	for _, f := range contents {
 		err := archive.WriteHeader(&tar.Header{Name: folder + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now})
 		if err == nil {

@@ -146,7 +146,8 @@ func minReady(r *facts, least int) condition {
 // certsLast is the condition that every node's certificate stays valid for so many days.
 func certsLast(r *facts, name string, days float64) condition {
 	x := condition{Name: name, Holds: true}
-	left, who := math.Inf(1), ""
+	left := math.Inf(1)
+	who := ""
 	var silent []string
 	for _, n := range r.nodes {
 		switch {

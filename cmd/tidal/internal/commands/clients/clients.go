@@ -102,7 +102,8 @@ func (a *app) print(c *cli.Context, t *api.Traffic, limit int) error {
 	}
 	json := shell.Format(c) == shell.FormatJSON
 	if !json || c.IsSet("limit") {
-		t.Clients, t.Slow = t.Clients[:min(len(t.Clients), limit)], t.Slow[:min(len(t.Slow), limit)]
+		t.Clients = t.Clients[:min(len(t.Clients), limit)]
+		t.Slow = t.Slow[:min(len(t.Slow), limit)]
 	}
 	if json {
 		return a.WriteJSON(t)
@@ -122,7 +123,8 @@ func (a *app) writeClients(t *api.Traffic) error {
 	var rows [][]string
 	for i := range t.Clients {
 		c := &t.Clients[i]
-		p99, refused := "-", "0"
+		p99 := "-"
+		refused := "0"
 		if len(c.Recent.Buckets) > 0 {
 			p99 = durationText(c.Recent.Quantile(0.99))
 		}

@@ -67,7 +67,8 @@ func (a *app) clusterBalance(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	connect, changes := a.Connect, settings != api.BalanceSettings{}
+	connect := a.Connect
+	changes := settings != api.BalanceSettings{}
 	if changes {
 		connect = a.ConnectToChange
 	}

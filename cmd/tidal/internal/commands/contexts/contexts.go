@@ -110,9 +110,11 @@ func (a *app) list(c *cli.Context) error {
 	if _, known := f.Clusters[f.selected]; !known && f.selected != "" {
 		a.Notef("context %q is selected, but %s has none of that name; `tidal context use NAME` or TIDAL_CLUSTER selects another", f.selected, f.path)
 	}
-	all, rows := []contextOut{}, [][]string{}
+	all := []contextOut{}
+	rows := [][]string{}
 	for _, name := range slices.Sorted(maps.Keys(f.Clusters)) {
-		out, mark := f.describe(name), ""
+		out := f.describe(name)
+		mark := ""
 		if out.Current {
 			mark = "*"
 		}
@@ -134,9 +136,11 @@ func (a *app) show(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	out, seen := f.describe(t.Name), t.Remembered()
+	out := f.describe(t.Name)
+	seen := t.Remembered()
 	if !seen.Cluster.IsZero() {
-		out.SeenID, out.Members = seen.Cluster.String(), seen.Members
+		out.SeenID = seen.Cluster.String()
+		out.Members = seen.Members
 	}
 	for _, former := range seen.Former {
 		out.FormerIDs = append(out.FormerIDs, former.Cluster.String())

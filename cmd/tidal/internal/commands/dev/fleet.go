@@ -84,7 +84,8 @@ func openFleet(dir string, want, preset int) (*fleet, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	f.lock = lock
-	f.running, f.ended = map[string]*process{}, make(chan processEnd, config.MaxMembers)
+	f.running = map[string]*process{}
+	f.ended = make(chan processEnd, config.MaxMembers)
 	return f, nil
 }
 

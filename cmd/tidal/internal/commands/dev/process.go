@@ -106,7 +106,8 @@ func (f *fleet) startNode(ctx context.Context, program string, n *devNode) (*pro
 	// The node gets its own session, out of reach of Ctrl-C: it must outlive this process or stop
 	// gracefully.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), program, "serve", "--config", f.configPath(*n)) //nolint:gosec // this program itself
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	// Set in the environment, since an older release would refuse the key in the file.
 	cmd.Env = append(nodeEnviron(os.Environ()), "TIDAL_NODE_DRAIN_DELAY=0s")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -32,13 +32,17 @@ func (a *app) status(c *cli.Context) error {
 	var rows [][]string
 	var stopped []string
 	for _, n := range f.state.Nodes {
-		out, pid := nodeOut{Node: n.ID, URL: n.url(), State: "stopped", Log: f.logPath(n)}, "-"
+		out := nodeOut{Node: n.ID, URL: n.url(), State: "stopped", Log: f.logPath(n)}
+		pid := "-"
 		if f.runs(n) {
-			out.State, out.PID, pid = "running", n.PID, strconv.Itoa(n.PID)
+			out.State = "running"
+			out.PID = n.PID
+			pid = strconv.Itoa(n.PID)
 		} else {
 			stopped = append(stopped, n.ID)
 		}
-		nodes, rows = append(nodes, out), append(rows, []string{out.Node, out.URL, pid, out.State, out.Log})
+		nodes = append(nodes, out)
+		rows = append(rows, []string{out.Node, out.URL, pid, out.State, out.Log})
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		err = a.WriteJSON(map[string][]nodeOut{"nodes": nodes})

@@ -23,7 +23,9 @@ func (f *fleet) awaitStops(ctx context.Context) error {
 	defer cancel()
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	left, stops := slices.Clone(f.state.Nodes), map[string]bool{} // by each node's last answer
+	// by each node's last answer
+	left := slices.Clone(f.state.Nodes)
+	stops := map[string]bool{}
 	for {
 		left = slices.DeleteFunc(left, func(n devNode) bool {
 			if h, err := cl.Health(ctx, n.url()); err == nil { // a node stops answering shortly before it exits

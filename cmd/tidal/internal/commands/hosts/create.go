@@ -48,7 +48,8 @@ func (a *app) createOptions(c *cli.Context) (o provision.CreateOptions, err erro
 	if o, err = a.clusterOptions(c); err != nil {
 		return o, err
 	}
-	o.Allow, o.Automatic = c.StringSlice("allow"), !c.Bool("files")
+	o.Allow = c.StringSlice("allow")
+	o.Automatic = !c.Bool("files")
 	if len(o.Hosts) > config.MaxMembers {
 		return o, shell.WithHint(shell.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(o.Hosts), config.MaxMembers), "`tidal node add` adds the others")
 	}

@@ -28,7 +28,8 @@ func descendants(all []process, root int) (found []process) {
 	}
 	for i := 0; i < len(roots); i++ {
 		for _, p := range children[roots[i]] {
-			found, roots = append(found, p), append(roots, p.pid)
+			found = append(found, p)
+			roots = append(roots, p.pid)
 		}
 		delete(children, roots[i])
 	}
@@ -89,7 +90,8 @@ func exitCodeOf(s syscall.Signal) int { return 128 + int(s) }
 func (f *family) members() []process {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all, self := listProcesses(), os.Getpid()
+	all := listProcesses()
+	self := os.Getpid()
 	for i := range all {
 		if !adoptsOrphans && slices.Contains(f.seen, all[i].pid) {
 			all[i].parent = self
@@ -114,7 +116,8 @@ func (f *family) signal(s syscall.Signal) {
 
 // stop sends SIGTERM, and SIGKILL after the grace period. It reports whether all members have ended.
 func (f *family) stop(grace time.Duration) bool {
-	kill, late := time.After(grace), time.After(max(grace, 0)+killPatience)
+	kill := time.After(grace)
+	late := time.After(max(grace, 0) + killPatience)
 	f.signal(syscall.SIGTERM)
 	for {
 		select {

@@ -86,7 +86,9 @@ func (f *front) run(ctx context.Context, args []string) (code int, err error) {
 		return 0, err
 	}
 	f.earlier = descendants(listProcesses(), os.Getpid())
-	f.guard.Stdin, f.guard.Stdout, f.guard.Stderr = f.Stdin, f.Stdout, f.Stderr
+	f.guard.Stdin = f.Stdin
+	f.guard.Stdout = f.Stdout
+	f.guard.Stderr = f.Stderr
 	if f.link, err = startHelper(&f.guard, guardName, args...); err != nil {
 		return 0, err
 	}
@@ -98,7 +100,8 @@ func (f *front) run(ctx context.Context, args []string) (code int, err error) {
 
 // follow passes signals on until the guard has ended, or holds the lock only for what the command has left behind.
 func (f *front) follow(ctx context.Context) (int, error) {
-	reports, finished := receiveReports(f.link), false
+	reports := receiveReports(f.link)
+	finished := false
 	for {
 		select {
 		case s := <-f.signals:

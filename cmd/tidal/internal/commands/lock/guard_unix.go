@@ -119,7 +119,8 @@ func (g *guard) await(ctx context.Context) (*client.Lock, error) {
 			receive(numberOf(s))
 		case s, open := <-orders:
 			if !open {
-				s, orders = syscall.SIGKILL, nil
+				s = syscall.SIGKILL
+				orders = nil
 			}
 			receive(s)
 		case err := <-result:
@@ -184,7 +185,8 @@ func (g *guard) watch(held context.Context, f *family) (code int, complete bool)
 		case s, open := <-orders:
 			switch {
 			case !open:
-				orders, killing = nil, time.Tick(killInterval)
+				orders = nil
+				killing = time.Tick(killInterval)
 			case s == leaving:
 				orders = nil
 				discard(syscall.Stderr)
@@ -194,7 +196,8 @@ func (g *guard) watch(held context.Context, f *family) (code int, complete bool)
 		case <-killing:
 			signalAll(f.members(), syscall.SIGKILL)
 		case <-exited:
-			exited, outlived = nil, time.After(lingering)
+			exited = nil
+			outlived = time.After(lingering)
 		case <-outlived:
 			if left := describe(f.members()); left != "" {
 				g.tell(report{Code: f.code, Left: left})

@@ -87,7 +87,8 @@ func (k *contender) explainWait(ctx context.Context) {
 func oldestStranger(name string, rows []api.HistoryRow) (oldest api.HistoryRow, found bool) {
 	for _, row := range rows {
 		if !row.Contends(name) && (!found || row.Created.Index < oldest.Created.Index) {
-			oldest, found = row, true
+			oldest = row
+			found = true
 		}
 	}
 	return oldest, found
@@ -99,7 +100,9 @@ func (k *contender) command(l *client.Lock) *exec.Cmd {
 	if errors.Is(cmd.Err, exec.ErrDot) {          // the user's PATH says so
 		cmd.Err = nil
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = k.Stdin, k.Stdout, k.Stderr
+	cmd.Stdin = k.Stdin
+	cmd.Stdout = k.Stdout
+	cmd.Stderr = k.Stderr
 	cmd.Env = append(os.Environ(), "TIDAL_LOCK_TOKEN="+strconv.FormatUint(l.Token(), 10))
 	return cmd
 }

@@ -56,11 +56,13 @@ func listProcesses() (all []process) {
 			continue
 		}
 		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // the process may have ended
-		open, closed := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
+		open := bytes.IndexByte(stat, '(')
+		closed := bytes.LastIndexByte(stat, ')')
 		if open < 0 || closed < open {
 			continue
 		}
-		p, state := process{pid: pid, name: string(stat[open+1 : closed])}, ""
+		p := process{pid: pid, name: string(stat[open+1 : closed])}
+		state := ""
 		if _, err = fmt.Sscan(string(stat[closed+1:]), &state, &p.parent); err == nil {
 			p.ended = state == "Z"
 			all = append(all, p)

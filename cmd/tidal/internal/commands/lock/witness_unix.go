@@ -19,7 +19,8 @@ const (
 
 // testify is the witness process. Its first report, 0, says that it is ready.
 func testify(link *os.File) error {
-	signals, front := catchSignals(), receiveSignals(link)
+	signals := catchSignals()
+	front := receiveSignals(link)
 	sendSignal(link, 0)
 	for {
 		select {

@@ -28,6 +28,7 @@ func (t *blockTable) flush() error {
 		return nil
 	}
 	err := t.a.WriteTable(t.cells[0], t.cells[1:])
-	t.cells, t.began = nil, true
+	t.cells = nil
+	t.began = true
 	return err
 }

@@ -36,7 +36,8 @@ func dumpOptions(c *cli.Context) (o dump.Options, err error) {
 		Quoting: dump.Quoting(c.String("quoting")),
 	}
 	if o.Format == "tsv" {
-		o.Format, o.Separator = dump.CSV, '\t'
+		o.Format = dump.CSV
+		o.Separator = '\t'
 	}
 	if o.Stated && !slices.Contains([]dump.Format{dump.JSON, dump.CSV, dump.Consul, dump.Etcd, dump.Object}, o.Format) {
 		return o, shell.WithHint(shell.Usagef("unknown --format %q", o.Format), "use json, object, csv, tsv, consul or etcd")

@@ -169,7 +169,8 @@ func (l *load) unsent(err error) error {
 
 // validate parses a whole file, and returns to its start.
 func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
-	progress, rows := a.NewProgressLine(), 0
+	progress := a.NewProgressLine()
+	rows := 0
 	defer progress.End()
 	err := l.each(interruptible(ctx, f), func(batch []dump.Row) error {
 		rows += len(batch)

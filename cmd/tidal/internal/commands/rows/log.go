@@ -184,7 +184,9 @@ func (p *logPrinter) count(r *api.LogRevision) error {
 		if err := p.endCount(); err != nil {
 			return err
 		}
-		p.first, p.puts, p.deletes = r, 0, 0
+		p.first = r
+		p.puts = 0
+		p.deletes = 0
 	}
 	for i := range r.Changes {
 		if r.Changes[i].Deleted {

@@ -103,9 +103,11 @@ func (p *prefixDelete) deleteAll(ctx context.Context) error {
 			if err = p.send(ctx, batch); err != nil {
 				return err
 			}
-			batch, size = batch[:0], 0
+			batch = batch[:0]
+			size = 0
 		}
-		batch, size = append(batch, api.Change{Key: row.Key, Delete: true}), size+len(row.Key)
+		batch = append(batch, api.Change{Key: row.Key, Delete: true})
+		size = size + len(row.Key)
 	}
 	return p.send(ctx, batch)
 }

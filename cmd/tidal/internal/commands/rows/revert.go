@@ -81,7 +81,8 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	if shell.Format(c) != shell.FormatJSON {
 		return nil
 	}
-	out.To, out.From = r.To, r.From
+	out.To = r.To
+	out.From = r.From
 	return a.WriteJSON(out)
 }
 
@@ -191,7 +192,8 @@ type differenceOut struct {
 }
 
 func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) error {
-	format, lines := shell.Format(c), blockTable{a: a, headings: []string{"ACTION", "KEY", "NOW", "THEN"}}
+	format := shell.Format(c)
+	lines := blockTable{a: a, headings: []string{"ACTION", "KEY", "NOW", "THEN"}}
 	value := func(row *api.Row) string {
 		if row == nil {
 			return "(no row)"

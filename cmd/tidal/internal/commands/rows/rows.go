@@ -167,7 +167,8 @@ func (r *rowOut) setValue(value []byte) {
 func namedRow(table, key string, v api.Version) rowOut {
 	out := rowOut{Table: table, Key: key, ETag: api.ETag(v), Version: v.String()}
 	if !utf8.ValidString(key) {
-		out.Key, out.KeyBase64 = "", []byte(key)
+		out.Key = ""
+		out.KeyBase64 = []byte(key)
 	}
 	return out
 }
@@ -175,7 +176,8 @@ func namedRow(table, key string, v api.Version) rowOut {
 // newRowOut describes a row that was read.
 func newRowOut(table, key string, row *client.Row) rowOut {
 	out := namedRow(table, key, row.Version)
-	out.Node, out.Owner = row.Node, row.Owner
+	out.Node = row.Node
+	out.Owner = row.Owner
 	if row.Size >= 0 {
 		out.Size = &row.Size
 	}
@@ -187,7 +189,8 @@ func newRowOut(table, key string, row *client.Row) rowOut {
 
 // rowTable prints a row's metadata as a table. more is the optional value column.
 func (a *app) rowTable(out *rowOut, more ...string) error {
-	size, lag := "-", "-"
+	size := "-"
+	lag := "-"
 	if out.Size != nil {
 		size = strconv.FormatInt(*out.Size, 10)
 	}
@@ -197,7 +200,8 @@ func (a *app) rowTable(out *rowOut, more ...string) error {
 	headings := []string{"VERSION", "SIZE", "NODE", "OWNER", "LAG"}
 	cells := []string{out.Version, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
 	if out.expiryOut != nil {
-		headings, cells = append(headings, "LEASE", "TTL", "LEFT"), append(cells, out.cells()...)
+		headings = append(headings, "LEASE", "TTL", "LEFT")
+		cells = append(cells, out.cells()...)
 	}
 	if len(more) > 0 {
 		headings = append(headings, "VALUE")

@@ -54,7 +54,9 @@ func firstRequest(rows []dump.Row) int {
 	if special < 0 {
 		return len(rows)
 	}
-	n, size, keys := 0, 0, map[string]bool{}
+	n := 0
+	size := 0
+	keys := map[string]bool{}
 	for ; n < min(len(rows), txnRows); n++ {
 		size += rows[n].TxnBytes()
 		if size > api.MaxHistoryValue || keys[rows[n].Key] || rows[n].IfVersion != (api.Version{}) {

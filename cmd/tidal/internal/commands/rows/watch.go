@@ -67,12 +67,15 @@ func (a *app) rowsWatch(c *cli.Context) error {
 		return fmt.Errorf("watch table %s: %w", table, err)
 	}
 	o := client.WatchOptions{Key: key, Prefix: c.String("prefix"), After: begin.Version, Previous: c.Bool("previous")}
-	announced, interrupted, left := false, false, c.Int("limit")
+	announced := false
+	interrupted := false
+	left := c.Int("limit")
 	o.Interrupted = func(cause error) {
 		if !interrupted {
 			a.Notef("the watch is interrupted, and keeps trying: %v", cause)
 		}
-		announced, interrupted = false, true
+		announced = false
+		interrupted = true
 	}
 	for r, err := range cl.Watch(c.Context, table, o) {
 		if err != nil {
@@ -80,7 +83,8 @@ func (a *app) rowsWatch(c *cli.Context) error {
 		}
 		if !announced {
 			a.Notef("watching table %s at version %s", table, r.Version)
-			announced, interrupted = true, false
+			announced = true
+			interrupted = false
 		}
 		if len(r.Changes) == 0 {
 			continue

@@ -28,7 +28,8 @@ func (a *app) tablesHandover(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name, o := args[0], api.HandOver{To: c.String("to"), TTL: c.String("ttl"), By: shell.Claimant()}
+	name := args[0]
+	o := api.HandOver{To: c.String("to"), TTL: c.String("ttl"), By: shell.Claimant()}
 	if o.To != "" && api.CheckNode(o.To) != nil {
 		return shell.Usagef("tables handover: --to is %q: want a node id", o.To)
 	}

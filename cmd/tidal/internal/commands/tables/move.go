@@ -43,7 +43,9 @@ func (a *app) tablesMove(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name, from, to := args[0], c.String("from"), c.String("to")
+	name := args[0]
+	from := c.String("from")
+	to := c.String("to")
 	for flag, node := range map[string]string{"--from": from, "--to": to} {
 		if api.CheckNode(node) != nil {
 			return shell.Usagef("tables move: %s is %q: want a node id", flag, node)
@@ -80,7 +82,9 @@ type replicaMove struct {
 func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table, m replicaMove) (api.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.wait)
 	defer cancel()
-	name, printed, began := table.Name, "", time.Now()
+	name := table.Name
+	printed := ""
+	began := time.Now()
 	t := time.NewTicker(await.MoveInterval)
 	defer t.Stop()
 	arrives := func(r api.Replica) bool { return r.Node == m.to && !r.Leaving }

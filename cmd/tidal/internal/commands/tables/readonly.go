@@ -28,7 +28,8 @@ func (a *app) tablesReadOnly(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name, setting := args[0], args[1]
+	name := args[0]
+	setting := args[1]
 	if setting != "on" && setting != "off" {
 		return shell.Usagef("tables read-only: the setting is %q: want on or off", setting)
 	}

@@ -33,7 +33,8 @@ func (a *app) tablesUsage(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	query, limit := api.KeyUsageQuery{Depth: c.Int("depth"), Separator: c.String("separator")}, c.Int("limit")
+	query := api.KeyUsageQuery{Depth: c.Int("depth"), Separator: c.String("separator")}
+	limit := c.Int("limit")
 	switch {
 	case query.Depth < 0 || query.Depth > api.MaxUsageDepth:
 		return shell.Usagef("tables usage: --depth is %d: want 0 to %d", query.Depth, api.MaxUsageDepth)

@@ -72,7 +72,8 @@ func (a *app) wait(c *cli.Context, w await.Condition) error {
 		return err
 	}
 	defer cl.Close()
-	w.Client, w.Nodes = cl, wanted
+	w.Client = cl
+	w.Nodes = wanted
 	return shell.WaitFor(c.Context, shell.Timeout(c), await.NodeInterval, w.Check)
 }
 
