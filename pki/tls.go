@@ -106,7 +106,8 @@ func (k *Keypair) load(now time.Time, sum [sha256.Size]byte) error {
 	if err != nil {
 		return err
 	}
-	m.sum, m.server = sum, k.serverConfig(m)
+	m.sum = sum
+	m.server = k.serverConfig(m)
 	k.current.Store(m)
 	return nil
 }

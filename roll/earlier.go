@@ -176,7 +176,8 @@ func (p *CanaryPhase) countFailures(how string, count uint64) {
 		i = find()
 	}
 	if i < 0 {
-		p.Failures, i = append(p.Failures, CanaryFailure{How: how}), len(p.Failures)
+		i = len(p.Failures)
+		p.Failures = append(p.Failures, CanaryFailure{How: how})
 	}
 	p.Failures[i].Count += count
 }

@@ -475,7 +475,9 @@ func (l *Local) setRates(past []counts) {
 	if recent.Answered > 0 {
 		l.P99 = float64(recent.Quantile(0.99)) / 1e6
 	}
-	l.Rate, l.Refused, l.CPU = float64(recent.Answered)/d, float64(recent.RefusedSum())/d, (newest.cpu-oldest.cpu)/d
+	l.Rate = float64(recent.Answered) / d
+	l.Refused = float64(recent.RefusedSum()) / d
+	l.CPU = (newest.cpu - oldest.cpu) / d
 }
 
 // followEvents streams a node's events and reconnects when the stream ends.

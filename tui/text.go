@@ -87,7 +87,8 @@ func fit(s string, w int, right bool, mark string) string {
 		s = cut(s, w-width(mark)) + mark
 		n = width(s)
 		if n > w {
-			s, n = cut(s, w), width(cut(s, w))
+			s = cut(s, w)
+			n = width(s)
 		}
 	}
 	if right {

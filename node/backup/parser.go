@@ -133,7 +133,10 @@ func (p *parser) begin(h *TableHeader) error {
 	case h.Incremental && p.header.Base == "":
 		return p.damaged("table %s is incremental in a full backup", h.Name)
 	}
-	p.table, p.key, p.last, p.before = *h, "", h.Name, p.last
+	p.table = *h
+	p.key = ""
+	p.before = p.last
+	p.last = h.Name
 	return p.readTerms()
 }
 

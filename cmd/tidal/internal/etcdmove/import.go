@@ -223,7 +223,8 @@ func (im *importer) catchUp(ctx context.Context) error {
 			return err
 		}
 		im.Notef("etcd has compacted revisions that the table lacks; copying the keys that differ")
-		im.applied, err = 0, im.to.flush(ctx)
+		err = im.to.flush(ctx)
+		im.applied = 0
 		if err != nil {
 			return err
 		}

@@ -110,7 +110,8 @@ func (x *exchange) page(p *api.Page) error {
 		}
 		size += base64.StdEncoding.EncodedLen(len(p.Rows[i].Value)) + len(p.Rows[i].Key) + rowBytes
 		if row := &p.Rows[i]; !utf8.ValidString(row.Key) {
-			row.Key, row.KeyBase64 = "", []byte(row.Key)
+			row.KeyBase64 = []byte(row.Key)
+			row.Key = ""
 		}
 	}
 	if !utf8.ValidString(p.Next) {

@@ -62,7 +62,8 @@ func (t *Tail) Write(p []byte) (int, error) {
 	t.bytes += len(line)
 	for len(t.lines) > maxLines || t.bytes > maxBytes {
 		t.bytes -= len(t.lines[0])
-		t.lines[0], t.lines = "", t.lines[1:]
+		t.lines[0] = ""
+		t.lines = t.lines[1:]
 	}
 	return len(p), nil
 }

@@ -56,7 +56,8 @@ func (x *tableRow) addActivity(nodes map[string]nodeReport) {
 		return
 	}
 	sum := own
-	sum.Watches, x.activity = 0, &sum
+	sum.Watches = 0
+	x.activity = &sum
 	for _, report := range nodes {
 		a := report.activity[x.table.ID]
 		sum.Watches = sum.Watches + a.Watches

@@ -81,7 +81,8 @@ func readDiskSizes(b []byte, all usages) (rest []byte, _ error) {
 	}
 	r := wire.NewReader(b)
 	for range r.Count("sizes on disk", 2) {
-		u, bytes := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("bytes on disk")
+		u := all[api.TableID(r.Uvarint("table id"))]
+		bytes := r.Uvarint("bytes on disk")
 		if u != nil {
 			u.DiskBytes = &bytes
 		}
@@ -107,7 +108,9 @@ func readUsedSizes(b []byte, all usages) (rest []byte, _ error) {
 	}
 	r := wire.NewReader(b)
 	for range r.Count("limited tables", 3) {
-		u, bytes, full := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("used bytes"), r.Bool("full")
+		u := all[api.TableID(r.Uvarint("table id"))]
+		bytes := r.Uvarint("used bytes")
+		full := r.Bool("full")
 		if u != nil {
 			u.Used = &bytes
 			u.Full = full

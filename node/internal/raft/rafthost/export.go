@@ -154,7 +154,9 @@ func (e *Export) Next() (part []byte, err error) {
 		part, err = raftwire.AppendSnapshot(nil, &e.head)
 	case e.at.key == nil:
 		// The replica may have been quarantined meanwhile. A snapshot without its end is not installed.
-		part, err, e.at.ended = raftwire.AppendSnapshotEnd(nil, e.at.sum), e.checkQuarantine(), true
+		part = raftwire.AppendSnapshotEnd(nil, e.at.sum)
+		err = e.checkQuarantine()
+		e.at.ended = true
 	default:
 		part, more = e.pairs()
 	}

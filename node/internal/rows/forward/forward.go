@@ -35,7 +35,9 @@ func (c Client) send(ctx context.Context, node string, m wire.Method, req *api.R
 	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions, so the method stands for this one
 		batch := *req
 		batch.IfNoneMatch = false
-		m, prefix, req = wire.MethodImport, []byte{byte(m)}, &batch
+		prefix = []byte{byte(m)}
+		m = wire.MethodImport
+		req = &batch
 	}
 	answered := false
 	for {

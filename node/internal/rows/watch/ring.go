@@ -37,7 +37,8 @@ func (r *ring) trim(limit int) {
 	for len(r.pages) > 0 && r.bytes > limit {
 		r.base = r.pages[0].newest + 1
 		r.bytes -= r.pages[0].bytes
-		r.pages[0], r.pages = nil, r.pages[1:]
+		r.pages[0] = nil
+		r.pages = r.pages[1:]
 	}
 }
 

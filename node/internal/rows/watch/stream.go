@@ -306,7 +306,8 @@ func (s *Stream) Next(ctx context.Context) (Notice, error) {
 		s.leaveOutdatedFeed()
 		if len(s.outbox) > 0 {
 			n := s.outbox[0]
-			s.outbox[0], s.outbox = Notice{}, s.outbox[1:]
+			s.outbox[0] = Notice{}
+			s.outbox = s.outbox[1:]
 			return n, nil
 		}
 		// Orders and steps take turns. Otherwise a flood of orders would starve the watches, and fill the ready list

@@ -80,8 +80,12 @@ func (d *draft) replaceDisk(node string) wire.MetaAnswer {
 	if _, seen := d.Seen(node); seen {
 		d.record(d.dropSeen(node))
 	}
-	m.Disk, m.Last, m.Left, m.Replica = api.DiskID{}, api.Incarnation{}, false, d.newReplica()
-	m.Voter, m.Promoting = false, m.WillVote()
+	m.Disk = api.DiskID{}
+	m.Last = api.Incarnation{}
+	m.Left = false
+	m.Replica = d.newReplica()
+	m.Promoting = m.WillVote()
+	m.Voter = false
 	d.record(d.putMember(m))
 	for _, t := range d.Tables {
 		r, holds := t.Replica(node)

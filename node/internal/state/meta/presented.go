@@ -114,7 +114,8 @@ func (d *draft) enforceDeferred() {
 	for i := range d.Revoked {
 		if r := &d.Revoked[i]; r.Deferred && len(d.Dependents(r)) == 0 {
 			enforced := *r
-			enforced.Deferred, enforced.Epoch = false, d.epoch()
+			enforced.Deferred = false
+			enforced.Epoch = d.epoch()
 			d.putRevocation(enforced)
 		}
 	}

@@ -140,7 +140,8 @@ func (p *pool) grant() {
 			i++
 			continue
 		}
-		s.queue[0], s.queue = nil, s.queue[1:]
+		s.queue[0] = nil
+		s.queue = s.queue[1:]
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 		if len(s.queue) > 0 {
 			p.waiting = append(p.waiting, s)

@@ -112,7 +112,9 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 			if authority.IsIssuer(r, node) {
 				retired = node
 			}
-			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(shell.Duration(c, flagTTL)), opts.via.Value()
+			o.Life = wholeSeconds(life)
+			o.TTL = wholeSeconds(shell.Duration(c, flagTTL))
+			o.Endpoints = opts.via.Value()
 			return o, orderErr
 		})
 		if err != nil {

@@ -269,7 +269,8 @@ func journalRows(r *api.Roll, p *roll.Plan) [][]string {
 	for _, n := range p.Nodes {
 		row := []string{n.Node, "waits", "-", "-"}
 		if n.Skip != "" {
-			row[1], row[3] = "skipped", n.Skip
+			row[1] = "skipped"
+			row[3] = n.Skip
 		}
 		for _, x := range r.Nodes {
 			if x.Node == n.Node && len(x.Steps) > 0 {

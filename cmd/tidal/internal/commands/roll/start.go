@@ -259,7 +259,9 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	shown.mu.printed = time.Now()
 	w.app.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
 	runner := w.runner(r, p, shown.message)
-	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), hangups.outputError
+	runner.Say = shown.event
+	runner.Stop = ctx.Done()
+	runner.Unheard = hangups.outputError
 	// A signal must not cancel the run. It pauses the roll through Stop instead.
 	report, err := w.execute(context.WithoutCancel(ctx), runner)
 	shown.clear()
