@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // These are the values of Options.Driver, which says how a node is restarted.
@@ -70,7 +71,7 @@ func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
 			return NothingDone(err)
 		}
 		if owned > n.Owned { // the claim had expired, and the node has taken tables since
-			return &api.Error{Code: api.CodeClaimed, Message: fmt.Sprintf("node %s owns %s again", n.ID, quantity(owned, "table"))}
+			return &api.Error{Code: api.CodeClaimed, Message: fmt.Sprintf("node %s owns %s again", n.ID, plural.Count(owned, "table"))}
 		}
 	}
 	return nil

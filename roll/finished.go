@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"tidal/node/unstable/plural"
 )
 
 // finishedNode is a node that the roll has restarted and found healthy.
@@ -63,7 +65,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 	if period > 0 {
 		watch.interruptible = true
 		watch.interval = min(period/10, settleInterval/2)
-		r.emit(Event{Event: "note", Note: fmt.Sprintf("watching the new release on %s for %s more", quantity(len(finished), "node"), period)})
+		r.emit(Event{Event: "note", Note: fmt.Sprintf("watching the new release on %s for %s more", plural.Count(len(finished), "node"), period)})
 	}
 	end := time.Now().Add(period)
 	return r.await(ctx, watch, func(v *View) (bool, string, error) {

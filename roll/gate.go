@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/quorum"
 )
 
@@ -71,7 +72,7 @@ func Blocked(all []Check) []Check {
 }
 
 func checkView(v *View, q Question) Check {
-	c := Check{Name: "view", Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", quantity(len(v.Nodes), "node"))}
+	c := Check{Name: "view", Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", plural.Count(len(v.Nodes), "node"))}
 	if v.At.Before(q.After) || v.At.IsZero() {
 		c.Level = Block
 		c.Detail = "the view of the cluster is older than the previous step"

@@ -44,9 +44,9 @@ func tidalTraits() clusterTraits {
 		countsRequests: true,
 		checks:         tidalChecks,
 		checkRefused:   checkRefused,
-		drainNote:      func(owned int) string { return "it owns " + quantity(owned, "table") },
+		drainNote:      func(owned int) string { return "it owns " + plural.Count(owned, "table") },
 		handOverStatus: func(owned int, leads bool) string {
-			return fmt.Sprintf("it owns %s, and leads the metadata: %t", quantity(owned, "table"), leads)
+			return fmt.Sprintf("it owns %s, and leads the metadata: %t", plural.Count(owned, "table"), leads)
 		},
 		oldIncarnation: "its peers still see incarnation %s, %s",
 		undrainFailed:  "its claim could not be released, and will expire: %v",
@@ -66,12 +66,4 @@ func genericTraits() clusterTraits {
 		oldIncarnation: "its incarnation is still %s, %s",
 		undrainFailed:  "it could not be undrained, and stays drained: %v",
 	}
-}
-
-// quantity returns a number with its noun: "1 table", "2 tables".
-func quantity[N int | uint64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
 }

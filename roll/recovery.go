@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // awaitRestart waits for a new incarnation of the node. After a resume it returns a *retryError if
@@ -260,14 +261,14 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 			least = away
 			since = time.Now()
 		}
-		return away == 0 || time.Since(since) > ownersStall, "it waits for " + quantity(away, "table") + " to return", nil
+		return away == 0 || time.Since(since) > ownersStall, "it waits for " + plural.Count(away, "table") + " to return", nil
 	})
 	if err != nil {
 		return err
 	}
 	text := r.Plan.traits().ownersBackNote
 	if away > 0 {
-		text = "the roll goes on, and waits no longer for " + quantity(away, "table") + " to return; other nodes serve them meanwhile"
+		text = "the roll goes on, and waits no longer for " + plural.Count(away, "table") + " to return; other nodes serve them meanwhile"
 	}
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }

@@ -16,6 +16,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/trial"
 )
 
@@ -424,7 +425,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		}
 		if batchLimit <= 0 {
 			return &TroubleError{
-				Why:       fmt.Sprintf("--pause-after: %s done, %d left", quantity(done, "node"), len(rest)),
+				Why:       fmt.Sprintf("--pause-after: %s done, %d left", plural.Count(done, "node"), len(rest)),
 				Hint:      "continue with `tidal roll resume`",
 				requested: true,
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // locksShown is the number of locks that the view of a table lists.
@@ -105,7 +106,7 @@ func (rd renderer) lockLines(w int) []line {
 		out = append(out, rd.th.row(cols, cells, chosen, widths, false))
 	}
 	if rest := len(locks) - locksShown; rest > 0 {
-		out = append(out, fact("", faint, "and %s", counted(rest, "more lock")))
+		out = append(out, fact("", faint, "and %s", plural.Count(rest, "more lock")))
 	}
 	return out
 }

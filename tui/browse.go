@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"tidal/node/unstable/plural"
 )
 
 // browser is the state of the views of a table's rows and changes.
@@ -209,7 +211,7 @@ func (rd renderer) rowDetail(w int) []line {
 	case e.size > len(e.value):
 		out = append(out, fact("size", plain, "%d bytes, of which the first %d are shown", e.size, len(e.value)))
 	default:
-		out = append(out, fact("size", plain, "%s", counted(e.size, "byte")))
+		out = append(out, fact("size", plain, "%s", plural.Count(e.size, "byte")))
 	}
 	out = append(out, line{})
 	for text := range strings.SplitSeq(e.value, "\n") {

@@ -8,6 +8,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // dialog is a confirmation prompt. It stays bound to the item that was selected when it opened,
@@ -40,7 +41,7 @@ func (m *model) askDrain() tea.Cmd {
 	}
 	d := m.nodeDialog(r, "drain", "drained")
 	d.text = append(d.text,
-		fmt.Sprintf("It hands its %s over to other nodes, and owns none", counted(int(r.owned), "table")),
+		fmt.Sprintf("It hands its %s over to other nodes, and owns none", plural.Count(int(r.owned), "table")),
 		fmt.Sprintf("until it is undrained, for at most %s.", span(drainTTL)))
 	if r.owned > 1 {
 		d.textToType = r.id
@@ -51,7 +52,7 @@ func (m *model) askDrain() tea.Cmd {
 		if err != nil {
 			return "", fmt.Errorf("drain node %s: %w", node, err)
 		}
-		return fmt.Sprintf("node %s drains: %s left", clean(node), counted(report.Owned, "table")), nil
+		return fmt.Sprintf("node %s drains: %s left", clean(node), plural.Count(report.Owned, "table")), nil
 	}
 	m.dialog = d
 	return m.checkStop(d, node)

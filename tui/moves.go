@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
@@ -61,7 +62,7 @@ func (p *Picture) moves() []api.Finding {
 	}
 	for _, n := range b.Nodes {
 		if n.Leaving && n.Replicas > 0 {
-			add(n.Node, "node %s has %s left, %s", n.Node, counted(n.Replicas, "replica"), bytesText(float64(n.Bytes)))
+			add(n.Node, "node %s has %s left, %s", n.Node, plural.Count(n.Replicas, "replica"), bytesText(float64(n.Bytes)))
 		}
 	}
 	for _, m := range b.Moves[:min(len(b.Moves), movesShown)] {
@@ -76,7 +77,7 @@ func (p *Picture) moves() []api.Finding {
 	}
 	for _, n := range b.Nodes {
 		if b.Enabled && b.Moving > 0 && n.PlannedReplicas > n.Replicas {
-			add(n.Node, "node %s fills: %d of %s, %s of %s", n.Node, n.Replicas, counted(n.PlannedReplicas, "replica"),
+			add(n.Node, "node %s fills: %d of %s, %s of %s", n.Node, n.Replicas, plural.Count(n.PlannedReplicas, "replica"),
 				bytesText(float64(n.Bytes)), bytesText(float64(n.PlannedBytes)))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -59,7 +60,7 @@ func (vs *viewState) brokenTables(f api.Finding) []problemRow {
 		}
 	}
 	if rest := vs.p.Status.Window.States[f.Tables] - len(out); rest > 0 {
-		f.Text = fmt.Sprintf("%s: %s", f.Tables, counted(rest, "more table"))
+		f.Text = fmt.Sprintf("%s: %s", f.Tables, plural.Count(rest, "more table"))
 		out = append(out, problemRow{Finding: f, subject: "tables", target: viewTables})
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/progress"
 )
 
@@ -105,7 +106,7 @@ func (m *model) planned(msg planMsg) {
 		cancelled:  "nothing was rolled",
 		pending:    "beginning the roll…",
 		text: []string{
-			fmt.Sprintf("%s are %s, one after the other: %s.", counted(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
+			fmt.Sprintf("%s are %s, one after the other: %s.", plural.Count(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
 			"It is carried out from here: leaving pauses it.",
 		},
 	}

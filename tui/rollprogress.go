@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/roll"
 )
 
@@ -56,7 +57,7 @@ func (rd renderer) rollDetail(w int) []line {
 		}
 		nodes = append(nodes, rd.rollNodeLines(&n, w)...)
 	}
-	head := heading("roll %d: %d of %s done", r.ID, done, counted(rolled, "node"))
+	head := heading("roll %d: %d of %s done", r.ID, done, plural.Count(rolled, "node"))
 	if age := rd.p.Now.Sub(rd.p.RollsAt); age > 2*rollsEvery+staleAfter {
 		head.add(unsure, "  as it was %s ago", span(age))
 	}

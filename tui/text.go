@@ -97,14 +97,6 @@ func fit(s string, w int, right bool, mark string) string {
 	return s + strings.Repeat(" ", w-n)
 }
 
-// counted formats a count with its noun.
-func counted(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
 const none = "-"
 
 // amount formats a number in at most five cells: 999, 1.2k, 45k, 1.2M.

@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 )
 
 // Screen size thresholds.
@@ -232,7 +233,7 @@ func (rd renderer) headPieces() []line {
 	case x.Failures == 0:
 		piece("can lose", moving, "no node")
 	default:
-		piece("can lose", plain, "%s", counted(x.Failures, "node"))
+		piece("can lose", plain, "%s", plural.Count(x.Failures, "node"))
 	}
 	if w.MaxLag != nil && w.Unknown == 0 {
 		piece("lag", plain, "%s", amount(float64(*w.MaxLag)))

@@ -15,6 +15,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -379,7 +380,7 @@ func (a *app) clientNames(ctx context.Context, u *partialLine) (all []candidate)
 		return cl.AccessAt(limited, endpoint)
 	})
 	for _, x := range list.Clients {
-		all = append(all, candidate{x.Client, shell.Quantity(len(x.Grants), "grant")})
+		all = append(all, candidate{x.Client, plural.Count(len(x.Grants), "grant")})
 	}
 	return all
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/plural"
 )
 
 // EventKind is the type of an event.
@@ -144,7 +145,7 @@ func ParseEventID(id string) (Incarnation, uint64, error) {
 func (e Event) String() string {
 	switch e.Kind {
 	case EventGap:
-		return e.counted("event") + " discarded"
+		return plural.Count(e.Count, "event") + " discarded"
 	case EventLease:
 		return "node " + e.Member + " is live as " + e.incarnation()
 	case EventLeaseEnded:
@@ -177,9 +178,9 @@ func (e Event) String() string {
 		}
 		return "node " + e.Member + ": drain claimed by " + e.To
 	case EventSnapshot:
-		return fmt.Sprintf("node %s: %s %s", e.Member, e.counted("snapshot"), e.Why)
+		return fmt.Sprintf("node %s: %s %s", e.Member, plural.Count(e.Count, "snapshot"), e.Why)
 	case EventRefused:
-		return fmt.Sprintf("node %s refused %s%s: %s%s", e.Member, e.counted("request"), e.ofClient(), e.Why, e.ofTables())
+		return fmt.Sprintf("node %s refused %s%s: %s%s", e.Member, plural.Count(e.Count, "request"), e.ofClient(), e.Why, e.ofTables())
 	case EventAdmin, EventForbidden:
 		return e.audited()
 	case EventTableFull:
@@ -265,18 +266,10 @@ func (e Event) metaLeader() string {
 	return fmt.Sprintf("metadata led by %s in term %d", e.To, e.Term)
 }
 
-// counted returns Count with its noun.
-func (e Event) counted(noun string) string {
-	if e.Count != 1 {
-		noun += "s"
-	}
-	return strconv.Itoa(e.Count) + " " + noun
-}
-
 func (e Event) tables() string {
 	switch {
 	case len(e.Tables) == 0:
-		return e.counted("table")
+		return plural.Count(e.Count, "table")
 	case e.Count <= 1:
 		return "table " + e.Tables[0]
 	case e.Count <= 3 && len(e.Tables) == e.Count:

@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/sleep"
 	"tidal/pki"
 )
@@ -124,7 +125,7 @@ func (d *Draft) Report(ctx context.Context, notes shell.Notes, timeout time.Dura
 
 func lifeText(d time.Duration) string {
 	if day := 24 * time.Hour; d%day == 0 {
-		return shell.Quantity(int(d/day), "day")
+		return plural.Count(int(d/day), "day")
 	}
 	return d.String()
 }

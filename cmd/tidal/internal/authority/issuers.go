@@ -8,6 +8,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // wantedIssuers is the number of issuers with which the loss of one node stops no renewal.
@@ -32,7 +33,7 @@ func WarnOfFewIssuers(ctx context.Context, notes shell.Notes, cl Cluster) {
 	signers := signersIn(&r)
 	if s, err := cl.Status(ctx); err == nil && len(signers) < min(wantedIssuers, len(s.Members)) {
 		notes.Notef("warning: the cluster has %s of certificates, and should have two or more: run `tidal certs issuer add NODE`",
-			shell.Quantity(len(signers), "issuer"))
+			plural.Count(len(signers), "issuer"))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/plural"
 )
 
 // The separator and the header are sought in this many bytes and records.
@@ -254,7 +255,7 @@ func numberedColumns(records []record, o Options) (layout, bool) {
 func noColumns(first record, o Options) error {
 	key, value := o.names()
 	if o.NoHeader {
-		return shell.WithHint(fmt.Errorf("line %d has %s, and lacks column %s or %s", first.line, shell.Quantity(len(first.cells), "cell"), key, value),
+		return shell.WithHint(fmt.Errorf("line %d has %s, and lacks column %s or %s", first.line, plural.Count(len(first.cells), "cell"), key, value),
 			"--separator names another separator than a comma, a semicolon, a tab or |")
 	}
 	return shell.WithHint(
@@ -317,9 +318,9 @@ func (l layout) check(rec record) error {
 	case rec.width() > l.width:
 		return bad(fmt.Sprintf("a cell that holds %q needs quotes", l.separator), "it has %d cells, and the first row has %d", rec.width(), l.width)
 	case l.lacks(rec) && slices.ContainsFunc(rec.cells, cell.isQuoted):
-		return bad(verbatimHint, "without its quotes it has %s, and the first row has %d", shell.Quantity(len(rec.cells), "cell"), l.width)
+		return bad(verbatimHint, "without its quotes it has %s, and the first row has %d", plural.Count(len(rec.cells), "cell"), l.width)
 	case l.lacks(rec):
-		return bad("remove text that is not a row; an empty value still has its separator", "it has %s, and the first row has %d", shell.Quantity(len(rec.cells), "cell"), l.width)
+		return bad("remove text that is not a row; an empty value still has its separator", "it has %s, and the first row has %d", plural.Count(len(rec.cells), "cell"), l.width)
 	}
 	switch key, value := rec.cells[l.key], rec.cells[l.value]; {
 	case !utf8.Valid(key.text) || !utf8.Valid(value.text):

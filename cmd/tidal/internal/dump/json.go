@@ -15,6 +15,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // entryReader reads the entries of a dump one by one, in bounded memory.
@@ -78,9 +79,9 @@ func (r *entryReader) broken(err error) error {
 	case r.room.N == 0:
 		return fmt.Errorf("row %d exceeds the limit of %d bytes", r.n+1, api.MaxBatch)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("the JSON is cut off after %s", shell.Quantity(r.n, "row"))
+		return fmt.Errorf("the JSON is cut off after %s", plural.Count(r.n, "row"))
 	}
-	return fmt.Errorf("the JSON is invalid after %s: %w", shell.Quantity(r.n, "row"), err)
+	return fmt.Errorf("the JSON is invalid after %s: %w", plural.Count(r.n, "row"), err)
 }
 
 // decodeEntry reads the next entry.
@@ -164,7 +165,7 @@ func convertConsul(out *output, in *bufio.Reader) error {
 		return out.add(r.n, []byte(e.Key), value)
 	})
 	if flagged > 0 {
-		out.notef("Consul's flags of %s are not loaded", shell.Quantity(flagged, "row"))
+		out.notef("Consul's flags of %s are not loaded", plural.Count(flagged, "row"))
 	}
 	return err
 }
@@ -213,7 +214,7 @@ func convertEtcd(out *output, in *bufio.Reader, stated bool) error {
 		out.notef("the dump ends at its --limit, and etcd has more keys")
 	}
 	if d.leased > 0 {
-		out.notef("the leases of %s are not loaded, so nothing expires; `tidal etcd import` keeps leases", shell.Quantity(d.leased, "row"))
+		out.notef("the leases of %s are not loaded, so nothing expires; `tidal etcd import` keeps leases", plural.Count(d.leased, "row"))
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // A transaction stays within etcd's default limits.
@@ -79,7 +80,7 @@ func (x *exporter) run(ctx context.Context) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
-	x.Notef("table %s has %s and %s at revision %d; writing %d", x.table, shell.Quantity(len(state.rows), "row"), shell.Quantity(len(state.leases), "lease"), state.Revision, len(missing))
+	x.Notef("table %s has %s and %s at revision %d; writing %d", x.table, plural.Count(len(state.rows), "row"), plural.Count(len(state.leases), "lease"), state.Revision, len(missing))
 	if err = x.write(ctx, state.leases, missing); err != nil {
 		x.Notef("the export is unfinished, and the table's rows are unchanged; the same command continues it")
 		return Summary{}, err
@@ -125,7 +126,7 @@ func (x *exporter) prepare(ctx context.Context) (state *tableState, missing []ap
 			"etcd is at revision %d, below the %d of table %s, so clients would see revisions go back", revision, state.Revision, x.table)
 	}
 	if keys := strangers(theirs, state); len(keys) > 0 {
-		return nil, nil, refusef("export into an empty etcd", "etcd has %s that the table lacks, or has with another value: %s", shell.Quantity(len(keys), "key"), listKeys(keys))
+		return nil, nil, refusef("export into an empty etcd", "etcd has %s that the table lacks, or has with another value: %s", plural.Count(len(keys), "key"), listKeys(keys))
 	}
 	slices.SortStableFunc(missing, func(a, b api.Change) int { return cmp.Compare(a.Head.Created, b.Head.Created) })
 	return state, missing, nil
@@ -242,7 +243,7 @@ func (x *exporter) compare(ctx context.Context, copied *tableState) (s Summary, 
 		})
 	}
 	if keys := withoutRevisions(now.rows).differences(withoutRevisions(theirs)); len(keys) > 0 {
-		return s, shell.WithHint(fmt.Errorf("etcd differs from table %s in %s: %s", x.table, shell.Quantity(len(keys), "key"), listKeys(keys)),
+		return s, shell.WithHint(fmt.Errorf("etcd differs from table %s in %s: %s", x.table, plural.Count(len(keys), "key"), listKeys(keys)),
 			"keep clients away from etcd until the export has ended")
 	}
 	return s, nil

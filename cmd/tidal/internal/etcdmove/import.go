@@ -16,6 +16,7 @@ import (
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/sleep"
 )
 
@@ -141,7 +142,7 @@ func (im *importer) run(ctx context.Context) (Summary, error) {
 	if err := im.catchUp(ctx); err != nil {
 		return Summary{}, err
 	}
-	im.Notef("table %s has %s, and follows etcd from revision %d", im.table, shell.Quantity(len(im.to.rows), "row"), im.applied)
+	im.Notef("table %s has %s, and follows etcd from revision %d", im.table, plural.Count(len(im.to.rows), "row"), im.applied)
 	stopped := make(chan struct{})
 	g, both := errgroup.WithContext(ctx)
 	g.Go(func() error { return im.follow(both, stopped) })
@@ -198,7 +199,7 @@ func (im *importer) follow(ctx context.Context, stopped <-chan struct{}) error {
 			return err
 		}
 		if im.applied > reported && time.Since(at) >= reportEvery {
-			im.Notef("at revision %d, after %s in %s", im.applied, shell.Quantity(im.applied-reported, "write"), time.Since(at).Round(time.Second))
+			im.Notef("at revision %d, after %s in %s", im.applied, plural.Count(im.applied-reported, "write"), time.Since(at).Round(time.Second))
 			reported = im.applied
 			at = time.Now()
 		}
@@ -353,7 +354,7 @@ func (im *importer) compare(ctx context.Context) error {
 		im.own = ours.Revision
 	}
 	if keys := ours.rows.differences(theirs); len(keys) > 0 {
-		return shell.WithHint(fmt.Errorf("table %s differs from etcd in %s: %s", im.table, shell.Quantity(len(keys), "row"), listKeys(keys)),
+		return shell.WithHint(fmt.Errorf("table %s differs from etcd in %s: %s", im.table, plural.Count(len(keys), "row"), listKeys(keys)),
 			"run only one import into a table at a time")
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // Limits of a history table that etcd lacks.
@@ -75,7 +76,7 @@ func (m *Move) surveyOnce(ctx context.Context) (keyspace, Summary, error) {
 		over = append(over, fmt.Errorf("etcd has %d leases: the limit is %d", len(leases), maxLeases))
 	}
 	s.Rows = len(rows)
-	m.Notef("etcd has %s of %s and %s at revision %d", shell.Quantity(s.Rows, "key"), shell.ByteSize(size), shell.Quantity(s.Leases, "lease"), s.Revision)
+	m.Notef("etcd has %s of %s and %s at revision %d", plural.Count(s.Rows, "key"), shell.ByteSize(size), plural.Count(s.Leases, "lease"), s.Revision)
 	for _, bad := range over {
 		m.Notef("%v", bad)
 	}

@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/probed"
 	"tidal/roll"
 	"tidal/roll/generic"
@@ -189,7 +190,7 @@ func (r *Report) probeFindings() []api.Finding {
 	}
 	var out []api.Finding
 	for key, nodes := range nodesByCause {
-		f := api.Finding{Kind: key.kind, Text: key.before + shell.Quantity(len(nodes), "node") + key.after}
+		f := api.Finding{Kind: key.kind, Text: key.before + plural.Count(len(nodes), "node") + key.after}
 		if len(nodes) == 1 {
 			f.Node = nodes[0]
 			f.Text = key.before + "node " + f.Node + key.after

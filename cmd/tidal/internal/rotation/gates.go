@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/plural"
 	"tidal/pki"
 )
 
@@ -276,9 +277,9 @@ func (r *Rotation) connections(all []*authority.Member, undo bool) ([]string, er
 		for _, conn := range m.Connections {
 			switch {
 			case old[conn.Own]:
-				return fmt.Sprintf("has %s with %s, made with its old certificate", shell.Quantity(conn.Count, "connection"), shell.OrDash(certrules.Holder(conn.Identity)))
+				return fmt.Sprintf("has %s with %s, made with its old certificate", plural.Count(conn.Count, "connection"), shell.OrDash(certrules.Holder(conn.Identity)))
 			case old[conn.Peer]:
-				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", shell.Quantity(conn.Count, "connection"), certrules.Holder(conn.Identity))
+				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", plural.Count(conn.Count, "connection"), certrules.Holder(conn.Identity))
 			}
 		}
 		return ""

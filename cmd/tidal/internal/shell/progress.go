@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -36,9 +38,9 @@ func (p *ProgressLine) SetTotal(table string, rows int64) { p.totals[table] = ro
 // Show reports the rows of a table that are done.
 func (p *ProgressLine) Show(table string, rows int64) {
 	if total := p.totals[table]; total > 0 && rows <= total {
-		p.show(fmt.Sprintf("table %.40s: %d of %s (%d %%)", table, rows, Quantity(total, "row"), rows*100/total))
+		p.show(fmt.Sprintf("table %.40s: %d of %s (%d %%)", table, rows, plural.Count(total, "row"), rows*100/total))
 	} else {
-		p.show(fmt.Sprintf("table %.40s: %s", table, Quantity(rows, "row")))
+		p.show(fmt.Sprintf("table %.40s: %s", table, plural.Count(rows, "row")))
 	}
 }
 

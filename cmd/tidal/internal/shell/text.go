@@ -19,17 +19,6 @@ func OrDash(s string) string {
 // Number formats n in decimal.
 func Number(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// Quantity returns a number with its noun: "1 row", "2 rows".
-func Quantity[N int | int64 | uint64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	if stem, ok := strings.CutSuffix(noun, "ry"); ok {
-		return fmt.Sprintf("%d %sries", n, stem)
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 // ByteSize returns a number of bytes in a binary unit.
 func ByteSize(n int64) string {
 	text := fmt.Sprintf("%d B", n)

@@ -9,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // WriteLimits prints the limits that hold for a table, and whether each is its own.
@@ -63,7 +64,7 @@ func Unconfirmed(nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("the change is stored, and %s did not confirm it: %s", shell.Quantity(len(nodes), "node"), strings.Join(nodes, ", "))
+	err := fmt.Errorf("the change is stored, and %s did not confirm it: %s", plural.Count(len(nodes), "node"), strings.Join(nodes, ", "))
 	return shell.WithHint(shell.WithCode(shell.ExitNotReady, err), "a node enforces it once it has caught up with the metadata; repeat the command to ask again")
 }
 

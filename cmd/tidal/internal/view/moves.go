@@ -8,6 +8,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 // WriteTransfers prints an empty line, the moves, and the number of omitted moves.
@@ -76,7 +77,7 @@ func copyText(m *api.Transfer) string {
 func Leaver(n *api.NodeLoad) string {
 	switch {
 	case n.Replicas > 0:
-		return fmt.Sprintf("node %s has %s left (%s)", n.Node, shell.Quantity(n.Replicas, "replica"), shell.ByteSize(n.Bytes))
+		return fmt.Sprintf("node %s has %s left (%s)", n.Node, plural.Count(n.Replicas, "replica"), shell.ByteSize(n.Bytes))
 	case n.Voter:
 		return "node " + n.Node + " has its metadata vote left"
 	case n.Retired:

@@ -13,6 +13,7 @@ import (
 	"tidal/node/backup"
 	"tidal/node/client"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/plural"
 	"tidal/pki"
 )
 
@@ -76,7 +77,7 @@ func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
 		notes.Notef("note: the backup's registry of certificates is not restored, and its clients need new tokens: %v", r.skipped)
 		return
 	}
-	notes.Notef("restored the registry of certificates: %s, %s", shell.Quantity(len(r.past.Enrolled), "key"), shell.Quantity(len(r.past.Revoked), "revocation"))
+	notes.Notef("restored the registry of certificates: %s, %s", plural.Count(len(r.past.Enrolled), "key"), plural.Count(len(r.past.Revoked), "revocation"))
 	registry, err := r.cl.Registry(ctx)
 	revoked, listErr := r.cl.Revoked(ctx)
 	if err = cmp.Or(err, listErr); err != nil {

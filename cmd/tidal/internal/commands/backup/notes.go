@@ -6,6 +6,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/backup"
+	"tidal/node/unstable/plural"
 )
 
 func describeBackup(c *backup.Contents) string {
@@ -29,10 +30,10 @@ func describeBackup(c *backup.Contents) string {
 	}
 	grants := ""
 	if len(c.Access) > 0 {
-		grants = ", grants of " + shell.Quantity(len(c.Access), "client")
+		grants = ", grants of " + plural.Count(len(c.Access), "client")
 	}
 	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s%s, %s, checksum %.12s%s",
-		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
+		kind, c.Cluster, c.Created.Format(time.RFC3339), plural.Count(len(c.Tables), "table"), plural.Count(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
 }
 
 // verdictOn returns what `backup verify` calls a backup whose checksum is right.

@@ -13,6 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 // errRehearsed stops a restore between its checks and its first write.
@@ -47,7 +48,7 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 	if !errors.Is(err, errRehearsed) {
 		return saved.restoreError(c, fmt.Errorf("the backup can be read, but its restore into this cluster would fail: %w", err), nil)
 	}
-	a.Notef("%s can be restored; nothing was written", shell.Quantity(len(saved.sources), "table"))
+	a.Notef("%s can be restored; nothing was written", plural.Count(len(saved.sources), "table"))
 	return saved.result
 }
 

@@ -16,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 func (a *app) backupRestoreCommand() *cli.Command {
@@ -165,7 +166,7 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	}
 	all := backup.Restoration{Sources: saved.sources, Access: saved.access, ID: saved.id, Continue: c.Bool("continue")}
 	if len(all.Access) > 0 && (c.Bool("no-grants") || c.IsSet("table") || c.IsSet("as")) {
-		a.Notef("left out: the grants of %s", shell.Quantity(len(all.Access), "client"))
+		a.Notef("left out: the grants of %s", plural.Count(len(all.Access), "client"))
 		all.Access = nil
 	}
 	if !c.IsSet("table") {
@@ -192,7 +193,7 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	if err != nil {
 		return saved.restoreError(c, fmt.Errorf("restore: %w", err), restored)
 	}
-	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
+	a.Notef("restored %s in %s", plural.Count(len(restored), "table"), took)
 	for i, t := range restored {
 		if t.Kept {
 			a.Notef("table %s was complete already, and keeps what clients have written since", t.Table)
@@ -238,7 +239,7 @@ func (t *restoredTable) ageText() string { return (time.Duration(t.Age) * time.S
 
 func (a *app) noteGrants(g *backup.RestoredAccess) {
 	if len(g.Restored) > 0 {
-		a.Notef("restored the grants of %s", shell.Quantity(len(g.Restored), "client"))
+		a.Notef("restored the grants of %s", plural.Count(len(g.Restored), "client"))
 	}
 	if len(g.Kept) > 0 {
 		a.Notef("these clients keep their grants in the cluster, which differ from the backup: %s", strings.Join(g.Kept, ", "))

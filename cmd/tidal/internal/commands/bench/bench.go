@@ -15,6 +15,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/node/unstable/duration"
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -225,7 +226,7 @@ func (a *app) bench(c *cli.Context) error {
 // benchTables creates the tables.
 func (a *app) benchTables(ctx context.Context, cl *client.Client, b *bench) error {
 	name := "bench-" + strings.ToLower(rand.Text()[:6])
-	a.Notef("making %s, %s-0 and so on; they are dropped at the end", shell.Quantity(b.plan.Tables, "table"), name)
+	a.Notef("making %s, %s-0 and so on; they are dropped at the end", plural.Count(b.plan.Tables, "table"), name)
 	for i := range b.plan.Tables {
 		// Recorded first, so that a table is also dropped if its creation had an unknown outcome.
 		b.tables = append(b.tables, fmt.Sprintf("%s-%d", name, i))
@@ -260,7 +261,7 @@ func (a *app) benchClean(ctx context.Context, cl *client.Client, b *bench) error
 // benchRun writes the rows that are to be read, warms up, and measures.
 func (a *app) benchRun(ctx context.Context, b *bench) error {
 	if b.plan.reads() {
-		a.Notef("writing %s to read", shell.Quantity(b.plan.Keys, "row"))
+		a.Notef("writing %s to read", plural.Count(b.plan.Keys, "row"))
 		if err := b.fill(ctx); err != nil {
 			return err
 		}

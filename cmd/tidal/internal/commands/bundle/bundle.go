@@ -22,6 +22,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/files"
+	"tidal/node/unstable/plural"
 )
 
 // collectTime is the time for the whole cluster, whatever its nodes do.
@@ -66,9 +67,9 @@ func (a *app) bundle(c *cli.Context) error {
 	if err = finish(err); err != nil {
 		return err
 	}
-	a.Notef("the bundle has %s; read its README.txt before you send it", shell.Quantity(len(contents), "file"))
+	a.Notef("the bundle has %s; read its README.txt before you send it", plural.Count(len(contents), "file"))
 	if len(missing) > 0 {
-		return shell.WithCode(shell.ExitDegraded, fmt.Errorf("the bundle lacks %s, which README.txt lists; the first is of %s", shell.Quantity(len(missing), "part"), missing[0]))
+		return shell.WithCode(shell.ExitDegraded, fmt.Errorf("the bundle lacks %s, which README.txt lists; the first is of %s", plural.Count(len(missing), "part"), missing[0]))
 	}
 	return nil
 }
@@ -108,7 +109,7 @@ func (a *app) collect(ctx context.Context, cl *client.Client) (contents []file, 
 	if len(members) == 0 { // the node is in no cluster yet
 		members = []api.Member{{Node: overview.Status.Node, Address: cl.Endpoints()[0]}}
 	}
-	a.Notef("profiling %s for %d s", shell.Quantity(len(members), "node"), profileSeconds)
+	a.Notef("profiling %s for %d s", plural.Count(len(members), "node"), profileSeconds)
 	answers := view.AskEach(ctx, members, time.Until(end), func(ctx context.Context, node, address string) ([]file, error) {
 		return collectNode(ctx, cl, node, address)
 	})

@@ -9,6 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/probed"
 	"tidal/tui"
 )
@@ -59,13 +60,13 @@ func maxLag(r *tui.Report, most int64) condition {
 	case w == nil || (w.MaxLag == nil && w.Total > 0):
 		x.Found = "no replica reports its lag"
 	case w.Unknown > 0:
-		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"
+		x.Found = "the lag of " + plural.Count(w.Unknown, "replica") + " is unknown"
 	case w.Total == 0:
 		x.Holds = true
 		x.Found = "there is no table"
 	default:
 		x.Holds = *w.MaxLag <= most
-		x.Found = "the replica furthest behind lacks " + shell.Quantity(*w.MaxLag, "entry")
+		x.Found = "the replica furthest behind lacks " + plural.Count(*w.MaxLag, "entry")
 	}
 	return x
 }

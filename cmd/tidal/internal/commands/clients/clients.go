@@ -15,6 +15,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -114,7 +115,7 @@ func (a *app) print(c *cli.Context, t *api.Traffic, limit int) error {
 	}
 	err := write(t)
 	if hidden > 0 {
-		a.Notef("%s not shown: --limit 0 shows all", shell.Quantity(hidden, "more row"))
+		a.Notef("%s not shown: --limit 0 shows all", plural.Count(hidden, "more row"))
 	}
 	return err
 }

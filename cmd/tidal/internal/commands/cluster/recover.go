@@ -17,6 +17,7 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/recovery"
+	"tidal/node/unstable/plural"
 )
 
 func (a *app) clusterRecoverCommand() *cli.Command {
@@ -236,7 +237,7 @@ func (a *app) showRecoveryPlan(p *recovery.Plan) error {
 			notes = append(notes, fmt.Sprintf("A copy of table %s cannot be read: %s", t.Name, damage))
 		}
 		if t.Copy != nil && t.Replicas != 0 && t.Replicas != api.DefaultReplicas {
-			notes = append(notes, fmt.Sprintf("Table %s had %s, and gets the default count.", t.Name, shell.Quantity(t.Replicas, "replica")))
+			notes = append(notes, fmt.Sprintf("Table %s had %s, and gets the default count.", t.Name, plural.Count(t.Replicas, "replica")))
 		}
 	}
 	err := a.WriteTable([]string{"TABLE", "NEWEST COPY", "ROWS", "UNCONFIRMED", "MAY BE MISSING"}, rows)

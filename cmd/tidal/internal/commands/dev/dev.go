@@ -19,6 +19,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/unstable/plural"
 )
 
 // app is the receiver of the commands in this package.
@@ -121,7 +122,7 @@ func (a *app) start(ctx context.Context, f *fleet) error {
 	if err := f.prepare(ctx); err != nil {
 		return err
 	}
-	a.Notef("starting %s in %s", shell.Quantity(len(f.state.Nodes)-len(f.runningPIDs()), "node"), f.dir)
+	a.Notef("starting %s in %s", plural.Count(len(f.state.Nodes)-len(f.runningPIDs()), "node"), f.dir)
 	err := f.start(ctx)
 	if err == nil {
 		err = a.setUp(ctx, f)
@@ -258,7 +259,7 @@ func (a *app) stop(c *cli.Context) error {
 	if err := f.stop(c.Context); err != nil {
 		return err
 	}
-	a.Notef("stopped %s in %s; `tidal dev --dir %s` starts the cluster again", shell.Quantity(n, "node"), dir, dir)
+	a.Notef("stopped %s in %s; `tidal dev --dir %s` starts the cluster again", plural.Count(n, "node"), dir, dir)
 	return nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"tidal/node/limited"
 	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/files"
+	"tidal/node/unstable/plural"
 	"tidal/pki"
 )
 
@@ -77,7 +78,7 @@ func openFleet(dir string, want, preset int) (*fleet, error) {
 		f.state.Nodes, err = newNodes(preset)
 	}
 	if err == nil && want != 0 && want != len(f.state.Nodes) {
-		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("the cluster in %s has %s, and --nodes asks for %d", dir, shell.Quantity(len(f.state.Nodes), "node"), want)),
+		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("the cluster in %s has %s, and --nodes asks for %d", dir, plural.Count(len(f.state.Nodes), "node"), want)),
 			"omit --nodes, or use another directory")
 	}
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 // app is the receiver of the commands in this package.
@@ -192,7 +193,7 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 	if err := d.renew(c.Context); err != nil {
 		return claimError(err)
 	}
-	d.app.Notef("node %s hands over its %s; %s", d.node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
+	d.app.Notef("node %s hands over its %s; %s", d.node, plural.Count(d.report.Owned, "table"), claimText(d.report.Claim))
 	if !shell.Waits(c) && !c.Bool("hold") {
 		return nil
 	}
@@ -239,7 +240,7 @@ func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) erro
 			return err
 		}
 		if d.report.Owned > 0 {
-			return fmt.Errorf("node %s still owns %s, which no other node can take now", d.node, shell.Quantity(d.report.Owned, "table"))
+			return fmt.Errorf("node %s still owns %s, which no other node can take now", d.node, plural.Count(d.report.Owned, "table"))
 		}
 		return nil
 	})

@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/limited"
 	"tidal/node/unstable/files"
+	"tidal/node/unstable/plural"
 	"tidal/roll"
 )
 
@@ -182,7 +183,7 @@ func (w *session) showAndCheck(p *roll.Plan) error {
 
 func (w *session) confirm(c *cli.Context, p *roll.Plan) error {
 	what := fmt.Sprintf("%d of %s of cluster %s will be %s, at most %d at a time.",
-		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), max(p.Options.MaxUnavailable, 1))
+		len(p.Rolled()), plural.Count(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), max(p.Options.MaxUnavailable, 1))
 	return w.app.Confirm(c, what, p.Cluster)
 }
 

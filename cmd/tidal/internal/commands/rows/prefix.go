@@ -10,6 +10,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 // noteEvery is the least time between two notes of progress, where stderr is no terminal.
@@ -50,7 +51,7 @@ func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("delete the rows of table %s with prefix %q: %w", args[0], prefix, err)
 	}
-	_, err = fmt.Fprintf(a.Stdout, "deleted %s\n", shell.Quantity(d.Deleted, "row"))
+	_, err = fmt.Fprintf(a.Stdout, "deleted %s\n", plural.Count(d.Deleted, "row"))
 	return err
 }
 
@@ -76,7 +77,7 @@ func (p *prefixDelete) run(ctx context.Context, several bool) (int64, error) {
 	defer p.progress.End()
 	err := p.deleteAll(ctx)
 	if err != nil && p.warned {
-		err = fmt.Errorf("at least %s deleted, and the same command goes on from there: %w", shell.Quantity(p.deleted, "row"), err)
+		err = fmt.Errorf("at least %s deleted, and the same command goes on from there: %w", plural.Count(p.deleted, "row"), err)
 		if api.CodeOf(err) == api.CodeOutcomeUnknown {
 			err = shell.WithHint(err, "run the same command again")
 		}
@@ -121,7 +122,7 @@ func (p *prefixDelete) send(ctx context.Context, batch []api.Change) error {
 		p.progress.Show(p.table, p.deleted)
 		if p.warned && !shell.IsTerminal(p.app.Stderr) && time.Since(p.noted) >= noteEvery {
 			p.noted = time.Now()
-			p.app.Notef("%s deleted so far", shell.Quantity(p.deleted, "row"))
+			p.app.Notef("%s deleted so far", plural.Count(p.deleted, "row"))
 		}
 		return nil
 	})

@@ -13,6 +13,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 // revertLevel is the feature level from which a transaction may be as large as a batch.
@@ -103,7 +104,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	}
 	rows := out.Puts + out.Deletes
 	if out.Skipped > 0 {
-		a.Notef("skipped: %s", shell.Quantity(out.Skipped, "row"))
+		a.Notef("skipped: %s", plural.Count(out.Skipped, "row"))
 	}
 	if rows+out.Skipped == 0 && r.Key != "" {
 		a.Notef("there is nothing to revert in the one row %s; --prefix names several", shownKey(r.Key, shell.Format(c)))
@@ -113,7 +114,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 		a.Notef("there is nothing to revert")
 		return nil
 	}
-	what := fmt.Sprintf("This puts %s back and deletes %s, as table %s was at version %s.", shell.Quantity(out.Puts, "row"), shell.Quantity(out.Deletes, "row"), r.Table, r.To)
+	what := fmt.Sprintf("This puts %s back and deletes %s, as table %s was at version %s.", plural.Count(out.Puts, "row"), plural.Count(out.Deletes, "row"), r.Table, r.To)
 	if out.parts.Count > 1 {
 		what += fmt.Sprintf(" It takes %d revisions, so it is not atomic.", out.parts.Count)
 	}
@@ -146,9 +147,9 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 		return nil
 	}
 	if len(done.Changed) > 0 {
-		a.Notef("left out %s; the others took %s", shell.Quantity(len(done.Changed), "row"), shell.Quantity(done.Revisions, "revision"))
+		a.Notef("left out %s; the others took %s", plural.Count(len(done.Changed), "row"), plural.Count(done.Revisions, "revision"))
 	}
-	a.Notef("reverted %s at version %s; `--to %s` undoes this", shell.Quantity(done.Rows, "row"), done.Version, r.From)
+	a.Notef("reverted %s at version %s; `--to %s` undoes this", plural.Count(done.Rows, "row"), done.Version, r.From)
 	return nil
 }
 
@@ -167,7 +168,7 @@ func revertError(err error, done revert.Result, to api.Version) error {
 	if done.Rows == 0 && api.CodeOf(err) != api.CodeOutcomeUnknown {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
-	return fmt.Errorf("after %s: %w", shell.Quantity(done.Rows, "row"), err)
+	return fmt.Errorf("after %s: %w", plural.Count(done.Rows, "row"), err)
 }
 
 // revertOut counts the differences, and is the JSON output.

@@ -15,6 +15,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 // app is the receiver of the commands in this package.
@@ -263,7 +264,7 @@ func (a *app) rowsGet(c *cli.Context) error {
 	case row.Lag == api.UnknownLag:
 		a.Notef("node %s follows no owner of table %s, so its lag is unknown", row.Node, out.Table)
 	case row.Lag > 0:
-		a.Notef("node %s lacks %s of table %s", row.Node, shell.Quantity(row.Lag, "entry"), out.Table)
+		a.Notef("node %s lacks %s of table %s", row.Node, plural.Count(row.Lag, "entry"), out.Table)
 	}
 	switch format {
 	case shell.FormatTable:

@@ -15,6 +15,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/plural"
 )
 
 func (a *app) tablesReplicasCommand() *cli.Command {
@@ -46,7 +47,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 	}
 	defer cl.Close()
 	if n < api.DefaultReplicas {
-		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", shell.Quantity(n, "replica"), name)
+		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", plural.Count(n, "replica"), name)
 	}
 	harm.WarnOfCount(c.Context, a, cl, name, n)
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
@@ -56,7 +57,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 		if err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
 			return err
 		}
-		a.Notef("table %s has %s", name, shell.Quantity(n, "replica"))
+		a.Notef("table %s has %s", name, plural.Count(n, "replica"))
 	}
 	table, err := cl.Table(c.Context, name)
 	if err != nil {

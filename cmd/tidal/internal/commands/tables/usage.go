@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/plural"
 )
 
 func (a *app) tablesUsageCommand() *cli.Command {
@@ -93,7 +94,7 @@ func (a *app) printUsage(u *api.KeyUsage) error {
 	}
 	a.Notef("table %s counts %s towards a size limit", u.Table, shell.ByteSize(u.Used))
 	if u.Leases > 0 {
-		a.Notef("that includes %s: `tidal leases list %s` shows them", shell.Quantity(int(u.Leases), "lease"), u.Table)
+		a.Notef("that includes %s: `tidal leases list %s` shows them", plural.Count(int(u.Leases), "lease"), u.Table)
 	}
 	if u.Compacted > 0 {
 		a.Notef("%s of compacted history are freed within 2 minutes, and count against twice the limit until then", shell.ByteSize(u.Compacted))
