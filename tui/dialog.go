@@ -292,7 +292,7 @@ func (m *model) askHandOver() {
 		text: []string{
 			"id " + t.ID.String(),
 			"owned by " + clean(t.Owner) + ", incarnation " + clean(owner.Incarnation.String()),
-			fmt.Sprintf("It stays where it goes for %s, and then goes to its place. Its requests wait meanwhile.", span(api.DefaultStay)),
+			fmt.Sprintf("It stays there for %s, and then returns to its preferred owner. Its requests wait during the hand-over.", span(api.DefaultStay)),
 		},
 	}
 	name := t.Name

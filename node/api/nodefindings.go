@@ -60,7 +60,7 @@ func (v *MemberView) configFindings() []Finding {
 	case l.ConfigProblem != "":
 		return []Finding{advice(finding.ConfigUnusable, "node %s cannot restart with its configuration file: %s", v.Node, l.ConfigProblem)}
 	case len(l.ConfigChanged) > 0:
-		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from what it runs in %s: `tidal node restart %s` checks and applies it",
+		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from its running configuration in %s: `tidal node restart %s` checks and applies it",
 			v.Node, strings.Join(l.ConfigChanged, ", "), v.Node)}
 	}
 	return nil

@@ -130,7 +130,7 @@ func (gt *Gate) deadDisk(remote *wire.Hello) *api.Error {
 		return &api.Error{Code: api.CodeWrongDisk, Message: "node " + node + " was removed from cluster " + gt.o.Name, Hint: rejoinHint}
 	}
 	return &api.Error{
-		Code: api.CodeWrongDisk, Message: fmt.Sprintf("disk %s of node %s was replaced, and is dead for ever", remote.Disk, node),
+		Code: api.CodeWrongDisk, Message: fmt.Sprintf("disk %s of node %s was replaced, and can never be used again", remote.Disk, node),
 		Hint: "stop this process; node " + node + " must run on the replacement disk",
 	}
 }

@@ -75,7 +75,7 @@ func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {
 	w.do(wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: "b"})
 	w.do(b2)
 	dead := idleCluster(w.state.View())
-	if err := dead.Gate.Admit(hello(func(h *wire.Hello) { h.Incarnation.Start = 8 })); err == nil || !strings.Contains(err.Error(), "dead for ever") {
+	if err := dead.Gate.Admit(hello(func(h *wire.Hello) { h.Incarnation.Start = 8 })); err == nil || !strings.Contains(err.Error(), "can never be used again") {
 		t.Errorf("a disk that was replaced: %v", err)
 	}
 	if err := dead.Gate.Admit(hello(func(h *wire.Hello) { h.Disk, h.Incarnation.Start = api.DiskID{9}, 1 })); err != nil {

@@ -254,7 +254,7 @@ func TestWrongDataDirectoriesAreRefusedWithRemedy(t *testing.T) {
 	rig.Eventually(t, 60*time.Second, func() error { return c.Health(2) })
 	lost := beside(t, c, process{id: "n3", name: "test", data: c.Data("lost")})
 	lost.Start(t, "")
-	isRefused(t, c, lost, "was replaced, and is dead for ever")
+	isRefused(t, c, lost, "was replaced, and can never be used again")
 	lost.Kill()
 
 	// Nodes of other clusters.

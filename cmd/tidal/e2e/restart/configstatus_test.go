@@ -13,7 +13,7 @@ func TestStatusAndPlanShowTheChangedFileOfAPlaintextNode(t *testing.T) {
 	c.StartAll(t)
 	n := c.Nodes[0]
 	editConfig(t, c, n, "16MiB", "17MiB")
-	c.Admin(t, 0, "status", "differs from what it runs in disk.ballast:")
+	c.Admin(t, 0, "status", "differs from its running configuration in disk.ballast:")
 	editConfig(t, c, n, "[disk]", "[dsik]")
 	c.Admin(t, 0, "status", "cannot restart", "dsik")
 	editConfig(t, c, n, c.Data(n.ID), c.Data("typo"))

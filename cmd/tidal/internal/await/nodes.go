@@ -106,7 +106,7 @@ func unmet(v *api.MemberView, counts func(api.Reason) bool) string {
 	case v.Local == nil && v.Error != "":
 		return v.Error
 	case v.Local == nil:
-		return "another incarnation answers at its address"
+		return "another process of the node answers at its address"
 	}
 	var why []string
 	for i := range v.Local.Reasons {

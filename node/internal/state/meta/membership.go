@@ -34,7 +34,7 @@ func (d *draft) admit(c *wire.MetaCommand) wire.MetaAnswer {
 	case api.CheckNode(j.Node) != nil || j.Disk.IsZero() || j.Address == "":
 		return refuse("node %q cannot be admitted with disk %s and address %q", j.Node, j.Disk, j.Address)
 	case d.Dead(j.Disk):
-		return conflict("disk %s of node %s was replaced, and is dead for ever: wipe it", j.Disk, j.Node)
+		return conflict("disk %s of node %s was replaced, and can never be used again: wipe it", j.Disk, j.Node)
 	case m.Leaving:
 		return conflict("node %s is being removed: it can join again when that is done", j.Node)
 	case known && m.Disk == j.Disk && !m.Last.IsZero():

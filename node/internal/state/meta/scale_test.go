@@ -97,7 +97,7 @@ func TestScaleCommandsFollowTheirScripts(t *testing.T) {
 			forget a
 			remove a
 			grant a.2.00000001 levels=1-2 => not a member
-			admit a a => dead for ever
+			admit a a => can never be used again
 			admit a new`,
 		"a promotion that is reversed may have happened": `
 			voters a b d

@@ -351,7 +351,7 @@ func awaitNext(ctx context.Context, cl *client.Client, was api.NodeReport, timeo
 			begun = l.Phase == "drain"
 		}
 		if now.Lease == nil || now.Lease.Incarnation == was.Incarnation {
-			return fmt.Errorf("the other nodes do not see a new incarnation of %s yet", was.Node)
+			return fmt.Errorf("the other nodes have not seen %s restart yet", was.Node)
 		}
 		if why := await.LacksReady(now); why != "" {
 			return fmt.Errorf("node %s: %s", was.Node, why)
