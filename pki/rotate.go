@@ -91,8 +91,8 @@ func SwitchAuthority(ctx context.Context, dir string, now time.Time) (Rotation, 
 }
 
 func (r *rotating) takeOver() error {
-	if r.next.root == nil {
-		return noRotation(r.dir.path)
+	if err := r.checkStarted(); err != nil {
+		return err
 	}
 	if !r.switched {
 		if err := r.swap(oldDir, nextDir); err != nil {
@@ -118,8 +118,8 @@ func (r *rotating) end() error {
 // The trust bundle keeps both roots.
 func UndoRotation(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
-		if r.next.root == nil {
-			return noRotation(dir)
+		if err := r.checkStarted(); err != nil {
+			return err
 		}
 		if r.switched {
 			if err := r.swap(nextDir, oldDir); err != nil {
@@ -133,7 +133,10 @@ func UndoRotation(ctx context.Context, dir string, now time.Time) (Rotation, err
 // EndUndo takes the new root out of the trust bundle.
 func EndUndo(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
-		if r.next.root == nil || r.switched {
+		if err := r.checkStarted(); err != nil {
+			return err
+		}
+		if r.switched {
 			return noRotation(dir)
 		}
 		return r.trust(r.old.root)
@@ -143,12 +146,19 @@ func EndUndo(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 // RotationIn returns the rotation in progress in a directory. Without one, the error wraps
 // fs.ErrNotExist.
 func RotationIn(ctx context.Context, dir string, now time.Time) (Rotation, error) {
-	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
-		if r.next.root == nil {
-			return noRotation(dir)
-		}
-		return nil
-	})
+	return rotate(ctx, directory{path: dir}, now, (*rotating).checkStarted)
+}
+
+// checkStarted returns an error unless the new authority is complete. A start that was killed may
+// have written only its root.
+func (r *rotating) checkStarted() error {
+	if r.next.root == nil {
+		return noRotation(r.dir.path)
+	}
+	if r.next.inter == nil {
+		return badFile(r.dir.join(nextDir+"/intermediate.crt"), "put it back if it was removed, and run tidal certs rotate again", "is missing")
+	}
+	return nil
 }
 
 // RetireAuthority renames the inactive authority's folder, if any, to ca-retired-FINGERPRINT and
@@ -261,6 +271,9 @@ func (r *rotating) readBoth() error {
 		return err
 	}
 	if old.root != nil {
+		if old.inter == nil {
+			return badFile(r.dir.join(oldDir+"/intermediate.crt"), "put it back", "is missing")
+		}
 		r.old = old
 		r.next = r.ca
 		r.switched = true

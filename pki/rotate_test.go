@@ -236,3 +236,18 @@ func TestGenLeavesARotationAlone(t *testing.T) {
 	}
 	mustGen(t, dir, abc(), start())
 }
+
+func TestHalfMadeAuthorityIsAnError(t *testing.T) {
+	dir := t.TempDir()
+	mustGen(t, dir, abc(), start())
+	if _, err := pki.StartRotation(t.Context(), dir, start()); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(dir + "/ca-next/intermediate.crt"); err != nil {
+		t.Fatal(err)
+	}
+	_, err := pki.RotationIn(t.Context(), dir, start())
+	wantError(t, err, pki.KindFiles, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
+	_, err = pki.SwitchAuthority(t.Context(), dir, start())
+	wantError(t, err, pki.KindFiles, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
+}
