@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -254,7 +255,8 @@ func (a *app) detectTerminal(o *tui.Options) {
 		if i := strings.LastIndex(background, ";"); i >= 0 {
 			background = background[i+1:]
 		}
-		if background == "7" || background >= "9" || len(background) > 1 {
+		colour, err := strconv.Atoi(background) // A terminal may also say "default".
+		if err == nil && (colour == 7 || colour >= 9) {
 			o.Theme = "light"
 		}
 	}

@@ -38,3 +38,20 @@ func TestTopASCIIFlagOverridesUTF8Locale(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyALightBackgroundSelectsTheLightTheme(t *testing.T) {
+	for colours, want := range map[string]string{"0;15": "light", "0;default;7": "light", "15;0": "auto", "15;default": "auto"} {
+		a := &app{}
+		a.Env = func(name string) (string, bool) {
+			if name == "COLORFGBG" {
+				return colours, true
+			}
+			return "", false
+		}
+		o := tui.Options{Theme: "auto"}
+		a.detectTerminal(&o)
+		if o.Theme != want {
+			t.Errorf("COLORFGBG=%s selects the theme %s, want %s", colours, o.Theme, want)
+		}
+	}
+}
