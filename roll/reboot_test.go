@@ -145,3 +145,39 @@ func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
 		}
 	}
 }
+
+// slowRenewals delays each renewal of a claim, and asks the roll to pause during the first one.
+type slowRenewals struct {
+	*fakeCluster
+
+	pause func()
+}
+
+func (c slowRenewals) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
+	c.mu.Lock()
+	isRenewal := c.claimed[id]
+	c.mu.Unlock()
+	if isRenewal {
+		c.pause()
+		<-time.After(3 * time.Second) // Like a request that has been sent, it cannot be cancelled.
+	}
+	return c.fakeCluster.Drain(ctx, id, h)
+}
+
+// Routes keeps the roll waiting after the drain.
+func (slowRenewals) Routes(context.Context, string) ([]string, error) { return []string{"a"}, nil }
+
+func TestLateRenewalDoesNotDrainANodeAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		paused, pause := context.WithCancel(t.Context())
+		defer pause()
+		c := slowRenewals{newFakeCluster(), pause}
+		_, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+			r.Cluster = c
+			r.Stop = paused.Done()
+		})
+		if err == nil || c.claimed["b"] {
+			t.Errorf("the roll ended with %v, and these nodes are drained: %v", err, c.claimed)
+		}
+	})
+}

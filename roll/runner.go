@@ -473,7 +473,7 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	}
 	undrainFailure := "" // the last failure to release a claim
 	for _, id := range r.claimedNodes() {
-		r.setClaimHeld(id, false)
+		r.stopRenewing(id)
 		if undrainErr := r.undrainUnstopped(ctx, id); undrainErr != nil {
 			note := fmt.Sprintf(r.Plan.traits().undrainFailed, undrainErr)
 			undrainFailure = "node " + id + ": " + note
