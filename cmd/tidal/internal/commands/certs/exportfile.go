@@ -83,7 +83,8 @@ func (a *app) exportPKCS12Command() *cli.Command {
 // exportEncoder returns the content of an exported file.
 type exportEncoder func(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error)
 
-// exportingFile returns the action that writes the result of encode to the command's argument.
+// exportingFile returns an action that calls encode, and writes the result to the file that is
+// named on the command line.
 func (a *app) exportingFile(opts *exportFileOptions, encode exportEncoder) cli.ActionFunc {
 	return a.inAuthority(func(c *cli.Context, dir string) error {
 		args, err := shell.Args(c, "FILE")
@@ -110,8 +111,8 @@ func (a *app) exportingFile(opts *exportFileOptions, encode exportEncoder) cli.A
 	})
 }
 
-// writePrivate writes a file atomically with mode 0600. files.Replace would keep the mode of an
-// existing file, and so could publish a key.
+// writePrivate writes a file atomically with mode 0600. It does not use files.Replace, which keeps
+// the mode of an existing file and so could leave a private key readable by others.
 func writePrivate(path string, content []byte, overwrite bool) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return files.ErrNotRegular
@@ -125,7 +126,8 @@ func writePrivate(path string, content []byte, overwrite bool) error {
 		return err
 	}
 	if overwrite && isFile(path) {
-		files.InheritOwner(draft.File, path) // The service that reads the file must still be able to.
+		// Keep the file's owner, so that the service that uses the file can still read it.
+		files.InheritOwner(draft.File, path)
 	}
 	_, err = draft.Write(content)
 	err = errors.Join(err, draft.Sync())
@@ -166,8 +168,9 @@ func exportedFiles(c *cli.Context, opts *exportFileOptions, dir string) (pki.Fil
 	return selected, nil
 }
 
-// loadExported returns the selected key with its chain. It refuses a certificate that is expired,
-// revoked or not made for the key, because the program that reads the export would not say why.
+// loadExported returns the private key and the certificate chain that the flags select. It fails if
+// the certificate is expired, is revoked or does not match the key. The program that uses the
+// exported file would otherwise fail without explaining why.
 func (a *app) loadExported(c *cli.Context, opts *exportFileOptions, dir string) (crypto.PrivateKey, []*x509.Certificate, error) {
 	selected, err := exportedFiles(c, opts, dir)
 	if err != nil {

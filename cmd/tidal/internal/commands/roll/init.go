@@ -184,7 +184,8 @@ func profileCluster(c *cli.Context, flags *initFlags) (profile.Cluster, error) {
 	case roll.PresetPatch, roll.PresetReboot:
 		out.Preset = out.Command
 		out.Command = ""
-	case roll.PresetSystemd: // That is what a recipe does by default.
+	case roll.PresetSystemd:
+		// A recipe restarts its nodes with systemd by default, so this preset needs no command.
 		out.Command = ""
 	case roll.PresetFly:
 		return out, errors.New("the preset fly-machines is only for tidal clusters")
@@ -222,7 +223,8 @@ func profileCluster(c *cli.Context, flags *initFlags) (profile.Cluster, error) {
 	out.CA = flags.ca
 	out.Cert = flags.cert
 	out.Key = flags.key
-	// Relative paths would depend on where the file is saved.
+	// Make the paths absolute, because the meaning of a relative path would depend on where the
+	// user saves the file.
 	for _, path := range []*string{&out.CA, &out.Cert, &out.Key} {
 		if *path == "" {
 			continue
