@@ -406,7 +406,7 @@ func (n *node) limitsOf(name string) api.TableLimits {
 	return api.TableLimits{}
 }
 
-// ownerOf returns the node that owns a table, or "".
+// ownerOf returns the id of the node that owns the named table, or "" if no owner is known.
 func (n *node) ownerOf(name string) string {
 	if route, ok := n.cluster.Peers.Find(name); ok {
 		return route.Owner
@@ -500,7 +500,7 @@ func (n *node) quarantined() (out []api.TableID) {
 	return out
 }
 
-// tableDefect maps faults to a defect of the tables' state machines.
+// tableDefect returns the deliberate defect that f selects for the tables' state machines.
 func tableDefect(f Faults) table.Defect {
 	if f.FlipValues {
 		return table.ValueFlipped

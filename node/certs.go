@@ -14,8 +14,8 @@ import (
 	"tidal/pki"
 )
 
-// certSetup returns the certificate settings of a configuration. It leaves the dialer unset, which
-// the node's method of the same name adds.
+// certSetup returns the certificate settings in c, without a dialer. The method node.certSetup adds
+// the dialer.
 func certSetup(c config.Config) registry.Setup {
 	var host string
 	if u, err := url.Parse(c.Node.Advertise); err == nil { // the configuration was checked
@@ -50,7 +50,7 @@ func (n *node) loadKeys(ctx context.Context) (err error) {
 	return err
 }
 
-// checkKeys returns an error if a node would find no certificates.
+// checkKeys returns an error if a node with the configuration c would find no usable certificates.
 func checkKeys(c config.Config) error {
 	if c.Plaintext() {
 		return nil

@@ -14,9 +14,10 @@ import (
 	"tidal/node/internal/state/meta"
 )
 
-// Check returns an error if a node could not start with this configuration. It checks the
-// certificates, write access to the data directory, the data format and the cluster's feature
-// level. If speaks is zero, it assumes the feature levels that this release supports.
+// Check returns an error if a node could not start with the configuration c. It checks the
+// certificates, write access to the data directory and the data format. It also checks that the
+// cluster's feature level is within the range speaks. If speaks is zero, it uses the levels that
+// this release supports.
 //
 // It uses neither the port, the lock nor the database, so a node may be running on the directory.
 func Check(c config.Config, version string, speaks api.Levels) error {

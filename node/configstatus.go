@@ -4,9 +4,9 @@ import (
 	"tidal/node/config"
 )
 
-// configStatus implements health.Options.Config. It returns the keys whose values would change at
-// the next start, and any problem that this start would have. Any client may poll it, so unlike
-// checkNextConfig it does not bind or dial any address.
+// configStatus implements health.Options.Config. It returns the configuration keys whose values
+// would change at the next start, and any problem that the next start would run into. Any client
+// may poll it, so unlike checkNextConfig it does not bind or dial any address.
 func (n *node) configStatus() (changed []string, problem string) {
 	if n.o.NextConfig == nil {
 		return nil, ""
@@ -24,9 +24,9 @@ func (n *node) configStatus() (changed []string, problem string) {
 	if err == nil && len(changed) > 0 {
 		err = n.checkIdentity(next)
 	}
-	// Check the TLS files even if the configuration is unchanged: they can become unusable without
-	// a change of their content, for example by chmod 644. Files that have failed to reload are
-	// already reported by a separate finding.
+	// Check the TLS files even if the configuration is unchanged, because they can become unusable
+	// while their content stays the same, for example by chmod 644. Skip the check if the same
+	// files have failed to reload, because the certificates' report already shows that problem.
 	certificates := n.certs.Report()
 	reported := len(changed) == 0 && certificates != nil && certificates.Problem != ""
 	if err == nil && !reported {

@@ -43,7 +43,8 @@ func (n *node) diskError(err error) error {
 	e := &DiskError{err: err}
 	wrong, fenced := errors.AsType[*api.Error](err)
 	switch {
-	case fenced && strings.Contains(wrong.Hint, "empty its data directory"): // stored by release 0.1.0
+	case fenced && strings.Contains(wrong.Hint, "empty its data directory"):
+		// Release 0.1.0 stored this hint on the disk. Show the current advice instead.
 		e.Hint = api.KeepDiskHint(id)
 	case fenced:
 		e.Hint = wrong.Hint

@@ -13,5 +13,6 @@
 // node.go has the startup, build.go the wiring, and stop.go the shutdown. Row requests enter
 // through package kv.
 //
-// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
+// The package is meant for the tidal command. Its exported names will keep working, but none will
+// be added for other programs.
 package node

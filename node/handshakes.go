@@ -29,7 +29,8 @@ const handshakesSaveInterval = 5 * time.Minute
 
 func (n *node) handshakesFile() string { return filepath.Join(n.o.Config.Node.Data, "HANDSHAKES") }
 
-// keepHandshakes loads the handshakes of earlier runs, and saves the record until ctx ends.
+// keepHandshakes loads the record of TLS handshakes that earlier runs of the node have left, and
+// then saves it periodically until ctx ends.
 func (n *node) keepHandshakes(ctx context.Context) error {
 	if err := n.seenHandshakes.Load(n.handshakesFile()); err != nil {
 		n.log.WarnContext(ctx, "handshakes of the previous run are unreadable", "error", err)

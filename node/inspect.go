@@ -58,8 +58,8 @@ func (s *Stopped) open(dir string) (err error) {
 	return err
 }
 
-// CheckWritable returns nil if the caller may change the directory until Close, and otherwise the
-// reason.
+// CheckWritable returns nil if the caller may change the directory until Close. Otherwise its error
+// says why the directory is read-only.
 func (s *Stopped) CheckWritable() error { return s.readOnly }
 
 // Close closes the database and unlocks the directory.
@@ -165,7 +165,7 @@ func (s *Stopped) replica(group uint64, v *meta.View) (api.DiskReplica, error) {
 	if err != nil {
 		return api.DiskReplica{}, err
 	}
-	first, _ := l.FirstIndex() // neither fails
+	first, _ := l.FirstIndex() // FirstIndex and LastIndex never fail
 	last, _ := l.LastIndex()
 	hard, applied := l.Hard(), l.Applied()
 	r := api.DiskReplica{
@@ -211,8 +211,8 @@ func allInHex(ids []uint64) []string {
 	return out
 }
 
-// Log reads entries of a group's log, from an index on, at most limit of them. The
-// group is a table's name or id, or meta.
+// Log returns up to limit entries of a raft group's log, starting at the index from. group is a
+// table's name, a table's id in hex, or "meta" for the metadata.
 func (s *Stopped) Log(group string, from uint64, limit int) ([]api.DiskEntry, error) {
 	id, err := s.group(group)
 	if err != nil {

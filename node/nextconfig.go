@@ -43,7 +43,8 @@ func (n *node) checkNextConfig(ctx context.Context) error {
 	return nil
 }
 
-// nextConfigHasUnknownKey reports whether the node's file has a key that this binary does not know.
+// nextConfigHasUnknownKey reports whether the node's configuration file has a key that this binary
+// does not know.
 func (n *node) nextConfigHasUnknownKey() bool {
 	if n.o.NextConfig == nil {
 		return false
@@ -68,7 +69,8 @@ func (n *node) checkDisk(next config.Config) error {
 	if next.Disk.Reserve == running.Disk.Reserve || n.space.Full() {
 		return nil
 	}
-	space, known, _ := store.SpaceOf(n.o.Disk, running.Node.Data) // a node runs without knowing its space
+	// Ignore the error, because a node can run without knowing its free space.
+	space, known, _ := store.SpaceOf(n.o.Disk, running.Node.Data)
 	if _, reserve := next.Disk.Sizes(space.Total); known && reserve > space.Free {
 		return fmt.Errorf("disk.reserve is %s, more than is free: the disk would count as full", next.Disk.Reserve)
 	}
@@ -86,7 +88,8 @@ func (n *node) checkIdentity(next config.Config) error {
 		return fmt.Errorf("node.id is %s, and the data belongs to node %s", next.Node.ID, running.Node.ID)
 	case next.Cluster.Name != running.Cluster.Name:
 		return fmt.Errorf("cluster.name is %s, and the data belongs to cluster %s", next.Cluster.Name, running.Cluster.Name)
-	case len(n.cluster.View().Members) == 1 || !n.cluster.Lease.Held(): // no peer is known to accept the running certificate
+	case len(n.cluster.View().Members) == 1 || !n.cluster.Lease.Held():
+		// Skip the comparison with the running TLS settings, because no peer is known to accept those.
 		return nil
 	case next.Plaintext() != running.Plaintext():
 		return fmt.Errorf("the node would use %s, and its peers use %s", next.Scheme(), running.Scheme())
@@ -114,7 +117,9 @@ func (n *node) checkIdentity(next config.Config) error {
 	return nil
 }
 
-// checkAddresses binds the changed addresses, and dials the advertised address while they are bound.
+// checkAddresses returns an error if the node could not use the addresses in next. It tests each
+// changed listen address by binding it, and checks the advertised address while those sockets are
+// open.
 func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 	ctx, cancel := progress.WithTimeout(ctx, addressTimeout)
 	defer cancel()
@@ -179,9 +184,9 @@ func isLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// accepts reports whether a socket that is bound to listen would receive connections to address,
-// assuming that address belongs to the same machine. For example, ":7000" accepts "10.0.0.1:7000",
-// and "127.0.0.1:7000" does not.
+// accepts reports whether a socket bound to the first argument would receive connections that are
+// made to the second, assuming that both are addresses of the same machine. For example, ":7000"
+// accepts "10.0.0.1:7000", and "127.0.0.1:7000" does not.
 func accepts(listen, address string) bool {
 	bound, boundErr := net.ResolveTCPAddr("tcp", listen)
 	dialled, dialledErr := net.ResolveTCPAddr("tcp", address)

@@ -65,9 +65,9 @@ var errDone = errors.New("the node has stopped")
 // node holds the parts of one running node, from the start of Run until it returns.
 //
 // prepare opens the storage and creates the parts. Then one goroutine, which runs lifecycle, takes
-// the node through its phases and carries out a stop or a restart. Other goroutines only ask for
-// these, through contexts and channels. The port answers health probes before the storage is open,
-// so code that can run that early must not assume that the parts exist.
+// the node through its phases and carries out a stop or a restart. Other goroutines only request a
+// stop or a restart, through contexts and channels. The port answers health probes before the
+// storage is open, so code that can run that early must not assume that the parts exist.
 type node struct {
 	o        Options
 	log      *slog.Logger
@@ -168,8 +168,8 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	case err = <-ended:
 	case err = <-n.fatal:
 		n.enter(ready.Stop) // the last log line before the error
-		// The loop may be blocked in the failed database, and must stay so: its next step would
-		// depend on lost data. The process exits without waiting for it.
+		// The raft loop may be blocked in the failed database. It must stay blocked, because its
+		// next step would depend on lost data. The process exits without waiting for it.
 		stop(err)
 		return n.diskError(err)
 	case <-n.watchdog.Expired():
@@ -189,7 +189,8 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		return n.diskError(fatal)
 	default:
 	}
-	// Neither a stop that was cut short nor a refusal to start is a crash.
+	// Record a regular stop if the node was told to stop, even if the stop was cut short, or if the
+	// node refused to start. The next run must not count either case as a crash.
 	if ctx.Err() != nil || errors.Is(err, ErrSetup) {
 		n.markRun(ctx, n.crashes.MarkStopped)
 	}
@@ -264,7 +265,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	err = n.retryTransient(ctx, func() (err error) {
 		n.lock, err = datadir.Acquire(c.Node.Data, n.o.Lock)
-		n.o.Lock = nil // reused or closed
+		n.o.Lock = nil // Acquire has reused or closed it
 		return err
 	})
 	if err != nil {
@@ -289,8 +290,8 @@ func (n *node) prepare(ctx context.Context) error {
 		OpenFiles:     n.files.Database,
 		CacheBytes:    c.Disk.CacheBytes(),
 		Synced:        n.latencies.Synced,
-		// The database yields while TLS handshakes queue up, because clients keep opening more
-		// connections until they are connected.
+		// The database's background work gives way while TLS handshakes queue up, because waiting
+		// clients keep opening more connections until one succeeds.
 		Yield: n.handshakes.Crowded,
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
@@ -316,7 +317,9 @@ func (n *node) prepare(ctx context.Context) error {
 	return n.build()
 }
 
-// lifecycle takes the node through its phases. It ends run by returning errDone.
+// lifecycle takes the node through its phases. The end of ctx asks for a graceful stop, whereas the
+// node's parts keep working until the context run ends. After the stop, lifecycle returns errDone,
+// which makes g cancel run.
 func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 	n.port.report("opening its replicas")
 	if err := n.cluster.Open(run); err != nil {
@@ -327,7 +330,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
-	n.certs.RefuseRevoked(run) // from the stored metadata
+	n.certs.RefuseRevoked(run) // uses the revocations in the stored metadata
 	sleep.For(run, n.o.Faults.ListenDelay)
 	n.enter(ready.Listen)
 	start, cancelStart := until(ctx, run.Done())

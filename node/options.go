@@ -27,13 +27,13 @@ type Options struct {
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 	// Disk holds the node's files, except the directory lock; nil means the real file system.
 	Disk vfs.FS
-	// Predecessor is the id of the cluster that this node's new cluster replaces; package recovery
-	// sets it. Nodes of that cluster stop serving when they reach the new one.
+	// Predecessor is set by package recovery when this node forms a new cluster to replace an old
+	// one. It is the id of the old cluster, whose nodes stop serving when they reach the new one.
 	Predecessor api.ClusterID
 	// Lock is the directory lock inherited in a restart in place, or nil.
 	Lock *os.File
-	// PortInherited means that Listen returns a socket that was open before this process: requests
-	// wait for storage to open, however long that takes.
+	// PortInherited means that Listen returns a socket that was already open when this process
+	// started. Requests then wait for the storage to open, however long that takes.
 	PortInherited bool
 	// PortFixed means that the supervisor owns the socket, so that a restart cannot change its
 	// address.
@@ -65,14 +65,16 @@ type Options struct {
 // Program manages the node's binary and its possible replacements, identified by SHA-256. Errors
 // that the client can act on are *api.Error.
 type Program interface {
-	// Check verifies that a local binary can run this node, and describes it; "" means the binary
-	// at the node's path. Its error is shown to the operator.
+	// Check verifies that the local binary with the hash sha256 can run this node, and describes
+	// that binary. An empty sha256 selects the installed binary, which is the one at the node's
+	// path. The error is shown to the operator.
 	Check(ctx context.Context, sha256 string) (api.Program, error)
-	// Prepare performs the steps of Install that can fail. A repeated call only verifies their result.
-	// For "" it verifies that the binary at the node's path still has the checked hash.
+	// Prepare performs in advance the steps of Install that can fail. A repeated call only verifies
+	// their result. If sha256 is empty, Prepare verifies that the installed binary has not changed:
+	// its hash must equal checked, which Check has returned.
 	Prepare(sha256, checked string) error
-	// Install puts a prepared binary at the node's path and keeps the old one. Every later start runs
-	// the new binary. For "" it does nothing.
+	// Install puts a prepared binary at the node's path and keeps the old one. Every later start
+	// runs the new binary. If sha256 is empty, Install does nothing.
 	Install(sha256 string) error
 	// Stage stores and checks an uploaded binary.
 	Stage(ctx context.Context, sha256 string, content io.Reader) (api.Program, error)
@@ -127,11 +129,11 @@ type Faults struct {
 	NoAddressProof    bool          // grant leases without dialling their address
 	NeverQuiet        bool          // tick all groups, always
 	CertsCut          bool          // close connections at once when certificates change
-	NoFrontier        bool          // ignore the frontiers that leaders announce
+	NoFrontier        bool          // ignore the commit indexes that leaders announce
 	NoRequestIDs      bool          // disable the dedup cache
 	StaleReads        bool          // answer reads without asking whether the table is still owned
 	AckBeforeSync     bool          // acknowledge entries before they are durable
-	UnsetFrontier     bool          // treat a replica as caught up without a frontier
+	UnsetFrontier     bool          // count a replica as caught up before a leader has announced its commit index
 	AnyTarget         bool          // hand tables over to replicas that are behind
 	AdmitOlder        bool          // admit an outdated disk
 	FlipValues        bool          // corrupt stored values
@@ -139,7 +141,7 @@ type Faults struct {
 	NoAnswerBudget    bool          // build answers at once, whatever memory they take
 	NoScanTurns       bool          // read and encode any number of answers at a time
 
-	IssuerClock time.Duration // error of the clock with which the node dates certificates
+	IssuerClock time.Duration // offset of the clock that dates the certificates this node issues
 
 	// These override timeouts for slow machines. A node counts as down once it has been silent for
 	// SuspectAfter or stalled for StallAfter. A node that has crashed gets tables again once it has

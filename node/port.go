@@ -17,8 +17,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// startupHold is how long after the node's start requests may be held back to wait for the storage
-// to open.
+// startupHold is the period after the node's start during which requests wait for the storage to
+// open, instead of being refused.
 const startupHold = 5 * time.Second
 
 // port is the node's HTTP server. It runs before storage is open, so that probes get an answer.
@@ -42,8 +42,8 @@ func (p *port) wait() error {
 	return fmt.Errorf("serve: %w", p.err)
 }
 
-// newServer returns the server in its startup state. An inherited port must not refuse any request
-// during a restart, so there requests wait for the storage without a time limit.
+// newServer returns the server in its startup state. If the port is inherited, requests wait for
+// the storage without a time limit, because a restart must not refuse any request.
 func (n *node) newServer() *server.Server {
 	o := server.Startup{Node: n.o.Config.Node.ID, Health: n.startupHealth, Log: n.log}
 	if !n.o.PortInherited {
@@ -100,9 +100,9 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 	return socket.Direct(c), nil
 }
 
-// listenEarly tries to bind the port before the disk is touched. If the port is in use, it does not
-// wait but leaves the retries to lifecycle. The port may be held by another process of this same
-// node, and the directory lock should report that first.
+// listenEarly tries to bind the port before the disk is touched. If the port is in use, it returns
+// nil and leaves the retries to lifecycle. Another process of this same node may hold the port, and
+// then the start should fail at the directory lock instead of waiting here.
 func (n *node) listenEarly(ctx context.Context) error {
 	if n.o.Faults.LeaseBeforeListen {
 		return nil

@@ -114,13 +114,15 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 		return orders.CheckFailed("the binary for the restart fails its check: ", err)
 	}
 	next := restartTarget{binary: binary, checked: p.SHA256}
-	if p.Trials { // an earlier release would neither report to the guard nor install itself
+	// A binary of an earlier release cannot run on trial. It would neither report to the guard
+	// process that supervises the trial, nor install itself afterwards.
+	if p.Trials {
 		next.trial = terms
 	}
 	if err = n.o.Program.Prepare(next.binary, next.checked); err != nil {
 		return orders.CheckFailed("the binary for the restart cannot be installed: ", err)
 	}
-	if o.Roll != 0 { // the roll may have changed hands during the check
+	if o.Roll != 0 { // Somebody else may have taken over the roll while the binary was being checked.
 		if err = n.admin.HoldsRoll(ctx, o.Roll, o.Epoch); err != nil {
 			return err
 		}
@@ -135,9 +137,9 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	return nil
 }
 
-// mayOrder returns an error if the order conflicts with the claim on this node's drain. A node that
-// still waits for its lease may be restarted without a claim, because a roll does not claim such a
-// node.
+// mayOrder returns an error if the restart order o conflicts with the current claim, which records
+// who has drained this node. A node that still waits for its lease may be restarted without a
+// claim, because a roll does not claim such a node.
 func (n *node) mayOrder(o api.NodeOrder) error {
 	if n.currentPhase() == ready.Start && n.cluster.Drain.Claim() == nil {
 		return nil
@@ -154,8 +156,9 @@ func (n *node) mayKeepPort() error {
 	return port.Close()
 }
 
-// releaseMemory returns free memory to the system before a restart in place. Exec would unmap it
-// while clients wait, which takes time in proportion to its size.
+// releaseMemory returns free memory to the system before a restart in place, unless the node is
+// congested. Otherwise exec would have to unmap that memory while clients wait, and more memory
+// takes longer to unmap.
 func (n *node) releaseMemory() {
 	if !n.router.Congested() {
 		debug.FreeOSMemory()

@@ -16,12 +16,14 @@ import (
 // startRetry is the delay between attempts after a transient startup error.
 const startRetry = 500 * time.Millisecond
 
-// errWaits prefixes the errors of Check that Run would wait out.
+// errWaits is wrapped by Check's errors about transient problems. Run would wait for such a problem
+// to clear instead of failing.
 var errWaits = fmt.Errorf("%w now, and would wait", ErrSetup)
 
-// transientCause returns a stable key for an error that may clear without a change of
-// configuration, or "" for a permanent error. Unlike the error's text, the key does not contain the
-// time.
+// transientCause returns a text that identifies the cause of err, if that cause may clear without a
+// change of configuration. It returns "" for nil and for a permanent error. Unlike the error's own
+// message, the text never contains the current time, so it stays the same from one attempt to the
+// next.
 //
 // A port may become free, an address or DNS name may appear, a volume may be mounted, certificates
 // may be renewed or half written, and the clock may be corrected.

@@ -16,8 +16,9 @@ import (
 //     sends one large request after another has begun the next one by then.
 //  3. With the port shut, it waits beyond shutGrace only for requests that the cluster is working on.
 const (
-	// transferLimit bounds the steps 1 and 2 together. It is enough for the largest value at 40 KB
-	// a second, and leaves time for the restart within the minute after which a roll pauses.
+	// transferLimit bounds steps 1 and 2 together. It is enough to transfer the largest value at 40
+	// KB a second. It also leaves time for the restart itself, for which a roll waits one minute in
+	// all before it pauses.
 	transferLimit = 40 * time.Second
 	// slowAfter is the duration after which a transfer counts as slow. The restart cannot wait for
 	// a moment without any transfer, because a busy node always has some that have just begun.
@@ -53,7 +54,8 @@ func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
 func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
 	begun := time.Now()
 	n.await(ctx, time.Until(deadline), func(time.Duration) bool {
-		// A transfer from just before this step has not had the time to show that it is slow.
+		// Also wait for every transfer that began before this step, however young, because it may
+		// yet turn out to be slow.
 		begunBefore := later(begun, time.Now().Add(-slowAfter))
 		return n.isOverloaded() || n.server.MovingTransfers(begunBefore) == 0
 	})

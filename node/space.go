@@ -36,7 +36,8 @@ func (n *node) watchSpace(ctx context.Context) error {
 	return nil
 }
 
-// spaceOptions connects the owner of tables to parts that are built after it.
+// spaceOptions returns the callbacks that owner.Tables needs to manage disk space. They look up
+// n.cluster and n.rows only when called, because those parts are built later.
 func (n *node) spaceOptions() owner.SpaceOptions {
 	return owner.SpaceOptions{
 		Headroom: func(node string) int64 { return n.cluster.Peers.Headroom(node) },
@@ -48,15 +49,16 @@ func (n *node) spaceOptions() owner.SpaceOptions {
 // headroom implements cluster.Options.Headroom.
 func (n *node) headroom() int64 { return n.space.Headroom(n.db.Unflushed()) }
 
-// admitSnapshot refuses a table's snapshot that the disk has no space for.
+// admitSnapshot returns an error if the disk has no space for an incoming snapshot of a table.
 func (n *node) admitSnapshot(group uint64, received, total int64) error {
 	l, isTable := n.tables.Local(api.TableID(group))
 	if !isTable {
 		return nil
 	}
 	x := space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total}
-	// Measuring the replica that the snapshot replaces reads files, and this function runs for each
-	// part of a snapshot. So measure it only if the snapshot does not fit otherwise.
+	// The snapshot will free the space of the replica that it replaces. But measuring that replica
+	// requires reading files, and this function runs for each part of a snapshot. So measure it
+	// only if the snapshot does not fit otherwise.
 	if !n.space.Fits(x) {
 		present, err := n.db.DiskUsage(store.GroupRange(group))
 		if err != nil {

@@ -66,7 +66,9 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 			stops = true
 		case next := <-n.restart.wanted:
 			stops = n.drainForRestart(ctx, run, next)
-		case <-n.cluster.Lease.Gone(): // a cancelled restart withdrew the lease after all
+		case <-n.cluster.Lease.Gone():
+			// A restart was cancelled, but its withdrawal of the lease has taken effect anyway.
+			// Only a restart can get the node a new lease.
 			stops = n.drainForRestart(ctx, run, n.restart.last)
 		}
 	}
@@ -86,8 +88,9 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 	n.saveHandshakes()
 }
 
-// markRun updates the file by which the next run tells a crash from a stop. A node with a full
-// disk must still run, so a failure is only logged.
+// markRun calls mark, which records in a file whether the node is running or has stopped. The next
+// start reads that file to detect a crash. A node with a full disk must still run, so a failure is
+// only logged.
 func (n *node) markRun(ctx context.Context, mark func() error) {
 	if n.lock.Moved(n.o.Config.Node.Data) {
 		return
@@ -97,19 +100,21 @@ func (n *node) markRun(ctx context.Context, mark func() error) {
 	}
 }
 
-// drainForStop hands all tables over, and keeps serving until load balancers have left and requests
-// cease.
+// drainForStop hands all tables over, and keeps serving until load balancers have dropped the node
+// and requests cease.
 func (n *node) drainForStop(run context.Context) {
 	n.notice(NoticeStopping)
 	n.enter(ready.Drain)
 	ctx, cancel := context.WithTimeout(run, drainBudget)
 	defer cancel()
-	// Linger before the withdrawal: peers keep this node's routes current only while it has a lease.
+	// Wait for the load balancers before withdrawing the lease, because peers keep this node's
+	// routes current only while it has a lease.
 	n.gracePeriod(ctx, n.handOver(ctx, func() error { n.linger(ctx); return nil }))
 }
 
-// handOver transfers all tables, waits for peers to confirm the new owners, and calls last. If last
-// succeeds, it withdraws the lease as soon as no quorum depends on this node, which is irreversible.
+// handOver transfers all tables, waits for peers to confirm the new owners, and calls the function
+// last. If that call succeeds, handOver withdraws the node's lease as soon as no quorum depends on
+// this node. The withdrawal cannot be undone.
 //
 // All steps must end maxGrace before the deadline of ctx, which leaves time for the grace period.
 // The error comes from last, or from the request for approval of the stop.
@@ -137,8 +142,9 @@ func (n *node) handOver(ctx context.Context, last func() error) error {
 	return nil
 }
 
-// linger keeps serving until /health has returned 503 long enough for load balancers to leave. It
-// subtracts graceQuiet, which the grace period adds anyway.
+// linger keeps serving until /health has returned 503 long enough for load balancers to drop the
+// node. It returns early by graceQuiet, because the grace period that follows lasts at least that
+// long.
 func (n *node) linger(ctx context.Context) {
 	left := n.o.Config.Node.Delay() - time.Since(n.drainBegan) - graceQuiet
 	if left <= 0 {
@@ -155,7 +161,7 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 		n.log.WarnContext(ctx, "drain timed out: stopping although a quorum may be lost", "error", err)
 	}
 	n.linger(ctx)
-	n.flush() // Close waits for it
+	n.flush() // closing the database waits for the flush
 	n.server.Draining()
 	n.server.DrainEtcdClients()
 	defer n.cutStalledTransfers(ctx) // otherwise a roll would count them as refused requests
@@ -187,7 +193,8 @@ func later(a, b time.Time) time.Time {
 }
 
 // drainForRestart hands all tables over and stops accepting connections, for a restart in place. If
-// stop ends meanwhile, the restart becomes a stop.
+// the context stop ends meanwhile, the node stops instead of restarting. The result is true if the
+// node must now shut down.
 //
 // If a group would lose its quorum or the binary is gone, it cancels the restart and returns false,
 // and the node serves again. Once the lease is withdrawn the restart cannot be cancelled, because
@@ -234,7 +241,8 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	n.settleConnections(waits)
 	n.awaitPauseInTransfers(waits, transferDeadline)
 	if stop.Err() != nil {
-		// The wait for transfers may have used up ctx, and the time of a stop counts from its signal.
+		// Give the stop a new drainBudget. Its time counts from the stop signal, and ctx may have
+		// expired during the wait for transfers.
 		afterSignal, endStop := context.WithTimeout(run, drainBudget)
 		defer endStop()
 		return n.stopInstead(afterSignal, port, nil)
@@ -243,8 +251,9 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	return true
 }
 
-// settleConnections does the slow work of a restart while the port still accepts, so that no client
-// waits for it. It gives up if the reconnecting clients queue up, because the queue must be empty
+// settleConnections flushes the database and asks clients to close their connections. These slow
+// steps of a restart run while the port still accepts, so that no client waits for them. It stops
+// waiting if the TLS handshakes of reconnecting clients queue up, because that queue must be empty
 // within endTimeout.
 func (n *node) settleConnections(ctx context.Context) {
 	n.db.PrepareClose()
@@ -290,8 +299,9 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.portShutAt))
 }
 
-// abortRestart cancels a restart whose port cannot be kept. It returns true if the lease is already
-// withdrawn or the node has never served, so that the process must exit.
+// abortRestart cancels a restart because the port cannot be kept, and returns false. If the lease
+// is already withdrawn or the node has never served, the node cannot resume. abortRestart then
+// returns true, and the process must exit.
 func (n *node) abortRestart(run context.Context, err error) bool {
 	if n.cluster.Lease.Withdrawn() || n.drainBegan.IsZero() {
 		n.restart.failed = fmt.Errorf("%w: %w", ErrPort, err)
@@ -337,7 +347,8 @@ func (n *node) flush() (done func() bool) {
 	}
 }
 
-// await polls a condition on the connections until it holds, the limit passes or run ends.
+// await polls done until it returns true, limit has passed or run ends. It passes idleAfter to
+// done, as the time of silence after which a connection counts as idle.
 func (n *node) await(run context.Context, limit time.Duration, done func(silence time.Duration) bool) {
 	begun := time.Now()
 	t := time.NewTicker(connectionPoll)
@@ -363,8 +374,9 @@ func (n *node) endBudget() time.Duration {
 	return min(closeBudget, time.Until(n.restart.portShutAt.Add(endTimeout)))
 }
 
-// endRequests lets requests in flight finish until end expires, then cuts them off; if run has ended
-// it cuts them off immediately. It returns once they are counted.
+// endRequests lets the requests in flight finish until the context end expires, and then cuts them
+// off. If the context run has ended, it cuts them off at once. It then waits briefly for their
+// handlers to return, so that the node's request counters include them.
 func (n *node) endRequests(end, run context.Context, web *http.Server) {
 	n.server.EndStreams(end)
 	rest := context.WithoutCancel(end)
@@ -388,8 +400,8 @@ func (n *node) endRequests(end, run context.Context, web *http.Server) {
 
 // shutdownHTTP closes the port, and waits for the requests on the remaining connections.
 func (n *node) shutdownHTTP(ctx context.Context, web *http.Server) {
-	// Shutdown waits 5 s for connections that never sent a request, which clients open in advance.
-	// Cancel it once all connections are idle.
+	// Clients open connections in advance, and web.Shutdown waits 5 s for a connection that has
+	// never sent a request. So cancel that wait once all connections are idle.
 	idle, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -446,7 +458,8 @@ func (n *node) closeStorage() error {
 	return err
 }
 
-// closeDatabase closes the database, unless it would write into another directory.
+// closeDatabase closes the database. If the data directory has been replaced, it returns ErrMoved
+// instead, because closing would write into the new directory.
 func (n *node) closeDatabase() error {
 	if n.lock.Moved(n.o.Config.Node.Data) {
 		return ErrMoved
@@ -461,9 +474,9 @@ func (n *node) reportFatal(err error) {
 	}
 }
 
-// guarded runs f, a step of startup or shutdown that uses the database. A failed database blocks its
-// callers forever, so guarded abandons f after a fatal disk error or a restart's timeout. It then
-// reports failed, and the process must exit.
+// guarded runs f, a step of startup or shutdown that uses the database. A failed database blocks
+// its callers forever, so guarded abandons f after a fatal disk error or a restart's timeout. In
+// that case failed is true, and the process must exit.
 func (n *node) guarded(f func() error) (failed bool, err error) {
 	done := make(chan error, 1)
 	go func() { done <- f() }()

@@ -13,11 +13,13 @@ import (
 	"tidal/node/unstable/trial"
 )
 
-// trialReportInterval is the time between two reports to the guard of a trial.
+// trialReportInterval is the time between two progress reports to the guard, which is the process
+// that supervises a new binary during its trial.
 const trialReportInterval = time.Second
 
-// reportTrialProgress keeps the guard of a trial from killing this process, as long as the node
-// advances. The returned function ends the reports.
+// reportTrialProgress sends reports to the guard while this binary is on trial and the node makes
+// progress. Without the reports, the guard would kill this process. The returned function ends
+// them.
 func (n *node) reportTrialProgress(ctx context.Context) (stop func()) {
 	if n.o.Trials == nil || n.o.Trials.Current() == (trial.Terms{}) {
 		return func() {}

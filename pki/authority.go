@@ -31,7 +31,8 @@ const (
 	leafLife   = 397 * 24 * time.Hour
 	caBackdate = 25 * time.Hour
 	minLife    = time.Minute
-	// An issuer signs only while it has at least a quarter of the requested lifetime left.
+	// An issuer signs a certificate only if its own remaining lifetime is at least a quarter of the
+	// lifetime that is requested.
 	minIssuerLifeDivisor = 4
 	// rootPathLen allows two CA certificates below a root, so that the root can sign its successor
 	// in a rotation.
@@ -47,8 +48,9 @@ type authority struct {
 	mayShorten bool
 }
 
-// expiry returns the expiry of a new certificate, whose issuer is a.root or a.inter. It applies the
-// rules of clampExpiry, except that a.mayShorten permits an issuer that expires soon.
+// expiry returns the expiry time for a new certificate. issuer is either a.root or a.inter. The
+// rules of clampExpiry apply, except that an issuer that expires soon is accepted if a.mayShorten
+// is set.
 func (a *authority) expiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
 	if a.mayShorten {
 		life = min(life, issuer.NotAfter.Sub(now))
@@ -91,8 +93,8 @@ func sign(ctx context.Context, t, issuer *x509.Certificate, key crypto.Signer) (
 	return made.Certificate, nil
 }
 
-// caName returns the subject of a CA certificate. The date and a hash of the key make each
-// generation's name unique.
+// caName returns the subject for a CA certificate. The name includes the date and a hash of the
+// key, so that a cluster's successive authorities have different names.
 func caName(cluster, what string, pub crypto.PublicKey, now time.Time) (pkix.Name, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -102,7 +104,8 @@ func caName(cluster, what string, pub crypto.PublicKey, now time.Time) (pkix.Nam
 	return pkix.Name{CommonName: fmt.Sprintf("tidal %s %s %s %x", cluster, what, now.UTC().Format(time.DateOnly), sum[:2])}, nil
 }
 
-// issuedByTidal reports whether the intermediate of a cluster signed a certificate.
+// issuedByTidal reports whether the issuer of c has the name that tidal gives to the cluster's
+// intermediates. It does not check the signature.
 func issuedByTidal(c *x509.Certificate, cluster string) bool {
 	return strings.HasPrefix(c.Issuer.CommonName, "tidal "+cluster+" issuing ")
 }
@@ -155,8 +158,7 @@ func newIntermediate(ctx context.Context, cluster string, key crypto.Signer, a *
 }
 
 // clampExpiry returns the expiry of a new certificate: now plus life, but no later than the
-// issuer's expiry. It refuses an issuer that is not valid now, or that has less than a quarter of
-// life left.
+// issuer's expiry. It fails if the issuer is not valid now, or expires in less than life/4.
 func clampExpiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
 	name := issuer.Subject.CommonName
 	left := issuer.NotAfter.Sub(now)
@@ -265,8 +267,9 @@ type scope struct {
 // db.example.com. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no
 // useful parent domain, so it leaves DNS names unconstrained.
 //
-// No other kind of constraint is used. Verifiers disagree on excluded names, and BoringSSL refuses
-// every chain with a constraint on IP addresses. Identities are limited by signerID.
+// No other kind of constraint is used, because verifiers treat excluded names differently, and
+// BoringSSL refuses every chain with a constraint on IP addresses. See signerID for how an
+// authority is limited to the identities of its own cluster.
 func (s scope) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = true
 	if s.anyName || (s.predecessor != nil && len(s.predecessor.PermittedDNSDomains) == 0) {

@@ -117,9 +117,9 @@ func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, err
 	})
 }
 
-// RemoveRoot removes a root, given by fingerprint prefix or full subject, from a directory's trust
-// bundle. It refuses to remove the directory's own root, or a root that one of its certificates
-// chains to.
+// RemoveRoot removes a root from the trust bundle in dir. The argument which is a prefix of the
+// root's fingerprint, or its full subject. RemoveRoot refuses to remove the last root, the
+// directory's own root, or a root that a certificate in the directory still depends on.
 func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, error) {
 	return changeBundle(ctx, dir, now, func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error) {
 		roots, err := r.dir.describe(certs, now)

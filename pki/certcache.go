@@ -9,15 +9,17 @@ import (
 	"weak"
 )
 
-// certCache lets the connections of a client share its parsed certificates, which saves 5 KB per
-// connection. crypto/tls does this only for server certificates.
+// certCache lets all connections from the same client share one parsed copy of the client's
+// certificates, which saves 5 KB per connection. crypto/tls has such a cache only for server
+// certificates.
 type certCache struct {
 	// certs maps the SHA-256 of a certificate's DER to a weak.Pointer[x509.Certificate].
 	certs sync.Map
 }
 
-// internAll replaces a connection's certificates with the cached ones. This works because the state
-// shares its slices with the connection.
+// internAll replaces the certificates in cs with their cached copies. Although cs is a copy of the
+// connection's state, it shares its slices with the connection, so the change reaches the
+// connection too.
 func (s *certCache) internAll(cs *tls.ConnectionState) {
 	for i, c := range cs.PeerCertificates {
 		cs.PeerCertificates[i] = s.intern(c)

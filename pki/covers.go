@@ -51,7 +51,9 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 	for _, have := range out.Names {
 		got, err := ParseName(have)
 		if err != nil || got.String() != strings.ToLower(have) {
-			continue // clients disagree on names that are invalid or not normalized
+			// Skip names that are invalid or not normalized, because TLS clients differ in how they
+			// match them.
+			continue
 		}
 		if (got.IP == n.IP && got.DNS == "" && n.DNS == "") || (got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS)) {
 			out.Covers, out.By = true, have

@@ -21,9 +21,6 @@ import (
 // A node usually cannot write its configured files, so it stores deliveries in another folder. The
 // name includes a hash of the configured file, so the delivery is ignored once that file changes.
 // An operator can therefore always repair a node by copying files to it.
-
-// deliveredName returns the name of the delivered file that stands in for a configured one. kind is
-// "bundle" or "tls".
 func deliveredName(kind string, configured []byte) string {
 	sum := sha256.Sum256(configured)
 	return fmt.Sprintf("%s-%x.crt", kind, sum[:8])
@@ -60,10 +57,11 @@ func PublicPEM(path string) ([]byte, error) {
 	return writeCerts(path, certs...).data, nil
 }
 
-// Deliver stores a new trust bundle, and then a new certificate chain for the same key. Both are
-// PEM, and either may be empty. Each is stored only if it is valid together with the other files in
-// effect at that point. The next Reload activates them. They override the configured files until
-// those change.
+// Deliver stores a new trust bundle, and then a new certificate chain for the existing private key.
+// Both arguments are PEM, and an empty one is skipped. Before each file is stored, it is validated
+// together with the other TLS files, so the new chain is checked against the new bundle. The next
+// Reload activates the delivered files. Each overrides its configured file until the content of the
+// configured file changes.
 func (k *Keypair) Deliver(bundle, chain []byte, now time.Time) error {
 	k.loads.Lock()
 	defer k.loads.Unlock()

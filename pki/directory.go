@@ -74,7 +74,8 @@ func writeCerts(path string, certs ...*x509.Certificate) write {
 }
 
 // serialRecord is a line of serials.jsonl, the log of all signed certificates. The line is written
-// before its certificate.
+// before the certificate's file, so an interrupted run cannot leave a certificate that is missing
+// from the log.
 type serialRecord struct {
 	Serial   string    `json:"serial"` // hex
 	Subject  string    `json:"subject"`
@@ -82,12 +83,14 @@ type serialRecord struct {
 	URI      string    `json:"uri,omitempty"`
 	NotAfter time.Time `json:"not_after"`
 	Issuer   string    `json:"issuer"` // the issuer's key id, hex
-	// Asked is the requested lifetime in seconds, if the issuer's expiry cut it short.
+	// Asked is the requested lifetime in seconds. It is set only if the certificate got a shorter
+	// lifetime because its issuer expires sooner.
 	Asked int64 `json:"asked_seconds,omitempty"`
 	// Key is the fingerprint of the certificate's key. Releases up to 0.5.0 did not record it.
 	Key string `json:"key,omitempty"`
-	// FormerSerial and FormerKey describe the certificate whose file was overwritten. They preserve
-	// the key of a certificate that an earlier release has signed.
+	// FormerSerial and FormerKey describe the certificate that this one has overwritten. If an
+	// earlier release signed the old certificate, its own line has no Key, so its key would
+	// otherwise be forgotten.
 	FormerSerial string `json:"former_serial,omitempty"`
 	FormerKey    string `json:"former_key,omitempty"`
 }
@@ -161,8 +164,8 @@ func (d directory) commit(writes []write) (err error) {
 		}
 		targets[i] = path
 		temp := filepath.Join(filepath.Dir(path), fmt.Sprintf(".%s.%d%s", filepath.Base(path), i, tempSuffix))
-		// A killed run may have left this file behind, in a symlink's target folder that sweep does
-		// not visit.
+		// A killed run may have left this temporary file behind. sweep does not find it if a
+		// symlink has led to another folder.
 		_ = os.Remove(temp)
 		f, openErr := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, w.mode)
 		if openErr != nil {
@@ -272,7 +275,8 @@ func makeDir(dir string) error {
 	return nil
 }
 
-// appendFile appends lines to a file. It first terminates a partial line left by a killed run.
+// appendFile appends lines to a file. If a killed run has left an incomplete last line, it adds the
+// missing newline first.
 func appendFile(path string, data []byte, mode fs.FileMode) error {
 	old, err := readRegular(path, anyMode, maxSerials)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -6,5 +6,5 @@
 // its own cluster, and every verification in this package enforces that. Signing is done by
 // softcas. This package adds the checks of names, lifetimes, constraints and existing files.
 //
-// It is for tools that make or load a cluster's certificates.
+// This package is meant for tools that create or load a cluster's certificates.
 package pki

@@ -21,9 +21,10 @@ type Secret struct {
 	Client string
 }
 
-// ExportSecret returns a Kubernetes secret in YAML, including private keys. For one node or client
-// it has type kubernetes.io/tls, with ca.crt. For all nodes it is Opaque and holds bundle.crt plus
-// ID.crt and ID.key per node, or tls.crt and tls.key for a shared certificate.
+// ExportSecret returns a Kubernetes secret in YAML, including private keys. The secret for a single
+// node or client has the type kubernetes.io/tls, and also holds the trust bundle as ca.crt. The
+// secret for all nodes has the type Opaque. It holds bundle.crt, and ID.crt and ID.key for each
+// node, or tls.crt and tls.key if the nodes share a certificate.
 func ExportSecret(dir string, s Secret) ([]byte, error) {
 	if err := s.check(); err != nil {
 		return nil, err
@@ -34,7 +35,8 @@ func ExportSecret(dir string, s Secret) ([]byte, error) {
 		return nil, err
 	}
 	var kind string
-	var data [][2]string // pairs of a field's name and the file with its content
+	// Each pair is the name of a field in the secret, and the file that provides its content.
+	var data [][2]string
 	if s.Node != "" || s.Client != "" {
 		kind = "kubernetes.io/tls"
 		data, err = s.leafFields(d, all)
@@ -99,7 +101,8 @@ func (s Secret) nodeFields(d directory, all []subject) ([][2]string, error) {
 		}
 		names := []string{o.name}
 		if o.name == Shared {
-			// Release 0.1.0 used both _shared and tls as the name, one in export and one in gen.
+			// Export the shared files under both names, _shared and tls, because release 0.1.0 used
+			// one name in `certs export` and the other in `certs gen`.
 			names = append(names, "tls")
 		}
 		for _, name := range names {

@@ -15,17 +15,18 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// maxNodes limits the nodes of one run to four times the maximum cluster size.
+// maxNodes is the largest number of nodes that can get certificates in one call. It is four times
+// the maximum cluster size.
 const maxNodes = 200
 
 // Plan is the desired content of a certificate directory.
 type Plan struct {
 	Cluster string
 	Nodes   []Node
-	// Clients need not list the client admin, which Gen always creates.
+	// Clients does not have to include the client named admin, because Gen always creates it.
 	Clients []Client
-	// Overwrite replaces the existing keys and certificates of these nodes and clients. It never
-	// replaces the authority.
+	// Overwrite replaces the existing keys and certificates of the plan's nodes and clients. It
+	// never replaces the authority.
 	Overwrite bool
 
 	// SharedLeaf creates a single certificate with the names of all nodes. Its key can impersonate
@@ -133,16 +134,16 @@ func (l leaf) subjectName() pkix.Name {
 	case !l.isNode():
 		name, unit = l.id.Name, l.id.Role
 	}
-	// OpenSSL takes a dotted common name for a host name, which the root's name constraints would
-	// refuse.
+	// If the common name contains a dot, OpenSSL treats it as a host name, and rejects it under the
+	// root's name constraints. The suffix keeps it from looking like a host name.
 	if strings.Contains(name, ".") {
 		name = fmt.Sprintf("%.50s (%s)", name, unit)
 	}
 	return pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}, Organization: []string{l.id.Cluster}}
 }
 
-// leaves validates the plan and returns its certificates in order: nodes, the clients in always,
-// the plan's clients.
+// leaves validates the plan and returns the certificates that it asks for. The nodes come first,
+// then the clients that are passed as arguments, and then p.Clients.
 func (p Plan) leaves(always ...Client) ([]leaf, error) {
 	if err := CheckCluster(p.Cluster); err != nil {
 		return nil, err
@@ -241,8 +242,9 @@ type run struct {
 
 	// revoked holds the fingerprints of the keys that must never be signed again.
 	revoked map[string]bool
-	// requestedLife holds, by serial number, the requested lifetime of each new certificate that
-	// its issuer's expiry cut short.
+	// requestedLife maps a new certificate's serial number to the lifetime that was requested. It
+	// has an entry only if the certificate got a shorter lifetime because its issuer expires
+	// sooner.
 	requestedLife map[string]time.Duration
 
 	// overwritten maps a new certificate's serial number to the certificate that it replaces.
@@ -297,7 +299,8 @@ func (r *run) work(steps ...func() error) (Report, error) {
 	return r.report, r.dir.commit(writes)
 }
 
-// issue signs a leaf with the active authority, unless its key is revoked.
+// issue signs the certificate l for the key pub, using the active authority. It fails if pub is
+// revoked.
 func (r *run) issue(l leaf, pub crypto.PublicKey) (*x509.Certificate, error) {
 	if err := r.refuseRevoked(subjectOf(l.id), pub); err != nil {
 		return nil, err
@@ -347,8 +350,8 @@ func (r *run) keyOrNew(name string) (crypto.Signer, error) {
 	return key, nil
 }
 
-// caCert reads a CA certificate and its key. The key is nil if its file is missing; both are nil
-// without the certificate.
+// caCert reads a CA certificate and its key. If the key's file is missing, the key is nil. If the
+// certificate's file is missing, both results are nil.
 func (r *run) caCert(certName, keyName string) (*x509.Certificate, crypto.Signer, error) {
 	there, err := r.dir.exists(certName)
 	if err != nil || !there {
@@ -393,7 +396,8 @@ func (r *run) prepareRoot() error {
 		r.add("root", "", "kept", rootCert, c)
 		return nil
 	}
-	// A rotation that was killed between its two renames leaves no ca folder.
+	// A rotation swaps the authorities with two renames. If it was killed between them, the ca
+	// folder is missing, but no new root must be created.
 	for _, aside := range []string{oldDir, nextDir} {
 		if there, statErr := r.dir.exists(aside); statErr != nil || there {
 			return errors.Join(statErr, badFile(r.dir.join(rootCert), "tidal certs rotate completes it", "is missing, and a rotation of the authority was under way"))
@@ -521,7 +525,7 @@ func (r *run) replaceLeaf(l leaf) error {
 	if err != nil {
 		return err
 	}
-	old, _ := r.pair(l.folder()) // an unreadable pair cannot be in use
+	old, _ := r.pair(l.folder()) // The error is ignored, because a pair that cannot be read cannot be in use.
 	if err = r.rekey(l.folder(), old, key, c); err != nil {
 		return err
 	}
@@ -529,8 +533,9 @@ func (r *run) replaceLeaf(l leaf) error {
 	return nil
 }
 
-// keepLeaf checks that an existing certificate satisfies the plan. Its key may have been moved to
-// its machine.
+// keepLeaf checks that the existing certificate for l satisfies the plan, and reports it as kept.
+// The private key may be missing, because the operator may have moved it to the machine that uses
+// it.
 func (r *run) keepLeaf(l leaf) error {
 	f := leafFiles(r.dir.path, l.folder())
 	p, err := r.pair(l.folder())

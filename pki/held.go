@@ -14,7 +14,8 @@ import (
 // Held is a node's certificate chain and roots in memory. The node can use them even if its disk is
 // too full to store them.
 type Held struct {
-	// Files names the private key to read. Its other paths appear only in messages.
+	// Files.Key is the path from which the private key is read. The other paths in Files appear
+	// only in messages.
 	Files        Files
 	Roots, Chain []*x509.Certificate
 	// Bridge is an extra certificate that the node sends as a server, so that clients that trust
@@ -35,8 +36,9 @@ func HoldServer(h Held, cluster, node string, now time.Time) (*Keypair, error) {
 	return k, err
 }
 
-// Hold checks certificates as LoadServer does, and has the next Reload activate them. Later reloads
-// read no files. It reports whether the certificates differ from those of the last call.
+// Hold validates the certificates in h as LoadServer would, and keeps them for the next Reload to
+// activate. From then on, Reload reads no files. Hold reports whether the certificates differ from
+// those that it already holds.
 func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 	k.loads.Lock()
 	defer k.loads.Unlock()

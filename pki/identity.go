@@ -102,8 +102,8 @@ func (i Identity) matchesNode(node string) bool {
 	return i.Node == node || (i.Node == AnyNode && node != "")
 }
 
-// ParseIdentity reads the form of Identity.String and no other: no port, query,
-// percent-encoding, upper case or trailing slash.
+// ParseIdentity parses an identity in exactly the form that Identity.String returns. It rejects a
+// port, a query, percent-encoding, upper case and a trailing slash.
 func ParseIdentity(s string) (Identity, error) {
 	var id Identity
 	rest, ok := strings.CutPrefix(s, "spiffe://")

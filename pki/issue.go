@@ -87,8 +87,8 @@ func Issue(ctx context.Context, dir string, p Plan, now time.Time) (Report, erro
 	return r.work(r.prepareRoot, r.prepareIntermediate, r.prepareBundle, r.prepareLeaves)
 }
 
-// clusterOf returns the cluster of a directory's authority. It fails if asked names a different
-// cluster.
+// clusterOf returns the name of the cluster to which the authority in dir belongs. If the argument
+// asked is not empty, it must equal that name.
 func clusterOf(dir, asked string) (string, error) {
 	d := directory{path: dir}
 	there, err := d.exists(rootCert)

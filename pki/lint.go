@@ -29,7 +29,8 @@ type Finding struct {
 // maxServerLife is the longest lifetime of a server certificate that Apple's clients accept.
 const maxServerLife = 825 * 24 * time.Hour
 
-// findings collects lint results. Each new finding gets the current value of where as its location.
+// findings collects lint results. The field where is the location that is being checked, and is
+// copied into each new finding.
 type findings struct {
 	where string
 	all   []Finding
@@ -59,8 +60,8 @@ func LintNames(names []string) []Finding {
 	return f.all
 }
 
-// Lint checks the certificates in a file (a leaf with its chain, or a CA bundle) or in all files of
-// a directory. They need not be issued by tidal.
+// Lint checks the certificates at path, which is a file or a certificate directory. A file may hold
+// a leaf with its chain, or a CA bundle. The certificates need not have been issued by tidal.
 func Lint(path string, now time.Time) ([]Finding, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -68,7 +69,7 @@ func Lint(path string, now time.Time) ([]Finding, error) {
 	}
 	if !info.IsDir() {
 		f, root, lintErr := lintFile(path, now)
-		if root != nil { // the root is not part of the chain file
+		if root != nil { // The root comes from a nearby trust bundle, so lintFile has not checked it.
 			f.where = path
 			f.lintConstraints(root, "its root ")
 		}
@@ -115,8 +116,8 @@ func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, e
 	return f, root, nil
 }
 
-// rootBeside returns a chain's root from the trust bundle next to the file or at the top of the
-// certificate directory, or nil.
+// rootBeside returns the root that has signed chain, or nil if it finds none. It looks for a trust
+// bundle next to the file at path, and then two levels up, at the top of the certificate directory.
 func rootBeside(path string, chain []*x509.Certificate) *x509.Certificate {
 	folder := filepath.Dir(path)
 	for _, dir := range []string{folder, filepath.Join(folder, "..", "..")} {
@@ -129,7 +130,8 @@ func rootBeside(path string, chain []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// LintConstraints returns the name constraints of an authority that some TLS libraries refuse.
+// LintConstraints checks an authority's name constraints, and returns a warning for each kind that
+// some TLS libraries refuse.
 func LintConstraints(authority *x509.Certificate) []Finding {
 	f := findings{where: clip.Input(authority.Subject.CommonName)}
 	f.lintConstraints(authority, "it ")
@@ -273,7 +275,8 @@ func (f *findings) lintNames(c *x509.Certificate) {
 	}
 }
 
-// lintOrdinals warns if pods are listed individually, because a pod added later is not covered.
+// lintOrdinals warns if a certificate lists the pods of a StatefulSet one by one, without a
+// wildcard. It would not cover a pod that is added later.
 func (f *findings) lintOrdinals(c *x509.Certificate) {
 	parents := map[string]int{}
 	for _, d := range c.DNSNames {

@@ -182,8 +182,10 @@ type StatefulSet struct {
 	Nodes     int    // number of pods that get a certificate
 }
 
-// Expand returns a node per pod, each with its own identity. The host names are the service's names
-// plus pod wildcards in the three forms that pods dial, so they also cover pods added later.
+// Expand returns one Node for each pod, each with its own identity. A pod can dial the service as
+// SERVICE.NAMESPACE, with .svc appended, or with .svc.DOMAIN appended. Every node gets the
+// service's names and a wildcard under each of these three forms, so the names also cover pods that
+// are added later.
 func (s StatefulSet) Expand() ([]Node, error) {
 	domain := s.Domain
 	if domain == "" {
@@ -203,7 +205,9 @@ func (s StatefulSet) Expand() ([]Node, error) {
 	short := s.Service + "." + s.Namespace
 	forms := []string{short + ".svc." + domain, short + ".svc"}
 	within := []string{s.Namespace + ".svc." + domain, s.Namespace + ".svc", s.Service}
-	if strings.Trim(s.Namespace, "0123456789") != "" { // a host name does not end in a number
+	// Skip the form SERVICE.NAMESPACE if the namespace is a number, because a host name's last
+	// label must not be numeric.
+	if strings.Trim(s.Namespace, "0123456789") != "" {
 		forms, within = append(forms, short), append(within, short)
 	}
 	var names []string

@@ -22,9 +22,9 @@ import (
 // signature covers this mark, so a node cannot remove it.
 const nodeIssuerUnit = "node issuer"
 
-// checkNodeIssuer returns an error if a node's issuer has signed an admin or a shared node
-// certificate, which only the operator may grant. Otherwise, whoever steals one node's disk could
-// become an admin and upload a binary to every node.
+// checkNodeIssuer returns an error if ca is a node's issuer and id is an admin or the identity that
+// all nodes share. Only the operator may grant those identities. Without this check, whoever steals
+// one node's disk could become an admin and upload a binary to every node.
 func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
 	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
 		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip.Input(ca.Subject.SerialNumber))
@@ -32,7 +32,7 @@ func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
 	return nil
 }
 
-// RootKey is a root of a directory with its private key.
+// RootKey is a root certificate and its private key, loaded from a certificate directory.
 type RootKey struct {
 	dir string
 	ca  authority
@@ -109,9 +109,9 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	return c, err
 }
 
-// CertifySuccessor cross-signs the root that replaces this one. If a server sends the result with
-// its chain, a client that trusts only this root accepts certificates under the new one. The result
-// expires with this root.
+// CertifySuccessor cross-signs next, the root that replaces k. If a server adds the resulting
+// certificate to its chain, clients that trust only the old root also accept certificates under the
+// new root. The cross-signed certificate expires with the old root.
 func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) (*x509.Certificate, error) {
 	return sign(ctx, &x509.Certificate{
 		RawSubject:            next.RawSubject,
@@ -151,8 +151,8 @@ func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publ
 	return a.issue(ctx, l, pub, now.UTC().Truncate(time.Second))
 }
 
-// NodeNames returns the names for a node's certificate in their normal form, with those of the
-// loopback interface. It refuses a name that the root's constraints exclude.
+// NodeNames normalizes the names for a node's certificate, and adds localhost, 127.0.0.1 and ::1.
+// It fails if the root's name constraints do not permit one of them.
 func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	parsed, err := parseNames(append(slices.Clone(names), "localhost", "127.0.0.1", "::1"))
 	if err != nil {
@@ -179,7 +179,7 @@ func permits(root *x509.Certificate, n Name) bool {
 	return len(root.PermittedIPRanges) == 0 || slices.ContainsFunc(root.PermittedIPRanges, func(r *net.IPNet) bool { return r.Contains(n.IP.AsSlice()) })
 }
 
-// Switch makes later reloads read other files, if those are valid.
+// Switch validates the files f, and makes later reloads read them instead of the current files.
 //
 // Deprecated: internal to tidal.
 func (k *Keypair) Switch(f Files, now time.Time) error {

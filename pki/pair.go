@@ -28,7 +28,7 @@ func (r *run) pair(folder string) (pair, error) {
 	return p, nil
 }
 
-// broken reports whether there is a key without its certificate.
+// broken reports whether the folder has a private key that matches none of its certificates.
 func (p pair) broken() bool { return p.key != nil && !p.keyMatches }
 
 // rekey queues the replacement of a pair's key. The caller must queue the new certificate next.
@@ -48,8 +48,8 @@ func (r *run) rekey(folder string, old pair, key crypto.Signer, next *x509.Certi
 	return nil
 }
 
-// keep reports a pair as kept. If an interrupted rekey left two certificates, it removes the one
-// without a key.
+// keep adds the pair p to the report as kept. If an interrupted rekey has left two leaf
+// certificates in tls.crt, it removes the one that does not match the key.
 func (r *run) keep(o subject, p pair) {
 	leaves := 0
 	for _, c := range p.certs {

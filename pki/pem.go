@@ -15,14 +15,14 @@ import (
 // maxPEM limits the size of a PEM file, in bytes, so that a wrong path cannot exhaust memory.
 const maxPEM = 4 << 20
 
-// maxSerials limits the size of the list of signed certificates, in bytes: some 250,000 of them.
+// maxSerials limits the size of serials.jsonl, in bytes. It is enough for about 250,000 certificates.
 const maxSerials = 64 << 20
 
 func readCerts(path string) ([]*x509.Certificate, error) {
 	return parseFile(path, anyMode, pemfile.Certificates)
 }
 
-// readKey reads a private key, unless the file's permissions expose it.
+// readKey reads a private key. It fails if the file's permissions expose the key to other users.
 func readKey(path string) (crypto.Signer, error) {
 	return parseFile(path, checkMode, pemfile.PrivateKey)
 }
@@ -79,8 +79,8 @@ func readRegular(path string, check modeCheck, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// reason returns an error's text without the path, which the caller shows once,
-// and without the library's name.
+// reason returns an error's text without the prefix "x509: " and without the file's path. The
+// caller adds the path itself, and it should not appear twice.
 func reason(err error) string {
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		err = p.Err

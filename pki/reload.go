@@ -18,7 +18,8 @@ type Loads struct {
 	Taken  uint64    // successful loads, including the first
 	Failed uint64    // failed loads
 	Since  time.Time // time of the last successful load
-	// Problem is the error of the last reload. It is nil if the files match those in use.
+	// Problem is the error of the last reload. It is nil if that reload succeeded or found the
+	// files unchanged.
 	Problem error
 }
 
@@ -64,8 +65,8 @@ func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 	return true, nil
 }
 
-// loadStable loads the files, and retries if they changed during a failed load: it may have mixed
-// old and new files.
+// loadStable loads the files. If that fails and the files have changed in the meantime, it tries
+// again, because it may have read a mix of old and new files.
 func (k *Keypair) loadStable(now time.Time) (err error) {
 	for range 5 {
 		before := k.files.sum()
@@ -76,7 +77,8 @@ func (k *Keypair) loadStable(now time.Time) (err error) {
 	return err
 }
 
-// reloadIfDue reloads at most once per interval. Loads reports any error.
+// reloadIfDue reloads the files, unless they were already checked within the given interval. An
+// error is stored in Loads.Problem.
 func (k *Keypair) reloadIfDue(every time.Duration) {
 	k.loads.Lock()
 	defer k.loads.Unlock()
@@ -91,8 +93,8 @@ func (k *Keypair) Renewed(every time.Duration) uint64 {
 	return k.Loads().Taken
 }
 
-// sum hashes the content of the files. It returns zero if a file is unreadable, and leaves the
-// error to load.
+// sum returns a hash of the files' content. If a file is unreadable, it returns zero, and
+// Keypair.load reports the error later.
 func (f Files) sum() (sum [sha256.Size]byte) {
 	h := sha256.New()
 	f = f.inEffect()
@@ -138,9 +140,10 @@ type Shown interface {
 }
 
 // ClientTLS returns a long-lived client configuration. Each handshake uses the current certificate,
-// key and roots. Handshakes reload the files at most once per interval, so renewals take effect
-// automatically. A host name must be in the certificate. At an IP address any node of the cluster
-// is accepted, because crypto/tls passes only DNS names to VerifyConnection.
+// key and roots. Handshakes reload the files at the given interval, and also after a failed
+// verification, so renewals take effect automatically. If the client dials a host name, the
+// server's certificate must cover that name. If it dials an IP address, any node of the cluster is
+// accepted, because crypto/tls passes only DNS names to VerifyConnection.
 func (k *Keypair) ClientTLS(every time.Duration) *tls.Config {
 	c := k.NodeTLS("")
 	c.RootCAs = nil

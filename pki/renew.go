@@ -27,8 +27,8 @@ type Renewal struct {
 	Rekey bool
 	// Life is the lifetime of the new certificates. Zero keeps that of the old ones.
 	Life time.Duration
-	// Shorten renews even if the authority expires long before the new certificates would. They
-	// then expire with it.
+	// Shorten permits a renewal even if the authority has much less time left than the requested
+	// lifetime. The new certificates then expire together with the authority.
 	Shorten bool
 }
 
@@ -53,13 +53,15 @@ func Lifetime(c *x509.Certificate) time.Duration {
 // originally requested.
 func (r *run) renewalLife(p pair) (time.Duration, error) {
 	life := Lifetime(p.leaf)
-	// A certificate that expires with its issuer was cut short, so look up the request in the log.
+	// If the certificate expires at the same time as its issuer, its lifetime was cut short. Look
+	// up the requested lifetime in serials.jsonl.
 	if chain := chainOf(p.leaf, p.certs); len(chain) > 1 && chain[1].NotAfter.Equal(p.leaf.NotAfter) {
 		signed, err := readLog[serialRecord](r.dir.join(serialsFile))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
-		life = max(life, leafLife) // a fallback, because release 0.2.0 did not log the request
+		// This is a fallback, because release 0.2.0 did not log the requested lifetime.
+		life = max(life, leafLife)
 		if i := slices.IndexFunc(signed, func(s serialRecord) bool { return s.Serial == Serial(p.leaf) && s.Asked > 0 }); i >= 0 {
 			life = time.Duration(signed[i].Asked) * time.Second
 		}
@@ -67,10 +69,10 @@ func (r *run) renewalLife(p pair) (time.Duration, error) {
 	return min(max(life, minLife), interLife), nil
 }
 
-// Renew reissues certificates of a directory, even expired ones, with the same names and identity.
-// Unless Rekey is set, the keys stay the same and need not be present. Repeating the call completes
-// an interrupted run. A certificate whose key is revoked is skipped; if it is named, it needs
-// Rekey.
+// Renew reissues certificates in dir, even expired ones, with the same names and identity. Unless
+// w.Rekey is set, the private keys stay the same and need not be present. Repeating the call
+// completes an interrupted run. A certificate whose key is revoked is skipped, unless w.What names
+// it. In that case Renew fails without w.Rekey.
 func Renew(ctx context.Context, dir string, w Renewal, now time.Time) (Report, error) {
 	return renew(ctx, directory{path: dir}, w, now)
 }

@@ -80,8 +80,9 @@ func (r *run) prepareRequest() error {
 	return nil
 }
 
-// refuseIfKeyMoved refuses to create a key in the authority's directory next to a certificate whose
-// key was moved away. The two would not match, and later renewals would fail.
+// refuseIfKeyMoved returns an error if this is the authority's directory, and it has a certificate
+// for l whose key was moved away. A new key would not match that certificate, so later renewals
+// would fail.
 func (r *run) refuseIfKeyMoved(l leaf) error {
 	var there [3]bool
 	for i, name := range []string{rootCert, l.folder() + "/tls.crt", l.folder() + "/tls.key"} {
@@ -232,7 +233,7 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range more { // a node dials itself
+	for _, n := range more { // Always add the loopback names, because a node also connects to itself.
 		if !slices.Contains(nameTexts(names), n.String()) {
 			names = append(names, n)
 		}
@@ -294,15 +295,16 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	return nil
 }
 
-// refuseKeyOfOther refuses a request for the key of another node or client: revoking one of them
-// would revoke both.
+// refuseKeyOfOther returns an error if the request uses the same key as another node or client. If
+// two of them shared a key, revoking one would revoke both.
 func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l leaf) error {
 	all, err := r.dir.leaves()
 	if err != nil {
 		return err
 	}
 	for _, other := range all {
-		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt")) // `certs check` reports a damaged one
+		// A damaged certificate is skipped here, and `certs check` reports it.
+		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt"))
 		if other != subjectOf(l.id) && len(certs) > 0 && sameKey(certs[0].PublicKey, csr.PublicKey) {
 			return &Error{
 				Kind:    KindRefused,

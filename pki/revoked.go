@@ -53,8 +53,10 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 	if i := slices.IndexFunc(cs.PeerCertificates, k.refuses); i >= 0 {
 		return fmt.Errorf("the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), Serial(cs.PeerCertificates[i]))
 	}
-	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough,
-	// unless it includes another cluster's authority.
+	// Peers do not send their roots, so a revoked root shows up only in the verified chains. The
+	// peer is accepted if one of those chains has no revoked certificate. A chain does not count if
+	// one of its authorities may not sign the peer's identity, for example because it belongs to
+	// another cluster.
 	id, err := identityOf(cs.PeerCertificates[0])
 	var revokedSerial string
 	for _, chain := range cs.VerifiedChains {
@@ -118,7 +120,8 @@ func (d directory) revokedKeys() (map[string]bool, error) {
 	return keys, nil
 }
 
-// readLog returns the records in a file of JSON lines. It skips the partial lines of killed runs.
+// readLog returns the records in a file of JSON lines. It skips lines that it cannot parse, because
+// a killed run may have left an incomplete one.
 func readLog[T serialRecord | revokedRecord](path string) ([]T, error) {
 	text, err := readRegular(path, anyMode, maxSerials)
 	if err != nil {

@@ -51,7 +51,8 @@ func StartRotation(ctx context.Context, dir string, now time.Time) (Rotation, er
 }
 
 // StartWiderRotation is like StartRotation, but the new authority may also sign for the given
-// domains. It fails if a rotation has already created a new authority that may not.
+// domains. It fails if the new authority already exists and its name constraints do not permit
+// those domains.
 func StartWiderRotation(ctx context.Context, dir string, domains []string, now time.Time) (Rotation, error) {
 	names, err := parseNames(domains)
 	if err != nil {
@@ -84,8 +85,8 @@ func (r *rotating) start() error {
 	return r.trust(r.old.root, r.next.root)
 }
 
-// SwitchAuthority activates the new authority and reissues every certificate that it has not
-// signed, with the same keys. The old authority is kept.
+// SwitchAuthority activates the new authority, and uses it to reissue every certificate that still
+// comes from another one. The private keys stay the same, and the old authority's files are kept.
 func SwitchAuthority(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, (*rotating).takeOver)
 }
@@ -211,9 +212,9 @@ func rotate(ctx context.Context, d directory, now time.Time, step func(*rotating
 	}, nil
 }
 
-// completeSwap completes a swap that ended between its two renames.
+// completeSwap restores the ca folder if rotating.swap was interrupted between its two renames.
 func (d directory) completeSwap() error {
-	held, err := lock(d.path) // excludes a swap in progress
+	held, err := lock(d.path) // The lock ensures that no other process is in the middle of a swap.
 	if err != nil {
 		return err
 	}
@@ -227,7 +228,8 @@ func (d directory) completeSwap() error {
 	if err = errors.Join(err1, err2); err != nil || !old || !next {
 		return err
 	}
-	// Either authority will do: the caller's step swaps again if it needs the other.
+	// It does not matter which authority becomes active here, because the step that follows swaps
+	// the two again if necessary.
 	return d.rename(nextDir, caDir)
 }
 
@@ -305,7 +307,8 @@ func (r *rotating) prepareNext() error {
 	return nil
 }
 
-// trust sets which of the rotation's two roots are in the trust bundle. Unrelated roots are kept.
+// trust adds the given roots to the trust bundle, and removes the rotation's old or new root if it
+// is not among them. Unrelated roots are kept.
 func (r *rotating) trust(roots ...*x509.Certificate) error {
 	certs, err := readCerts(r.dir.join(bundleFile))
 	if err != nil {
@@ -326,8 +329,8 @@ func (r *rotating) trust(roots ...*x509.Certificate) error {
 	return nil
 }
 
-// reissueAll reissues every certificate that the given authority has not signed, except those of
-// revoked keys.
+// reissueAll uses the given authority to reissue every certificate that comes from another one. It
+// skips certificates whose keys are revoked.
 func (r *rotating) reissueAll(by authority) error {
 	all, err := r.dir.leaves()
 	if err != nil {
@@ -364,8 +367,8 @@ func (r *rotating) reissueAll(by authority) error {
 	return nil
 }
 
-// OldSerials returns all serial numbers ever signed in the directory by the outgoing authority: the
-// old one or, with undo, the new one.
+// OldSerials returns the serial numbers of all certificates that the outgoing authority has ever
+// issued in dir. The outgoing authority is the old one, or the new one if undo is set.
 func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) {
 	key := t.oldKey
 	if undo {

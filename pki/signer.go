@@ -27,8 +27,9 @@ func (e *signerError) Error() string {
 	return fmt.Sprintf("the certificate is %s, and its authority %q may sign for cluster %s alone", e.ID, clip.Input(e.Authority), clip.Input(e.Cluster))
 }
 
-// checkSigners returns a *signerError if an authority in a verified chain may not sign for
-// the cluster of the leaf's identity, and another error if it may not sign that identity.
+// checkSigners checks that every authority in a verified chain may sign id, the leaf's identity. It
+// returns a *signerError if an authority belongs to another cluster, and a plain error if a node's
+// issuer has signed an identity that only the operator may grant.
 func checkSigners(id Identity, chain []*x509.Certificate) error {
 	for _, ca := range chain[1:] {
 		if !certrules.MaySign(ca, id.Cluster) {

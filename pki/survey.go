@@ -113,7 +113,7 @@ func Survey(path string, now time.Time) ([]Entry, error) {
 	return out, d.markRevoked(out)
 }
 
-// markRevoked sets the state of the entries whose keys the directory has recorded as revoked.
+// markRevoked marks an entry as revoked if its key is listed in the directory's revoked.jsonl.
 func (d directory) markRevoked(all []Entry) error {
 	revoked, err := d.revokedKeys()
 	for i := range all {
@@ -190,8 +190,8 @@ func (d directory) files() ([]string, error) {
 	return files, err
 }
 
-// topLevelCerts returns the names of the certificate files directly in the directory, except the
-// trust bundle. A node's own folder has this layout.
+// topLevelCerts returns the names of the certificate files at the top level of the directory,
+// except the trust bundle. The folder of a single node keeps its certificate there.
 func (d directory) topLevelCerts(bundle string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
@@ -207,7 +207,7 @@ func (d directory) topLevelCerts(bundle string) ([]string, error) {
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 			continue // a dangling link, or a folder
 		}
-		// A .pem without a certificate may be a key.
+		// Skip a .pem file that has no readable certificate, because it may be a private key.
 		if _, err := readCerts(path); err == nil || ext != ".pem" {
 			names = append(names, e.Name())
 		}
@@ -261,8 +261,9 @@ func (e *Entry) setProblem(err error) {
 	}
 }
 
-// surveyLeaf verifies a leaf as a node or client does when loading it, except that the key may be
-// absent. If folder is zero, any identity is accepted.
+// surveyLeaf verifies a leaf certificate as a node or client would when loading it, except that the
+// key may be missing. folder is the node or client to which the certificate must belong. If it is
+// zero, any identity is accepted.
 func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) Entry {
 	certs, err := readCerts(f.Cert)
 	if err != nil {
@@ -291,7 +292,9 @@ func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) En
 		return e
 	}
 	if e.State == StateExpired || e.State == StateEarly || roots == nil || o.kind == "file" {
-		return e // a certificate without an identity is for another program
+		// Do not verify the chain if the dates are wrong or there are no roots. The kind "file" is
+		// skipped too, because a certificate without a tidal identity is meant for another program.
+		return e
 	}
 	uses := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	if o.kind == "node" {

@@ -99,8 +99,9 @@ func LoadClient(f Files, now time.Time) (*Keypair, error) {
 	return k, nil
 }
 
-// load validates the files and activates them. On error the previous set stays in use. sum must be
-// computed before the call, so that the next reload detects a concurrent change.
+// load validates the files and activates them. On error, the previous files stay in use. sum is the
+// hash of the files, taken before they are read. If they change during the load, the next reload
+// then sees a different hash and loads them again.
 func (k *Keypair) load(now time.Time, sum [sha256.Size]byte) error {
 	m, err := k.read(k.files.inEffect(), now)
 	if err != nil {
@@ -178,10 +179,10 @@ func (k *Keypair) Leaf() *x509.Certificate {
 	return nil
 }
 
-// ServerTLS returns the configuration for a node's listener, with TLS 1.3, HTTP/1.1 and HTTP/2.
-// Client certificates are optional, but must be valid and carry an identity of this cluster. Routes
-// that require one call PeerNode or ClientRole. If the underlying connection implements Shown, it
-// receives the presented certificate.
+// ServerTLS returns the configuration for a node's listener, with TLS 1.3, HTTP/1.1 and HTTP/2. A
+// client need not send a certificate, but one that it sends must be valid and carry an identity of
+// this cluster. Routes that require a certificate call PeerNode or ClientRole. If the underlying
+// connection implements Shown, it is told which certificate the server has presented.
 func (k *Keypair) ServerTLS() *tls.Config {
 	c := k.current.Load().server.Clone()
 	// ClientCAs cannot change while a configuration is in use, so each handshake fetches the
@@ -204,7 +205,8 @@ func (k *Keypair) serverConfig(m *material) *tls.Config {
 		NextProtos: []string{"http/1.1", "h2"},
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  m.roots,
-		// A resumed session could outlive the trust in its root.
+		// Sessions are not resumed, because a client could otherwise resume one after its root has
+		// left the trust bundle.
 		SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if m.cert == nil {
@@ -225,11 +227,12 @@ func (k *Keypair) serverConfig(m *material) *tls.Config {
 	}
 }
 
-// NodeTLS returns the configuration for one connection to a node. The node's certificate must cover
-// ServerName (set by the caller or tls.Dial, without a trailing dot) and identify the given node of
-// this cluster, or any node if node is "". Call it for each connection, because it captures the
-// current roots. In TLS 1.3 the client's handshake completes before the server verifies the client
-// certificate, so only a response proves acceptance.
+// NodeTLS returns the configuration for one connection to a node. The caller or tls.Dial sets
+// ServerName, without a trailing dot. The server's certificate must cover that name, and must
+// identify the given node of this cluster, or any node if node is "". Call NodeTLS for each
+// connection, because the configuration keeps the roots that are current at the call. In TLS 1.3,
+// the client finishes its handshake before the server verifies the client's certificate, so only a
+// response proves that the server has accepted it.
 func (k *Keypair) NodeTLS(node string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -441,9 +444,9 @@ func dateHint(now time.Time, chain []*x509.Certificate) string {
 	return renewalHint(chain[0])
 }
 
-// renewalHint returns the way to renew a certificate of tidal.
+// renewalHint returns advice on how to renew a certificate that tidal has issued.
 func renewalHint(c *x509.Certificate) string {
-	id, _ := identityOf(c) // an authority has none
+	id, _ := identityOf(c) // The error is ignored, because a CA certificate has no identity.
 	switch automatic := slices.Contains(c.Issuer.OrganizationalUnit, nodeIssuerUnit); {
 	case automatic && id.Node != "":
 		return "the node renews it by itself, and its log says why it has not"

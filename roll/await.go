@@ -11,7 +11,8 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// waitOptions holds the options of await. The fields what and node describe the wait in messages.
+// waitOptions holds the options of await. Its first two fields are used in messages, and say what
+// the runner is waiting for and which node that concerns.
 type waitOptions struct {
 	what string
 	node string
@@ -64,7 +65,8 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
-		// The time for which this process was suspended does not count as a stall.
+		// A sleep that took far too long means that this process was suspended. Do not count that
+		// time as a stall.
 		if overslept := time.Since(sleepStart) - pause; overslept > time.Second {
 			p.lastProgress = p.lastProgress.Add(overslept)
 		}
@@ -130,7 +132,8 @@ type unobservedError struct{ why string }
 // Error implements error.
 func (e *unobservedError) Error() string { return e.why }
 
-// poll calls f with one fresh view.
+// poll takes a fresh view, calls f with it, and passes f's status text to p. It reports whether the
+// wait is over. A failure to observe the cluster is not returned as an error, so the wait goes on.
 func (r *Runner) poll(ctx context.Context, p *stallDetector, f func(v *View) (done bool, status string, err error)) (bool, error) {
 	call, cancel := context.WithTimeout(ctx, r.Plan.Options.Stall)
 	defer cancel()

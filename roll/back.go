@@ -47,9 +47,10 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 	}
 }
 
-// isBackAlready reports whether a node needs no restart in a rollback, because its supervisor has
-// started the old binary after a crash. A node that has crashed repeatedly is restarted all the same.
-// That resets its count of crashes, which would otherwise keep the mended cluster degraded.
+// isBackAlready reports whether a rollback can skip the restart of node, because the node has
+// crashed and its supervisor has started the old binary. It returns false for a node that has
+// crashed repeatedly. Such a node needs the restart to reset its count of crashes, or the repaired
+// cluster would still count as degraded.
 func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
 	if !r.Plan.Options.goesBack() || r.Programs == nil || !node.Live() || node.crashing {
 		return false

@@ -8,8 +8,8 @@ import (
 	"tidal/node/api"
 )
 
-// rateReadings is the number of readings on each side of a restart from which a node's request rate
-// is estimated.
+// rateReadings is how many readings of a node's request count are used before a restart, and how
+// many after it, to estimate the node's request rate.
 const rateReadings = 5
 
 // backlog estimates how long requests waited in a node's listen backlog while the node restarted.
@@ -20,7 +20,8 @@ type backlog struct {
 	restarts []restart
 }
 
-// answeredAt is the number of requests that a node has answered in the roll up to a time.
+// answeredAt is one reading of a node's request count. It holds the time of the reading, and the
+// number of requests that the node had answered during the roll by then.
 type answeredAt struct {
 	at    time.Time
 	count uint64
@@ -85,9 +86,10 @@ func (r *restart) waits() api.RequestCounts {
 
 // These are the delays that clients tolerate, according to the manual.
 const (
-	// leaseTolerance is the longest delay that a lease with the TTL shortestLease survives. That is
-	// the shortest TTL that is meant to survive a planned change. The Go client renews a lease
-	// after a third of its TTL, and gives it up when a fifth is left.
+	// leaseTolerance is the longest delay that a client can suffer without losing a lease whose TTL
+	// is shortestLease. Leases with a shorter TTL are not meant to survive a planned change. The
+	// formula follows the Go client, which renews a lease after a third of its TTL, and gives it up
+	// when a fifth is left.
 	leaseTolerance    = shortestLease - shortestLease/3 - shortestLease/5
 	shortestLease     = 5 * time.Second
 	connectTolerance  = 5 * time.Second
@@ -95,8 +97,8 @@ const (
 	responseTolerance = 10 * time.Second
 )
 
-// shutWarning returns a warning that lists the client timeouts which a port exceeds if it is shut
-// for this long. It returns "" if it exceeds none.
+// shutWarning returns a warning for a restart that kept a node's port shut for the given duration.
+// The warning lists the client timeouts that were exceeded, and is "" if there are none.
 func shutWarning(shut time.Duration) string {
 	if shut <= leaseTolerance {
 		return ""

@@ -40,7 +40,8 @@ func ReadBinary(path string) (*Binary, error) {
 	return &Binary{Name: path, SHA256: hex.EncodeToString(sum[:]), Platform: platform(content), Content: content}, nil
 }
 
-// platform returns the platform of an ELF file, or "".
+// platform returns the platform that an executable was built for, such as "linux/amd64". It returns
+// "" if content is not an ELF file.
 func platform(content []byte) string {
 	f, err := elf.NewFile(bytes.NewReader(content))
 	if err != nil {
@@ -62,7 +63,7 @@ func platform(content []byte) string {
 	return "linux/" + arch
 }
 
-// Programs returns the binaries of a node.
+// Programs asks a node for the list of its binaries.
 func (c *Tidal) Programs(ctx context.Context, node string) (api.Programs, error) {
 	a, err := c.address(node)
 	if err != nil {
@@ -77,8 +78,9 @@ func (c *Tidal) Running(ctx context.Context, node string) (string, error) {
 	return p.Running.SHA256, err
 }
 
-// Ask fetches the binaries of each node, and stores the hash of the running binary in the
-// view. problems has the error of each node that did not answer.
+// Ask asks each node of v for the list of its binaries, and stores the hash of the running one in
+// Node.Binary. It returns the lists, and the errors of the nodes that did not answer. Both maps are
+// keyed by node id.
 func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, problems map[string]error) {
 	all, problems = map[string]api.Programs{}, map[string]error{}
 	var mu sync.Mutex
@@ -106,9 +108,9 @@ func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, 
 	return all, problems
 }
 
-// CheckBinary checks that the plan's nodes can get the wanted binary or version. b is the file
-// to upload, or nil. With an external driver, which may install the binary itself, a mismatch
-// is only a warning.
+// CheckBinary checks that the nodes of p can get the wanted binary or version. b is the file to
+// upload, or nil. The maps all and problems are the results of Ask. With any driver but
+// DriverInPlace, a mismatch is only a warning, because the driver may install the binary itself.
 func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[string]error) Check {
 	c := Check{Name: "binary", Level: OK}
 	want := wantedText(p.Options, b)
@@ -159,8 +161,9 @@ func wantedText(o Options, b *Binary) string {
 }
 
 // unfitHint returns the hint for nodes that cannot get the wanted binary or version. The hint
-// depends on the kind of roll: a saved plan takes no --binary, so it needs a staged binary, whereas
-// --upgrade-to uses the installed binary and ignores a staged one.
+// depends on the kind of roll. A saved plan cannot be combined with --binary, so its binary must be
+// uploaded beforehand with `tidal roll stage`. Such an upload would not help --upgrade-to, which
+// uses only the installed binary.
 func unfitHint(o Options, b *Binary) string {
 	switch {
 	case b != nil:
@@ -207,15 +210,17 @@ type Staged struct {
 	api.Program
 }
 
-// Stage uploads a binary to each node that lacks it, one node at a time. Each node checks the
-// hash and that the binary can run the node. b may be nil if all nodes should have it. say is
-// called after each success; the error names the failed nodes.
+// Stage uploads the binary b, whose SHA-256 is sum, to each of the nodes that lacks it, one node at
+// a time. Each node verifies the hash, and checks that it could start with that binary. b may be
+// nil if all nodes are expected to have the binary already. Stage calls say for each node that
+// succeeds, and returns an error that names the nodes that failed.
 func (c *Tidal) Stage(ctx context.Context, nodes []string, sum string, b *Binary, say func(Staged)) error {
 	return eachStaged(nodes, say, func(id string) (Staged, error) { return c.stage(ctx, id, sum, b) })
 }
 
-// CheckInstalled is like Stage for the installed binary of each node, which must have the
-// given version. A node that cannot list its binaries is passed to say with Problem set.
+// CheckInstalled is like Stage, but uploads nothing: each node checks its installed binary, which
+// must have the given version. If a node cannot list its binaries, that is not an error, and say is
+// called with Problem set.
 func (c *Tidal) CheckInstalled(ctx context.Context, nodes []string, version string, say func(Staged)) error {
 	return eachStaged(nodes, say, func(id string) (Staged, error) {
 		p, err := c.Programs(ctx, id)
@@ -229,7 +234,8 @@ func (c *Tidal) CheckInstalled(ctx context.Context, nodes []string, version stri
 	})
 }
 
-// eachStaged calls stage for each node, and groups the failures by message.
+// eachStaged calls stage for each node, and passes each successful result to say. It returns one
+// error for all failures, in which nodes with the same message are listed together.
 func eachStaged(nodes []string, say func(Staged), stage func(id string) (Staged, error)) error {
 	failed := map[string][]string{} // nodes by message
 	var hint string

@@ -142,7 +142,8 @@ func (c *Canary) record(began time.Time, how string) {
 	p.countFailures(journalText(how, canaryTextBytes), 1)
 }
 
-// failed returns the number of failed attempts since the roll began.
+// failed returns the number of attempts that failed during or after the work on the nodes. Failures
+// in the phase before that work do not count.
 func (c *Canary) failed() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,8 +180,9 @@ func (r *Runner) refused() uint64 {
 	return r.counter.refused() + r.Canary.failed()
 }
 
-// withCanary does the work while the canary runs, if there is one. The roll does not begin
-// unless the canary succeeds first: otherwise its failures would prove nothing.
+// withCanary calls work while the roll's canary, if it has one, runs in the background. The canary
+// must succeed at least once before work is called, because otherwise its later failures would say
+// nothing about the roll.
 func (r *Runner) withCanary(ctx context.Context, work func(context.Context) error) error {
 	c := r.Canary
 	if c == nil {

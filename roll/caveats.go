@@ -2,8 +2,8 @@ package roll
 
 import "slices"
 
-// noteCaveats says what the report's counts cannot show, so that nobody takes "0 of 0 requests were
-// refused" as proof that clients would have noticed nothing.
+// noteCaveats adds notes to r.Caveats about what the request counts cannot show, so that nobody
+// takes "0 of 0 requests were refused" as proof that clients would have noticed nothing.
 func (r *Report) noteCaveats(o *Options) {
 	if !traitsOf(r.Kind).countsRequests {
 		return

@@ -6,18 +6,20 @@ import (
 	"fmt"
 )
 
-// Change is something that a roll brings to each node, such as new certificates. A node may be able
-// to take it while it runs. Otherwise the roll restarts the node with all its usual checks, and the
-// hooks Runner.Before and Runner.After put the change in place and confirm it.
+// Change is something that a roll applies to each node, such as new certificates. A node may be
+// able to apply the change while it runs. If it cannot, the roll restarts the node with all the
+// usual checks. The hook Runner.Before then puts the change in place, and Runner.After confirms it.
 type Change interface {
 	// ApplyLive changes a running node. It returns false if the node needs a restart instead.
 	ApplyLive(ctx context.Context, node string) (applied bool, err error)
-	// Undo is called before a problem at a node pauses the roll. It describes what it has done, or
-	// returns "" if it has left the node alone. After an undo, a resumed roll begins the node anew.
+	// Undo is called when a problem at node is about to pause the roll, and may revert the change
+	// there. wasStopped says whether the roll had begun to restart the node. Undo returns a
+	// description of what it did, or "" if it left the node alone. After an undo, a resumed roll
+	// repeats all steps for the node.
 	Undo(ctx context.Context, node string, wasStopped bool) string
 }
 
-// workOnNode restarts a node, or brings the roll's Change to it.
+// workOnNode restarts the given node, or applies r.Change to it if that is set.
 func (r *Runner) workOnNode(ctx context.Context, id string, batch []string) error {
 	if r.Change == nil {
 		return r.rollNodeDespiteCrashes(ctx, id, batch)

@@ -20,7 +20,7 @@ const (
 // NotYetError is returned by a Drain or Undrain that is unfinished and should be called again.
 type NotYetError struct{ How string }
 
-// Error returns the progress.
+// Error describes how far the drain or undrain has got.
 func (e *NotYetError) Error() string { return e.How }
 
 // isNotYet reports whether err is a *NotYetError.
@@ -75,8 +75,8 @@ func (r *Runner) renewClaims(ctx context.Context) {
 	}
 }
 
-// answersAs reports whether an incarnation of a node still answers. The wait is short, since it
-// delays the lock's renewal.
+// answersAs reports whether the given node still answers with the given incarnation. Its timeout is
+// short because it also runs in the loop that renews the roll's lock, and delays the next renewal.
 func (r *Runner) answersAs(ctx context.Context, id, incarnation string) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewInterval/2)
 	defer cancel()
@@ -92,8 +92,9 @@ func (r *Runner) stopRenewing(id string) {
 	r.setClaimHeld(id, false)
 }
 
-// undrainRestarted undrains a restarted node, and retries a failed command. A tidal claim ends with
-// the old incarnation, unless a late renewal reached the new one.
+// undrainRestarted undrains a restarted node, and retries if a generic cluster's undrain command
+// fails. A tidal node usually needs no undrain, because the claim on its drain ends with the old
+// incarnation. It gets one anyway, in case a late renewal has reached the new incarnation.
 func (r *Runner) undrainRestarted(ctx context.Context, id string) error {
 	err := r.Cluster.Undrain(ctx, id, r.identity())
 	if isNotYet(err) {

@@ -52,10 +52,11 @@ type Process struct {
 	Argv  []string
 	Env   []string // added to the environment of this process
 	Limit time.Duration
-	Input string // The command reads it from stdin.
+	Input string // Input is the text that the command gets on stdin.
 }
 
-// Shell runs a command with /bin/sh; see Process.
+// Shell runs command with /bin/sh, and kills it after limit. env is added to its environment. See
+// Process.Run for the details.
 func Shell(ctx context.Context, limit time.Duration, command string, env ...string) error {
 	_, err := Process{Argv: []string{"/bin/sh", "-c", command}, Env: env, Limit: limit}.Run(ctx)
 	if failed, ok := errors.AsType[*CommandError](err); ok {
@@ -97,7 +98,7 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	}
 }
 
-// withNewline appends a missing final newline.
+// withNewline appends a newline to b, unless b is empty or already ends with one.
 func withNewline(b []byte) []byte {
 	if len(b) > 0 && b[len(b)-1] != '\n' {
 		return append(b, '\n')
@@ -143,9 +144,10 @@ func needsNoQuoting(r rune) bool {
 	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("@%_+=:,./-", r)
 }
 
-// CheckWord refuses a value that is unsafe for a placeholder in a command. Quoting would not
-// help, since the remote shell of ssh parses the words again. A leading dash would make the
-// value an option.
+// CheckWord returns an error if word is not safe to insert for a placeholder in a command. The
+// parameter what names the word in that error. Special characters are refused rather than quoted,
+// because with ssh the remote shell parses the words a second time. A leading dash is refused
+// because it would make the word an option.
 func CheckWord(what, word string) error {
 	if word == "" {
 		return fmt.Errorf("%s is empty", what)

@@ -25,7 +25,8 @@ const rebootRequiredScript = `if command -v apt-get >/dev/null; then ` +
 	`answer=$(LC_ALL=C dnf needs-restarting -r) && exit 11; ` +
 	`case $answer in *"Reboot is required"*) exit 10;; esac; echo "$answer"; exit 2`
 
-// notNeededNote is the journal's note on a node whose condition has exited with 1.
+// notNeededNote is the note in the journal for a node that was left running, because the command of
+// Options.If exited with 1.
 const notNeededNote = "not restarted: the condition does not hold"
 
 // conditionCommand returns the shell command of Options.If.
@@ -74,8 +75,10 @@ func (r *Runner) runCondition(ctx context.Context, n Node) error {
 	return Shell(ctx, options.Limit(), line, "TIDAL_NODE="+n.ID)
 }
 
-// leaveRunning ends the work on a machine that needs no restart. Nodes that were never drained are
-// done at once. The others go on like restarted nodes: they are undrained, and must become ready.
+// leaveRunning records that a node and its companions need no restart, and returns the node's new
+// journal entry. If the roll has neither drained the node nor patched its machine, they are all
+// done at once. Otherwise they continue as if they had been restarted: they are undrained, and must
+// become ready.
 func (r *Runner) leaveRunning(ctx context.Context, at Node, companions []*companion) (journalEntry, error) {
 	wasTouched := r.patches() || r.drainedEarlier(at.ID) || slices.Contains(r.claimedNodes(), at.ID)
 	err := forEachCompanion(companions, func(c *companion) error { return c.runner.recordLeftRunning(ctx, c.node, wasTouched) })

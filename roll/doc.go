@@ -2,10 +2,11 @@
 // were refused meanwhile. For each node it checks that every quorum survives, drains the node,
 // restarts it, and waits until it has caught up. It keeps watching the nodes that it has finished.
 //
-// The gate is a pure function from a View to named checks. The Runner reaches the cluster
-// through the interface Cluster, and records each step in a Journal before taking it, so that
-// another process can resume the roll. On a problem the runner pauses: it never forces a step
-// or goes on to another node.
+// The function Checks, also called the gate, decides whether nodes may stop. It is a pure function
+// from a View of the cluster to a list of named checks. The Runner reaches the cluster through the
+// interface Cluster, and records each step in a Journal before taking it, so that another process
+// can resume the roll. On a problem the runner pauses: it never forces a step or goes on to another
+// node.
 //
-// It is for tools that roll a cluster.
+// This package is meant for tools that roll a cluster.
 package roll

@@ -16,14 +16,16 @@ func (r *Runner) drainedEarlier(id string) bool {
 	})
 }
 
-// mustAnswer reports whether a node has to answer before it may be restarted. A node that answered
-// when the plan was made, and is silent now, may still be serving clients. The exception is a node
-// that was drained by a command that ends its process.
+// mustAnswer reports whether the given node has to answer before it may be restarted. It has to if
+// it answered when the plan was made, because a node that has gone silent since then may still be
+// serving clients. The exception is a node that an earlier run has drained with a command that ends
+// its process.
 func (r *Runner) mustAnswer(id string) bool {
 	return r.Plan.answered(id) && (!r.DrainStops || !r.drainedEarlier(id))
 }
 
-// blameDrain adds the probable cause to a pause, if a node is silent after its drain command.
+// blameDrain returns err. If err pauses the roll, and the given node no longer answers after its
+// drain command, blameDrain first adds to err that this command may have stopped the node.
 func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
 	t, paused := errors.AsType[*TroubleError](err)
 	drains := slices.ContainsFunc(r.Plan.Commands, func(c PlannedCommand) bool { return c.Node == id && c.What == "drain" })

@@ -19,8 +19,9 @@ const (
 	DriverKubernetes = "kubernetes" // its pod is deleted, and the StatefulSet replaces it
 )
 
-// Exec restarts nodes with a shell command. Its placeholders are {node} for the id, {address}
-// for the URL, {host} for the URL's host, and {label} for the host's first label.
+// Exec is a Driver that restarts nodes with a shell command. The command may have the placeholders
+// {node} for the node's id, {address} for its URL, {host} for the host in that URL, and {label} for
+// the part of the host before the first dot.
 type Exec struct {
 	Command string
 	// Cluster is used to renew the claim on the node's drain before the command runs.
@@ -36,9 +37,9 @@ func (d *Exec) reboots() bool { return d.isPreset(PresetReboot) || d.isPreset(Pr
 
 func (d *Exec) usesSystemd() bool { return d.isPreset(PresetSystemd) || d.reboots() }
 
-// Restart implements Driver. The cluster cannot block the external command of an operator who has
-// lost the roll. Restart therefore renews the claim on the node's drain first, which succeeds only
-// for the roll's current operator.
+// Restart implements Driver. The command runs outside the cluster, so the cluster could not stop it
+// if another operator had taken the roll over. Restart therefore first renews the claim on the
+// node's drain, which succeeds only for the roll's current operator.
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	command := d.Command
 	// The Runner has already patched the machine, so only the reboot is left.
@@ -61,8 +62,9 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	return err
 }
 
-// RenewClaim renews the drain of a live node right before a driver stops it from outside the
-// cluster. After an error the driver must leave the node alone, and return the error.
+// RenewClaim renews the claim on the drain of node n, if n is live. A driver calls it right before
+// it stops the node from outside the cluster. If RenewClaim fails, the driver must leave the node
+// alone and return the error.
 func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
 	if n.Live() {
 		owned, err := c.Drain(ctx, n.ID, h)
@@ -76,9 +78,11 @@ func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
 	return nil
 }
 
-// expandCommand fills the placeholders of a command. The values are safe in a local and a remote
-// shell, and are inserted unquoted: added quotes would be literal inside a quoted word. The
-// brackets of an IPv6 URL form a glob, which matches no file and stays as it is.
+// expandCommand replaces the placeholders in command with the values of node n. It fails unless the
+// values are safe in both a local and a remote shell. They are inserted without quotes, because
+// added quotes would be taken literally inside a word that is already quoted. The brackets of an
+// IPv6 URL are harmless: the shell reads them as a glob, finds no matching file, and leaves the
+// word as it is.
 func expandCommand(command string, n Node) (string, error) {
 	host := n.Address
 	if u, err := url.Parse(n.Address); err == nil && u.Hostname() != "" {

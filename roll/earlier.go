@@ -43,14 +43,14 @@ func readReport(r *api.Roll) (*Report, error) {
 	if err := json.Unmarshal(r.Report, out); err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
-	// Releases before 0.3.0 did not store this note in the report.
+	// Releases before 0.3.0 did not store the note that clients were not measured, so add it here.
 	out.noteUnmeasured()
 	return out, nil
 }
 
-// ReportOf returns the report of a roll, or nil. A running roll has none: its stored report
-// belongs to the last pause. A roll that was aborted or unlocked since a pause has the figures
-// of that pause.
+// ReportOf returns the report of roll r, or nil if it has none. It returns nil for a running roll,
+// whose stored report is only that of its last pause. If the roll was aborted or unlocked after a
+// pause, the result has the figures of that pause and the roll's current status.
 func ReportOf(r *api.Roll) (*Report, error) {
 	if r.Status == api.RollRunning {
 		return nil, nil //nolint:nilnil // a missing report is not an error
@@ -92,8 +92,8 @@ func (e *earlierRuns) addTo(r *Report) {
 	r.Refused += was.Refused
 	r.ByReason = sums(was.ByReason, r.ByReason)
 	r.LongestMS, r.P99During = max(r.LongestMS, was.LongestMS), max(r.P99During, was.P99During)
-	// Keep the first run's baseline, because the minute before this run was part of the roll or its
-	// pause.
+	// Keep the first run's P99Before as the baseline. This run measured its own in the minute
+	// before it began, when the roll was already running or paused.
 	r.P99Before = was.P99Before
 	e.addCanary(r, was.Canary)
 }
@@ -127,7 +127,8 @@ func (e *earlierRuns) addCanary(r *Report, was *CanaryReport) {
 	}
 }
 
-// add adds an earlier run's figures. The larger p99 is an upper bound for the combined p99.
+// add adds the figures of an earlier run to n. It keeps the larger of the two values of P99During,
+// which is an upper bound for the p99 of both runs together.
 func (n *NodeReport) add(was *NodeReport) {
 	n.Requests += was.Requests
 	n.Refused += was.Refused
@@ -136,7 +137,7 @@ func (n *NodeReport) add(was *NodeReport) {
 	n.P99Before, n.P99During = was.P99Before, max(n.P99During, was.P99During)
 }
 
-// sums returns the sum of two counts by reason, as a new map.
+// sums returns a new map that holds, for each error code, the sum of its counts in a and b.
 func sums(a, b map[api.Code]uint64) map[api.Code]uint64 {
 	out := maps.Clone(a)
 	for code, n := range b {

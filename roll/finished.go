@@ -12,7 +12,8 @@ type finishedNode struct {
 	data nodeData
 }
 
-// finished returns the nodes that are done, in the order of the plan.
+// finished returns the nodes that are done, in the order of the plan. It leaves out those that were
+// neither drained nor restarted.
 func (r *Runner) finished() []finishedNode {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -41,8 +42,9 @@ func (r *Runner) checkNoneRestarted(v *View) error {
 	return nil
 }
 
-// checkFinishedAnswer returns an *unobservedError while a finished node does not answer. It may
-// have crashed, which its peers learn only when it is back.
+// checkFinishedAnswer returns an *unobservedError if a node that the roll has finished does not
+// answer. The node may have crashed, and checkNoneRestarted cannot see a crash until the node is
+// back with a new incarnation.
 func (r *Runner) checkFinishedAnswer(v *View) error {
 	for _, done := range r.finished() {
 		if now, member := v.Node(done.id); member && !now.Live() {
@@ -83,10 +85,11 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 	})
 }
 
-// acceptKnownRestarts is called when a paused roll is resumed. A finished node that has restarted
-// again would normally pause the roll, so this records the restarts that the operator knows about:
-// every restart if a failed node caused the pause, and otherwise only graceful ones. A node that
-// has fallen back to its old binary is rolled again.
+// acceptKnownRestarts is called when a paused roll is resumed. If a node restarts after the roll
+// has finished it, the roll normally pauses. To prevent that for restarts that the operator knows
+// about, acceptKnownRestarts records their new incarnations in the journal. It accepts every
+// restart if a failed node caused the pause, and otherwise only graceful ones. A node that has
+// fallen back to its old binary is rolled again.
 //
 // If the previous operator's process died instead of pausing, no restart is accepted.
 func (r *Runner) acceptKnownRestarts(ctx context.Context) error {

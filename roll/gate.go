@@ -160,8 +160,8 @@ func checkClaims(v *View, q Question) Check {
 	return c
 }
 
-// checkMeta checks that the metadata keeps its quorum. A healthy cluster that is too small
-// gets its own hint.
+// checkMeta checks that the metadata keeps its quorum without the nodes in q. If the quorum would
+// be lost only because the cluster has too few voters, the hint suggests adding nodes.
 func checkMeta(v *View, q Question) Check {
 	metadata := v.metadataGroup()
 	verdict := v.availableNodes().AfterStop(metadata, q.Nodes...)
@@ -201,8 +201,9 @@ func checkMeta(v *View, q Question) Check {
 	return c
 }
 
-// checkLinks checks that the voters that remain reach each other. A broken link between nodes that
-// share no group with the stopping nodes is only a warning, and so are links that are not known.
+// checkLinks checks that, in each raft group of the stopping nodes, the remaining voters can reach
+// each other. A broken link between any other two remaining nodes gives only a warning. So does a
+// node whose release cannot probe its links.
 func checkLinks(v *View, q Question) Check {
 	if v.linksSkipped {
 		return Check{
@@ -374,7 +375,8 @@ func checkRefused(q Question) Check {
 	return c
 }
 
-// zone returns a node's zone from the view, or from the plan if the node has no lease.
+// zone returns the zone of the given node. It falls back to q.Zones if v has no zone for the node,
+// as happens when the node has no lease.
 func (q *Question) zone(v *View, id string) string {
 	if n, ok := v.Node(id); ok && n.Zone != "" {
 		return n.Zone

@@ -32,8 +32,9 @@ func genericChecks(v *View, q Question) []Check {
 	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{checkCount(v, q), checkCanary(q)})
 }
 
-// checkGroups checks that no two nodes of a group are down together, if there are groups. A node
-// that does not answer is down already, and may be restarted.
+// checkGroups checks that stopping q.Nodes would not leave two nodes of the same Node.Group down
+// together. It returns no check if no node has a group. A node that does not answer is down
+// already, so it may be restarted even while another node of its group is not ready.
 func checkGroups(v *View, q Question) []Check {
 	if !slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Group != "" }) {
 		return nil
@@ -74,7 +75,9 @@ func groupText(a, b *Node) string {
 	return "both are in group " + a.Group
 }
 
-// checkLeaders checks the answers of the leader probe, if there is one.
+// checkLeaders checks the roles that the leader probe has reported. It blocks if the probe cannot
+// run, and warns if a role is unknown or no node leads. It returns no check if the cluster has no
+// leader probe.
 func checkLeaders(v *View) []Check {
 	byRole := map[string][]string{}
 	for i := range v.Nodes {
@@ -127,7 +130,7 @@ func unknown(name, what string) Check {
 	return Check{Name: name, Level: Unknown, Detail: "not checked: " + what}
 }
 
-// checkCount checks that enough other nodes are ready.
+// checkCount checks that at least v.Quorum nodes would still be ready without q.Nodes.
 func checkCount(v *View, q Question) Check {
 	var left []string
 	for i := range v.Nodes {
@@ -157,7 +160,8 @@ func checkCount(v *View, q Question) Check {
 	return c
 }
 
-// checkCanary checks the canary's failures in place of refused requests.
+// checkCanary is the version of checkRefused for a generic cluster. It applies the limit
+// q.MaxRefusals to the canary's failed attempts.
 func checkCanary(q Question) Check {
 	if !q.Canary {
 		return unknown("refused", "refused requests: the nodes count nothing, and there is no canary")

@@ -17,7 +17,7 @@ func groupCommand(ctx context.Context, argv []string) *exec.Cmd {
 	return cmd
 }
 
-// killGroup kills what is left of the group of a command.
+// killGroup kills the processes that remain in the process group of leader.
 func killGroup(leader *os.Process) {
 	_ = syscall.Kill(-leader.Pid, syscall.SIGKILL) // fails if the group is gone
 }

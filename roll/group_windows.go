@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// groupCommand returns a command with a process group of its own, which is killed with its children
-// when ctx ends. Shell commands run in the sh of PATH, such as that of Git for Windows.
+// groupCommand returns a command that runs in its own process group. When ctx ends, the command and its children are killed. Instead of /bin/sh it uses the sh found in PATH, such as the one from Git for Windows.
 func groupCommand(ctx context.Context, argv []string) *exec.Cmd {
 	program := argv[0]
 	if program == "/bin/sh" {

@@ -32,7 +32,8 @@ func (d *Exec) CheckKillTime(ctx context.Context, nodes []Node) Check {
 	return checkKillTime(ctx, sshAsUser+"systemctl show --property=TimeoutStopUSec --value tidal", nodes)
 }
 
-// checkKillTime queries the stop timeout of each node with a shell command.
+// checkKillTime runs the given shell command for each node, to read how long systemd lets the node
+// take to stop. The check blocks if that time is shorter than api.StopMost, or cannot be read.
 func checkKillTime(ctx context.Context, ask string, nodes []Node) Check {
 	c := Check{
 		Name:   "kill-time",
@@ -78,7 +79,8 @@ func killTime(ctx context.Context, ask string, n Node) (time.Duration, error) {
 	return timeSpan(answer)
 }
 
-// askMachine runs a query of a node's supervisor, and returns its output also if it fails.
+// askMachine runs a shell command that queries the supervisor of node n. It returns the command's
+// output even if the command fails.
 func askMachine(ctx context.Context, command string, n Node) (string, error) {
 	line, err := expandCommand(command, n)
 	if err != nil {

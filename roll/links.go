@@ -16,15 +16,16 @@ import (
 type skipLinksKey struct{}
 
 // withoutLinkProbes returns a context that tells View not to probe the links between the nodes. The
-// probes take a call for each pair of nodes, and are needed only to decide whether a node may stop.
-// The option travels in the context because Cluster.View is a released method, which other types
-// wrap, so it cannot get another parameter.
+// probes cost one call for each pair of nodes, and are needed only to decide whether a node may
+// stop. The option is passed in the context because Cluster.View cannot get another parameter: it
+// is part of the released API, and other types wrap it.
 func withoutLinkProbes(ctx context.Context) context.Context {
 	return context.WithValue(ctx, skipLinksKey{}, true)
 }
 
-// addLinks asks each live node which of its peers it reaches. Every node speaks for itself, so the
-// result does not depend on the endpoint that gave the status.
+// addLinks asks each live node which of its peers it can reach, and stores the answers in v. Each
+// node is asked directly, so the result does not depend on which endpoint supplied the cluster's
+// status.
 func (c *Tidal) addLinks(ctx context.Context, v *View) {
 	if ctx.Value(skipLinksKey{}) != nil {
 		v.linksSkipped = true
@@ -55,7 +56,7 @@ func (c *Tidal) addLinks(ctx context.Context, v *View) {
 	_ = g.Wait() // the functions return no errors
 }
 
-// askLinks records in a node which of the peers it cannot reach.
+// askLinks asks node n which peers it can reach, and stores the remaining peers in n.unreached.
 func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
 	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -78,9 +79,10 @@ func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
 	return nil
 }
 
-// unreachedByOldNode reads the broken links of a node of release 0.5.0 or earlier from its own
-// status. All those releases tell which peers are silent. Release 0.5.0 also names the peers that
-// it cannot dial, but only in the text of a finding.
+// unreachedByOldNode returns the peers that a node cannot reach, judging by the node's own status.
+// It is used for nodes of release 0.5.0 or earlier, which cannot probe their links. The status of
+// all those releases shows which peers are silent. Release 0.5.0 also names the peers that the node
+// cannot dial, but only in the text of a finding.
 func unreachedByOldNode(status *api.Status, peers []string) []string {
 	var undialled, unreached []string
 	if status.Window != nil {

@@ -28,7 +28,8 @@ type SharedHost struct {
 type MainRoll struct {
 	Cluster string `json:"cluster"`
 	Roll    uint64 `json:"roll"`
-	// Began tells apart the rolls of two operators whose journals are separate files.
+	// Began is the start time of the main roll. The id alone is not enough, because two operators
+	// with separate journal files may each have a roll with that id.
 	Began time.Time `json:"began"`
 }
 
@@ -90,8 +91,9 @@ func (r *Runner) neighbourError(cluster string, err error) error {
 
 func lostLockText(cluster string) string { return "the lock of cluster " + cluster + " was taken away" }
 
-// rollWithNeighbours rolls all nodes while the rolls of the named neighbours run. Those rolls end
-// as the main roll does: they are done, paused or aborted.
+// rollWithNeighbours rolls all nodes of the plan, and meanwhile keeps a roll running in each of the
+// neighbour clusters in names. Those rolls end in the same way as the main roll: done, paused or
+// aborted.
 func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return r.withCanary(ctx, r.rollAll)
@@ -147,13 +149,15 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 	return r.giveUp(ctx, pause)
 }
 
-// blockedByNeighbours returns the first check of another cluster that forbids the reboot of a
-// node's machine. It is part of the node's own checks, so that all clusters agree at one moment.
+// blockedByNeighbours asks the neighbour clusters whether the machine of the given node may be
+// rebooted. It returns the first check that blocks, or nil. It runs together with the node's own
+// checks, so that all clusters allow the reboot at the same moment.
 func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
 	for _, c := range r.companionsOf(id) {
 		for _, check := range c.blockingChecks(ctx) {
-			// The count of refused requests never falls, so waiting for that check is useless. The
-			// companion's own checks pause the roll at once instead.
+			// Skip the check "refused". The count of refused requests never falls, so waiting for
+			// it would be useless. When the companion runs its own checks, that check pauses the
+			// roll at once.
 			if check.Name != "refused" {
 				check.Name = c.Cluster + "/" + check.Name
 				return []Check{check}

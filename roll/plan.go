@@ -43,10 +43,10 @@ type Options struct {
 	Back bool `json:"back,omitempty"`
 	// Preset is the name of the preset that Command comes from. Read it with PresetName.
 	Preset string `json:"preset,omitempty"`
-	// AllowConfigChange lets the roll restart nodes whose files fail the check config.
+	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
 	// Trial is how long the first node must stay up before the second one is stopped. The last node
-	// must stay up equally long before the roll ends. The time includes Settle.
+	// must stay up equally long before the roll ends. The Settle time counts towards this period.
 	Trial time.Duration `json:"trial,omitempty"`
 	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
 	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
@@ -58,14 +58,16 @@ type Options struct {
 	If string `json:"if,omitempty"`
 	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
 	SharesHosts []string `json:"shares_hosts,omitempty"`
-	// Certificates is the folder whose certificates the roll delivers, through Runner.Change.
+	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".
+	// Runner.Change does the delivery.
 	Certificates string `json:"certificates,omitempty"`
 }
 
-// Limit returns the time limit of an operator's command: a driver's, or a hook.
+// Limit returns the timeout for a command that the operator has supplied, such as a restart command
+// or a hook.
 func (o *Options) Limit() time.Duration { return max(o.Stall, time.Minute) }
 
-// Plan is the steps of a roll, with the cluster state that they assume.
+// Plan lists the steps of a roll, and records the state of the cluster for which they were planned.
 type Plan struct {
 	Format    int       `json:"format"`
 	Cluster   string    `json:"cluster"`
@@ -87,7 +89,8 @@ type Plan struct {
 	Canary string `json:"canary,omitempty"`
 	// SharedHosts lists the nodes of other clusters that stop with the plan's nodes.
 	SharedHosts []SharedHost `json:"shared_hosts,omitempty"`
-	// PartOf is set if the roll only accompanies the reboots of another cluster's roll.
+	// PartOf is set if this cluster shares machines that another cluster's roll reboots, and this
+	// roll exists only to take part in those reboots. It identifies the other cluster's roll.
 	PartOf *MainRoll `json:"part_of,omitempty"`
 }
 
@@ -102,7 +105,7 @@ type PlannedCommand struct {
 type Planned struct {
 	Node        string `json:"node"`
 	Disk        string `json:"disk"`
-	Incarnation string `json:"incarnation"` // when the plan was made
+	Incarnation string `json:"incarnation"` // its incarnation when the plan was made
 	Version     string `json:"version"`
 	Zone        string `json:"zone,omitempty"`
 	Owned       int    `json:"tables_owned"`
@@ -230,7 +233,7 @@ func (p *Plan) answered(id string) bool {
 	return slices.ContainsFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Incarnation != "" && n.Silent == "" })
 }
 
-// Pick returns the nodes of a view that the plan rolls.
+// Pick looks up the plan's nodes in v, and returns them in rolling order. It leaves out skipped nodes.
 func (p *Plan) Pick(v *View) []Node {
 	var out []Node
 	for _, id := range p.Rolled() {
@@ -268,8 +271,9 @@ func (p *Plan) Expected() []string {
 	return out
 }
 
-// Order sorts nodes into rolling order: unready nodes first, then those that keep crashing, then by
-// the number of owned tables. The metadata leader comes last, so that leadership moves only once.
+// Order returns ids in the order in which the nodes should be rolled. Nodes that are not ready come
+// first, followed by those that keep crashing. The rest are sorted by how many tables they own,
+// fewest first, except that the leader comes last, so that the leadership moves only once.
 func Order(v *View, ids []string) []string {
 	out := slices.Clone(ids)
 	slices.SortStableFunc(out, func(a, b string) int {
@@ -299,7 +303,7 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// fingerprint hashes the tables and the nodes of their replicas.
+// fingerprint returns a hash of the tables' names and of the nodes that hold their replicas.
 func fingerprint(v *View) string {
 	h := sha256.New()
 	for _, t := range v.Tables {
@@ -312,7 +316,7 @@ func fingerprint(v *View) string {
 	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
-// Changes lists the differences between the cluster in the plan and in the view.
+// Changes lists how the cluster has changed since the plan was made. v is its current state.
 func (p *Plan) Changes(v *View) []string {
 	if p.Format != planVersion && p.Format != guardedPlanVersion {
 		return []string{fmt.Sprintf("the plan has format %d, and this program knows %d and %d", p.Format, planVersion, guardedPlanVersion)}

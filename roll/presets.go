@@ -7,7 +7,8 @@ import (
 	"tidal/node/unstable/sshopts"
 )
 
-// These are the names of the presets, which stand for commands of the driver exec. Plans store them.
+// These are the names of the presets. A preset is a ready-made command for DriverExec. The names
+// are stored in plans.
 const (
 	PresetSystemd = "systemd-ssh"
 	PresetReboot  = "reboot-ssh"
@@ -15,12 +16,12 @@ const (
 	PresetFly     = "fly-machines"
 )
 
-// In the commands of the presets, no placeholder reaches the remote shell, and -- keeps ssh from
-// reading a host as an option.
+// In the commands of the presets, no placeholder is passed to the remote shell. The argument "--"
+// keeps ssh from taking a host name for an option.
 const (
 	sshAsUser      = "ssh " + sshopts.Unattended + " -- {host} "
 	systemdCommand = sshAsUser + "sudo systemctl restart tidal"
-	// A machine is reached as ID.vm.APP.internal.
+	// On Fly, a machine's host name is ID.vm.APP.internal, so {label} gives the machine's id.
 	flyCommand = `curl -fsS --max-time 60 -X POST -H "Authorization: Bearer $FLY_API_TOKEN"` +
 		` "${FLY_API_HOSTNAME:-https://api.machines.dev}"/v1/apps/"$FLY_APP_NAME"/machines/{label}/restart`
 )
@@ -34,7 +35,8 @@ func commandsByPreset() map[string]string {
 	}
 }
 
-// Preset returns the command of a preset. Any other text is returned unchanged.
+// Preset returns the preset's shell command if command is the name of a preset. Otherwise it
+// returns command unchanged.
 func Preset(command string) string {
 	if text, isPreset := commandsByPreset()[command]; isPreset {
 		return text
@@ -49,9 +51,9 @@ func (o *Options) PresetName() string { return presetName(o.Preset, o.Command) }
 // presetName returns storedName if that is set, and otherwise the name of the preset that a command
 // comes from.
 //
-// Releases up to 0.5.0 stored only the command, and Go programs may still set only that. Such a
-// command is recognised by the start of its SHA-256, so an old plan keeps its meaning when a preset
-// gets a new command. Never remove a line from the list.
+// Releases up to 0.5.0 stored only the command in a plan, and Go programs may still set Command
+// without Preset. Such a command is recognised by the start of its SHA-256, so an old plan keeps
+// its meaning when a preset gets a new command. Never remove an entry from presetsByHash.
 func presetName(storedName, command string) string {
 	if storedName != "" {
 		return storedName

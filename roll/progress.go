@@ -43,8 +43,9 @@ func (r *Runner) journalChange(node string, e journalEntry, waiting string) (api
 	return api.RollChange{Epoch: r.Roll.Epoch, Node: node, State: string(e.state), Note: e.note, Data: data}, nil
 }
 
-// publish records a wait in the journal when that is due, and leaves the node's state as it is.
-// The record only serves observers: after a failure the wait goes on without further records.
+// publish writes the status of the wait w to the journal, if the time p.publishAt has come. It does
+// not change the node's state. The status is only for people who watch the roll, so if the write
+// fails, the wait goes on and publishes nothing more.
 func (r *Runner) publish(ctx context.Context, w waitOptions, p *stallDetector) {
 	if p.publishAt.IsZero() || time.Now().Before(p.publishAt) || !r.Plan.traits().countsRequests {
 		return

@@ -54,9 +54,10 @@ func (r *Runner) patch(ctx context.Context, n Node) error {
 
 // runPatch runs the command of a patch, and repeats it while the package lists are locked.
 //
-// apt's daily job holds that lock for a while, and `apt-get update` then fails at once, because the
+// apt's daily job locks the lists for a while. `apt-get update` then fails at once, because the
 // option DPkg::Lock::Timeout covers only the locks of dpkg. apt exits with 100 for every error, so
-// the lock's path, which is the same in every language, is the only sign of this case.
+// runPatch recognises this case by finding the lock's path in the output. That path is the same in
+// every language.
 func (r *Runner) runPatch(ctx context.Context, node, line string, limit time.Duration) error {
 	const (
 		listsLock     = "/var/lib/apt/lists/lock"

@@ -10,9 +10,11 @@ import (
 	"tidal/node/api"
 )
 
-// awaitRestart waits for a new incarnation of the node. After a resume it returns a *retryError if
-// the node is not draining, and its incarnation is unchanged or was never known: the restart
-// may not have happened.
+// awaitRestart waits until the given node has a new incarnation, stores that in d.After, and
+// records StateStarted. If resumed is set, the previous run may have ended before it restarted the
+// node. awaitRestart then returns a *retryError if the node is not draining, and its old
+// incarnation either still runs, was never known, or was ended by its drain with no new one
+// started.
 func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
 	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
 		n, ok := v.Node(id)
@@ -37,10 +39,13 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		d.After = n.Incarnation
 		return true, "", nil
 	})
-	// If the old incarnation still answers, keep its claim, so that the pause undrains it.
+	// Stop renewing the claim, unless the wait has failed and the old incarnation still answers. In
+	// that case the roll keeps the claim, so that it undrains the node when it pauses.
 	if err == nil || !r.answersAs(ctx, id, d.Before) {
 		r.stopRenewing(id)
-		for _, c := range r.companionsOf(id) { // A pause cannot undrain the nodes of a machine that is off.
+		// Give up the companions' claims too, because a pause could not undrain nodes whose machine
+		// is off.
+		for _, c := range r.companionsOf(id) {
 			c.runner.stopRenewing(c.OtherNode)
 		}
 	}
@@ -86,7 +91,8 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 	return nil
 }
 
-// sameIncarnation returns a restarted node from the view, and fails if it has restarted again.
+// sameIncarnation looks up a restarted node in v. It fails if the node is no longer a member, or
+// has restarted again since it came back as d.After.
 func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
 	n, ok := v.Node(id)
 	switch {
@@ -181,15 +187,17 @@ type rejoin struct {
 	checkRelease      func(n *Node) error
 }
 
-// resumedOn reports whether the roll was resumed after this node's stop. The operator may then
-// have just restarted the node, and the lease of the ended incarnation stays visible for
-// seconds.
+// resumedOn reports whether the roll had already stopped the given node when it was resumed. In
+// that case the node's incarnation may change once more without a crash: the operator may have just
+// restarted the node by hand, and the previous incarnation's lease stays visible for some seconds.
 func (r *Runner) resumedOn(id string) bool {
 	at := slices.IndexFunc(r.Roll.Nodes, func(n api.RollNode) bool { return n.Node == id })
 	return at >= 0 && State(r.Roll.Nodes[at].State).stopped()
 }
 
-// check evaluates a condition on the node, and then checks its binary and version.
+// check reports whether the node meets the given condition in v, and returns the condition's status
+// text. Once the condition is met, it also checks the node's binary and version. It fails if the
+// node has restarted more often than is tolerated.
 func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done bool, how string, _ error) {
 	if n, ok := v.Node(x.id); ok && x.restartsTolerated > 0 && n.Incarnation != "" && n.Incarnation != x.data.Before && n.Incarnation != x.data.After {
 		x.data.After = n.Incarnation
@@ -207,8 +215,8 @@ func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done 
 	return done, how, err
 }
 
-// joined requires a lease and an answer. After a resume, a draining node does not count: the
-// operator may be restarting it.
+// joined reports whether node n has a lease and answers. After a resume, a draining node does not
+// count as joined, because the operator may be restarting it.
 func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
 	if n.Draining && x.restartsTolerated > 0 {
 		return false, "it drains"
@@ -231,8 +239,8 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 	return len(behind) == 0, "not level in " + names(behind)
 }
 
-// awaitOwners waits until a node owns the tables for which it is the preferred owner. If no table
-// returns for the time ownersStall, the roll goes on without an error.
+// awaitOwners waits until the given node owns all tables for which it is the preferred owner. If
+// ownersStall passes without a table returning to the node, the wait ends without an error.
 func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	away, least, since := 0, -1, time.Now()
 	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
@@ -261,8 +269,9 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }
 
-// settle waits until a node has been ready for the settle time. A loss of readiness restarts
-// that time, up to maxFlaps times.
+// settle waits until the given node has been ready for Options.Settle without a break. The time
+// starts again whenever the node loses its readiness, and settle fails if that happens more than
+// maxFlaps times.
 func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 	began, ready, lost := time.Now(), true, 0
 	// Poll slowly: each view queries every node, and most of a roll is spent here.

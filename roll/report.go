@@ -13,13 +13,14 @@ import (
 	"tidal/node/api"
 )
 
-// sampleEvery is the interval for reading the nodes' counts during a roll. A node passes its
-// final counts to its next incarnation.
+// sampleEvery is how often the nodes' request counts are read during a roll. A graceful restart
+// between two readings loses nothing, because the node passes its final counts to its next
+// incarnation.
 const sampleEvery = time.Second
 
 // Event is a progress message of a roll.
 type Event struct {
-	Event string    `json:"event"` // state, wait, note
+	Event string    `json:"event"` // "state", "wait" or "note"
 	Roll  uint64    `json:"roll"`
 	Time  time.Time `json:"time"`
 	Node  string    `json:"node,omitempty"`
@@ -29,7 +30,7 @@ type Event struct {
 
 // Report is the summary of client requests during a roll, as the nodes counted them.
 type Report struct {
-	Event     string              `json:"event"` // report
+	Event     string              `json:"event"` // always "report"
 	Roll      uint64              `json:"roll"`
 	Status    string              `json:"status"`
 	Why       string              `json:"why,omitempty"`
@@ -45,7 +46,8 @@ type Report struct {
 	Canary *CanaryReport `json:"canary,omitempty"`
 	// Epoch is the epoch of the run that wrote the report. The figures include all earlier runs.
 	Epoch uint64 `json:"epoch,omitempty"`
-	// Unknown is set if clients were not measured, so that Refused means nothing.
+	// Unknown holds an explanation if the effect on clients was not measured. Refused is then
+	// meaningless.
 	Unknown string `json:"unknown,omitempty"`
 	// Caveats say what the counts cannot show, for example because no client sent a request.
 	Caveats []string `json:"caveats,omitempty"`
@@ -54,8 +56,9 @@ type Report struct {
 	Failed bool `json:"failed,omitempty"`
 	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
-	// GoesBack is set for a finished rollback, and for a roll that was ended to make way for one.
-	// The end of any other roll confirms the binaries that run on trial.
+	// GoesBack is set for a finished rollback, and for a roll that was aborted so that a rollback
+	// could begin. When a roll ends without it, the nodes install the binaries that they are
+	// running on trial.
 	GoesBack bool `json:"goes_back,omitempty"`
 	// NotRestarted lists the nodes that Options.If has left running.
 	NotRestarted []string `json:"not_restarted,omitempty"`
@@ -177,9 +180,9 @@ func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duratio
 	return x.read(asked, &now)
 }
 
-// read adds a reading that was requested at the given time, and returns how long the port was shut
-// since the previous one. If the node has not answered before, it notes that its earlier requests
-// are missing.
+// read adds a new reading. The parameter asked is the time at which the reading was requested. The
+// result is how long the node's port was shut since the previous reading. If all earlier readings
+// have failed, it notes in x.unknown that the node's requests up to now are missing.
 func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
 	if x.firstFailed && !x.seen {
 		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))
@@ -200,8 +203,8 @@ func (x *readings) addReading(now *api.RequestReport) (shut time.Duration) {
 	switch {
 	case !x.seen:
 		x.seen = true
-		// The node's last minute is the baseline, unless the reading is so late that this minute
-		// overlaps the roll.
+		// The node's requests of the last minute serve as the baseline. If the first reading has
+		// failed, that minute overlaps the roll, so the node gets no baseline.
 		if !x.firstFailed {
 			x.before = now.Recent
 		}
@@ -225,7 +228,7 @@ func (x *readings) addReading(now *api.RequestReport) (shut time.Duration) {
 	return shut
 }
 
-// gaps describes the gaps in the counts, or returns "".
+// gaps describes which of the node's requests are missing from the counts. It returns "" if none are.
 func (x *readings) gaps() string {
 	switch {
 	case !x.seen:
@@ -236,10 +239,11 @@ func (x *readings) gaps() string {
 	return x.unknown
 }
 
-// maxUnknown limits the description of a node's gaps, in bytes, since a report has a size limit.
+// maxUnknown limits the length of NodeReport.Unknown, in bytes, because a report has a size limit.
 const maxUnknown = 512
 
-// joinGaps appends the description of a gap, unless it is a duplicate.
+// joinGaps joins two descriptions of requests that are missing from a report. It leaves out the
+// second if the first already contains it.
 func joinGaps(was, more string) string {
 	switch {
 	case was == "" || more == "":

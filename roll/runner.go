@@ -58,18 +58,20 @@ type Hold struct {
 	By    string
 }
 
-// Cluster is the target of a roll. The Kind of its views selects the checks, and whether
-// claims expire and requests are counted. Its methods are safe for concurrent use, and return
-// within seconds.
+// Cluster is the cluster that a roll restarts. The Kind in its views decides which checks run,
+// whether the claim on a drain expires, and whether the nodes count their requests. Its methods are
+// safe for concurrent use, and return within seconds.
 type Cluster interface {
 	// View returns the state of the cluster, confirmed by a quorum after the call began.
 	View(ctx context.Context) (*View, error)
-	// Drain claims a node's drain for half a minute, or renews the claim, and
-	// returns how many tables it still owns.
+	// Drain tells node to hand over its tables, and returns how many it still owns. The call claims
+	// the drain for h, or renews that claim. In a tidal cluster, the drain ends unless the claim is
+	// renewed within half a minute.
 	Drain(ctx context.Context, node string, h Hold) (owned int, err error)
-	// Undrain ends the claim.
+	// Undrain releases the claim that Drain has made on node, which ends the drain.
 	Undrain(ctx context.Context, node string, h Hold) error
-	// Routes returns the nodes that still send requests to a node as an owner.
+	// Routes returns the peers that still take node for the owner of a table, and so forward
+	// requests to it.
 	Routes(ctx context.Context, node string) ([]string, error)
 	// Requests returns a node's request counts.
 	Requests(ctx context.Context, node string) (api.RequestReport, error)
@@ -90,14 +92,15 @@ type Driver interface {
 // Times and limits of a run.
 const (
 	pollInterval   = 150 * time.Millisecond // the pause between two views
-	settleInterval = time.Second            // the longest such pause while a node settles
+	settleInterval = time.Second            // the longest pause between two views while a node settles
 	renewInterval  = 2 * time.Second        // how often the lock and the claims are renewed
 	statusInterval = 5 * time.Second        // how often a wait reports its status
 	// ownersStall ends the wait for a node's tables to return, if none has returned for this long.
 	ownersStall = 2 * time.Second
 	// maxAttempts limits the attempts to drain and stop a node.
 	maxAttempts = 3
-	// maxCheckAge is the age above which the checks are repeated before a node is stopped.
+	// maxCheckAge is how old the result of the checks may be when a node is stopped. Older checks
+	// are repeated first.
 	maxCheckAge = 5 * time.Second
 	// maxFlaps is how often a node may lose its readiness while it settles.
 	maxFlaps = 3
@@ -126,11 +129,13 @@ type Runner struct {
 	By   string        // the operator
 	Look time.Duration // the polling interval, or 0 for the default
 	Say  func(Event)   // receives the events; calls are serialized
-	// Before and After are called before a node is claimed and after it is done.
+	// Before and After are optional hooks. Before is called before a node is drained, and After
+	// once the node has settled. An error from either pauses the roll.
 	Before, After func(ctx context.Context, node string) error
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
 	Running func(ctx context.Context, node string) (sha256 string, err error)
-	// Programs lists a node's binaries. If it is set, Options.Binary runs on trial until the roll
+	// Programs lists a node's binaries. If Programs is set, the nodes of an upgrade run
+	// Options.Binary on trial, which means that they keep their old binary installed until the roll
 	// ends.
 	Programs func(ctx context.Context, node string) (api.Programs, error)
 	// Stop is closed to request a pause at the next safe point.
@@ -146,13 +151,15 @@ type Runner struct {
 	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
 	// is silent after its drain.
 	DrainStops bool
-	// RunForNode runs the command of Options.If. If it is nil, the placeholders are those of Exec.
+	// RunForNode runs the command of Options.If for a node. If RunForNode is nil, the runner runs
+	// the command in a shell, with the same placeholders as Exec.
 	RunForNode func(ctx context.Context, node, command string, limit time.Duration) error
 	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
 	// stopping its process, and then calls reboot. It may be nil.
 	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
-	// Neighbours has a runner for each cluster of Plan.SharedHosts, with a roll that is started or
-	// taken over. Run runs them too. Such a plan must stop one node at a time.
+	// Neighbours holds a runner for each cluster in Plan.SharedHosts, keyed by the cluster's name.
+	// The caller must have started or taken over a roll for each of them, and Run runs those rolls
+	// too. A plan with shared hosts must stop one node at a time.
 	Neighbours map[string]*Runner
 	// Change is applied to each node, if it is set. The roll then restarts only the nodes that
 	// cannot apply it while they run.
@@ -170,7 +177,7 @@ type Runner struct {
 		heldClaims  map[string]bool // nodes whose claims are to be renewed
 		stopRequest string          // a request to pause or abort, or empty
 		announced   string          // the last request that was announced in an event
-		stopReason  string          // empty if an operator has made the request
+		stopReason  string          // the reason for stopRequest, or empty if an operator has made the request
 		entries     map[string]journalEntry
 		// lastPassedView is the time of the newest view that passed the checks.
 		lastPassedView time.Time
@@ -226,7 +233,7 @@ func (e *UntoldError) Error() string {
 func (e *UntoldError) Unwrap() error { return e.Err }
 
 var (
-	// ErrAborted is returned when a roll was aborted on request, and undone.
+	// ErrAborted is returned when a roll was aborted on request, and has given up its drains.
 	ErrAborted = errors.New("the roll was aborted, and no node is kept from owning tables")
 	// ErrTaken is returned to a runner whose roll was taken over or unlocked.
 	ErrTaken = errors.New("another operator holds the roll now")
@@ -235,10 +242,10 @@ var (
 	errStopRequested = errors.New("asked to stop")
 )
 
-// Run rolls the plan's remaining nodes, and returns a report that includes earlier runs. The
-// error is a *TroubleError for a pause, ErrAborted, ErrTaken, or the cause of ctx's end. In
-// the last case the roll stays open for a takeover. An *api.Error means that the roll is done,
-// but a node has not installed its new binary.
+// Run rolls the plan's remaining nodes, and returns a report that includes earlier runs. It returns
+// a *TroubleError if the roll has paused, ErrAborted if it was aborted, and ErrTaken if another
+// operator holds it now. If ctx ends, Run returns the cause, and the roll stays open for a
+// takeover. An *api.Error means that the roll is done, but a node has not installed its new binary.
 func (r *Runner) Run(ctx context.Context) (*Report, error) {
 	for _, shared := range r.Plan.SharedHosts {
 		if r.Neighbours[shared.Cluster] == nil {
@@ -249,7 +256,8 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 	return r.run(ctx, func(locked context.Context) error { return r.rollWithNeighbours(locked, neighbours) })
 }
 
-// run does some work while it holds the roll's lock, and records the result in the journal.
+// run calls work, and meanwhile renews the roll's lock and reads the nodes' request counts.
+// Afterwards it records the result in the journal.
 func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
 	r.mu.heldClaims, r.mu.entries, r.mu.commandErrors = map[string]bool{}, map[string]journalEntry{}, map[string]error{}
 	for _, n := range r.Roll.Nodes {
@@ -260,7 +268,8 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 			}
 		}
 		r.mu.entries[n.Node] = e
-		// A run that was killed has left its drain behind, and a pause or an abort must end that too.
+		// If an earlier run was killed, this node may still be drained. Adopt its claim, so that a
+		// pause or an abort undrains the node.
 		if !e.state.stopped() && !r.Plan.traits().claimsExpire && r.drainedEarlier(n.Node) {
 			r.setClaimHeld(n.Node, true)
 		}
@@ -344,7 +353,8 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	return report, err
 }
 
-// explainPause completes the hint of a pause, and notes in the report whether it is a failure.
+// explainPause completes trouble.Hint for a roll that pauses. It also notes in report whether a
+// failure caused the pause, and at which node.
 func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	if trouble.Hint == "" {
 		trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
@@ -366,7 +376,8 @@ func isLockLost(err error) bool {
 	return slices.Contains([]api.Code{api.CodeStaleEpoch, api.CodeConflict, api.CodeRollNotFound}, api.CodeOf(err))
 }
 
-// untoldHint returns the hint for a roll whose end with status s was not recorded.
+// untoldHint returns the hint for an UntoldError. s is the status that could not be recorded in the
+// journal.
 func untoldHint(s api.RollStatus) string {
 	next := map[api.RollStatus]string{
 		api.RollPaused:  "`tidal roll resume`, from where all nodes can be reached",
@@ -376,7 +387,8 @@ func untoldHint(s api.RollStatus) string {
 	return fmt.Sprintf("its lock is free within %s: then %s", api.RollSilence, next)
 }
 
-// rollAll rolls the remaining nodes, and releases its claims if it cannot.
+// rollAll rolls the remaining nodes. If it has to stop early, it undrains the nodes that it has
+// drained.
 func (r *Runner) rollAll(ctx context.Context) error {
 	if err := r.acceptKnownRestarts(ctx); err != nil {
 		return r.giveUp(ctx, err)
@@ -439,7 +451,8 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 	return nil
 }
 
-// reportLateRequest reports a stop request that arrived during the last node.
+// reportLateRequest tells the operator if a request to pause or abort came too late, because the
+// last node was already being restarted.
 func (r *Runner) reportLateRequest() {
 	r.mu.Lock()
 	ask := r.mu.stopRequest
@@ -449,7 +462,8 @@ func (r *Runner) reportLateRequest() {
 	}
 }
 
-// giveUp releases all claims, and turns a stop request into a pause or an abort.
+// giveUp undrains the nodes whose claims the roll holds, after err has ended the run. It returns
+// err, except that it turns errStopRequested into the error for a pause or an abort.
 func (r *Runner) giveUp(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
@@ -494,7 +508,9 @@ func (r *Runner) remaining() []string {
 	return out
 }
 
-// nextBatch returns the next batch: the nodes in progress, or else a new batch of up to most nodes.
+// nextBatch chooses the nodes of rest that are rolled next. If an earlier run has left nodes in
+// progress, it returns those. Otherwise it forms a new batch, whose size is limited by the
+// parameter most.
 func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]string, error) {
 	if begun := r.inProgress(rest); len(begun) > 0 {
 		return begun, nil
@@ -511,8 +527,9 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 	return batch, err
 }
 
-// inProgress returns the nodes that must be finished first: stopped nodes, or else drained nodes
-// whose claims do not expire.
+// inProgress returns the nodes of rest that an earlier run has begun, and that must be finished
+// first. These are the nodes that it has stopped. If there are none, they are the nodes for which
+// it has begun a drain that may not end by itself.
 func (r *Runner) inProgress(rest []string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -592,7 +609,8 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 	return nil
 }
 
-// recordOnce makes one attempt with a short timeout, so that a retry can avoid a frozen node.
+// recordOnce makes one attempt to write c to the journal. Its timeout is short, so that if the
+// request has reached a frozen node, there is time to try another.
 func (r *Runner) recordOnce(ctx context.Context, c api.RollChange) error {
 	ctx, cancel := context.WithTimeout(ctx, min(r.Plan.Options.Stall, time.Minute)/recordAttempts)
 	defer cancel()

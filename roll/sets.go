@@ -2,15 +2,17 @@ package roll
 
 import "slices"
 
-// nextSet chooses the nodes that stop together next. It takes the first node of order, and adds
-// further nodes that the checks allow to be down with it, until the set has the size most.
+// nextSet chooses the nodes that stop together next. It takes the first node in order, and adds
+// each later node if the checks allow the larger set to be down at once. The parameter most limits
+// the size of the set.
 func nextSet(v *View, order []string, most int, question func(nodes []string) Question) []string {
 	set := order[:1:1]
 	for _, id := range order[1:] {
 		if len(set) >= most {
 			break
 		}
-		// A leader must not hand over to a node that stops with it.
+		// Keep leaders and other nodes in separate sets, so that a leader cannot hand its
+		// leadership to a node that stops with it.
 		if v.handsOver(id) != v.handsOver(set[0]) {
 			continue
 		}
@@ -21,13 +23,14 @@ func nextSet(v *View, order []string, most int, question func(nodes []string) Qu
 	return set
 }
 
-// handsOver reports whether a drain command will move the leadership of a generic node.
+// handsOver reports whether the given node is a leader in a generic cluster, and has a drain
+// command that moves its leadership to another node.
 func (v *View) handsOver(id string) bool {
 	n, ok := v.Node(id)
 	return ok && n.Leads && n.MetaVoter
 }
 
-// sets divides nodes in rolling order into the sets that stop together.
+// sets divides the nodes into the sets that stop together. order lists the nodes in rolling order.
 func (p *Plan) sets(v *View, order []string) [][]string {
 	var out [][]string
 	for rest := slices.Clone(order); len(rest) > 0; {
@@ -42,8 +45,9 @@ func (p *Plan) sets(v *View, order []string) [][]string {
 	return out
 }
 
-// StopsWith returns the other nodes that the plan allows to be down together with a node. A plan
-// of a release before 0.3.0 has no sets, and allows all.
+// StopsWith returns the other nodes that may be down at the same time as the given node, according
+// to the plan. Plans from releases before 0.3.0 have no sets, so for them it returns all other
+// nodes that are rolled.
 func (p *Plan) StopsWith(id string) []string {
 	at := slices.IndexFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Skip == "" })
 	var out []string
@@ -55,8 +59,9 @@ func (p *Plan) StopsWith(id string) []string {
 	return out
 }
 
-// batch returns the nodes to stop next. These are the first node in rolling order, and those nodes
-// of its set in the plan that the checks currently allow to be down with it.
+// batch returns the nodes of rest that are stopped next. It begins with the first node in rolling
+// order. It then adds the nodes that the plan has put in the same set, as far as the checks allow
+// that now. The parameter most limits the size of the batch.
 func (r *Runner) batch(v *View, rest []string, most int) []string {
 	order := Order(v, rest)
 	first, planned := order[0], r.Plan.StopsWith(order[0])

@@ -99,7 +99,8 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 	return e, r.restart(ctx, stop, e.data)
 }
 
-// pendingStop is a node between its first checks and its restart.
+// pendingStop holds the state of a node that has passed its first checks, and has not been
+// restarted yet.
 type pendingStop struct {
 	node       Node      // the node as it was when it last passed the checks
 	passed     time.Time // the time of those checks
@@ -148,8 +149,9 @@ func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, e
 	return true, r.recheckMachine(ctx, stop)
 }
 
-// prepare runs the hook, the drains and the patch. It then repeats the checks, because the clusters
-// may have changed meanwhile.
+// prepare gets a machine ready for its stop. It runs the hook Before and the drain for the node and
+// for each companion, and patches the machine if the roll asks for that. It then repeats the
+// checks, because the clusters may have changed meanwhile.
 func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 	before := stop.node
 	if err := r.takeOutOfService(ctx, before); err != nil {
@@ -196,8 +198,9 @@ func (r *Runner) recheckMachine(ctx context.Context, stop *pendingStop) error {
 	return nil
 }
 
-// restart calls the driver, and retries failures that certainly had no effect. It repeats
-// checks that have become stale while the journal, the terminal or the node was blocking.
+// restart has the driver restart the node, and retries failures that certainly had no effect.
+// Before each attempt it repeats the checks if they are older than maxCheckAge, which can happen if
+// the journal, the terminal or the node was slow to respond.
 func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) error {
 	node := stop.node
 	began := time.Now()
@@ -232,8 +235,8 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 	}
 }
 
-// callDriver renews the roll's lock, and then has the driver restart the node. The renewal proves
-// that no other operator has taken the roll over, which not every driver would notice.
+// callDriver renews the roll's lock, and then has the driver restart the node. Not every driver
+// would notice that another operator has taken the roll over, but the renewal fails in that case.
 func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
@@ -260,8 +263,9 @@ func NothingDone(err error) error {
 	return &api.Error{Code: api.CodeNotReady, Message: err.Error()}
 }
 
-// commandFailed records a failed restart command. Later views show whether the node restarted
-// anyway, provided that its old incarnation is known.
+// commandFailed handles a restart command that has failed. It normally remembers the failure and
+// returns nil, because later views will show whether the node has restarted anyway. They cannot
+// show that if the node's old incarnation is unknown, so in that case it pauses the roll.
 func (r *Runner) commandFailed(at Node, failed *CommandError) error {
 	if at.Incarnation == "" {
 		return &TroubleError{
@@ -286,9 +290,10 @@ func notRestarted(id string, err error) error {
 	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err), byCrash: !refused}
 }
 
-// awaitGate waits until the checks allow the batch to stop, and returns the node as it was in that
-// view. If answered is set and the node has stopped answering, it waits for the node too: the node
-// may still be serving, and be unreachable only from this machine.
+// awaitGate waits until the checks allow the nodes in batch to stop, and returns the given node
+// from the view that passed them. answered says that this node has answered earlier. If it is
+// silent now, awaitGate also waits for it to answer again, because it may still be serving clients
+// and be unreachable only from this machine.
 func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answered bool) (Node, error) {
 	var node Node
 	var blocked []Check
@@ -356,7 +361,9 @@ func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string)
 	return blocked
 }
 
-// recheck repeats the checks, and requires the same incarnation as before.
+// recheck waits until a node passes the checks again, and returns its current state. The parameter
+// was holds its state at the previous checks. If the node has restarted since then, the error is a
+// *retryError.
 func (r *Runner) recheck(ctx context.Context, was Node, batch []string) (Node, error) {
 	at, err := r.awaitGate(ctx, was.ID, batch, was.Live())
 	if err == nil && at.Incarnation != was.Incarnation {
@@ -415,7 +422,8 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	return r.record(ctx, id, StatePeersAcked, d, r.Plan.traits().peersAckedNote)
 }
 
-// drainProgress renews the claim and returns the progress of the hand-over.
+// drainProgress renews the claim on the drain of the given node. It reports whether the node has
+// handed over its tables and its leadership, and returns a status text.
 func (r *Runner) drainProgress(ctx context.Context, id string, v *View) (done bool, how string, _ error) {
 	owned, err := r.Cluster.Drain(ctx, id, r.identity())
 	n, known := v.Node(id)

@@ -6,7 +6,8 @@ import (
 	"tidal/node/api"
 )
 
-// checkStop returns errStopRequested after a request to pause or abort, or the loss of the output.
+// checkStop returns errStopRequested if the roll was asked to pause or abort, or if its output no
+// longer reaches the operator. If ctx has ended, it returns the cause.
 func (r *Runner) checkStop(ctx context.Context) error {
 	if r.main != nil {
 		return r.main.checkStop(ctx)
@@ -38,7 +39,9 @@ func (r *Runner) checkStop(ctx context.Context) error {
 	return nil
 }
 
-// requestStop records a request to pause or abort. why is "" for an operator's request.
+// requestStop records a request to stop the roll. The parameter what is api.RollAskPause or
+// api.RollAskAbort. The parameter why gives the reason, and is "" if an operator has made the
+// request.
 func (r *Runner) requestStop(what, why string) {
 	if r.main != nil {
 		r.main.requestStop(api.RollAskPause, "asked to "+what+" through cluster "+r.Plan.Cluster)

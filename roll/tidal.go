@@ -30,7 +30,8 @@ const (
 	// metadata leader is also asked directly.
 	endpointTimeout = 1500 * time.Millisecond
 
-	// A follower learns the commit index one heartbeat late, so a lagging replica is polled again.
+	// A follower learns the commit index one heartbeat late, so even a healthy replica may seem to
+	// lag. View therefore polls up to catchUpPolls times, with a pause of catchUpInterval.
 	catchUpPolls    = 3
 	catchUpInterval = 150 * time.Millisecond
 )
@@ -66,7 +67,8 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 		if n > 0 && !sleep.For(ctx, catchUpInterval) {
 			break
 		}
-		if n > 0 && len(targets) < len(s.Tables) { // a table has just changed its owner
+		// A table without a target may have just changed its owner, so fetch the owners again.
+		if n > 0 && len(targets) < len(s.Tables) {
 			if now, again := c.confirmedStatus(ctx); again == nil {
 				s.Tables = now.Tables
 			}
@@ -91,8 +93,8 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	return v, nil
 }
 
-// freshStatus returns the status as a quorum confirms it. If a degraded cluster gives none, the
-// error lists the findings that `tidal status` shows.
+// freshStatus returns the cluster's status, confirmed by a quorum. If that fails because the
+// cluster is degraded, the error lists the problems that `tidal status` would show.
 func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 	s, err := c.confirmedStatus(ctx)
 	if err == nil {
@@ -156,7 +158,7 @@ func (c *Tidal) leaderStatus(ctx context.Context) *api.Status {
 	return &s
 }
 
-// membersOf returns a view with the members of a status.
+// membersOf returns a view that has a node for each member in s, and no tables yet.
 func membersOf(s *api.Status) *View {
 	v := &View{}
 	v.Cluster, v.ClusterID, v.MetaLeader = s.Cluster, s.ClusterID.String(), s.MetaLeader
@@ -240,8 +242,8 @@ func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.
 	}
 	held := map[api.TableID]api.LocalTable{}
 	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == n.ID })
-	// What the endpoint has heard of the node depends on their link, so only the node's own report
-	// counts.
+	// The status s says what the endpoint has heard about this node, which depends on the link
+	// between the two. Clear those fields, so that only the node's own report counts.
 	member := s.Members[i]
 	member.Silent = nil
 	member.DiskFull = false
@@ -253,7 +255,8 @@ func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.
 		return slices.Contains([]string{"stalled", "disk-full", "meta-behind", "draining", "stopping"}, r.Code)
 	})
 	n.Claim = ""
-	// A roll's claim is no obstacle, because the roll lock already keeps two rolls apart.
+	// Ignore a claim that a roll has made on the node's drain, because the roll lock already keeps
+	// two rolls apart.
 	if l.Claim != nil && l.Claim.Roll == 0 {
 		n.Claim = l.Claim.By
 	}
@@ -276,8 +279,8 @@ func notReady(v *api.MemberView) []string {
 		return nil
 	}
 	var out []string
-	// Leave out the description of a drain if there are other reasons. It counts down the time left
-	// of the claim, which a wait would mistake for progress.
+	// Leave out the description of a drain if there are other reasons. It includes the time until
+	// the claim expires, and stallDetector would mistake that falling number for progress.
 	if v.State != api.MemberDraining || len(v.Local.Reasons) == 0 {
 		out = append(out, v.Why)
 	}
@@ -289,8 +292,9 @@ func notReady(v *api.MemberView) []string {
 	return out
 }
 
-// adoptOwners sets each table's owner from the nodes' own reports. The endpoint does not learn of an
-// owner that it cannot hear. If two nodes claim a table, the later term wins.
+// adoptOwners corrects the owner of each table from held, which has the nodes' own reports. This is
+// needed because the endpoint that listed the tables does not learn of an owner that it cannot
+// hear. If two nodes both report that they own a table, the one with the later raft term wins.
 func adoptOwners(tables []api.Table, held map[string]map[api.TableID]api.LocalTable) {
 	for i := range tables {
 		t := &tables[i]
@@ -395,8 +399,8 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 	return out, nil
 }
 
-// discover fetches the nodes' addresses if no view has yet: a resumed roll reads the counts before
-// its first view.
+// discover fetches the nodes' addresses, unless they are known already. View normally stores them,
+// but a resumed roll reads the request counts before it takes its first view.
 func (c *Tidal) discover(ctx context.Context) error {
 	c.mu.Lock()
 	knowsAddresses := c.mu.addresses != nil

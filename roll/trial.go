@@ -15,14 +15,17 @@ const (
 	// minTrialPatience is the minimum time that a binary on trial may go without progress before it
 	// is killed.
 	minTrialPatience = 10 * time.Second
-	// supervisorTime is the wait for a node's old binary to answer after a failed trial.
+	// supervisorTime is how long the roll waits, after a failed trial, for the node's supervisor to
+	// start the old binary and for the node to answer.
 	supervisorTime = 15 * time.Second
-	// programsTimeout limits one question about a node's binaries. The node may have to hash them.
+	// programsTimeout limits one request for the list of a node's binaries. It leaves the node time
+	// to hash them.
 	programsTimeout = 10 * time.Second
 )
 
-// runsTrials reports whether the roll asks the nodes to run their new binary on trial. A rollback
-// does not, because a crash would bring back the very binary that it removes.
+// runsTrials reports whether the roll asks the nodes to run their new binary on trial, so that they
+// return to the installed binary if the new one crashes. A rollback uses no trial, because a crash
+// would then bring back the very binary that is being rolled back.
 func (r *Runner) runsTrials() bool {
 	return r.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
 }
@@ -47,10 +50,13 @@ func (r *Runner) programs(ctx context.Context, id string) (api.Programs, error) 
 	return r.Programs(ctx, id)
 }
 
-// blameTrial replaces the reason of a pause if a trial has failed, and prints that trial's log. A
-// crash shows in many ways, for example as a refused request or as a node with the wrong binary.
+// blameTrial checks whether err, which pauses the roll, was caused by a new binary that failed its
+// trial. If so, it prints the trial's log and returns an error with that cause. Otherwise it
+// returns err. It has to ask the nodes, because a crash has many symptoms, such as a refused
+// request or a node with the wrong binary.
 //
-// The log stays out of the journal, which clients without the role admin can read.
+// The trial's log is not written to the journal, because even clients without the admin role can
+// read the journal.
 func (r *Runner) blameTrial(ctx context.Context, err error) error {
 	trouble, paused := errors.AsType[*TroubleError](err)
 	if !paused || trouble.requested || !r.runsTrials() {
@@ -78,8 +84,8 @@ func (r *Runner) blameTrial(ctx context.Context, err error) error {
 	return err
 }
 
-// awaitInstalled waits until each rolled node has the plan's binary at its path. The nodes install
-// it when they see the roll's end in the journal.
+// awaitInstalled waits until each rolled node has installed the plan's binary at the path that the
+// node is started from. The nodes do that when they see in the journal that the roll has ended.
 func (r *Runner) awaitInstalled(ctx context.Context) error {
 	if r.Programs == nil || r.Plan.Options.Binary == "" {
 		return nil
@@ -101,7 +107,8 @@ func (r *Runner) awaitInstalled(ctx context.Context) error {
 	return nil
 }
 
-// installProblem returns "" if the plan's binary is at a node's path, and otherwise the reason.
+// installProblem returns "" if the given node has installed the plan's binary. Otherwise it
+// describes the problem.
 func (r *Runner) installProblem(ctx context.Context, id string) string {
 	binaries, err := r.programs(ctx, id)
 	switch {

@@ -42,7 +42,8 @@ func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
 		check.Hint = "install tidal's units on that machine, and run `sudo systemctl enable tidal` there"
 	case len(unanswered) > 0:
 		// This is only a warning, because the ssh key may be restricted to the commands that an
-		// earlier release used. If ssh does not work at all, the check "kill-time" blocks the roll.
+		// earlier release ran, and so may not permit this query. If ssh does not work at all, the
+		// check "kill-time" blocks the roll.
 		check.Level = Warn
 		check.Detail = "the state of the unit tidal cannot be read on " + names(unanswered)
 	}

@@ -26,7 +26,8 @@ type View struct {
 	linksSkipped bool
 }
 
-// The roles of a node. In a tidal cluster they refer to the metadata.
+// These are the roles of a node. In a tidal cluster, they describe its role in the metadata's raft
+// group.
 const (
 	RoleLeader   = "leader"
 	RoleFollower = "follower"
@@ -62,9 +63,9 @@ type Node struct {
 	Group string
 
 	Silent string   // error of a node that did not answer
-	Owned  int      // the number of tables that it reports to own
+	Owned  int      // the number of tables that it owns, by its own report
 	Wrong  []string // reasons that it is not ready
-	Claim  string   // who has claimed its drain, unless that is a roll
+	Claim  string   // who has claimed its drain; empty if nobody has, or if a roll has
 	CutOff bool     // it answers, but its peers cannot reach it or reject it
 
 	unreached     []string // the live peers that it cannot reach
@@ -77,13 +78,14 @@ type Node struct {
 // Live reports whether the node has a lease and answered.
 func (n *Node) Live() bool { return n.Incarnation != "" && n.Silent == "" }
 
-// available reports whether the node counts for a quorum. A draining node may be about to stop.
+// available reports whether the node counts towards a quorum. A draining node does not, because it
+// may be about to stop.
 func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff && !n.unfit }
 
 // Ready reports whether the node may be sent traffic.
 func (n *Node) Ready() bool { return n.Live() && len(n.Wrong) == 0 }
 
-// why describes the node's readiness.
+// why returns the reason why the node is not ready, or otherwise says that it is draining or ready.
 func (n *Node) why() string {
 	switch {
 	case n.Silent != "":
@@ -190,7 +192,7 @@ func (t *Table) group() quorum.Group {
 	return group
 }
 
-// groupsOn returns the groups in which any of the nodes votes.
+// groupsOn returns the raft groups that have a voter on any of the given nodes.
 func (v *View) groupsOn(nodes []string) []quorum.Group {
 	var groups []quorum.Group
 	metadata := v.metadataGroup()

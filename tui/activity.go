@@ -11,7 +11,8 @@ import (
 // locksShown is the number of locks that the view of a table lists.
 const locksShown = 10
 
-// activityColumns returns the columns of history tables, which follow the other columns of tables.
+// activityColumns returns the columns that apply only to tables with history. They are shown after
+// the tableColumns.
 func activityColumns() []column {
 	return []column{
 		{id: "revision", title: "REVISION", width: 11, right: true, rank: 1},

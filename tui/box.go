@@ -14,7 +14,9 @@ func (rd renderer) overlay(body []string, box []line, h int) []string {
 	for len(body) < h {
 		body = append(body, "")
 	}
-	if len(box) > h { // keep the question and the prompt
+	// The box is too tall, so keep only its first lines and its last one, for the question and the
+	// prompt.
+	if len(box) > h {
 		box = append(slices.Clone(box[:max(h-1, 0)]), box[len(box)-1])
 	}
 	w := 0

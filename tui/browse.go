@@ -8,11 +8,11 @@ import (
 
 // browser is the state of the views of a table's rows and changes.
 type browser struct {
-	list // its filter is the prefix of the keys
+	list // The list's filter is used as a key prefix.
 
 	table string
-	// pageStarts has an entry for each page turn so far, which is the key after which that page
-	// begins. It is empty on the first page.
+	// pageStarts is a stack with one key for each page from the second to the current one. Each
+	// page begins after its key. The stack is empty on the first page.
 	pageStarts []string
 	row        entry // the entry that viewRow shows
 }
@@ -98,7 +98,7 @@ func (m *model) turnPage(by int) {
 	m.browser.key, m.browser.index = "", 0
 }
 
-// selectedEntry returns the entry under the cursor, or the one that is shown.
+// selectedEntry returns the entry that is open in the detail view, or else the entry under the cursor.
 func (vs *viewState) selectedEntry() (entry, bool) {
 	if vs.view == viewRow {
 		return vs.browser.row, true
@@ -222,7 +222,9 @@ func breakLines(text string, w int) []string {
 	text = clean(text)
 	start, used := 0, 0
 	for i, r := range text {
-		n := max(width(string(r)), 1) // also bounds a line of combining marks
+		// Count at least one cell for each rune, so that zero-width combining marks cannot make a
+		// line arbitrarily long.
+		n := max(width(string(r)), 1)
 		if used+n > w && i > start {
 			out, start, used = append(out, text[start:i]), i, 0
 		}

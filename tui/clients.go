@@ -70,8 +70,8 @@ func (m *model) syncClients(body int) {
 	}, func(i int) string { return clientKey(&rows[i]) })
 }
 
-// trafficNotes returns a note that names the nodes that did not report their clients, or nil if all
-// did.
+// trafficNotes returns a note about the nodes that have failed to report their clients. It returns
+// nil if all nodes have answered.
 func (vs *viewState) trafficNotes() []string {
 	c := &vs.p.content
 	if c.err == nil {

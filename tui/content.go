@@ -30,7 +30,7 @@ type rowSource interface {
 // focus tells the feed which extra data the current view needs, such as one page of a table's rows.
 // With the zero value, the feed reads no extra data.
 type focus struct {
-	view   view // viewTable for the locks, viewRows, viewChanges or viewClients
+	view   view // view is viewRows, viewChanges or viewClients, or viewTable to read a table's locks.
 	table  string
 	prefix string
 	after  string // the page begins after this key
@@ -49,7 +49,7 @@ type content struct {
 	traffic traffic
 }
 
-// entry is a row, or a change of one.
+// entry is a table's row, or a change to a row.
 type entry struct {
 	key     string
 	value   string // up to valueHeld bytes

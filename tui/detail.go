@@ -171,7 +171,7 @@ func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []li
 	return out
 }
 
-// handshakeLines renders the last handshake of each identity with a node.
+// handshakeLines renders the latest TLS handshake that each client or peer has made with node r.
 func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 	last := api.LastHandshakes(&r.local.Status)
 	if len(last) == 0 {
@@ -272,8 +272,8 @@ func (rd renderer) replicaHead() line {
 	return l
 }
 
-// replicaLine renders a replica with its lag in entries and in time, estimated from the table's
-// write rate.
+// replicaLine renders a replica and its lag. The lag is shown in log entries, and also as a time,
+// which is estimated from the table's write rate.
 func (rd renderer) replicaLine(t *api.Table, r *api.Replica) line {
 	var l line
 	st := plain
@@ -310,8 +310,9 @@ const (
 	belowHeight = 12
 )
 
-// tableCharts renders a table's write rate and latency in about room lines: side by side, stacked,
-// or with the latency as a number only.
+// tableCharts renders charts of a table's write rate and latency. room is the approximate number of
+// lines available. The charts stand side by side if the screen is wide enough, and are otherwise
+// stacked. If that does not fit either, the latency is shown only as a number.
 func (rd renderer) tableCharts(t *api.Table, w, room int) []line {
 	series := rd.p.Tables[t.ID]
 	writes := chartData{
@@ -362,8 +363,8 @@ type chartData struct {
 	scale     *float64             // the fixed maximum; 0 until it is set
 }
 
-// chart draws a series from 0 to its maximum. A fixed scale keeps the maximum from the moment it
-// was fixed.
+// chart draws a series on a scale from 0 to its largest value. If the user has fixed the scales,
+// the chart keeps the maximum that it had at that moment.
 func (rd renderer) chart(c chartData, w, h int) []line {
 	top := 0.0
 	for _, v := range c.series {

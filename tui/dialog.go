@@ -29,7 +29,7 @@ type dialog struct {
 	then    tea.Cmd // if set, runs instead of do; used to quit
 
 	checking       bool // the answer of the StopChecker has not arrived yet
-	confirmedEarly bool // the user has confirmed meanwhile
+	confirmedEarly bool // the user confirmed before the StopChecker answered
 }
 
 // askDrain opens the drain dialog for the selected node.
@@ -82,7 +82,8 @@ func (m *model) askUndrain() {
 	m.dialog = d
 }
 
-// nodeDialog returns a dialog bound to a node's current incarnation.
+// nodeDialog returns a dialog for an action on node r. The action is cancelled if the node restarts
+// or loses its lease before the user confirms.
 func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 	was := r.member.Lease.Incarnation
 	return &dialog{
@@ -95,8 +96,8 @@ func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 	}
 }
 
-// incarnationChange describes how a node's incarnation has ended, or returns "" if it still has its
-// lease.
+// incarnationChange returns "" if the given incarnation of a node still holds the node's lease.
+// Otherwise it returns a text that says whether the node has lost its lease or has restarted.
 func (p *Picture) incarnationChange(was api.Incarnation) string {
 	var now *api.Lease
 	for _, x := range p.Status.Members {
@@ -330,7 +331,7 @@ func (vs *viewState) lease(node string) *api.Lease {
 	return nil
 }
 
-// ownerCandidates returns the other nodes that could own a table.
+// ownerCandidates returns the nodes that could take over table t from its current owner.
 func (vs *viewState) ownerCandidates(t *api.Table) []string {
 	var out []string
 	for _, r := range t.Replicas {

@@ -2,8 +2,9 @@
 //
 // A feed polls the nodes concurrently and keeps their latest responses in a Picture. The model
 // handles keys and updates the viewState, which a renderer turns into lines a few times per second.
-// Neither does any I/O, so tests can check every screen. Stale data is marked as stale, and the
-// program keeps running when the cluster is unreachable.
+// The model and the renderer do no I/O themselves, so tests can check every screen. Stale data is
+// marked as stale, and the program keeps running when the cluster is unreachable.
 //
-// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
+// This package is meant for the tidal command. Its exported API stays compatible, but is not
+// extended for other programs.
 package tui

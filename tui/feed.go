@@ -49,12 +49,14 @@ const (
 	overdueAfter    = 200 * time.Millisecond // heartbeat silence that triggers faster polling
 	fastInterval    = 150 * time.Millisecond // the faster polling interval
 	downInterval    = 2 * time.Second        // polling interval for an unresponsive node
-	nodesPerStep    = 10                     // the polling interval grows by one step per this many nodes
-	rollsEvery      = 2 * time.Second        // polling interval for the roll journal
-	eventsHeld      = 1000
-	samples         = 600 // samples kept per series
-	seriesHeld      = 2000
-	rateSpan        = 3 * time.Second // window for request rates
+	// With up to this many nodes, each is polled at the feed's interval. With up to twice as many,
+	// the interval is doubled, and so on.
+	nodesPerStep = 10
+	rollsEvery   = 2 * time.Second // polling interval for the roll journal
+	eventsHeld   = 1000
+	samples      = 600 // samples kept per series
+	seriesHeld   = 2000
+	rateSpan     = 3 * time.Second // window for request rates
 )
 
 // feed polls the nodes in the background, and keeps their latest responses in a Picture. It is safe
@@ -189,8 +191,8 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 		rest := rollsEvery
 		p := f.snapshot(time.Now())
 		isRunning := p.Roll != nil && p.Roll.Status == api.RollRunning
-		// With a Prober, poll quickly even without a roll, to keep up with the rolls that its
-		// findings report.
+		// A Prober's findings may mention a roll at any time. So with a Prober, poll quickly even
+		// if no roll is running, to keep the list of rolls in step with the findings.
 		if isRunning || p.probed != nil {
 			rest = min(rest, f.interval)
 		}
@@ -225,9 +227,10 @@ type answer struct {
 	err      error
 }
 
-// fetchStatus fetches the status with hedged requests, in the order of endpoints. A response from a
-// node without contact to a quorum is used only if no better one follows soon. It reports whether
-// any node responded.
+// fetchStatus fetches the cluster's status, and reports whether any node responded. It asks the
+// endpoints in order, and also asks the next one whenever a request fails or takes longer than
+// hedgeAfter. If a response comes from a node that cannot reach a quorum, it waits briefly for a
+// better one before using it.
 func (f *feed) fetchStatus(ctx context.Context) bool {
 	endpoints, q := f.endpoints()
 	ctx, cancel := progress.WithTimeout(ctx, requestTimeout+hedgeAfter*time.Duration(len(endpoints)))
@@ -318,7 +321,8 @@ func (f *feed) recordFailure(err error) {
 	f.mu.picture.Err = err.Error()
 }
 
-// recordStatus stores a status and extends the series.
+// recordStatus stores a status, and appends its write rates and latencies to the series for the
+// charts.
 func (f *feed) recordStatus(a answer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -440,7 +444,8 @@ func (f *feed) recordLocal(node string, s api.LocalStatus, err error) time.Durat
 	return rest
 }
 
-// setRates computes the rates and the 99th percentile of the last seconds.
+// setRates computes the node's request rates, CPU use and p99 latency over the last few seconds,
+// from the counter samples in past.
 func (l *Local) setRates(past []counts) {
 	l.Rate, l.Refused, l.P99, l.CPU = math.NaN(), math.NaN(), math.NaN(), math.NaN()
 	newest := past[len(past)-1]

@@ -57,9 +57,10 @@ func (m *model) key(name, text string) tea.Cmd {
 	return m.viewKey(name)
 }
 
-// swallowCommandLine ignores a colon and the text that follows it, and reports whether it has taken
-// the key. Users of k9s and vi type commands such as ":deploy" out of habit, and the letters must not
-// act as keys. Enter, escape and any other key that is no text end the command.
+// swallowCommandLine ignores a colon and the text that follows it, and reports whether it has
+// consumed the key. Users of k9s and vi type commands such as ":deploy" out of habit, and those
+// letters must not trigger shortcuts. The command ends with Enter, Escape or any other non-printing
+// key except Backspace.
 func (m *model) swallowCommandLine(name, text string) bool {
 	if name != ":" && !m.inCommandLine {
 		return false
@@ -313,7 +314,7 @@ func (m *model) copySelected() {
 		}
 	case viewRows, viewChanges, viewRow:
 		if e, ok := m.selectedEntry(); ok {
-			m.yank("key", clean(e.key)) // it may be pasted into a terminal
+			m.yank("key", clean(e.key)) // Escape the key, because the user may paste it into a terminal.
 		}
 	case viewRolls:
 		m.yank("roll", m.rollKey(m.rolls.index))
@@ -370,7 +371,7 @@ func (m *model) typeFilter(text string) {
 		_, err = api.ParseFilter(text, eventFields())
 	case viewClients:
 		_, err = api.ParseFilter(text, api.TrafficColumns())
-	case viewRows, viewChanges: // any text is a prefix
+	case viewRows, viewChanges: // Here the filter is a key prefix, so any text is valid.
 		m.browser.pageStarts, l.key, l.index = nil, "", 0
 	case viewRolls, viewProblems, viewNode, viewTable, viewRow:
 	}

@@ -1,7 +1,8 @@
 package tui
 
-// list is the cursor, order and filter of a list whose rows change. The cursor stays at the top
-// until it is moved, and then follows its row by key.
+// list holds the cursor, sort order and filter of a list whose rows can change at any time. The
+// cursor stays on the first row until the user moves it. After that it stays with the selected row,
+// even if the row changes its position.
 type list struct {
 	// key identifies the selected row. It is empty if the cursor is on the first row, or on one
 	// that is not loaded.
@@ -71,9 +72,9 @@ const (
 	neverShown = 10
 )
 
-// chooseColumns returns the indexes of the columns that fit into w cells, and their widths. The
-// first column gets the remaining space, which is at least narrowest and at most the column's own
-// width.
+// chooseColumns returns the indexes and widths of the columns that fit into w cells. The argument
+// narrowest is the number of cells to reserve for the first column. That column also gets any space
+// that is left over, up to cols[0].width.
 func chooseColumns(cols []column, w, narrowest int) (chosen, widths []int) {
 	used := gutter + narrowest
 	take := make([]bool, len(cols))

@@ -159,14 +159,16 @@ func (m *model) syncCursors() {
 	m.detailTop = max(0, min(m.detailTop, len(m.renderer().detail(body))-body))
 }
 
-// syncTables syncs the cursor of the table list, of which only a window is loaded.
+// syncTables keeps the cursor on the same table when the rows move. Only a window of the list is
+// loaded, so it also tells the feed which tables to fetch.
 func (m *model) syncTables(height int) {
 	matched := m.matched()
 	m.tables.sync(matched, height, func(key string) (int, bool) {
 		if i := m.tableIndex(key); i >= 0 {
 			return i, true
 		}
-		// A table outside the window counts as found while a new query for it is pending.
+		// The selected table is not among the loaded ones. While a new query for it is pending,
+		// treat it as found, so that the cursor stays on it.
 		return m.tables.index, m.p.Query.Follow != nil && !sameQuery(m.p.Query, m.query(height))
 	}, m.tableKey)
 	if !m.frozen {
@@ -174,8 +176,8 @@ func (m *model) syncTables(height int) {
 	}
 }
 
-// actionLimit returns the time limit of an action. It is longer for another system, where planning
-// a roll runs many external programs.
+// actionLimit returns the time limit of an action. The limit is longer for a cluster of another
+// system, such as etcd, because planning a roll there runs many external programs.
 func (m *model) actionLimit() time.Duration {
 	if m.o.Prober != nil {
 		return 2 * time.Minute
@@ -193,7 +195,7 @@ func (m *model) act(ctx context.Context, do func(context.Context) (string, error
 	}
 }
 
-// yank copies text to the terminal's clipboard, over ssh too.
+// yank copies text to the clipboard with the escape sequence OSC 52, which also works over ssh.
 func (m *model) yank(what, text string) {
 	if text == "" {
 		return

@@ -20,8 +20,8 @@ type Report struct {
 	Nodes    []NodeNow  `json:"nodes"` // every member, also those that do not answer
 	Problems []string   `json:"problems"`
 	Degraded bool       `json:"degraded"`
-	// Findings are the same as in `tidal status`. In comparison, Problems leaves out most of the
-	// advice, and adds the progress of moves.
+	// Findings are the same as in `tidal status`. The field Problems differs from them in that it
+	// leaves out most of the advice, and includes the progress of replica moves.
 	Findings []api.Finding `json:"findings"`
 
 	picture Picture
@@ -96,8 +96,8 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 // Write writes the report as text, in the columns of the screen.
 func (r *Report) Write(w io.Writer) error { return r.WriteWithin(w, 0) }
 
-// WriteWithin is like Write, but leaves out the least important columns of a table that is wider
-// than maxWidth cells, as the screen does. A maxWidth of 0 keeps all columns.
+// WriteWithin is like Write, but limits the lists of nodes and tables to maxWidth cells. Like the
+// screen, it drops the least important columns first. A maxWidth of 0 keeps all columns.
 func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	th := theme{ascii: true}
 	m := newModel(Options{Cluster: r.picture.Cluster}, th, nil)
@@ -129,7 +129,8 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	if win := s.Window; win != nil && win.Matched > len(s.Tables) {
 		fmt.Fprintf(&b, "and %d more tables; --filter chooses among them\n", win.Matched-len(s.Tables))
 	}
-	// Advice comes last and without the mark of a problem, because the cluster is healthy despite it.
+	// The remaining findings are only advice, and do not make the cluster unhealthy. So they come
+	// last, without the "!" that marks a problem.
 	for _, f := range r.Findings {
 		if !slices.Contains(r.Problems, f.Text) {
 			fmt.Fprintf(&b, "\nnote: %s\n", f.Text)
@@ -139,8 +140,9 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	return err
 }
 
-// writeColumns writes a table with columns sized to fit. It leaves out the charts and the columns
-// named in omitted, which need more than one sample.
+// writeColumns writes rows as a table, with each column as wide as its content. It leaves out the
+// columns without an id, such as charts, and those whose ids are in omitted. Charts and rates need
+// several samples, and a Report has only one.
 func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, omitted ...string) {
 	var kept, widths []int
 	for i, c := range cols {
@@ -177,7 +179,7 @@ func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int
 	}
 }
 
-// tableWidth returns the cells that columns of these widths take, with the gaps between them.
+// tableWidth returns the sum of the column widths and the gaps between the columns.
 func tableWidth(widths []int) int {
 	total := gap * (len(widths) - 1)
 	for _, w := range widths {

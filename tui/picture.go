@@ -46,7 +46,8 @@ type Picture struct {
 	RollsAt time.Time    // arrival time of Rolls, or zero
 	Balance *api.Balance // nil unless replicas move or nodes leave
 
-	// For a cluster of another system these replace Status, which then has only the name.
+	// For a cluster of another system, such as etcd, these two fields hold the Prober's data.
+	// Status then contains only the cluster's name.
 	probed         *probed.Cluster
 	probedFindings []api.Finding
 
@@ -57,8 +58,8 @@ type Picture struct {
 	// allOwnedAt is the last time at which every table had an owner and the metadata had a leader.
 	allOwnedAt time.Time
 
-	// If Status or Locals are polled less often than by default, these hold the difference. The
-	// data may be that much older before it counts as stale.
+	// statusSlack and localSlack are the amounts by which the polling intervals of Status and
+	// Locals exceed DefaultInterval. The data may be that much older before it counts as stale.
 	statusSlack, localSlack time.Duration
 }
 
@@ -89,13 +90,13 @@ type nodeRow struct {
 	style           style
 	symbol          string
 	why             string
-	lease           float64 // seconds until it ends
-	lag             float64 // entries that its slowest replica lacks
+	lease           float64 // seconds until the node's lease expires
+	lag             float64 // lag of the node's slowest replica, in log entries
 	restarting      bool
 	owned, held     float64
 	meta            string
 	rate, p99       float64
-	refused         float64 // requests since the node started
+	refused         float64 // requests refused since the node started
 	cpu             float64 // percent of one core
 	memory, conns   float64
 	sync, roundTrip float64   // p99, in seconds
@@ -103,7 +104,7 @@ type nodeRow struct {
 	downFor         time.Duration
 	space           float64 // free fraction of the disk
 	low             bool    // the disk is nearly full
-	cert            float64 // seconds until it expires
+	cert            float64 // seconds until the certificate expires
 	up              float64 // seconds
 	zone            string
 	version         string
@@ -269,7 +270,8 @@ func (p *Picture) problems() []api.Finding {
 	for i := range o.Members {
 		node := o.Members[i].Node
 		if n := p.Locals[node].Refused; o.Members[i].Local != nil && n > 0 {
-			// The screen polls, so it can replace the node's count of refusals by their present rate.
+			// The dashboard polls repeatedly, so it knows the current rate of refusals. Show that
+			// rate instead of the finding that only counts them.
 			found = slices.DeleteFunc(found, func(f api.Finding) bool { return f.Kind == finding.RequestsRefused && f.Node == node })
 			out = append(out, api.Finding{
 				Kind:   finding.RequestsRefused,
@@ -294,8 +296,8 @@ func (p *Picture) scaling() bool {
 	return len(p.moves()) > 0 || (p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }))
 }
 
-// justJoined reports whether a node is a new member that has not become ready yet. Nothing depends
-// on it so far.
+// justJoined reports whether m is a new member that has not become ready yet. The cluster does not
+// depend on such a node yet.
 func justJoined(m *api.MemberView, now time.Time) bool {
 	if m.Local == nil {
 		return m.State == api.MemberJoining

@@ -37,7 +37,8 @@ func (f *feed) runProbes(ctx context.Context, prober Prober) {
 	})
 }
 
-// setProbed stores a snapshot, and adds an event for each node that has changed since the last one.
+// setProbed stores a Prober's snapshot, and adds an event for each node that has changed since the
+// previous snapshot.
 func (p *Picture) setProbed(cluster *probed.Cluster, findings []api.Finding, now time.Time) {
 	for i := 0; p.probed != nil && i < len(cluster.Nodes); i++ {
 		node := &cluster.Nodes[i]

@@ -39,7 +39,8 @@ func (p *Picture) probedRows(th *theme) []nodeRow {
 	return rows
 }
 
-// isAsking reports whether an answer about some node of another system is still outstanding.
+// isAsking reports whether the Prober has yet to learn a node's state, or whether a node may stop.
+// It is always false for a tidal cluster.
 func (p *Picture) isAsking() bool {
 	return p.probed != nil && slices.ContainsFunc(p.probed.Nodes, func(n probed.Node) bool { return n.State == probed.Asking || n.MayStop == nil })
 }
@@ -154,7 +155,8 @@ func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	return out
 }
 
-// offers reports whether the cluster has a view. Another system has no tables and no clients.
+// offers reports whether the view v is available. The views of tables and clients exist only for
+// tidal clusters.
 func (vs *viewState) offers(v view) bool {
 	return vs.o.Prober == nil || (v != viewTables && v != viewClients)
 }

@@ -92,7 +92,8 @@ func (rd renderer) problemList(w, h int) []string {
 		cells := []cell{{rows[i].subject, strong}, {mark + " " + rows[i].Text, st}}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, i == rd.problems.index), w, false))
 	}
-	if r := rd.selectedProblem(); r != nil && width(r.Text)+2 > widths[1] { // its row is cut off
+	// The selected problem does not fit into its row, so show its full text below the list.
+	if r := rd.selectedProblem(); r != nil && width(r.Text)+2 > widths[1] {
 		out = append(out, "")
 		for _, text := range wrap(r.Text, w-gutter) {
 			out = append(out, rd.empty(w, text))

@@ -45,8 +45,9 @@ func (p *Picture) isRecentShutdown(e api.Event) bool {
 	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 
-// excusePlanned returns the findings, without those that a planned restart or a hand-over explains.
-// If any node is out of service for another reason, it returns all findings.
+// excusePlanned returns the findings of o, but leaves out those caused by a planned restart or a
+// table hand-over. It adds one finding for each restarting node instead. If any node is out of
+// service for another reason, it returns the findings unchanged.
 func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
 	if p.forScript {
 		return o.Findings()

@@ -68,8 +68,9 @@ func (m *model) askRoll() tea.Cmd {
 	return nil
 }
 
-// resumable reports whether another operator may continue a roll: it is paused or abandoned. An
-// abandoned roll has no operator to act on a pause request.
+// resumable reports whether another operator may continue the roll r, because it is paused or
+// abandoned. An abandoned roll need not be paused first, since its operator no longer responds and
+// could not act on the request.
 func resumable(r *api.Roll) bool {
 	if r == nil {
 		return false
@@ -84,7 +85,8 @@ func abandonedText(r *api.Roll) string {
 	return fmt.Sprintf("nobody has heard %s for %s", clean(r.By), span(silent))
 }
 
-// planned opens the dialog about starting a roll.
+// planned handles the result of Roller.Plan. If there are nodes to roll, it asks the user to
+// confirm the roll.
 func (m *model) planned(msg planMsg) {
 	switch {
 	case msg.err != nil:

@@ -132,7 +132,7 @@ func (rd renderer) rollNodeLines(n *api.RollNode, w int) []line {
 	return out
 }
 
-// rollSoFar shows the figures that the operator of a running roll recorded last.
+// rollSoFar renders the latest request counts and latencies that a running roll has recorded.
 func (rd renderer) rollSoFar(r *api.Roll) []line {
 	var last *api.RollProgress
 	for i := range r.Nodes {
@@ -145,7 +145,8 @@ func (rd renderer) rollSoFar(r *api.Roll) []line {
 	}
 	now := math.NaN()
 	for _, n := range rd.p.nodes(&rd.th) {
-		if cmp.Less(now, n.p99) { // NaN sorts first
+		// cmp.Less treats NaN as the smallest value, so any known latency replaces it.
+		if cmp.Less(now, n.p99) {
 			now = n.p99
 		}
 	}
@@ -196,7 +197,8 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 	return out
 }
 
-// canaryReport shows the report of another system's roll, in which only the canary counts requests.
+// canaryReport renders the report of a roll of another system, such as etcd. Its figures come from
+// the canary, the roll's own test client, because the nodes provide no request counts.
 func canaryReport(r *api.Roll) []line {
 	report, _ := roll.ReportOf(r) // A report that cannot be read is not shown.
 	if report == nil {
@@ -228,7 +230,8 @@ func refusedStyle(refused uint64) style {
 	return good
 }
 
-// millisText formats a latency of a report, in which 0 means no requests.
+// millisText formats a latency from a roll's report. It shows 0 as a dash, because 0 means that
+// there were no requests.
 func millisText(ms float64) string {
 	if ms == 0 {
 		return none

@@ -36,8 +36,8 @@ func nodeColumns() []column {
 	}
 }
 
-// lagBesideLease moves the last column or cell, the lag, next to the lease. Only the screen uses
-// this order. In output for scripts the lag stays last.
+// lagBesideLease reorders a node's columns or cells, so that LAG comes right after LEASE instead of
+// last. Only the screen uses this order. In output for scripts, LAG stays last.
 func lagBesideLease[T column | cell](all []T) []T {
 	const afterLease = 3
 	last := len(all) - 1

@@ -42,7 +42,7 @@ func purposeOf(e *api.Event) string {
 	route := strings.Replace(words[1], "/v1/node/", "/v1/nodes/"+e.Node+"/", 1)
 	request := words[0] + strings.TrimPrefix(route, "/v1")
 	if strings.HasPrefix(request, "POST/rolls/") && len(words) > 2 {
-		request += "/" + words[2] // the roll's new status, which older nodes do not add
+		request += "/" + words[2] // Append the roll's new status. Events from older nodes do not include it.
 	}
 	segments := append(strings.Split(request, "/"), "", "", "", "")
 	for _, x := range purposes() {
@@ -54,8 +54,8 @@ func purposeOf(e *api.Event) string {
 	return ""
 }
 
-// purpose describes the requests whose method and path begin with a pattern. NAME and PART stand
-// for the second and the third segment of the path.
+// purpose holds the text to show for requests whose method and path begin with the pattern prefix.
+// In text, NAME and PART are replaced by the second and the third segment of the path.
 type purpose struct{ prefix, text string }
 
 // purposes returns the known requests. The first match wins, so more specific patterns come first.

@@ -68,10 +68,11 @@ type notice struct {
 	until time.Time
 }
 
-// input is a filter that is being typed.
+// input is the filter field while the user is typing. The field was holds the previous filter,
+// which Escape restores.
 type input struct{ text, was string }
 
-// query returns the query for the visible tables plus a margin.
+// query returns the query that fetches the tables on the screen, and some more above and below them.
 func (vs *viewState) query(height int) api.TableQuery {
 	if vs.view == viewProblems {
 		return api.TableQuery{Sort: worstFirst, Limit: problemTables}
@@ -104,7 +105,8 @@ func (vs *viewState) matched() int {
 	return vs.p.Status.Window.Matched
 }
 
-// tableIndex returns a table's index in the whole list, or -1 if it is outside the window.
+// tableIndex returns a table's index in the whole list, or -1 if the table is not in the part that
+// is loaded.
 func (vs *viewState) tableIndex(key string) int {
 	if vs.p.Status == nil || vs.p.Status.Window == nil {
 		return -1
@@ -116,7 +118,7 @@ func (vs *viewState) tableIndex(key string) int {
 	return vs.p.Status.Window.Offset + i
 }
 
-// tableAt returns a table of the list, nil if it is not in the window.
+// tableAt returns the table at index i of the whole list, or nil if that table is not loaded.
 func (vs *viewState) tableAt(i int) *api.Table {
 	if vs.p.Status == nil || vs.p.Status.Window == nil {
 		return nil
@@ -208,7 +210,8 @@ func (vs *viewState) rows() (int, func(int) string) {
 	return 0, func(int) string { return "" }
 }
 
-// selectedNode returns the node under the cursor, or the one that is shown.
+// selectedNode returns the node under the cursor, or the node whose detail view is open. It returns
+// nil if there is neither.
 func (vs *viewState) selectedNode() *nodeRow {
 	rows := vs.p.nodes(&vs.th)
 	want := vs.node
@@ -229,7 +232,8 @@ func (vs *viewState) selectedNode() *nodeRow {
 	return nil
 }
 
-// selectedTable returns the table under the cursor, or the one that is shown.
+// selectedTable returns the table under the cursor, or the table whose detail view is open. It
+// returns nil if there is neither.
 func (vs *viewState) selectedTable() *api.Table {
 	switch vs.view {
 	case viewTable:

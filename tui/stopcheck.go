@@ -8,8 +8,8 @@ import (
 
 // StopChecker tells whether a node may stop now.
 type StopChecker interface {
-	// StopWarnings returns the reasons against a stop, or none if it is safe. It must limit its own
-	// time, and report a failure as a warning.
+	// StopWarnings returns the reasons why node should not stop now, or none if stopping is safe.
+	// It must apply its own timeout. If the check fails, it must return the failure as a warning.
 	StopWarnings(ctx context.Context, node string) []string
 }
 
@@ -44,7 +44,8 @@ func (m *model) stopChecked(msg stopCheckMsg) tea.Cmd {
 	for _, text := range msg.warnings {
 		lines = append(lines, "Warning: "+clean(text)+".")
 	}
-	d.text = append(lines, d.text...) // a small screen shows only the first line
+	// Put the warnings first, because a small screen shows only the first line.
+	d.text = append(lines, d.text...)
 	if d.confirmedEarly {
 		m.notify(true, "read the warning, and confirm again")
 	}

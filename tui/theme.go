@@ -27,7 +27,7 @@ const (
 // theme maps styles to SGR parameters, and chooses the drawing characters.
 type theme struct {
 	sgr      [styles]string
-	selected string // is added to the styles of the row under the cursor
+	selected string // extra SGR parameters for the row under the cursor
 	ascii    bool
 }
 
@@ -118,7 +118,8 @@ func (t *theme) glyph(fancy, ascii string) string {
 
 func (t *theme) ellipsis() string { return t.glyph("…", "~") }
 
-// bars returns the sparkline glyphs, lowest first. The highest leaves a gap to the line above.
+// bars returns the sparkline glyphs, lowest first. The tallest one does not fill its cell, so that
+// a sparkline does not touch the line above.
 func (t *theme) bars() []string {
 	if t.ascii {
 		return []string{"_", ".", "-", "=", "#"}

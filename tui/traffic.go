@@ -27,7 +27,7 @@ type traffic struct {
 	missing []string // nodes that have not answered
 }
 
-// pollTraffic keeps the traffic in the picture's content current until ctx ends.
+// pollTraffic polls the clients' traffic and stores it in the picture, until ctx ends.
 func (f *feed) pollTraffic(ctx context.Context, src trafficSource) {
 	for ; ctx.Err() == nil; sleep.For(ctx, max(trafficEvery, f.interval)) {
 		sum, err := f.fetchTraffic(ctx, src)

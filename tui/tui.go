@@ -44,10 +44,10 @@ var ErrInterrupted = errors.New("interrupted")
 // framesPerSecond is the maximum frame rate.
 const framesPerSecond = 12
 
-// Run shows the dashboard until the user quits, ctx ends or the terminal fails. It restores the
-// terminal before it returns. It does not recover panics: these can occur in library goroutines, so
-// only a parent process can reliably restore the terminal after one. It returns ErrInterrupted or
-// the terminal's error.
+// Run shows the dashboard until the user quits, ctx ends or the terminal fails. It then restores
+// the terminal, and returns nil, ErrInterrupted or the terminal's error, respectively. Run does not
+// recover from panics. A panic can also occur in a library's goroutine, so only a parent process
+// can reliably restore the terminal afterwards.
 func Run(ctx context.Context, o Options) error {
 	name := o.Theme
 	if o.NoColor {
@@ -72,7 +72,8 @@ func Run(ctx context.Context, o Options) error {
 	m.copy = out.writeSequence
 	program := tea.NewProgram(m,
 		tea.WithContext(ctx), tea.WithInput(o.In), tea.WithOutput(out), tea.WithAltScreen(), tea.WithFPS(framesPerSecond),
-		tea.WithoutSignalHandler(), tea.WithoutCatchPanics()) // signals end ctx
+		// bubbletea needs no signal handler, because a signal cancels ctx.
+		tea.WithoutSignalHandler(), tea.WithoutCatchPanics())
 	f.changed = func() { program.Send(newMsg{}) }
 	if o.Prober != nil {
 		f.runProbes(ctx, o.Prober)

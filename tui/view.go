@@ -16,7 +16,7 @@ const (
 	paneWidth             = 150   // minimum width for the detail pane
 	detailWidth           = 52    // width of the detail pane
 	clockWidth            = 100   // minimum width for the clock
-	manyProblems          = 10    // screen lines per additional problem line
+	manyProblems          = 10    // One more problem is shown for every manyProblems lines of screen height.
 )
 
 // renderer draws a viewState as lines of text. It has no access to the feed or to the key handlers.
@@ -34,8 +34,8 @@ func (vs *viewState) layout() layout {
 	}
 	if n := len(vs.p.problems()); n > 0 && vs.view != viewProblems {
 		room := 1 + vs.h/manyProblems
-		// Below a short list of nodes, problems may take lines from the recent events, which matter
-		// less.
+		// If the list of nodes is short, the space below it only shows recent events. Problems
+		// matter more, so give them some of those lines.
 		if vs.view == viewNodes && vs.p.Status != nil && vs.p.probed == nil {
 			room = max(room, (vs.h-len(vs.p.Status.Members))/3)
 		}
@@ -182,8 +182,9 @@ func (rd renderer) header(problems []api.Finding) line {
 	return l
 }
 
-// headAge renders the header's age parts: a warning for stale or frozen data (front), the
-// responding node (via), and the age and time (tail).
+// headAge renders the parts of the header that say how fresh the data is. front is a warning if the
+// data is stale or frozen, via names the node that responded, and tail shows the data's age and the
+// clock.
 func (rd renderer) headAge() (front, via, tail line) {
 	if rd.p.stale() || rd.frozen {
 		front.add(alarm, "%s ", rd.ageText())
@@ -274,8 +275,8 @@ func (rd renderer) problem(list []api.Finding, i, shown int) line {
 	return l
 }
 
-// tabs renders the tab bar with the breadcrumb and the filter. If these need the room, the other
-// tabs lose their names.
+// tabs renders the tab bar, followed by the breadcrumb and the filter. If the line is too long, all
+// tabs except the current one show only their numbers.
 func (rd renderer) tabs() line {
 	breadcrumb := rd.breadcrumb()
 	bar := rd.tabBar(true)

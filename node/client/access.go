@@ -42,8 +42,8 @@ func (c *Client) PutAccess(ctx context.Context, a api.Access) (result api.Access
 	return result, err
 }
 
-// ResetAccess forgets a client's grants, which gives it its certificate's role on every table
-// unless Defaults.NoAccess is set.
+// ResetAccess deletes a client's grants and lifts its restriction. The role in the client's
+// certificate then applies to every table, unless Defaults.NoAccess is set.
 func (c *Client) ResetAccess(ctx context.Context, client string) (result api.AccessResult, err error) {
 	a, err := c.do(ctx, accessCall(http.MethodDelete, client, ""))
 	if err == nil {

@@ -13,12 +13,13 @@ import (
 )
 
 // errClusterReplaced ends a write if the client has switched to a recovered or restored cluster
-// during the call. The write's position is valid only in the previous cluster.
+// during the call. The write carries a log position (see positions), which is valid only in the
+// previous cluster.
 var errClusterReplaced = errors.New("another cluster has taken the place of the client's cluster during the call, and nothing was done")
 
 // attempts records the failed attempts of a call.
 type attempts struct {
-	hasPosition      bool                 // the write has a position
+	hasPosition      bool                 // the write carries a log position of its table
 	cluster          *chooser.Identity    // the cluster to which a write is bound, or nil if there is none yet
 	foreignCluster   *ChangedClusterError // the last answer of another cluster
 	unsupported      int                  // the number of answers from nodes that are too old to serve a proxy
@@ -95,7 +96,8 @@ func (t *attempts) mayReachAnotherNode(endpoints int) bool {
 		})
 }
 
-// causes returns the first failure of each endpoint. A later one may only tell that the time ran out.
+// causes returns the first failure of each endpoint, because later failures may say no more than
+// that the call's time ran out.
 func (t *attempts) causes() (first []*EndpointError) {
 	for _, e := range t.unanswered {
 		if !slices.ContainsFunc(first, func(f *EndpointError) bool { return f.Endpoint == e.Endpoint }) {

@@ -47,10 +47,10 @@ func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Ver
 	return answer.Version, err
 }
 
-// ImportAfter is like Import, for a table that is closed for a restore. A write needs a recent
-// position of its table, which the client cannot read from a closed table. So the caller passes it
-// as recent: in the first call the position of an export of the table, and afterwards the result of
-// the previous call.
+// ImportAfter is like Import, for a table that is closed for a restore. A write needs a recent log
+// position of its table, but the client cannot read one from a closed table, so the caller supplies
+// it in the parameter recent. In the first call, pass the position from an export of the table. In
+// each later call, pass the result of the previous call.
 func (c *Client) ImportAfter(ctx context.Context, table string, body []byte, recent api.Position) (api.Position, error) {
 	request := importCall(table, body)
 	request.position = recent

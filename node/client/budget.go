@@ -38,9 +38,9 @@ func (b *retryBudget) noteSuccess() {
 	b.fullAt = b.fullAt.Add(-retryEvery / successesPerRetry)
 }
 
-// pause returns the time to wait before a retry. That is wanted, or at least slowRetryPause if the
-// budget is used up. A wanted pause of 0, as for the move to another node after a broken
-// connection, is always granted and costs no budget.
+// pause returns the time to wait before a retry. It normally returns wanted unchanged, but raises
+// it to slowRetryPause if the budget is used up. If wanted is 0, as when a call moves to another
+// node after a broken connection, pause always returns 0 and uses no budget.
 func (b *retryBudget) pause(wanted time.Duration) time.Duration {
 	if wanted == 0 || wanted >= slowRetryPause || b.take() {
 		return wanted

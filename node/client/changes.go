@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// watchSilence is the time without a byte after which a watch leaves its node, even if no other
-	// is ready.
+	// watchSilence is how long a watch may receive nothing before it leaves its node, even if no
+	// other node is ready.
 	watchSilence = 15 * time.Second
 	// maxResumePause bounds the wait between two attempts to resume a watch.
 	maxResumePause = time.Second
@@ -92,7 +92,8 @@ func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	}
 }
 
-// awaitNode returns once the preferred endpoint reaches the table's owner.
+// awaitNode waits for up to pause, and then polls until some node can reach the table's owner. It
+// returns an error if the watch cannot be resumed.
 func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 	for ; ; pause = maxResumePause {
 		// Wait for a random time, so that the watchers of a stopped node do not all come back at once.

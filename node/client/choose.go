@@ -22,8 +22,8 @@ type ChangedClusterError struct {
 	Endpoint string
 	Got      api.ClusterID
 	Want     api.ClusterID
-	// Member is an address at which the expected cluster still answers. It is empty if the error
-	// does not rest on such an answer.
+	// Member is an address at which the expected cluster still answers. It is empty if the client
+	// has not found such an address.
 	Member string
 }
 
@@ -31,9 +31,9 @@ type ChangedClusterError struct {
 func (e *ChangedClusterError) Error() string { return (*chooser.ChangedClusterError)(e).Error() }
 
 // Choose probes the endpoints and orders them, ready nodes first. Calls run it automatically. It
-// does nothing without Options.Choose, Options.Follow or the endpoints of Options.Credentials, or
-// after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError
-// or the error of ctx.
+// has an effect only if Options.Choose or Options.Follow is set, or if the endpoints come from the
+// folder in Options.Credentials. Once a node has responded to Choose, further runs do nothing. Its
+// error is a *MixedClustersError, a *ChangedClusterError or the error of ctx.
 func (c *Client) Choose(ctx context.Context) error {
 	c.firstLookups.Do(func() { c.lookUpAhead(ctx) })
 	err := c.nodes.Choose(ctx)

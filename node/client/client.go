@@ -33,13 +33,14 @@ type Options struct {
 	// not writable, the renewed certificate is kept in memory. Endpoints default to those in the
 	// folder.
 	Credentials string
-	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be
-	// renewed or stored. It may be nil.
+	// RenewalFailed is called, possibly from another goroutine, when the certificate in Credentials
+	// cannot be renewed or stored. It may be nil.
 	RenewalFailed func(error)
 	// Timeout limits a whole call, including its retries. Without it, a call fails after
 	// DefaultTimeout, but that time starts again whenever a slow upload or download advances.
 	Timeout time.Duration
-	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
+	// Tunnel is for a Dial function that reaches the nodes through a tunnel. The client asks Tunnel
+	// to prepare routes to the members, and closes it in Close. It may be nil.
 	Tunnel Tunnel
 	// Conns is the number of idle connections kept to each node. The default is 64. With Streams,
 	// it also limits how many calls fall back to HTTP at a time while a stream is slow to open.
@@ -59,18 +60,23 @@ type Options struct {
 	// are tried in order.
 	Choose bool
 	// Follow is for long-running clients. The client prefers a ready node and probes it every
-	// second. When necessary, it also uses members of the cluster that are not among the endpoints.
-	// Without Follow, it uses such members only after one of the endpoints has left the cluster.
+	// second. When necessary, it also fails over to members of the cluster that are not among the
+	// endpoints. A client without Follow fails over to such members only if its endpoints come from
+	// Credentials, if it has both Choose and Hints, or after one of its endpoints has left the
+	// cluster. With Streams, row requests can go to a table's owner in any case, even if the owner
+	// is not an endpoint.
 	Follow bool
-	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
-	// client. Members are used when no endpoint is ready. It may be nil.
+	// Hints stores the members' addresses and the unresponsive endpoints, so that the next client
+	// can start with that knowledge. Set it together with Choose. The client uses the stored
+	// members when no endpoint is ready. Hints may be nil.
 	Hints HintStore
 	// Cluster is the cluster id that the nodes must answer with. If it is zero, the client takes
 	// the id from Hints or else from the first answer, and switches to the new id after the cluster
 	// is recovered or restored.
 	Cluster api.ClusterID
-	// Changed is notified, possibly from another goroutine, before the client follows its cluster
-	// to another id. It must not wait for calls, and may be nil.
+	// Changed is called, possibly from another goroutine, before the client switches to the new id
+	// of a recovered or restored cluster. It must not wait for any call of this client. It may be
+	// nil.
 	Changed func(from, to api.ClusterID)
 	// Slow is notified, once and from another goroutine, when a call has taken 3 s. It may be nil.
 	Slow func(reason string)

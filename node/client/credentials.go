@@ -40,8 +40,8 @@ type Credentials struct {
 // issues it.
 type Folder struct {
 	Dir string
-	// Endpoints are further URLs for Renew, for a cluster whose addresses have all changed. The
-	// folder learns the new ones.
+	// Endpoints are further URLs that Renew tries, in case all addresses of the cluster have
+	// changed. Renew then stores the cluster's new addresses in the folder.
 	Endpoints []string
 	// Dial connects to a node. If it is nil, TCP is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -60,9 +60,10 @@ func ReadToken(token string) (api.TokenOrder, error) {
 	return api.TokenOrder{Identity: t.Identity, Advertise: t.Advertise, Endpoints: t.Endpoints}, err
 }
 
-// Enrol creates a key in a folder, redeems a token for it, and stores its certificate there. The
-// token's secret is sent only to a node under the root that the token pins. Repeating the call with
-// the same token and folder does no harm.
+// Enrol creates a key in the folder dir, redeems token to get a certificate for that key, and
+// stores the certificate in dir. The token pins a root certificate, and its secret is sent only to
+// a node whose certificate chains to that root. Repeating the call with the same token and folder
+// does no harm.
 func Enrol(ctx context.Context, token, dir string) (Credentials, error) {
 	return Folder{Dir: dir}.Enrol(ctx, token)
 }
@@ -85,9 +86,10 @@ func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	return c, nil
 }
 
-// Renew brings a folder that Enrol has filled up to date: it follows the cluster's trust record,
-// and replaces a certificate that is due or has expired. If the folder can be read, the result is
-// valid also after an error. A Client with Options.Credentials needs no such call.
+// Renew updates the folder dir, which Enrol must have filled. It takes over any change in the roots
+// that the cluster trusts, and replaces the certificate if it is due for renewal or has expired. If
+// the folder can be read, the returned Credentials are valid even after an error. A Client with
+// Options.Credentials does all this by itself.
 func Renew(ctx context.Context, dir string) (Credentials, error) { return Folder{Dir: dir}.Renew(ctx) }
 
 // Renew is like the package-level Renew, but uses the folder's settings.

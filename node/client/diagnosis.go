@@ -10,8 +10,8 @@ import (
 	"tidal/node/api"
 )
 
-// Traffic returns what clients have sent to the node at an endpoint. api.Traffic.Add sums up the
-// nodes.
+// Traffic returns statistics of the requests that clients have sent to the node at endpoint. Use
+// api.Traffic.Add to sum the results of several nodes.
 func (c *Client) Traffic(ctx context.Context, endpoint string) (t api.Traffic, err error) {
 	err = c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/node/traffic"}, &t)
 	return t, err
@@ -33,8 +33,9 @@ func (c *Client) KeyUsage(ctx context.Context, table string, q api.KeyUsageQuery
 	return usage, err
 }
 
-// Fetch returns the body of a GET at the node at an endpoint, for the routes that have no method of
-// their own, such as /metrics. It does not retry, and waits until ctx ends.
+// Fetch sends a GET request for path to the node at endpoint, and returns the body of the response.
+// It is for paths such as /metrics, for which Client has no method. It does not retry, and only ctx
+// limits its time.
 func (c *Client) Fetch(ctx context.Context, endpoint, path string) ([]byte, error) {
 	a, err := c.send(ctx, endpoint, call{method: http.MethodGet, path: path})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"tidal/node/api"
 )
 
-// ownerCache learns from response headers at which endpoint each table's owner is.
+// ownerCache remembers the endpoint of each table's owner, which it learns from response headers.
 type ownerCache struct {
 	owners    sync.Map // node id by table
 	endpoints sync.Map // by node id
@@ -22,7 +22,8 @@ func (c *ownerCache) endpoint(table, fallback string) string {
 	return fallback
 }
 
-// learn records an endpoint's answer. After a failure, a is nil and the owner is forgotten.
+// learn updates the cache from the answer a that endpoint gave to a request for table. After a
+// failed request the caller passes nil, and learn forgets the table's owner.
 func (c *ownerCache) learn(table, endpoint string, a *answer) {
 	if a == nil {
 		c.owners.Delete(table)

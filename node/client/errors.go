@@ -138,8 +138,8 @@ func explainOlderRelease(endpoint string, e *api.Error) {
 	e.Hint = "upgrade all nodes with `tidal roll --binary FILE`; `tidal status` shows their releases"
 }
 
-// mayBeCutOff reports whether an error is one that a node gives while it is cut off from its peers.
-// The next attempt should then use another connection, which may lead to another node.
+// mayBeCutOff reports whether err suggests that the node is cut off from its peers. The next
+// attempt should then use another connection, which may lead to another node.
 func mayBeCutOff(err error) bool {
 	code := api.CodeOf(err)
 	return code == api.CodeNoOwner || code == api.CodeOwnerUnreachable || code == api.CodeNotReady

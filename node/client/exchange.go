@@ -106,7 +106,7 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 	c.nodes.Observe(endpoint, resp)
 	if resp.StatusCode == http.StatusMisdirectedRequest && q.cluster != nil {
 		_ = resp.Body.Close()           // only the header is needed
-		web.http.CloseIdleConnections() // a load balancer may have other nodes
+		web.http.CloseIdleConnections() // behind a load balancer, a new connection may reach another node
 		c.nodes.Avoid(endpoint)
 		return nil, foreignClusterError(endpoint, q.cluster, resp.Header)
 	}
@@ -184,7 +184,8 @@ func refusal(endpoint, method string, a *answer) error {
 	if v, err := api.ParseETag(a.header.Get("ETag")); err == nil {
 		e.At = v
 	}
-	// A proxy that reports a failure of the node may have passed the request on.
+	// A reverse proxy that answers 502, 503 or 504 may have forwarded the request to the node, so
+	// the request counts as sent.
 	proxy := a.status >= http.StatusBadGateway && a.status <= http.StatusGatewayTimeout &&
 		a.header.Get("Content-Type") != "application/problem+json" && a.header.Get(api.HeaderRouteError) == ""
 	if method == http.MethodHead && !proxy {

@@ -24,10 +24,10 @@ func (r hedgeResult) deliver(ctx context.Context, results chan<- hedgeResult) {
 	}
 }
 
-// hedge sends a request that is safe to apply any number of times, until it is answered or ctx
-// ends. After each interval it also asks the next node, and the first answer wins. Earlier attempts
-// keep running, because the client cannot tell a frozen node from one that waits for the table's
-// owner. hedge also returns the time at which the winning request was sent.
+// hedge sends the request q until it is answered or ctx ends. q must be safe to apply any number of
+// times. After each interval, hedge also asks the next node, and the first answer wins. Earlier
+// attempts keep running, because the client cannot tell a frozen node from one that waits for the
+// table's owner. hedge also returns the time at which the winning request was sent.
 func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*answer, time.Time, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -49,7 +49,9 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 			}
 			r := hedgeResult{sent: time.Now()}
 			r.address, _ = addresses.Next()
-			// An address may stand for several nodes, and its idle connections may all lead to one.
+			// An address may stand for several nodes, while its idle connections all lead to the
+			// same one. So a repeated attempt dials the host's next IP address, and bypasses the
+			// idle connections if the client has no other endpoint.
 			earlier := unanswered[r.address]
 			unanswered[r.address]++
 			attempt := q

@@ -29,9 +29,9 @@ type FormerCluster struct {
 	Left    time.Time     `json:"left"` // time at which the change was seen
 }
 
-// chooserHints adapts a HintStore to the types of package chooser. The public types are copies of
-// those and not aliases, because an alias would hide their fields from the documentation and from
-// the compatibility check.
+// chooserHints adapts a HintStore to the types of package chooser. Hints and FormerCluster
+// duplicate the chooser's types, because an alias would hide their fields from the documentation
+// and from the compatibility check.
 type chooserHints struct{ store HintStore }
 
 func (c chooserHints) Load() chooser.Hints {

@@ -9,8 +9,8 @@ import (
 	"tidal/node/api"
 )
 
-// GrantLease creates a lease in a history table. The TTL is rounded up to whole seconds, and to at
-// least 2. A Session also renews its lease.
+// GrantLease creates a lease in a history table. The TTL is rounded up to whole seconds, and is at
+// least 2 s. Use NewSession for a lease that is renewed automatically.
 func (c *Client) GrantLease(ctx context.Context, table string, ttl time.Duration) (l api.TableLease, err error) {
 	q := c.keyed(call{method: http.MethodPost, path: tablePath(table) + "/leases", table: table}, BatchOptions{})
 	err = c.doJSON(ctx, q, api.LeaseSettings{TTL: ttl.String()}, &l)

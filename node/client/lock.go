@@ -35,9 +35,9 @@ type Lock struct {
 	row     api.HistoryRow
 }
 
-// Lock waits until the caller holds the lock of a name in a history table. Contenders get it in the
-// order of their arrival. ctx limits only the wait. An election is a lock whose holder is the
-// leader.
+// Lock waits until the caller holds the named lock in a history table. Contenders get the lock in
+// the order of their arrival. ctx limits only the wait. To elect a leader, treat the holder of a
+// lock as the leader.
 //
 // Each contender has a row NAME/LEASE, and the oldest row holds the lock. Mutex and Election of
 // etcd's package concurrency do the same, so all of them exclude each other. No other key may begin
@@ -52,14 +52,14 @@ func (c *Client) Lock(ctx context.Context, table, name string, o LockOptions) (*
 	}
 	l := &Lock{session: s, row: api.HistoryRow{Key: name + "/" + strconv.FormatUint(uint64(s.lease), 16)}}
 	if err = l.acquire(ctx, running, &queue{c: c, table: table, name: name, keysOnly: true}, o); err != nil {
-		_ = s.Close(ctx) // the lease expires otherwise
+		_ = s.Close(ctx) // if this fails, the lease expires by itself
 		return nil, err
 	}
 	return l, nil
 }
 
-// acquire joins the queue of contenders and waits until it holds the lock. It starts a goroutine in
-// the session that keeps watching the lock until the context running ends.
+// acquire joins the queue of contenders and waits until it holds the lock. It starts a goroutine
+// that keeps watching the lock for as long as the session lasts. running is the session's context.
 func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) error {
 	s := l.session
 	ctx, cancel := s.Context(ctx)
@@ -81,9 +81,9 @@ func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) er
 	}
 }
 
-// follow calls held once the lock's row is the oldest, and returns when that row is gone or a
-// request fails. A contender watches only the row before its own, so that a release wakes one of
-// them. The holder watches its own.
+// follow calls held once l's row is the oldest in the queue, and returns when that row is gone or a
+// request fails. A waiting contender watches only the row before its own, so that a release wakes
+// just one contender. The holder watches its own row.
 func (l *Lock) follow(ctx context.Context, q *queue, held func()) error {
 	for {
 		i := slices.IndexFunc(q.rows, func(r api.HistoryRow) bool { return r.Key == l.row.Key && r.Created == l.row.Created })
@@ -100,7 +100,8 @@ func (l *Lock) follow(ctx context.Context, q *queue, held func()) error {
 		if err != nil && api.CodeOf(err) != api.CodeCompacted {
 			return err
 		}
-		// The predecessor may have given up while others are still ahead.
+		// Read the queue again, because the previous contender may have given up while others are
+		// still ahead.
 		if err = q.reload(ctx); err != nil {
 			return err
 		}
@@ -121,8 +122,9 @@ func (l *Lock) Held() api.Condition { return api.Condition{Key: l.row.Key, Creat
 // its row is deleted.
 func (l *Lock) Expires() time.Time { return l.session.Expires() }
 
-// Context returns a context that also ends when the lock is unlocked or may be lost, as
-// Session.Context does, and when its row is deleted. Do the work that needs the lock under it.
+// Context returns a context that ends when parent ends, the lock is unlocked, its row is deleted,
+// or its lease may be lost (see Session.Context). Use this context for all work that needs the
+// lock.
 func (l *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return l.session.Context(parent)
 }
@@ -131,9 +133,10 @@ func (l *Lock) Context(parent context.Context) (context.Context, context.CancelF
 // when its lease expires.
 func (l *Lock) Unlock(ctx context.Context) error { return l.session.Close(ctx) }
 
-// Leaders iterates over the holders of a lock or election: the current one at once, and then each
-// new holder or new value. While nobody holds it, the row is the zero value. It ends like Watch,
-// but survives a compaction.
+// Leaders iterates over the holders of a lock or election. It yields the current holder at once,
+// and then yields again whenever the holder or its value changes. While nobody holds the lock, the
+// row is the zero value. The iteration ends for the same reasons as Watch, except that it survives
+// a compaction.
 func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.HistoryRow, error] {
 	return func(yield func(api.HistoryRow, error) bool) {
 		q := &queue{c: c, table: table, name: name}
@@ -226,8 +229,8 @@ func (q *queue) awaitDelete(ctx context.Context, key string) error {
 	})
 }
 
-// follow calls f at once, and again after each change of the queue, which must be loaded. It
-// returns nil when f returns false.
+// follow calls f at once, and again after each change of the queue. It returns nil when f returns
+// false. The caller must have called load first.
 func (q *queue) follow(ctx context.Context, f func() bool) error {
 	for f() {
 		w := watch{c: q.c, table: q.table, cluster: q.cluster, o: WatchOptions{Prefix: q.name + "/", After: q.version}}

@@ -35,8 +35,9 @@ func (c *Client) lookUpAhead(ctx context.Context) {
 	}
 }
 
-// probeForChooser implements chooser.Options.Probe. The chooser sees a name with several addresses
-// as one endpoint, which is as good as the best of its nodes.
+// probeForChooser implements chooser.Options.Probe. The chooser treats a host name with several IP
+// addresses as one endpoint, so for such a name the result is the best answer from any of its
+// addresses.
 func (c *Client) probeForChooser(ctx context.Context, endpoint string, newConnection bool) *chooser.Probe {
 	c.lookUpAhead(ctx)
 	q := probeCall()
@@ -54,8 +55,9 @@ type addressProbe struct {
 	target string // IP:PORT, or "" if no connection was made
 }
 
-// probeName probes the addresses of a name in turn until one has a ready node of the client's
-// cluster, and makes new connections go there.
+// probeName probes the IP addresses of the endpoint's host name in turn, until it finds a ready
+// node of the client's cluster. It returns the best answer, and makes new connections prefer the
+// address that gave it.
 func (c *Client) probeName(ctx context.Context, endpoint string, q call) *chooser.Probe {
 	u, _ := url.Parse(endpoint) // isName has parsed it
 	name := hostPort(u)

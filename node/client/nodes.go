@@ -18,9 +18,11 @@ func (c *Client) Nodes(ctx context.Context) ([]api.Node, error) {
 	return list.Nodes, err
 }
 
-// DrainNode makes or renews a claim on a node's drain; see api.NodeOrder.
+// DrainNode drains a node under a claim, which records who has asked for the drain. It can also
+// renew an existing claim; see api.NodeOrder.
 func (c *Client) DrainNode(ctx context.Context, node string, o api.NodeOrder) (api.NodeReport, error) {
-	// A retry is safe: without an epoch it renews the claim of the first attempt.
+	// A retry is safe, because an order without an epoch renews the claim that the first attempt
+	// has made.
 	return c.orderNode(ctx, node, api.NodeDrain, o)
 }
 

@@ -21,7 +21,7 @@ const (
 	betterLimit = 1500 * time.Millisecond // wait for a better status after the first
 	silentGrace = 600 * time.Millisecond  // for the local status of a member without heartbeats
 	localLimit  = time.Second             // for the local statuses of the other members
-	lagWait     = 2 * time.Second         // see api.Window.LagUndecided
+	lagWait     = 2 * time.Second         // wait before asking again; see api.Window.LagUndecided
 	rollLimit   = 1500 * time.Millisecond // for the newest roll
 )
 
@@ -39,11 +39,11 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 
 // Look returns an overview of the cluster.
 //
-// It asks the endpoints for the cluster's status, 200 ms apart, and then the members that their
-// responses name. It stops at the first node that is in contact with a quorum and the metadata
-// leader, or else uses the best response. If a responding node is refused by its peers, the
-// overview includes that. Finally Look fetches each member's local status. The query's limit may
-// exceed api.MaxWindow.
+// It asks the endpoints for the cluster's status, 200 ms apart, and then asks any other members
+// that are listed in the responses. It stops at the first node that is in contact with a quorum and
+// the metadata leader, or else uses the best response. If a responding node is refused by its
+// peers, the overview lists those refusals. Finally Look fetches each member's local status.
+// q.Limit may exceed api.MaxWindow.
 //
 // If the query asks for tables, Look does two more things. It reads the newest roll, provided that
 // src is a *Client. And if it is too early to tell whether a replica lags, it asks again after 2 s.
@@ -75,8 +75,8 @@ func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, err
 	return o, nil
 }
 
-// newestRoll returns the newest roll, or nil. The read needs a quorum, and an overview must work
-// without one.
+// newestRoll returns the newest roll, or nil if there is none or the read fails. It ignores errors
+// because the read needs a quorum, and an overview must work without one.
 func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
 	ctx, cancel := progress.WithTimeout(ctx, rollLimit)
 	defer cancel()
@@ -87,7 +87,8 @@ func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
 	return &r
 }
 
-// moreTables fetches the query's tables beyond the first window.
+// moreTables appends further tables to a.status until it has as many as q asks for. One response
+// holds at most api.MaxWindow tables.
 func moreTables(ctx context.Context, src Source, a *statusAnswer, q api.TableQuery) error {
 	s := &a.status
 	for most := q.Limit; s.Window != nil && len(s.Tables) < min(most, s.Window.Matched); {
@@ -137,7 +138,9 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 	}
 	a = leaderStatus(ctx, src, first, a)
 	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return isObsoleteRefusal(&r, &a.status) })
-	for _, r := range refusals { // a node lists only the refusals that it takes part in
+	// Add the refusals that other nodes have reported, because a node lists only those in which it
+	// is involved.
+	for _, r := range refusals {
 		same := func(x api.Refusal) bool { return x.Incarnation == r.Incarnation && x.By == r.By }
 		if !slices.ContainsFunc(a.status.Refusals, same) {
 			a.status.Refusals = append(a.status.Refusals, r)
@@ -156,8 +159,8 @@ func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
 	})
 }
 
-// leaderStatus returns the status of the metadata leader that best names, or best if that is not
-// available.
+// leaderStatus asks the metadata leader for its status, if best comes from a node that is in
+// contact with the leader. Otherwise, or if the request fails, it returns best.
 func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statusAnswer) *statusAnswer {
 	if knowledge(&best.status) == knowsLeader {
 		for i := range best.status.Members {
@@ -174,7 +177,8 @@ func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statu
 }
 
 // firstStatus returns the first response from a node in contact with the metadata leader, or else
-// the best response. It also returns the refusals of the nodes that responded.
+// the best response. If any responding nodes are refused by their peers, it also returns those
+// refusals.
 func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, []api.Refusal, error) {
 	ctx, cancel := progress.WithTimeout(ctx, 2*statusLimit)
 	defer cancel()
@@ -247,8 +251,9 @@ func askStatus(ctx context.Context, src Source, endpoint string, q api.TableQuer
 	}
 }
 
-// noStatus is the error when no node gave a status: a refusal if there was one, else the
-// causes of all endpoints.
+// noStatus returns the error for the case that no node gave a status. If a node has answered with
+// an error, it returns that error. Otherwise it returns an *UnreachableError with the failure of
+// each endpoint.
 func noStatus(ctx context.Context, failed []error) error {
 	all := &UnreachableError{}
 	for _, err := range failed {
@@ -273,7 +278,7 @@ const (
 	knowsAll           // the node leads the metadata
 )
 
-// ownRefusals returns the refusals in which the node that gave the status is the one being refused.
+// ownRefusals returns the entries of s.Refusals in which a peer refuses the reporting node itself.
 func ownRefusals(s *api.Status) []api.Refusal {
 	return slices.DeleteFunc(slices.Clone(s.Refusals), func(r api.Refusal) bool { return r.Node != s.Node })
 }
@@ -309,8 +314,9 @@ type localAnswer struct {
 	failure string
 }
 
-// askMembers fetches all local statuses concurrently. Members without heartbeats have no open
-// connection yet, so they get silentGrace plus three times the time that the others took.
+// askMembers fetches the local statuses of all members concurrently. If s shows no heartbeats from
+// a member, the client has no connection to it yet. So the time limit for such a member is three
+// times as long as the other members took, plus silentGrace.
 func askMembers(ctx context.Context, src Source, s *api.Status) []localAnswer {
 	began := time.Now()
 	ctx, cancel := context.WithCancel(ctx)

@@ -17,13 +17,15 @@ const (
 	// positionLife is how long the client uses a cached position. It is well below the 15 minutes
 	// after which a table may refuse a position.
 	positionLife = 5 * time.Minute
-	// positionKey names the row whose read fetches a position. It need not exist.
+	// positionKey is the key of the row that the client reads to learn a table's position. The row
+	// need not exist.
 	positionKey = "tidal-position"
 )
 
-// positions caches a recent log position of each table that the client writes to. A write carries
-// this position, so that the table can refuse a copy that arrives too late to be deduplicated. The
-// write is therefore never applied twice.
+// positions caches a recent log position of each table that the client writes to. A table remembers
+// idempotency keys only for a limited time. So each write carries a position, which tells the table
+// how old the write is. The table refuses a duplicate that arrives too late to be recognised, and
+// no write is applied twice.
 type positions struct {
 	mu      sync.Mutex
 	tables  map[string]knownPosition
@@ -143,9 +145,10 @@ func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) 
 	return k, !usable, err
 }
 
-// withPosition calls write with the given position, or with a recent one if given has no index. In
-// that case, given may still name the id that the table must have. write must return the position
-// in its response, which refreshes the cache.
+// withPosition calls write with a position of the table. It passes the parameter given if
+// given.Index is set or the client has Options.Once. Otherwise it passes a recent position, and
+// given.Table may name the id that the table must have. write must return the position from the
+// node's response, which refreshes the cache.
 func (c *Client) withPosition(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
 	if given.Index != 0 || c.o.Once {
 		_, err := write(given, &attempts{hasPosition: true})

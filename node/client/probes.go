@@ -35,8 +35,9 @@ func (c *Client) probe(ctx context.Context, address string, q call) *chooser.Pro
 	return p
 }
 
-// verify probes an address before a request, unless it is known to answer for the cluster. Nodes up
-// to release 0.4.0 do not check the cluster that a request names.
+// verify checks with a probe that the node at address belongs to q.cluster, unless the address is
+// already verified. The client has to check this itself, because nodes up to release 0.4.0 ignore
+// the cluster id in a request.
 func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	if q.cluster == nil || c.nodes.IsVerified(address) {
 		return nil
@@ -51,7 +52,7 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	}
 	c.nodes.Record(p)
 	if id := p.Status.ClusterID; !id.IsZero() && id != q.cluster.ID {
-		c.currentPool().http.CloseIdleConnections() // a load balancer may have other nodes
+		c.currentPool().http.CloseIdleConnections() // behind a load balancer, a new connection may reach another node
 		return &ChangedClusterError{Endpoint: address, Got: id, Want: q.cluster.ID}
 	}
 	return nil // if the node names no cluster, its answer to the request says why

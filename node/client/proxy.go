@@ -19,9 +19,9 @@ const maxProxiedAnswer = 257 << 20
 // short because the proxy does not know the lease's TTL, which may be only a few seconds.
 const renewalHedge = 500 * time.Millisecond
 
-// Proxy sends a request that the front ends of `tidal proxy` have made, and leaves its position in
-// req.Born. A write is applied once for its id. Refusals for overload or a full disk are returned
-// at once.
+// Proxy sends the request req on behalf of `tidal proxy`, and stores the table position from the
+// response in req.Born. Writes with the same req.ID are applied only once. If a node refuses the
+// request because of overload or a full disk, Proxy returns that error at once.
 //
 // Deprecated: internal to tidal.
 func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, error) {
@@ -35,7 +35,8 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 		timeout:    c.o.Timeout, // only silence ends an attempt
 	}
 	sent := *req
-	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions
+	// The encoding of a batch has no conditions, so this one goes into the URL.
+	if req.Op == api.OpBatch && req.IfNoneMatch {
 		sent.IfNoneMatch = false
 		q.path += "?import=true"
 	}

@@ -67,8 +67,9 @@ func (c *Client) ForgetKey(ctx context.Context, id string) error {
 	return err
 }
 
-// RestorePast merges entries of an earlier registry. What has happened since takes precedence, and
-// a revocation on which a member depends is deferred. It needs feature level 4, and is idempotent.
+// RestorePast merges entries from a backup of the certificate registry into the current registry.
+// Changes since the backup take precedence. If a member depends on a certificate that the backup
+// revokes, the revocation waits until no member does. It needs feature level 4, and is idempotent.
 func (c *Client) RestorePast(ctx context.Context, p api.PastRegistry) error {
 	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/past", writes: true, idempotent: true}, p, nil)
 }

@@ -29,7 +29,8 @@ func (c *Client) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, ch
 	if a != api.RollStart {
 		path += "/" + rollPath(id) + "/" + a.String()
 	}
-	// Lock operations are not retried: a retry would compete with its own first attempt.
+	// Actions that take or release the roll's lock are not retried, because a retry would compete
+	// with its own first attempt.
 	resend := a != api.RollStart && a != api.RollTake && a != api.RollUnlock
 	return r, c.doJSON(ctx, call{method: http.MethodPost, path: path, writes: true, idempotent: resend}, ch, &r)
 }

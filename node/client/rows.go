@@ -44,10 +44,10 @@ type WriteOptions struct {
 	// Key is the Idempotency-Key; by default a random one. Writes with the same key are applied
 	// once, even across calls.
 	Key string
-	// Position makes retries with a Key safe after any delay, also across calls. Take it from a
-	// response received before the first call. A retry that is too late to deduplicate then fails
-	// with api.CodeOutcomeUnknown. Without Position each call takes a recent one, so a second call
-	// after more than 15 minutes may be applied again.
+	// Position makes retries with a Key safe after any delay, even across calls. Take it from a
+	// response received before the first call, such as Row.Position. A retry that is too late to
+	// deduplicate then fails with api.CodeOutcomeUnknown. If Position is zero, each call uses a
+	// recent position, so a write that is repeated after more than 15 minutes may be applied twice.
 	Position api.Position
 
 	// TTL or Lease makes the row of a put expire, in a history table. A put with neither makes the

@@ -30,7 +30,7 @@ func (c *Client) SetReplicas(ctx context.Context, table string, replicas int) er
 	return c.rescale(ctx, http.MethodPut, tablePath(table)+"/replicas", api.ReplicaCount{Replicas: replicas})
 }
 
-// rescale sends a change that is safe to repeat and has no answer.
+// rescale sends a change that is safe to repeat, and ignores the body of the response.
 func (c *Client) rescale(ctx context.Context, method, path string, change any) error {
 	return c.doJSON(ctx, call{method: method, path: path, idempotent: true, writes: true}, change, nil)
 }

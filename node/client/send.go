@@ -20,8 +20,9 @@ const (
 	// retryPause is the delay before a retry if the response has no Retry-After.
 	retryPause = 100 * time.Millisecond
 
-	// A client with fewer than manyEndpoints may be behind a load balancer, which picks a node for
-	// each connection. It makes balancedAttempts before it concludes that no node answers.
+	// A client with fewer than manyEndpoints endpoints may be behind a load balancer, which picks a
+	// node for each connection. Such a client tries balancedAttempts times before it concludes that
+	// no node answers.
 	manyEndpoints    = 3
 	balancedAttempts = 5
 
@@ -31,8 +32,8 @@ const (
 	// minSilence is the least time that a row request gets at its first node, so that it outlasts
 	// an election.
 	minSilence = 2 * time.Second
-	// slowUpload is the lowest upload rate, in bytes a second, that the timeout of an attempt
-	// allows for.
+	// slowUpload is the upload rate, in bytes a second, that is assumed when an attempt's timeout
+	// is extended for the size of its body.
 	slowUpload = 64 << 10
 )
 
@@ -119,16 +120,19 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 			return a, nil
 		}
 		if mayBeCutOff(err) && len(c.nodes.Route()) == 1 {
-			c.currentPool().http.CloseIdleConnections() // a load balancer may have other nodes
+			c.currentPool().http.CloseIdleConnections() // behind a load balancer, a new connection may reach another node
 		}
 		wait, again := t.failed(address, q, err)
-		trying(address, t.refusal) // the wait may outlast slowAfter
+		// Update the reason now, because Options.Slow may be called during the pause below.
+		trying(address, t.refusal)
 		if again && len(addresses.Untried()) == 0 {
 			wait = max(wait, retryPause)
 			again = c.deservesAnotherRound(ctx, addresses, t)
 		}
 		if time.Since(begun) > DefaultTimeout {
-			failingSince = time.Now() // no refusal takes that long: the work was interrupted
+			// An attempt that ran this long was interrupted, not refused, so it does not count
+			// towards the time limit for repeated refusals.
+			failingSince = time.Now()
 		}
 		keepsFailing := q.timeout > c.o.Timeout && time.Since(failingSince) > c.o.Timeout
 		if !again || keepsFailing || !sleepInTime(ctx, c.retries.pause(wait)) {

@@ -87,7 +87,8 @@ func (s *Session) renew(ctx context.Context) error {
 	}
 }
 
-// renewOnce tries until a renewal is acknowledged, or only the margin is left.
+// renewOnce tries to renew the lease until a node acknowledges the renewal, or only a fifth of the
+// TTL is left.
 func (s *Session) renewOnce(ctx context.Context) error {
 	ctx, cancel := context.WithDeadline(ctx, s.renewalDeadline())
 	defer cancel()
@@ -106,8 +107,8 @@ func (s *Session) renewalDeadline() time.Time { return s.Expires().Add(-s.ttl / 
 // Lease returns the lease's id, for WriteOptions and api.Operation.
 func (s *Session) Lease() api.LeaseID { return s.lease }
 
-// Expires returns the earliest time at which the lease can expire: its TTL after the last
-// acknowledged renewal was sent. Somebody may revoke it earlier.
+// Expires returns the earliest time at which the lease can expire. That is the time at which the
+// last acknowledged renewal was sent, plus the TTL. Somebody may revoke the lease earlier.
 func (s *Session) Expires() time.Time { return *s.expires.Load() }
 
 // Context returns a context that also ends with the session: when it is closed, when a renewal

@@ -11,8 +11,9 @@ import (
 // slowAfter is the duration of a call at which Options.Slow is notified.
 const slowAfter = 3 * time.Second
 
-// watchSlow notifies Options.Slow if the call is still running after slowAfter. The call passes
-// each attempt to trying, with the last refusal, and runs stop when it ends.
+// watchSlow notifies Options.Slow if the call q is still running after slowAfter. The caller must
+// call trying before each attempt, with the endpoint and the last error response, so that the
+// notification can give a reason. It must call stop when q has ended.
 func (c *Client) watchSlow(ctx context.Context, q call) (_ context.Context, trying func(endpoint string, refusal error), stop func()) {
 	if c.o.Slow == nil || q.timeout > 0 {
 		return ctx, func(string, error) {}, func() {}

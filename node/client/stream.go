@@ -30,8 +30,8 @@ const (
 	// streamDead is the number of unanswered liveness checks in a row after which a stream with
 	// open calls counts as dead, even if no other node is ready.
 	streamDead = 12
-	// streamIdle is the number of checks without a call after which a stream is closed. Together
-	// they take less than the node's idle timeout.
+	// streamIdle is the number of checks in a row without a call after which a stream is closed.
+	// That many checks take less time than the node's idle timeout.
 	streamIdle   = 360
 	streamBuffer = 64 << 10
 	maxReply     = api.MaxValue + 16<<10
@@ -188,8 +188,8 @@ func (s *stream) run() {
 	wg.Wait()
 }
 
-// Read counts each part of a frame as a sign of life, because a large frame takes long on a slow
-// network.
+// Read reads from the connection, and counts every read as a sign of life. Counting only whole
+// frames would not do, because a large frame takes long on a slow network.
 func (s *stream) Read(p []byte) (int, error) {
 	defer s.received.Add(1)
 	return s.br.Read(p)
@@ -337,8 +337,8 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 	}
 }
 
-// callFrame encodes a call. The node's timeout is slightly below that of ctx, so that its error
-// arrives in time.
+// callFrame encodes a call. It gives the node slightly less time than ctx has left, so that the
+// node's error arrives before ctx ends.
 func callFrame(ctx context.Context, id uint64, q *wire.ClientRequest) []byte {
 	c := wire.Call{ID: id, Method: wire.ClientRow}
 	if deadline, ok := progress.Deadline(ctx); ok {

@@ -52,8 +52,9 @@ type streamSlot struct {
 
 func (p *streamSlot) usable() bool { return p.stream != nil && p.stream.usable() }
 
-// shouldDial reports whether the endpoint needs a stream and is past its backoff. It reads the
-// failure time from the stream itself, because callers retry as soon as the stream breaks.
+// shouldDial reports whether the endpoint needs a stream and is past its backoff. It asks the
+// stream itself when it broke, so that the backoff already applies to calls that retry right after
+// the break.
 func (p *streamSlot) shouldDial(now time.Time) bool {
 	failed := p.failed
 	if p.stream != nil && p.stream.broke().After(failed) {
@@ -155,8 +156,9 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 //
 // It admits only Options.Conns calls at a time, because the handshakes of a whole burst would
 // overwhelm a node that is merely slow. If the node is dead, the admitted calls find another node,
-// and the waiting calls then open a stream to that one. A call that is short of time is always
-// admitted. ctx must end with the call, which frees its slot.
+// and the waiting calls then open a stream to that node. A call that is short of time is always
+// admitted. An admitted call counts towards the limit until ctx ends, so ctx must end with the
+// call.
 func (ss *streams) admitHTTPFallback(ctx context.Context) bool {
 	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < httpFallbackTime {
 		return true

@@ -10,8 +10,8 @@ import (
 // streamCheckState is the state of a stream at its last check.
 type streamCheckState struct {
 	checked time.Time // when the last check ran
-	// lastCaughtUp is the time of the last check at which no call had been pending since the
-	// previous check.
+	// lastCaughtUp is the time of the last check that found no old call. A call is old if it was
+	// already pending at the check before.
 	lastCaughtUp time.Time
 	calls        uint64 // the number of calls made so far
 	reads        uint64

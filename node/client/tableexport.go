@@ -33,8 +33,8 @@ type ExportOptions struct {
 	Rate  int64         // bytes per second; 0 means api.DefaultExportRate
 	Local bool          // read a replica without a quorum; it may be stale
 	Wait  time.Duration // limits the node's wait for a current replica; 0 means api.Patience
-	// Revisions asks for a history table's revision, leases and heads, also while the table is
-	// closed. Releases up to 0.2.0 refuse it.
+	// Revisions also asks for a history table's revision, its leases and each row's api.RowHead.
+	// Such an export works even while the table is closed. Releases up to 0.2.0 refuse this option.
 	Revisions bool
 }
 
@@ -58,8 +58,8 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 		q.Set("revisions", "true")
 	}
 	ask := call{path: strings.TrimSuffix(tablePath(table)+"/export?"+q.Encode(), "?")}
-	// Nodes refuse exports to the backup command of release 0.2.0, which they recognise by Go's
-	// default User-Agent.
+	// Replace Go's default User-Agent. Nodes take it as the sign of the backup command of release
+	// 0.2.0, and refuse exports to that command.
 	ask.header = http.Header{"User-Agent": {"tidal"}}
 	if o.Wait > 0 {
 		ask.header.Set(api.HeaderTimeout, o.Wait.String())
@@ -119,8 +119,8 @@ func (c *Client) openBody(ctx context.Context, endpoint string, q call) (io.Read
 	return nil, refusal(endpoint, http.MethodGet, &answer{status: resp.StatusCode, header: resp.Header, body: body})
 }
 
-// Rows yields the rows in key order, once. A value is valid until the next row. An
-// incomplete export ends with an *EndpointError.
+// Rows yields the rows in key order, and can be used only once. A row's value is valid until the
+// next row is yielded. An incomplete export ends with an *EndpointError.
 func (e *Export) Rows(yield func(api.Change, error) bool) {
 	if err := e.readRows(yield); err != nil {
 		yield(api.Change{}, &EndpointError{Endpoint: e.endpoint, Err: fmt.Errorf("the export broke off: %w", err)})

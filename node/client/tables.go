@@ -68,8 +68,8 @@ func (c *Client) SetLimits(ctx context.Context, name string, change api.LimitsCh
 	return table, err
 }
 
-// SetPreferredZones chooses the zones whose nodes should own a table. "" removes its list. It needs
-// feature level 4.
+// SetPreferredZones chooses the zones whose nodes should own a table. If zones is empty, it removes
+// the table's own preference. It needs feature level 4.
 func (c *Client) SetPreferredZones(ctx context.Context, name string, zones api.Zones) (api.Table, error) {
 	var table api.Table
 	err := c.doJSON(ctx, call{
@@ -81,8 +81,8 @@ func (c *Client) SetPreferredZones(ctx context.Context, name string, zones api.Z
 	return table, err
 }
 
-// Reached returns, for the names of dropped tables, the revision at which a new table of that name
-// would begin.
+// Reached lists the names of dropped tables, each with the revision at which a new table of that
+// name would begin.
 func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
 	var list api.ReachedList
 	err := c.get(ctx, "/v1/cluster/revisions", &list)
@@ -100,9 +100,9 @@ func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 	return nil
 }
 
-// Compact discards the past of a history table before a version, such as that of CurrentVersion. It
-// cannot be undone. A version that is compacted already is no error. The space returns within about
-// 2 minutes.
+// Compact discards a table's history before the given version, which may come from CurrentVersion.
+// This cannot be undone. It is not an error if that version is already compacted. The disk space is
+// freed within about 2 minutes.
 func (c *Client) Compact(ctx context.Context, name string, to api.Version) (api.Compaction, error) {
 	var done api.Compaction
 	err := c.doJSON(ctx, call{

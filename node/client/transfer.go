@@ -12,9 +12,10 @@ import (
 // largeUpload is the size from which a request's body may take long on a slow link.
 const largeUpload = 16 << 10
 
-// limitCall returns the context that limits the time of a whole call. needed replaces the client's
-// timeout if it is longer. A timeout that the caller has set in Options.Timeout is a fixed
-// deadline. Any other timeout starts again whenever a slow transfer advances.
+// limitCall returns the context that limits the time of a whole call. The limit is the client's
+// timeout or the parameter needed, whichever is longer. A timeout that the caller has set in
+// Options.Timeout is a fixed deadline. Any other timeout starts again whenever a slow transfer
+// advances.
 func (c *Client) limitCall(ctx context.Context, needed time.Duration) (context.Context, context.CancelFunc) {
 	if c.hasFixedTimeout && needed <= c.o.Timeout {
 		return context.WithTimeout(ctx, c.o.Timeout)

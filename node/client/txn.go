@@ -22,16 +22,17 @@ func (c *Client) Txn(ctx context.Context, table string, t api.Txn, o BatchOption
 	return result, err
 }
 
-// CurrentVersion returns the version of a history table, which includes every write acknowledged
-// before the call. Scan at it and watch after it to see each change exactly once.
+// CurrentVersion returns the current version of a history table. That version includes every write
+// acknowledged before the call. To see each change exactly once, scan with the version as
+// ScanOptions.At, and then watch with it as WatchOptions.After.
 func (c *Client) CurrentVersion(ctx context.Context, table string) (api.Version, error) {
 	result, err := c.Txn(ctx, table, api.Txn{}, BatchOptions{})
 	return result.Version, err
 }
 
-// DeletePrefix atomically deletes the rows of a history table whose keys begin with a prefix, which
-// must not be empty. More than 1,000,000 rows (50,000 below feature level 4), or more than a nearly
-// full disk can move into the history, are refused with api.CodeTooLarge.
+// DeletePrefix atomically deletes the rows of a history table whose keys begin with prefix, which
+// must not be empty. It fails with api.CodeTooLarge if more than 1,000,000 rows match (50,000 below
+// feature level 4), or if a nearly full disk has no room to move the rows into the history.
 func (c *Client) DeletePrefix(ctx context.Context, table, prefix string, o BatchOptions) (d api.Deletion, err error) {
 	a, err := c.do(ctx, c.keyed(call{
 		method: http.MethodDelete,

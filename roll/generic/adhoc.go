@@ -7,7 +7,8 @@ import (
 
 func shellTemplate(command string) Template { return Template{words: []string{command}, shell: true} }
 
-// Value returns what a placeholder, such as "host", stands for on a node, or "" if it has none.
+// Value returns the value of a placeholder, such as "host", for the given node. It returns "" if
+// the node has no such value.
 func (c *Config) Value(node, placeholder string) string {
 	m, err := c.member(node)
 	if err != nil {
@@ -16,7 +17,8 @@ func (c *Config) Value(node, placeholder string) string {
 	return m.vars[placeholder]
 }
 
-// CheckCommand fails if some node lacks the value of a placeholder in a command for RunForNode.
+// CheckCommand checks a command that is meant for RunForNode. It fails if the command uses a
+// placeholder for which some node has no value.
 func (c *Config) CheckCommand(command string) error {
 	var p problems
 	p.checkForEachNode("", c, nil, shellTemplate(command).check)
@@ -26,8 +28,9 @@ func (c *Config) CheckCommand(command string) error {
 	return nil
 }
 
-// RunForNode runs a shell command that is no part of the recipe, such as a roll's condition, with
-// the placeholders and the environment of a probe. A failed command gives a *roll.CommandError.
+// RunForNode runs a shell command that does not come from the cluster's Config, such as a roll's
+// condition. The command gets the same placeholders and environment as a probe of the given node.
+// If it fails, the error is a *roll.CommandError.
 func (c *Cluster) RunForNode(ctx context.Context, node, command string, limit time.Duration) error {
 	m, err := c.Config.member(node)
 	if err != nil {

@@ -26,7 +26,7 @@ const (
 	maxVersion       = 500             // the size limit of a version, in bytes
 )
 
-// errCountsNothing is the error for the request counts of a generic node.
+// errCountsNothing is what Requests returns, because generic nodes do not count their requests.
 var errCountsNothing = errors.New("nodes of kind generic count nothing")
 
 // SilentError is returned by View if no node answers.
@@ -53,7 +53,8 @@ type Cluster struct {
 	Config *Config
 	HTTP   *http.Client // for probes
 	Env    []string     // NAME=VALUE, added to the environment of commands, probes and the canary
-	// Holds fails unless h still holds the roll. It is called before each command.
+	// Holds returns an error unless h still holds the roll's lock. It is called before a node is
+	// drained, restarted or undrained.
 	Holds func(ctx context.Context, h roll.Hold) error
 
 	mu struct {
@@ -98,7 +99,9 @@ func (c *Cluster) stateLocked(id string) *nodeState {
 	return c.mu.nodes[id]
 }
 
-// Begun records that an earlier operator started a node's restart command, which may still be running.
+// Begun records that an earlier operator has started the restart command of the given node. That
+// command may still be running, so the node counts as draining for a while, and is not restarted
+// again at once. This lasts for the command's timeout, or for half of stall if that is shorter.
 func (c *Cluster) Begun(id string, stall time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -251,9 +254,9 @@ func (c *Cluster) setRole(n *roll.Node, state *nodeState, err error) {
 	n.Leads = !state.follows
 }
 
-// run fills a template and runs it. Secrets are inserted only into a list of arguments. A shell
-// command expands them from its environment instead, so the shell does not parse their characters
-// as syntax.
+// run fills the placeholders of t from vars, runs the command, and returns its output. If t is a
+// list of arguments, run inserts the secrets too. If t is a shell command, the shell expands the
+// secrets from its environment, which keeps it from parsing their characters as syntax.
 func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
 	argv := t.argv(vars)
 	for i := 0; i < len(argv) && !t.shell; i++ {
@@ -266,8 +269,8 @@ func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, l
 	return out, c.Config.HideSecrets(err)
 }
 
-// command runs a template for a node. A takeover does not cancel it, since that could leave
-// the node stopped.
+// command runs t with a node's values, vars. The command runs on even if ctx is cancelled, for
+// example by a takeover of the roll, because interrupting it could leave the node stopped.
 func (c *Cluster) command(ctx context.Context, t Template, vars map[string]string, h roll.Hold) error {
 	ctx = context.WithoutCancel(ctx)
 	env, err := c.findVariables(ctx, t, vars)
@@ -279,7 +282,8 @@ func (c *Cluster) command(ctx context.Context, t Template, vars map[string]strin
 	return err
 }
 
-// commandWithPeer runs a command that may name a peer.
+// commandWithPeer runs the command t for node m. If t has a placeholder such as {peer.host}, it
+// selects a peer first.
 func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h roll.Hold) error {
 	vars, err := c.valuesFor(ctx, m, t.texts()...)
 	if err != nil {
@@ -296,9 +300,10 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// Drain implements roll.Cluster. Each call runs the drain command, until that has succeeded once.
-// From then on it runs the probe "drained". The drain lasts until Undrain. If the drain command
-// ends the node's process, Restart runs it instead.
+// Drain implements roll.Cluster. Each call runs the drain command, until the command has succeeded
+// once. From then on, each call runs the probe "drained". The node stays drained until Undrain. If
+// the drain command ends the node's process, Drain runs nothing, and leaves that command to
+// Restart.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {
@@ -364,7 +369,8 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 	return nil
 }
 
-// Routes implements roll.Cluster. The routes of a generic cluster are unknown.
+// Routes implements roll.Cluster. It returns no nodes, because a roll cannot see where a generic
+// cluster routes its requests.
 func (c *Cluster) Routes(context.Context, string) ([]string, error) { return nil, nil }
 
 // Requests implements roll.Cluster.

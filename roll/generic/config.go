@@ -15,9 +15,9 @@ import (
 	"tidal/roll/internal/jq"
 )
 
-// Settings are the keys of a generic cluster in the operator's file. Commands are
-// lists of words, or texts for the shell; probes are URLs, commands, or tables of
-// {url or command, jq, find}.
+// Settings holds the keys that describe a generic cluster in the operator's file. A command is
+// either a list of arguments or a string for the shell. A probe is a URL, a command, or a TOML
+// table. Such a table has the key "url" or "command", and optionally "jq" and "find".
 type Settings struct {
 	Kind string `toml:"kind"`
 	// Nodes maps each node's id to its keys, which are the placeholders of its commands.
@@ -45,11 +45,12 @@ type Settings struct {
 	Group      any            `json:",omitempty" toml:"group"`       // a probe that finds the node's group
 	Safe       any            `json:",omitempty" toml:"safe"`        // a probe that succeeds if the node may stop now
 	DrainStops bool           `json:",omitempty" toml:"drain_stops"` // the drain ends the process
-	Lag        any            `json:",omitempty" toml:"lag"`         // a probe that finds a number, with its unit
+	Lag        any            `json:",omitempty" toml:"lag"`         // a probe that finds the node's lag; it also names the unit
 	TLS        *TLSSettings   `json:",omitempty" toml:"tls"`
 }
 
-// Keys returns the keys that are set, except kind, in the order of the fields.
+// Keys returns the names of the TOML keys that are set, in the order of the fields. It leaves out
+// "kind".
 func (s *Settings) Keys() []string {
 	var out []string
 	v := reflect.ValueOf(s).Elem()
@@ -117,7 +118,8 @@ func (p *problems) add(key string, err error) {
 	}
 }
 
-// Read validates the settings. The error lists every problem.
+// Read validates the settings of the cluster with the given name, and returns them as a Config. The
+// error lists every problem.
 func Read(name string, s *Settings) (*Config, error) {
 	var p problems
 	c := &Config{
@@ -153,8 +155,9 @@ func (p *problems) probes(c *Config, s *Settings) {
 		from any
 		to   *Probe
 		must bool
-		// peer is nil for the probes that make up a view. They cannot name a peer, because peers
-		// are selected from the view.
+		// peer holds sample values for placeholders such as {peer.host}. It is nil for the probes
+		// that View runs. Those cannot refer to a peer, because a peer is selected from their
+		// results.
 		peer map[string]string
 	}{
 		{"ready", s.Ready, &c.ready, true, nil},
@@ -172,8 +175,8 @@ func (p *problems) probes(c *Config, s *Settings) {
 	}
 }
 
-// probe parses and checks the probe that is configured under a key. peer is nil if the probe may
-// not name a peer.
+// probe parses and validates setting, the probe that is configured under key. peer holds sample
+// values for placeholders such as {peer.host}, and is nil if the probe must not use them.
 func (p *problems) probe(key string, c *Config, setting any, peer map[string]string) Probe {
 	probe, err := probeOf(setting, withPeer(c.anyPeer(), peer))
 	p.add(key, err)
@@ -206,8 +209,8 @@ func fingerprint(s *Settings) string {
 	return hex.EncodeToString(h[:])[:16]
 }
 
-// checkForEachNode checks a command or probe with the values of each node and of a peer, and
-// records the first error.
+// checkForEachNode calls check once for each node, with the values of the node's placeholders and
+// those of peer. It records the first error under key.
 func (p *problems) checkForEachNode(key string, c *Config, peer map[string]string, check func(map[string]string) error) {
 	for i := range c.members {
 		if err := check(withPeer(c.members[i].vars, peer)); err != nil {

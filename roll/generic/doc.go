@@ -1,6 +1,8 @@
-// Package generic rolls and surveys a cluster that is not tidal. Its nodes are listed in the
-// configuration, probes report readiness, command templates drain and restart, and the quorum
-// is a number of nodes. The journal and its lock are a file, or a row in a tidal cluster.
+// Package generic rolls and monitors clusters of other systems than tidal. A configuration lists
+// the nodes, the probes that tell whether a node is ready, and the commands that drain and restart
+// it. The cluster has its quorum as long as a configured number of nodes is ready. A roll's journal
+// and lock are kept in a file, or in a row of a tidal cluster.
 //
-// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
+// This package is meant for the tidal command. Its exported API keeps working, but is not extended
+// for other programs.
 package generic

@@ -27,14 +27,16 @@ func (e *ExpressionError) Error() string {
 	return fmt.Sprintf("%s is not a valid expression: %v", e.Key, e.cause)
 }
 
-// compileExpression compiles a probe's jq, with a variable for each of a node's values.
+// compileExpression compiles the jq expression of a probe. Each key of vars becomes a jq variable,
+// except for the keys that refer to a peer.
 func compileExpression(source string, vars map[string]string) (*jq.Expression, error) {
 	ofPeer := func(name string) bool { return strings.HasPrefix(name, peerPrefix) }
 	return jq.Compile(source, slices.DeleteFunc(slices.Sorted(maps.Keys(vars)), ofPeer))
 }
 
-// evaluate applies the probe's jq expression to an answer, if it has one. A fault of the
-// expression must not pass for a negative answer: a broken leader probe would hide the leader.
+// evaluate applies the probe's jq expression, if it has one, to the answer a. If the expression is
+// faulty, the result says that the probe cannot run. It must not look like a negative answer, or a
+// broken leader probe would make the leader look like a follower.
 func (p Probe) evaluate(ctx context.Context, a answer, vars map[string]string, s secrets) answer {
 	if p.expression == nil || a.err != nil {
 		return a
@@ -50,7 +52,8 @@ func (p Probe) evaluate(ctx context.Context, a answer, vars map[string]string, s
 	if _, refuses := errors.AsType[*jq.RefusalError](err); refuses {
 		return answer{err: errors.New(message)}
 	}
-	// jq's messages quote the start of a value, and a secret that is cut off cannot be hidden.
+	// jq's error messages quote the start of a value, and hide would not recognise a secret that is
+	// cut off there. So drop the quotation if the answer contains a secret.
 	if s.hide(a.text) != a.text {
 		message, _, _ = strings.Cut(message, " (")
 	}

@@ -25,10 +25,10 @@ const (
 	lockTimeout = 10 * time.Second
 )
 
-// BusyError is returned when another process keeps a short-lived lock, probably because it is
-// suspended.
+// BusyError is returned when another process does not release a lock that is normally held only
+// briefly. That process is probably suspended.
 type BusyError struct {
-	Path string // of the lock
+	Path string // the path of the lock file
 	For  time.Duration
 }
 
@@ -38,9 +38,9 @@ func (e *BusyError) Error() string { return fmt.Sprintf("another process has hel
 // Is matches context.DeadlineExceeded, so that callers retry.
 func (*BusyError) Is(target error) bool { return target == context.DeadlineExceeded }
 
-// File is a journal in a local file, invisible to operators on other machines. A lock on
-// PATH.lock serializes changes. The rolling process locks PATH.holder, so that other processes
-// detect its death at once.
+// File is a journal in a local file, which operators on other machines cannot see. There are two
+// lock files next to the journal's PATH. The lock on PATH.lock serializes changes. The process that
+// runs a roll keeps PATH.holder locked, so that other processes notice at once if it dies.
 type File struct {
 	path string
 	// target is path with its symbolic links resolved. The lock files are named after it.
@@ -48,8 +48,8 @@ type File struct {
 	holder *os.File // open while this process holds a roll
 }
 
-// OpenFile returns the journal at a path. It writes nothing, so that a user who may only read can
-// look at a cluster. The first roll creates the file and its folder.
+// OpenFile returns the journal at path. It writes nothing, so even a user without write permission
+// can inspect a cluster. The first roll creates the file and its folder.
 func OpenFile(path string) (*File, error) {
 	if _, err := os.Stat(filepath.Dir(path) + "/."); errors.Is(err, syscall.ENOTDIR) {
 		return nil, fmt.Errorf("find the folder of the journal: %w", err)
@@ -61,7 +61,7 @@ func OpenFile(path string) (*File, error) {
 // String names the journal.
 func (f *File) String() string { return f.path }
 
-// Close releases the lock, if this process holds it.
+// Close releases the lock on PATH.holder, if this process holds it.
 func (f *File) Close() {
 	if f.holder != nil {
 		_ = files.Unlock(f.holder) // no write is pending
@@ -73,7 +73,8 @@ func (f *File) Close() {
 const maxJournal = 64 << 20
 
 func (f *File) read() (*history, error) {
-	if info, err := os.Stat(f.path); err == nil && !info.Mode().IsRegular() { // a pipe would block
+	// Accept only a regular file, because reading a pipe would block.
+	if info, err := os.Stat(f.path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("read the journal %s: it is not a regular file", f.path)
 	}
 	text, err := limited.ReadFile(f.path, maxJournal)
@@ -138,7 +139,8 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 	if err != nil {
 		return api.Roll{}, err
 	}
-	// Without a running roll, a held lock is the leftover of an interrupted unlock.
+	// If no roll is running, any lock on PATH.holder was left behind by an interrupted unlock, and
+	// may be broken.
 	noneIsRunning := journal.last() == nil || journal.last().Status != api.RollRunning
 	r, err := journal.change(time.Now().UTC(), a, id, &c, f.Holder)
 	if err != nil {
@@ -150,7 +152,9 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 		}
 	}
 	if a == api.RollRenew {
-		return r, nil // the file lock serves as the heartbeat
+		// A renewal needs no write, because the lock on PATH.holder already shows that the operator
+		// is alive.
+		return r, nil
 	}
 	text, err := journal.text()
 	if err == nil {
@@ -168,7 +172,8 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 	return r, err
 }
 
-// breakLock unlinks the holder's file, which makes the lock on it meaningless.
+// breakLock removes PATH.holder. A process that has locked the removed file then no longer blocks
+// anyone.
 func (f *File) breakLock() error {
 	if err := os.Remove(f.target + ".holder"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("take the lock: %w", err)
@@ -191,7 +196,8 @@ func (f *File) lock(ctx context.Context) (*os.File, error) {
 	return mutex, nil
 }
 
-// awaitLock locks a file, waiting up to most.
+// awaitLock locks file. It returns a *BusyError if the lock does not become free within the given
+// time.
 func awaitLock(ctx context.Context, file *os.File, most time.Duration) error {
 	err := files.Lock(file, most, ctx.Done())
 	if !errors.Is(err, files.ErrLocked) {
@@ -200,7 +206,8 @@ func awaitLock(ctx context.Context, file *os.File, most time.Duration) error {
 	return fmt.Errorf("%s: %w", file.Name(), cmp.Or[error](context.Cause(ctx), &BusyError{Path: file.Name(), For: most}))
 }
 
-// Holder reports whether the process that holds the newest roll is running, and describes it.
+// Holder reports whether another process holds the newest roll and is still running. who describes
+// the holder. If f itself holds the roll, alive is false.
 func (f *File) Holder() (alive bool, who string) {
 	if f.holder != nil {
 		return false, "this process" // a process may take over its own roll
@@ -217,8 +224,8 @@ func (f *File) Holder() (alive bool, who string) {
 }
 
 // hold locks PATH.holder to show that this process runs the roll. With force, it takes the lock
-// even from a running process. The caller has locked PATH.lock, so only readers compete for the
-// lock.
+// even from a running process. The caller has locked PATH.lock, so only processes that read the
+// journal can compete for PATH.holder.
 func (f *File) hold(ctx context.Context, by string, force bool) error {
 	if f.holder != nil {
 		return nil

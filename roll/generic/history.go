@@ -35,7 +35,8 @@ func readHistory(text []byte) (*history, error) {
 	if len(text) == 0 {
 		return b, nil
 	}
-	// A decoded object may take a hundred times as much memory as its text.
+	// Limit the number of objects before decoding, because a decoded object may take a hundred
+	// times as much memory as its text.
 	if bytes.Count(text, []byte("{")) > 200_000 {
 		return nil, errors.New("it is not a journal of rolls: it has more than 200,000 objects")
 	}
@@ -90,8 +91,9 @@ func refuse(code api.Code, format string, args ...any) error {
 	return &api.Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// change applies an action by the rules of a tidal cluster's journal. holder describes the
-// lock's holder.
+// change applies the action a to the roll with the given id, and returns the updated roll. It
+// follows the same rules as the journal of a tidal cluster. holder reports whether the operator who
+// holds the lock is alive, and who that is.
 func (b *history) change(now time.Time, a api.RollAction, id uint64, c *api.RollChange, holder func() (alive bool, who string)) (api.Roll, error) {
 	if err := c.Check(a); err != nil {
 		return api.Roll{}, err
@@ -134,7 +136,8 @@ func checkHolder(r *api.Roll, epoch uint64) error {
 	return nil
 }
 
-// lockedError returns the error for a held lock, with the state of its holder.
+// lockedError returns the error that refuses a new roll while roll r holds the lock. If r is
+// running, the message says whether its operator is alive.
 func lockedError(r *api.Roll, holder func() (bool, string)) error {
 	text := fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time", r.ID, r.By, r.Status)
 	if r.Status == api.RollRunning {

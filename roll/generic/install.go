@@ -14,7 +14,8 @@ import (
 	"tidal/roll"
 )
 
-// defaultReloadLimit leaves room for Patroni, which reloads only with its next cycle.
+// defaultReloadLimit is the default of tls.reload_limit. It is long enough for Patroni, which does
+// not reload until the next round of its main loop.
 const defaultReloadLimit = time.Minute
 
 // NodeTLS holds the TLSSettings of one node, with their defaults and placeholders filled in.
@@ -22,7 +23,7 @@ type NodeTLS struct {
 	Node   string
 	Served []*url.URL
 
-	Dir       string // It is "" if the recipe cannot install certificates.
+	Dir       string // Dir is empty if the cluster has no command tls.install.
 	CertFiles []string
 	KeyFiles  []string
 	CAFiles   []string
@@ -81,7 +82,8 @@ func (p *problems) install(c *Config, s *TLSSettings) {
 	}
 }
 
-// plainCommand reads a command that has neither a peer nor variables from probes.
+// plainCommand parses and validates the command that is configured under key. The command may use
+// neither a peer's placeholders nor environment variables that come from probes.
 func (p *problems) plainCommand(key string, c *Config, setting any) Template {
 	command, err := templateOf(setting)
 	p.add(key, err)
@@ -122,7 +124,8 @@ func checkFiles(m *member) error {
 	return cmp.Or(roll.CheckWord("tls.dir", files.Dir), roll.CheckWord("tls.owner", files.Owner))
 }
 
-// RunInstall gives a script to the shell that tls.install starts on a node, and returns its output.
+// RunInstall starts a shell on node with the command tls.install, passes script to it on stdin, and
+// returns the output.
 func (c *Cluster) RunInstall(ctx context.Context, node, script string) (string, error) {
 	command := c.Config.install
 	command.input = script
@@ -150,8 +153,8 @@ func (c *Cluster) runTLSCommand(ctx context.Context, key string, command Templat
 	return out, err
 }
 
-// withoutPEM removes a script's lines of base64 from a text. A shell that traces its script prints
-// the private key too.
+// withoutPEM finds the lines of base64 in script, and removes them from text. This keeps the
+// private key out of error messages, because a shell that traces its script prints the key too.
 func withoutPEM(text, script string) string {
 	for _, line := range regexp.MustCompile(`(?m)^[A-Za-z0-9+/=]{16,}`).FindAllString(script, -1) {
 		text = strings.ReplaceAll(text, line, "…")

@@ -40,7 +40,8 @@ func (c *Cluster) probeLag(ctx context.Context, m *member) (float64, error) {
 	if err != nil || lag < 0 || math.IsNaN(lag) || math.IsInf(lag, 0) {
 		return 0, fmt.Errorf("its answer %.40q is not a number of 0 or more", text)
 	}
-	if lag > math.MaxUint64 { // Its digits would push the other columns off the screen.
+	// A larger number would be so long that it pushed the other columns off the screen.
+	if lag > math.MaxUint64 {
 		return 0, fmt.Errorf("its answer %.40q is too large for a lag", text)
 	}
 	return math.Abs(lag), nil // This turns -0, which rounding can produce, into 0.

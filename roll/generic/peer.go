@@ -16,7 +16,8 @@ func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (ma
 	c.mu.Lock()
 	viewed := c.mu.viewed
 	c.mu.Unlock()
-	// Selecting a peer needs a view, and an abort, for example, has not taken one yet.
+	// A peer is selected from the last view, so take one if there is none yet. That happens in an
+	// abort, for example.
 	if !viewed {
 		if _, err := c.View(ctx); err != nil {
 			return nil, err

@@ -88,7 +88,8 @@ func (p Probe) check(vars map[string]string, s secrets) error {
 	return err
 }
 
-// pattern returns the expression to match for one node.
+// pattern compiles the regular expression p.find, with its placeholders filled from vars. The
+// inserted values match literally.
 func (p Probe) pattern(vars map[string]string) (*regexp.Regexp, error) {
 	literal := map[string]string{}
 	for name, v := range vars {
@@ -111,7 +112,7 @@ func (p Probe) verbatim(vars map[string]string) string {
 	return text
 }
 
-// answer is the page or the output of a probe.
+// answer is the result of a probe: the body of its HTTP response, or the output of its command.
 type answer struct {
 	text string
 	err  error
@@ -155,7 +156,8 @@ func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
 	}
 }
 
-// label returns the value of a probe as one short line.
+// label runs the probe p, and returns its value as a single line. It fails if the value is empty or
+// longer than maxLabel. The parameter what names the value in errors.
 func (ask prober) label(what string, p Probe) (string, error) {
 	text, err := ask(p)
 	switch {
@@ -167,7 +169,8 @@ func (ask prober) label(what string, p Probe) (string, error) {
 	return strings.Join(strings.Fields(text), " "), nil
 }
 
-// value applies the probe's pattern to an answer.
+// value extracts the probe's value from the answer a, as the type prober describes, and hides any
+// secrets in it. It fails if p.find does not match.
 func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error) {
 	text := strings.TrimSpace(a.text)
 	if a.err != nil || p.find == "" {
@@ -184,7 +187,8 @@ func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error
 	return s.hide(found[min(1, len(found)-1)]), nil
 }
 
-// probeWithPeer runs a probe that may name a peer.
+// probeWithPeer runs the probe p for node m. If p has a placeholder such as {peer.host}, it selects
+// a peer first.
 func (c *Cluster) probeWithPeer(ctx context.Context, p Probe, m *member) error {
 	vars, err := c.valuesFor(ctx, m, p.texts()...)
 	if err == nil {
@@ -208,8 +212,9 @@ const (
 	exitNotFound      = 127
 )
 
-// commandAnswer converts the error of a probe's command. A command that was killed or could not run
-// counts as no answer.
+// commandAnswer converts the failure of a probe's command into the probe's error. If the command
+// was killed or could not run, the result is a noAnswerError. Any other failure is a negative
+// answer.
 func commandAnswer(failed *roll.CommandError) error {
 	err := errors.New(failureText(failed))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
@@ -223,8 +228,9 @@ func commandAnswer(failed *roll.CommandError) error {
 	return noAnswerError{error: err, cannotRun: notInPath || notStarted}
 }
 
-// fetchPage fetches a URL. Errors omit the local port, which changes each time. Redirects are not
-// followed, since they may lead to another node.
+// fetchPage sends a GET request to address, and returns the body of the response. Its errors omit
+// the local port, so that a repeated failure has the same text. It follows no redirect, because
+// that may lead to another node.
 func fetchPage(ctx context.Context, from *http.Client, address string, s secrets) (string, error) {
 	client := *from
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -255,7 +261,7 @@ func fetchPage(ctx context.Context, from *http.Client, address string, s secrets
 	return string(b), nil
 }
 
-// shortened limits a program's text to what a message can show, in one line.
+// shortened clips a program's output and joins its lines, so that it fits into a one-line message.
 func shortened(text string) string {
 	const maxBytes = 500
 	return strings.ReplaceAll(clip.To(text, maxBytes), "\n", " ")

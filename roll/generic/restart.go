@@ -11,11 +11,12 @@ import (
 	"tidal/roll"
 )
 
-// stopInterval is the polling interval for the end of a process.
+// stopInterval is how often stopByDrain checks whether the node's process has ended.
 const stopInterval = 250 * time.Millisecond
 
-// Restart implements roll.Driver. A drain that ends the process is part of the restart: the journal
-// records the stop before it, and no pause or takeover comes between the two commands.
+// Restart implements roll.Driver. If the drain command ends the node's process, Restart runs it
+// right before the restart command. That way the journal has already recorded the stop, and no
+// pause or takeover can come between the two commands.
 func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
@@ -58,7 +59,8 @@ func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, re
 	}
 }
 
-// beginRestart confirms the roll's lock, and returns the values for the commands of a restart.
+// beginRestart confirms that h still holds the roll's lock, and marks node n as restarted. It
+// returns the values of the placeholders in the commands that restart n.
 func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (map[string]string, error) {
 	cfg := c.Config
 	m, err := cfg.member(n.ID)

@@ -28,7 +28,7 @@ type Row struct {
 
 	seen struct {
 		sync.Mutex
-		write string    // the last write that Roll has seen
+		write string    // the last value of history.Write that Roll has seen
 		since time.Time // time at which Roll first saw that write
 	}
 }
@@ -80,9 +80,9 @@ func (r *Row) Roll(ctx context.Context, id uint64) (api.Roll, error) {
 	return *x, nil
 }
 
-// silence returns how long the roll's operator has not written the row, in milliseconds, or nil on
-// the first call. It counts only time that this process has observed, since clocks differ between
-// machines.
+// silence returns the time since the journal was last seen to change, in milliseconds, which tells
+// how long the roll's operator has been silent. Clocks differ between machines, so it counts only
+// time that this process has observed, and returns nil on the first call.
 func (r *Row) silence(b *history) *int64 {
 	r.seen.Lock()
 	defer r.seen.Unlock()
@@ -138,13 +138,16 @@ func (r *Row) write(ctx context.Context, b *history, o client.WriteOptions) erro
 	return err
 }
 
-// wrote reports whether a write took effect despite its error.
+// wrote reports whether a write that returned an error has taken effect anyway. The parameter write
+// is the value that it gave to history.Write.
 func (r *Row) wrote(ctx context.Context, write string) bool {
 	now, _, err := r.read(ctx)
 	return err == nil && now.Write == write
 }
 
-// alive polls the row to find out whether the holder still writes it.
+// alive reports whether the operator who holds the roll is still running. It polls the row until
+// the row changes or the limit of silence has passed. If it cannot tell, it counts the operator as
+// alive. The second result explains the verdict.
 func (r *Row) alive(ctx context.Context, was *history) (alive bool, who string) {
 	interval, maxSilence := r.pollInterval, r.maxSilence
 	if interval == 0 {

@@ -12,8 +12,9 @@ import (
 	"tidal/roll"
 )
 
-// secrets are the names of environment variables whose values must not reach the plan, the journal
-// or the terminal. Commands inherit them, and lists of arguments and URLs name them as ${NAME}.
+// secrets holds the names of environment variables whose values must not appear in the plan, in the
+// journal or on the terminal. Commands inherit these variables. A URL or a list of arguments can
+// refer to one as ${NAME}.
 type secrets []string
 
 func (s secrets) checkNames() error {
@@ -54,7 +55,8 @@ func (s secrets) inURL(text string) string {
 // escaped encodes a text for any part of a URL.
 func escaped(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
-// hide replaces each secret in a text with ${NAME}. It must precede any truncation of the text.
+// hide replaces the value of each secret in text with ${NAME}. Call it before truncating a text,
+// because it does not recognise a secret that is cut off.
 func (s secrets) hide(text string) string {
 	var forms [][2]string
 	for _, name := range s {

@@ -24,7 +24,7 @@ type TLSSettings struct {
 
 	// Install is a command that starts a shell on the node. The shell reads a script from stdin.
 	Install any `json:",omitempty" toml:"install"`
-	// Dir is the folder on the node that holds the files of the next three lists.
+	// Dir is the folder on the node that holds the files named in CertFiles, KeyFiles and CAFiles.
 	Dir       string   `json:",omitempty" toml:"dir"`
 	CertFiles []string `json:",omitempty" toml:"cert_files"`
 	KeyFiles  []string `json:",omitempty" toml:"key_files"`
@@ -35,7 +35,7 @@ type TLSSettings struct {
 
 	// Reload is a command that makes the node read its files. Without one, the node is restarted.
 	Reload any `json:",omitempty" toml:"reload"`
-	// ReloadLimit is the time within which the node must then serve its new certificate.
+	// ReloadLimit is how long the node may take, after Reload, to serve its new certificate.
 	ReloadLimit string `json:",omitempty" toml:"reload_limit"`
 	// RestartForTrust is set if the system reads its trusted authorities only when it starts.
 	RestartForTrust bool `json:",omitempty" toml:"restart_for_trust"`
@@ -87,7 +87,7 @@ func servedAddress(text string, vars map[string]string) (*url.URL, error) {
 	return address, nil
 }
 
-// firstToExpire returns the certificate with the earliest end among those that a node serves.
+// firstToExpire fetches the certificates that node m serves, and returns the one that expires first.
 func (c *Cluster) firstToExpire(ctx context.Context, m *member) (*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Config.probeLimit)
 	defer cancel()

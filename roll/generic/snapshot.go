@@ -20,7 +20,8 @@ const (
 	certificateMargin = 14 * 24 * time.Hour
 )
 
-// isOverdue reports whether the probe has been running for so long that its last answer is old.
+// isOverdue reports whether the probe has been running for so long that its previous answer is out
+// of date. pause is the normal time between an answer and the probe's next run.
 func (r *reading[T]) isOverdue(pause time.Duration) bool {
 	usualTime := r.answered.Sub(r.asked)
 	return r.running && !r.answered.IsZero() && time.Since(r.answered) > pause+usualTime+overdueAfter
@@ -63,7 +64,8 @@ func isUncertain(state probed.State) bool {
 	return slices.Contains([]probed.State{probed.Asking, probed.Stale, probed.Unknown}, state)
 }
 
-// viewLocked returns the answers as a view for the checks of a roll. An old answer does not count.
+// viewLocked builds a view from the latest answers, so that the checks of a roll can run on it. A
+// node whose answer is out of date counts as silent.
 func (s *Survey) viewLocked() *roll.View {
 	view := &roll.View{Kind: roll.KindGeneric, Quorum: s.cluster.Config.quorum, At: time.Now()}
 	for i := range s.mu.nodes {
@@ -81,11 +83,14 @@ func (s *Survey) blockingChecks(view *roll.View, id string) []roll.Check {
 	return roll.Blocked(roll.Checks(view, roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable}))
 }
 
-// explainBlock says why a check forbids a node's stop. If another node is the cause, it only names
-// that node, whose own row has the details.
+// explainBlock sets node.MayStop and node.WhyNotStop from a check that blocks the node's stop. If
+// another node is the cause, the text only names that node and its state, because its own row in
+// the output has the details.
 func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
 	node.WhyNotStop = check.Detail
-	if check.Name == "leader" { // Its probe cannot run, so the answer is unknown.
+	// This check blocks only if the leader probe cannot run, so it is unknown whether the node may
+	// stop.
+	if check.Name == "leader" {
 		return
 	}
 	node.MayStop = new(false)

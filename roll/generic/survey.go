@@ -46,12 +46,12 @@ type surveyedNode struct {
 	safe        reading[struct{}]
 }
 
-// reading is the latest answer to one question.
+// reading holds the latest answer to one of the survey's questions about a node, such as its lag.
 type reading[T any] struct {
 	value    T
 	err      error
-	asked    time.Time // When the probe began that gave this answer.
-	answered time.Time // It is zero until the first answer.
+	asked    time.Time // the start of the probe that gave this answer
+	answered time.Time // the time of this answer, or zero if there is none yet
 	running  bool
 }
 
@@ -71,8 +71,9 @@ func (r *reading[T]) refreshLocked(tasks *sync.WaitGroup, lock sync.Locker, prob
 	})
 }
 
-// Survey returns a survey that has asked nothing yet. Its Run pauses for the interval between two
-// looks at a node. maxUnavailable is the number of nodes that may be down at once.
+// Survey returns a new survey of the cluster, which has run no probe yet. interval is the pause
+// that Survey.Run makes before it probes a node again. maxUnavailable is the number of nodes that
+// may be down at once.
 func (c *Cluster) Survey(interval time.Duration, maxUnavailable int) *Survey {
 	s := &Survey{cluster: c, interval: interval, maxUnavailable: maxUnavailable}
 	for i := range c.Config.members {
@@ -94,14 +95,16 @@ func (s *Survey) Run(ctx context.Context) {
 	}
 }
 
-// AskStates probes the readiness, role and version of some nodes once, or of all if ids is empty.
+// AskStates probes the readiness, role and version of the nodes in ids once, and waits for the
+// answers. If ids is empty, it probes all nodes.
 func (s *Survey) AskStates(ctx context.Context, ids []string) {
 	var tasks sync.WaitGroup
 	s.beginStates(ctx, &tasks, 0, ids)
 	tasks.Wait()
 }
 
-// AskAll asks every question once.
+// AskAll probes the state of every node, then its lag, its certificate and whether it is safe to
+// stop. It waits for the answers.
 func (s *Survey) AskAll(ctx context.Context) {
 	s.AskStates(ctx, nil)
 	var tasks sync.WaitGroup
@@ -121,7 +124,9 @@ func (s *Survey) beginStates(ctx context.Context, tasks *sync.WaitGroup, interva
 	}
 }
 
-// probeState probes a node, and discards the other answers that its new state has outdated.
+// probeState probes the state of node n, and returns the answers. If the node has restarted, it
+// discards the node's lag and certificate. If it has restarted or changed its readiness or role,
+// the answers of the probe "safe" become invalid for all nodes.
 func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 	answers := s.cluster.probeNode(ctx, n.member)
 	s.cluster.remember(answers.node)
@@ -140,7 +145,8 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 	return answers
 }
 
-// beginDetails asks the questions that are due, other than the state.
+// beginDetails starts the probes for each node's certificate, for its lag, and for whether it is
+// safe to stop, if they are due. They run in the background, in tasks.
 func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,7 +154,8 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	view := s.viewLocked()
 	for i := range s.mu.nodes {
 		n := &s.mu.nodes[i]
-		// An expired certificate makes a node look down, so such a node is asked too.
+		// Fetch the certificate even from a node that seems to be down, because an expired
+		// certificate may be the cause.
 		mayServeCertificate := len(n.member.served) > 0 && !n.state.answered.IsZero() && !n.hangs(c.Config)
 		if mayServeCertificate && n.certificate.isDue(n.certificatePause()) {
 			n.certificate.refreshLocked(tasks, &s.mu, func() (*x509.Certificate, error) { return c.firstToExpire(ctx, n.member) })
@@ -174,8 +181,8 @@ func (s *Survey) safeIsDueLocked(n *surveyedNode) bool {
 	return !s.cluster.Config.safe.empty() && n.safe.isDue(pause)
 }
 
-// hangs reports whether the node has let its probe time out. A further question would only double
-// the wait.
+// hangs reports whether the node's last probe for its incarnation timed out. Fetching the
+// certificate of such a node would only double the wait.
 func (n *surveyedNode) hangs(c *Config) bool {
 	isDown := n.state.value.failures[probed.Incarnation] != nil
 	return isDown && n.state.answered.Sub(n.state.asked) >= c.probeLimit

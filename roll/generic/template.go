@@ -16,7 +16,7 @@ type Template struct {
 	words     []string
 	shell     bool
 	variables []variable
-	input     string // The command reads it from stdin.
+	input     string // the text that the command gets on stdin
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.
@@ -64,11 +64,12 @@ func validName(key string) bool {
 	return key != "node" && regexp.MustCompile(`^[a-z][a-z0-9_]*$`).MatchString(key)
 }
 
-// substitute returns the replacement for one match of the pattern placeholder. It returns false for
-// a {name} that has no value.
+// substitute returns the text that replaces match, which is one match of the regular expression
+// from placeholder. It returns false for a {name} that has no value in vars.
 //
-// The shell's ${name} always stays as it is. The forms {{name}} and %{name} are taken literally
-// only if the name has no value, because releases before 0.3.0 filled them in.
+// The shell's ${name} always stays as it is. If name has no value, {{name}} becomes a literal
+// {name}, and %{name} stays as it is. If name has a value, it is filled in even in those two forms,
+// because releases before 0.3.0 did so.
 func substitute(match string, vars map[string]string) (string, bool) {
 	name := strings.Trim(match, "$%{}")
 	value, known := vars[name]
@@ -83,7 +84,8 @@ func substitute(match string, vars map[string]string) (string, bool) {
 	return match, match[0] == '%'
 }
 
-// fill replaces the placeholders. A node's values need no quoting; see roll.CheckWord.
+// fill replaces the placeholders in text with their values from vars. It adds no quotes, because a
+// node's own values have passed roll.CheckWord.
 func fill(text string, vars map[string]string) string {
 	if !strings.Contains(text, "{") {
 		return text

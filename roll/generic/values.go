@@ -12,8 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// These limits apply to the cluster's values, which can grow large because they may include each
-// other.
+// These limits apply to Settings.Values. One value may include others through placeholders, so they
+// could otherwise grow very large.
 const (
 	maxValues    = 100
 	maxValueSize = 16 << 10 // bytes, with its placeholders filled
@@ -27,11 +27,12 @@ type member struct {
 	zone   string
 	group  string
 	vars   map[string]string // the node's own keys, and the cluster's values
-	served []*url.URL        // the addresses of its certificates
+	served []*url.URL        // the addresses at which it serves certificates
 	files  NodeTLS
 }
 
-// texts reads a table of placeholders at a key.
+// texts validates a TOML table of placeholders, and returns their values as strings. The parameter
+// at is the table's key, which is used in errors.
 func (p *problems) texts(at string, table map[string]any) map[string]string {
 	out := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(table)) {
@@ -61,8 +62,8 @@ func (p *problems) members(c *Config, s *Settings) {
 		values = nil
 	}
 	c.values = map[string]string{}
-	// The canary gets only the values that do not depend on a node, so it is no error if others
-	// remain unresolved.
+	// c.values is for the canary, which gets only the values that do not depend on a node. The
+	// values that do depend on one cannot be resolved here, so ignore the error.
 	_ = resolve(c.values, values)
 	var unresolved error
 	for _, id := range slices.Sorted(maps.Keys(s.Nodes)) {
@@ -104,7 +105,7 @@ func resolve(vars, values map[string]string) error {
 	return nil
 }
 
-// withPeer returns a node's values, with those of a peer as peer.KEY.
+// withPeer returns a copy of vars, with each value of peer added under the name peer.KEY.
 func withPeer(vars, peer map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, vars)

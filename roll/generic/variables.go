@@ -9,15 +9,17 @@ import (
 	"slices"
 )
 
-// variable is an environment variable of a command, whose value a probe finds just before the
-// command runs. For example, Patroni's switchover needs the leader's name. A placeholder would not
-// do, because the shell would interpret whatever the node has answered.
+// variable is an environment variable for a command. Its value comes from a probe that runs just
+// before the command. For example, Patroni's switchover needs the leader's name. The value cannot
+// be passed as a placeholder, because the shell would then interpret whatever the node has
+// answered.
 type variable struct {
 	name  string
 	probe Probe
 }
 
-// command reads a command, which may be a table with the keys command and env.
+// command parses and validates the command that is configured under key. setting is either the
+// command itself, or a table with the keys "command" and "env".
 func (p *problems) command(key string, c *Config, setting any) Template {
 	table, isTable := setting.(map[string]any)
 	if isTable {

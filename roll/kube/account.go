@@ -43,7 +43,7 @@ func (a account) delete(ctx context.Context, o object) error {
 	return nil
 }
 
-// maxCredential is the size limit of the account's token and of its authorities, in bytes.
+// maxCredential is the size limit of the service account's files, token and ca.crt, in bytes.
 const maxCredential = 4 << 20
 
 // call sends a request about a pod to the API server. It reads the token each time, because the
@@ -75,6 +75,7 @@ func (a account) call(ctx context.Context, method string, o object, query string
 		return body, err
 	}
 	var status struct{ Message string }
-	_ = json.Unmarshal(body, &status) // a proxy's answer has no message
+	// Ignore a body that is not JSON. It may come from a proxy, and then has no message.
+	_ = json.Unmarshal(body, &status)
 	return nil, fmt.Errorf("the API server answered %s: %s", res.Status, status.Message)
 }

@@ -4,5 +4,6 @@
 // package calls the API server with the service account. Elsewhere it runs kubectl, which brings the
 // user's contexts and credential plugins.
 //
-// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
+// This package is meant for the tidal command. Its exported API keeps working, but is not extended
+// for other programs.
 package kube

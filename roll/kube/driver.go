@@ -97,7 +97,8 @@ func (d *Driver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	return d.pods.delete(context.WithoutCancel(ctx), o)
 }
 
-// podOf returns the pod of a node, if it will stop gracefully and come back under its name.
+// podOf returns the pod that runs node n. It fails unless the pod, once deleted, would have time to
+// stop gracefully and would be recreated under the same name.
 func (d *Driver) podOf(ctx context.Context, n roll.Node) (object, error) {
 	u, err := url.Parse(n.Address)
 	if err != nil {

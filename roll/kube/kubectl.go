@@ -13,17 +13,19 @@ import (
 // callLimit bounds one call of the API server.
 const callLimit = 20 * time.Second
 
-// noPreferences makes kubectl ignore the user's kuberc. With `interactive` in that file, a delete
-// without stdin does nothing and exits with 0.
+// noPreferences is an environment setting that makes kubectl ignore the user's kuberc file. If that
+// file turns on `interactive`, `kubectl delete` asks for confirmation. Without stdin it then
+// deletes nothing, but exits with 0.
 const noPreferences = "KUBERC=off"
 
-// kubectl calls the API server through the program of that name.
+// kubectl calls the API server by running the kubectl program.
 type kubectl struct {
 	context atomic.Pointer[string] // nil until the first command
 }
 
-// command returns a command line. All commands use one context, also if the user switches to
-// another during a roll.
+// command returns the kubectl command line that applies verb to o. If no context was chosen, the
+// first call looks up kubectl's current one. All later commands use the same context, even if the
+// user switches to another during a roll.
 func (k *kubectl) command(ctx context.Context, verb string, o object, args ...string) ([]string, error) {
 	if k.context.Load() == nil {
 		out, err := roll.Process{

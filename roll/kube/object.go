@@ -17,8 +17,9 @@ const (
 // String returns the object as kubectl names it.
 func (o object) String() string { return o.kind + "/" + o.name }
 
-// objectOf maps a name of the cluster's DNS to its object. The pattern also keeps a name from being
-// read as a flag of kubectl or as a path.
+// objectOf returns the pod or Service that host names in Kubernetes's DNS, or false if it names
+// neither. The pattern is strict, so that no name in the result can be taken for a kubectl flag or
+// a path.
 func objectOf(host string) (object, bool) {
 	const label = `([a-z0-9][a-z0-9-]*)\.`
 	m := regexp.MustCompile(`^(?:` + label + `)?` + label + label + `svc(?:\.|$)`).FindStringSubmatch(host)

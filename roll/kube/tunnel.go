@@ -43,7 +43,8 @@ func NewTunnel(kubeContext string) *Tunnel {
 	return t
 }
 
-// Open starts the forwards to these URLs, and waits for those that are started for the first time.
+// Open starts a port-forward for each of the urls that needs one. It waits until the forwards are
+// ready or have failed, except for those that replace an earlier forward to the same address.
 func (t *Tunnel) Open(ctx context.Context, urls []string) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -58,9 +59,10 @@ func (t *Tunnel) Open(ctx context.Context, urls []string) {
 	}
 }
 
-// DialContext connects to HOST:PORT. If a connection to a loopback address fails, it connects to
-// any pod that has an open forward instead. The address is probably the user's own port-forward,
-// which ends when its pod is replaced, as happens in every roll.
+// DialContext connects to address, which is HOST:PORT. If address is a loopback address and the
+// connection fails, it connects to any pod that has an open forward instead. Such an address is
+// probably a port-forward that the user has started. That forward ends when its pod is replaced,
+// which happens in every roll.
 func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if f := t.forwardTo(ctx, address); f != nil {
 		if err := f.wait(ctx); err != nil {

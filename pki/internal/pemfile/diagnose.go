@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// diagnose identifies data without a PEM block: another encoding, or text mangled by an editor, a shell or a mail
-// program.
+// diagnose returns an error that explains why data has no PEM block. For example, it may use another encoding, or an editor, a shell or a mail program may have mangled it.
 func diagnose(data []byte) *Error {
 	text := strings.TrimSpace(string(data))
 	switch {

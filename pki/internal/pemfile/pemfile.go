@@ -129,8 +129,7 @@ func parseKeyBlock(kind string, der []byte) (crypto.Signer, error) {
 	return signer, nil
 }
 
-// decode returns the blocks in data. A block that pem.Decode would skip (truncated, indented, or not at the start of a
-// line) is an error with its line number.
+// decode returns the PEM blocks in data. pem.Decode silently skips a block that is truncated, indented or not at the start of a line. For such a block, decode returns an error that gives the line number.
 func decode(data []byte) ([]*pem.Block, error) {
 	data = bytes.TrimPrefix(data, []byte("\xef\xbb\xbf")) // a byte order mark would hide the first block
 	if !bytes.Contains(data, []byte("\n")) {

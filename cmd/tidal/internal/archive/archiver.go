@@ -18,8 +18,8 @@ import (
 
 const (
 	neededLevel = 4
-	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt reads all
-	// tables.
+	// firstBaseRetry is the pause after the first failed attempt to store a base. The pause doubles
+	// with each further failure, because each attempt reads all tables.
 	firstBaseRetry = time.Minute
 	pruneEvery     = time.Hour
 )
@@ -47,11 +47,12 @@ type Options struct {
 	Now        func() time.Time // the wall clock of this machine
 }
 
-// Health is the progress of an Archiver. A time is zero until that step has first succeeded.
+// Health describes the progress of an Archiver. Its times are zero until the first base and segment
+// are stored.
 type Health struct {
 	Verdict
 
-	Base         time.Time // when the last base began
+	Base         time.Time // when the last successful base began
 	TablesBehind int
 	Gaps         int64 // how often a table's changes were compacted before they were stored
 	Failures     int64
@@ -181,9 +182,10 @@ func (a *Archiver) Run(ctx context.Context) error {
 	return nil
 }
 
-// followUntilReplaced lets r store segments in the background, begins the next run when that is
-// due, and returns it. r is stopped only once the next run has a segment, so that there is no gap
-// between them. If ctx ends first, it returns nil. The result of r.follow is sent to result.
+// followUntilReplaced lets the run r store segments in the background. When the next run is due, it
+// begins that run and returns it. r is stopped only once the next run has a segment, so that there
+// is no gap between them. If ctx ends first, followUntilReplaced returns nil. The error from
+// r.follow is sent on the channel result.
 func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc, result chan<- error) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
@@ -223,7 +225,9 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 	return nil
 }
 
-// prepare checks that the cluster and the store belong together.
+// prepare checks that the cluster has the needed feature level, and that the store does not belong
+// to another cluster. If many archivers have crashed recently, it then waits until the next base is
+// allowed.
 func (a *Archiver) prepare(ctx context.Context) error {
 	level, err := a.o.Client.Level(ctx)
 	if err != nil {
@@ -267,8 +271,8 @@ func (a *Archiver) listTables(ctx context.Context) (api.Status, error) {
 	return s, a.checkCluster(s.ClusterID)
 }
 
-// checkGrants returns an error if the archiver's grants do not cover all tables. It would otherwise
-// record the tables that it cannot see as dropped.
+// checkGrants returns an error if the archiver's grants do not cover all tables. Without this
+// check, a table that is hidden from the archiver would be recorded as dropped.
 func (a *Archiver) checkGrants(ctx context.Context) error {
 	list, err := a.o.Client.Access(ctx)
 	if err != nil {

@@ -78,8 +78,8 @@ type Archive struct {
 // OpenOptions are the options of Open.
 type OpenOptions struct {
 	Now time.Time
-	// Newest skips the runs that have ended and been replaced, unless a restore of the latest state
-	// needs them.
+	// Newest makes Open skip the runs that have ended and been replaced, unless they are needed to
+	// restore the latest state.
 	Newest bool
 }
 
@@ -160,8 +160,8 @@ func (a *Archive) setRuns(ctx context.Context, runs []*storedRun, c clock) error
 		}
 	}
 	err := listers.Wait()
-	// Take the time afterwards, because a slow listing can include segments that were stored after
-	// it began.
+	// Read the clock after the listing, because a slow listing can include segments that were
+	// stored while it ran.
 	a.now = c.now()
 	a.runs = slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return len(r.sizes) == 0 })
 	a.order = newestFirst(a.runs, a.now)

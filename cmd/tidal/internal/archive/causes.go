@@ -4,8 +4,9 @@ import (
 	"strings"
 )
 
-// These sentences are part of the archive's format. Segments and notes store them, and this release
-// and earlier ones compare them. Never reword them: describeCause has the text that people read.
+// These sentences are part of the archive's format. Segments and notes store them, and both this
+// release and earlier ones recognise them by their exact text. Never reword them. To change the
+// text that people read, edit describeCause.
 const (
 	storedNotCopied = "its rows were not copied yet"
 	storedNoQuorum  = "it had no quorum"

@@ -59,7 +59,8 @@ func (c *segmentChain) begin(at time.Time, neededFormat int, settings *Settings)
 	return w, err
 }
 
-// store finishes the segment of a round, unless nothing has happened and the last one is recent.
+// store finishes the segment w and uploads it. It discards w instead if w has nothing new, the
+// previous segment is recent, and the round is not thorough.
 func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, behind []lag, highest int64) error {
 	hasChanges := w.lines > 0
 	saysNothingNew := !hasChanges && !c.lastHadChanges && slices.Equal(behind, c.behind)
@@ -89,9 +90,9 @@ func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, b
 	return c.finishSegment(ctx, name, w)
 }
 
-// seal stores an empty segment with the same time as the previous one, which proves to a reader
-// that the previous one exists. If last is set, the segment also marks the end of the run, and the
-// call is safe to repeat.
+// seal stores an empty segment with the same time as the previous segment, so that a reader can
+// notice if the previous segment is lost. If last is set, the new segment also marks the end of the
+// run, and the call is safe to repeat.
 func (c *segmentChain) seal(ctx context.Context, last bool) error {
 	if err := c.flush(ctx); err != nil || c.last.last {
 		return err

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// clockSlack is the largest difference between two clocks that both count as right.
+// clockSlack is how far two clocks may differ before one of them counts as wrong.
 const clockSlack = time.Minute
 
 // clock provides the timestamps of a run. It starts from a node's time and advances with the local
 // monotonic clock, so the timestamps do not jump when a wall clock is set.
 type clock struct {
-	reading time.Time // the node's time at the local time taken
+	reading time.Time // what this clock showed at the local instant in the field taken
 	taken   time.Time
 }
 

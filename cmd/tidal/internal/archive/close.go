@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// closeTimeout is the time for the last segments of a process that is told to stop.
+	// closeTimeout is how long a run may take to store its last segments once it is told to stop.
 	closeTimeout = 15 * time.Second
 	// sealTime is the part of closeTimeout that is reserved for the segment that marks the end of
 	// the run.
@@ -20,8 +20,9 @@ const (
 	closePause = 500 * time.Millisecond
 )
 
-// close stores the last changes, and an empty segment that marks the end. It keeps trying for
-// closeTimeout. The error says why the run lacks writes from before the call.
+// close stores the last changes, and then an empty segment that marks the end of the run. It keeps
+// trying for closeTimeout. It returns an error if the run lacks any write that was made before the
+// call.
 func (r *run) close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
@@ -100,8 +101,8 @@ func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	return unstored, failure
 }
 
-// checkCaughtUp returns an error that names a table whose writes are not stored up to the time at
-// which the run began to close. It returns nil if there is none.
+// checkCaughtUp returns an error if some table still lacks writes from before r.closingSince,
+// unless that table is only between two scans. The error names the table.
 func (r *run) checkCaughtUp() error {
 	for _, l := range r.chain.behind {
 		if !l.Since.After(r.closingSince) && !isBetweenScans(l.Cause) {
@@ -111,9 +112,9 @@ func (r *run) checkCaughtUp() error {
 	return nil
 }
 
-// isSettled reports whether a further round would add nothing. A scan has a later timestamp than
-// the segment that holds it. So one more segment must follow, or a restore of the run's last moment
-// would leave that scan out.
+// isSettled reports whether a further round would add nothing. That is not the case right after a
+// scan, because a scan has a later timestamp than the segment that holds it. One more segment must
+// follow, or a restore of the run's last moment would leave the scan out.
 func (r *run) isSettled() bool {
 	working := r.copies.running > 0 || r.scans.isWorking()
 	unread := r.chain.lastWasFull || r.tables.unscanned

@@ -19,8 +19,9 @@ const (
 	longestCopyPause = 5 * time.Minute
 )
 
-// copier stores the base of a run. Later it stores a full copy of each table that changes alone
-// cannot bring up to date, such as a new table or one whose log was compacted too early.
+// copier stores the base of a run. Later it stores a full copy of a table whenever the table's
+// changes are not enough to bring the archive up to date. That happens, for example, if the table
+// is new or its log was compacted too early.
 type copier struct {
 	*runScope
 
@@ -33,12 +34,12 @@ type copier struct {
 	nextAt   time.Time     // the earliest start of the next copy
 }
 
-// storeBase stores a backup of all tables that are open.
+// storeBase stores a backup of all tables, except those that are closed for a restore or an import.
 func (cp *copier) storeBase(ctx context.Context, runClock clock) (*copyJob, error) {
 	base := cp.newCopy(baseStem, nil, runClock)
 	for _, hint := range cp.a.hints(ctx) {
-		// Leave out closed tables. Otherwise an abandoned restore would make every base partial,
-		// which stops the pruning.
+		// Leave out closed tables. Otherwise an abandoned restore would make every base incomplete,
+		// and old runs are pruned only after a complete base.
 		if isClosed(&hint) {
 			base.excluded = append(base.excluded, hint.Name)
 		}
@@ -196,8 +197,8 @@ func plainTables(c *backup.Contents) (names []string) {
 	return names
 }
 
-// startCopy copies the tables that need it in the background, so that a large one delays no other
-// table's changes.
+// startCopy starts to copy the tables that need a full copy. The job runs in the background, so
+// that a large table does not delay the changes of other tables.
 func (cp *copier) startCopy(ctx context.Context, runClock clock) {
 	if len(cp.tables.wanted) == 0 || cp.running == maxCopies || len(cp.finished) > 0 {
 		return
@@ -222,7 +223,8 @@ func (cp *copier) startCopy(ctx context.Context, runClock clock) {
 	})
 }
 
-// endCopy takes the result of a copy, which the next segment announces.
+// endCopy handles the result of the copy job c. A successful copy is queued, so that the next
+// segment announces it. The objects of a failed copy are deleted.
 func (cp *copier) endCopy(ctx context.Context, c *copyJob) {
 	cp.running--
 	for _, p := range c.tables {

@@ -78,8 +78,9 @@ func (d *digest) compare(earlier *digest, rows backup.Rows, changes *rowList, ma
 	return old.err
 }
 
-// compareRow moves the cursor in the earlier digest past a row's key, and adds the differences up
-// to there to changes.
+// compareRow advances old, the cursor in the earlier digest, past the key of row. It appends a
+// delete to changes for each smaller key that it passes. It then appends row itself, unless the
+// earlier digest has the same key with the checksum sum.
 func compareRow(old *rowCursor, row api.Change, sum []byte, changes *rowList) error {
 	for ; old.valid && old.row.Key < row.Key; old.advance() {
 		if err := changes.add(api.Change{Key: old.row.Key, Delete: true}); err != nil {

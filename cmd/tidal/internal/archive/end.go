@@ -20,10 +20,10 @@ type archiveEnd struct {
 	highest int64
 }
 
-// addEnd replaces the certificates and revisions in a snapshot with the newest ones in the archive.
-// All restores then compute their tables' first revision from the same revision and time. So a
-// later restore starts at a higher revision, even if it goes back to an earlier moment, and fencing
-// tokens never decrease.
+// addEnd replaces the certificates and revisions in the snapshot s with the newest ones in the
+// archive. A restored table's first revision is then computed from the revision and time at the
+// archive's end, whichever moment is restored. So a later restore starts at a higher revision, even
+// if it goes back to an earlier moment, and fencing tokens never decrease.
 func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error {
 	end, err := a.end(ctx, o)
 	if err != nil {
@@ -52,8 +52,9 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 	return nil
 }
 
-// end reads the newest segment that is undamaged and readable with the identities, and the last
-// settings before it.
+// end returns the newest state in the archive. It takes the time and the highest revision from the
+// newest segment that is undamaged and can be decrypted with o.Identities, and adds the settings
+// that were in force in that segment.
 func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err error) {
 	for _, run := range a.order {
 		r := &runReader{storedRun: run, o: o}

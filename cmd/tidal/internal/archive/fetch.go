@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// A reader fetches at most fetchers objects at a time. Together they may have aheadBytes, but a
-	// single object may be larger.
+	// A reader fetches up to fetchers objects at a time. Their total size is limited to aheadBytes,
+	// except that a larger object can be fetched alone.
 	fetchers   = 32
 	aheadBytes = 2 * partBytes
 )

@@ -23,7 +23,8 @@ type Target struct {
 	// its table id is 0, it applies to whichever table has the selected name.
 	Version api.Version
 	Has     func(table string) bool // selects tables by name; nil selects all
-	// Point fixes the run and its segments, unless it is zero. Its time takes the place of Time.
+	// Point, unless it is zero, selects the run and the segments to read. Point.Time is then used
+	// instead of Time.
 	Point Point
 }
 
@@ -31,8 +32,8 @@ func (t *Target) has(table string) bool { return t.Has == nil || t.Has(table) }
 
 func (t *Target) isEnd() bool { return t.Time.IsZero() && t.Version.Index == 0 }
 
-// isAfter reports whether a change lies after the target. It compares revision if the target is a
-// version, and the time otherwise.
+// isAfter reports whether a change with the given time and revision comes after the target. It
+// compares the revisions if the target is a version, and the times otherwise.
 func (t *Target) isAfter(at time.Time, revision int64) bool {
 	if t.Version.Index != 0 {
 		return uint64(revision) > t.Version.Index
@@ -54,8 +55,8 @@ type foldedTable struct {
 	history bool
 	readAt  time.Time // the time of the latest scan, for a table without history
 
-	// skipped is the number of records that the sorter held when the copy was reached. The copy
-	// makes those obsolete for this table.
+	// skipped is the number of records that the sorter had received when the fold reached this
+	// table's copy. The table ignores those records, because the copy replaces them.
 	skipped uint64
 	through int64     // the last revision of the result
 	asOf    time.Time // the time up to which the result has the table's writes
@@ -84,7 +85,9 @@ type fold struct {
 	time     time.Time         // the time of the current segment
 	behind   map[string]string // why each table is behind in the current segment
 	listed   time.Time         // when the tables were last listed before the current segment
-	uncopied map[string]string // tables that may have existed at the target without a copy
+	// uncopied lists the tables that may have existed at the target but may have no copy yet, each
+	// with the reason.
+	uncopied map[string]string
 	losses   []Loss
 	dropped  map[tableKey]time.Time // the last moments of the tables that were dropped before the target
 	newest   time.Time              // the time of the newest change read so far
@@ -167,8 +170,9 @@ func (f *fold) addCopy(c *tableCopy) error {
 		t.complete = true
 		t.history = start.Revision != 0
 		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
-		// The base is taken before the run's first segment, so it can seem later than the target
-		// time only if the nodes' clocks differ. That case is ignored.
+		// If the target is a time, never treat the base as later than the target here. The base is
+		// taken before the run's first segment, so it can seem later than a time within the
+		// segments only if clocks differ. checkEdge handles a target before the first segment.
 		after := f.target.isAfter(start.Time, start.Revision) && (!isBase || f.target.Version.Index != 0)
 		switch {
 		case !wanted:
@@ -185,8 +189,8 @@ func (f *fold) addCopy(c *tableCopy) error {
 	return nil
 }
 
-// startAt makes a copy the starting point of a table, and discards the changes collected for it so
-// far.
+// startAt sets the starting point of table t to the copy c, and discards the changes collected for
+// t so far. start is the table's entry in c.
 func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
 	*t = foldedTable{
 		start:    start,
@@ -295,8 +299,8 @@ func (f *fold) addRow(t *foldedTable, row *api.Change) error {
 	return f.rows.add(t.start.ID, t.last, f.ttl.TTL, row)
 }
 
-// endSegment records how far the tables have got. It reports whether the later segments cannot
-// change the result.
+// endSegment records the time that each table has reached with the current segment. It returns true
+// if no later segment can change the result.
 func (f *fold) endSegment() (done bool) {
 	done = f.target.isAfter(f.time.Add(-hintAge), 0)
 	known, reached := map[string]bool{}, false
@@ -348,9 +352,9 @@ func (f *fold) existing() map[tableKey]time.Time {
 	return all
 }
 
-// age returns the time up to which the result has a table's writes. If that is further behind the
-// requested moment than the manual promises, it also returns the cause. moment is zero if the
-// target is a version.
+// age returns asOf, the time up to which the result has the writes of table t. If asOf lags behind
+// the requested moment by more than the manual promises, cause says why. The caller passes a zero
+// moment if the target is a version.
 func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause string) {
 	switch {
 	case moment.IsZero():

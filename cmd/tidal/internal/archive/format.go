@@ -17,7 +17,8 @@ const (
 	format      = scanFormat
 )
 
-// wholeRun stands for any number of segments in manifest.Follows.
+// wholeRun takes the place of a segment number in manifest.Follows. It means that the new run
+// supersedes all segments of the other run, however many there are.
 const wholeRun = -1
 
 // manifest is the content of base.json. It is not encrypted.
@@ -51,11 +52,13 @@ type manifest struct {
 // note is an unencrypted status report of an archiver, so that a run's health can be read without
 // the key. Only the last note of a run counts, and a restore does not need it.
 type note struct {
-	Format  int              `json:"tidal_archive_note"`
-	Segment int              `json:"segment,omitempty"` // the first segment to which Oldest applies
-	Oldest  lag              `json:"oldest,omitzero"`   // the table that is furthest behind in a partial segment
-	Copies  map[string]int64 `json:"copies,omitempty"`  // the sizes of the parts that a restore needs besides the base
-	// Bytes is the size of the first Counted segments together.
+	Format  int `json:"tidal_archive_note"`
+	Segment int `json:"segment,omitempty"` // the first segment to which Oldest applies
+	Oldest  lag `json:"oldest,omitzero"`   // the table that is furthest behind in a partial segment
+	// Copies holds the size of each part of the later table copies, by object name. A restore needs
+	// these parts in addition to the base.
+	Copies map[string]int64 `json:"copies,omitempty"`
+	// Counted is a number of segments from the start of the run, and Bytes is their total size.
 	Counted int    `json:"counted,omitempty"`
 	Bytes   int64  `json:"bytes,omitempty"`
 	Stalled string `json:"stalled,omitempty"` // why no segment is stored
@@ -95,7 +98,8 @@ type lag struct {
 // be pruned.
 func (m *manifest) isWhole() bool { return m.Tables > 0 && len(m.Missing) == 0 }
 
-// mayLack reports whether a table that is not in the base may have existed before it.
+// mayLack reports whether the base may have failed to read the named table. If so, the table's
+// absence from the base does not prove that it was created later.
 func (m *manifest) mayLack(table string) bool {
 	return slices.Contains(m.Missing, table) || slices.Contains(m.Missing, backup.TableList)
 }
@@ -107,8 +111,8 @@ type header struct {
 	Number   int       `json:"number"`
 	Time     time.Time `json:"time"`
 	Previous string    `json:"previous"` // checksum of the segment before, or of the manifest
-	// Idle is the time up to which the cluster is known not to have changed after the previous
-	// segment.
+	// Idle is the time of the last round since the previous segment that found no changes. The
+	// cluster was unchanged up to that time. It is zero if there was no such round.
 	Idle time.Time `json:"idle_until,omitzero"`
 	// Seal marks an empty segment. It lets a reader notice if the segment before it is lost.
 	Seal bool `json:"seal,omitempty"`
@@ -138,8 +142,8 @@ type Settings struct {
 	History      map[string]api.History `json:"history,omitempty"` // the retention of each history table
 }
 
-// applyTo copies a table's settings into its source. The retention is taken from History, because
-// releases up to 0.5.0 did not store it in Marks.
+// applyTo copies the settings of one table from s into source. The retention is taken from
+// s.History, because releases up to 0.5.0 did not store it in s.Marks.
 func (s *Settings) applyTo(source *backup.Source) {
 	if source.History != "" {
 		source.History = cmp.Or(s.History[source.Name], source.History)
@@ -147,8 +151,8 @@ func (s *Settings) applyTo(source *backup.Source) {
 	s.Marks.ApplyTo(source)
 }
 
-// tableCopy describes a backup within a run. That is either the base, or a later copy of tables
-// that changes alone cannot bring up to date.
+// tableCopy describes a backup within a run. It is either the base, or a later full copy of some
+// tables; copier explains when such a copy is needed.
 type tableCopy struct {
 	Parts  []part        `json:"parts"`
 	Tables []copiedTable `json:"tables"`

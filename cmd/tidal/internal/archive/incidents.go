@@ -28,8 +28,8 @@ const (
 // maxInventory bounds manifest.Runs. It is enough for years of daily runs.
 const maxInventory = 1000
 
-// Incident is a loss after which the archive is healthy again, so that nobody would notice it. It is
-// reported until somebody acknowledges it.
+// Incident is a loss of data that could go unnoticed, because the archive is healthy again
+// afterwards. It is therefore reported until somebody acknowledges it.
 //
 // An incident and its acknowledgement are each stored as an object, such as loss-vanished-RUN.json
 // and seen-vanished-RUN.json. These are in the cluster's folder, so pruning never deletes them. The
@@ -85,9 +85,10 @@ func (a *Archive) incidents() []Incident {
 	return slices.Compact(all)
 }
 
-// vanishedByManifests finds lost runs by comparing the archive with the lists of runs in the
-// current manifests. A missing run is not lost if it was old enough to be pruned, either under the
-// manifest's retention or under ownKeep. An ownKeep of 0 is ignored.
+// vanishedByManifests returns an incident for each lost run. It finds them by comparing the archive
+// with the lists of runs in the current manifests. A missing run is not lost if it was old enough
+// to be pruned, either under the manifest's retention or under ownKeep, the caller's own retention.
+// An ownKeep of 0 is ignored.
 func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) {
 	for _, r := range a.order {
 		if r.superseded {
@@ -105,10 +106,10 @@ func (a *Archive) vanishedByManifests(ownKeep time.Duration) (found []Incident) 
 // vanished returns an incident for each of the named runs that is gone although it was too young to
 // be pruned.
 //
-// Pruning leaves no record, because a full bucket could not store one, so this has to be inferred
-// from the times. A run can have been pruned only if it is dated in the future, or if the next run
-// began more than keep ago. The next run's start matters because time without any run does not
-// count towards a run's age.
+// Pruning leaves no record, because a full bucket could not store one. So vanished infers from the
+// runs' start times whether a run can have been pruned. That is possible only if the run is dated
+// in the future, or if the next run is older than keep. The age counts from the start of the next
+// run, because pruning ignores periods in which no run was written.
 func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident) {
 	present := map[string]bool{}
 	for _, r := range a.top.runs {
@@ -130,8 +131,8 @@ func (a *Archive) vanished(names []string, keep time.Duration) (found []Incident
 	return found
 }
 
-// inventory returns the value of manifest.Runs. It leaves out the runs without segments, whose
-// archivers may still give them up.
+// inventory returns the names of the existing runs, for manifest.Runs. It leaves out runs without
+// segments, because an archiver may still give up such a run and delete it.
 func (a *Archive) inventory() (names []string) {
 	for _, r := range a.top.runs {
 		hasSegments := len(r.segments) > 0 || r.sizes == nil // sizes is nil only for a run that has been replaced

@@ -46,7 +46,7 @@ func ParseRecipients(texts []string) (all Recipients, _ error) {
 		}
 		all = append(all, parsed...)
 	}
-	_, err := all.Encrypt(io.Discard) // age refuses some mixtures of kinds
+	_, err := all.Encrypt(io.Discard) // age refuses some combinations of key types
 	return all, err
 }
 

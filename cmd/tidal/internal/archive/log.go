@@ -18,16 +18,17 @@ import (
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout is how long a request for a page of a log may delay a segment without making
-	// progress. It doubles after each timeout of the same table, up to 16 times its value.
+	// pageTimeout is how long a request for a page of a table's log may go without progress, while
+	// the segment waits for it. The limit for a table doubles after each timeout, up to 16 times
+	// pageTimeout.
 	pageTimeout = 3 * time.Second
 )
 
 var errUnproven = errors.New("its owner changed and its history was compacted, so it is copied again")
 
-// anchor is a fingerprint of the last revision that a run has stored of a history table. If the
-// table is rolled back and written again, the revision with that number has another timestamp or
-// first key, which reveals the rollback.
+// anchor is a fingerprint of a history table's last archived revision. If the table is rolled back
+// and written again, the revision with that number has another timestamp or first key, which
+// reveals the rollback.
 type anchor struct {
 	version   api.Version
 	known     bool // the fields below have been read from the table's log
@@ -46,11 +47,11 @@ func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptio
 	return a.o.Client.Log(ctx, table, o)
 }
 
-// readAnchor reads the revision with the number of old from the table's log, and returns its
-// present fingerprint. After an error it returns old.
+// readAnchor reads the revision old.version from the table's log, and returns the fingerprint that
+// this revision has now. After an error it returns old.
 func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (anchor, error) {
 	found := anchor{version: old.version, known: true}
-	if old.version.Index <= 1 { // no write has made that revision
+	if old.version.Index <= 1 { // a table starts at revision 1, so the log has no write for it
 		return found, nil
 	}
 	before := api.Version{Table: old.version.Table, Index: old.version.Index - 1}
@@ -81,8 +82,8 @@ func (ts *tableSet) checkAnchor(ctx context.Context, p *tableProgress, m mark) e
 	return nil
 }
 
-// addChanges copies the new changes of all history tables that may have changed into a segment. If
-// a table's log is not read to its end, the table's field problem says why.
+// addChanges reads the log of each history table that may have changed, and writes the new changes
+// into the segment w. If a log is not read to its end, tableProgress.problem says why.
 func (ts *tableSet) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
 	var readers errgroup.Group
 	readers.SetLimit(pageReaders)
@@ -214,8 +215,9 @@ func (c *changeWriter) add(p *tableProgress, revisions []api.LogRevision, throug
 func (c *changeWriter) revisionLine(p *tableProgress, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
-	// A write is stamped before it is committed, so a correct timestamp can be up to api.Patience
-	// older.
+	// A new write should be dated between p.asOf and now, give or take hintAge. But a write gets
+	// its timestamp before it is committed, so a correct timestamp can be earlier by a further
+	// api.Patience.
 	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience {
 		dated.Time = now
 		dated.Inexact = true

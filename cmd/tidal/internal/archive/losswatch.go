@@ -133,9 +133,10 @@ func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
 	return stored, nil
 }
 
-// announcePruning acknowledges the loss of runs before they are pruned, if a current run was begun
-// with a longer --keep. Its archiver and every reader would otherwise raise the alarm. If the bucket
-// is too full for these records, checkLosses stores them later.
+// announcePruning stores an acknowledgement for each run in expired, before those runs are pruned.
+// It does so only if a current run was begun with a longer --keep, because that run's archiver and
+// every reader would report the pruned runs as lost. If the bucket is too full for the
+// acknowledgements, checkLosses stores them later.
 func (a *Archiver) announcePruning(ctx context.Context, stored *Archive, expired []*storedRun) {
 	keepsLonger := func(r *storedRun) bool {
 		keep := time.Duration(r.manifest.Keep) * time.Second
@@ -171,14 +172,17 @@ func (a *Archiver) storeIncident(ctx context.Context, prefix string, incident In
 	}
 }
 
-// reportWentBack records that the cluster has lost writes that a run has.
+// reportWentBack records the incident that the cluster went back in time: it has lost writes that
+// are stored in the run runName.
 func (a *Archiver) reportWentBack(ctx context.Context, runName string) {
 	incident := Incident{Kind: IncidentWentBack, Run: runName}
 	a.noteLoss(ctx, incident)
 	a.storeIncident(ctx, lossPrefix, incident)
 }
 
-// compareWithLastRun notices a cluster that went back in time while no archiver was running.
+// compareWithLastRun records an incident if base has a table at an earlier position than the
+// previous run had reached. This detects a cluster that went back in time while no archiver was
+// running.
 func (a *Archiver) compareWithLastRun(ctx context.Context, base *copyJob, earlier *Archive) {
 	if len(earlier.order) == 0 {
 		return

@@ -11,8 +11,8 @@ import (
 	"tidal/node/api"
 )
 
-// The names of objects are CLUSTER-ID/RUN/NAME. They tell the times and the health of an archive
-// without its key.
+// Objects are named CLUSTER-ID/RUN/NAME. The names show the times and the health of an archive even
+// to a reader who has no decryption key.
 const (
 	runTime      = "20060102T150405Z"
 	segmentTime  = "20060102T150405.000Z"
@@ -91,8 +91,8 @@ func isNoteName(name string) bool {
 	return err == nil && name == noteName(number)
 }
 
-// IsObjectName reports whether a name is that of an object in a run, as seen from the top of its
-// archive or from the folder of its cluster.
+// IsObjectName reports whether name is the path of an object in a run. The path may be relative to
+// the top of the archive or to the cluster's folder.
 func IsObjectName(name string) bool {
 	folders := strings.Split(path.Dir(name), "/")
 	if len(folders) == 2 && isClusterID(folders[0]) {

@@ -20,8 +20,8 @@ const (
 	// partBytes is the size of a backup's parts, and about that of the largest segment.
 	partBytes = 16 << 20
 	// maxObject is the size of the largest object that a reader loads. It is well above partBytes,
-	// because a full segment still takes the pages that are being read, and also holds the
-	// settings.
+	// because a segment can exceed that size: log pages that were requested before it became full
+	// are still added, and it also holds the settings.
 	maxObject = 256 << 20
 
 	objectTimeout = 5 * time.Minute // for one transfer
@@ -60,8 +60,9 @@ func (f folder) damaged(object string, err error) error {
 	return &DamageError{Object: f.nameOf(object), Err: err}
 }
 
-// put stores an object. It succeeds if the object already exists: no other process uses the name,
-// so the object comes from an earlier attempt whose response was lost.
+// put stores an object, and also succeeds if the object already exists. Only one process writes a
+// run, so an existing object of a run comes from an earlier attempt whose response was lost.
+// Several archivers may store the same incident, but its content is always the same.
 func (f folder) put(ctx context.Context, object string, content []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
 	defer cancel()

@@ -8,9 +8,9 @@ import (
 )
 
 // Point identifies a state of an archive that stays the same while the archive grows. An
-// interrupted restore uses it to continue with the same rows. A time would not be enough, because a
-// later segment can add a scan from before that time. And the archive's end moves with each
-// segment.
+// interrupted restore uses it to continue with the same rows. A time alone would not identify the
+// state, because a later segment can add a scan from before that time. Nor would "the end of the
+// archive", because the end moves with each segment.
 type Point struct {
 	Run      string
 	Segments int       // how many of the run's segments are used
@@ -31,7 +31,8 @@ func ParsePoint(text string) (Point, bool) {
 	runName, rest, _ := strings.Cut(text, "/")
 	count, at, _ := strings.Cut(rest, "/")
 	p := Point{Run: runName}
-	p.Segments, _ = strconv.Atoi(count) // the comparison below finds a wrong part
+	// Parse errors are ignored, because p.String() then differs from text below.
+	p.Segments, _ = strconv.Atoi(count)
 	p.Time, _ = time.Parse(time.RFC3339Nano, at)
 	_, isRun := parseRunName(runName)
 	return p, isRun && p.Segments > 0 && p.String() == text
@@ -57,12 +58,14 @@ func (r *storedRun) firstSegments(count int) *storedRun {
 	return &shorter
 }
 
-// asOfEndOf returns the run without the segments that a second archiver has added after the end of
-// another run. It returns nil if none are left.
+// asOfEndOf returns r as it was when the run other ended. It leaves out any later segments, which r
+// can have if a second archiver was writing it. It returns nil if no segments are left.
 func (r *storedRun) asOfEndOf(other *storedRun) *storedRun {
 	count := slices.IndexFunc(r.segments, func(n segmentName) bool { return n.time.After(other.to()) })
 	switch {
-	case count < 0, other.follows(r) && isFuture(r.from(), other.to()): // a wrong clock has dated the earlier run
+	case count < 0, other.follows(r) && isFuture(r.from(), other.to()):
+		// Keep all of r if it has no later segment, or if r is known to be the earlier run and only
+		// a wrong clock makes it look later.
 		return r
 	case count == 0:
 		return nil
@@ -70,7 +73,7 @@ func (r *storedRun) asOfEndOf(other *storedRun) *storedRun {
 	return r.firstSegments(count)
 }
 
-// follows reports whether another run existed when this one began.
+// follows reports whether r's manifest shows that the run other already existed when r began.
 func (r *storedRun) follows(other *storedRun) bool {
 	_, named := r.manifest.Follows[other.name]
 	return named || slices.Contains(r.manifest.Runs, other.name)

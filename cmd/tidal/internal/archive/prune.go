@@ -80,8 +80,8 @@ func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, first
 	return deleted, firstErr
 }
 
-// expired returns the runs to prune, the oldest first. These ended more than keep ago, and are
-// older than the newest healthy run with a complete base.
+// expired returns the runs to prune, the oldest first. A run expires when the time since its end
+// exceeds keep, provided that there is a newer healthy run with a complete base.
 //
 // refusedFor is how long the bucket has been refusing the archiver's segments. Unlike other periods
 // without segments, this time counts towards the age of the runs. Otherwise nothing in a full
@@ -134,9 +134,10 @@ func (a *Archive) abandoned() (runs []*storedRun) {
 	return runs
 }
 
-// pausesSince returns the total length of the periods that no run covers, counting those that end
-// after start. Such pauses do not count towards a run's age. Otherwise the whole archive would
-// expire at once after a long pause, or after all clocks have jumped ahead.
+// pausesSince returns the total length of the pauses that end after the time start. A pause is a
+// period that no run covers, apart from the most recent refusedFor. Pauses do not count towards a
+// run's age. Otherwise the whole archive would expire at once after a long pause, or after all
+// clocks have jumped ahead.
 func (a *Archive) pausesSince(start time.Time, refusedFor time.Duration) (sum time.Duration) {
 	periods := []Period{{a.now.Add(-refusedFor), a.now}}
 	for _, r := range a.order {
@@ -170,8 +171,8 @@ func (r *storedRun) delete(ctx context.Context) error {
 	return nil
 }
 
-// nextBase returns the earliest time for the first base of a process, so that a crash loop cannot
-// fill the bucket.
+// nextBase returns the earliest time at which a newly started archiver may store its first base.
+// Recent crashes delay that time, so that a crash loop cannot fill the bucket.
 func (a *Archive) nextBase() time.Time {
 	var last time.Time
 	crashes := 0
@@ -184,7 +185,8 @@ func (a *Archive) nextBase() time.Time {
 	return last.Add(pauseAfter(crashes))
 }
 
-// pauseAfter returns the least time between two bases after a number of runs that have ended early.
+// pauseAfter returns the minimum time between two bases. crashes is the number of recent runs that
+// have ended early.
 func pauseAfter(crashes int) time.Duration {
 	if crashes <= freeCrashes {
 		return 0

@@ -136,7 +136,8 @@ func (r *runReader) checkPrevious(i int, matches bool) error {
 // opener reads a backup file to its end. It is backup.OpenStream or backup.Verify.
 type opener func(context.Context, string, io.Reader) (*backup.File, error)
 
-// readCopies passes the plain content of each copy to open, and the result to use.
+// readCopies decrypts each of the copies and passes its content to the function open. It then calls
+// the function use with the resulting file.
 func (r *runReader) readCopies(ctx context.Context, copies []*tableCopy, open opener, use func(*tableCopy, *backup.File)) error {
 	objects := &fetcher{run: r.storedRun}
 	defer objects.stop()

@@ -169,7 +169,7 @@ func (rp *reporter) storeNote(ctx context.Context) error {
 	if !hasManifest || unchanged || nothingToSay {
 		return nil
 	}
-	rp.notes++ // also after a failure, because that note may have arrived
+	rp.notes++ // Use a new number even after a failed upload, because the failed note may have arrived.
 	rp.lastStoredNote = nil
 	if err = rp.put(ctx, noteName(rp.notes), content); err == nil {
 		rp.lastStoredNote = content

@@ -15,8 +15,7 @@ import (
 // table can add between its last segment and the loss of the cluster.
 const lostRevisions = 1_000_000_000
 
-// longestRound is the most by which the timestamp of a change can be later than that of the segment
-// that holds it.
+// longestRound bounds how much later a change can be dated than the segment that holds it.
 const longestRound = time.Minute
 
 // ErrNoMoment is wrapped by the error about a time or a version that no run has.
@@ -32,9 +31,9 @@ type UnreachableError struct {
 func (e *UnreachableError) Error() string { return "the archive is damaged: " + e.Damage.Error() }
 func (e *UnreachableError) Unwrap() error { return e.Damage }
 
-// Prepare reads the cluster at a target. It takes the newest run that has the target, or another
-// one if that is damaged. A table that this run lacks, or has only in an earlier state, comes from
-// the run that has most of it.
+// Prepare returns a snapshot of the cluster at target. It reads the newest run that covers the
+// target, and tries other runs if that one is damaged. If the chosen run lacks a table or has only
+// an earlier state of it, the table comes from the run with its most recent state.
 func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*Snapshot, error) {
 	var failure *UnreachableError
 	if target.Point.Run != "" {
@@ -78,7 +77,7 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 	return nil, failure
 }
 
-// concernsOneRun reports whether another run may be readable in spite of an error.
+// concernsOneRun reports whether err may affect only one run, so that it is worth trying another.
 func concernsOneRun(err error) bool {
 	return isDamage(err) || errors.Is(err, ErrWrongIdentity) || errors.Is(err, ErrEncrypted) || errors.Is(err, bucket.ErrRefused)
 }
@@ -137,8 +136,8 @@ func (a *Archive) clockWarning(runs []*storedRun, target *Target) string {
 	return ""
 }
 
-// fillGaps looks in the other runs for the tables that a snapshot from one run lacks, or has only
-// in an earlier state.
+// fillGaps completes the snapshot s from the other runs. It looks for the tables that s lacks, or
+// has only in an earlier state. used is the run from which s was read.
 func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, target Target, o ReadOptions) error {
 	if target.Version.Index != 0 {
 		return nil
@@ -171,20 +170,23 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 	return nil
 }
 
-// wantedFrom returns the tables for which run r may have newer data than the snapshot, which was
-// read from the run used.
+// wantedFrom returns the tables for which run r may have newer data than the snapshot s. used is
+// the run from which s was read.
 func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]bool {
 	if r.name == used.name || target.isAfter(r.from(), 0) {
 		return nil
 	}
 	wanted := map[string]bool{}
 	for _, gap := range s.Missing {
-		// A table that was created after the base cannot be in a run that had already ended by then.
+		// Skip a table that was created after the snapshot's base if r had already ended by then,
+		// because r cannot have it.
 		if used.manifest.mayLack(gap.Table) || isFuture(r.to(), used.from()) || timesAgree(r.to(), s.Time) {
 			wanted[gap.Table] = true
 		}
 	}
-	if r.superseded && isFuture(r.to(), used.to()) { // one of the two has wrong times
+	// r is superseded but is dated later than the snapshot's run. One of the two runs had a wrong
+	// clock, so their times cannot be compared.
+	if r.superseded && isFuture(r.to(), used.to()) {
 		return wanted
 	}
 	for _, t := range s.Tables {
@@ -195,7 +197,8 @@ func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]boo
 	return wanted
 }
 
-// improve takes a table from another run, unless the snapshot has a later state of it.
+// improve puts the table t, which was read from the named run, into the snapshot. It does so only
+// if the snapshot lacks the table, or has an earlier state of the same table.
 func (s *Snapshot) improve(t Table, run string) {
 	i, found := s.Find(t.Name)
 	var cause string

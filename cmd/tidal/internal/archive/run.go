@@ -32,7 +32,8 @@ func isBrokenRun(err error) bool {
 
 func endsRun(err error) bool { return isBrokenRun(err) || errors.Is(err, ErrOtherCluster) }
 
-// runScope is the shared state of a run's parts. It does not change, so their jobs may read it too.
+// runScope is the state that the parts of a run share. It never changes, so background copies and
+// scans may read it too.
 type runScope struct {
 	folder
 
@@ -41,9 +42,10 @@ type runScope struct {
 	jobs *jobs
 }
 
-// run is a run that is being written. It decides when a round takes place, and leads each round
-// through its parts. Only a part's own methods change its fields. One goroutine at a time uses a run;
-// copies and scans are jobs beside it, whose results the next round collects.
+// run writes one run of the archive: a base and the segments after it. It decides when a round
+// takes place, and calls its five parts, from tables to reporter, to carry the round out. Only a
+// part's own methods change that part's fields. One goroutine at a time uses a run. Copies and
+// scans are background jobs, and the next round collects their results.
 type run struct {
 	*runScope
 
@@ -83,8 +85,8 @@ func newRun(a *Archiver, status *api.Status, earlier *Archive) *run {
 	return r
 }
 
-// jobs runs the copies and scans of a run in the background. They continue after the round that
-// starts them and after the archiver is told to stop, until the run is released.
+// jobs runs the copies and scans of a run in the background. A job outlives the round that starts
+// it, and continues even after the archiver is told to stop. Only run.release cancels it.
 type jobs struct {
 	stopped chan struct{}
 	running sync.WaitGroup

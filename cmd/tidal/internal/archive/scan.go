@@ -17,14 +17,15 @@ const (
 	// smallBytes is the size up to which a table counts as small. The manual promises 10 MiB, and
 	// the rest is a margin.
 	smallBytes = 12 << 20
-	// smallPause is the time between two scans of a small table, for each MiB.
+	// smallPause is the time between two scans of a small table, per MiB of the table's size.
 	smallPause = 2 * time.Second
 	// smallLag is the most by which the archive may lag behind a small table, as the manual promises.
 	smallLag = time.Minute
 	// largeRest is the pause after the scan of a large table, as a multiple of the time that the
 	// scan took.
 	largeRest = 3
-	// scanWait is the time for which a segment waits for the small tables.
+	// scanWait is how long a round waits for the scans of the small tables before it writes its
+	// segment.
 	scanWait = 2 * time.Second
 )
 
@@ -83,7 +84,9 @@ func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) err
 	return err
 }
 
-// scanTables reads tables as a backup does, with its choice of replicas, and keeps only their changes.
+// scanTables carries out the given scans, and stores each result in its scan. It reads the tables
+// through backup.Create, which chooses the replicas, but discards the backup and keeps only the
+// changes.
 func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBytes int64) {
 	byName := map[string]*scan{}
 	o := backup.CreateOptions{Rate: a.o.Rate}
@@ -253,8 +256,8 @@ func (sc *scanner) takeScan(s *scan) error {
 	return nil
 }
 
-// addScan writes as much of a table's pending scan as the segment takes. A scan counts as a
-// revision of its table.
+// addScan writes the changes from the pending scan of table p into the segment w, as many as fit.
+// In the archive, a scan counts as one revision of its table.
 func addScan(w *segmentWriter, p *tableProgress) error {
 	s := p.pending
 	w.add(line{Table: p.id})

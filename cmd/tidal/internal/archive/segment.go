@@ -24,7 +24,7 @@ const (
 // ErrNewer is wrapped by the error about a format that only a later release knows.
 var ErrNewer = errors.New("the archive needs a newer release of tidal")
 
-// segmentWriter builds a segment in memory. It keeps its first error for finish.
+// segmentWriter builds a segment in memory. It remembers the first write error, which finish returns.
 type segmentWriter struct {
 	stored      bytes.Buffer
 	encrypted   io.WriteCloser
@@ -75,8 +75,8 @@ func (w *segmentWriter) finish(end trailer) ([]byte, error) {
 	return w.stored.Bytes(), err
 }
 
-// segmentParser reads the lines of a segment. It checks each line, and leaves their order to the
-// caller.
+// segmentParser reads the lines of a segment. It validates each line by itself; the caller must
+// check that the lines come in a valid order.
 type segmentParser struct {
 	header
 
@@ -135,7 +135,8 @@ func (p *segmentParser) each(f func(*line) error) (trailer, error) {
 	}
 }
 
-// checkEnd reads to the end, where gzip and age check their sums.
+// checkEnd returns an error if data follows the trailer. Reading to the end also makes gzip and age
+// verify their checksums.
 func (p *segmentParser) checkEnd() error {
 	if p.lines.Scan() {
 		return errors.New("data follows its last line")

@@ -25,7 +25,7 @@ type Snapshot struct {
 	Time   time.Time // zero if the target is a version
 	Point  Point     // selects the same rows again later; zero if the target is a version
 	Closed bool      // the archiver has ended the run, so no segment is missing at its end
-	Doubt  string    // why another run may be the right one
+	Doubt  string    // a warning if a wrong clock may have led to the wrong run
 
 	Tables  []Table // sorted by name
 	Missing []backup.Gap
@@ -54,7 +54,8 @@ func (s *Snapshot) Close() {
 	}
 }
 
-// Stale returns the tables that are too old for the moment.
+// Stale returns the tables that lag behind the snapshot's time by more than the manual promises,
+// each with the reason.
 func (s *Snapshot) Stale() (gaps []backup.Gap) {
 	for _, t := range s.Tables {
 		if t.Stale != "" {
@@ -119,7 +120,7 @@ func (r *runReader) checkEdge(s *Snapshot, f *fold) error {
 		if at.After(f.newest) {
 			return errNotInRun
 		}
-		s.Time = r.to() // the other tables are as at the run's end
+		s.Time = r.to() // tables without such late changes are current only up to the last segment
 		return nil
 	}
 	found := false
@@ -178,7 +179,7 @@ func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables
 	needed := slices.DeleteFunc(slices.Clone(f.copies), func(c *tableCopy) bool { return opened[c] == nil })
 	err := r.readCopies(ctx, needed, backup.OpenStream, func(c *tableCopy, file *backup.File) {
 		s.files = append(s.files, file)
-		sources, _ := backup.Chain{file}.Sources(nil) // the caller reports the tables that it lacks
+		sources, _ := backup.Chain{file}.Sources(nil) // addSources reports any table that is missing from the copy
 		for _, source := range sources {
 			opened[c][source.Name] = source
 		}
@@ -186,8 +187,8 @@ func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables
 	return opened, err
 }
 
-// addSource adds a table, whose copy is source. It reads the rows once, to count them and to find
-// their leases.
+// addSource adds the table t to the snapshot, by applying its collected changes to its copy in
+// source. It reads the resulting rows once, to count them and to find their leases.
 func (s *Snapshot) addSource(ctx context.Context, source backup.Source, f *fold, t *foldedTable) error {
 	s.applyTo(&source)
 	ttls := map[api.LeaseID]int64{}

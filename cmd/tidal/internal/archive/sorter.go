@@ -74,7 +74,8 @@ func (s *sorter) add(table api.TableID, revision, ttl int64, c *api.Change) erro
 	return s.spill()
 }
 
-// spill writes the records in memory as a chunk for each of their tables.
+// spill sorts the records that are in memory and moves them to the temporary file, as one chunk per
+// table.
 func (s *sorter) spill() (err error) {
 	if s.file == nil && len(s.records) > 0 {
 		s.chunks = map[api.TableID][]*io.SectionReader{}
@@ -106,9 +107,9 @@ func (s *sorter) writeChunk(records []record) error {
 			continue
 		}
 		r.KeyBytes, r.LineBytes = uint32(len(r.key)), uint32(len(r.line))
-		head, _ = binary.Append(head[:0], binary.LittleEndian, &r.recordHead) // its size is fixed
+		head, _ = binary.Append(head[:0], binary.LittleEndian, &r.recordHead) // cannot fail for a type of fixed size
 		head = append(head, r.key...)
-		_, _ = out.Write(head) // Flush repeats an error
+		_, _ = out.Write(head) // Flush returns any write error
 		_, _ = out.Write(r.line)
 		s.size += int64(len(head) + len(r.line))
 	}
@@ -132,9 +133,9 @@ func (s *sorter) close() {
 	}
 }
 
-// each calls f with the last change of each of a table's rows, in key order, until f returns false.
-// It ignores changes after the revision through, and records whose Order is at most skipped. The
-// change is valid only during the call of f. spill must have been called after the last add.
+// each calls f with the last change of each row of table, in key order, until f returns false. It
+// considers only records with Order > skipped and Revision <= through. The change is valid only
+// during the call of f. The caller must have called spill after the last add.
 func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c api.Change, ttl int64) bool) error {
 	var readers chunkHeap
 	for _, chunk := range s.chunks[table] {
@@ -178,7 +179,7 @@ type chunkReader struct {
 	key []byte
 }
 
-// advance returns io.EOF after the last record.
+// advance moves to the next record of the chunk. It returns io.EOF after the last one.
 func (r *chunkReader) advance() error {
 	if _, err := r.in.Discard(int(r.LineBytes)); err != nil {
 		return err

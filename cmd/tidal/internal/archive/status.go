@@ -23,8 +23,9 @@ type Status struct {
 	Dropped []Dropped `json:"dropped,omitempty"` // only Verify finds them
 	// Losses lists the incidents that nobody has acknowledged.
 	Losses []Incident `json:"losses,omitempty"`
-	// NoScans means that an archiver of release 0.4.0 has written the newest run. Stored then does not
-	// hold for a table without history that was created after the base.
+	// NoScans means that the newest run was written by an archiver of release 0.4.0, which does not
+	// scan tables without history. If such a table was created after the base, the archive lacks
+	// its writes, whatever Stored says.
 	NoScans bool `json:"no_scans,omitempty"`
 }
 
@@ -77,7 +78,8 @@ func (a *Archive) Status() (Status, error) {
 	return a.describe(func(*storedRun, *RunStatus) error { return nil })
 }
 
-// describe is Status with a further check of each run that has segments, the oldest first.
+// describe returns the archive's status. It calls check for each run that has segments, the oldest
+// first, and check may amend the status of that run.
 func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, error) {
 	s := Status{Periods: []Period{}, Losses: a.incidents()}
 	if len(a.order) > 0 {
@@ -140,7 +142,9 @@ func (r *storedRun) status(now time.Time) RunStatus {
 			s.add(r.segments[i], &r.note, now)
 		}
 	}
-	if short := r.checkSegmentBytes(); err == nil && short != nil { // only Verify can tell up to where the run is whole
+	// Some segment has the wrong size, but only Verify can tell which. So no moment of the run
+	// counts as restorable.
+	if short := r.checkSegmentBytes(); err == nil && short != nil {
 		err = short
 		s.To = time.Time{}
 		s.stored = time.Time{}
@@ -178,7 +182,7 @@ func (s *RunStatus) add(n segmentName, last *note, now time.Time) {
 }
 
 // checkParts returns an error if a part of the base is missing or has the wrong size. It also
-// checks the copies that a restore of the run's last moment needs.
+// checks the table copies that are needed to restore the run's latest state.
 func (r *storedRun) checkParts() error {
 	for _, p := range r.manifest.Parts {
 		if err := r.checkSize(p.Name, p.Size); err != nil {

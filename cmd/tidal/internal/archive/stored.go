@@ -39,8 +39,8 @@ func (r *storedRun) to() time.Time   { return r.segments[len(r.segments)-1].time
 
 func (r *storedRun) closed() bool { return len(r.segments) > 0 && r.segments[len(r.segments)-1].last }
 
-// checkSegment returns an error unless the segment at an index follows the one before it, and has
-// content.
+// checkSegment returns an error if r.segments[i] is empty, or if its number shows that a segment is
+// missing or duplicated.
 func (r *storedRun) checkSegment(i int) error {
 	switch n := r.segments[i]; {
 	case n.number > i+1:
@@ -63,7 +63,7 @@ func (r *storedRun) checkSize(name string, want int64) error {
 	return nil
 }
 
-// segmentBytes returns the size of the first segments.
+// segmentBytes returns the total size of the first count segments.
 func (r *storedRun) segmentBytes(count int) (sum int64) {
 	for _, n := range r.segments[:count] {
 		sum += r.sizes[n.String()]
@@ -92,8 +92,8 @@ func (r *storedRun) credibleEnd(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// supersedes reports whether the manifest shows that this run is newer than every segment of
-// another run. Both runs must have segments.
+// supersedes reports whether r is newer than every segment of the run other, according to r's
+// manifest. Both runs must have segments.
 func (r *storedRun) supersedes(other *storedRun) bool {
 	seen := r.manifest.Follows[other.name]
 	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
@@ -169,7 +169,8 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 }
 
 // checkThawed returns an error if one of the objects is unreadable because it is in cold storage.
-// It has to try each one, because a listing also marks an object as cold after it has been thawed.
+// It has to try reading each one, because a listing still marks an object as cold after the object
+// has been made readable again.
 func (r *storedRun) checkThawed(ctx context.Context, objects []string) error {
 	readers, ctx := errgroup.WithContext(ctx)
 	readers.SetLimit(fetchers)

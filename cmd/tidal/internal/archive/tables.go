@@ -42,7 +42,7 @@ type tableProgress struct {
 
 	// These fields are used for a table without history.
 	digest  *digest
-	scans   int64     // how many scans have found changes since the last copy
+	scans   int64     // how many scans since the last copy count as revisions
 	scanned time.Time // the start of the last scan, on the monotonic clock
 	pending *scan     // a finished scan that is not completely written to segments yet
 }
@@ -119,7 +119,7 @@ func (v *survey) mustAsk(p *tableProgress) bool {
 	return v.thorough || p.hadChanges || p.problem != "" || v.mayHaveChanged(p)
 }
 
-// causeOf returns why a table has not reached the round's time, or "".
+// causeOf returns the reason why table p is not archived up to the round's time, or "" if it is.
 func (v *survey) causeOf(p *tableProgress) string {
 	switch {
 	case v.readable[p.id] == nil:
@@ -165,8 +165,8 @@ func (ts *tableSet) takeWanted() []*tableProgress {
 	return wanted
 }
 
-// takeUpCopy takes over the tables of a finished copy, so that later rounds store their changes
-// since that copy.
+// takeUpCopy makes the run continue from the finished copy c: for each table in c, later rounds
+// store the changes since that copy.
 func (ts *tableSet) takeUpCopy(c *copyJob) error {
 	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool {
 		p := ts.byID[t.ID]
@@ -213,7 +213,7 @@ func (ts *tableSet) neededCopies() map[string]int64 {
 	sizes := map[string]int64{}
 	for _, p := range ts.byID {
 		for _, piece := range p.parts {
-			if !strings.HasPrefix(piece.Name, copyStem) { // the manifest has the base
+			if !strings.HasPrefix(piece.Name, copyStem) { // the manifest already lists the parts of the base
 				break
 			}
 			sizes[piece.Name] = piece.Size
@@ -240,7 +240,9 @@ func (ts *tableSet) checkIdentity(id api.TableID, name string, history bool) err
 	return nil
 }
 
-// surveyTables compares the cluster's tables with those of the run.
+// surveyTables compares the tables in status with those that the run knows, and starts to track any
+// new ones. It records in v which tables are readable, blocked or dropped. It returns an error if
+// the cluster's metadata was rolled back.
 func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *survey) error {
 	hints := ts.a.hints(ctx)
 	v.marks = ownersOf(status)
@@ -257,7 +259,9 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 		p.needsCopy = p.needsCopy || (!p.history && t.History != "")
 		hint := hints[t.ID]
 		v.marks[t.ID] = mark{owner: v.marks[t.ID].owner, frontier: frontierOf(&hint)}
-		restored := t.Restore.Index != 0 // the hint may be from before its restore has ended
+		// If the table has been restored, ignore a hint that calls it closed. The hint may date
+		// from before the end of the restore.
+		restored := t.Restore.Index != 0
 		switch {
 		case t.Restore.Closed, isClosed(&hint) && !restored:
 		case hint.State == api.TableNoQuorum:
@@ -282,8 +286,8 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 	return nil
 }
 
-// absentAt returns the last time at which a table that is new to the run did not exist, or zero if
-// the run knows none.
+// absentAt returns the last time at which a newly found table is known not to have existed. It
+// returns zero if there is no such time, because the base may have missed the table.
 func (ts *tableSet) absentAt(table string, v *survey) time.Time {
 	if v.base != nil && v.base.mayLack(table) {
 		return time.Time{}
@@ -291,14 +295,15 @@ func (ts *tableSet) absentAt(table string, v *survey) time.Time {
 	return ts.listed
 }
 
-// isClosed reports whether a restore or an import has not finished, so that the table has no rows
-// for clients yet.
+// isClosed reports whether a table is closed to clients because a restore or an import into it has
+// not finished.
 func isClosed(hint *api.Table) bool {
 	return hint.Restore.Closed || hint.State == api.TableClosed || (hint.Activity != nil && hint.Activity.Closed)
 }
 
-// frontierOf returns a table's frontier if its owner has reported it, and 0 otherwise. A report of
-// the owner is recognised by the replicas' lags, which are only set then.
+// frontierOf returns a table's frontier, which is its highest commit index, if the table's owner
+// has reported it. Otherwise it returns 0. The replicas' lags in hint are set only if the owner has
+// reported.
 func frontierOf(hint *api.Table) uint64 {
 	if hint.Frontier == nil || !slices.ContainsFunc(hint.Replicas, func(r api.Replica) bool { return r.Lag != nil }) {
 		return 0

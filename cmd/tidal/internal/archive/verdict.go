@@ -42,7 +42,8 @@ func assess(runs []RunStatus) Verdict {
 		if r.Future && !r.superseded {
 			v.Fault = "run " + r.Name + " is dated in the future: a clock was ahead, or this machine's clock is behind"
 		}
-		// A restore takes a table that is behind from any run that has more of it.
+		// If a table is behind in the newest run, a restore takes it from any run that has a later
+		// state of it. So other runs can raise Stored.
 		if r.Damage == "" && (newest.To.IsZero() || (newest.Partial && !isFuture(r.To, newest.To))) {
 			v.Stored = later(v.Stored, r.stored)
 		}

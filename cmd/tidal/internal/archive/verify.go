@@ -13,8 +13,8 @@ import (
 	"tidal/node/backup"
 )
 
-// Verify reads every object. The status has any damage, and the periods that can be restored in
-// spite of it.
+// Verify reads every object of the archive. The returned status describes any damage, and lists the
+// periods that can still be restored.
 func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 	lastSeen := map[tableKey]time.Time{}
 	var existing map[tableKey]time.Time

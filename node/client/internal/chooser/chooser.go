@@ -40,8 +40,9 @@ type Options struct {
 // Chooser decides which node a request goes to, for every kind of call.
 //
 // It holds the id of the client's cluster, one state for each address, and the order in which calls
-// try the addresses. Choose sets these before the first call. Afterwards they follow the Chooser's
-// own probes, and what the calls report with Observe, Prefer and Avoid. It is safe for concurrent use.
+// try the addresses. Choose sets all three before the first call. Afterwards the Chooser updates
+// them from its own probes, and from what calls report through Observe, Prefer and Avoid. It is
+// safe for concurrent use.
 type Chooser struct {
 	o Options
 	// ranked means that the endpoints are probed before the first call, and that a ready node is
@@ -72,8 +73,8 @@ type Chooser struct {
 	timer *time.Timer
 	// heardAt is the time at which the cluster last answered a probe.
 	heardAt time.Time
-	// readyAt is the start of the last probe that found a node that can serve, at one of the
-	// addresses in order.
+	// readyAt is the start time of the last probe that found a node able to serve. Only the
+	// addresses in the field order count.
 	readyAt   time.Time
 	roundTrip time.Duration
 }
@@ -179,7 +180,8 @@ func (t *Turn) Untried() []string {
 	return without(t.ch.Route(), t.tried...)
 }
 
-// Next returns the best address that the round has not tried, and the number of such addresses.
+// Next returns the best address that this round has not tried. left is the number of untried
+// addresses, including the returned one. Once all have been tried, Next begins a new round.
 func (t *Turn) Next() (address string, left int) {
 	rest := t.Untried()
 	if len(rest) == 0 {
@@ -194,7 +196,8 @@ func without(addresses []string, some ...string) []string {
 	return slices.DeleteFunc(slices.Clone(addresses), func(address string) bool { return slices.Contains(some, address) })
 }
 
-// Prefer makes later calls begin at an address that has answered where another has not.
+// Prefer moves address to the front of the order, so that later calls begin there. A call uses it
+// when address has answered after an earlier attempt did not.
 func (ch *Chooser) Prefer(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -219,8 +222,8 @@ func (ch *Chooser) Avoid(address string) {
 	}
 }
 
-// Observe updates the state of an address from the header of a response. If the client's cluster is
-// still unknown, it becomes the first cluster that an endpoint names.
+// Observe updates the state of address from the headers of resp. If the client does not know its
+// cluster's id yet, it adopts the first id that one of its endpoints sends.
 func (ch *Chooser) Observe(address string, resp *http.Response) {
 	if ch.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
 		return
@@ -240,7 +243,9 @@ func (ch *Chooser) Observe(address string, resp *http.Response) {
 	}
 	if own := ch.cluster.Load(); own != nil && named == own.Header[0] {
 		n.verified = true
-	} else if resp.Close { // the next connection may reach another cluster, and older nodes would not refuse it
+	} else if resp.Close {
+		// The next connection may reach a node of another cluster, and a node of an older release
+		// would serve the request without checking the cluster id.
 		n.verified = false
 	}
 	if ch.timer == nil {
@@ -309,8 +314,8 @@ func (ch *Chooser) reorderLocked(address string) {
 	}
 }
 
-// AddressOf returns the address at which a node answers. If that is unknown, it returns "" and
-// looks for it.
+// AddressOf returns the address at which the named node answers. If the address is unknown, it
+// returns "" and starts probes to find it for a later call.
 func (ch *Chooser) AddressOf(node string) string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()

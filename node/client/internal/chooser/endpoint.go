@@ -28,7 +28,8 @@ func CheckEndpoint(text string) (string, error) {
 	return u.Scheme + "://" + u.Host, nil
 }
 
-// usable returns the addresses that have the scheme of the endpoints, so that no hint turns TLS off.
+// usable returns those addresses that are valid and have the same URL scheme as the first endpoint,
+// so that a stored or advertised address can never turn TLS off.
 func (ch *Chooser) usable(addresses []string) []string {
 	scheme, _, _ := strings.Cut(ch.o.Endpoints[0], ":")
 	var out []string

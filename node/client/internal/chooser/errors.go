@@ -23,8 +23,8 @@ type ChangedClusterError struct {
 	Endpoint string
 	Got      api.ClusterID
 	Want     api.ClusterID
-	// Member is an address at which the expected cluster still answers. It is empty if the error
-	// does not rest on such an answer.
+	// Member is an address at which the expected cluster still answers. It is empty if the client
+	// has not found such an address.
 	Member string
 }
 

@@ -10,8 +10,8 @@ const (
 	maxFormer = 4
 )
 
-// noteEndpointCluster puts the cluster id with which an endpoint has answered into the hints, and
-// records the previous id as a former cluster. It fails if Options.Cluster fixes the id.
+// noteEndpointCluster stores the cluster id from an endpoint's answer p in the hints, and records
+// the previous id as a former cluster. It fails if Options.Cluster fixes the id.
 func (s *survey) noteEndpointCluster(p *Probe) error {
 	h, id := &s.hints, p.Status.ClusterID
 	if want := s.ch.o.Cluster; !want.IsZero() {

@@ -29,7 +29,8 @@ type FormerCluster struct {
 	Left    time.Time // time at which the change was seen
 }
 
-// currentHints returns the hints that still hold. An expected cluster id overrides them.
+// currentHints returns the hints in old that are still valid. If expected is not zero, it becomes
+// the cluster id, and the hints about other clusters are dropped.
 func currentHints(old Hints, expected api.ClusterID) Hints {
 	h := Hints{Cluster: cmp.Or(expected, old.Cluster), Silent: map[string]time.Time{}}
 	if h.Cluster == old.Cluster {

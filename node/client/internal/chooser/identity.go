@@ -4,8 +4,9 @@ import (
 	"tidal/node/api"
 )
 
-// Identity is the cluster that a client talks to. A client that follows a successor gets another
-// Identity, so a call can compare pointers to see whether the cluster has changed under it.
+// Identity is the cluster that a client talks to. A client that switches to a recovered or restored
+// cluster gets a new Identity, so a call can compare pointers to see whether the cluster has
+// changed meanwhile.
 type Identity struct {
 	ID     api.ClusterID
 	Header []string // the value of api.HeaderCluster

@@ -105,8 +105,8 @@ func (ch *Chooser) startProbeLocked(address string, routine bool) {
 	})
 }
 
-// Record stores the result of a probe. If the result shows that another cluster has replaced the
-// client's, it switches to that cluster where this is allowed.
+// Record stores the result of the probe p. If p shows that another cluster has replaced the
+// client's, Record switches to the new cluster, provided that mayFollowLocked allows it.
 func (ch *Chooser) Record(p *Probe) {
 	ch.mu.Lock()
 	ch.recordLocked(p)
@@ -160,7 +160,7 @@ func (t *Turn) AwaitOthers(ctx context.Context) {
 	}
 }
 
-// isSearching reports whether a probe of an address that calls do not use yet is under way.
+// isSearching reports whether a probe is under way for an address that is not in ch.order yet.
 func (ch *Chooser) isSearching() bool {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -172,7 +172,8 @@ func (ch *Chooser) isSearching() bool {
 	return false
 }
 
-// Evidence sums up the probes of an address at which a request waits.
+// Evidence holds the results of probes, from which a waiting request decides whether to leave its
+// node.
 type Evidence struct {
 	Failed bool // the address has left a probe unanswered, or its node is cut off
 	// Alternative means that a probe has just found a node that can serve. That may be at the same
@@ -208,9 +209,10 @@ func (ch *Chooser) Inquire(address string, since time.Time, urgent bool) Evidenc
 	return e
 }
 
-// probeSilentLocked probes an address at which a request gets no answer. An address that is not a
-// member's may be a reverse proxy, which passes requests to the nodes in turn. To reach all of
-// them, such an address gets one probe for each member during the first seconds of the silence.
+// probeSilentLocked probes an address at which a request gets no answer. If the address does not
+// belong to a member, it may be a reverse proxy, which passes requests to the nodes in turn. During
+// the first seconds of the silence, such an address gets as many probes as there are members, so
+// that the probes reach every node.
 func (ch *Chooser) probeSilentLocked(address string, silence time.Duration) {
 	isMember := slices.Contains(ch.members, address)
 	if !ch.probeLocked(address, isMember) || isMember || silence > 2*probeOverdue {

@@ -47,7 +47,8 @@ func (ch *Chooser) IsReady(p *Probe) bool { return ch.rankInCluster(p) == rankRe
 // IsBetter reports whether the first probe has found a better node for the client than the second.
 func (ch *Chooser) IsBetter(p, than *Probe) bool { return ch.rankInCluster(p) > ch.rankInCluster(than) }
 
-// rankInCluster puts a node of another cluster below all nodes of the client's own.
+// rankInCluster returns the rank of p, except that a node of another cluster ranks below every node
+// that answers for the client's cluster.
 func (ch *Chooser) rankInCluster(p *Probe) int {
 	if own := ch.Cluster(); own != nil && p.Err == nil && p.Status.ClusterID != own.ID {
 		return rankRefused

@@ -28,10 +28,10 @@ func (n *nodeState) noteForeignCluster(id api.ClusterID) {
 // mayFollowLocked reports whether the client should switch to the cluster that has answered a
 // probe. If it returns true, the caller must call follow.
 //
-// That cluster has replaced the client's if it was recovered from it, or if it has answered
-// settledAfter probes and has taken over most of the members' addresses. The client still refuses
-// to switch if Options.Cluster fixes the id, if the names of the clusters differ, or if its own
-// cluster was recovered from the other.
+// The answering cluster counts as a replacement in two cases: it was recovered from the client's
+// cluster, or it has answered settledAfter probes and has taken over most of the members'
+// addresses. The client still refuses to switch if Options.Cluster fixes the id, if the names of
+// the two clusters differ, or if the client's cluster was itself recovered from the answering one.
 func (ch *Chooser) mayFollowLocked(p *Probe) bool {
 	n, own, id := ch.stateLocked(p.Address), ch.cluster.Load(), p.Status.ClusterID
 	if n.foreignProbes == 0 || own == nil || ch.changing {

@@ -19,9 +19,10 @@ const (
 	silentFor    = time.Minute            // how long Choose remembers not to wait for an unresponsive endpoint
 )
 
-// Choose probes the endpoints and orders them, ready nodes first. It does nothing for a client that
-// takes its endpoints in order, or after a run in which a node has responded. It returns a
-// *MixedClustersError, a *ChangedClusterError or the error of ctx.
+// Choose probes the endpoints and orders them, ready nodes first. It has an effect only with
+// Options.Choose, Options.Follow or Options.FromFolder. Once a node has responded to Choose,
+// further runs do nothing. Its error is a *MixedClustersError, a *ChangedClusterError or the error
+// of ctx.
 func (ch *Chooser) Choose(ctx context.Context) error {
 	if !ch.ranked || ch.chosen.Load() {
 		return nil
@@ -109,7 +110,7 @@ func (s *survey) run(ctx context.Context) error {
 	for {
 		s.ask(ctx, s.formerAddresses())
 		if (s.late || len(s.awaited()) == 0) && !s.awaitsFormerCluster() {
-			// A refusal concerns the client's role: other nodes would refuse too.
+			// Stop at a refusal too. It concerns the client's role, so other nodes would also refuse.
 			if best := s.ranks[s.order()[0]]; best == rankReady || best == rankRefused {
 				return nil
 			}
@@ -133,10 +134,10 @@ func (s *survey) run(ctx context.Context) error {
 	}
 }
 
-// worthWaiting reports whether to keep waiting for unanswered probes. Until chooseLimit, every
-// probe is worth it. Afterwards the survey waits only if no node has responded, and then only for
-// fallback members and for endpoints whose cluster id must be checked. Calls will try the other
-// endpoints anyway.
+// worthWaiting reports whether to keep waiting for unanswered probes. Until chooseLimit has passed,
+// the survey waits for all of them. Afterwards it waits only if no node has responded, and then
+// only for fallback members and for endpoints whose cluster id must be checked. It need not wait
+// for any other endpoint, because calls will try the endpoints anyway.
 func (s *survey) worthWaiting() bool {
 	answered := s.ranks[s.order()[0]] > rankFailed
 	for address, rank := range s.ranks {
@@ -191,7 +192,9 @@ func (s *survey) fallbacks() []string {
 	return s.ch.usable(s.hints.Members)
 }
 
-// addAnswer records an answer. Only the endpoints decide which cluster is meant.
+// addAnswer records the answer p, and returns an error if it reveals a conflict between cluster
+// ids. Only an endpoint's answer can set the client's cluster id; a fallback member's answer
+// cannot.
 func (s *survey) addAnswer(p *Probe) error {
 	s.ranks[p.Address] = p.rank()
 	delete(s.hints.Silent, p.Address)

@@ -78,7 +78,8 @@ func (a *app) bundleRemove(c *cli.Context, dir string) error {
 	return a.reportRoots(c, dir, roots)
 }
 
-// reportRoots prints the roots in a directory's bundle, and notes any node that trusts different ones.
+// reportRoots prints the roots in a directory's trust bundle, and a note for each node that trusts
+// a different set of roots.
 func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
 	if err := a.printRoots(c, roots); err != nil {
 		return err

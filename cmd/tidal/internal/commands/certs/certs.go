@@ -56,7 +56,8 @@ func dirFlag() cli.Flag {
 	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, as created by tidal certs gen"}
 }
 
-// authorityFlag returns --dir for a command that finds the authority through the context.
+// authorityFlag returns the --dir flag for commands in which it defaults to the directory of the
+// selected context's trust bundle.
 func authorityFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name:        "dir",
@@ -65,7 +66,8 @@ func authorityFlag() cli.Flag {
 	}
 }
 
-// inDir returns the action of a command that needs --dir.
+// inDir wraps an action so that it receives the value of --dir. The command fails if the flag is
+// missing.
 func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		dir := c.String("dir")

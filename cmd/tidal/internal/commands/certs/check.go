@@ -19,7 +19,7 @@ import (
 	"tidal/pki"
 )
 
-// shownSerial is the number of a serial number's digits that tables show.
+// shownSerial is the number of digits to which serial numbers are shortened in the output.
 const shownSerial = 8
 
 func (a *app) checkCommand() *cli.Command {
@@ -181,7 +181,8 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	return nil
 }
 
-// markRevoked sets the state of the certificates that the cluster refuses.
+// markRevoked fetches the cluster's revocations, and marks the matching certificates in the report
+// as revoked.
 func (a *app) markRevoked(ctx context.Context, cl *client.Client, report *checkReport) {
 	list, err := cl.Revoked(ctx)
 	if err != nil {
@@ -218,7 +219,8 @@ func membersServed(ctx context.Context, cl *client.Client) ([]checkEntry, error)
 	return all, nil
 }
 
-// probe fills in the certificate that the server presents.
+// probe connects to the server at e.Path, and fills in e from the certificate that the server
+// presents. It marks e as stale if files has a different certificate for the same node.
 func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files []checkEntry) {
 	fail := func(problem, hint string) {
 		e.State, e.Problem, e.Hint = pki.StateBroken, problem, hint

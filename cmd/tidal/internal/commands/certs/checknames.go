@@ -42,7 +42,7 @@ func (a *app) checkNames(ctx context.Context, report *checkReport, names []strin
 		}
 		servers++
 		if e.Serial == "" {
-			continue // the entry says why its certificate is unknown
+			continue // The certificate could not be read, and the entry already reports why.
 		}
 		for _, name := range names {
 			if e.Served {
@@ -58,7 +58,8 @@ func (a *app) checkNames(ctx context.Context, report *checkReport, names []strin
 	return all, nil
 }
 
-// mayServe reports whether an entry is neither an authority nor a client.
+// mayServe reports whether e could be a server's certificate, that is, whether it is not known to
+// be an authority's or a client's.
 func mayServe(e *checkEntry) bool {
 	if e.Kind != "file" {
 		return e.Served || e.Kind == "node"

@@ -11,8 +11,9 @@ import (
 	"tidal/pki"
 )
 
-// compareWithClusters marks the certificates of a report that their cluster refuses or does not use
-// yet. It returns the standing of each directory that was checked as a whole.
+// compareWithClusters asks the clusters to which the report's certificates belong, and marks each
+// certificate that is revoked or not yet in use. It returns a standing for each directory that the
+// user is checking as a whole, as opposed to single files in it.
 func (a *app) compareWithClusters(c *cli.Context, paths []string, report *checkReport) ([]*standing, error) {
 	selected, _ := a.Target(c) // Files can be checked without a context.
 	var standings []*standing
@@ -45,7 +46,9 @@ func issuingDirectories(paths []string, selected shell.Target, report *checkRepo
 		}
 		candidates = append(candidates, filepath.Join(filepath.Dir(entry.Path), "..", ".."))
 		if err != nil {
-			continue // The operator has not asked about the damaged directory.
+			// The selected context's directory cannot be read. That is not an error here, because
+			// the user has asked about other files.
+			continue
 		}
 		if _, isCopy := ownInventory.Find(entry.Serial); isCopy {
 			candidates = append(candidates, own)
@@ -83,15 +86,17 @@ func (s *standing) judge(entry *checkEntry) {
 
 func (e *checkEntry) isUsable() bool { return e.State == pki.StateOK || e.State == pki.StateDue }
 
-// markForeign marks the files of nodes and clients that a named cluster would refuse, because they
-// belong to another cluster or authority.
+// markForeign marks the certificate files of nodes and clients as broken if they belong to another
+// cluster or authority than the selected cluster, which would refuse them. own holds this command's
+// credentials for the selected cluster.
 func markForeign(files []checkEntry, own *pki.Keypair) {
 	for i := range files {
 		entry := &files[i]
 		if !entry.isUsable() || authority.HolderOf(entry.Identity).Name == "" {
 			continue
 		}
-		if why, _ := own.Foreign(entry.Path); why != "" { // The survey has read the file.
+		// The error is ignored, because surveyFiles has already read this file.
+		if why, _ := own.Foreign(entry.Path); why != "" {
 			entry.State = pki.StateBroken
 			entry.Problem = "the cluster would refuse it: " + why
 		}

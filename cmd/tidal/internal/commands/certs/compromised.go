@@ -17,8 +17,9 @@ import (
 	"tidal/node/unstable/certrules"
 )
 
-// issuerRevoke implements `certs issuer remove --compromised`. It revokes a node's issuer key and
-// its own key, for example after its disk was stolen.
+// issuerRevoke implements `certs issuer remove --compromised`, which is used, for example, after a
+// node's disk was stolen. It revokes both the key with which the node signs certificates and the
+// node's own TLS key.
 func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	ctx := c.Context
 	node, cl, err := a.connectForNode(c)
@@ -64,9 +65,9 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	return nil
 }
 
-// refuseLossOfQuorum returns an error if the metadata would lose its quorum without the node. The
-// cluster checks this too, but only at the last step, when the earlier steps have already been
-// taken.
+// refuseLossOfQuorum returns an error if the metadata would lose its quorum without node. cutOff
+// lists the nodes that are already cut off. The cluster makes the same check, but only when the
+// keys are revoked, and by then issuerRevoke has made its other changes.
 func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cutOff []string) error {
 	s, err := cl.FreshStatus(ctx)
 	if err != nil {
@@ -82,8 +83,8 @@ func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cut
 		"first bring it to three nodes that serve, with `tidal node add`; nothing was done")
 }
 
-// evacuate retires a node's issuer, and waits for the nodes to get their certificates from other
-// issuers. If it is the last issuer, others are added first.
+// evacuate stops node from issuing certificates, and waits until all nodes have certificates from
+// other issuers. If node is the last issuer, it first makes other nodes issuers.
 func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string, issues bool) error {
 	r, err := authority.AutomaticRegistry(ctx, cl)
 	if err != nil {
@@ -100,7 +101,8 @@ func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string,
 		}
 	}
 	if _, err = authority.AwaitNodes(ctx, cl, evacuationTimeout, func(m *authority.Member) bool { return m.Renewal.IssuedBy != node }); err != nil {
-		a.Notef("warning: going on, although %v", err) // a stolen node need not cooperate
+		// This is only a warning, because a compromised node may refuse to cooperate.
+		a.Notef("warning: going on, although %v", err)
 	}
 	return nil
 }
@@ -117,7 +119,8 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	if err = d.Publish(ctx, rotation); err != nil {
 		return err
 	}
-	// The node's own key comes last, because this client may be connected to that node.
+	// The node's own key is the last in keys. This command may be connected to that node, and
+	// revoking the key cuts the node off.
 	for _, key := range keys {
 		if err = cl.Revoke(ctx, api.Revocation{Key: key, Reason: "node " + node + " was compromised"}); err != nil {
 			return fmt.Errorf("revoke key %.16s: %w", key, err)
@@ -126,10 +129,11 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	return nil
 }
 
-// clientsWith returns the names of the clients for which a live node has recorded a matching
-// handshake. Expired certificates are ignored.
+// clientsWith searches the handshakes that the live nodes have recorded, and returns the names of
+// the clients that have a matching one. It ignores handshakes whose certificates have expired.
 func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handshake) bool) (clients []string) {
-	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
+	// The error is ignored, because the result is used only for warnings.
+	nodes, _ := authority.AskMembers(ctx, cl)
 	for _, n := range nodes {
 		for _, h := range n.Handshakes {
 			if h.OfClient() && h.NotAfter.After(time.Now()) && matches(h) {
@@ -141,6 +145,6 @@ func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handsh
 	return slices.Compact(clients)
 }
 
-// evacuationTimeout is how long the nodes get to replace the certificates from a stolen issuer
-// before it is revoked.
+// evacuationTimeout is how long evacuate waits for the nodes to replace the certificates that a
+// stolen issuer has signed. After that time, the issuer is revoked anyway.
 const evacuationTimeout = 20 * time.Second

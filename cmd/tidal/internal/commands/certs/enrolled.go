@@ -139,7 +139,9 @@ func (a *app) forgetEntries(c *cli.Context, cl *client.Client, selected []api.En
 		} else {
 			a.Notef("%s: the key with the id %.16s is revoked", certrules.Holder(e.Identity), e.ID)
 		}
-		if e.Key != "" && api.NodeOf(e.Identity) == "" { // a node that is cut off confirms nothing
+		// Wait only for the keys of clients. Revoking a node's key cuts the node off, so it could
+		// never confirm the revocation.
+		if e.Key != "" && api.NodeOf(e.Identity) == "" {
 			lastKey = e.Key
 		}
 	}
@@ -149,8 +151,8 @@ func (a *app) forgetEntries(c *cli.Context, cl *client.Client, selected []api.En
 	return awaitRefused(c.Context, cl, api.Revocation{Key: lastKey})
 }
 
-// selectEnrolled returns the entries whose id begins with the argument, or else those of the holder
-// that it names.
+// selectEnrolled returns the entries whose id begins with arg. If there are none, it treats arg as
+// the name of a node or client, and returns the entries for that name.
 func selectEnrolled(all []api.Enrolment, arg string) []api.Enrolment {
 	var byID, byHolder []api.Enrolment
 	for _, e := range all {

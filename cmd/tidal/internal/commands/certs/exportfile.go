@@ -64,7 +64,8 @@ func (a *app) exportPKCS12Command() *cli.Command {
 	}
 }
 
-// exportingFile returns the action that writes the result of encode to the command's argument.
+// exportingFile returns an action that calls encode, and writes the result to the file that is
+// named on the command line.
 func (a *app) exportingFile(encode func(c *cli.Context, dir string) ([]byte, error)) cli.ActionFunc {
 	return a.inAuthority(func(c *cli.Context, dir string) error {
 		args, err := shell.Args(c, "FILE")
@@ -91,8 +92,8 @@ func (a *app) exportingFile(encode func(c *cli.Context, dir string) ([]byte, err
 	})
 }
 
-// writePrivate writes a file atomically with mode 0600. files.Replace would keep the mode of an
-// existing file, and so could publish a key.
+// writePrivate writes a file atomically with mode 0600. It does not use files.Replace, which keeps
+// the mode of an existing file and so could leave a private key readable by others.
 func writePrivate(path string, content []byte, overwrite bool) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return files.ErrNotRegular
@@ -106,7 +107,8 @@ func writePrivate(path string, content []byte, overwrite bool) error {
 		return err
 	}
 	if overwrite && isFile(path) {
-		files.InheritOwner(draft.File, path) // The service that reads the file must still be able to.
+		// Keep the file's owner, so that the service that uses the file can still read it.
+		files.InheritOwner(draft.File, path)
 	}
 	_, err = draft.Write(content)
 	err = errors.Join(err, draft.Sync())
@@ -147,8 +149,9 @@ func exportedFiles(c *cli.Context, dir string) (pki.Files, error) {
 	return selected, nil
 }
 
-// loadExported returns the selected key with its chain. It refuses a certificate that is expired,
-// revoked or not made for the key, because the program that reads the export would not say why.
+// loadExported returns the private key and the certificate chain that the flags select. It fails if
+// the certificate is expired, is revoked or does not match the key. The program that uses the
+// exported file would otherwise fail without explaining why.
 func (a *app) loadExported(c *cli.Context, dir string) (crypto.PrivateKey, []*x509.Certificate, error) {
 	selected, err := exportedFiles(c, dir)
 	if err != nil {

@@ -45,7 +45,8 @@ func newFolderWatch(a *app, folder client.Folder, command string) *folderWatch {
 	return f
 }
 
-// hashFile returns the path of the file that stores notifiedHash. Each command has its own.
+// hashFile returns the path of the file that stores notifiedHash. Each --exec command has a
+// separate file.
 func (f *folderWatch) hashFile() string {
 	return filepath.Join(f.folder.Dir, fmt.Sprintf(".exec-%.8x", sha256.Sum256([]byte(f.command))))
 }
@@ -63,13 +64,14 @@ func (f *folderWatch) publicFiles() string {
 	return fmt.Sprintf("%x\n", sha256.Sum256(content))
 }
 
-// readRegular returns the content of a file, and nothing if it is missing or is a pipe, which could
-// block for ever.
+// readRegular returns the content of a file, or nil if the file is missing or is not a regular
+// file. Reading a pipe, for example, could block for ever.
 func readRegular(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	text, _ := limited.ReadFile(path, api.MaxTrust) // renewal reports a file that cannot be read
+	// The error is ignored, because the renewal reports unreadable files.
+	text, _ := limited.ReadFile(path, api.MaxTrust)
 	return text
 }
 
@@ -91,8 +93,8 @@ func (f *folderWatch) notify(ctx context.Context) error {
 	return nil
 }
 
-// run renews until ctx ends, and prints each change of state once. held and err are the result of
-// the first attempt.
+// run keeps renewing the folder's certificate until ctx ends, and prints each change of state once.
+// held and err are the results of the first attempt, which the caller has made.
 func (f *folderWatch) run(ctx context.Context, held client.Credentials, err error) error {
 	var state, problem string
 	for {

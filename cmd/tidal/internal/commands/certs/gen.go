@@ -119,7 +119,8 @@ func genPlan(c *cli.Context) (pki.Plan, error) {
 	return plan, err
 }
 
-// addWildcard makes a plan's nodes share a certificate that also has a wildcard name.
+// addWildcard changes plan so that all nodes share one certificate, and adds wildcard to that
+// certificate's names.
 func addWildcard(plan *pki.Plan, wildcard string) error {
 	if !strings.HasPrefix(wildcard, "*.") {
 		return shell.WithHint(shell.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")

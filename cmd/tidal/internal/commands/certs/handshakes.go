@@ -45,7 +45,8 @@ func (a *app) printHandshakes(report *checkReport) error {
 	return a.WriteTable([]string{"HOLDER", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
 }
 
-// handshakeState says how the nodes would judge the certificate of a past handshake today.
+// handshakeState returns the current state of the certificate that was used in the past handshake
+// h: revoked, expired, untrusted, due or ok.
 func (r *checkReport) handshakeState(h *authority.Handshake) string {
 	trustsItsRoot := func(m *authority.Member) bool { return m.Answered() && m.Trusts(h.Root) }
 	switch now := time.Now(); {
@@ -61,7 +62,7 @@ func (r *checkReport) handshakeState(h *authority.Handshake) string {
 	return string(pki.StateOK)
 }
 
-// dueClientsVerdict returns an error with an exit code if there are due clients.
+// dueClientsVerdict returns an error with an exit code if any client's certificate is due for renewal.
 func dueClientsVerdict(due []string) error {
 	if len(due) == 0 {
 		return nil

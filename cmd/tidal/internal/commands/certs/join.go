@@ -83,8 +83,9 @@ func (a *app) join(c *cli.Context) error {
 	return nil
 }
 
-// existingConfig returns the configuration in a file, and whether it is that of the token's node.
-// It refuses to replace the file of a node that has run.
+// existingConfig loads the configuration at path, if there is one. keep reports whether it already
+// describes the node that the token is for. If it does not, and its data directory holds a
+// database, existingConfig returns an error so that the file is not replaced.
 func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c config.Config, keep bool, _ error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return c, false, nil
@@ -158,8 +159,8 @@ func writeConfig(path string, c config.Config) error {
 	return err
 }
 
-// makePublicDir creates the missing folders of a path, so that the node's user can enter them
-// whatever the umask is.
+// makePublicDir creates dir and its missing parents with mode 0755, regardless of the umask, so
+// that the user who runs the node can enter them.
 func makePublicDir(dir string) error {
 	const mode = 0o755
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {

@@ -16,9 +16,10 @@ import (
 	"tidal/pki"
 )
 
-// addressesFile records the URL that the printed instructions have proposed for each node, so that
-// a later run does not propose the same port again. With a shared certificate, it is the
-// directory's only record of the nodes. The file only improves advice, so it may be missing.
+// addressesFile is the file that remembers each node's URL from the printed instructions, so that a
+// later run does not propose the same port again. If the nodes share a certificate, this file is
+// the directory's only record of them. It is used only for those instructions, so a missing file is
+// not an error.
 const addressesFile = "addresses.json"
 
 // unknownMemberURL is the placeholder that the operator must fill in if no member's address is known.
@@ -39,12 +40,14 @@ func rememberAddresses(dir string, nodes ...newNode) {
 		addresses[node.id] = node.url
 	}
 	if text, err := json.Marshal(addresses); err == nil {
-		_ = files.Replace(filepath.Join(dir, addressesFile), text, files.Private) // See addressesFile.
+		// The error is ignored, because the file is optional.
+		_ = files.Replace(filepath.Join(dir, addressesFile), text, files.Private)
 	}
 }
 
-// newcomers returns the named nodes that are not part of the cluster yet. Only the cluster knows
-// that for sure. Without its answer, a node is new unless an earlier run has left a trace of it.
+// newcomers filters the nodes from the command line, and returns those that are not members of the
+// cluster yet. If the cluster has not answered, it has to guess. A node then counts as new unless
+// its address or certificate is known from an earlier run.
 func (s *standing) newcomers(named []pki.Node, plan pki.Plan, report pki.Report) []pki.Node {
 	remembered := readAddresses(s.Dir)
 	var added []pki.Node
@@ -71,9 +74,11 @@ func (s *standing) newcomers(named []pki.Node, plan pki.Plan, report pki.Report)
 	return added
 }
 
-// earlierNodes estimates the number of nodes from before this run, without asking the cluster.
+// earlierNodes estimates from the directory how many nodes there were before this run, without
+// asking the cluster.
 func (s *standing) earlierNodes(added []pki.Node) int {
-	folders, _ := os.ReadDir(filepath.Join(s.Dir, "nodes")) // The run has written there.
+	// The error is ignored, because this run has just used that folder.
+	folders, _ := os.ReadDir(filepath.Join(s.Dir, "nodes"))
 	folders = slices.DeleteFunc(folders, func(folder os.DirEntry) bool {
 		return folder.Name() == pki.Shared || slices.ContainsFunc(added, func(n pki.Node) bool { return n.ID == folder.Name() })
 	})

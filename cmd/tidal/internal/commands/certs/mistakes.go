@@ -8,12 +8,13 @@ import (
 	"tidal/pki"
 )
 
-// findMistakes returns what some clients would reject in a report's files, and in the roots of its
-// cluster.
+// findMistakes lints the files at paths and, if a cluster was checked, its trusted roots. It
+// returns the problems that would make some TLS clients reject a certificate.
 func findMistakes(paths []string, report *checkReport) []pki.Finding {
 	var found []pki.Finding
 	for _, path := range paths {
-		more, _ := pki.Lint(path, time.Now()) // the entry of an unreadable file has the problem
+		// The error is ignored, because the report already lists unreadable files.
+		more, _ := pki.Lint(path, time.Now())
 		for _, f := range more {
 			if concernsUsableFile(f, report.Certificates) {
 				found = append(found, f)
@@ -33,8 +34,8 @@ func findMistakes(paths []string, report *checkReport) []pki.Finding {
 	return found
 }
 
-// concernsUsableFile reports whether a finding is about a listed file whose entry does not report a
-// worse problem.
+// concernsUsableFile reports whether f is about a file that is listed as usable in entries. An
+// unusable file already has a worse problem in the report.
 func concernsUsableFile(f pki.Finding, entries []checkEntry) bool {
 	return slices.ContainsFunc(entries, func(e checkEntry) bool {
 		return e.isUsable() && (f.Where == e.Path || strings.HasPrefix(f.Where, e.Path+": "))

@@ -32,7 +32,8 @@ func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Re
 		return
 	}
 	named, _ := parseNodes(c.StringSlice("node")) // genPlan has already validated them
-	// A context without certificates cannot be asked, but its name shows that the cluster exists.
+	// A context without certificates cannot be used to query the cluster. But if it has the name
+	// that --cluster gives, it still shows that the cluster exists.
 	if namesake, err := a.Target(c); err == nil && namesake.CA == "" && !s.hasCluster() && r.Files[0].State == "kept" {
 		s.target = namesake
 	}
@@ -40,7 +41,8 @@ func (a *app) noteNextSteps(c *cli.Context, s *standing, plan pki.Plan, r pki.Re
 	extendsEarlierRun := len(added) > 0 && s.earlierNodes(added) > 0
 	leavesShared := slices.ContainsFunc(named, func(n pki.Node) bool { return s.SupersedesShared(authority.NodeHolder(n.ID)) })
 	switch {
-	case s.isOtherSystem(): // reportWritten has printed the only step.
+	case s.isOtherSystem():
+		// Only the installation of the files remains, and reportWritten has already printed that step.
 	case s.hasCluster() && len(named) == 0:
 		a.Notef("note: cluster %s has a context, so new nodes join it; name each with --node ID=HOST", r.Cluster)
 	case s.hasCluster() || extendsEarlierRun || leavesShared:
@@ -118,7 +120,8 @@ func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 	return node
 }
 
-// start returns the steps that start the node. entry has the flags by which it enters the cluster.
+// start returns the instructions for starting node n. entry holds the flags of `tidal serve` that
+// make the node create or join the cluster.
 func (n newNode) start(cluster, entry string) string {
 	serve := fmt.Sprintf("tidal serve --node-id %s --node-data data-%[1]s --node-listen %s --cluster-name %s %s", n.id, n.listen, cluster, entry)
 	ca := shell.Quote(n.files.CA)

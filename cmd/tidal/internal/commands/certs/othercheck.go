@@ -22,7 +22,8 @@ func (a *app) checkAnySystem(c *cli.Context) error {
 	return a.bySystem(a.check, (*otherSystem).checkServed)(c)
 }
 
-// checkServed compares the certificates that are served with those that were issued.
+// checkServed implements `certs check` for another system. It compares the certificates that the
+// nodes serve with those that were issued for them.
 func (o *otherSystem) checkServed(c *cli.Context) error {
 	if c.NArg() > 0 {
 		o.system.Dir = c.Args().First()
@@ -73,7 +74,8 @@ func (o *otherSystem) checkServed(c *cli.Context) error {
 	return shell.WithHint(checkedVerdict(entries), "this renews what is due, and delivers it: tidal certs renew --cluster "+shell.Quote(o.target.Name))
 }
 
-// unservedCertificates returns the folder's authorities and clients, which expire too.
+// unservedCertificates returns the CA and client certificates in the certificate directory. No node
+// serves them, but they can expire too.
 func (o *otherSystem) unservedCertificates() ([]*delivery.Served, error) {
 	if o.system.Dir == "" {
 		return nil, nil

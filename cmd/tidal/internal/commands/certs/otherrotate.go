@@ -75,7 +75,10 @@ func checkOtherRotationFlags(c *cli.Context) error {
 			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
 		}
 	}
-	if c.Bool("yes") { // It would answer both questions before any client could have its new files.
+	// The rotation asks whether the clients are ready before the phase issue, and again before the
+	// phase drop. --yes would confirm both phases before any client could have received its new
+	// files.
+	if c.Bool("yes") {
 		return shell.Usagef("%s: --yes cannot vouch for the clients of another system; confirm each phase with --clients-ready", c.Command.HelpName)
 	}
 	for _, text := range c.StringSlice("clients-ready") {
@@ -87,9 +90,10 @@ func checkOtherRotationFlags(c *cli.Context) error {
 	return err
 }
 
-// checkSoleUserOfFolder fails unless this cluster's context, and no other, uses the folder's trust
-// bundle. This cluster's probes need that bundle to trust the new authority. Another cluster's
-// nodes would keep the old authority, which the rotation removes from the bundle.
+// checkSoleUserOfFolder checks that the selected context uses the directory's trust bundle, and
+// that no other context does. The selected context must use it so that its probes will trust the
+// new authority. Any other context would be locked out of its cluster, because the rotation removes
+// the old authority from the bundle while that cluster's nodes still use it.
 func (o *otherSystem) checkSoleUserOfFolder() error {
 	bundlePath := authority.BundleFile(o.system.Dir)
 	bundle, err := os.Stat(bundlePath)

@@ -35,7 +35,8 @@ func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node strin
 	}
 	config, err := recipe.ClientTLS(files)
 	if err != nil || node != "" {
-		return examineNode() // It has the better explanation of unreadable files.
+		// If the files are unreadable, examineNode gives a better explanation than err does.
+		return examineNode()
 	}
 	limited, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -68,9 +69,9 @@ func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
 }
 
 // mayBeTidal reports whether a server could be a tidal node, and returns true in case of doubt. The
-// certificate alone does not tell, since tidal issues certificates for other systems too, so it
-// also sends an HTTP request. It does so only if the server announces HTTP, because Valkey would
-// log the request as an attack.
+// certificate alone does not tell, since tidal issues certificates for other systems too. So
+// mayBeTidal also sends an HTTP request, but only if the server agrees to HTTP in the TLS
+// handshake. Valkey would log such a request as an attack.
 func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first handshake.Result) bool {
 	hasIdentity := slices.ContainsFunc(certrules.Identities(first.Chain[0]), func(uri string) bool {
 		_, err := pki.ParseIdentity(uri)
@@ -83,7 +84,9 @@ func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first
 		return false
 	}
 	unverified := config.Clone()
-	unverified.InsecureSkipVerify = true // The answer only selects the checks, which then verify the server.
+	// Skipping verification is safe, because the response only decides which checks to run, and
+	// those checks verify the server.
+	unverified.InsecureSkipVerify = true
 	transport := &http.Transport{TLSClientConfig: unverified, DisableKeepAlives: true}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address.Host+"/health/live", http.NoBody)
 	if err != nil {
@@ -93,11 +96,12 @@ func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first
 	if err != nil {
 		return true
 	}
-	_ = response.Body.Close() // Only the head matters.
+	_ = response.Body.Close() // Only the status and the headers are needed.
 	return response.StatusCode != http.StatusNotFound && response.Header.Get("Cache-Control") == "no-store"
 }
 
-// judgeHandshake applies the rules that every TLS client has.
+// judgeHandshake checks a handshake as any TLS client would, without tidal's rules for identities
+// and roles.
 func judgeHandshake(host string, config *tls.Config, result handshake.Result) pki.Exam {
 	leaf := result.Chain[0]
 	name := pki.Check{Name: "name", OK: true, Detail: "the certificate is valid for " + host}
@@ -150,7 +154,8 @@ func judgeDates(leaf *x509.Certificate) pki.Check {
 
 func judgeChain(chain []*x509.Certificate, roots *x509.CertPool) pki.Check {
 	options := x509.VerifyOptions{Roots: roots, Intermediates: certrules.Pool(chain[1:]...)}
-	if !judgeDates(chain[0]).OK { // That fault has a line of its own.
+	// judgeDates reports wrong dates separately, so verify the chain at a time when the leaf is valid.
+	if !judgeDates(chain[0]).OK {
 		options.CurrentTime = chain[0].NotAfter
 	}
 	_, err := chain[0].Verify(options)

@@ -17,7 +17,8 @@ import (
 	"tidal/pki"
 )
 
-// otherSystem is one run of a command on a cluster that a recipe describes, such as one of etcd.
+// otherSystem holds the state of a command that works on a cluster of another system, such as etcd.
+// A recipe describes that cluster.
 type otherSystem struct {
 	*app
 
@@ -25,7 +26,8 @@ type otherSystem struct {
 	system *delivery.System
 }
 
-// bySystem returns an action that depends on the kind of the selected cluster.
+// bySystem returns an action that calls forOther if the selected cluster runs another system, and
+// forTidal otherwise.
 func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli.Context) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if t, err := a.Target(c); err == nil && t.IsGeneric() {
@@ -69,7 +71,8 @@ func folderOfRecipe(t shell.Target) string {
 	return authority.DirectoryOf(t)
 }
 
-// checkDeliverable fails unless the recipe can install certificates, and a folder issues them.
+// checkDeliverable checks that the recipe says how to install certificates, and that the cluster
+// has a certificate directory from which to issue them.
 func (o *otherSystem) checkDeliverable() error {
 	if o.target.TLS == nil || o.target.TLS.Install == nil {
 		return shell.WithHint(shell.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),

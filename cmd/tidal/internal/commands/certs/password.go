@@ -37,7 +37,8 @@ func (a *app) exportPassword(c *cli.Context) (string, error) {
 	case strings.ContainsFunc(password, func(r rune) bool { return r < ' ' || r > '~' }):
 		return "", shell.Usagef("%s: the password must be printable ASCII, or Java may not open the file", c.Command.HelpName)
 	case password != strings.TrimSpace(password):
-		// It is not trimmed, because keytool and OpenSSL keep the space when they read the same file.
+		// The password is not trimmed, because keytool and OpenSSL keep the space when they read
+		// the same password file.
 		a.Notef("warning: the password begins or ends with a space, which is part of it")
 	}
 	return password, nil

@@ -30,7 +30,9 @@ func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing, error
 		return nil, err
 	}
 	output := writtenReport{Report: report}
-	report.Files = slices.Clone(report.Files) // Scripts rely on the states in the JSON.
+	// The states are changed below only for the printed table. Work on a copy, because scripts rely
+	// on the original states in the JSON output.
+	report.Files = slices.Clone(report.Files)
 	var written []authority.Holder
 	for i, file := range report.Files {
 		holder := authority.Holder{Kind: file.Kind, Name: file.Name}
@@ -66,7 +68,9 @@ func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing, error
 	return s, err
 }
 
-// isInUse reports whether all users of a holder's files are known to have the current ones.
+// isInUse reports whether a node or client is known to use its current certificate. A shared
+// certificate must be in use on all nodes that share it. For a client, this is known only if the
+// cluster's context points to the client's file.
 func (s *standing) isInUse(holder authority.Holder) bool {
 	if !holder.IsNode() {
 		return isSameFile(s.FilesOf(holder).Cert, s.target.Cert)
@@ -88,7 +92,9 @@ func (s *standing) replacesAnother(file *pki.Result) bool {
 	return file.State == "renewed" || file.State == stateWritten
 }
 
-// filesToCopy names a holder's certificate, and its key unless that was made on its own machine.
+// filesToCopy returns the paths of a node's or client's certificate and key, for a message. It
+// leaves out a key that is not in the directory, for example because it was generated on the
+// machine that uses it.
 func (s *standing) filesToCopy(holder authority.Holder) string {
 	paths := s.FilesOf(holder)
 	if !isFile(paths.Key) {
@@ -106,7 +112,7 @@ func (s *standing) noteClientFiles(report pki.Report) {
 	}
 }
 
-// noteNodeFiles says how the files of a report reach the nodes.
+// noteNodeFiles tells the user how to get the report's node certificates onto the nodes.
 func (s *standing) noteNodeFiles(report pki.Report, written []authority.Holder) {
 	if !slices.ContainsFunc(report.Files, func(file pki.Result) bool { return file.Kind == "node" }) {
 		return
@@ -190,8 +196,8 @@ func (s *standing) noteDelivery(backlog *authority.Backlog) {
 	}
 }
 
-// noteFormer names replaced certificates that are still valid, and says how to revoke those that
-// permit more than their successors.
+// noteFormer lists certificates that have been replaced but are still valid. If one permits more
+// than its replacement, for example through a former key or role, it also prints how to revoke it.
 func (s *standing) noteFormer(all []authority.Former) {
 	validity := "is still valid"
 	if !s.Answered() && !s.isOtherSystem() {
@@ -200,7 +206,8 @@ func (s *standing) noteFormer(all []authority.Former) {
 	var harmless []string
 	var holders []authority.Holder
 	purposes := map[authority.Holder]string{}
-	for _, former := range slices.Backward(all) { // The list of harmless ones may be cut short.
+	// Begin with the newest, because only the first few harmless certificates are printed.
+	for _, former := range slices.Backward(all) {
 		holder := former.Holder()
 		if former.Risk == "" {
 			harmless = append(harmless, shortSerial(former.Serial)+" of "+holder.String())
@@ -225,7 +232,8 @@ func (s *standing) noteFormer(all []authority.Former) {
 	}
 }
 
-// wordsFor returns an adjective for a risky certificate, and the purpose of the step that ends it.
+// wordsFor returns the wording for noteFormer's warning about a certificate. adjective describes
+// the certificate, and purpose introduces the command that revokes it.
 func (s *standing) wordsFor(former *authority.Former) (adjective, purpose string) {
 	switch {
 	case s.HasRecordedRevocation(former.Key):
@@ -236,7 +244,8 @@ func (s *standing) wordsFor(former *authority.Former) (adjective, purpose string
 	return "replaced", "once the new files are in use, revoke the replaced ones"
 }
 
-// noteStillAccepted names the certificates and keys that a holder has left after a revocation.
+// noteStillAccepted prints the certificates, enrolled keys and tokens of holder that the cluster
+// still accepts, for example after others were revoked.
 func (s *standing) noteStillAccepted(holder authority.Holder) {
 	var left []string
 	for _, certificate := range s.Valid(holder) {
@@ -251,10 +260,11 @@ func (s *standing) noteStillAccepted(holder authority.Holder) {
 	}
 }
 
-// noteOwnStanding calls note with the standing of the selected cluster's own directory, if any. It
-// follows a change that has succeeded, so a failure is only a warning.
+// noteOwnStanding compares the selected cluster with its certificate directory, if it has one, and
+// passes the result to note. Commands call it after their change has succeeded, so it only prints a
+// warning if the comparison fails.
 func (a *app) noteOwnStanding(c *cli.Context, note func(*standing)) {
-	target, _ := a.Target(c) // The command has connected to it.
+	target, _ := a.Target(c) // The error is ignored, because the command has already connected to this target.
 	a.noteStanding(c, target, authority.DirectoryOf(target), note)
 }
 

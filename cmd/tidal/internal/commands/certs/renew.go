@@ -92,12 +92,15 @@ func (a *app) renew(c *cli.Context, dir string) error {
 
 func (a *app) deliverToMembers(c *cli.Context, cl authority.Cluster, dir string) error {
 	if r, readErr := authority.ReadRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
-		return readErr // the nodes renew by themselves
+		// If there is no error, the certificates are automatic. The nodes then renew them by
+		// themselves, and nothing has to be delivered.
+		return readErr
 	}
 	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return c.Bool("force") })
 }
 
-// enrolledHint points to `certs enrol`, if the certificate that was not found may be an enrolled one.
+// enrolledHint adds a hint about `certs enrol` to an error of pki.Renew, if the user may have tried
+// to renew an application's automatic certificate.
 func enrolledHint(err error, dir string) error {
 	_, ownErr := os.Stat(filepath.Join(dir, "tls.crt"))
 	if ownErr == nil || (authority.IsAutomatic(dir) && shell.CodeOf(err) == shell.ExitUsage) {

@@ -130,8 +130,9 @@ func (a *app) revokeCertificate(c *cli.Context, serial string, cert *x509.Certif
 	return err
 }
 
-// droppedZeros is the maximum number of leading zeros that other programs may have dropped
-// from a serial number. Shorter input is a prefix copied from a table.
+// droppedZeros is the maximum number of leading zeros that other programs may have dropped from a
+// serial number. If more digits are missing, the user has probably copied an abbreviated number
+// from tidal's output, so serialOf rejects it.
 const droppedZeros = 8
 
 // serialOf returns the serial number that an argument names, either in hex or as a certificate
@@ -156,8 +157,9 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	return pki.Serial(cert), cert, nil
 }
 
-// refuseForeign refuses a certificate that the cluster rejects anyway: the operator has
-// probably named the wrong file or cluster.
+// refuseForeign returns an error if the certificate at path belongs to another cluster or
+// authority. The cluster rejects such a certificate anyway, so the operator has probably named the
+// wrong file or cluster.
 func refuseForeign(t shell.Target, path string) error {
 	if t.CA == "" {
 		return nil // a cluster without TLS checks no certificates
@@ -174,13 +176,15 @@ func refuseForeign(t shell.Target, path string) error {
 		"--cluster selects another cluster; --force revokes the certificate here anyway")
 }
 
-// inUseError refuses to revoke a certificate, for a reason that --force overrides.
+// inUseError returns the error for an attempt to revoke a certificate that is in use. Its hint
+// mentions that --force overrides the check.
 func inUseError(format string, args ...any) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
 }
 
-// mayRevoke returns an error if this client or a live node depends on the certificate. It warns of
-// its other users.
+// mayRevoke returns an error if this command or a live node depends on the certificate with the
+// given serial number. If other clients have connected with the certificate, it only prints
+// warnings.
 func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
 	force := c.Bool("force")
 	if t.Cert != "" {
@@ -218,12 +222,12 @@ func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, seria
 	return nil
 }
 
-// sameKey reports whether two serial numbers are equal, or are those of automatic certificates of
-// one key.
+// sameKey reports whether the serial numbers a and b are equal, or belong to two automatic
+// certificates for the same key.
 func sameKey(a, b string) bool { return a == b || (keyDigits(a) != "" && keyDigits(a) == keyDigits(b)) }
 
-// issuerError refuses to revoke an authority in use, even with --force: the nodes would reject
-// each other, and a revocation is permanent.
+// issuerError returns the error for an attempt to revoke an authority that is in use. --force does
+// not override it, because the nodes would reject each other, and a revocation is permanent.
 func issuerError(what string) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("this is an authority under which "+what+" was signed: all that it signed would be refused for ever")),
 		"tidal certs rotate puts another authority in its place while the cluster serves; --force does not help here")

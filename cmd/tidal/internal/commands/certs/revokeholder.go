@@ -43,7 +43,7 @@ func holderArgument(holder authority.Holder) string {
 	return holder.Name
 }
 
-// enrolmentsOf returns the enrolled keys and open tokens of a holder.
+// enrolmentsOf returns the enrolled keys and unused tokens of a node or client.
 func enrolmentsOf(inventory *authority.Inventory, holder authority.Holder) []api.Enrolment {
 	return slices.DeleteFunc(slices.Clone(inventory.Registry.Enrolled), func(e api.Enrolment) bool {
 		return authority.HolderOf(e.Identity) != holder
@@ -121,7 +121,8 @@ func (r *holderRevocation) choose(reason string, serialOnly bool) {
 			risky[former.Serial] = former.Risk != ""
 		}
 		chosen = slices.DeleteFunc(chosen, func(c authority.Issued) bool { return !risky[c.Serial] })
-		// A new role may have been signed for the same key, which must then stay valid.
+		// The current certificate may have the same key as a replaced one, for example if only the
+		// role has changed. That key must then stay valid.
 		current := r.Current(r.holder)
 		keptKeys[current.Key] = !risky[current.Serial]
 	} else {
@@ -142,8 +143,8 @@ func (r *holderRevocation) covers(serial, key string) bool {
 	return isRevoked || isForgotten
 }
 
-// approve refuses a revocation that would cut off this command or a node, unless it is forced. It
-// warns of the clients that it affects, and asks on a terminal.
+// approve returns an error if the revocation would cut off this command or a node, unless --force
+// is given. It then warns about the affected clients and, on a terminal, asks for confirmation.
 func (a *app) approve(c *cli.Context, r *holderRevocation) error {
 	if len(r.revocations)+len(r.enrolments) == 0 {
 		return nil
@@ -217,8 +218,9 @@ func (r *holderRevocation) commit(ctx context.Context) error {
 	return r.awaitEnforced(ctx)
 }
 
-// submit commits one revocation. The metadata learns of a node's new certificate a moment after the
-// node has loaded it, and protects the former one until then. That refusal is therefore retried.
+// submit commits one revocation. The cluster refuses to revoke a certificate that a node uses, and
+// the metadata learns of a node's new certificate only a moment after the node has loaded it. So if
+// the nodes already have their new certificates, submit retries after such a refusal.
 func (r *holderRevocation) submit(ctx context.Context, revocation *api.Revocation) error {
 	nodesHaveMovedOn := r.holder.IsNode() && r.obstacle() == ""
 	deadline := time.Now().Add(revokeTimeout)
@@ -248,7 +250,8 @@ func (r *holderRevocation) awaitEnforced(ctx context.Context) error {
 	return awaitRefused(ctx, r.cl, awaited[len(awaited)-1])
 }
 
-// committed returns the revocations of enrolled keys and of certificates, in the order of commit.
+// committed returns this run's revocations in the order in which commit stores them: first the
+// enrolled keys, and then the certificates.
 func (r *holderRevocation) committed() []api.Revocation {
 	all := []api.Revocation{}
 	for _, entry := range r.enrolments {
@@ -259,8 +262,9 @@ func (r *holderRevocation) committed() []api.Revocation {
 	return append(all, r.revocations...)
 }
 
-// keptFromElsewhere describes the keys that --replaced leaves valid because the directory has not
-// issued them. They may be in use beside the directory's own, so only the operator can judge them.
+// keptFromElsewhere describes the holder's credentials that do not come from the certificate
+// directory, such as enrolled keys. --replaced leaves them valid. They may be in use alongside the
+// directory's certificate, so only the operator can decide whether to revoke them.
 func (r *holderRevocation) keptFromElsewhere() []string {
 	if !r.onlyReplaced {
 		return nil

@@ -20,9 +20,9 @@ import (
 // keyLevel is the feature level from which a cluster stores revoked keys.
 const keyLevel = 3
 
-// renewingDir returns the directory that would renew a certificate: the given one, the one that
-// holds its file, or the one with the target's bundle. It returns "" if there is none on this
-// machine.
+// renewingDir returns the certificate directory in which a certificate would be renewed. Its first
+// choice is given, the value of --dir. Next is the certificate directory that contains file, and
+// last the one with the trust bundle of t. It returns "" if there is none on this machine.
 func renewingDir(given, file string, t shell.Target) (string, error) {
 	if given != "" {
 		_, err := pki.ReadCert(authority.RootFile(given))
@@ -36,8 +36,8 @@ func renewingDir(given, file string, t shell.Target) (string, error) {
 	return authority.DirectoryOf(t), nil
 }
 
-// keyRevocation decides whether the revocation of a certificate includes its key, and records that
-// key.
+// keyRevocation revokes one certificate, and decides whether to revoke its key too. It records a
+// revoked key in the certificate directory, so that the key is never signed again.
 type keyRevocation struct {
 	a      *app
 	cl     *client.Client
@@ -88,8 +88,8 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 	return nil
 }
 
-// key returns the key to revoke. It returns "", and says why, if the key is unknown or the operator
-// still uses it.
+// key returns the fingerprint of the key to revoke. If the key is unknown, or another certificate
+// in use has the same key, it prints the reason and returns "".
 func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
 		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do
@@ -121,7 +121,8 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	return key, k.refuseRenewed(key, end, all)
 }
 
-// otherUse names a certificate with the same key that the operator relies on, or returns "".
+// otherUse looks for another certificate with the given key in the directory, on the nodes, and in
+// this command's own credentials. It returns a description of the first one that it finds, or "".
 func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authority.Member) string {
 	for _, e := range leaves {
 		if e.Key == key && e.Serial != k.serial && e.State != pki.StateRevoked {

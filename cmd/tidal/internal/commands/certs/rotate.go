@@ -146,7 +146,8 @@ func (r *rotateRun) rollback(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The old authority is back, and with it the keys that the rotation had replaced.
+	// The rollback has restored the old authority, so the keys that the rotation had replaced are
+	// valid again. Warn about them.
 	r.noteStanding(r.command, r.clusterOf(r.command, r.dir), r.dir, (*standing).noteRisky)
 	return r.printResult(result)
 }
@@ -179,7 +180,8 @@ func (r *rotateRun) printResult(result rotation.Result) error {
 	default:
 		r.Notef("the certificates have the same keys as before: after a theft of %s, rotate with --rekey", r.dir)
 	}
-	// The new authority may have been made by an older release, which began the rotation.
+	// Lint the bundle, because an older release may have begun the rotation and created the new
+	// authority.
 	found, err := pki.Lint(authority.BundleFile(r.dir), time.Now())
 	for _, f := range found {
 		r.Notef("note: %s: %s; %s", f.Where, f.What, f.Fix)

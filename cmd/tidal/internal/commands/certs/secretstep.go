@@ -10,7 +10,8 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
-// podAddress finds the StatefulSet and the namespace in https://tidal-0.tidal-peers.prod.svc:8433.
+// podAddress extracts the StatefulSet and the namespace from a pod's URL. For
+// https://tidal-0.tidal-peers.prod.svc:8433, they are tidal and prod.
 var podAddress = regexp.MustCompile(`//([a-z0-9-]+)-\d+\.[a-z0-9-]+\.([a-z0-9-]+)\.svc[.:]`)
 
 func (s *standing) runsOnKubernetes() bool {
@@ -20,8 +21,9 @@ func (s *standing) runsOnKubernetes() bool {
 	return s.target.KubeContext != "" || slices.ContainsFunc(s.Members, isPod)
 }
 
-// noteSecret prints the step that takes the directory's files to the pods. It names kubectl's
-// context, because the current one may belong to another Kubernetes cluster.
+// noteSecret prints the command that updates the pods' Secret with the directory's files. The
+// command names the kubectl context if it is known, because kubectl's current context may belong to
+// another Kubernetes cluster.
 func (s *standing) noteSecret() {
 	secret := "SECRET"
 	namespace := "NAMESPACE"

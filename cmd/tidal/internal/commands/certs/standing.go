@@ -17,8 +17,7 @@ import (
 	"tidal/pki"
 )
 
-// askTimeout limits how long a command waits for the cluster if it can also do its work without an
-// answer.
+// askTimeout limits the wait for the cluster's answer in commands that can also work without it.
 const askTimeout = 5 * time.Second
 
 // standing compares a directory of certificates with what its cluster really uses. The commands use
@@ -26,8 +25,9 @@ const askTimeout = 5 * time.Second
 // new file, the standing shows that node a still serves the old certificate, and prints the command
 // that delivers the new one.
 //
-// The printed commands select the same cluster and directory. A standing never changes the cluster.
-// If the cluster is unknown or does not answer, it goes by the directory alone.
+// The printed commands include the flags that select this cluster and directory. A standing never
+// changes the cluster. If the cluster is unknown or does not answer, the advice is based on the
+// directory alone.
 type standing struct {
 	*authority.Inventory
 
@@ -36,13 +36,14 @@ type standing struct {
 	askErr error        // the reason why the cluster has not answered
 }
 
-// standingOf finds the cluster of a directory among the contexts, and asks it.
+// standingOf looks through the user's contexts for the cluster that uses dir, and compares dir with
+// what that cluster reports.
 func (a *app) standingOf(c *cli.Context, dir string) (*standing, error) {
 	return a.standingIn(c.Context, a.clusterOf(c, dir), dir)
 }
 
-// standingIn returns the standing of a directory in the given cluster. If the cluster does not
-// answer, it records the reason in askErr and still succeeds.
+// standingIn compares the directory dir with the cluster target. If the cluster does not answer, it
+// records the reason in askErr and still succeeds.
 func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (*standing, error) {
 	inventory, err := authority.ReadInventory(dir)
 	if err != nil {
@@ -74,8 +75,9 @@ func (s *standing) hasCluster() bool { return s.target.Name != "" || len(s.targe
 
 func (s *standing) isOtherSystem() bool { return s.target.IsGeneric() }
 
-// clusterOf returns the cluster that uses a directory's authority, or the zero target. It prefers
-// the selected context. It decides by files alone, so that no unrelated cluster gets a request.
+// clusterOf returns the cluster that uses the authority in dir, or the zero Target. If several
+// contexts match, it prefers the selected one. It reads only local files, so that no unrelated
+// cluster gets a request.
 func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
 	root, err := pki.ReadCert(authority.RootFile(dir))
 	if err != nil {

@@ -138,8 +138,8 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 	return err
 }
 
-// grantOf returns the grant that --table asks for, which has no tables if the flag is missing. Its
-// role is a placeholder that confine replaces.
+// grantOf returns the grant that --table asks for. Without that flag, the grant has no tables. The
+// grant's role is only a placeholder, which app.confine replaces with the client's role.
 func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
 	switch {
@@ -151,8 +151,8 @@ func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	return g, nil
 }
 
-// confine restricts a token's client to the tables of the grant. If the grant has no tables, it
-// only warns if the client cannot reach any table.
+// confine restricts the client with the given identity to the tables in g. If g has no tables, it
+// changes nothing, but warns if the client will have no access to any table.
 func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g api.AccessGrant) error {
 	id, err := pki.ParseIdentity(identity)
 	if err != nil || id.Node != "" {
@@ -194,8 +194,8 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 	return nil
 }
 
-// keepsRights refuses the grant of a token if it would take rights from the client's other
-// certificates.
+// keepsRights returns an error if the grant g would reduce the client's existing rights. A grant
+// applies to all of a client's certificates, not only to the one that the new token will enrol.
 func keepsRights(has *api.Access, g api.AccessGrant) error {
 	role, _ := api.ParseRole(g.Role)
 	if !has.HasAllTables() && !slices.ContainsFunc(g.Tables, func(table string) bool { return has.RoleOn(table) > role }) {
@@ -306,5 +306,7 @@ func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node strin
 	if authority.IsIssuer(&r, node) {
 		sh.Notef("%s", reinstateAdvice(node))
 	}
-	_, _ = fmt.Fprintln(sh.Stdout, t.Token) // the replacement is done, and another token can be had
+	// The error is ignored, because `node replace` has already succeeded and the user can create
+	// another token.
+	_, _ = fmt.Fprintln(sh.Stdout, t.Token)
 }

@@ -128,8 +128,8 @@ func checkVerify(c *cli.Context) error {
 	return nil
 }
 
-// examine dials a server and checks the certificates of both sides. host is the name that the
-// server must have.
+// examine connects to the server at address, and checks the certificates of both sides. The
+// server's certificate must be valid for host.
 func (a *app) examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

@@ -6,7 +6,8 @@ import (
 	"tidal/node/api"
 )
 
-// findingTexts returns the findings of one kind that follow from the nodes' own reports.
+// findingTexts derives findings from the nodes' local statuses, and returns the texts of those that
+// have the given kind.
 func findingTexts(kind string, nodes []*api.LocalStatus) []string {
 	overview := api.Overview{At: time.Now()}
 	for _, n := range nodes {

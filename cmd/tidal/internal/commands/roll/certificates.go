@@ -11,9 +11,9 @@ import (
 	"tidal/roll"
 )
 
-// CertificateRolls implements delivery.Rolls: it runs the rolls of `tidal certs` on another system.
-// Each call opens the cluster anew, because the operator's own certificate and trust bundle change
-// between the rolls of one command.
+// CertificateRolls implements delivery.Rolls. It runs the rolls with which `tidal certs` delivers
+// certificates to a generic cluster, such as etcd. Each call opens the cluster anew, because the
+// operator's own certificate and trust bundle change between the rolls of one command.
 type CertificateRolls struct {
 	App    shell.App
 	Target shell.Target
@@ -95,7 +95,8 @@ func (c CertificateRolls) Start(ctx context.Context, dir string, nodes []string,
 	if err != nil {
 		return err
 	}
-	// The other defaults do not apply. For example, a renewal must never patch or reboot a machine.
+	// Copy only some of the defaults from the operator's file. The rest do not suit this roll: for
+	// example, a renewal must never patch or reboot a machine.
 	options := roll.Options{
 		Certificates:     dir,
 		Only:             nodes,
@@ -128,8 +129,8 @@ func (c CertificateRolls) Start(ctx context.Context, dir string, nodes []string,
 	return err
 }
 
-// attachDelivery completes the runner of a roll that delivers certificates, whichever command has
-// started or resumed it.
+// attachDelivery sets up the runner r to deliver certificates, if its plan asks for that. It goes
+// by the plan alone, so it works whichever command has started or resumed the roll.
 func (w *session) attachDelivery(ctx context.Context, r *roll.Runner) error {
 	if r.Plan.Options.Certificates == "" {
 		return nil

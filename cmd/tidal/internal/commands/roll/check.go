@@ -5,8 +5,9 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
-// CheckContext checks what a roll reads from a context of the operator's file at path, without
-// contacting a node. With fileOnly it reads no certificates.
+// CheckContext validates the settings that a roll would use for the context t, which comes from the
+// operator's file at path. It contacts no node. If fileOnly is set, it does not read the
+// certificates either.
 func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) error {
 	c, err := withoutFlags(t)
 	if err != nil {

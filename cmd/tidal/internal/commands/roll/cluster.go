@@ -19,7 +19,7 @@ type cluster interface {
 	executor
 }
 
-// planner covers the steps before a roll takes the lock.
+// planner has the methods of a cluster that are needed before a roll takes the lock.
 type planner interface {
 	// fitOptions adapts the options to the cluster, and refuses those that it does not support.
 	fitOptions(c *cli.Context, o roll.Options) (roll.Options, error)
@@ -27,21 +27,24 @@ type planner interface {
 	plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error)
 	// stage uploads and checks the binary that a plan needs.
 	stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error
-	// binaries returns the access to the nodes' binaries, or a usage error if there is none.
+	// binaries returns the client that lists and uploads the nodes' binaries. For a generic cluster
+	// it returns a usage error.
 	binaries(c *cli.Context) (*roll.Tidal, error)
-	// checkResume refuses the plan of another cluster.
+	// checkResume returns an error if the roll with the given id cannot be resumed here, for
+	// example because its plan p belongs to another cluster.
 	checkResume(id uint64, p *roll.Plan) error
 }
 
-// executor covers the run of a roll and its end.
+// executor has the methods of a cluster that are needed while a roll runs, and after it has ended.
 type executor interface {
 	// prepare sets the driver and the other fields of a runner that depend on the cluster. tell
 	// prints a message for the operator.
 	prepare(r *roll.Runner, tell func(string))
 	// nextStep returns advice for the operator after a finished roll, or "".
 	nextStep(ctx context.Context, p *roll.Plan) string
-	// checkAborted fails if an aborted roll has left a node down or on trial, and nothing else
-	// would show it.
+	// checkAborted returns an error if the aborted roll r has left a problem that the operator
+	// would not see otherwise: a generic node that is down, or a tidal node that still runs its
+	// binary on trial.
 	checkAborted(ctx context.Context, r *api.Roll) error
 	printReport(r *roll.Report) error
 	claims() claimRules
@@ -55,7 +58,7 @@ type claimRules struct {
 	afterUnlock   string
 }
 
-// openCluster opens the journal and the cluster of a target, by its kind.
+// openCluster opens a session for the target t, which may be a tidal cluster or a generic one.
 func (a *app) openCluster(t shell.Target, format string) (*session, error) {
 	if t.Kind == roll.KindGeneric {
 		return a.openGeneric(t, format)

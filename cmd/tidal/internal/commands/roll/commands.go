@@ -104,11 +104,12 @@ func Command(sh shell.App) *cli.Command {
 // run, and finally closes the journal. The interfaces cluster and rollJournal hide the differences
 // between tidal and other systems.
 //
-// A session has no lock, and run changes its fields, so nothing else may use it during that call.
+// A session has no mutex, and the method run changes its fields, so no other goroutine may use the
+// session during that call.
 type session struct {
 	app    *app
 	format string
-	// brief is set if passing checks, routine steps and short waits are not printed.
+	// brief leaves the checks that pass, routine steps and short waits out of the output.
 	brief    bool
 	title    string // the cluster's name, as announce prints it
 	operator string // the name of this process in the journal

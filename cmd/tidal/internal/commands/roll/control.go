@@ -22,7 +22,8 @@ func (a *app) openRoll(c *cli.Context, verb string) (*session, api.Roll, error) 
 	return a.openRollIf(c, verb, func(r *api.Roll) bool { return r.Status.Open() })
 }
 
-// openRollIf opens a session and finds the newest roll. It fails unless the verb applies to that roll.
+// openRollIf opens a session, and returns it with the newest roll. It fails if applies returns
+// false for that roll. verb names the command in the error, as in "there is nothing to resume".
 func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bool) (*session, api.Roll, error) {
 	w, err := a.openSession(c)
 	if err != nil {
@@ -43,8 +44,8 @@ func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bo
 }
 
 func nothingTo(verb string, r api.Roll) error {
-	// If the last roll was an automatic rollback, report the failed upgrade. The original command
-	// may have died just before it could do so.
+	// If the last roll was an automatic rollback, report that the upgrade has failed. The command
+	// that ran the upgrade may have died just before it could report that itself.
 	p, unreadable := planOf(&r)
 	if verb == "resume" && r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p) {
 		return rolledBackError(p.Options.Undoes)
@@ -77,8 +78,8 @@ func (a *app) resume(c *cli.Context) error {
 	return w.runOrGoBack(c, r, p)
 }
 
-// resumable returns the plan of a roll that this session can resume. It is called before the
-// takeover, so that a refusal leaves the roll with its operator.
+// resumable returns the plan of roll r, or an error if this session cannot resume the roll. Call it
+// before taking the roll over, so that the current operator keeps the roll if it fails.
 func (w *session) resumable(r *api.Roll) (*roll.Plan, error) {
 	p, err := planOf(r)
 	if err != nil {
@@ -101,7 +102,8 @@ func (a *app) pause(c *cli.Context) error {
 	if r, err = w.journal.ChangeRoll(c.Context, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskPause}); err != nil {
 		return lockError(fmt.Errorf("pause the roll: %w", err))
 	}
-	// Keep the operator's time of silence, because this request is not a heartbeat of the operator.
+	// Keep the earlier value of how long the roll's operator has been silent. The request to pause
+	// came from this process, and does not show that the operator is alive.
 	r.Silent = before.Silent
 	if _, alone := r.Alone(); !alone {
 		a.Notef("roll %d pauses as soon as that is safe: `tidal roll watch` shows when%s", r.ID, w.livenessNote(&r))
@@ -135,8 +137,9 @@ func (a *app) abort(c *cli.Context) error {
 	return errors.Join(w.printRolls([]api.Roll{r}), w.cluster.checkAborted(c.Context, &r))
 }
 
-// askToStop requests a pause or an abort. It waits until the roll's operator has stopped, or has been
-// silent long enough for a takeover.
+// askToStop asks the operator of roll r to pause or abort it, and returns the updated roll. It
+// waits until that operator has stopped, or takes the roll over once the operator has been silent
+// for long enough.
 func (w *session) askToStop(ctx context.Context, r api.Roll, ask string) (api.Roll, error) {
 	if _, err := w.journal.ChangeRoll(ctx, api.RollAsk, r.ID, api.RollChange{Ask: ask}); err != nil && api.CodeOf(err) != api.CodeConflict {
 		return r, fmt.Errorf("ask %s to %s: %w", r.By, ask, err)
@@ -162,8 +165,9 @@ func (w *session) askToStop(ctx context.Context, r api.Roll, ask string) (api.Ro
 	return r, err
 }
 
-// undo takes over an open roll, releases its claims and aborts it, keeping its report. The
-// roll stays paused if a claim that does not expire cannot be released.
+// undo takes over the open roll r, undrains its nodes and aborts it. The roll keeps its report. If
+// a node cannot be undrained, and its drain would not expire by itself, the roll is left paused
+// instead.
 func (w *session) undo(ctx context.Context, r api.Roll) error {
 	by := w.operator
 	r, err := w.takeOver(ctx, r)
@@ -198,7 +202,8 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	return errors.Join(err, endErr)
 }
 
-// takeOver makes this process the holder of an open roll, unless it is that already.
+// takeOver makes this process the operator of the open roll r. It does nothing if this process
+// already runs the roll.
 func (w *session) takeOver(ctx context.Context, r api.Roll) (api.Roll, error) {
 	if r.Status == api.RollRunning && r.By == w.operator {
 		return r, nil
@@ -208,7 +213,8 @@ func (w *session) takeOver(ctx context.Context, r api.Roll) (api.Roll, error) {
 
 // releaseClaims undrains the unfinished nodes of a roll, and returns those for which that failed.
 func (w *session) releaseClaims(ctx context.Context, r *api.Roll, by string) []string {
-	if w.cluster.claims().expire { // a node that is down must not delay the abort
+	// These claims expire anyway, so limit the time for which a node that is down can delay the abort.
+	if w.cluster.claims().expire {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 2*shell.AnswerTime)
 		defer cancel()

@@ -74,8 +74,8 @@ func checkPlaceholders(conf *generic.Config, o roll.Options) error {
 	return nil
 }
 
-// prepare uses the commands and the canary of the current operator's file, and reports
-// differences from the plan.
+// prepare sets up the runner r with the commands and the canary that the operator's file has now.
+// It calls tell if they differ from those in the plan.
 func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Driver, r.Canary, r.Safe, r.DrainStops = g.Cluster, g.Canary(), g.CheckSafe, g.Config.DrainStops()
 	r.RunForNode = g.RunForNode
@@ -110,7 +110,8 @@ func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) 
 	return func(ctx context.Context, node string) error { return g.Config.HideSecrets(hook(ctx, node)) }
 }
 
-// canaryChange describes a change of the canary since the plan was made. "" means no canary.
+// canaryChange returns the message for a canary that has changed since the plan was made. Its
+// parameters are the old and the new command, where "" means that there is no canary.
 func canaryChange(was, now string) string {
 	switch {
 	case now == "":
@@ -151,7 +152,8 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 	return recipe.CheckSecrets(g.Config)
 }
 
-// checkAborted probes the nodes that the roll has drained or stopped, and not finished.
+// checkAborted probes the nodes that roll r had drained or stopped, but had not finished. It
+// returns an error if any of them is down.
 func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	var touched []string
 	for _, n := range r.Nodes {

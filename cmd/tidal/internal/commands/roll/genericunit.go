@@ -24,7 +24,8 @@ func (g genericCluster) checkUnits(ctx context.Context, nodes []string) roll.Che
 	var queries errgroup.Group
 	queries.SetLimit(concurrency)
 	for _, id := range nodes {
-		// systemctl also succeeds for a unit that is enabled only until the next boot.
+		// `systemctl is-enabled` also succeeds for a unit that is enabled only until the next boot,
+		// so the command rules out the state enabled-runtime itself.
 		command := `state=$(` + ssh + `systemctl is-enabled {unit}) && [ "$state" != enabled-runtime ] || { echo "its unit {unit} is $state"; exit 1; }`
 		if g.Config.Value(id, "unit") == "" {
 			command = ssh + "true"

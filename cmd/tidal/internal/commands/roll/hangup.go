@@ -20,12 +20,13 @@ type hangupWatcher struct {
 // watch starts watching. It returns a copy of the app whose stdout and stderr report failed writes
 // to the watcher.
 func (l *hangupWatcher) watch(a *app) *app {
-	// The signals are caught rather than ignored, since child processes inherit ignored signals.
-	// Network connections raise SIGPIPE too, so only a failed write proves a broken output.
+	// Catch the signals instead of ignoring them, because child processes would ignore them too.
+	// SIGPIPE is caught but not acted on: network connections raise it as well, so only a failed
+	// write proves that the output is broken.
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)
 	hangups, ended := make(chan os.Signal, 1), make(chan struct{})
-	// Under nohup the signal is ignored, and must stay so.
+	// Under nohup, SIGHUP is already ignored, and must stay ignored.
 	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(hangups, syscall.SIGHUP)
 	}

@@ -17,7 +17,7 @@ type purpose struct {
 	// read.
 	What string `json:"what,omitempty"`
 	To   string `json:"to,omitempty"` // the wanted version, or the start of the binary's SHA-256
-	// RolledBackBy is the rollback that has taken all nodes of this upgrade back.
+	// RolledBackBy is the id of the rollback that has undone this upgrade on all its nodes, or 0.
 	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
 }
 
@@ -74,7 +74,8 @@ type historyEntry struct {
 	purpose
 }
 
-// printHistory prints a list of rolls, for which it reads their plans.
+// printHistory prints the rolls in list. It reads each roll's plan from the journal, to show the
+// roll's purpose.
 func (w *session) printHistory(ctx context.Context, list []api.Roll) error {
 	entries := make([]historyEntry, len(list))
 	for i := range list {
@@ -83,7 +84,9 @@ func (w *session) printHistory(ctx context.Context, list []api.Roll) error {
 		if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
 			return fmt.Errorf("read roll %d: %w", list[i].ID, err)
 		}
-		entries[i] = historyEntry{list[i], purposeOf(&whole, list[:i]...)} // the newer rolls come first
+		// The list begins with the newest roll, so list[:i] holds the rolls that could have undone
+		// this one.
+		entries[i] = historyEntry{list[i], purposeOf(&whole, list[:i]...)}
 		list[i].Plan = whole.Plan
 	}
 	if w.format == shell.FormatJSON {

@@ -110,7 +110,8 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 	case roll.PresetPatch, roll.PresetReboot:
 		out.Preset = out.Command
 		out.Command = ""
-	case roll.PresetSystemd: // That is what a recipe does by default.
+	case roll.PresetSystemd:
+		// A recipe restarts its nodes with systemd by default, so this preset needs no command.
 		out.Command = ""
 	case roll.PresetFly:
 		return out, errors.New("the preset fly-machines is only for tidal clusters")
@@ -142,7 +143,8 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 		}
 		out.Values[key] = value
 	}
-	// Relative paths would depend on where the file is saved.
+	// Make the paths absolute, because the meaning of a relative path would depend on where the
+	// user saves the file.
 	for flag, to := range map[string]*string{"ca": &out.CA, "cert": &out.Cert, "key": &out.Key} {
 		if path := c.String(flag); path != "" {
 			var err error

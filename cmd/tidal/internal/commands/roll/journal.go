@@ -35,7 +35,8 @@ func (w *session) holderNote(r *api.Roll) string {
 	return ""
 }
 
-// livenessNote returns a suffix for a message, on whether the roll's operator is alive.
+// livenessNote returns a clause to append to a message, which says whether the operator of roll r
+// is alive. It returns "" if there is nothing to add.
 func (w *session) livenessNote(r *api.Roll) string {
 	silent, _ := r.Alone()
 	f, inFile := w.journal.(localJournal)
@@ -66,8 +67,8 @@ func (w *session) checkOperatorAlive(r *api.Roll) error {
 		"`tidal roll resume` takes the roll over, `tidal roll abort` ends it")
 }
 
-// seesProcess reports whether the journal knows the state of the operator's process, beyond
-// its heartbeats.
+// seesProcess reports whether the journal can tell directly if the operator's process is running. A
+// journal in a local file can, whereas the others see only heartbeats.
 func (w *session) seesProcess() bool {
 	_, ok := w.journal.(localJournal)
 	return ok
@@ -82,8 +83,8 @@ func (w *session) operatorGoneText(r *api.Roll) string {
 	return fmt.Sprintf("%s has been silent for %s: `tidal roll resume` continues the roll", r.By, silent.Round(time.Second))
 }
 
-// noteOperator prints a message when the roll's operator goes or returns, and reports whether
-// it is gone.
+// noteOperator reports whether the operator of roll r is gone. The parameter was is the result of
+// the previous call. If the result has changed, noteOperator prints a message.
 func (w *session) noteOperator(r *api.Roll, was bool) bool {
 	_, alone := r.Alone()
 	switch {

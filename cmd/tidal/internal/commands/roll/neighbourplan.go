@@ -14,7 +14,8 @@ import (
 	"tidal/roll/generic"
 )
 
-// hostPlanner adds the other clusters on the machines, the neighbours, to a plan of reboots.
+// hostPlanner extends the plan of a roll that reboots machines. It adds the neighbours, which are
+// the other clusters that have nodes on those machines.
 type hostPlanner struct {
 	main     *session
 	plan     *roll.Plan
@@ -22,7 +23,8 @@ type hostPlanner struct {
 	views    []*roll.View // The plan's cluster comes first, and then each neighbour.
 }
 
-// planSharedHosts adds the checks of the machines and of the neighbours to a plan of reboots.
+// planSharedHosts extends p, a plan that reboots machines. It adds the nodes that other clusters
+// have on those machines, and the checks for the machines and for those clusters.
 func (w *session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Plan) error {
 	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}}
 	h.machines.resolve(ctx, addressesOf(v))
@@ -66,8 +68,8 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		return err
 	}
 	part.Checks = append(part.Checks, h.machines.checkHosts(v, part.Pick(v)))
-	// The neighbour's own plan would begin with a node that is down. Here the main roll sets the
-	// order, so also check the node that really stops first.
+	// If one of the neighbour's nodes is down, the neighbour's plan assumes that this node stops
+	// first. But the main roll sets the order, so also check the node that really stops first.
 	if len(roll.Blocked(part.Checks)) == 0 {
 		first := roll.Question{Nodes: o.Only[:1], AllowUnavailable: o.AllowUnavailable}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
@@ -84,8 +86,10 @@ func neighbourLockedError(name string, open *api.Roll) error {
 	return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "let that roll end first: tidal roll status --cluster "+shell.Quote(name))
 }
 
-// pairNodes records the neighbour's nodes on the rebooted machines. A neighbour that seems to share
-// no machine at all blocks the plan: its hosts are probably spelt in another way.
+// pairNodes finds the nodes that a neighbour has on the rebooted machines, and adds them to the
+// plan's SharedHosts. name and v are the neighbour's name and view. If it seems to share no machine
+// at all, pairNodes blocks the plan, because the two clusters probably spell their hosts
+// differently.
 func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) {
 	h.machines.resolve(ctx, addressesOf(v))
 	sharesAny := false
@@ -107,8 +111,8 @@ func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) 
 	}
 }
 
-// checkUndeclared blocks the plan if the operator's file shows another cluster on a rebooted
-// machine, and the roll was not told about it. It contacts no cluster.
+// checkUndeclared blocks the plan if, according to the operator's file, a rebooted machine also
+// runs a cluster that is missing from Options.SharesHosts. It contacts no cluster.
 func (h *hostPlanner) checkUndeclared(ctx context.Context) error {
 	path, err := h.main.app.ContextsPath()
 	if err != nil {
@@ -147,7 +151,8 @@ func addressesInFile(name string, c *shell.ClusterContext) []string {
 	if !c.IsGeneric() {
 		return c.Endpoints
 	}
-	conf, _ := generic.Read(name, &c.Settings) // A recipe with mistakes still tells its hosts.
+	// Ignore the error, because Read returns the hosts even if the recipe has mistakes.
+	conf, _ := generic.Read(name, &c.Settings)
 	var hosts []string
 	for id := range c.Nodes {
 		if host := conf.Value(id, "host"); host != "" {
@@ -157,8 +162,9 @@ func addressesInFile(name string, c *shell.ClusterContext) []string {
 	return hosts
 }
 
-// isKnownByAnotherName reports whether a context leads to a tidal cluster that the plan covers. For
-// example, an operator may have one context as an admin and another as a reader.
+// isKnownByAnotherName reports whether the context c is only another name for a tidal cluster that
+// the plan already covers. For example, an operator may have one context as an admin and another as
+// a reader.
 func (h *hostPlanner) isKnownByAnotherName(c *shell.ClusterContext) bool {
 	portOf := func(address string) string {
 		_, port, _ := net.SplitHostPort(config.HostPort(address)) // An invalid address has no port.

@@ -13,10 +13,12 @@ import (
 	"tidal/roll"
 )
 
-// A roll that reboots shared machines holds the lock of each neighbour through a roll in that
-// cluster's own journal, which is called a part. This file begins, takes over and ends the parts.
+// A roll that reboots shared machines must also lock each neighbour, that is, each other cluster on
+// those machines. It does so by starting a roll in the neighbour's own journal. Such a roll is
+// called a part of the main roll. This file begins, takes over and ends the parts.
 
-// neighbourTarget returns a cluster of shares_hosts from the operator's file at path.
+// neighbourTarget looks up name, an entry of shares_hosts, in the operator's file at path. It fails
+// if the file has no such cluster, or if name is the main cluster itself.
 func neighbourTarget(a *shell.App, path string, main shell.Target, name string) (shell.Target, error) {
 	file, err := shell.ReadContexts(path)
 	if err != nil {
@@ -30,13 +32,15 @@ func neighbourTarget(a *shell.App, path string, main shell.Target, name string) 
 	return t, t.CheckKind(name, path)
 }
 
-// openNeighbour opens a session for a cluster of shares_hosts. The caller closes its journal.
+// openNeighbour opens a session for a cluster that is listed in shares_hosts. The caller closes the
+// session's journal.
 func (w *session) openNeighbour(name string) (*session, error) {
 	path, err := w.app.ContextsPath()
 	if err != nil {
 		return nil, err
 	}
-	quiet := *w.app // A client's notes on slow requests would spoil the screen of top.
+	// Discard the client's notes about slow requests, which would garble the screen of `tidal top`.
+	quiet := *w.app
 	quiet.Stderr = io.Discard
 	t, err := neighbourTarget(&quiet.App, path, w.target, name)
 	if err != nil {
@@ -49,7 +53,8 @@ func (w *session) openNeighbour(name string) (*session, error) {
 	return n, err
 }
 
-// sharedNodes returns the nodes of a neighbour that stop with those of a plan.
+// sharedNodes returns the nodes of the given neighbour cluster that run on the machines which p
+// reboots.
 func sharedNodes(p *roll.Plan, cluster string) []string {
 	var nodes []string
 	for _, shared := range p.SharedHosts {
@@ -60,7 +65,8 @@ func sharedNodes(p *roll.Plan, cluster string) []string {
 	return nodes
 }
 
-// neighboursOf returns the clusters in which a roll has parts.
+// neighboursOf returns the clusters in Options.SharesHosts that have a node on a machine which p
+// reboots. The roll has a part in each of them.
 func neighboursOf(p *roll.Plan) []string {
 	return slices.DeleteFunc(slices.Clone(p.Options.SharesHosts), func(name string) bool { return len(sharedNodes(p, name)) == 0 })
 }
@@ -109,13 +115,16 @@ func (w *session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 		if err != nil {
 			return nil, pauseUnstarted(ctx, main, fmt.Errorf("take the lock of cluster %s: %w", name, err))
 		}
-		main.Neighbours[name] = n.runner(part, p, func(string) {}) // A part's plan lists no commands that could have changed.
+		// Discard the messages about changed commands. A part's plan lists no commands, so there is
+		// nothing to compare with.
+		main.Neighbours[name] = n.runner(part, p, func(string) {})
 	}
 	return main.Run(ctx)
 }
 
-// pauseUnstarted pauses a roll whose runner could not be started, and the parts that were locked
-// for it so far. Each keeps its last report.
+// pauseUnstarted pauses the main roll when an error has kept its runner from starting. It also
+// pauses the parts in the neighbours that were locked so far. Each of these rolls keeps its last
+// report.
 func pauseUnstarted(ctx context.Context, main *roll.Runner, cause error) error {
 	pause := func(r *roll.Runner) error {
 		end := api.RollChange{
@@ -134,7 +143,8 @@ func pauseUnstarted(ctx context.Context, main *roll.Runner, cause error) error {
 	return errors.Join(append(all, pause(main))...)
 }
 
-// lockAsNeighbour takes over this cluster's part of a roll, or begins it.
+// lockAsNeighbour takes this cluster's lock for the main roll. It takes over the roll's part in
+// this cluster, or begins one if none is open, and returns the part and its plan.
 func (w *session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainName string) (api.Roll, *roll.Plan, error) {
 	part, p, err := w.takePart(ctx, &main.Roll)
 	if err != nil || p != nil {
@@ -157,8 +167,9 @@ func (w *session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	return part, p, err
 }
 
-// takePart takes over this cluster's open part of a roll. The plan is nil if there is no such part.
-// Force is safe, because the caller has the main roll's lock.
+// takePart takes over the open part that the main roll has in this cluster, and returns the part
+// and its plan. The plan is nil if there is no such part. The takeover is forced, which is safe
+// because the caller holds the main roll's lock.
 func (w *session) takePart(ctx context.Context, main *api.Roll) (api.Roll, *roll.Plan, error) {
 	last, err := w.journal.Roll(ctx, 0)
 	if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
@@ -181,8 +192,8 @@ func planOfPart(r *api.Roll) *roll.Plan {
 	return nil
 }
 
-// refusePart keeps a part from being resumed or aborted alone. A resume would reboot machines
-// without the main cluster's checks.
+// refusePart returns an error if r is a part of another cluster's roll, and so must not be resumed
+// or aborted on its own. A resume would reboot machines without the main cluster's checks.
 func refusePart(verb string, r *api.Roll) error {
 	p := planOfPart(r)
 	if p == nil {
@@ -193,7 +204,7 @@ func refusePart(verb string, r *api.Roll) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
 }
 
-// endParts calls end for each open part of a roll, after it has taken that part over.
+// endParts takes over each open part of the main roll, and calls end for it.
 func (w *session) endParts(ctx context.Context, main *api.Roll, end func(n *session, part api.Roll) error) error {
 	p, err := planOf(main)
 	if err != nil {
@@ -221,7 +232,8 @@ func (w *session) endPart(ctx context.Context, main *api.Roll, name string, end 
 	return end(n, part)
 }
 
-// abortPart undrains the nodes of a part, ends it, and warns of a node that it leaves down.
+// abortPart aborts a neighbour's part of a roll, and undrains its nodes. It prints a warning if one
+// of them is left down.
 func (w *session) abortPart(ctx context.Context, part api.Roll) error {
 	if err := w.undo(ctx, part); err != nil {
 		return err

@@ -149,8 +149,8 @@ func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
 		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", c.Command.HelpName, o.MaxUnavailable, o.PauseAfter)
 	}
-	// Only the flag is refused. In the file, by_zone is a default for the rolls that do stop
-	// several nodes at once.
+	// Refuse only the flag --by-zone here. The key by_zone in the operator's file is accepted,
+	// because it is a default for those rolls that do stop several nodes at once.
 	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 {
 		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", c.Command.HelpName), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}
@@ -158,7 +158,8 @@ func optionsOf(c *cli.Context, t shell.Target) (roll.Options, error) {
 	return o, err
 }
 
-// withoutFlags returns the command line of a roll that has only the defaults of the operator's file.
+// withoutFlags returns a cli.Context in which no flag is set. The options that are read from it are
+// therefore the defaults, including those of the operator's file.
 func withoutFlags(t shell.Target) (*cli.Context, error) {
 	flags := flag.NewFlagSet("", flag.ContinueOnError)
 	for _, f := range planFlags() {
@@ -171,13 +172,15 @@ func withoutFlags(t shell.Target) (*cli.Context, error) {
 	return c, nil
 }
 
-// useRecipe sets the driver of a generic cluster, whose command is either a preset or the recipe's.
+// useRecipe adapts o to a generic cluster. It sets the driver, and selects what restarts a node:
+// either a preset, or the recipe's restart command if o.Command ends up empty.
 func useRecipe(o *roll.Options, t shell.Target) {
 	o.Driver = roll.KindGeneric
 	if o.Command == "restart" {
 		o.Command = ""
 	}
-	// Up to release 0.5.0, `roll init --command patch-ssh` wrote that word as the restart command.
+	// Up to release 0.5.0, `roll init --command patch-ssh` wrote the preset's name as the recipe's
+	// restart command. Treat such a command as the preset.
 	restart, _ := t.Restart.(string)
 	if o.Command == "" && (restart == roll.PresetPatch || restart == roll.PresetReboot) {
 		o.Preset = restart
@@ -207,8 +210,9 @@ func checkDriver(c *cli.Context, t shell.Target, o roll.Options) error {
 	return nil
 }
 
-// readMachineOptions reads the condition and the clusters that share the machines. Defaults that
-// concern reboots do not apply to other rolls, so that a plain restart still restarts every node.
+// readMachineOptions sets o.If and o.SharesHosts from the flags and the operator's file. Unless the
+// roll reboots machines, it ignores the file's shares_hosts and its condition reboot-required, so
+// that a plain restart still restarts every node.
 func readMachineOptions(c *cli.Context, file shell.RollDefaults, o *roll.Options) error {
 	name := c.Command.HelpName
 	if reboots(*o) {
@@ -229,8 +233,9 @@ func readMachineOptions(c *cli.Context, file shell.RollDefaults, o *roll.Options
 	return nil
 }
 
-// dropCondition keeps the condition out of an upgrade or a rollback, whose success must mean that
-// every node runs the wanted release.
+// dropCondition clears o.If for an upgrade or a rollback, and fails if --if was given. A condition
+// could skip nodes, but the success of such a roll must mean that every node runs the wanted
+// release.
 func dropCondition(c *cli.Context, o *roll.Options) error {
 	if c.IsSet("if") {
 		return shell.WithHint(shell.Usagef("%s: an upgrade or a rollback takes no --if", c.Command.HelpName), "select its nodes with --only or --skip")

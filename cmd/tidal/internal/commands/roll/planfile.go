@@ -15,8 +15,8 @@ import (
 // maxPlan is the size limit of a saved plan, in bytes.
 const maxPlan = 16 << 20
 
-// parsePlan decodes a saved plan, with or without a byte order mark. Errors name the line where
-// the decoder reports a position.
+// parsePlan decodes a saved plan, with or without a byte order mark. If the JSON decoder reports
+// the position of an error, the message includes the line number.
 func parsePlan(text []byte) (*roll.Plan, error) {
 	text = bytes.TrimPrefix(text, []byte(shell.ByteOrderMark))
 	switch {
@@ -25,7 +25,8 @@ func parsePlan(text []byte) (*roll.Plan, error) {
 	case len(bytes.TrimSpace(text)) == 0:
 		return nil, errors.New("the file is empty")
 	}
-	// A decoded value may take a hundred times as much memory as its text.
+	// Limit the number of values before decoding, because a decoded value may take a hundred times
+	// as much memory as its text.
 	if bytes.Count(text, []byte(",")) > 500_000 {
 		return nil, errors.New("the file has more than 500,000 values")
 	}

@@ -22,12 +22,13 @@ func reboots(o roll.Options) bool {
 	return runsCommands && (preset == roll.PresetReboot || preset == roll.PresetPatch)
 }
 
-// machines tells which addresses lead to the same machine, by the IP addresses of their hosts. One
-// cluster may list a machine by its name, and another by its address. A name that cannot be
-// resolved equals only itself, because it may be known only to ssh.
+// machines maps hosts to their IP addresses, to tell whether two addresses lead to the same
+// machine. This is needed because one cluster may list a machine by its name, and another by its IP
+// address. A name that cannot be resolved is no error, since it may be known only to ssh. It then
+// matches only the same name.
 type machines map[string][]net.IP
 
-// resolve looks up the hosts of addresses, which are URLs or hosts.
+// resolve looks up the IP addresses for each of the given URLs or hosts, and stores them in m.
 func (m machines) resolve(ctx context.Context, addresses []string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -40,7 +40,8 @@ func (a *app) rollback(c *cli.Context) error {
 	if err = dropCondition(c, &o); err != nil {
 		return err
 	}
-	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() { // newRollback refuses a generic cluster.
+	// A generic cluster is let through here, because newRollback refuses it with an error of its own.
+	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() {
 		return shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", c.Command.HelpName, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}
@@ -93,8 +94,8 @@ func (b *pendingRollback) confirmAndRun(c *cli.Context) error {
 	}
 	running, unreadable := planOf(&last)
 	if last.Status.Open() && unreadable == nil && running.Options.Binary == "" {
-		// Refuse, because the operator probably wants to undo this open roll. A rollback would
-		// instead undo an earlier upgrade that works.
+		// The open roll has sent no binary. The operator probably wants to undo that roll, but a
+		// rollback would undo an earlier upgrade that works. So refuse.
 		err = fmt.Errorf("roll %d is %s, and has sent no binary that a rollback could take back", last.ID, last.Status)
 		hint := "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary"
 		return b.notBegun(shell.WithHint(shell.WithCode(shell.ExitLocked, err), hint))
@@ -153,8 +154,9 @@ func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Pla
 	return err
 }
 
-// beginAfter ends the previous roll if it is open, and begins the rollback. It can be repeated,
-// because a crash may swallow the answer to a step that has taken effect.
+// beginAfter ends the roll with the id previous if it is still open, and begins the rollback with
+// the plan p. It is safe to call again after an error. That matters because a node may crash after
+// a step has taken effect, but before it has answered.
 func (b *pendingRollback) beginAfter(ctx context.Context, previous uint64, p *roll.Plan) (api.Roll, error) {
 	newest, err := b.journal.Roll(ctx, 0)
 	if err != nil {
@@ -196,8 +198,9 @@ func (b *pendingRollback) approve(ctx context.Context, p *roll.Plan, confirm fun
 	return b.checkTarget(ctx, p)
 }
 
-// awaitIdleRoll returns the newest roll, or the zero roll if there is none. If that roll is
-// running, it waits until the operator counts as gone, and fails at the operator's next heartbeat.
+// awaitIdleRoll returns the newest roll, or the zero roll if there is none. If another operator is
+// running that roll, it waits until the operator has been silent for long enough to count as gone.
+// It fails if a heartbeat arrives meanwhile.
 func (b *pendingRollback) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	var last api.Roll
 	var longestSilence time.Duration
@@ -244,8 +247,9 @@ func (b *pendingRollback) endToGoBack(ctx context.Context, r api.Roll) error {
 	return err
 }
 
-// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If
-// there is none, it returns an empty report with a caveat that nothing was counted.
+// lastReport returns the report that was stored when roll r last paused or ended. Unlike
+// roll.ReportOf, it does so even if the roll is running again. If there is no report, it returns an
+// empty one with a caveat that nothing was counted.
 func lastReport(r *api.Roll) *roll.Report {
 	report := &roll.Report{}
 	if json.Unmarshal(r.Report, report) != nil {
@@ -295,8 +299,8 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
 		return cmp.Or(err, rolledBackError(failure.Roll))
 	}
-	// Replace the rollback's exit code, because the code 7 of a refusal would say that nothing has
-	// changed.
+	// Replace the rollback's exit code. A refused rollback has the code 7, which means that nothing
+	// has changed, but the failed upgrade may have changed nodes.
 	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
 }
 
@@ -305,7 +309,8 @@ func isAutomaticRollback(p *roll.Plan) bool {
 	return p.Options.RollbackOnFailure && p.Options.Undoes != 0
 }
 
-// rolledBackError is the result of a roll with --rollback-on-failure that has gone back.
+// rolledBackError returns the error for an upgrade that has failed, and that --rollback-on-failure
+// has undone.
 func rolledBackError(upgrade uint64) error {
 	err := fmt.Errorf("roll %d has failed and was rolled back: its nodes run their old binary", upgrade)
 	return shell.WithHint(shell.WithCode(shell.ExitAborted, err), fmt.Sprintf("`tidal roll show %d` has the cause", upgrade))

@@ -13,9 +13,9 @@ import (
 )
 
 // lastUpgrade returns the roll that a rollback should undo, which is the last one that changed the
-// binary. Earlier rollbacks are skipped, so that repeating the command continues an unfinished one.
-// The exception is a complete rollback that is the newest change of the binary: it is returned if
-// it can be reversed.
+// binary. It skips rolls that were themselves rollbacks, so that repeating `tidal roll rollback`
+// continues an unfinished one. There is one exception: if the newest change of the binary is a
+// complete rollback, and isReversible allows it, lastUpgrade returns that rollback.
 func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Programs) (upgrade, error) {
 	history, err := w.journal.Rolls(ctx)
 	if err != nil {
@@ -49,9 +49,9 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
 }
 
-// earlierUnfinishedUpgrade chooses between the last upgrade and an earlier one. It returns the
-// earlier one if that was aborted half way, and no node runs the binary of the last one. Otherwise
-// it returns last.
+// earlierUnfinishedUpgrade decides whether a rollback should undo an earlier upgrade instead of
+// last. It returns the earlier upgrade if no node runs the binary of last, and the earlier one was
+// aborted with its binary on only some nodes. Otherwise it returns last.
 //
 // For example, a bad release has reached one node, and its fix has failed its trial. The operator
 // who asks for a rollback then means the bad release.
@@ -82,8 +82,9 @@ func (b *pendingRollback) earlierUnfinishedUpgrade(ctx context.Context, last upg
 	return last, nil
 }
 
-// checkNotSuperseded fails if a later roll with --upgrade-to has given a node another version.
-// The operator then wants to undo that roll, and a rollback would go back one release too far.
+// checkNotSuperseded fails if a node has left the version of the upgrade p for one of
+// laterVersions, which come from later rolls with --upgrade-to. The operator then wants to undo
+// that later roll, and undoing p would go back one release too far.
 func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string]api.Programs) error {
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		version := answers[id].Running.Version

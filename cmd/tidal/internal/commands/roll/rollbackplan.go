@@ -18,10 +18,11 @@ import (
 const (
 	// retryInterval is the pause before a rollback asks the nodes again.
 	retryInterval = 250 * time.Millisecond
-	// askTimeout limits one round of questions, so that a node that hangs does not use up --stall.
+	// askTimeout limits one call of askNodes, so that a node that hangs does not use up all the
+	// time of --stall.
 	askTimeout = 20 * time.Second
-	// recoveryTime is the wait for a blocking check to pass. After a crash, tables need a few seconds
-	// to get an owner and to catch up.
+	// recoveryTime is how long the planning of a rollback waits for a blocking check to pass. After
+	// a crash, tables need a few seconds to get an owner and to catch up.
 	recoveryTime = 5 * time.Second
 )
 
@@ -69,7 +70,7 @@ func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 
 // planFromAnswers makes a plan from the last view and the last answer of each node.
 func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, error) {
-	unstable := false // a node that has just answered is not ready
+	unstable := false // whether a node that has answered is not ready now
 	for i := range b.view.Nodes {
 		node := &b.view.Nodes[i]
 		answer, answered := b.answers[node.ID]
@@ -84,8 +85,9 @@ func (b *pendingRollback) planFromAnswers(last upgrade, o roll.Options) (*roll.P
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
-	// Crashing nodes return to the old binary as soon as the rollback begins, so the checks that
-	// they fail must not keep it from beginning. The runner repeats these checks before each stop.
+	// If a node is unstable, turn blocking checks into warnings. Crashing nodes return to the old
+	// binary as soon as the rollback begins, so their crashes must not keep it from beginning. This
+	// is safe because the runner repeats the checks before each stop.
 	for i := range p.Checks {
 		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == roll.Block {
 			check.Level = roll.Warn
@@ -127,7 +129,8 @@ func (b *pendingRollback) findUpgrade(ctx context.Context) (last upgrade, _ erro
 	return last, err
 }
 
-// askNodes takes a view, and asks each node for its binaries.
+// askNodes takes a fresh view, and asks each node for the list of its binaries. It stores the
+// results in b. A node that does not answer keeps its previous entry in b.answers.
 func (b *pendingRollback) askNodes(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -150,8 +153,9 @@ func (b *pendingRollback) unanswered() []string {
 	})
 }
 
-// reached reports whether a node may run the upgrade's binary. That is so if the roll has stopped
-// it, if it ran that binary before, or if it has joined since.
+// reached reports whether the given node might be running the upgrade's binary. That is the case if
+// the upgrade has stopped the node, if the node already ran that binary beforehand, or if it has
+// joined the cluster since.
 func (u upgrade) reached(id string) bool {
 	stopped := slices.ContainsFunc(u.journal, func(record api.RollNode) bool {
 		return record.Node == id && slices.Index(roll.States(), roll.State(record.State)) >= slices.Index(roll.States(), roll.StateStop)
@@ -181,7 +185,8 @@ func (b *pendingRollback) checkTarget(ctx context.Context, p *roll.Plan) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("no node was stopped: "+strings.Join(problems, "; "))), hint)
 }
 
-// retry repeats a step for up to --stall, unless a node has refused it or its error is final.
+// retry calls step until it succeeds, for up to the time of --stall. It gives up at once if a node
+// refuses the request, or if step returns a *shell.FinalError.
 func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 	refusals := []api.Code{api.CodeConflict, api.CodeCheckFailed, api.CodeNotFound, api.CodeForbidden, api.CodeBadRequest}
 	deadline := time.Now().Add(b.options.Stall)
@@ -213,7 +218,8 @@ func finalUnlessOutage(err error) error {
 	return &shell.FinalError{Err: err}
 }
 
-// optionsToUndo completes the operator's options with the binary from before an upgrade.
+// optionsToUndo returns the options for a roll that undoes the given upgrade. It starts from the
+// operator's options o, and sets the binary to the one that the nodes ran before the upgrade.
 func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options) (roll.Options, error) {
 	target, err := binaryBefore(last, answers)
 	if err != nil {
@@ -273,8 +279,9 @@ func binaryBefore(last upgrade, answers map[string]api.Programs) (api.Program, e
 	return target, nil
 }
 
-// binaryOfReturnedNodes returns the old binary if all nodes of an upgrade are back on it. It fails
-// if a node has got a third binary by other means.
+// binaryOfReturnedNodes handles the case that no node runs the binary of the given upgrade any
+// more. It returns the binary from before the upgrade, if all nodes that have answered are back on
+// it. It fails if a node has got a third binary by other means.
 func binaryOfReturnedNodes(last upgrade, answers map[string]api.Programs) (api.Program, error) {
 	var old api.Program
 	allBack := true
@@ -304,8 +311,8 @@ func (u upgrade) binaryOf(id string) string {
 // previousBinary returns the binary that a node ran before the upgrade, or nil. planned is the hash
 // that the upgrade's plan recorded for it.
 //
-// Usually that is p.Previous. It is p.Installed during a trial, and also after another node that
-// shares the binary's path has rolled back.
+// Usually the result is p.Previous. It is p.Installed while the new binary runs on trial, and also
+// if another node is started from the same path and has already rolled back.
 func previousBinary(p *api.Programs, planned string) *api.Program {
 	candidates := []*api.Program{p.Previous, p.Installed}
 	if p.Installed != nil && p.Installed.SHA256 == planned {

@@ -22,15 +22,16 @@ import (
 const (
 	// watchInterval is how often `tidal roll watch` reads the journal.
 	watchInterval = 500 * time.Millisecond
-	// silenceThreshold is the shortest silence of an operator that is shown. Heartbeats come every
-	// 2 s.
+	// silenceThreshold is how long a roll's operator must have been silent before the output
+	// mentions it. An operator sends a heartbeat every 2 s.
 	silenceThreshold = 5 * time.Second
-	// briefWait is how long the output must have been quiet before a wait is printed without
-	// --verbose.
+	// briefWait limits the messages about waits when --verbose is not given. Such a message gets a
+	// line of its own only if no event has been printed for this long.
 	briefWait = 20 * time.Second
 )
 
-// display prints a line for each event of a roll. On a terminal, the line of a wait is overwritten.
+// display prints a line for each event of a roll. On a terminal, a line that says what the roll is
+// waiting for is overwritten by the next one.
 type display struct {
 	*session
 
@@ -75,7 +76,7 @@ func (s *display) event(e roll.Event) {
 	s.app.Notef("%s", text)
 }
 
-// routineLocked reports whether an event is only for --verbose.
+// routineLocked reports whether e is a routine event, which is printed only with --verbose.
 func (s *display) routineLocked(e roll.Event) bool {
 	switch {
 	case e.Event == "wait":
@@ -94,7 +95,7 @@ func (s *display) message(text string) {
 	s.app.Notef("%s", text)
 }
 
-// clear erases the line of a wait.
+// clear erases the last line on the terminal, if that line shows what the roll is waiting for.
 func (s *display) clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +109,8 @@ func (s *display) clearLocked() {
 	}
 }
 
-// notBegun returns err for a roll that did not start. With -o json it prints a report first.
+// notBegun returns err, the reason why a roll did not start. With -o json, it first prints a report
+// with the status "not-begun".
 func (w *session) notBegun(err error) error {
 	if w.format != shell.FormatJSON {
 		return err
@@ -167,8 +169,8 @@ func (w *session) printRolls(list []api.Roll) error {
 	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows, "EPOCH", "CHANGED", "BY", "BEGAN")
 }
 
-// reconcileReport replaces the stored report with that of roll.ReportOf, so that a resumed
-// roll does not show the report of its last pause.
+// reconcileReport replaces r.Report with the result of roll.ReportOf, so that a resumed roll does
+// not show the report of its last pause.
 func reconcileReport(r *api.Roll) error {
 	report, err := roll.ReportOf(r)
 	if err != nil {
@@ -355,7 +357,8 @@ func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 	return out
 }
 
-// reportEnd prints the report of a watched roll, and returns the error for its status.
+// reportEnd prints the report of a watched roll that is no longer running. It returns an error if
+// the roll is paused or aborted.
 func (w *session) reportEnd(r *api.Roll) error {
 	report, err := roll.ReportOf(r)
 	if report != nil {

@@ -40,7 +40,8 @@ func (w *session) printPlan(p *roll.Plan) error {
 	return w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
 }
 
-// actionText completes the sentence "The nodes will be".
+// actionText says what the roll does to the nodes, such as "restarted" or "rebooted". The result
+// completes the sentence "The nodes will be ...".
 func actionText(o roll.Options) string {
 	switch {
 	case !reboots(o):
@@ -111,7 +112,8 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 	return headings, rows
 }
 
-// incarnationText writes a number without the exponent that it has in Prometheus's format.
+// incarnationText formats an incarnation for display. If it is a number with an exponent, as
+// Prometheus metrics have, the number is written out in full.
 func incarnationText(incarnation string) string {
 	number, err := strconv.ParseFloat(incarnation, 64)
 	if err != nil || !strings.Contains(incarnation, "e+") {
@@ -144,7 +146,7 @@ func commandLines(command string) []string {
 	}
 	if quoted, ok := strings.CutPrefix(command, "/bin/sh -c '"); ok {
 		const inner = `'\''`
-		// The first quote that does not stand for an inner one ends the script.
+		// The script ends at the first single quote that is not part of an escaped quote.
 		if end := strings.IndexByte(strings.ReplaceAll(quoted, inner, "    "), '\''); end >= 0 {
 			command = strings.TrimRight(strings.ReplaceAll(quoted[:end], inner, "'"), "\r\n") + "\n" + strings.TrimSpace(quoted[end+1:])
 		}

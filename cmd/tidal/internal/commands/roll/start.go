@@ -91,7 +91,8 @@ func (w *session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*ro
 	return w.planFromView(ctx, v, o, b)
 }
 
-// planFromView makes a plan, which for reboots includes the other clusters on the machines.
+// planFromView makes a plan from the view v. If the roll reboots machines, the plan also covers the
+// other clusters on those machines.
 func (w *session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	p, err := w.cluster.plan(ctx, v, o, b)
 	if err != nil || !reboots(o) {
@@ -198,8 +199,9 @@ func (w *session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
 	return r, nil
 }
 
-// choosePlan returns the plan of --plan, unless the cluster has changed since. Without the
-// flag it makes a new plan.
+// choosePlan returns the plan to run. With --plan it reads the saved plan and repeats its checks,
+// and fails if the cluster has changed since the plan was saved. Without that flag it makes a new
+// plan.
 func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	path := c.String("plan")
 	if path == "" {
@@ -268,7 +270,9 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 		printErr = w.printReport(report)
 	}
 	if err != nil {
-		return report, rollError(r.ID, err) // also covers a failed output, which pauses the roll
+		// printErr is not needed here. If the output has failed during the roll, that has paused
+		// the roll, and err says so.
+		return report, rollError(r.ID, err)
 	}
 	if isAutomaticRollback(p) {
 		return report, rolledBackError(p.Options.Undoes)

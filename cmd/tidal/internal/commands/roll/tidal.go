@@ -94,8 +94,9 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	if want := p.Options.Version; want != "" && want != release.Version {
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
-	// A node whose release has no trials never sets release.Trials, even for a binary that supports
-	// them. The plan has already warned about such nodes.
+	// Warn if the new binary does not support trials. That is known only if the nodes' current
+	// release supports them, because older nodes never set release.Trials for any binary. The plan
+	// has already warned about such nodes.
 	nodesKnowTrials := slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Name == "trial" && c.Level == roll.OK })
 	if nodesKnowTrials && !release.Trials {
 		t.app.Notef("warning: %s cannot run on trial, so each node installs it at once", release.Version)
@@ -124,7 +125,7 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Driver = &roll.Manual{Tell: tell}
 	default:
 		r.Driver = t.Tidal
-		return // the node checks its files itself
+		return // A node that restarts in place checks its configuration files itself.
 	}
 	t.checkFilesBeforeEachStop(r)
 }
@@ -153,7 +154,8 @@ func (t tidalCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 	}
 }
 
-// nextStep explains how to end an upgrade that allows a higher feature level.
+// nextStep returns the advice to finalize or roll back, if the upgrade has made a higher feature
+// level possible. Otherwise it returns "".
 func (t tidalCluster) nextStep(ctx context.Context, p *roll.Plan) string {
 	if p.Options.Binary == "" {
 		return ""

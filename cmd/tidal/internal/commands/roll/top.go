@@ -14,8 +14,8 @@ import (
 	"tidal/tui"
 )
 
-// TopRoller implements tui.Roller. It rolls as `tidal roll` does without flags, and prints
-// nothing while the screen is open.
+// TopRoller implements tui.Roller, with which `tidal top` starts and controls rolls. It uses the
+// same options as `tidal roll` without flags, and prints nothing while the screen is open.
 type TopRoller struct {
 	w     *session
 	flags func() (roll.Options, error)
@@ -25,7 +25,7 @@ type TopRoller struct {
 	}
 }
 
-// topRun is a roll that runs in the background of the screen.
+// topRun is a roll that runs in the background while `tidal top` shows its screen.
 type topRun struct {
 	id     uint64
 	stop   chan struct{} // closed to request a pause
@@ -182,7 +182,8 @@ func (t *TopRoller) begin(ctx context.Context, r api.Roll, p *roll.Plan) {
 	t.mu.Unlock()
 	go func() {
 		defer close(run.done)
-		run.report, run.err = t.w.execute(context.WithoutCancel(ctx), runner) // Leave pauses the roll
+		// The end of ctx must not cancel the roll. Leave pauses it when the screen closes.
+		run.report, run.err = t.w.execute(context.WithoutCancel(ctx), runner)
 	}()
 }
 
@@ -202,9 +203,10 @@ func (run *topRun) record(e roll.Event) {
 	run.mu.doing = text
 }
 
-// Leave pauses an active roll, waits for it, and prints the report of the last run. A signal
-// ends the wait; the roll can then be resumed once its lock has expired. If a signal closed
-// the screen, the next signal kills the process anyway.
+// Leave is called after the screen has closed. It pauses a roll that is still running, waits for
+// the pause, and prints the report of the last run. A signal cancels ctx and so ends the wait. The
+// roll can then be resumed once its lock has expired. If a signal has closed the screen, ctx is
+// already cancelled and Leave ignores it, but a further signal kills the process.
 func (t *TopRoller) Leave(ctx context.Context) error {
 	t.mu.Lock()
 	run := t.mu.run

@@ -28,7 +28,7 @@ func defaultTrial(settle time.Duration) time.Duration {
 	return min(trialInSettleTimes*settle, maxDefaultTrial)
 }
 
-// upgradeFlags returns the flags that only an upgrade takes. A plan stores their values.
+// upgradeFlags returns the flags that are meant for upgrades. A plan stores their values.
 func upgradeFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
@@ -64,7 +64,8 @@ func readUpgradeFlags(c *cli.Context, o *roll.Options) error {
 	return nil
 }
 
-// checkTrial says which of a plan's nodes cannot run a binary on trial.
+// checkTrial returns the check "trial". It warns if the current release of a node in p cannot run a
+// new binary on trial.
 func checkTrial(p *roll.Plan, binaries map[string]api.Programs) roll.Check {
 	var unable []string
 	for _, id := range p.Rolled() {
@@ -100,8 +101,9 @@ func countTrialsAsOld(v *roll.View, wanted string, binaries map[string]api.Progr
 	}
 }
 
-// checkAborted waits until the nodes have installed the binaries that they run. A node that is down
-// is no error here, because `tidal status` shows it.
+// checkAborted waits, after an aborted upgrade, until the nodes have installed the binaries that
+// they were running on trial. A node that is down is not an error here, because `tidal status`
+// shows it.
 func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	if p, err := planOf(r); err != nil || p.Options.Binary == "" {
 		return nil //nolint:nilerr // a plan that cannot be read must not prevent an abort
@@ -120,8 +122,9 @@ func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	return err
 }
 
-// warnOfFailedTrials names the nodes on which the binary of an aborted roll has failed. That may have
-// happened unseen during a pause, and the abort has installed the same binary on the other nodes.
+// warnOfFailedTrials prints a warning for each node on which the binary of the aborted roll has
+// failed its trial, if other nodes still run that binary. The failure may have gone unnoticed while
+// the roll was paused, and the abort has now made those other nodes install the binary.
 func (t tidalCluster) warnOfFailedTrials(ctx context.Context, id uint64) {
 	view, err := t.View(ctx)
 	if err != nil {

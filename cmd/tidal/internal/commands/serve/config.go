@@ -53,13 +53,16 @@ func nextConfig(s config.Sources) func() (config.Config, error) {
 	}
 }
 
-// loadConfig reads a node's configuration without validating it. Errors have exit code 3.
+// loadConfig reads a node's configuration, and leaves it to the caller to call Validate. For `tidal
+// serve` it also logs warnings, or runs the additional checks of --check. An error in the
+// configuration has exit code 3.
 func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
 	e, err := a.load(c, a.sources(c))
 	if err != nil || c.Command.Name != "serve" {
 		return e, err
 	}
-	// The caller reports the errors of Validate, so only the further ones of Check are returned here.
+	// Check finds more errors than Validate. The caller reports those of Validate, so run Check
+	// only if Validate finds none.
 	if c.Bool("check") && e.Validate() == nil {
 		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
 	}

@@ -12,8 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// ContextCheck checks the settings for rolls in a context of the operator's file at path. With
-// fileOnly it reads no certificates.
+// ContextCheck validates the settings that a roll would use for the context t, which comes from the
+// operator's file at path. If fileOnly is set, it does not read the certificates.
 type ContextCheck func(sh shell.App, path string, t shell.Target, fileOnly bool) error
 
 // checkOperatorFile is `tidal config check` for the operator's file. It contacts no node.

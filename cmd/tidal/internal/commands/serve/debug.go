@@ -49,7 +49,8 @@ func DebugCommands(sh shell.App) []*cli.Command {
 	}
 }
 
-// inspect opens the directory of --data and calls f.
+// inspect opens the data directory of a stopped node, which --data names, and calls f with it and
+// the output format.
 func (a *app) inspect(c *cli.Context, f func(s *node.Stopped, format string) error) error {
 	if _, err := shell.Args(c); err != nil {
 		return err

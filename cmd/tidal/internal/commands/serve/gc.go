@@ -10,10 +10,11 @@ import (
 // These constants limit the garbage that may build up between two collections.
 //
 // By default, the collector runs when the garbage equals the live heap. A node's heap is usually
-// small, so under load that happens many times a second, and makes up 3 % of the cost of a write.
-// The pacer therefore lets a small heap gather up to gcMinGarbage. A fixed higher percentage would
-// also multiply the memory of a large heap. A large heap consists mostly of large responses, which
-// are cheap to mark, so the pacer aims at only gcMaxGarbage for it.
+// small, so under load the collector runs many times a second, which makes up 3 % of the cost of a
+// write. gcPacer therefore lets a small heap gather up to gcMinGarbage. Simply raising the GC
+// percentage would not do, because it would also multiply the memory of a large heap. For a large
+// heap, gcPacer aims at only gcMaxGarbage. The extra collections are cheap, because such a heap
+// consists mostly of large responses, which take little time to mark.
 const (
 	gcMinGarbage = 64 << 20 // bytes
 	gcMaxGarbage = 256 << 20
@@ -53,7 +54,7 @@ type gcPacer struct {
 	}
 }
 
-// watch schedules adapt for after the next collection.
+// watch arranges for p.adapt to be called after the next garbage collection.
 func (p *gcPacer) watch() {
 	sentinel := new([64]byte) // Nothing keeps it alive, so the next collection frees it.
 	runtime.AddCleanup(sentinel, func(p *gcPacer) { p.adapt() }, p)

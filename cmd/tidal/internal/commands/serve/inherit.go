@@ -17,9 +17,10 @@ import (
 	"tidal/node"
 )
 
-// After a restart by exec, inheritEnv holds the descriptors of the listener and of the data
-// directory's lock: "pid=7,port=9,lock=10,systemd=false". systemd passes a listener as descriptor
-// 3, and sets LISTEN_PID and LISTEN_FDS.
+// A node can inherit descriptors in two ways. After a restart in place, the variable inheritEnv
+// names the descriptors of the listener and of the data directory's lock, as in
+// "pid=7,port=9,lock=10,systemd=false". With socket activation, systemd passes a listener as
+// descriptor 3, and sets LISTEN_PID and LISTEN_FDS.
 const (
 	inheritEnv  = "TIDAL_INHERIT"
 	systemdPID  = "LISTEN_PID"
@@ -35,7 +36,7 @@ const (
 type inheritance struct {
 	port    net.Listener // nil if no listener was passed
 	lock    *os.File     // the lock of the data directory, or nil
-	systemd bool         // the port is systemd's
+	systemd bool         // whether the listener came from systemd
 }
 
 // inherit opens the descriptors that the environment names.
@@ -95,7 +96,8 @@ func inheritedListener(text string) (net.Listener, error) {
 	return l, nil
 }
 
-// listen returns the inherited listener if it has that address, and otherwise opens a new one.
+// listen returns the inherited listener if that is bound to address. Otherwise it opens a new
+// listener, or fails if the inherited one came from systemd.
 func (i *inheritance) listen(ctx context.Context, network, address string) (net.Listener, error) {
 	if l := i.port; l != nil {
 		same, err := sameAddress(l.Addr(), address)
@@ -131,7 +133,7 @@ func sameAddress(have net.Addr, address string) (bool, error) {
 	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || (isWildcard(bound.IP) && isWildcard(want.IP))), nil
 }
 
-// close closes an unused listener.
+// close closes the inherited listener, unless listen has already taken it.
 func (i *inheritance) close() error {
 	var err error
 	if i.port != nil {
@@ -148,10 +150,12 @@ func cleanEnviron(environ []string) []string {
 	})
 }
 
-// execSelf replaces this process with the program, and passes the listener and the lock to it.
-// systemd says whether the listener is systemd's. It returns only on failure.
+// execSelf replaces this process with program, and passes on the listener and the data directory's
+// lock, which are in files. The parameter systemd says whether the listener came from systemd.
+// execSelf returns only if it fails.
 func execSelf(program string, args, environ []string, files *node.RestartError, systemd bool) error {
-	// A duplicate, unlike the original, survives the exec.
+	// Duplicate the descriptors, because the originals are marked close-on-exec and the duplicates
+	// are not.
 	port, err1 := syscall.Dup(int(files.Port.Fd()))
 	lock, err2 := syscall.Dup(int(files.Lock.Fd()))
 	if err := errors.Join(err1, err2); err != nil {
@@ -164,8 +168,9 @@ func execSelf(program string, args, environ []string, files *node.RestartError, 
 	return nil
 }
 
-// ownProgram returns the path that started this process, so that a restart follows a changed
-// symbolic link. It falls back to the executable's own path.
+// ownProgram returns the path by which this process was started, without resolving symbolic links.
+// A restart then runs the new target if a link has changed. If argv0 does not lead to the running
+// executable, it returns the executable's own path.
 func ownProgram(argv0 string) (string, error) {
 	file, err := os.Executable()
 	if err != nil {

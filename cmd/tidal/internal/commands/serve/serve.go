@@ -26,7 +26,8 @@ const (
 	// configSettleTime is how long a configuration file must be unchanged to count as completely
 	// written.
 	configSettleTime = time.Second
-	// configRetryInterval is the pause before an invalid file that may be incomplete is read again.
+	// configRetryInterval is the pause between two attempts to read a configuration file that is
+	// invalid, but may still be being written.
 	configRetryInterval = 100 * time.Millisecond
 )
 
@@ -148,8 +149,9 @@ func exitError(err error) error {
 	return shell.WithCode(shell.ExitInternal, err)
 }
 
-// beingWritten reports whether a file changed so recently that it may be incomplete. Failing
-// on such a file would end with exit code 3, after which a supervisor gives up.
+// beingWritten reports whether the file at path has changed so recently that it may be incomplete.
+// serve reads such a configuration file again instead of failing, because it would exit with code
+// 3, and a supervisor does not restart the node after that code.
 func beingWritten(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && !info.IsDir() && time.Since(info.ModTime()).Abs() < configSettleTime
@@ -175,7 +177,8 @@ func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Tria
 		return files.Close()
 	}
 	log.InfoContext(ctx, "restarting in place", "program", trials.NextProgram())
-	// SIGHUP would kill the next incarnation if it arrived before that has installed its handler.
+	// Ignore SIGHUP across the exec. Otherwise the signal could kill the next incarnation before it
+	// has installed its handler.
 	signal.Ignore(syscall.SIGHUP)
 	err := trials.Exec(func(program string, more ...string) error {
 		return execSelf(program, os.Args, append(cleanEnviron(os.Environ()), more...), files, systemd)
@@ -184,8 +187,8 @@ func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Tria
 	return shell.WithCode(shell.ExitFailed, errors.Join(err, files.Close()))
 }
 
-// secondSignal returns a channel that is closed when a second signal asks the
-// process to stop; the first one cancels main's context. done ends the watch.
+// secondSignal returns a channel that is closed at the second SIGINT or SIGTERM. The first signal
+// cancels main's context instead. Call done to stop watching for the signals.
 func secondSignal() (stopNow <-chan struct{}, done func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)

@@ -39,8 +39,9 @@ func (a *app) notifier(ctx context.Context) func(node.Notice) {
 	}
 }
 
-// reloading returns the notification of a reload. For Type=notify-reload, systemd compares the
-// timestamp with the time of its request.
+// reloading returns the message that tells systemd that a reload has begun. It includes a
+// timestamp, because with Type=notify-reload, systemd compares that with the time at which it asked
+// for the reload.
 func reloading() string {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
@@ -58,8 +59,9 @@ func (a *app) statusNotifier(ctx context.Context) func(text string) {
 	return func(text string) { a.NotifySystemd(ctx, "STATUS="+strings.ReplaceAll(text, "\n", "; ")) }
 }
 
-// watchdogNotifier returns a function that pings systemd's watchdog, or nil if that is off;
-// see sd_watchdog_enabled(3). Two pings per period are recommended, and at most four are sent.
+// watchdogNotifier returns a function that pings systemd's watchdog, or nil if the watchdog is off.
+// However often the function is called, it sends at most four pings per watchdog period.
+// sd_watchdog_enabled(3) recommends two.
 func (a *app) watchdogNotifier(ctx context.Context) func() {
 	path, _ := a.Env("NOTIFY_SOCKET")
 	text, _ := a.Env("WATCHDOG_USEC")

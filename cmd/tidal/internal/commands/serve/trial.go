@@ -18,7 +18,8 @@ import (
 	"tidal/node"
 )
 
-// serveInRole runs this process as a node, as a node on trial, or as the guard of a trial.
+// serveInRole runs this process in the role that its environment gives it: as a normal node, as a
+// node whose new binary is on trial, or as the guard process that watches such a trial.
 func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) error {
 	if binaries.IsGuard(a.Env) {
 		return binaries.RunGuard(a.Env, a.Stdin)
@@ -31,8 +32,8 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 		return a.serve(c, faults, nil)
 	}
 	defer func() {
-		// main recovers a panic of this goroutine, so the runtime would not copy it to the trial's
-		// log.
+		// Write a panic of this goroutine to the trial's log here. The runtime would not do that,
+		// because main recovers the panic.
 		if cause := recover(); cause != nil {
 			_, _ = fmt.Fprintf(onTrial, "panic: %v\n%s", cause, debug.Stack()) // this writer never fails
 			panic(cause)                                                       //nolint:forbidigo // main reports it
@@ -52,8 +53,9 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 	return err
 }
 
-// failedTrialError returns the error for a trial that has ended by itself. Its exit code is 1
-// whatever the cause, because a supervisor would not start the old binary after 0 or 3.
+// failedTrialError returns the error for a binary on trial that has stopped without being asked to.
+// The exit code is always 1, because after exit code 0 or 3 the supervisor would not start the node
+// again with its old binary.
 func failedTrialError(cause error) error {
 	text := "the binary on trial has ended"
 	if cause != nil {
@@ -62,7 +64,7 @@ func failedTrialError(cause error) error {
 	return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(text)), "start the node again, which runs the old binary")
 }
 
-// installedPath returns the path at which the supervisor starts this node.
+// installedPath returns the path of the binary that the supervisor runs to start this node.
 func installedPath(onTrial *binaries.Running) (string, error) {
 	if onTrial != nil {
 		return onTrial.InstalledPath(), nil

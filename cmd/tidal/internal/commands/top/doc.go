@@ -1,3 +1,3 @@
-// Package top implements `tidal top`. Package tui draws the screens; this package reads the flags
-// and guards the terminal.
+// Package top implements `tidal top`. Package tui draws the screens. This package reads the flags,
+// and restores the terminal after a crash.
 package top

@@ -24,8 +24,9 @@ import (
 // in the goroutines of libraries. So a child process shows the screen, while the parent waits,
 // restores the terminal and reports the crash.
 //
-// The processes share the terminal and two pipes. One pipe carries the runtime's crash output.
-// The other carries no data: it closes when the parent is signalled or exits.
+// The two processes share the terminal and two pipes. The first pipe carries the child's crash
+// output to the parent. The second carries no data: it is closed when the parent gets a signal or
+// exits, which tells the child to exit.
 
 const (
 	screenEnv   = "TIDAL_SCREEN" // the variable that holds the parent's pid
@@ -39,13 +40,14 @@ const (
 // cannot pass extra pipes to a child, so a single process does everything there.
 const usesScreenProcess = runtime.GOOS != "windows"
 
-// IsScreen reports whether this process is the screen process of `tidal top`.
+// IsScreen reports whether this process is the child that `tidal top` has started to show the screen.
 func IsScreen(env func(string) (string, bool)) bool {
 	parent, ok := env(screenEnv)
 	return ok && parent == strconv.Itoa(os.Getppid())
 }
 
-// asScreen redirects crash output to the parent. The returned context ends at the parent's request.
+// asScreen sets up the child process that shows the screen. It sends the runtime's crash output to
+// the parent, and returns a context that ends when the parent asks the child to exit.
 func asScreen(ctx context.Context) (context.Context, error) {
 	if !usesScreenProcess {
 		return ctx, nil
@@ -57,7 +59,7 @@ func asScreen(ctx context.Context) (context.Context, error) {
 		return nil, fmt.Errorf("%s: %w", screenEnv, err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	go func() { // ends with the parent or with this process
+	go func() { // This goroutine runs until the parent closes the pipe, or this process exits.
 		_, _ = io.Copy(io.Discard, life)
 		cancel()
 	}()
@@ -74,7 +76,7 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 	crash, crashEnd, err1 := os.Pipe()
 	lifeEnd, life, err2 := os.Pipe()
 	if err = errors.Join(err1, err2); err != nil {
-		return err // the exit closes the pipes
+		return err // The pipes need no cleanup, because the process is about to exit.
 	}
 	cmd := exec.Command(program) //nolint:gosec,noctx // this program; it is told to end, not killed
 	cmd.Args = os.Args
@@ -91,7 +93,7 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 		return err
 	}
 	errOutput := make(chan string, 1)
-	go func() { // ends with the child
+	go func() { // This goroutine ends when the child exits.
 		text, _ := io.ReadAll(io.LimitReader(crash, maxCrashBytes))
 		_, _ = io.Copy(io.Discard, crash)
 		errOutput <- string(text)
@@ -103,7 +105,9 @@ func (a *app) watchScreen(ctx context.Context, out *os.File) error {
 		select {
 		case <-cancelled:
 			cancelled, _ = nil, life.Close()
-		case s := <-signals: // The first signal has cancelled ctx, so only later ones are passed on.
+		case s := <-signals:
+			// The first signal cancels ctx, which already asks the child to exit. Only later
+			// signals are forwarded to the child.
 			if !first {
 				_ = cmd.Process.Signal(s) // fails if the child has just exited
 			}

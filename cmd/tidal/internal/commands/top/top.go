@@ -112,7 +112,8 @@ func (a *topApp) top(c *cli.Context) error {
 	return a.showScreen(ctx, o, roll.NewTopRoller(a.App, t, cl))
 }
 
-// topOfProbes shows a generic cluster, on the screen or once.
+// topOfProbes runs `tidal top` for a generic cluster. It shows the interactive screen if screen is
+// set, and otherwise prints one snapshot.
 func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, screen bool) error {
 	if o.Sort != "" || o.Filter != "" {
 		return shell.Usagef("top: --sort and --filter are for tables, and cluster %s has none", t.Name)
@@ -146,7 +147,8 @@ func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, scre
 	return a.showScreen(ctx, o, roller)
 }
 
-// showScreen runs the screen, and then pauses a roll that was started on it.
+// showScreen shows the screen until the user leaves it. If a roll that was started there is still
+// running, it then pauses that roll.
 func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *roll.TopRoller) error {
 	a.detectTerminal(&o)
 	o.In = a.Stdin
@@ -204,8 +206,8 @@ func (a *app) detectTerminal(o *tui.Options) {
 	if env("TERM") == "dumb" {
 		o.Theme, o.ASCII, o.NoColor = "mono", true, true
 	}
-	// The default background is dark. The last number of COLORFGBG is the background colour: 7,
-	// and 9 or more, are light.
+	// Assume a dark background, unless COLORFGBG shows a light one. The variable's last number is
+	// the background colour. The colour 7 and those from 9 upwards count as light.
 	if _, background, ok := strings.Cut(env("COLORFGBG"), ";"); ok && o.Theme == "auto" {
 		if i := strings.LastIndex(background, ";"); i >= 0 {
 			background = background[i+1:]
@@ -216,7 +218,8 @@ func (a *app) detectTerminal(o *tui.Options) {
 	}
 }
 
-// topError attaches the exit code to an interrupt.
+// topError returns err, with the exit code shell.ExitInterrupted attached if the screen was
+// interrupted.
 func topError(err error) error {
 	if errors.Is(err, tui.ErrInterrupted) {
 		return shell.WithCode(shell.ExitInterrupted, err)

@@ -15,8 +15,9 @@ import (
 	"tidal/roll"
 )
 
-// check returns the first problem of a cluster. Whatever reaches a command unquoted must be a plain
-// word; paths reach commands through the environment.
+// check validates c, and returns the first problem. A value that is inserted into a command without
+// quotes must have no characters that are special to a shell. Paths are exempt, because commands
+// get them through the environment.
 func (c Cluster) check(d defaults) error {
 	if api.CheckNode(c.Name) != nil {
 		return fmt.Errorf("the cluster's name is %q: want lower-case letters, digits and dashes", c.Name)
@@ -51,7 +52,8 @@ func (c Cluster) checkNodes(d defaults) error {
 	return nil
 }
 
-// checkApart checks that a node differs from those before it.
+// checkApart checks that node i does not clash with an earlier node of c.Nodes. It needs its own
+// id, and on a shared host also its own port and systemd unit.
 func (c Cluster) checkApart(d defaults, i int) error {
 	n := c.Nodes[i]
 	for _, other := range c.Nodes[:i] {
@@ -61,7 +63,8 @@ func (c Cluster) checkApart(d defaults, i int) error {
 		if !strings.EqualFold(other.Host, n.Host) {
 			continue
 		}
-		// Such nodes would share their probes or their unit, and so stop together.
+		// Two nodes on one host need separate ports and units. Otherwise their probes would reach
+		// the same process, or they would stop together.
 		if d.severalPorts() {
 			return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
 		}
@@ -114,7 +117,8 @@ func (c Cluster) checkRestart() error {
 			return err
 		}
 	}
-	// Matching nodes to pods by their order could delete a pod that was not drained.
+	// Each node must be named after its pod. If nodes were matched to pods by their order instead,
+	// a roll could delete a pod that it has not drained.
 	for _, n := range c.Nodes {
 		if !regexp.MustCompile(`^` + regexp.QuoteMeta(c.StatefulSet) + `-\d+$`).MatchString(n.ID) {
 			return fmt.Errorf("node %s is not a pod of StatefulSet %q: name each node after its pod, as in --node %s-0=HOST", n.ID, c.StatefulSet, c.StatefulSet)

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// takeFileSettings returns the place and the owner of a node's certificates. It takes the user's
-// choices out of the cluster's values, because they become keys of the table tls instead.
+// takeFileSettings returns the folder, the names and the owner of a node's certificate files. If
+// the user has set any of these in c.Values, it removes them from there, because they are written
+// to the TOML table "tls" instead.
 func takeFileSettings(c *Cluster) (map[string]string, error) {
 	settings := map[string]string{
 		"tls_dir":   "/etc/" + c.Profile + "/tls",
@@ -38,7 +39,7 @@ func takeFileSettings(c *Cluster) (map[string]string, error) {
 	return settings, nil
 }
 
-// quoteList returns names that are separated by commas as the elements of a TOML array.
+// quoteList takes a comma-separated list of names and quotes each one, for use inside a TOML array.
 func quoteList(names string) string {
 	var quoted []string
 	for name := range strings.SplitSeq(names, ",") {

@@ -20,16 +20,25 @@ var templates embed.FS
 type defaults struct {
 	unit       string
 	minNodes   int
-	drainStops bool // under systemd
+	drainStops bool // whether the drain ends the process when systemd runs the node
 	values     map[string]string
 }
 
 func profiles() map[string]defaults {
 	return map[string]defaults{
-		"etcd":    {"etcd", 3, false, map[string]string{"port": "2379"}},
-		"nats":    {"nats-server", 3, true, map[string]string{"port": "4222", "monitor_port": "8222", "monitor_scheme": "http"}},
-		"valkey":  {"valkey-server", 2, false, map[string]string{"port": "6379"}},
-		"patroni": {"patroni", 2, false, map[string]string{"port": "8008", "pg_port": "5432", "pg_user": "postgres", "pg_database": "postgres"}},
+		"etcd": {"etcd", 3, false, map[string]string{"port": "2379"}},
+		"nats": {"nats-server", 3, true, map[string]string{
+			"port":           "4222",
+			"monitor_port":   "8222",
+			"monitor_scheme": "http",
+		}},
+		"valkey": {"valkey-server", 2, false, map[string]string{"port": "6379"}},
+		"patroni": {"patroni", 2, false, map[string]string{
+			"port":        "8008",
+			"pg_port":     "5432",
+			"pg_user":     "postgres",
+			"pg_database": "postgres",
+		}},
 	}
 }
 
@@ -39,7 +48,7 @@ func Names() []string { return slices.Sorted(maps.Keys(profiles())) }
 // Node is a node of the cluster.
 type Node struct {
 	ID, Host string
-	Port     string // "": the cluster's
+	Port     string // empty if the node uses the cluster's port
 }
 
 // Cluster is a user's description of a cluster. It is restarted by Command, by deleting the pods of
@@ -48,17 +57,17 @@ type Cluster struct {
 	Profile string
 	Name    string
 	Nodes   []Node
-	Values  map[string]string // replace the profile's
+	Values  map[string]string // overrides for the profile's default values
 	Secrets []string          // names of environment variables
 
 	CA, Cert, Key string // paths
 
-	Unit                                string // "": the profile's
+	Unit                                string // the systemd unit, or empty for the profile's default
 	StatefulSet, Namespace, KubeContext string
-	Command                             string // for the shell
+	Command                             string // a shell command that restarts a node
 
-	Preset      string   // It makes patch-ssh or reboot-ssh the default of a roll.
-	SharesHosts []string // These are the other clusters on the same machines.
+	Preset      string   // the default command of a roll: patch-ssh, reboot-ssh or empty
+	SharesHosts []string // the other clusters on the same machines
 }
 
 // Render returns the operator's file for a cluster.
@@ -81,7 +90,10 @@ func Render(c Cluster) (string, error) {
 	c.Values = d.values
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
-			"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }, "drainStops": func() bool { return d.drainStops },
+			"quote":      quote,
+			"each":       c.each,
+			"less":       func(n int) int { return n - 1 },
+			"drainStops": func() bool { return d.drainStops },
 			"sshOptions": func() string { return sshopts.Unattended },
 			"file":       func(key string) string { return files[key] },
 			"quoteList":  quoteList,
@@ -95,8 +107,9 @@ func Render(c Cluster) (string, error) {
 	return out.String(), err
 }
 
-// each returns a format for each node, joined by sep. The format has {host}, and {port} for the
-// node's own port or the cluster's.
+// each fills in format once for each node, and joins the results with sep. {host} becomes the
+// node's host. {port} becomes the node's port if it has its own, and otherwise remains as the
+// placeholder for the cluster's port.
 func (c Cluster) each(format, sep string) string {
 	var all []string
 	for _, n := range c.Nodes {
