@@ -55,7 +55,9 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 		c.currentPool().http.CloseIdleConnections() // behind a load balancer, a new connection may reach another node
 		return &ChangedClusterError{Endpoint: address, Got: id, Want: q.cluster.ID}
 	}
-	return nil // if the node names no cluster, its answer to the request says why
+	// The probe may have returned no cluster id. The caller then sends its request anyway: if the
+	// node cannot serve it, the response gives the reason.
+	return nil
 }
 
 // foreignClusterError returns the error for a response with api.CodeOtherCluster.

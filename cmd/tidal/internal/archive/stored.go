@@ -99,8 +99,9 @@ func (r *storedRun) supersedes(other *storedRun) bool {
 	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
 }
 
-// hasOutlived reports whether this run began while another was still being written, and the other
-// has ended since. That happens when a new archiver starts before the old one is stopped or killed.
+// hasOutlived reports whether r began after the run other, and other has ended by the time of r's
+// last segment. A run that was never closed counts as ended once r is two heartbeats ahead of it.
+// Unlike supersedes, this covers an old archiver that kept writing after the new one had started.
 func (r *storedRun) hasOutlived(other *storedRun) bool {
 	if _, beganLater := r.manifest.Follows[other.name]; !beganLater || len(other.segments) == 0 {
 		return false
