@@ -16,8 +16,8 @@ import (
 
 // Check returns an error if a node could not start with the configuration c. It checks the
 // certificates, write access to the data directory and the data format. It also checks that the
-// cluster's feature level is within the range speaks. If speaks is zero, it uses the levels that
-// this release supports.
+// cluster's feature level is in the range that the last argument gives. If that argument is zero,
+// it uses the levels that this release supports.
 //
 // It uses neither the port, the lock nor the database, so a node may be running on the directory.
 func Check(c config.Config, version string, speaks api.Levels) error {

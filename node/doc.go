@@ -7,7 +7,7 @@
 //	listen   the port is bound; requests wait instead of being refused
 //	start    the node connects to peers, forms or rejoins the cluster, and proves its address
 //	serving  the lease is granted; the node serves requests and may own tables
-//	drain    the lease is marked and owned tables are handed over; requests are still served
+//	drain    the lease is marked as draining and tables are handed over; requests are still served
 //	stop     the lease is withdrawn, requests in flight end, storage closes
 //
 // node.go has the startup, build.go the wiring, and stop.go the shutdown. Row requests enter

@@ -82,10 +82,10 @@ func (r Report) Made() int {
 }
 
 // Gen creates the missing files of a directory: the authority, the trust bundle, and a key and
-// certificate for each node and client of the plan and for the client admin. Existing files are
-// kept, so Gen is idempotent and completes an interrupted run. All certificates are signed and
-// verified before the first write, so only an error of KindFiles can leave changes behind. Errors
-// that the user can fix are of type *Error.
+// certificate for each node and client of the plan and for the client admin. Unless p.Overwrite is
+// set, existing files are kept, so Gen is idempotent and completes an interrupted run. All
+// certificates are signed and verified before the first write, so only an error of KindFiles can
+// leave changes behind. Errors that the user can fix are of type *Error.
 func Gen(ctx context.Context, dir string, p Plan, now time.Time) (Report, error) {
 	return gen(ctx, directory{path: dir}, p, now)
 }

@@ -50,7 +50,7 @@ func (e *CommandError) Exit() string {
 // Process is an external command with a time limit.
 type Process struct {
 	Argv  []string
-	Env   []string // added to the environment of this process
+	Env   []string // KEY=value pairs that the command gets besides the caller's environment
 	Limit time.Duration
 	Input string // Input is the text that the command gets on stdin.
 }

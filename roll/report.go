@@ -80,12 +80,12 @@ type NodeReport struct {
 	ByReason map[api.Code]uint64 `json:"refused_by,omitempty"`
 	// LongestMS is the duration of the slowest request, or ShutMS if that is longer.
 	LongestMS float64 `json:"longest_ms"`
-	ShutMS    int64   `json:"shut_ms,omitempty"` // time for which the port was closed
+	ShutMS    int64   `json:"shut_ms,omitempty"` // how long a restart kept new connections waiting
 	P99Before float64 `json:"p99_before_ms"`
 	P99During float64 `json:"p99_during_ms"`
 	// Unknown describes the requests that are missing from the figures.
 	Unknown string `json:"unknown,omitempty"`
-	// Warning lists the client timeouts that ShutMS has exceeded.
+	// Warning lists the client timeouts that the wait of ShutMS has exceeded.
 	Warning string `json:"warning,omitempty"`
 }
 

@@ -12,9 +12,9 @@ import (
 	"tidal/node/client/internal/chooser"
 )
 
-// errClusterReplaced ends a write if the client has switched to a recovered or restored cluster
-// during the call. The write carries a log position (see positions), which is valid only in the
-// previous cluster.
+// errClusterReplaced ends a write that carries a log position or may already have been applied, if
+// the client switches to a recovered or restored cluster during the call. The new cluster knows
+// neither the position nor the outcome.
 var errClusterReplaced = errors.New("another cluster has taken the place of the client's cluster during the call, and nothing was done")
 
 // attempts records the failed attempts of a call.
