@@ -158,10 +158,15 @@ func (c *callerConn) sendFrame(frame []byte) (io.Reader, error) {
 		return nil, err
 	}
 	var head struct {
-		Length uint32 // of what follows Kind; 0 in a pong
+		Length uint32 // of what follows Kind
 		Kind   byte
 	}
-	for head.Length == 0 {
+	// Skip the frames before the reply, such as the pongs that a node sends while it reads slowly.
+	const frameReply = 8
+	for head.Kind != frameReply {
+		if _, err := io.CopyN(io.Discard, c.stream, int64(head.Length)); err != nil {
+			return nil, err
+		}
 		if err := endian.Read(c.stream, endian.BigEndian, &head); err != nil {
 			return nil, err
 		}
