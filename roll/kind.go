@@ -1,6 +1,10 @@
 package roll
 
-import "fmt"
+import (
+	"fmt"
+
+	"tidal/node/unstable/plural"
+)
 
 // KindGeneric is the kind of a cluster that is not tidal. A roll knows only the reachability,
 // readiness and incarnation of its nodes, and nothing of tables, owners or refused requests.
