@@ -56,8 +56,8 @@ func (r *Runner) renewClaims(ctx context.Context) {
 	if !r.Plan.traits().claimsExpire {
 		return
 	}
-	r.renewing.Lock()
-	defer r.renewing.Unlock()
+	r.renewing <- struct{}{}
+	defer func() { <-r.renewing }()
 	for _, id := range r.claimedNodes() {
 		r.mu.Lock()
 		e := r.mu.entries[id]
@@ -87,8 +87,8 @@ func (r *Runner) answersAs(ctx context.Context, id, incarnation string) bool {
 // stopRenewing ends the renewal of a node's claim, and waits for a renewal in flight, which could
 // otherwise drain the next incarnation.
 func (r *Runner) stopRenewing(id string) {
-	r.renewing.Lock()
-	defer r.renewing.Unlock()
+	r.renewing <- struct{}{}
+	defer func() { <-r.renewing }()
 	r.setClaimHeld(id, false)
 }
 

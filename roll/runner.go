@@ -172,7 +172,8 @@ type Runner struct {
 	emitting sync.Mutex // held while Say is called
 	// renewing is held while claims are renewed, so that stopRenewing can wait for a renewal in
 	// flight. A late renewal would drain a node again after it was undrained.
-	renewing sync.Mutex
+	// It is a channel because the virtual time of a test stands still during a wait for a mutex.
+	renewing chan struct{}
 	mu       struct {
 		sync.Mutex
 		heldClaims  map[string]bool // nodes whose claims are to be renewed
@@ -260,6 +261,7 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 // run calls work, and meanwhile renews the roll's lock and reads the nodes' request counts.
 // Afterwards it records the result in the journal.
 func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
+	r.renewing = make(chan struct{}, 1)
 	r.mu.heldClaims = map[string]bool{}
 	r.mu.entries = map[string]journalEntry{}
 	r.mu.commandErrors = map[string]error{}
