@@ -98,10 +98,10 @@ type Limits struct {
 	// CompareEvery is the interval between comparisons of a table's replicas. The default is 1 h.
 	CompareEvery time.Duration
 
-	// StallAfter is how long the raft loop may be blocked before the node reports a stall. The
-	// default is 1 s.
+	// StallAfter is the time for which the raft loop may be blocked before the node reports a
+	// stall. The default is 1 s.
 	StallAfter time.Duration
-	// StallEnd is how long a stall may last before the node exits. The default is 30 s.
+	// StallEnd is the time for which a stall may last before the node exits. The default is 30 s.
 	StallEnd time.Duration
 }
 

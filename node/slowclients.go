@@ -25,8 +25,8 @@ const (
 	slowAfter = 250 * time.Millisecond
 	// tailTime is a pause that lets the last bytes of a slow response leave the kernel's buffers.
 	tailTime = 2 * time.Second
-	// shutGrace is how long the node waits for slow clients after it has shut the port. A client
-	// can delay the restart by at most shutGrace plus answerGrace.
+	// shutGrace is the time for which the node waits for slow clients after it has shut the port. A
+	// client can delay the restart by at most shutGrace plus answerGrace.
 	shutGrace = 750 * time.Millisecond
 	// answerGrace is the time for writing an answer that the cluster has just given.
 	answerGrace = 100 * time.Millisecond

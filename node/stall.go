@@ -7,7 +7,8 @@ import (
 	"tidal/node/internal/raft/rafthost"
 )
 
-// blameAfter is how long the raft loop's current task must have run to count as the cause of a stall.
+// blameAfter is the time for which the raft loop's current task must have run to count as the cause
+// of a stall.
 const blameAfter = 250 * time.Millisecond
 
 // stallCause explains a stall of the raft loop.

@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-// rateReadings is how many readings of a node's request count are used before a restart, and how
+// rateReadings sets how many readings of a node's request count are used before a restart, and how
 // many after it, to estimate the node's request rate.
 const rateReadings = 5
 

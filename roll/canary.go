@@ -29,7 +29,8 @@ type Canary struct {
 	// Attempt makes attempt n, counting from 1. It returns "" or a short description of the failure.
 	Attempt func(ctx context.Context, n uint64) string
 	Every   time.Duration // the interval between two attempts
-	// Around is how long the canary runs before the first node is rolled, and after the last.
+	// Around is the time for which the canary runs before the first node is rolled, and after the
+	// last.
 	Around time.Duration
 
 	mu struct {
@@ -168,8 +169,8 @@ func (c *Canary) report() *CanaryReport {
 	}
 }
 
-// canaryInterval is how often the runner wakes up while it waits for the canary, before the first
-// node and after the last.
+// canaryInterval is the interval at which the runner wakes up while it waits for the canary, before
+// the first node and after the last.
 const canaryInterval = 50 * time.Millisecond
 
 // refused returns the number of refused requests and failed canary attempts.

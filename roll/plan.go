@@ -45,8 +45,9 @@ type Options struct {
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
-	// Trial is how long the first node must stay up before the second one is stopped. The last node
-	// must stay up equally long before the roll ends. The Settle time counts towards this period.
+	// Trial is the time for which the first node must stay up before the second one is stopped. The
+	// last node must stay up equally long before the roll ends. The Settle time counts towards this
+	// period.
 	Trial time.Duration `json:"trial,omitempty"`
 	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
 	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`

@@ -13,8 +13,8 @@ import (
 	"tidal/node/api"
 )
 
-// sampleEvery is how often the nodes' request counts are read during a roll. A graceful restart
-// between two readings loses nothing, because the node passes its final counts to its next
+// sampleEvery is the interval at which the nodes' request counts are read during a roll. A graceful
+// restart between two readings loses nothing, because the node passes its final counts to its next
 // incarnation.
 const sampleEvery = time.Second
 
@@ -181,8 +181,8 @@ func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duratio
 }
 
 // read adds a new reading. The parameter asked is the time at which the reading was requested. The
-// result is how long the node's port was shut since the previous reading. If all earlier readings
-// have failed, it notes in x.unknown that the node's requests up to now are missing.
+// result is the time for which the node's port was shut since the previous reading. If all earlier
+// readings have failed, it notes in x.unknown that the node's requests up to now are missing.
 func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
 	if x.firstFailed && !x.seen {
 		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))

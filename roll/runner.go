@@ -99,10 +99,10 @@ const (
 	ownersStall = 2 * time.Second
 	// maxAttempts limits the attempts to drain and stop a node.
 	maxAttempts = 3
-	// maxCheckAge is how old the result of the checks may be when a node is stopped. Older checks
+	// maxCheckAge is the maximum age of the results of the checks when a node is stopped. Older checks
 	// are repeated first.
 	maxCheckAge = 5 * time.Second
-	// maxFlaps is how often a node may lose its readiness while it settles.
+	// maxFlaps is the number of times that a node may lose its readiness while it settles.
 	maxFlaps = 3
 )
 

@@ -26,7 +26,7 @@ const (
 	// looks for the cause of the delay.
 	quorumTimeout = 6 * time.Second
 
-	// endpointTimeout is how long the endpoints get to return a confirmed status, before the
+	// endpointTimeout is the time that the endpoints get to return a confirmed status, before the
 	// metadata leader is also asked directly.
 	endpointTimeout = 1500 * time.Millisecond
 

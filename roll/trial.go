@@ -15,8 +15,8 @@ const (
 	// minTrialPatience is the minimum time that a binary on trial may go without progress before it
 	// is killed.
 	minTrialPatience = 10 * time.Second
-	// supervisorTime is how long the roll waits, after a failed trial, for the node's supervisor to
-	// start the old binary and for the node to answer.
+	// supervisorTime is the time for which the roll waits, after a failed trial, for the node's
+	// supervisor to start the old binary and for the node to answer.
 	supervisorTime = 15 * time.Second
 	// programsTimeout limits one request for the list of a node's binaries. It leaves the node time
 	// to hash them.

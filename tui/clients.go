@@ -12,7 +12,7 @@ import (
 // busiestFirst is the default order of clients.
 const busiestFirst = "-load"
 
-// idleShown is how long an idle client stays in the list after its last request.
+// idleShown is the time for which an idle client stays in the list after its last request.
 const idleShown = time.Minute
 
 func clientColumns() []column {

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// restartTime is how long a node counts as restarting after a clean shutdown. There is no limit
-	// while a roll waits for the node.
+	// restartTime is the time for which a node counts as restarting after a clean shutdown. There
+	// is no limit while a roll waits for the node.
 	restartTime = 10 * time.Second
-	// handOverTime is how long a table may lack an owner before that is shown as a problem.
+	// handOverTime is the time for which a table may lack an owner before that is shown as a problem.
 	handOverTime = 2 * time.Second
 )
 

@@ -8,7 +8,7 @@ type TableUsage struct {
 	// DiskBytes estimates the size of the owner's replica on disk, with its history and without its log; absent if the
 	// owner runs a release before 0.4.0.
 	DiskBytes *uint64 `json:"disk_bytes,omitempty"`
-	// Used is what counts against the table's size limit: the keys and values of its rows and of their history since the
+	// Used is the size that counts against the table's size limit: the keys and values of its rows and of their history since the
 	// last compaction, and 64 bytes for each of these and for each lease. It is absent without such a limit.
 	Used *uint64 `json:"used_bytes,omitempty"`
 	// Full means that the table is at its size limit, and refuses puts.

@@ -19,7 +19,7 @@ const (
 	closedLevel   = 5 // the metadata can close a table of either kind
 )
 
-// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions, the limits and the zones.
+// Marks are the facts that a cluster knows of its tables besides their contents. Earlier releases skip the revisions, the limits and the zones.
 type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables

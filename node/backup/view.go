@@ -17,7 +17,7 @@ import (
 // silentLimit is the time after which a member that its peers do not hear counts as down, in milliseconds.
 const silentLimit = 2000
 
-// view is what a backup knows about the cluster.
+// view holds the facts that a backup knows about the cluster.
 type view struct {
 	*sources
 

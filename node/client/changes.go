@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// watchSilence is how long a watch may receive nothing before it leaves its node, even if no
-	// other node is ready.
+	// watchSilence is the time for which a watch may receive nothing before it leaves its node,
+	// even if no other node is ready.
 	watchSilence = 15 * time.Second
 	// maxResumePause bounds the wait between two attempts to resume a watch.
 	maxResumePause = time.Second

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// positionLife is how long the client uses a cached position. It is well below the 15 minutes
-	// after which a table may refuse a position.
+	// positionLife is the time for which the client uses a cached position. It is well below the 15
+	// minutes after which a table may refuse a position.
 	positionLife = 5 * time.Minute
 	// positionKey is the key of the row that the client reads to learn a table's position. The row
 	// need not exist.

@@ -15,8 +15,9 @@ import (
 // maxProxiedAnswer suffices for the largest answer of a history table.
 const maxProxiedAnswer = 257 << 20
 
-// renewalHedge is how long a lease renewal waits for one node before it also asks the next. It is
-// short because the proxy does not know the lease's TTL, which may be only a few seconds.
+// renewalHedge is the time for which a lease renewal waits for one node before it also asks the
+// next. It is short because the proxy does not know the lease's TTL, which may be only a few
+// seconds.
 const renewalHedge = 500 * time.Millisecond
 
 // Proxy sends the request req on behalf of `tidal proxy`, and stores the table position from the

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// missedAfter is how late a heartbeat may be before its connection counts as lost.
+	// missedAfter is the delay of a heartbeat after which its connection counts as lost.
 	missedAfter = time.Second
 	// answerGap is the pause that a healthy node may make within a large answer.
 	answerGap = 2 * time.Second

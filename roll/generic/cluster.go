@@ -26,7 +26,8 @@ const (
 	maxVersion       = 500             // the size limit of a version, in bytes
 )
 
-// errCountsNothing is what Requests returns, because generic nodes do not count their requests.
+// errCountsNothing is the error that Requests returns, because generic nodes do not count their
+// requests.
 var errCountsNothing = errors.New("nodes of kind generic count nothing")
 
 // SilentError is returned by View if no node answers.

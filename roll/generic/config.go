@@ -67,7 +67,8 @@ type CanarySettings struct {
 	Command any    `toml:"command"` // {attempt} is the number of the attempt
 	Every   string `toml:"every"`
 	Limit   string `toml:"limit"` // the timeout of one attempt
-	// Around is how long the canary runs before the first node is rolled, and after the last.
+	// Around is the time for which the canary runs before the first node is rolled, and after the
+	// last.
 	Around string `toml:"around"`
 }
 

@@ -11,7 +11,7 @@ import (
 	"tidal/roll"
 )
 
-// stopInterval is how often stopByDrain checks whether the node's process has ended.
+// stopInterval is the interval at which stopByDrain checks whether the node's process has ended.
 const stopInterval = 250 * time.Millisecond
 
 // Restart implements roll.Driver. If the drain command ends the node's process, Restart runs it

@@ -19,7 +19,8 @@ type Row struct {
 	Table  string
 	Key    string
 
-	// pollInterval is how often the row is read to see the operator's heartbeat. 0 means every second.
+	// pollInterval is the interval at which the row is read to see the operator's heartbeat. 0
+	// means every second.
 	pollInterval time.Duration
 	// maxSilence is the time without a heartbeat after which the operator counts as dead. 0 means
 	// api.RollSilence.

@@ -35,7 +35,7 @@ type TLSSettings struct {
 
 	// Reload is a command that makes the node read its files. Without one, the node is restarted.
 	Reload any `json:",omitempty" toml:"reload"`
-	// ReloadLimit is how long the node may take, after Reload, to serve its new certificate.
+	// ReloadLimit is the time that the node may take, after Reload, to serve its new certificate.
 	ReloadLimit string `json:",omitempty" toml:"reload_limit"`
 	// RestartForTrust is set if the system reads its trusted authorities only when it starts.
 	RestartForTrust bool `json:",omitempty" toml:"restart_for_trust"`

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// overdueAfter is how much longer a probe may take than it took the last time. After that, its
+	// overdueAfter limits how much longer a probe may take than it took the last time. After that, its
 	// previous answer counts as out of date.
 	overdueAfter = 3 * time.Second
 	// certificateMargin is the remaining validity below which a certificate is reported as expiring

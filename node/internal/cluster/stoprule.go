@@ -9,7 +9,7 @@ import (
 	"tidal/node/unstable/quorum"
 )
 
-// stopFacts is what the metadata leader knows when a node asks to stop.
+// stopFacts holds the facts that the metadata leader knows when a node asks to stop.
 type stopFacts struct {
 	node      string       // the node that asks
 	running   []string     // the other nodes that have a lease and show signs of life

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// goal is what tidal should reach in a figure. The zero goal only reports the figure.
+// goal is the value that tidal should reach in a figure. The zero goal only reports the figure.
 type goal struct {
 	word  string // "at least" or "at most"
 	bound float64

@@ -303,7 +303,7 @@ func (c *foreignSystem) awaitUnsafe(t *testing.T) {
 	})
 }
 
-// clientCost is what clients saw of a procedure.
+// clientCost holds the failures and pauses that clients saw during a procedure.
 type clientCost struct {
 	sent, failed int
 	pause        time.Duration // the longest between two successes of one client

@@ -211,7 +211,7 @@ func (h *neighbourhood) awaitCalm(t *testing.T) {
 	}
 }
 
-// stability is what a phase must leave as it is.
+// stability is the state that a phase must leave as it is.
 type stability struct {
 	terms  map[string]uint64 // by table; each new owner begins one
 	stalls float64

@@ -32,7 +32,7 @@ type backedUpTable struct {
 	Zones    api.Zones         `json:"preferred_zones,omitempty"`
 }
 
-// backedUpHistory is what a history table has beside its rows.
+// backedUpHistory is the state that a history table has beside its rows.
 type backedUpHistory struct {
 	Setting api.History             `json:"setting"`
 	Leases  []api.LeaseTerm         `json:"leases"`

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// clockSlack is how far two clocks may differ before one of them counts as wrong.
+// clockSlack is the amount by which two clocks may differ before one of them counts as wrong.
 const clockSlack = time.Minute
 
 // clock provides the timestamps of a run. It starts from a node's time and advances with the local

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// closeTimeout is how long a run may take to store its last segments once it is told to stop.
+	// closeTimeout is the time that a run may take to store its last segments once it is told to stop.
 	closeTimeout = 15 * time.Second
 	// sealTime is the part of closeTimeout that is reserved for the segment that marks the end of
 	// the run.

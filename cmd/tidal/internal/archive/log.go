@@ -18,9 +18,9 @@ import (
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout is how long a request for a page of a table's log may go without progress, while
-	// the segment waits for it. The limit for a table doubles after each timeout, up to 16 times
-	// pageTimeout.
+	// pageTimeout is the time for which a request for a page of a table's log may go without
+	// progress, while the segment waits for it. The limit for a table doubles after each timeout,
+	// up to 16 times pageTimeout.
 	pageTimeout = 3 * time.Second
 )
 

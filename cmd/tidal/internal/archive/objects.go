@@ -27,7 +27,7 @@ const (
 	objectTimeout = 5 * time.Minute // for one transfer
 	retryPause    = time.Second
 	readAttempts  = 4
-	// firstPatience is how long the upload of a backup's first part is retried. It is short,
+	// firstPatience is the time for which the upload of a backup's first part is retried. It is short,
 	// because giving up at that point loses little work.
 	firstPatience = 5 * time.Second
 )

@@ -83,9 +83,9 @@ func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, first
 // expired returns the runs to prune, the oldest first. A run expires when the time since its end
 // exceeds keep, provided that there is a newer healthy run with a complete base.
 //
-// refusedFor is how long the bucket has been refusing the archiver's segments. Unlike other periods
-// without segments, this time counts towards the age of the runs. Otherwise nothing in a full
-// bucket would ever expire.
+// refusedFor is the time for which the bucket has been refusing the archiver's segments. Unlike
+// other periods without segments, this time counts towards the age of the runs. Otherwise nothing
+// in a full bucket would ever expire.
 func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun) {
 	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
 		s := r.status(a.now)

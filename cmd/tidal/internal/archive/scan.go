@@ -24,8 +24,8 @@ const (
 	// largeRest is the pause after the scan of a large table, as a multiple of the time that the
 	// scan took.
 	largeRest = 3
-	// scanWait is how long a round waits for the scans of the small tables before it writes its
-	// segment.
+	// scanWait is the time for which a round waits for the scans of the small tables before it
+	// writes its segment.
 	scanWait = 2 * time.Second
 )
 

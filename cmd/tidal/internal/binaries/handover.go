@@ -22,7 +22,7 @@ const TrialEnv = "_TIDAL_TRIAL"
 // maxTrialLog is the size in bytes at which the log of a trial starts anew.
 const maxTrialLog = 1 << 20
 
-// handover is what the old binary tells the new one. It passes between releases, so fields may
+// handover is the message from the old binary to the new one. It passes between releases, so fields may
 // only be added.
 type handover struct {
 	Terms     trial.Terms `json:"terms"`

@@ -2,7 +2,7 @@ package early
 
 import "os"
 
-// mine is whether this package set the variable.
+// mine is true if this package set the variable.
 var mine bool //nolint:gochecknoglobals // the one exception: it must be there before other packages' init
 
 // variable makes bubbletea's terminal library believe that nobody is at the other

@@ -17,7 +17,7 @@ type Presented struct {
 	Authorities []string // keys and serial numbers of the other certificates above it
 }
 
-// KeyHistory is what the metadata must remember in order to prune revocations.
+// KeyHistory holds the facts that the metadata must remember in order to prune revocations.
 type KeyHistory struct {
 	Rotations   uint64 // number of rotations that have begun at Level4
 	LongestLife uint64 // longest default lifetime of a certificate so far, in seconds

@@ -19,7 +19,7 @@ const frameHead = bodyChunk / 2
 // pongEvery is well below the 3 s of silence after which the Go client ends a stream.
 const pongEvery = 500 * time.Millisecond
 
-// streamUploadWait is how long a large call may wait unread. The stream's later calls and pings wait as long.
+// streamUploadWait is the time for which a large call may wait unread. The stream's later calls and pings wait as long.
 const streamUploadWait = 2 * time.Second
 
 // read processes frames until an error, which it returns.

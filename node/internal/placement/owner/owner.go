@@ -55,7 +55,7 @@ type Options struct {
 	FollowsMetadata func() bool
 	// OnFull is called when a table that is owned here has reached its size limit. It may be nil.
 	OnFull func(table string)
-	// Space is what an owner needs to protect full disks, and to free them.
+	// Space holds the options that an owner needs to protect full disks, and to free them.
 	Space SpaceOptions
 	// Reserve raises the ceiling of a table's revisions in the metadata. It may be nil.
 	Reserve func(context.Context, api.Reached) error

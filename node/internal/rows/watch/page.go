@@ -42,7 +42,7 @@ func appendCopies(dst []history.Event, events ...history.Event) []history.Event 
 	return dst
 }
 
-// scope is what a poll asks for.
+// scope describes the changes that a poll asks for.
 type scope struct {
 	span     history.Span
 	previous bool

@@ -28,7 +28,7 @@ const (
 	maxKeyGrowth = maxRowGrowth + 2*api.MaxValue
 )
 
-// Growth is what a command writes that its size in the log does not show.
+// Growth describes the writes of a command that its size in the log does not show.
 type Growth struct {
 	Bytes int64
 	Rows  int // that it deletes, or that it replaces and are from before the switch

@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// Refusal is why a command had no effect. Dedup records store it, not its text. The numbers are on disk: append only.
+// Refusal is the reason why a command had no effect. Dedup records store it, not its text. The numbers are on disk: append only.
 type Refusal byte
 
 // The refusals.

@@ -36,7 +36,7 @@ var changes = []string{quiet, renewal, inPlace, sigterm, scaling}
 // row is one client during one change.
 type row struct{ change, client string }
 
-// outcome is what the clients of one cluster saw.
+// outcome holds the observations of one cluster's clients.
 type outcome struct {
 	calls     map[row]tally
 	watches   map[string]error // by client

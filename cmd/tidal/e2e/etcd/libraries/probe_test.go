@@ -45,7 +45,7 @@ func startProbe(t *testing.T, library, url, key string, files harness.Files) *pr
 	return p
 }
 
-// result is what a probe has seen. The writes are numbered.
+// result holds a probe's observations. The writes are numbered.
 type result struct {
 	Calls        int      `json:"calls"`
 	Errors       []string `json:"errors"`

@@ -145,6 +145,6 @@ func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handsh
 	return slices.Compact(clients)
 }
 
-// evacuationTimeout is how long evacuate waits for the nodes to replace the certificates that a
-// stolen issuer has signed. After that time, the issuer is revoked anyway.
+// evacuationTimeout is the time for which evacuate waits for the nodes to replace the certificates
+// that a stolen issuer has signed. After that time, the issuer is revoked anyway.
 const evacuationTimeout = 20 * time.Second

@@ -21,8 +21,8 @@ const (
 	// askTimeout limits one call of askNodes, so that a node that hangs does not use up all the
 	// time of --stall.
 	askTimeout = 20 * time.Second
-	// recoveryTime is how long the planning of a rollback waits for a blocking check to pass. After
-	// a crash, tables need a few seconds to get an owner and to catch up.
+	// recoveryTime is the time for which the planning of a rollback waits for a blocking check to
+	// pass. After a crash, tables need a few seconds to get an owner and to catch up.
 	recoveryTime = 5 * time.Second
 )
 

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// watchInterval is how often `tidal roll watch` reads the journal.
+	// watchInterval is the interval at which `tidal roll watch` reads the journal.
 	watchInterval = 500 * time.Millisecond
-	// silenceThreshold is how long a roll's operator must have been silent before the output
+	// silenceThreshold is the time for which a roll's operator must have been silent before the output
 	// mentions it. An operator sends a heartbeat every 2 s.
 	silenceThreshold = 5 * time.Second
 	// briefWait limits the messages about waits when --verbose is not given. Such a message gets a

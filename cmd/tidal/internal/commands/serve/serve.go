@@ -23,8 +23,8 @@ import (
 type app struct{ shell.App }
 
 const (
-	// configSettleTime is how long a configuration file must be unchanged to count as completely
-	// written.
+	// configSettleTime is the time for which a configuration file must be unchanged to count as
+	// completely written.
 	configSettleTime = time.Second
 	// configRetryInterval is the pause between two attempts to read a configuration file that is
 	// invalid, but may still be being written.
