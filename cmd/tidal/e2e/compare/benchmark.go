@@ -64,7 +64,7 @@ func benchmarks() (all []scenario) {
 		}},
 		{"lease-keepalive", "lease-keepalive --total %d", 20_000, withCPU(0.9)},
 	} {
-		all = append(all, scenario{b.name, []string{tidal, etcd}, b.measure})
+		all = append(all, scenario{b.name, []string{tidal, etcd, release}, b.measure})
 	}
 	return all
 }

@@ -9,8 +9,11 @@ import (
 
 const bulkTables = 4
 
-// measureBulk loads 6.1 GB, and then rolls the cluster under a steady load.
-func measureBulk(ctx context.Context, t *trial) error {
+// bulk is a scenario with a number of rows of 6 KB, all of which are on each node.
+type bulk struct{ rows int }
+
+// measure loads the rows, and then rolls the cluster under a steady load.
+func (b bulk) measure(ctx context.Context, t *trial) error {
 	c, err := startTidal(ctx, t, nodes)
 	if err != nil {
 		return err
@@ -19,7 +22,7 @@ func measureBulk(ctx context.Context, t *trial) error {
 	if err = c.createTables(ctx, bulkTables); err != nil {
 		return err
 	}
-	rows := t.scaled(1_000_000 / bulkTables)
+	rows := t.scaled(b.rows / bulkTables)
 	rate, err := c.fill(ctx, tableNames(bulkTables), rows, largeValue)
 	if err != nil {
 		return err

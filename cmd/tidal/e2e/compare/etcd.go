@@ -26,7 +26,7 @@ type etcdClient []*grpc.ClientConn
 // startEtcdAPI starts a cluster of etcd, or of tidal with a history table, and waits until each node serves reads.
 func startEtcdAPI(ctx context.Context, t *trial) (etcdClient, error) {
 	start := startEtcd
-	if t.store == tidal {
+	if t.store != etcd {
 		start = startHistoryTable
 	}
 	if err := start(ctx, t); err != nil {

@@ -25,19 +25,26 @@ const (
 // scenario is a measurement on a new cluster of each of its stores.
 type scenario struct {
 	name    string
-	stores  []string // with tidal alone, it runs in one round only
+	stores  []string
 	measure func(context.Context, *trial) error
+}
+
+// hasOtherProduct reports whether the scenario compares tidal with etcd or NATS. The other scenarios
+// take many minutes, so they run in one round only.
+func (s scenario) hasOtherProduct() bool {
+	return slices.Contains(s.stores, etcd) || slices.Contains(s.stores, natsJS)
 }
 
 func scenarios() []scenario {
 	return append(slices.Concat(benchmarks(), shapes()),
-		scenario{serialScenario, []string{tidal, etcd}, measureSerial},
+		scenario{serialScenario, []string{tidal, etcd, release}, measureSerial},
 		scenario{"tables", []string{tidal, release, natsJS}, measureTables},
-		scenario{"bulk", []string{tidal}, measureBulk},
-		scenario{"history", []string{tidal}, measureHistory},
-		scenario{"kubernetes", []string{tidal, etcd}, measureKubernetes},
-		scenario{"idle", []string{tidal}, measureIdle},
-		scenario{"leases", []string{tidal, etcd}, measureLeases},
+		scenario{"bulk-1GB", []string{tidal, release}, bulk{rows: 164_000}.measure},
+		scenario{"bulk", []string{tidal, release}, bulk{rows: 1_000_000}.measure},
+		scenario{"history", []string{tidal, release}, measureHistory},
+		scenario{"kubernetes", []string{tidal, etcd, release}, measureKubernetes},
+		scenario{"idle", []string{tidal, release}, measureIdle},
+		scenario{"leases", []string{tidal, etcd, release}, measureLeases},
 	)
 }
 
@@ -105,9 +112,11 @@ func run(s *settings, chosen []scenario) (failed error) {
 	var all results
 	defer func() { fmt.Print(all.table()) }()
 	for _, sc := range chosen {
-		begun, before, trials := time.Now(), readTicks(), s.rounds*len(sc.stores)
-		if len(sc.stores) == 1 {
-			trials = 1
+		begun := time.Now()
+		before := readTicks()
+		trials := len(sc.stores)
+		if sc.hasOtherProduct() {
+			trials *= s.rounds
 		}
 		for n := 0; n < trials && ctx.Err() == nil; n++ {
 			t := &trial{settings: s, scenario: sc.name, store: sc.stores[(n+n/len(sc.stores))%len(sc.stores)], results: &all}

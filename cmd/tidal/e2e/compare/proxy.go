@@ -30,7 +30,7 @@ func (t *trial) proxyFiles() (harness.Files, error) {
 	if err != nil {
 		return files, err
 	}
-	if t.store == tidal {
+	if t.store != etcd {
 		return files, os.WriteFile(filepath.Join(filepath.Dir(files.Cert), "bundle.crt"), bundle, 0o600)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -64,7 +64,8 @@ func (t *trial) startProxy(ctx context.Context, files harness.Files) (string, er
 	if err != nil {
 		return "", err
 	}
-	program, args := t.tidal, []string{"proxy", "--listen", addrs[0], "--dir", filepath.Dir(files.Cert)}
+	program := t.tidalBinary()
+	args := []string{"proxy", "--listen", addrs[0], "--dir", filepath.Dir(files.Cert)}
 	for _, url := range t.urls() {
 		args = append(args, "--endpoint", url)
 	}

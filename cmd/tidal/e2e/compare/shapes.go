@@ -41,7 +41,7 @@ func shapes() (all []scenario) {
 		{name: "count", goal: 1, rows: 200_000, size: 200, clients: 1, repeats: 60, do: countRows},
 		{name: "range-overwritten", goal: 1.2, rows: txnPuts, size: smallValue, writes: 400, clients: 4, repeats: 5_000, do: listOrOverwrite},
 	} {
-		all = append(all, scenario{s.name, []string{tidal, etcd}, s.measure})
+		all = append(all, scenario{s.name, []string{tidal, etcd, release}, s.measure})
 	}
 	return all
 }

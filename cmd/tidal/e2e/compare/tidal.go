@@ -20,19 +20,23 @@ import (
 type tidalCluster struct {
 	*trial
 
-	binary string
 	web    *http.Client
 	native *client.Client // over streams
 }
 
 var errOverloaded = errors.New("overloaded")
 
+// tidalBinary returns the program of a trial whose store is tidal or its last release.
+func (t *trial) tidalBinary() string {
+	if t.store == release {
+		return t.program("tidal-" + release)
+	}
+	return t.tidal
+}
+
 // startTidal founds a cluster.
 func startTidal(ctx context.Context, t *trial, founders int) (c *tidalCluster, err error) {
-	c = &tidalCluster{trial: t, binary: t.tidal}
-	if t.store == release {
-		c.binary = t.program("tidal-" + release)
-	}
+	c = &tidalCluster{trial: t}
 	if t.addrs, err = t.freePorts(founders); err != nil {
 		return nil, err
 	}
@@ -60,7 +64,7 @@ func (c *tidalCluster) close() {
 
 func (c *tidalCluster) startNode(i int, members []string) error {
 	node := harness.Node{ID: name(i), Data: c.path(name(i)), Cluster: "compare", URL: "https://" + c.addrs[i], TLS: c.nodeFiles(i)}
-	return c.serve(i, c.binary, append(node.Args(), "--cluster-members", strings.Join(members, ","))...)
+	return c.serve(i, c.tidalBinary(), append(node.Args(), "--cluster-members", strings.Join(members, ","))...)
 }
 
 func (c *tidalCluster) awaitReady(ctx context.Context, node int) error {
@@ -73,7 +77,7 @@ func (c *tidalCluster) command(ctx context.Context, args ...string) error {
 	for _, url := range c.urls() {
 		args = append(args, "--endpoint", url)
 	}
-	_, err := harness.Output(ctx, c.binary, args...)
+	_, err := harness.Output(ctx, c.tidalBinary(), args...)
 	return err
 }
 
