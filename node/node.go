@@ -279,6 +279,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.port.report("opening its database")
 	n.space = space.New(c, n.o.Disk, n.log)
+	n.snapshotPace = pace.New(n.o.Limits.SnapshotRate)
 	// Check the format first: a later release's database may not even open. A damaged format file is
 	// rewritten below.
 	err = store.CheckFormat(n.o.Disk, formatFile(c))
@@ -298,7 +299,8 @@ func (n *node) prepare(ctx context.Context) error {
 		Synced:        n.latencies.Synced,
 		// The database's background work gives way while TLS handshakes queue up, because waiting
 		// clients keep opening more connections until one succeeds.
-		Yield: n.handshakes.Crowded,
+		Yield:   n.handshakes.Crowded,
+		Copying: func() bool { return n.snapshotPace.Rate() > 0 },
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
 		},

@@ -12,7 +12,6 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/raft/rafthost"
-	"tidal/node/internal/sys/pace"
 )
 
 // stagingFolder holds incoming snapshots, inside the data directory. Its contents are obsolete
@@ -21,7 +20,6 @@ const stagingFolder = "staging"
 
 // buildSnapshots creates the sender and the receiver of snapshots.
 func (n *node) buildSnapshots() (err error) {
-	n.snapshotPace = pace.New(n.o.Limits.SnapshotRate)
 	n.outbox = rafthost.NewOutbox(rafthost.OutboxOptions{
 		DB:        n.db,
 		Carrier:   n.sendSnapshot,

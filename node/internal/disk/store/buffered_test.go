@@ -23,14 +23,11 @@ func TestLargeTableIsBuffered(t *testing.T) {
 		return nil
 	})))
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 6000)
-	f, err := db.CreateFile("large.sst")
-	check(t, err)
 	for i := range rows {
 		_, _ = random.Read(value)
-		check(t, f.Set(fmt.Appendf(nil, "c%04d", i), value))
+		set(t, db, fmt.Sprintf("c%04d", i), string(value))
 	}
-	check(t, f.Close())
-	check(t, db.Ingest([]byte("c"), []byte("d"), []string{f.Path()}))
+	timeFlush(t, db)
 	if n := writes.Load(); n > rows/4 {
 		t.Errorf("%d rows took %d writes", rows, n)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -39,11 +38,12 @@ func (d *DB) CreateFile(path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
-	f = &syncedFile{File: f, uncached: true}
 	o := sstable.WriterOptions{
-		TableFormat: pebbleFormat.MaxTableFormat(), FilterPolicy: bloom.FilterPolicy(filterBits), FilterType: sstable.TableFilter,
+		TableFormat:  pebbleFormat.MaxTableFormat(),
+		FilterPolicy: bloom.FilterPolicy(filterBits),
+		FilterType:   sstable.TableFilter,
 	}
-	return &File{w: sstable.NewWriter(objstorageprovider.NewFileWritable(f), o), path: path}, nil
+	return &File{w: sstable.NewWriter(newDirectWriter(f), o), path: path}, nil
 }
 
 // Set adds a key. Keys must be added in ascending order.

@@ -22,6 +22,9 @@ const (
 	compactionRate = 4 << 20
 	deletionRate   = 16 << 20
 
+	// slowdownDuringCopy divides the rates of compactions and deletions: see Options.Copying.
+	slowdownDuringCopy = 8
+
 	forcedFor    = 2 * time.Second        // duration of forcedRate
 	deletionStep = 512 << 10              // bytes that one truncation frees
 	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
@@ -42,6 +45,7 @@ type pacer struct {
 	closed    chan struct{} // closed when Close begins
 
 	yield    func() bool // see Options.Yield; may be nil
+	copying  func() bool // see Options.Copying; may be nil
 	full     func() bool // see Options.Full; may be nil
 	noSpace  func()      // see Options.NoSpace; may be nil
 	heavy    atomic.Bool // the last sample found a heavy load
@@ -89,6 +93,15 @@ func (p *pacer) pause(bytes, rate int64) {
 	for p.calm() && time.Until(end) > 0 {
 		p.sleep(min(time.Until(end), pauseStep))
 	}
+}
+
+// leaveRoomForCopy returns the rate of background work, which is lower while the node copies a
+// snapshot. A backlog or a full disk still ends all pacing.
+func (p *pacer) leaveRoomForCopy(usualRate int64) int64 {
+	if p.copying != nil && p.copying() {
+		return usualRate / slowdownDuringCopy
+	}
+	return usualRate
 }
 
 func (p *pacer) yields() bool { return p.yield != nil && p.yield() }
@@ -163,7 +176,7 @@ func (fs pacedFS) shrink(name string) {
 		return
 	}
 	for size := info.Size(); size > 0 && err == nil && fs.pacer.calm(); {
-		fs.pacer.pause(deletionStep, deletionRate)
+		fs.pacer.pause(deletionStep, fs.pacer.leaveRoomForCopy(deletionRate))
 		size = (size - 1) / deletionStep * deletionStep
 		err = os.Truncate(name, size)
 		fs.pacer.awaitRelease()
@@ -197,7 +210,7 @@ func (f *pacedFile) Write(p []byte) (int, error) {
 	case len(p) < tableBuffer || !f.pacer.calm():
 		return f.File.Write(p)
 	case f.category == compactionOutput:
-		f.pacer.pause(int64(len(p)), compactionRate)
+		f.pacer.pause(int64(len(p)), f.pacer.leaveRoomForCopy(compactionRate))
 	case within(f.pacer.forcedAt.Load(), forcedFor):
 		f.pacer.pause(int64(len(p)), forcedRate)
 	default:

@@ -158,32 +158,23 @@ func TestOpenDelaysDeletions(t *testing.T) {
 	}
 }
 
-// TestStagedFileIsSyncedInSteps writes 4 MiB to a fast and to a slow disk.
-func TestStagedFileIsSyncedInSteps(t *testing.T) {
-	for syncTime, want := range map[time.Duration][2]int64{0: {12, 17}, time.Second: {1, 2}} {
-		synctest.Test(t, func(t *testing.T) {
-			var syncs atomic.Int64
-			db := open(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if op.Kind == errorfs.OpFileSyncData && op.Path == "staged.sst" {
-					syncs.Add(1)
-					<-time.After(syncTime)
-				}
-				return nil
-			})))
-			f, err := db.CreateFile("staged.sst")
-			check(t, err)
-			random, value := rand.NewChaCha8([32]byte{}), make([]byte, 16<<10)
-			for i := range 256 {
-				_, _ = random.Read(value)
-				check(t, f.Set([]byte{byte(i)}, value))
-			}
-			check(t, f.Close())
-			if n := syncs.Load(); n < want[0] || n > want[1] {
-				t.Errorf("syncs of %v: %d of them, want %v", syncTime, n, want)
-			}
-			check(t, db.Close())
-		})
-	}
+// The compaction needs about 32 writes, which usually take one second.
+func TestCompactionSlowsDownDuringACopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int64
+		var isCopying atomic.Bool
+		db := openCompacting(t, store.Options{Paced: true, Copying: isCopying.Load, FS: countTableWrites(&writes)})
+		isCopying.Store(true)
+		writes.Store(0)
+		<-time.After(2 * time.Second)
+		duringCopy := writes.Swap(0)
+		isCopying.Store(false)
+		<-time.After(2 * time.Second)
+		if duringCopy < 4 || duringCopy > 12 || writes.Load() < 16 {
+			t.Errorf("%d writes in 2 s of a copy, and %d in the 2 s after it", duringCopy, writes.Load())
+		}
+		check(t, db.Close())
+	})
 }
 
 // This test counts the writes of a due compaction in 5 s. Without Yield it needs about 32.

@@ -61,6 +61,9 @@ type Options struct {
 	// Yield, if set, reports whether more urgent work needs the processors. Meanwhile compactions pause, unless the load
 	// is heavy, and the load counts as busy. It needs Paced.
 	Yield func() bool
+	// Copying, if set, reports whether the node sends or receives a snapshot. Paced compactions and
+	// deletions are then slower still, so that requests do not wait for both. It needs Paced.
+	Copying func() bool
 	// Full, if set, reports whether the disk is full. Meanwhile nothing is paced, and RunReclaim takes small gains too.
 	Full func() bool
 	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
@@ -124,7 +127,7 @@ func Open(dir string, o Options) (*DB, error) {
 	cache := pebble.NewCache(cmp.Or(o.CacheBytes, max(quota.ProcessMemory().Scale(cacheBytes), minCacheBytes)))
 	defer cache.Unref()
 	po := pebbleOptions(o)
-	pace := &pacer{yield: o.Yield, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
+	pace := &pacer{yield: o.Yield, copying: o.Copying, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
 	po.Cache = cache
 	po.FS = bufferedFS{ev.disk}
 	po.Logger = ev
@@ -156,7 +159,7 @@ func Open(dir string, o Options) (*DB, error) {
 	if o.Paced {
 		time.AfterFunc(startHold, pace.endStartHold)
 	}
-	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, unflushed: pending, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
+	d := &DB{db: pdb, dir: dir, events: ev, fs: ev.disk, bulk: bulk, unflushed: pending, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
 	d.spillBytes = cmp.Or(o.SpillBytes, spillBytes)
 	if err := d.check(dir, whole, o); err != nil {
 		return nil, errors.Join(err, d.Close())

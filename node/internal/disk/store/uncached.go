@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// uncachedChunk is the size and alignment of an uncached read. The kernel drops each page that such a read brings in, so
-// reads of single blocks would fetch pages twice.
+// uncachedChunk is the size and alignment of an uncached read. The kernel does not read ahead for
+// it, so reads of single blocks would each wait for the disk.
 const uncachedChunk = 256 << 10
 
 // Open implements vfs.FS. Pebble opens an sstable a second time for a compaction or a long scan, such as a snapshot's.
@@ -63,7 +63,9 @@ func (f *uncachedFile) load(offset int64) bool {
 		return f.chunk != nil
 	}
 	if f.pacer.calm() {
-		f.chunk = slices.Grow(f.chunk[:0], uncachedChunk)
+		if cap(f.chunk) == 0 {
+			f.chunk = alignedBuffer(uncachedChunk)
+		}
 		f.start = offset - offset%uncachedChunk
 		f.chunk = f.chunk[:readUncached(f.File, f.chunk[:uncachedChunk], f.start)]
 	}

@@ -67,7 +67,7 @@ func TestScanReportsFailedRead(t *testing.T) {
 }
 
 func TestScanLeavesThePageCacheAlone(t *testing.T) {
-	dir := t.TempDir()
+	dir := folderWithDirectIO(t)
 	_, scan := openScanned(t, vfs.Default, dir)
 	names, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	check(t, err)
@@ -77,16 +77,9 @@ func TestScanLeavesThePageCacheAlone(t *testing.T) {
 	f, err := os.Open(names[0])
 	check(t, err)
 	defer f.Close()
-	if _, err := unix.Preadv2(int(f.Fd()), [][]byte{{0}}, 0, unix.RWF_DONTCACHE); err != nil {
-		t.Skipf("needs RWF_DONTCACHE: %v", err)
-	}
 	check(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 	check(t, scan())
-	var stat unix.Cachestat_t
-	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
-		t.Skipf("needs cachestat: %v", err)
-	}
-	if cached := int(stat.Cache) * os.Getpagesize(); cached > scannedRows*scannedRow/3 {
+	if cached := bytesInPageCache(t, names[0]); cached > scannedRows*scannedRow/3 {
 		t.Errorf("a scan of %d bytes left %d in the page cache", scannedRows*scannedRow, cached)
 	}
 }

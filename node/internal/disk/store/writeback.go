@@ -14,7 +14,6 @@ const writeBackBytes = 256 << 10
 type syncedFile struct {
 	vfs.File
 
-	uncached bool // synced data leaves the page cache, where it would displace the rows that clients read
 	unsynced int
 	next     time.Time // earliest next sync; a slow disk spends at most half of the time on them
 }
@@ -27,9 +26,7 @@ func (f *syncedFile) Write(p []byte) (int, error) {
 	if err != nil || f.unsynced < writeBackBytes || begun.Before(f.next) {
 		return n, err
 	}
-	if err = f.SyncData(); f.uncached {
-		evict(f.File)
-	}
+	err = f.SyncData()
 	f.unsynced = 0
 	f.next = begun.Add(2 * time.Since(begun))
 	return n, err

@@ -426,7 +426,7 @@ func (s *session) writeAll(b []byte, timeout time.Duration) error {
 		if err := s.conn.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 			return err
 		}
-		if _, err := s.conn.Write(b[:n]); err != nil {
+		if err := writeAsOneBatch(s.conn, b[:n]); err != nil {
 			return err
 		}
 		b = b[n:]

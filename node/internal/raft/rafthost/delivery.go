@@ -17,6 +17,11 @@ const (
 	resumeRetry  = 200 * time.Millisecond // between two attempts
 )
 
+// progressInterval is the least time between two reports of a snapshot's progress. A report for each
+// part would wake the raft loop up to a thousand times a second. Writers that wait for the snapshot
+// get their credit with these reports, so the interval must stay short.
+const progressInterval = 50 * time.Millisecond
+
 // delivery is the sending end of one snapshot, over as many connections as it takes.
 type delivery struct {
 	box       *Outbox
@@ -28,6 +33,7 @@ type delivery struct {
 	export    *Export   // nil until the receiver is ready
 	confirmed uint64    // parts that the receiver had at the last reconnection
 	advanced  time.Time // time of the last progress
+	reported  time.Time // time at which the raft loop was last told of the progress
 	furthest  int64     // highest byte position sent
 }
 
@@ -106,10 +112,21 @@ func (d *delivery) next(ctx context.Context) ([]byte, error) {
 	if index, sent := d.export.Progress(); sent > d.furthest {
 		d.furthest = sent
 		d.advanced = time.Now()
-		// If the inbox is full, the next part reports for both.
-		_ = d.host.post(0, func(s *Stepper) { s.SnapshotProgress(d.shipment, index, sent) })
+		d.reportProgress(index, sent)
 	}
 	return part, d.box.o.Pace(ctx, len(part))
+}
+
+// reportProgress tells the raft loop how many bytes are sent, unless it was told a moment ago. The
+// first part is reported at once, because that makes the leader retain its log.
+func (d *delivery) reportProgress(index uint64, sent int64) {
+	if time.Since(d.reported) < progressInterval {
+		return
+	}
+	err := d.host.post(0, func(s *Stepper) { s.SnapshotProgress(d.shipment, index, sent) })
+	if err == nil { // if the inbox is full, the next part reports for both
+		d.reported = time.Now()
+	}
 }
 
 func (d *delivery) close() error {

@@ -121,8 +121,8 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 }
 
 // lowest returns the rate that a copy always keeps. It restores redundancy, so it has to end however busy the node is:
-// by default 6 GB take about four minutes.
-func (l *Limiter) lowest() int64 { return l.highest * 3 / 8 }
+// by default 6 GB take about four and a half minutes.
+func (l *Limiter) lowest() int64 { return l.highest / 3 }
 
 // nextRate returns the rate that follows an interval with those requests. Requests that a copy slows down wait for a
 // processor rather than for the disk, so their delay follows the rate at once.

@@ -40,7 +40,7 @@ func TestRateFollowsLatency(t *testing.T) {
 			latency time.Duration
 			want    int
 		}{
-			{4 * time.Millisecond, 64}, {5 * time.Millisecond, 24}, {time.Second, 24}, {3 * time.Millisecond, 64},
+			{4 * time.Millisecond, 64}, {5 * time.Millisecond, 21}, {time.Second, 21}, {3 * time.Millisecond, 64},
 		} {
 			if got := copyFor(t, l, step.latency); got != step.want || l.Rate()>>20 != int64(got) {
 				t.Errorf("at a latency of %v: %d MiB a second, limit %d; want %d MiB", step.latency, got, l.Rate(), step.want)
@@ -60,11 +60,11 @@ func TestFullRateWithoutBaseline(t *testing.T) {
 // A copy beside clients begins at the lowest rate, and leaves it if none asks.
 func TestCopyBesideClientsStartsAtLowestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pace.New(8 << 20)
+		l := pace.New(9 << 20)
 		for range 200 {
 			l.Observe(time.Now(), time.Millisecond)
 		}
-		for i, want := range []int64{3 << 20, 3 << 20, 3 << 20, 8 << 20} {
+		for i, want := range []int64{3 << 20, 3 << 20, 3 << 20, 9 << 20} {
 			if err := l.Wait(t.Context(), 3<<20); err != nil || l.Rate() != want {
 				t.Errorf("after part %d the rate is %d, want %d: %v", i, l.Rate(), want, err)
 			}
@@ -73,7 +73,7 @@ func TestCopyBesideClientsStartsAtLowestRate(t *testing.T) {
 }
 
 func TestRateFallsOnlyIfOverOnePercentOfRequestsAreSlow(t *testing.T) {
-	for slowEvery, want := range map[int]int64{50: 24, 200: 64} {
+	for slowEvery, want := range map[int]int64{50: 21, 200: 64} {
 		synctest.Test(t, func(t *testing.T) {
 			l := pace.New(0)
 			for range 200 {
@@ -109,8 +109,8 @@ func TestRateRecoversInSteps(t *testing.T) {
 			}
 			l.Observe(time.Now(), time.Millisecond)
 		}
-		if got := l.Rate() >> 20; got < 26 || got > 30 {
-			t.Errorf("%d MiB a second, want one to three steps above 24", got)
+		if got := l.Rate() >> 20; got < 23 || got > 27 {
+			t.Errorf("%d MiB a second, want one to three steps above 21", got)
 		}
 	})
 }
