@@ -162,3 +162,22 @@ func TestOwnProgramPathIsFoundHoweverItWasCalled(t *testing.T) {
 		}
 	}
 }
+
+// A node that is told to listen only on loopback must not keep a socket that is open to everyone.
+func TestWildcardAddressMatchesOnlyAnotherWildcard(t *testing.T) {
+	for _, tc := range []struct {
+		bound      string
+		configured string
+		want       bool
+	}{
+		{"::", "0.0.0.0:8433", true},
+		{"0.0.0.0", ":8433", true},
+		{"0.0.0.0", "127.0.0.1:8433", false},
+		{"127.0.0.1", "0.0.0.0:8433", false},
+	} {
+		got, err := sameAddress(&net.TCPAddr{IP: net.ParseIP(tc.bound), Port: 8433}, tc.configured)
+		if err != nil || got != tc.want {
+			t.Errorf("%+v: got %t, %v", tc, got, err)
+		}
+	}
+}

@@ -55,3 +55,18 @@ func TestOnlyALightBackgroundSelectsTheLightTheme(t *testing.T) {
 		}
 	}
 }
+
+func TestReadOnlyFlagReachesTheScreen(t *testing.T) {
+	flags := &topFlags{}
+	program := &cli.App{Flags: flags.definitions()}
+	program.Action = func(c *cli.Context) error {
+		options, err := (&topApp{}).topOptions(c, flags)
+		if !options.ReadOnly {
+			t.Error("the screen may change the cluster despite --read-only")
+		}
+		return err
+	}
+	if err := program.RunContext(t.Context(), []string{"top", "--read-only"}); err != nil {
+		t.Fatal(err)
+	}
+}
