@@ -20,6 +20,10 @@ func SpaceOf(disk vfs.FS, dir string) (s Space, known bool, err error) {
 	case err != nil:
 		return Space{}, false, fmt.Errorf("look for free space at %s: %w", dir, err)
 	}
+	// A file system without a fixed size, such as ramfs, reports two zeros. It is not full.
+	if u.TotalBytes == 0 && u.AvailBytes == 0 {
+		return Space{}, false, nil
+	}
 	return Space{Free: int64(u.AvailBytes), Total: int64(u.TotalBytes)}, true, nil
 }
 
