@@ -7,6 +7,7 @@ import (
 	"crypto/rsa"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -288,7 +289,8 @@ func (f *findings) lintOrdinals(c *x509.Certificate) {
 			parents[first[:i]+"-N."+parent]++
 		}
 	}
-	for name, n := range parents {
+	for _, name := range slices.Sorted(maps.Keys(parents)) {
+		n := parents[name]
 		_, parent, _ := strings.Cut(name, ".")
 		if n > 1 && !slices.Contains(c.DNSNames, "*."+parent) {
 			f.warn("name *."+parent, "it names %d pods %s one by one: the next one will not be covered", n, name)

@@ -91,9 +91,14 @@ func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
 // holds at most api.MaxWindow tables.
 func moreTables(ctx context.Context, src Source, a *statusAnswer, q api.TableQuery) error {
 	s := &a.status
-	for most := q.Limit; s.Window != nil && len(s.Tables) < min(most, s.Window.Matched); {
-		q.Offset = len(s.Tables)
-		q.Limit = min(most-len(s.Tables), api.MaxWindow)
+	if s.Window == nil {
+		return nil
+	}
+	firstOffset := q.Offset
+	wanted := min(q.Limit, s.Window.Matched-firstOffset)
+	for len(s.Tables) < wanted {
+		q.Offset = firstOffset + len(s.Tables)
+		q.Limit = min(wanted-len(s.Tables), api.MaxWindow)
 		next, err := src.Window(ctx, a.from, q)
 		if err != nil {
 			return err

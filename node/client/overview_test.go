@@ -212,3 +212,19 @@ func TestLookWaitsUntilALagIsDecided(t *testing.T) {
 		}
 	})
 }
+
+func TestLookSkipsTheTablesBeforeTheOffset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const offset = 3
+		for _, tables := range []int{10, api.MaxWindow + 10} {
+			src := &fakeCluster{endpoints: []string{"a"}, leader: "a", tables: tables}
+			o, err := client.Look(t.Context(), src, api.TableQuery{Offset: offset, Limit: tables})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := len(o.Status.Tables); got != tables-offset {
+				t.Errorf("got %d of %d tables, want all but the first %d", got, tables, offset)
+			}
+		}
+	})
+}
