@@ -57,7 +57,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 }
 
 func (a *app) runLine(ctx context.Context, args []string) error {
-	root := a.root()
+	root := a.root() //nolint:contextcheck,nolintlint // each command gets ctx through its cli.Context when it runs
 	l, err := parse(root, args[min(1, len(args)):])
 	if err != nil {
 		return err

@@ -192,9 +192,8 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	}
 	for len(rest) > 0 {
 		i := slices.IndexFunc(rest, func(r *storedRun) bool { return newer[r] == 0 })
-		if i < 0 { // the runs supersede each other in a cycle, which only forged manifests can cause
-			i = 0
-		}
+		// There is none if the runs supersede each other in a cycle, which only forged manifests can cause.
+		i = max(i, 0)
 		r := rest[i]
 		order = append(order, r)
 		rest = slices.Delete(rest, i, i+1)
