@@ -21,6 +21,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/requests"
+	"tidal/node/internal/rows/router"
 )
 
 // stuck answers requests for the key "first"; all others wait until they are cut off.
@@ -198,4 +199,26 @@ func TestRequestAnsweredAtLastMomentIsNotRefused(t *testing.T) {
 			t.Errorf("%v", refused)
 		}
 	})
+}
+
+// One request stays incomplete. A node whose own poll came late cannot tell that the client is slow.
+func TestStarvedNodeWaitsLongerForItsLastRequests(t *testing.T) {
+	for pollDelay, wantedWait := range map[time.Duration]time.Duration{
+		0:                      shutGrace,
+		200 * time.Millisecond: endTimeout - lastAnswers,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFront(t)
+			defer f.web.Close()
+			f.router = router.New(router.Options{})
+			f.dial(askHalf, 0)
+			f.inFlight(1)
+			begun := time.Now()
+			f.restart.portShutAt = begun.Add(-pollDelay)
+			f.awaitLastRequests(t.Context())
+			if waited := time.Since(begun); (waited - wantedWait).Abs() > connectionPoll {
+				t.Errorf("after a poll that was %v late, the node waited %v, want %v", pollDelay, waited, wantedWait)
+			}
+		})
+	}
 }

@@ -30,6 +30,8 @@ const (
 	shutGrace = 750 * time.Millisecond
 	// answerGrace is the time for writing an answer that the cluster has just given.
 	answerGrace = 100 * time.Millisecond
+	// starvedAfter is the delay of a poll from which the node counts as short of processor time.
+	starvedAfter = 50 * time.Millisecond
 )
 
 // awaitRunningTransfers waits, at most until the deadline, for the uploads and downloads that are
@@ -83,8 +85,13 @@ func (n *node) cutStalledTransfers(ctx context.Context) int {
 func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) {
 	wasOverloaded := false
 	var lastWork time.Time
+	lastPoll := n.restart.portShutAt
 	n.await(ctx, endTimeout-lastAnswers, func(silence time.Duration) bool {
-		wasOverloaded = wasOverloaded || n.isOverloaded()
+		// If other programs take the machine's processors, requests wait unread in their sockets,
+		// where no queue of this node shows them. Their clients are not to blame.
+		isStarved := time.Since(lastPoll) >= connectionPoll+starvedAfter
+		lastPoll = time.Now()
+		wasOverloaded = wasOverloaded || isStarved || n.isOverloaded()
 		onlyClientsAreSlow = !wasOverloaded && !n.router.HasRequests()
 		if !onlyClientsAreSlow {
 			lastWork = time.Now()
