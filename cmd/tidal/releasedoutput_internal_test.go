@@ -93,12 +93,13 @@ func outputToday(t *testing.T) releasedFacts {
 	t.Helper()
 	p, o := readProgram(t), releasedFacts{}
 	actions := p.actions()
+	closures := p.closures()
 	eachCommandName(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "output") {
 			return
 		}
 		under, before := "tidal "+called+" ", len(o)
-		seen := map[*types.Func]bool{}
+		seen := map[types.Object]bool{}
 		todo := []ast.Node{actions[[2]string{c.Name, c.Usage}]}
 		if todo[0] == nil {
 			t.Fatalf("no literal has the action of tidal %s", called)
@@ -113,6 +114,10 @@ func outputToday(t *testing.T) releasedFacts {
 						seen[f] = true
 						todo = append(todo, p.funcs[f.FullName()])
 					}
+					if variable := p.Uses[name]; closures[variable] != nil && !seen[variable] {
+						seen[variable] = true
+						todo = append(todo, closures[variable])
+					}
 				}
 				return true
 			})
@@ -122,6 +127,25 @@ func outputToday(t *testing.T) releasedFacts {
 		}
 	})
 	return o
+}
+
+// closures returns the function of each variable that is defined as in `name := func() {}`.
+func (p *program) closures() map[types.Object]*ast.FuncLit {
+	all := map[types.Object]*ast.FuncLit{}
+	for _, file := range p.files {
+		for n := range ast.Preorder(file) {
+			assignment, ok := n.(*ast.AssignStmt)
+			if !ok {
+				continue
+			}
+			name, isName := assignment.Lhs[0].(*ast.Ident)
+			function, isFunction := assignment.Rhs[0].(*ast.FuncLit)
+			if isName && isFunction && p.Defs[name] != nil {
+				all[p.Defs[name]] = function
+			}
+		}
+	}
+	return all
 }
 
 // actions returns the actions of all literals of commands, by name and usage.

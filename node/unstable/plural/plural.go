@@ -1,4 +1,3 @@
-// Package plural writes a count together with its English noun.
 package plural
 
 import (

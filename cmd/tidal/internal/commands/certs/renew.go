@@ -114,8 +114,8 @@ func (a *app) deliverToMembers(c *cli.Context, opts *renewOptions, cl authority.
 		return err
 	}
 	if registry.Trust != nil {
-		// If there is no error, the certificates are automatic. The nodes then renew them by
-		// themselves, and nothing has to be delivered.
+		// The certificates are automatic. The nodes renew them by themselves, so
+		// nothing has to be delivered.
 		return nil
 	}
 	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return opts.force })

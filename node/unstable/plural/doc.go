@@ -1,0 +1,2 @@
+// Package plural writes a count together with its English noun.
+package plural
