@@ -218,11 +218,8 @@ func (h *chunkHeap) advance() error {
 	return err
 }
 
-func (h *chunkHeap) Len() int { return len(*h) }
-func (h *chunkHeap) Swap(i, j int) {
-	(*h)[i] = (*h)[j]
-	(*h)[j] = (*h)[i]
-}
+func (h *chunkHeap) Len() int      { return len(*h) }
+func (h *chunkHeap) Swap(i, j int) { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
 
 func (h *chunkHeap) Less(i, j int) bool {
 	a := (*h)[i]
