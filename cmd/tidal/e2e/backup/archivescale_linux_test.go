@@ -60,14 +60,23 @@ func archiveMemory(t *testing.T, megabytes int, history api.History) (archiving,
 
 func TestArchiveMemoryStaysFlatAtTenTimesTheData(t *testing.T) {
 	tier.Long(t)
+	// Each kind of table keeps about one core busy for a quarter of an hour, so they run side by
+	// side. The peaks are those of single processes.
+	var kinds sync.WaitGroup
 	for _, history := range []api.History{"manual", ""} {
-		var archiving, restoring [2]int
-		for i, megabytes := range []int{200, 2000} {
-			t.Run(fmt.Sprint(megabytes, history), func(t *testing.T) { archiving[i], restoring[i] = archiveMemory(t, megabytes, history) })
-		}
-		if 2*archiving[1] > 3*archiving[0] || 2*restoring[1] > 3*restoring[0] {
-			t.Error("ten times the data take more than 1.5 times the memory")
-		}
+		kinds.Go(func() { expectFlatArchiveMemory(t, history) })
+	}
+	kinds.Wait()
+}
+
+func expectFlatArchiveMemory(t *testing.T, history api.History) {
+	t.Helper()
+	var archiving, restoring [2]int
+	for i, megabytes := range []int{200, 2000} {
+		t.Run(fmt.Sprint(megabytes, history), func(t *testing.T) { archiving[i], restoring[i] = archiveMemory(t, megabytes, history) })
+	}
+	if 2*archiving[1] > 3*archiving[0] || 2*restoring[1] > 3*restoring[0] {
+		t.Error("ten times the data take more than 1.5 times the memory")
 	}
 }
 
