@@ -48,7 +48,7 @@ func TestDrillsFreeFullDisks(t *testing.T) {
 		d := newFullDrill(t, 3, 0, 0, 320)
 		d.load("orders", 120)
 		d.mustShell(d.Nodes[2], "systemctl stop tidal")
-		d.load("orders", 80) // more than the log keeps
+		overflowLogs(d, "orders")
 		d.mustShell(d.Nodes[2], "systemctl start tidal")
 		rig.Eventually(t, time.Minute, func() error {
 			if out, _ := d.shell(d.Nodes[0], "tidal status"); !strings.Contains(out, "node n3 has no disk space to copy table orders") {
@@ -104,6 +104,33 @@ func (d *drill) load(table string, mib int) {
 			d.t.Fatalf("row %d of %s: %d", row, table, status)
 		}
 	}
+}
+
+// overflowLogs writes more than a table's log keeps, and returns when the first two nodes have
+// truncated their logs. A node scans its logs only once a second, and a replica that returned before
+// that would need no snapshot. The metric shows the size that the last scan found.
+func overflowLogs(d *drill, table string) {
+	const logLimit = 64 << 20
+	var hasTruncated [2]bool
+	checkLogs := func() error {
+		for node := range hasTruncated {
+			size, err := d.Metric(node, "tidal_raft_log_bytes")
+			if err == nil && size > logLimit {
+				hasTruncated[node] = true
+			}
+		}
+		if !hasTruncated[0] || !hasTruncated[1] {
+			return fmt.Errorf("not both nodes have truncated their logs: %v", hasTruncated)
+		}
+		return nil
+	}
+	for row := range 80 {
+		if status := d.putRandom(table, "2025-", row); status != http.StatusNoContent {
+			d.t.Fatalf("row %d of %s: %d", row, table, status)
+		}
+		_ = checkLogs() // the scan may also come before the last row
+	}
+	rig.Eventually(d.t, time.Minute, checkLogs)
 }
 
 // fillDisks writes rows until puts have been refused for longer than logs and compactions take to give space back.
