@@ -222,3 +222,31 @@ func TestStarvedNodeWaitsLongerForItsLastRequests(t *testing.T) {
 		})
 	}
 }
+
+// A client on an overloaded machine can need seconds for the handshake that the drain has forced on
+// it. A connection that was abandoned in its handshake must not keep the port shut.
+func TestShutPortWaitsForASlowHandshake(t *testing.T) {
+	for ageAtShut, wantedWait := range map[time.Duration]time.Duration{
+		0:               3 * time.Second,
+		time.Second:     2 * time.Second,
+		3 * time.Second: shutGrace,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFront(t)
+			defer f.web.Close()
+			f.router = router.New(router.Options{})
+			clientSide, nodeSide := net.Pipe()
+			defer clientSide.Close()
+			f.conns <- tls.Server(nodeSide, &tls.Config{MinVersion: tls.VersionTLS13})
+			time.Sleep(ageAtShut)
+			synctest.Wait()
+
+			f.server.Draining()
+			f.restart.portShutAt = time.Now()
+			f.awaitLastRequests(t.Context())
+			if waited := time.Since(f.restart.portShutAt); (waited - wantedWait).Abs() > connectionPoll {
+				t.Errorf("for a handshake that was %v old, the node waited %v, want %v", ageAtShut, waited, wantedWait)
+			}
+		})
+	}
+}

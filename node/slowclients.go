@@ -14,14 +14,15 @@ import (
 //     usual.
 //  2. Just before it shuts the port, it waits for a moment without a slow transfer. A client that
 //     sends one large request after another has begun the next one by then.
-//  3. With the port shut, it waits beyond shutGrace only for requests that the cluster is working on.
+//  3. With the port shut, it waits beyond shutGrace only for requests that the cluster is working on,
+//     or if the node or a connecting client is overloaded.
 const (
 	// transferLimit bounds steps 1 and 2 together. It is enough to transfer the largest value at 40
 	// KB a second. It also leaves time for the restart itself, for which a roll waits one minute in
 	// all before it pauses.
 	transferLimit = 40 * time.Second
-	// slowAfter is the duration after which a transfer counts as slow. The restart cannot wait for
-	// a moment without any transfer, because a busy node always has some that have just begun.
+	// slowAfter is the duration after which a transfer or a handshake counts as slow. The restart cannot
+	// wait for a moment without any, because a busy node always has some that have just begun.
 	slowAfter = 250 * time.Millisecond
 	// tailTime is a pause that lets the last bytes of a slow response leave the kernel's buffers.
 	tailTime = 2 * time.Second
@@ -91,7 +92,10 @@ func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) 
 		// where no queue of this node shows them. Their clients are not to blame.
 		isStarved := time.Since(lastPoll) >= connectionPoll+starvedAfter
 		lastPoll = time.Now()
-		wasOverloaded = wasOverloaded || isStarved || n.isOverloaded()
+		// The drain has made all clients reconnect, and the handshakes can overload a client's machine.
+		// Each of them has a request behind it, which fails if the node closes the connection.
+		clientIsOverloaded := n.server.HasSlowHandshake(slowAfter)
+		wasOverloaded = wasOverloaded || isStarved || clientIsOverloaded || n.isOverloaded()
 		onlyClientsAreSlow = !wasOverloaded && !n.router.HasRequests()
 		if !onlyClientsAreSlow {
 			lastWork = time.Now()

@@ -152,6 +152,16 @@ func (s *Server) HandshakesQueue() bool {
 	return len(s.connsWhere(func(entry *conn) bool { return entry.handshaking && time.Since(entry.accepted) >= late })) >= many
 }
 
+// HasSlowHandshake reports whether a client has been in its TLS handshake for at least slowAfter.
+// A handshake that has outlasted handshakeGrace counts as abandoned, and not as slow.
+func (s *Server) HasSlowHandshake(slowAfter time.Duration) bool {
+	slow := s.connsWhere(func(entry *conn) bool {
+		age := time.Since(entry.accepted)
+		return entry.handshaking && age >= slowAfter && age < handshakeGrace
+	})
+	return len(slow) > 0
+}
+
 // Spare reports whether a connection has a client certificate and has not been used yet.
 func (s *Server) Spare(nc *tls.Conn) bool {
 	s.conns.mu.Lock()
