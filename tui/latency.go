@@ -46,6 +46,22 @@ func latencyCell(seconds, slow float64, st style) cell {
 	return cell{secondsText(seconds), st}
 }
 
+// barHeights returns the heights of a histogram's bars, with NaN for an empty bucket. The last bar
+// includes all slower samples. The scale is logarithmic, which keeps the rare slow samples visible.
+func barHeights(doublings []uint64) []float64 {
+	var counts [doublingsShown]uint64
+	for i, count := range doublings {
+		counts[min(i, doublingsShown-1)] += count
+	}
+	heights := slices.Repeat([]float64{math.NaN()}, doublingsShown)
+	for i, count := range counts {
+		if count > 0 {
+			heights[i] = math.Log1p(float64(count))
+		}
+	}
+	return heights
+}
+
 // latencyLines renders the histograms of a node's syncs and round trips.
 func (rd renderer) latencyLines(s *api.LocalStatus, st style) []line {
 	if s.Syncs == nil && len(s.RoundTrips) == 0 {
@@ -53,15 +69,9 @@ func (rd renderer) latencyLines(s *api.LocalStatus, st style) []line {
 	}
 	out := []line{{}, heading("disk and network, in the last minute"), fact("", faint, "  P50    P99    MAX  0.1ms to 2s")}
 	add := func(name string, l *api.Latency) {
-		counts := slices.Repeat([]float64{math.NaN()}, doublingsShown)
-		for i, count := range l.Doublings {
-			if at := &counts[min(i, doublingsShown-1)]; count > 0 {
-				*at = math.Log1p(float64(count)) // a logarithmic scale keeps the rare slow samples visible
-			}
-		}
 		text := func(micros int64) string { return fit(secondsText(float64(micros)/1e6), 5, true, "") }
 		row := fact(name, st, "%s  %s  %s  ", text(l.P50Micros), text(l.P99Micros), text(l.LongestMicros))
-		row.add(good, "%s", bars(counts, doublingsShown, rd.th.bars()))
+		row.add(good, "%s", bars(barHeights(l.Doublings), doublingsShown, rd.th.bars()))
 		out = append(out, row)
 	}
 	if s.Syncs != nil {
