@@ -66,7 +66,7 @@ type wantedFiles struct {
 
 // wantedBy returns the files that a node should have in the present phase.
 func (f *folder) wantedBy(n node) (wantedFiles, error) {
-	if f.progress.keepsCertificates() {
+	if f.progress.KeepsCertificates() {
 		return wantedFiles{bundle: f.bundle}, nil
 	}
 	return f.issuedTo(n)

@@ -48,8 +48,8 @@ type Progress struct {
 	Allow []string `json:"allow,omitempty"`
 }
 
-// keepsCertificates reports whether the nodes must keep certificates that are not in the folder.
-func (p Progress) keepsCertificates() bool { return p.Adopts && p.Phase == PhaseTrust }
+// KeepsCertificates reports whether the nodes must keep certificates that are not in the folder.
+func (p Progress) KeepsCertificates() bool { return p.Adopts && p.Phase == PhaseTrust }
 
 func (p Progress) isOutgoing(root *x509.Certificate) bool {
 	return slices.Contains(p.Outgoing, pki.Fingerprint(root))

@@ -77,7 +77,7 @@ func (s *System) Renew(ctx context.Context, renewal pki.Renewal, dropsRoots bool
 		if err != nil {
 			return err
 		}
-		if progress.keepsCertificates() {
+		if progress.KeepsCertificates() {
 			return refusef("continue the rotation: "+s.NextCommand(progress), "the nodes still have the certificates of another authority")
 		}
 		if err = s.renewInFolder(ctx, renewal); err != nil {

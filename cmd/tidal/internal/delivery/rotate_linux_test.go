@@ -74,6 +74,7 @@ func TestRotationTakesOverFromAnotherAuthority(t *testing.T) {
 	s.generate("certs", 0, "10.1.2.3")
 	s.tidal(rotate, shell.ExitPaused, "--clients-ready issue")
 	s.tidal(renew, shell.ExitRefused, "continue the rotation")
+	s.tidal(check, shell.ExitDegraded, "new certificates in the next phase")
 	s.sh("cmp other/nodes/a/tls.crt a/loaded/tls.crt")
 	s.tidal(rotate+" --clients-ready issue --clients-ready drop", shell.ExitRefused, "the recipe's own certificate")
 	s.editRecipe("other/clients", "certs/clients")

@@ -67,11 +67,15 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 		return shell.WithHint(checkedVerdict(entries), "ask their authority for new ones, or move to one of tidal's: see docs/operate/etcd.md")
 	}
 	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
-	if progress, _ := delivery.ReadProgress(o.system.Dir); progress.Phase != "" {
+	progress, _ := delivery.ReadProgress(o.system.Dir)
+	if progress.Phase != "" {
 		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
 	}
 	if slices.ContainsFunc(entries, func(e checkEntry) bool { return e.Silent }) {
 		return shell.WithHint(checkedVerdict(entries), "this shows which nodes are down: tidal status --cluster "+shell.Quote(o.target.Name))
+	}
+	if progress.KeepsCertificates() {
+		return shell.WithHint(checkedVerdict(entries), "the nodes get new certificates in the next phase: "+o.system.NextCommand(progress))
 	}
 	return shell.WithHint(checkedVerdict(entries), "this renews what is due, and delivers it: tidal certs renew --cluster "+shell.Quote(o.target.Name))
 }
