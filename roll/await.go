@@ -57,7 +57,7 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 		}
 		if time.Since(reported) > statusInterval {
 			reported = time.Now()
-			r.emit(Event{Event: "wait", Node: w.node, Note: w.what + ": " + p.status})
+			r.emit(Event{Event: "wait", Node: w.node, Note: "waiting for " + w.what + ": " + p.status})
 		}
 		if time.Since(p.lastProgress) > stall {
 			return &TroubleError{Node: w.node, Why: fmt.Sprintf("waited for %s, and nothing moved for %s: %s", w.what, stall, p.status)}

@@ -193,6 +193,20 @@ func TestTrialThatHangsOrMisreadsItsFilesIsRolledBack(t *testing.T) {
 	}
 }
 
+func TestRollbackAsksForANodeThatNoSupervisorStarts(t *testing.T) {
+	c := newTrialCluster(t, false)
+	first := c.Nodes[c.pauseAfterOneNode(t)]
+	first.Kill()
+	_, output := c.Tidal(t, c.AsAdmin("roll", "rollback", "--yes", "--stall", "2s")...)
+	if strings.Count(output, "hint: start the node") != 2 {
+		t.Errorf("want the hint at the start of the wait, and at its end:\n%s", output)
+	}
+	first.Start(t, "")
+	c.Healthy(t, rig.Patience)
+	c.Admin(t, 0, "roll rollback --yes", "is done: no node needed a restart")
+	c.wantEverywhere(t, versionA)
+}
+
 func TestRollbackCuresNodesThatKeepCrashing(t *testing.T) {
 	c := newTrialCluster(t, false)
 	c.supervisedRoll(t, "--binary "+c.releaseB, 0, nil)

@@ -208,6 +208,10 @@ func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 		}
 		if attempt == 0 {
 			b.app.Notef("waiting up to %s: %v", b.options.Stall, err)
+			// The wait may be for the operator, for example if no supervisor starts a node.
+			if hint := shell.HintOf(err); hint != "" {
+				b.app.Notef("hint: %s", hint)
+			}
 		}
 		if !sleep.For(ctx, retryInterval) {
 			return ctx.Err()

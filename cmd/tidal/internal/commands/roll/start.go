@@ -278,6 +278,9 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 		// the roll, and err says so.
 		return report, rollError(r.ID, err)
 	}
+	if !worthShowing {
+		w.app.Notef("roll %d is done: no node needed a restart", r.ID)
+	}
 	if isAutomaticRollback(p) {
 		return report, rolledBackError(p.Options.Undoes)
 	}
