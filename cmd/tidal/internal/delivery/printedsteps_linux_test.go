@@ -34,6 +34,20 @@ func TestPrintedStepsDeliverTheFolder(t *testing.T) {
 	}
 }
 
+func TestNewAuthorityForAKnownClusterPointsToTheRotation(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	s.tidal("certs gen --cluster db --node a --node b --dir "+s.path("new"), shell.ExitOK, "does not trust this authority yet.*rotation")
+}
+
+func TestUnknownClusterIsNamedInsteadOfTheMissingFolder(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	for _, command := range []string{"certs rotate", "certs renew"} {
+		s.tidal(command+" --cluster etcd", shell.ExitUsage, `has no cluster "etcd".*TIDAL_CONFIG selects this file`)
+	}
+}
+
 func TestPrintedStepsEndAReplacedKey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 0)

@@ -139,7 +139,7 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 		if work.restarts {
 			how = "a restart"
 		}
-		s.Notef("these nodes get new files and %s, one at a time: %s", how, strings.Join(work.nodes, ", "))
+		s.Notef("these nodes get new files and %s, one at a time and any leader last: %s", how, strings.Join(work.nodes, ", "))
 		if err = s.Rolls.Start(ctx, s.Dir, work.nodes, work.restarts); err != nil {
 			return err
 		}

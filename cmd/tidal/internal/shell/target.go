@@ -115,7 +115,11 @@ func (a *App) ContextTarget(path string, file Contexts, name string) (Target, er
 		if fromEnv, _ := a.Env("TIDAL_CLUSTER"); name == fromEnv {
 			origin = ", which TIDAL_CLUSTER names"
 		}
-		return Target{}, WithHint(Usagef("%s has no cluster %q%s", path, name, origin), knownClusters(name, file))
+		hint := knownClusters(name, file)
+		if chosen, _ := a.Env("TIDAL_CONFIG"); chosen == path {
+			hint += " (TIDAL_CONFIG selects this file; unset it to use your usual one)"
+		}
+		return Target{}, WithHint(Usagef("%s has no cluster %q%s", path, name, origin), hint)
 	}
 	hints := &contextHints{path: path + hintsSuffix, name: name, endpoints: c.Endpoints}
 	return Target{Name: name, hints: hints, notef: a.Notef, dial: a.Dial, ClusterContext: c}, nil

@@ -85,7 +85,11 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 		if c.IsSet(flagDir) {
 			return inDir(action)(c)
 		}
-		if t, err := a.Target(c); err == nil && authority.DirectoryOf(t) != "" {
+		t, err := a.Target(c)
+		if err != nil && c.IsSet("cluster") {
+			return err // The cluster is the problem, and --dir would not solve it.
+		}
+		if err == nil && authority.DirectoryOf(t) != "" {
 			return action(c, authority.DirectoryOf(t))
 		}
 		return inDir(action)(c)
@@ -98,6 +102,9 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		t, err := a.Target(c)
+		if err != nil && c.IsSet("cluster") && !c.IsSet(flagDir) {
+			return err
+		}
 		if c.IsSet(flagDir) || err != nil || authority.DirectoryOf(t) == "" {
 			return inDir(action)(c)
 		}

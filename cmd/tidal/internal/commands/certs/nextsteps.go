@@ -99,9 +99,9 @@ func (a *app) noteFounding(c *cli.Context, opts *genOptions, named []pki.Node, p
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}
-	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal roll init`; "+
-		"`tidal certs rotate --cluster %s --dir %s` then moves it from its present authority to this one",
-		r.Cluster, shell.Quote(r.Dir))
+	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal roll init`. %s. "+
+		"Otherwise run `tidal certs renew --cluster %s --dir %s`",
+		otherAuthorityAdvice, r.Cluster, shell.Quote(r.Dir))
 }
 
 // placeNode chooses a node's address for the printed commands. The host is the node's first name,

@@ -113,12 +113,19 @@ func (s *standing) noteClientFiles(report pki.Report) {
 	}
 }
 
+// otherAuthorityAdvice is for a cluster of another system whose certificates may not be tidal's.
+const otherAuthorityAdvice = "If its certificates come from another authority, replace them by a rotation, " +
+	"as in docs/operate/etcd.md#move-from-another-authority"
+
 // noteNodeFiles tells the user how to get the report's node certificates onto the nodes.
 func (s *standing) noteNodeFiles(report pki.Report, written []authority.Holder) {
 	if !slices.ContainsFunc(report.Files, func(file pki.Result) bool { return file.Kind == "node" }) {
 		return
 	}
 	switch {
+	case s.isOtherSystem() && !s.contextTrustsAuthority():
+		s.notes.Notef("note: no node was changed, and the recipe of cluster %s does not trust this authority yet. %s",
+			s.target.Name, otherAuthorityAdvice)
 	case s.isOtherSystem():
 		s.next("no node was changed; install the certificates on the nodes", s.command("renew"))
 	case s.Automatic():

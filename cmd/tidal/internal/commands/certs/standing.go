@@ -3,6 +3,7 @@ package certs
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"os"
@@ -94,8 +95,7 @@ func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
 		}
 	}
 	for _, target := range candidates {
-		bundle, _ := pki.PublicPEM(target.CA)
-		trustsRoot := bytes.Contains(bundle, certrules.EncodePEM(root))
+		trustsRoot := trusts(target, root)
 		if target.IsGeneric() && (trustsRoot || target.Name == cluster) {
 			return target
 		}
@@ -104,6 +104,18 @@ func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
 		}
 	}
 	return shell.Target{}
+}
+
+// trusts reports whether the trust bundle of a context contains root.
+func trusts(target shell.Target, root *x509.Certificate) bool {
+	bundle, _ := pki.PublicPEM(target.CA) // A context without a readable bundle trusts nothing.
+	return bytes.Contains(bundle, certrules.EncodePEM(root))
+}
+
+// contextTrustsAuthority reports whether the cluster's context trusts the root in the directory.
+func (s *standing) contextTrustsAuthority() bool {
+	root, err := pki.ReadCert(authority.RootFile(s.Dir))
+	return err == nil && trusts(s.target, root)
 }
 
 func isOfCluster(certificateFile, cluster string) bool {
