@@ -152,7 +152,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 		is    func(v *View, n *Node) (bool, string)
 		hint  string
 	}{
-		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
+		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause. If nothing starts the node, first start it yourself; when it answers: `tidal roll resume`"},
 		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`"},
 	} {
 		err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
