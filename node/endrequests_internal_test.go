@@ -238,7 +238,7 @@ func TestShutPortWaitsForASlowHandshake(t *testing.T) {
 			clientSide, nodeSide := net.Pipe()
 			defer clientSide.Close()
 			f.conns <- tls.Server(nodeSide, &tls.Config{MinVersion: tls.VersionTLS13})
-			time.Sleep(ageAtShut)
+			<-time.After(ageAtShut)
 			synctest.Wait()
 
 			f.server.Draining()

@@ -22,7 +22,7 @@ func (o *Options) rollbackHint() string {
 	case o.goesBack():
 		return "An abort would keep the newer binary on the nodes that still run it"
 	case o.Binary != "":
-		return "To go back: `tidal roll rollback`"
+		return "To go back: `tidal roll rollback`, after you have started any node that stays down"
 	}
 	return "To go back: `tidal roll abort`, put the former release or configuration back, and roll the restarted nodes again with --only"
 }
