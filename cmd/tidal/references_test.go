@@ -73,8 +73,17 @@ func TestRelativeLinksInDocsResolve(t *testing.T) {
 			} else if m[2] != "" && !slices.Contains(anchors(pages[target]), m[2]) {
 				t.Errorf("%s: %s has no heading #%s", page, target, m[2])
 			}
+			if isInstalledWithManual(page) && !isInstalledWithManual(target) {
+				t.Errorf("%s links to %s, which the deb and the rpm lack: name the file without a link", page, target)
+			}
 		}
 	}
+}
+
+// isInstalledWithManual reports whether goreleaser.yaml puts a file into /usr/share/doc/tidal.
+func isInstalledWithManual(file string) bool {
+	top, _, _ := strings.Cut(file, "/")
+	return strings.HasSuffix(top, ".md") || slices.Contains([]string{"docs", "examples", "LICENSE"}, top)
 }
 
 // anchors returns the fragments by which GitHub links to the headings of a page.
