@@ -12,7 +12,7 @@ import (
 const (
 	idleCPU     = 0.05      // of one core, for the three nodes together
 	naiveCPU    = 0.30      // minimum cost of ticking every group; less means a broken measurement
-	idleMemory  = 170 << 20 // resident bytes of each node, a fifth above the figure in the manual
+	idleMemory  = 170 << 20 // resident bytes of each node, a little above the figure in the manual
 	idleMeasure = time.Minute
 )
 
