@@ -80,27 +80,37 @@ func (s *System) Renew(ctx context.Context, renewal pki.Renewal, dropsRoots bool
 		if progress.KeepsCertificates() {
 			return refusef("continue the rotation: "+s.NextCommand(progress), "the nodes still have the certificates of another authority")
 		}
-		if err = s.renewInFolder(ctx, renewal); err != nil {
+		hasRenewed, err := s.renewInFolder(ctx, renewal)
+		if err != nil {
 			return err
+		}
+		if !hasRenewed && !renewal.All {
+			s.Notef("no certificate was renewed; --all also renews those that are not yet in the last third of their life")
 		}
 		return s.deliver(ctx, rules{skipsSilentNodes: true, dropsRoots: dropsRoots})
 	})
 }
 
-func (s *System) renewInFolder(ctx context.Context, renewal pki.Renewal) error {
+// renewInFolder renews the selected certificates without delivering them, and reports whether there
+// were any.
+func (s *System) renewInFolder(ctx context.Context, renewal pki.Renewal) (hasRenewed bool, err error) {
 	report, err := pki.Renew(ctx, s.Dir, renewal, time.Now())
 	if err != nil {
-		return err
+		return false, err
 	}
 	for _, note := range report.Notes {
 		s.Notef("note: %s", note)
 	}
 	for _, file := range report.Files {
-		if file.Kind == "client" && file.State == "renewed" {
+		if file.State != "renewed" {
+			continue
+		}
+		hasRenewed = true
+		if file.Kind == "client" {
 			s.Notef("client %s has a new certificate in %s: copy it to wherever else that client runs", file.Name, filepath.Dir(file.Path))
 		}
 	}
-	return nil
+	return hasRenewed, nil
 }
 
 // rules holds the points in which a renewal is more lenient than a rotation.
@@ -127,7 +137,7 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 	}
 	work, err := s.listWork(ctx, allowed)
 	if err == nil && len(work.reissue) > 0 {
-		if err = s.renewInFolder(ctx, pki.Renewal{What: work.reissue}); err == nil {
+		if _, err = s.renewInFolder(ctx, pki.Renewal{What: work.reissue}); err == nil {
 			work, err = s.listWork(ctx, allowed) // Further nodes may share those certificates.
 		}
 	}

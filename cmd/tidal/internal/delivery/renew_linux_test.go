@@ -13,13 +13,24 @@ func TestRenewalDeliversWhatIsDueOnce(t *testing.T) {
 	s := newSite(t, 70*day)
 	s.editRecipe("quorum = 1", "quorum = 2") // No node may stop, which is no obstacle to a reload.
 	s.tidal(check, shell.ExitDegraded, `served +a +due`)
-	s.tidal(renew, shell.ExitOK, "client admin has a new certificate.*every node serves")
+	output := s.tidal(renew, shell.ExitOK, "client admin has a new certificate.*every node serves")
+	if strings.Contains(output, "no certificate was renewed") {
+		t.Errorf("the renewal denies its own work:\n%s", output)
+	}
 	s.wantDelivered(0)
 	s.tidal(check, shell.ExitOK, `served +b +ok`)
 	s.sh("test $(stat -Lc %a a/tls/tls.key) = 600; cp -a a/tls before; cp rolls/db.json journal")
-	s.tidal(renew, shell.ExitOK, "every node serves")
+	s.tidal(renew, shell.ExitOK, "no certificate was renewed; --all.*every node serves")
 	s.sh("diff -r a/tls before; cmp rolls/db.json journal")
 	s.tidal("roll history --cluster db", shell.ExitOK, "done.*certificates")
+}
+
+func TestRecipeWithTheWrongAuthorityGetsAHintAboutItsCA(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, day)
+	s.generate("other", day)
+	s.editRecipe(`"certs/`, `"other/`)
+	s.tidal("roll plan --cluster db", shell.ExitUnreachable, "hint: in the operator's file, set the cluster's ca")
 }
 
 func TestExpiredCertificatesAreRenewedAlthoughProbesAndCanaryFail(t *testing.T) {

@@ -132,9 +132,10 @@ func (s *System) removeDroppedRoots(ctx context.Context) error {
 // rotation was waiting for the operator.
 func (s *System) renewForPhase(ctx context.Context, progress *Progress) error {
 	if !progress.Rekeys || progress.HasNewKeys || progress.Phase != PhaseIssue {
-		return s.renewInFolder(ctx, pki.Renewal{})
+		_, err := s.renewInFolder(ctx, pki.Renewal{})
+		return err
 	}
-	if err := s.renewInFolder(ctx, pki.Renewal{All: true, Rekey: true}); err != nil {
+	if _, err := s.renewInFolder(ctx, pki.Renewal{All: true, Rekey: true}); err != nil {
 		return err
 	}
 	progress.HasNewKeys = true

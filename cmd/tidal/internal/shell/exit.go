@@ -180,8 +180,8 @@ func HintOf(err error) string {
 	if e, ok := errors.AsType[*generic.BusyError](err); ok {
 		return "the lock's holder is suspended or hangs: `fuser " + e.Path + "` names the process; resume it (kill -CONT) or end it"
 	}
-	if _, ok := errors.AsType[*generic.SilentError](err); ok {
-		return "do the nodes answer this machine? their probes are in the operator's file"
+	if e, ok := errors.AsType[*generic.SilentError](err); ok {
+		return silentNodesHint(e)
 	}
 	if e, ok := errors.AsType[*client.ChangedClusterError](err); ok {
 		return changedHint(e)
@@ -190,6 +190,15 @@ func HintOf(err error) string {
 		return unreachableHint(err)
 	}
 	return ""
+}
+
+// silentNodesHint advises on a cluster of another system in which the probes of every node fail.
+// It has only the text of the failure, because a probe can be another program, such as etcdctl.
+func silentNodesHint(silent *generic.SilentError) string {
+	if strings.Contains(silent.Why, "certificate signed by unknown authority") {
+		return "in the operator's file, set the cluster's ca to the authority that signed the nodes' certificates"
+	}
+	return "do the nodes answer this machine? their probes are in the operator's file"
 }
 
 func unreachableHint(err error) string {
