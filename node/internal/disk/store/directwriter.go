@@ -14,9 +14,6 @@ const (
 	smallestDirectWrite = 256 << 10
 	// largestPendingBytes is the amount that is written at once, however slow the disk has been.
 	largestPendingBytes = 4 << 20
-	// directSyncBytes is the interval of syncs. It limits the data in the disk's own cache, which
-	// the next sync of the WAL has to flush while a client waits.
-	directSyncBytes = 1 << 20
 )
 
 // directWriter writes an sstable past the page cache, where a large snapshot would displace the rows
@@ -31,10 +28,9 @@ const (
 type directWriter struct {
 	file vfs.File
 
-	pending       []byte    // not written yet; it comes from alignedBuffer
-	nextWrite     time.Time // until then, only largestPendingBytes cause a write
-	unsyncedBytes int
-	isDirect      bool // direct I/O is switched on
+	pending   []byte    // not written yet; it comes from alignedBuffer
+	nextWrite time.Time // until then, only largestPendingBytes cause a write
+	isDirect  bool      // direct I/O is switched on
 	// writeErr is the first error. Pebble goes on writing blocks after it, and then calls Abort.
 	writeErr error
 }
@@ -66,7 +62,7 @@ func (w *directWriter) Write(p []byte) error {
 	return w.writeErr
 }
 
-// writeWholeBlocks writes the pending bytes, except for an incomplete block at their end.
+// writeWholeBlocks writes and syncs the pending bytes, except for an incomplete block at their end.
 func (w *directWriter) writeWholeBlocks() error {
 	size := len(w.pending) - len(w.pending)%directAlignment
 	written, err := w.file.Write(w.pending[:size])
@@ -79,11 +75,8 @@ func (w *directWriter) writeWholeBlocks() error {
 		return err
 	}
 	w.pending = append(w.pending[:0], w.pending[size:]...)
-	w.unsyncedBytes += size
-	if w.unsyncedBytes < directSyncBytes {
-		return nil
-	}
-	w.unsyncedBytes = 0
+	// Even a direct write only reaches the disk's own cache. If it stayed there, the next sync of the
+	// WAL would have to flush it while a client waits.
 	err = w.file.SyncData()
 	if !w.isDirect {
 		evict(w.file)

@@ -27,7 +27,7 @@ func (f *unsyncableFile) Close() error {
 // The kernel reports lost data only once, so the sync at the end of the file could succeed.
 func TestDirectWriterReportsAFailedSync(t *testing.T) {
 	writer := newDirectWriter(&unsyncableFile{})
-	if err := writer.Write(make([]byte, directSyncBytes)); !errors.Is(err, syscall.EIO) {
+	if err := writer.Write(make([]byte, smallestDirectWrite)); !errors.Is(err, syscall.EIO) {
 		t.Errorf("the write returned %v, want the error of the sync", err)
 	}
 }

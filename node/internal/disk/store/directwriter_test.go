@@ -69,14 +69,15 @@ func TestStagedFileIsCompleteAfterACrash(t *testing.T) {
 	}
 }
 
-// The file has 9 MB. A fast disk gets writes of 256 KiB, and a slow one writes of 4 MiB.
+// The file has 9 MB. A fast disk gets writes of 256 KiB, and a slow one writes of 4 MiB. Each
+// write is followed by a sync. The last one is a full sync, which is not counted here.
 func TestStagedFileIsWrittenAndSyncedInSteps(t *testing.T) {
 	for _, test := range []struct {
 		writeTime     time.Duration
 		writes, syncs int64
 	}{
-		{writeTime: 0, writes: 35, syncs: 8},
-		{writeTime: time.Second, writes: 4, syncs: 2},
+		{writeTime: 0, writes: 35, syncs: 34},
+		{writeTime: time.Second, writes: 4, syncs: 3},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var writes, syncs atomic.Int64
