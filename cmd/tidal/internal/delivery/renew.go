@@ -85,7 +85,7 @@ func (s *System) Renew(ctx context.Context, renewal pki.Renewal, dropsRoots bool
 			return err
 		}
 		if !hasRenewed && !renewal.All {
-			s.Notef("no certificate was renewed; --all also renews those that are not yet in the last third of their life")
+			s.Notef("no certificate is due; --all also renews those that are not yet in the last third of their life")
 		}
 		return s.deliver(ctx, rules{skipsSilentNodes: true, dropsRoots: dropsRoots})
 	})

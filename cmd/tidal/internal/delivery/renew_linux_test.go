@@ -14,13 +14,13 @@ func TestRenewalDeliversWhatIsDueOnce(t *testing.T) {
 	s.editRecipe("quorum = 1", "quorum = 2") // No node may stop, which is no obstacle to a reload.
 	s.tidal(check, shell.ExitDegraded, `served +a +due`)
 	output := s.tidal(renew, shell.ExitOK, "client admin has a new certificate.*every node serves")
-	if strings.Contains(output, "no certificate was renewed") {
+	if strings.Contains(output, "no certificate is due") {
 		t.Errorf("the renewal denies its own work:\n%s", output)
 	}
 	s.wantDelivered(0)
 	s.tidal(check, shell.ExitOK, `served +b +ok`)
 	s.sh("test $(stat -Lc %a a/tls/tls.key) = 600; cp -a a/tls before; cp rolls/db.json journal")
-	s.tidal(renew, shell.ExitOK, "no certificate was renewed; --all.*every node serves")
+	s.tidal(renew, shell.ExitOK, "no certificate is due; --all.*every node serves")
 	s.sh("diff -r a/tls before; cmp rolls/db.json journal")
 	s.tidal("roll history --cluster db", shell.ExitOK, "done.*certificates")
 }
