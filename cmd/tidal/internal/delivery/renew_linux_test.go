@@ -15,7 +15,7 @@ func TestRenewalDeliversWhatIsDueOnce(t *testing.T) {
 	s.tidal(check, shell.ExitDegraded, `served +a +due`)
 	output := s.tidal(renew, shell.ExitOK, "client admin has a new certificate.*every node serves")
 	if strings.Contains(output, "no certificate is due") {
-		t.Errorf("the renewal denies its own work:\n%s", output)
+		t.Errorf("the command renewed certificates, but says that none is due:\n%s", output)
 	}
 	s.wantDelivered(0)
 	s.tidal(check, shell.ExitOK, `served +b +ok`)

@@ -24,7 +24,8 @@ const (
 // whole blocks, so the end of a file always passes through the page cache.
 //
 // Each direct write waits for the disk, so a disk with a high latency gets fewer and larger writes.
-// For example, after a write that took 10 ms, the next one holds the data of the following 10 ms.
+// For example, if a write and its sync took 10 ms, the next write holds the data of the following
+// 10 ms.
 type directWriter struct {
 	file vfs.File
 
