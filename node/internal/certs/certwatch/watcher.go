@@ -319,8 +319,8 @@ func (w *Watcher) Principal(cs *tls.ConnectionState) (api.Principal, error) {
 		return api.Principal{Name: "local", Role: api.RoleAdmin}, nil
 	}
 	<-w.caughtUp
-	if err := w.keys.Revoked(cs); err != nil { // the handshake may have preceded the news
-		return api.Principal{}, &api.Error{Code: api.CodeUnauthorized, Message: err.Error()}
+	if err := w.CheckNotRevoked(cs); err != nil { // the handshake may have preceded the news
+		return api.Principal{}, err
 	}
 	name, role, err := pki.ClientRole(cs, w.cluster)
 	if err != nil {
@@ -331,4 +331,13 @@ func (w *Watcher) Principal(cs *tls.ConnectionState) (api.Principal, error) {
 		return api.Principal{}, fmt.Errorf("role %q is not known here", role)
 	}
 	return api.Principal{Name: name, Role: r}, nil
+}
+
+// CheckNotRevoked returns an *api.Error if the client's certificate or one of its issuers is revoked.
+// This is the only check of Principal whose result can change while a connection is open.
+func (w *Watcher) CheckNotRevoked(cs *tls.ConnectionState) error {
+	if err := w.keys.Revoked(cs); err != nil {
+		return &api.Error{Code: api.CodeUnauthorized, Message: err.Error()}
+	}
+	return nil
 }

@@ -95,6 +95,10 @@ type rig struct {
 
 	unready atomic.Bool
 
+	isRevoked       atomic.Bool  // This applies to the certificates of all clients.
+	hasNoRole       atomic.Bool  // So does this.
+	identifications atomic.Int64 // This counts the calls of Identify.
+
 	mu       sync.Mutex
 	outcomes []kv.Outcome
 }
@@ -130,7 +134,17 @@ func newStartingRig(t *testing.T) *rig {
 	g.Configure(server.Options{
 		Node: "a", Rows: g.rows, Log: log,
 		Identify: func(*tls.ConnectionState) (api.Principal, error) {
+			g.identifications.Add(1)
+			if g.hasNoRole.Load() {
+				return api.Principal{}, &api.Error{Code: api.CodeUnauthorized, Message: "the certificate has no role"}
+			}
 			return api.Principal{Name: "app", Role: api.RoleWriter}, nil
+		},
+		CheckNotRevoked: func(*tls.ConnectionState) error {
+			if g.isRevoked.Load() {
+				return &api.Error{Code: api.CodeUnauthorized, Message: "the certificate was revoked"}
+			}
+			return nil
 		},
 		Etcd: g.etcd,
 	})

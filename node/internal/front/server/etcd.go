@@ -52,6 +52,9 @@ type EtcdClient struct {
 	address string
 	admit   func() error // takes a place in the budget of connections
 
+	// principal is nil until the client's certificate has been accepted.
+	principal atomic.Pointer[api.Principal]
+
 	calls      atomic.Int64 // open, including streams
 	lastActive atomic.Int64 // last end of a call, in nanoseconds after Server.started
 	leaving    chan struct{}
@@ -102,12 +105,25 @@ func (c *EtcdClient) Leaving() <-chan struct{} { return c.leaving }
 
 func (c *EtcdClient) touch() { c.lastActive.Store(int64(time.Since(c.s.started))) }
 
+// identify returns the client's principal. It parses the certificate only once, because the
+// certificate of a connection never changes. It can expire or be revoked, so each call checks that.
 func (c *EtcdClient) identify() (api.Principal, error) {
 	end := expiry(c.tls)
 	if err := checkCertificate(c.tls, !end.IsZero() && time.Now().After(end)); err != nil {
 		return api.Principal{}, err
 	}
-	return c.s.identify(c.tls)
+	if known := c.principal.Load(); known != nil {
+		if err := c.s.o.CheckNotRevoked(c.tls); err != nil {
+			return api.Principal{}, err
+		}
+		return *known, nil
+	}
+	principal, err := c.s.identify(c.tls)
+	// Without TLS, nothing is remembered: the proxy's clients have its principal, which can change.
+	if err == nil && c.tls != nil {
+		c.principal.Store(new(principal))
+	}
+	return principal, err
 }
 
 // atGateway is the occupant of a connection during a request at the JSON gateway.

@@ -119,12 +119,16 @@ type Options struct {
 	// Identify returns the principal of a verified client certificate. Its argument is nil in a
 	// plaintext cluster. The error is shown to the client.
 	Identify func(*tls.ConnectionState) (api.Principal, error)
-	Observe  func(Event)
-	Audit    func(*Audit)
-	Metrics  http.Handler // GET /metrics
-	Peer     http.Handler // GET /internal/peer; admits peers by its own rules
-	Etcd     Etcd
-	Log      *slog.Logger
+	// CheckNotRevoked returns an *api.Error if a certificate that Identify has accepted has been
+	// revoked since. Its argument is never nil.
+	CheckNotRevoked func(*tls.ConnectionState) error
+
+	Observe func(Event)
+	Audit   func(*Audit)
+	Metrics http.Handler // GET /metrics
+	Peer    http.Handler // GET /internal/peer; admits peers by its own rules
+	Etcd    Etcd
+	Log     *slog.Logger
 }
 
 // Server answers HTTP requests. It is safe for concurrent use.
