@@ -16,3 +16,17 @@ func TestClientWithoutCertificateIsAdminOnlyInPlaintext(t *testing.T) {
 		t.Errorf("with certificates: %+v, %v", who, err)
 	}
 }
+
+func TestCertificateThatIsRevokedAfterItsHandshakeIsUnauthorized(t *testing.T) {
+	connection := adminShake(t, generated(t, 0))
+	connection.PeerCertificates = connection.VerifiedChains[0][:1]
+	keys := &pki.Keypair{}
+	watcher := certwatch.New(certwatch.Options{Keys: keys})
+	if err := watcher.CheckNotRevoked(&connection); err != nil {
+		t.Fatalf("before the revocation: %v", err)
+	}
+	keys.Revoke([]string{pki.Serial(connection.PeerCertificates[0])})
+	if err := watcher.CheckNotRevoked(&connection); api.CodeOf(err) != api.CodeUnauthorized {
+		t.Errorf("after the revocation, got the error %v, want the code unauthorized", err)
+	}
+}
