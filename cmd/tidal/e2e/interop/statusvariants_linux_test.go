@@ -62,15 +62,23 @@ func TestEtcdWithALearnerIsHealthy(t *testing.T) {
 		launch(s, members[:3])
 	}
 	ca, cert, key := c.files(learner)
-	rig.Eventually(t, time.Minute, func() error {
-		<-time.After(time.Second) // etcd admits no member in its first seconds.
-		out, err := exec.Command(rig.Foreign(t, "etcdctl"), "--cacert", ca, "--cert", cert, "--key", key, "--endpoints", clientURL(c.all[0]),
-			"member", "add", learner.id, "--learner", "--peer-urls", peerURL(learner)).CombinedOutput()
+	etcdctl := func(s *service, args ...string) error {
+		flags := []string{"--cacert", ca, "--cert", cert, "--key", key, "--endpoints", clientURL(s)}
+		out, err := exec.Command(rig.Foreign(t, "etcdctl"), append(flags, args...)...).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
+	}
+	rig.Eventually(t, time.Minute, func() error {
+		<-time.After(time.Second) // etcd admits no member in its first seconds.
+		return etcdctl(c.all[0], "member", "add", learner.id, "--learner", "--peer-urls", peerURL(learner))
 	})
+	// The learner asks one of the voters for the list of members, and exits if it is not on that
+	// list. A voter that answers a linearizable read has applied the addition.
+	for _, voter := range c.all[:3] {
+		rig.Eventually(t, time.Minute, func() error { return etcdctl(voter, "get", "health") })
+	}
 	launch(learner, members)
 	system := &foreignSystem{services: c, flags: []string{"--set", "port=" + ports[0]}}
 	system.checkHealthy(t, "etcd", `serving .* 0 entries .* yes`)

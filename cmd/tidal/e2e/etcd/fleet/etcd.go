@@ -89,9 +89,14 @@ func (c *Etcd) Scale() {
 			}
 			return err
 		})
+		// A new member asks one of the others for the list of members, and exits if it is not on
+		// that list. A member that answers a linearizable read has applied the addition.
+		for _, member := range c.members {
+			c.awaitRead(member)
+		}
 		c.members = append(c.members, name)
 		c.start(name)
-		Await(c.t, "the promotion of "+name, func(ctx context.Context) error {
+		c.processes[name].Await("the promotion of "+name, func(ctx context.Context) error {
 			_, err := admin.MemberPromote(ctx, id)
 			return err
 		})
