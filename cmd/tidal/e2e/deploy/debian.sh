@@ -28,6 +28,16 @@ create_machines() {
 		ip -n "$name" link set eth0 up
 		boot "$name"
 	done
+	trap '(($? == 0)) || print_journals' EXIT
+}
+
+# print_journals: prints what the services have logged last, because the machines are deleted when a scene fails.
+print_journals() {
+	local name
+	for name in "${!booted[@]}"; do
+		step "the journal of $name"
+		on "$name" journalctl --unit 'tidal*' --unit etcd --unit patroni --lines 300 --output short-precise || true
+	done
 }
 
 boot() {
