@@ -28,7 +28,7 @@ help:
 	@echo 'make demo       roll three nodes under load, and check that no request fails'
 	@echo 'make package    archive, deb, rpm and image for this machine, in dist'
 	@echo 'make quick      the short tests that a change reaches, without real processes'
-	@echo 'make test       test every package; TIER=smoke adds the slow tests, as CI does'
+	@echo 'make test       test every package of the product; TIER=smoke adds the slow tests, as CI does'
 	@echo 'make race       the concurrent packages under the race detector; needs git'
 	@echo '                and a C compiler'
 	@echo 'make check      lint, vet, modules and builds'
