@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"tidal/node/api"
+	"tidal/node/unstable/duration"
 	"tidal/roll"
 )
 
@@ -28,7 +29,7 @@ func (c Cluster) check(d defaults) error {
 	if (c.Cert == "") != (c.Key == "") || (c.Cert != "" && c.CA == "") {
 		return errors.New("a client certificate needs --ca, --cert and --key")
 	}
-	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkRestart())
+	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkUsesTLS(d), c.checkRestart())
 }
 
 func (c Cluster) checkNodes(d defaults) error {
@@ -42,7 +43,7 @@ func (c Cluster) checkNodes(d defaults) error {
 		if n.Port != "" && !validPort(n.Port) {
 			return fmt.Errorf("the port of node %s is %q: want 1 to 65535", n.ID, n.Port)
 		}
-		if err := c.checkApart(d, i); err != nil {
+		if err := c.checkApart(i); err != nil {
 			return err
 		}
 	}
@@ -54,7 +55,7 @@ func (c Cluster) checkNodes(d defaults) error {
 
 // checkApart checks that node i does not clash with an earlier node of c.Nodes. It needs its own
 // id, and on a shared host also its own port and systemd unit.
-func (c Cluster) checkApart(d defaults, i int) error {
+func (c Cluster) checkApart(i int) error {
 	n := c.Nodes[i]
 	for _, other := range c.Nodes[:i] {
 		if other.ID == n.ID {
@@ -65,7 +66,7 @@ func (c Cluster) checkApart(d defaults, i int) error {
 		}
 		// Two nodes on one host need separate ports and units. Otherwise their probes would reach
 		// the same process, or they would stop together.
-		if d.severalPorts() {
+		if c.hasSeveralPorts() {
 			return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
 		}
 		if other.Port == n.Port || (c.Unit != "" && !strings.Contains(c.Unit, "{node}")) {
@@ -75,8 +76,14 @@ func (c Cluster) checkApart(d defaults, i int) error {
 	return nil
 }
 
-func (d defaults) severalPorts() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(d.values)), func(key string) bool { return strings.HasSuffix(key, "_port") })
+// hasSeveralPorts reports whether a node has a port besides the one that --node can set.
+func (c Cluster) hasSeveralPorts() bool {
+	for key := range c.Values {
+		if strings.HasSuffix(key, "_port") {
+			return true
+		}
+	}
+	return false
 }
 
 func validPort(text string) bool {
@@ -85,19 +92,47 @@ func validPort(text string) bool {
 }
 
 func (c Cluster) checkValues(d defaults) error {
+	knownKeys := slices.Collect(maps.Keys(d.values))
+	knownKeys = append(knownKeys, d.optionalValues...)
+	slices.Sort(knownKeys)
+
 	for _, key := range slices.Sorted(maps.Keys(c.Values)) {
-		switch value := c.Values[key]; {
-		case d.values[key] == "":
-			return fmt.Errorf("profile %s has no value %q: it has %s", c.Profile, key, strings.Join(slices.Sorted(maps.Keys(d.values)), ", "))
-		case strings.HasSuffix(key, "port") && !validPort(value):
-			return fmt.Errorf("the value %s is %q: want 1 to 65535", key, value)
-		case strings.HasSuffix(key, "scheme") && value != "http" && value != "https":
-			return fmt.Errorf("the value %s is %q: want http or https", key, value)
-		default:
-			if err := roll.CheckWord("the value "+key, value); err != nil {
-				return err
-			}
+		if !slices.Contains(knownKeys, key) {
+			return fmt.Errorf("profile %s has no value %q: it has %s", c.Profile, key, strings.Join(knownKeys, ", "))
 		}
+		if err := checkValue(key, c.Values[key]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkValue(key, value string) error {
+	sslModes := []string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
+
+	switch {
+	case strings.HasSuffix(key, "port") && !validPort(value):
+		return fmt.Errorf("the value %s is %q: want 1 to 65535", key, value)
+	case strings.HasSuffix(key, "scheme") && value != "http" && value != "https":
+		return fmt.Errorf("the value %s is %q: want http or https", key, value)
+	case key == valueSSLMode && !slices.Contains(sslModes, value):
+		return fmt.Errorf("the value %s is %q: want one of %s", key, value, strings.Join(sslModes, ", "))
+	case key == valueCatchUpLimit && !isPositiveDuration(value):
+		return fmt.Errorf("the value %s is %q: want a duration above 0, such as 3s", key, value)
+	}
+	return roll.CheckWord("the value "+key, value)
+}
+
+func isPositiveDuration(text string) bool {
+	length, err := duration.Parse(text)
+	return err == nil && length > 0
+}
+
+// checkUsesTLS refuses trusted authorities that no connection of a built-in profile would use.
+func (c Cluster) checkUsesTLS(d defaults) error {
+	wantsTLS := d.isBuiltIn && c.CA != ""
+	if wantsTLS && len(c.tlsAddresses()) == 0 {
+		return errors.New("--ca is for TLS, and the values of --set turn all TLS off: leave out one of them")
 	}
 	return nil
 }

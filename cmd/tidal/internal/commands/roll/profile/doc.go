@@ -1,3 +1,4 @@
-// Package profile prints the operator's file for rolling etcd, NATS, Valkey or Patroni. All that
-// tidal knows of these systems is in the templates of this folder.
+// Package profile writes the recipe for etcd, NATS, Valkey or Patroni, from the flags that `tidal roll init` and
+// `tidal context add` share. The recipes for etcd and Patroni only name rules that are built into tidal. All that tidal
+// knows of NATS and Valkey is in the templates of this folder.
 package profile

@@ -41,9 +41,5 @@ func takeFileSettings(c *Cluster) (map[string]string, error) {
 
 // quoteList takes a comma-separated list of names and quotes each one, for use inside a TOML array.
 func quoteList(names string) string {
-	var quoted []string
-	for name := range strings.SplitSeq(names, ",") {
-		quoted = append(quoted, quote(name))
-	}
-	return strings.Join(quoted, ", ")
+	return quoteAll(strings.Split(names, ","))
 }

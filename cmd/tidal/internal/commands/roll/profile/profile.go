@@ -21,29 +21,70 @@ type defaults struct {
 	unit       string
 	minNodes   int
 	drainStops bool // whether the drain ends the process when systemd runs the node
-	values     map[string]string
+	isBuiltIn  bool // whether tidal has the rules, so that the recipe only names its profile
+
+	// values are in every recipe of the profile.
+	values map[string]string
+	// optionalValues are in a recipe only if the user sets them. The built-in rules have their defaults.
+	optionalValues []string
 }
 
 func profiles() map[string]defaults {
 	return map[string]defaults{
-		"etcd": {"etcd", 3, false, map[string]string{"port": "2379"}},
-		"nats": {"nats-server", 3, true, map[string]string{
-			"port":           "4222",
-			"monitor_port":   "8222",
-			"monitor_scheme": "http",
-		}},
-		"valkey": {"valkey-server", 2, false, map[string]string{"port": "6379"}},
-		"patroni": {"patroni", 2, false, map[string]string{
-			"port":        "8008",
-			"pg_port":     "5432",
-			"pg_user":     "postgres",
-			"pg_database": "postgres",
-		}},
+		"etcd": {
+			unit:           "etcd",
+			minNodes:       3,
+			isBuiltIn:      true,
+			values:         map[string]string{"port": "2379"},
+			optionalValues: []string{valueScheme, "http_port", "http_scheme"},
+		},
+		"nats": {
+			unit:       "nats-server",
+			minNodes:   3,
+			drainStops: true,
+			values: map[string]string{
+				"port":           "4222",
+				"monitor_port":   "8222",
+				"monitor_scheme": "http",
+			},
+		},
+		"valkey": {
+			unit:     "valkey-server",
+			minNodes: 2,
+			values:   map[string]string{"port": "6379"},
+		},
+		"patroni": {
+			unit:      "patroni",
+			minNodes:  2,
+			isBuiltIn: true,
+			values: map[string]string{
+				"port":        "8008",
+				"pg_port":     "5432",
+				"pg_user":     "postgres",
+				"pg_database": "postgres",
+			},
+			optionalValues: []string{valueScheme, valueSSLMode, valueCatchUpLimit},
+		},
 	}
 }
 
+// These values have checks of their own, or decide where a node serves a certificate.
+const (
+	valueScheme       = "scheme"
+	valueSSLMode      = "pg_sslmode"
+	valueCatchUpLimit = "catch_up_limit"
+)
+
 // Names returns the names of the profiles.
 func Names() []string { return slices.Sorted(maps.Keys(profiles())) }
+
+// CheckName fails if no profile has the given name.
+func CheckName(name string) error {
+	if _, exists := profiles()[name]; !exists {
+		return fmt.Errorf("there is no profile %q: want %s", name, strings.Join(Names(), ", "))
+	}
+	return nil
+}
 
 // Node is a node of the cluster.
 type Node struct {
@@ -72,10 +113,11 @@ type Cluster struct {
 
 // Render returns the operator's file for a cluster.
 func Render(c Cluster) (string, error) {
-	d, ok := profiles()[c.Profile]
-	if !ok {
-		return "", fmt.Errorf("there is no profile %q: want %s", c.Profile, strings.Join(Names(), ", "))
+	if err := CheckName(c.Profile); err != nil {
+		return "", err
 	}
+
+	d := profiles()[c.Profile]
 	if c.Command == "" && c.StatefulSet == "" {
 		c.Unit = cmp.Or(c.Unit, d.unit)
 	}
@@ -83,28 +125,57 @@ func Render(c Cluster) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
+	c.Values = c.allValues(d)
 	if err = c.check(d); err != nil {
 		return "", err
 	}
-	maps.Copy(d.values, c.Values)
-	c.Values = d.values
+
+	layout := "scripted.tmpl"
+	if d.isBuiltIn {
+		layout = "builtin.tmpl"
+	}
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
-			"quote":      quote,
-			"each":       c.each,
-			"less":       func(n int) int { return n - 1 },
-			"drainStops": func() bool { return d.drainStops },
-			"sshOptions": func() string { return sshopts.Unattended },
-			"file":       func(key string) string { return files[key] },
-			"quoteList":  quoteList,
+			"quote":        quote,
+			"quoteAll":     quoteAll,
+			"quoteList":    quoteList,
+			"each":         c.each,
+			"tlsAddresses": c.tlsAddresses,
+			"drainStops":   func() bool { return d.drainStops },
+			"sshOptions":   func() string { return sshopts.Unattended },
+			"file":         func(key string) string { return files[key] },
 		}).
-		ParseFS(templates, "file.tmpl", c.Profile+".tmpl")
+		ParseFS(templates, layout, "parts.tmpl", c.Profile+".tmpl")
 	if err != nil {
 		return "", err
 	}
+
 	var out strings.Builder
-	err = t.ExecuteTemplate(&out, "file.tmpl", c)
+	err = t.ExecuteTemplate(&out, layout, c)
 	return out.String(), err
+}
+
+// allValues returns the values of the recipe: those of the profile, overridden by those of the user.
+func (c Cluster) allValues(d defaults) map[string]string {
+	values := maps.Clone(d.values)
+	if d.isBuiltIn && c.CA != "" {
+		values[valueScheme] = "https"
+	}
+	maps.Copy(values, c.Values)
+	return values
+}
+
+// tlsAddresses returns the addresses at which a node of a built-in profile serves a certificate.
+func (c Cluster) tlsAddresses() []string {
+	var addresses []string
+	if c.Values[valueScheme] == "https" {
+		addresses = append(addresses, "{host}:{port}")
+	}
+	if c.Profile == "patroni" && c.Values[valueSSLMode] != "disable" {
+		addresses = append(addresses, "postgres://{host}:{pg_port}")
+	}
+	return addresses
 }
 
 // each fills in format once for each node, and joins the results with sep. {host} becomes the
@@ -135,4 +206,13 @@ func quote(text string) string {
 		}
 	}
 	return out.String() + `"`
+}
+
+// quoteAll returns texts as the content of a TOML array.
+func quoteAll(texts []string) string {
+	var quoted []string
+	for _, text := range texts {
+		quoted = append(quoted, quote(text))
+	}
+	return strings.Join(quoted, ", ")
 }

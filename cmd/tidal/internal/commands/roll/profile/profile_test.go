@@ -46,8 +46,10 @@ func TestEachProfileIsValidWithEachRestartAndTLS(t *testing.T) {
 	for _, name := range profile.Names() {
 		for _, c := range []profile.Cluster{{}, {StatefulSet: "db", Namespace: "n", CA: "/ca"}, {Command: "true", CA: "/ca", Cert: "/cert", Key: "/key"}} {
 			c.Profile = name
-			_, commands := planned(t, c)
-			if commands["safe"] == "" || commands["leader"] == "" || commands["version"] == "" || !strings.Contains(commands["canary"], "10.0.0.2") {
+			context, commands := planned(t, c)
+			hasProbes := commands["safe"] != "" && commands["leader"] != "" && commands["version"] != ""
+			hasOwnRules := hasProbes && strings.Contains(commands["canary"], "10.0.0.2")
+			if context.Profile != name && !hasOwnRules {
 				t.Errorf("%+v: %q", c, commands)
 			}
 			for what, command := range commands {
@@ -115,11 +117,78 @@ func TestNodesThatWouldStopTogetherOrCannotServeAreRefused(t *testing.T) {
 	for want, c := range map[string]profile.Cluster{
 		"its own unit":           {Profile: "valkey", Nodes: shared},
 		"nats has several ports": {Profile: "nats", Nodes: shared, Command: "true"},
+		"etcd has several ports": {Profile: "etcd", Nodes: shared, Command: "true", Values: map[string]string{"http_port": "3"}},
 		"at least 3 nodes":       {Profile: "etcd", Nodes: shared[1:]},
 	} {
 		c.Name = "db"
 		if _, err := profile.Render(c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+func TestEtcdMembersMayShareAHost(t *testing.T) {
+	t.Parallel()
+	nodes := []profile.Node{{ID: "a", Host: "h", Port: "1"}, {ID: "b", Host: "h", Port: "2"}, {ID: "c", Host: "h", Port: "3"}}
+	if _, err := profile.Render(profile.Cluster{Profile: "etcd", Name: "db", Nodes: nodes, Unit: "etcd@{node}"}); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRecipesOfBuiltInProfilesAreShortAndHaveNoRules(t *testing.T) {
+	t.Parallel()
+	nodes := []profile.Node{{ID: "a", Host: "a"}, {ID: "b", Host: "b"}, {ID: "c", Host: "c"}}
+	for _, name := range []string{"etcd", "patroni"} {
+		text, err := profile.Render(profile.Cluster{Profile: name, Name: "db", Nodes: nodes})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if lines := strings.Count(text, "\n"); lines > 30 {
+			t.Errorf("%s has %d lines:\n%s", name, lines, text)
+		}
+
+		context, _ := planned(t, profile.Cluster{Profile: name})
+		keys := context.Keys()
+		slices.Sort(keys)
+		if want := []string{"nodes", "profile", "restart", "values"}; !slices.Equal(keys, want) {
+			t.Errorf("%s has the keys %v, want %v", name, keys, want)
+		}
+	}
+}
+
+func TestOnlyAddressesWithTLSAreServed(t *testing.T) {
+	t.Parallel()
+	const api, postgres = "{host}:{port}", "postgres://{host}:{pg_port}"
+	for _, tc := range []struct {
+		profile    string
+		values     map[string]string
+		wantScheme string
+		wantServed []string
+	}{
+		{"etcd", nil, "https", []string{api}},
+		{"patroni", nil, "https", []string{api, postgres}},
+		{"patroni", map[string]string{"scheme": "http"}, "http", []string{postgres}},
+		{"patroni", map[string]string{"pg_sslmode": "disable"}, "https", []string{api}},
+	} {
+		context, _ := planned(t, profile.Cluster{Profile: tc.profile, CA: "/ca", Values: tc.values})
+		if context.Values["scheme"] != tc.wantScheme || !slices.Equal(context.TLS.Served, tc.wantServed) {
+			t.Errorf("%+v: the scheme is %v, and served is %q", tc, context.Values["scheme"], context.TLS.Served)
+		}
+	}
+}
+
+func TestValuesThatCannotWorkAreRefused(t *testing.T) {
+	t.Parallel()
+	nodes := []profile.Node{{ID: "a", Host: "a"}, {ID: "b", Host: "b"}}
+	for want, values := range map[string]map[string]string{
+		"want one of disable":      {"pg_sslmode": "verify"},
+		"want a duration above 0":  {"catch_up_limit": "0s"},
+		`has no value "http_port"`: {"http_port": "1"},
+		"turn all TLS off":         {"scheme": "http", "pg_sslmode": "disable"},
+	} {
+		_, err := profile.Render(profile.Cluster{Profile: "patroni", Name: "db", Nodes: nodes, CA: "/ca", Values: values})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v, want %s", values, err, want)
 		}
 	}
 }

@@ -55,19 +55,15 @@ func refusal(t *testing.T, name, program, script string) string {
 }
 
 func TestProgramsGetCredentialsButNoOtherSettings(t *testing.T) {
-	const settings = "ETCDCTL_ENDPOINTS ETCDCTL_WRITE_OUT ETCDCTL_CACERT HTTPS_PROXY"
 	for _, tc := range []struct {
 		cluster                   profile.Cluster
 		what, program, drop, keep string
 	}{
-		{profile.Cluster{Profile: "etcd"}, "canary", "etcdctl", "ETCDCTL_DISCOVERY_SRV", "ETCDCTL_CACERT ETCDCTL_PASSWORD ETCDCTL_USER"},
-		{profile.Cluster{Profile: "etcd", CA: "/ca"}, "safe", "etcdctl", settings, "ETCDCTL_CERT ETCDCTL_KEY"},
-		{profile.Cluster{Profile: "etcd", CA: "/ca", Cert: "/c", Key: "/k"}, "drain", "etcdctl", settings + " ETCDCTL_CERT ETCDCTL_KEY", "ETCDCTL_USER"},
 		{profile.Cluster{Profile: "nats"}, "canary", "nats", "NATS_URL NATS_CONTEXT NATS_SOCKS_PROXY", "NATS_CREDS NATS_PASSWORD"},
 		{profile.Cluster{Profile: "valkey"}, "safe", "valkey-cli", "FAKETTY", "REDISCLI_AUTH"},
 	} {
 		seen := filepath.Join(t.TempDir(), "seen")
-		env := []string{"LEADS=1"}
+		var env []string
 		for name := range strings.FieldsSeq(tc.drop + " " + tc.keep) {
 			env = append(env, name+"=exported")
 		}
@@ -80,35 +76,9 @@ func TestProgramsGetCredentialsButNoOtherSettings(t *testing.T) {
 }
 
 func TestCurlSkipsItsFileAndProxies(t *testing.T) {
-	for _, name := range []string{"nats", "patroni"} {
-		got := runWith(t, profile.Cluster{Profile: name}, "safe", map[string]string{"curl": `echo "$*" >&2; exit 7`})
-		if !strings.HasPrefix(got, "-q ") || !strings.Contains(got, " --noproxy * ") {
-			t.Errorf("%s runs curl %s", name, got)
-		}
-	}
-}
-
-func TestEtcdIsSafeByItsVoters(t *testing.T) {
-	const etcdctl = `case $* in
-*"member list") echo "{\"members\": [$MEMBERS]}" ;;
-*--cluster) echo '[{"endpoint": "up", "health": true}, {"endpoint": "down", "health": false}]'; exit 1 ;;
-*) echo '[{"health": true}]' ;;
-esac`
-	const voter = `{"name": "a", "clientURLs": ["up"]}, `
-	const three = voter + voter + voter
-	const learner = `{"name": "b", "clientURLs": ["down"], "isLearner": true}`
-	for members, want := range map[string]string{
-		three + learner:               "",
-		three + `{"isLearner": true}`: "",
-		three + `{}`:                  "a voter has not started",
-		three + `{"name": "b", "clientURLs": ["down"]}`: "member b is unhealthy",
-		voter + voter + learner:                         "it is one of two voters, and the other has no quorum alone",
-		"":                                              "etcdctl cannot list the members",
-	} {
-		t.Setenv("MEMBERS", members)
-		if got := refusal(t, "etcd", "etcdctl", etcdctl); got != want {
-			t.Errorf("%s: %q, want %q", members, got, want)
-		}
+	got := runWith(t, profile.Cluster{Profile: "nats"}, "safe", map[string]string{"curl": `echo "$*" >&2; exit 7`})
+	if !strings.HasPrefix(got, "-q ") || !strings.Contains(got, " --noproxy * ") {
+		t.Errorf("nats runs curl %s", got)
 	}
 }
 
@@ -150,72 +120,6 @@ func TestValkeyPrefersAReplicaThatMayFailOver(t *testing.T) {
 	} {
 		if got := runWith(t, profile.Cluster{Profile: "valkey"}, "drain", programs, "REPLICAS="+replicas); got != want {
 			t.Errorf("%s: %q, want %q", replicas, got, want)
-		}
-	}
-}
-
-// patroniCurl answers /leader with $STATUS, and fails to connect without one.
-const patroniCurl = `case $* in
-*/leader) [ "$STATUS" ] && printf %s "$STATUS" ;;
-*/standby-leader) echo "$CLUSTER" | grep -q standby_leader ;;
-*) echo "Successfully switched over" ;;
-esac`
-
-func TestPatroniIsSafeByTheMembersThatMatter(t *testing.T) {
-	member := func(role, state, rest string) string {
-		return `{"name": "m", "role": "` + role + `", "state": "` + state + `", ` + rest + `}, `
-	}
-	const level, marked = `"timeline": 12, "lag": 0`, `"tags": {"nofailover": true}, `
-	leader, replica := member("leader", "running", `"timeline": 12`), member("replica", "streaming", level)
-	for _, tc := range []struct{ members, role, want string }{
-		{leader + member("sync_standby", "streaming", level), "primary", ""},
-		{leader + member("quorum_standby", "streaming", level), "primary", ""},
-		{member("standby_leader", "in archive recovery", `"timeline": 12`) + replica, "primary", ""},
-		{leader + member("replica", "in archive recovery", marked+`"timeline": 11, "lag": 99000000`) + replica, "primary", ""},
-		{leader + member("sync_standby", "streaming", marked+`"lag": 99000000`) + replica, "primary", "m lags"},
-		{replica + replica, "replica", "no member leads"},
-		{leader + member("replica", "starting", level), "primary", "m does not run"},
-		{leader + member("replica", "running", `"timeline": 1, "lag": 0`), "primary", "the members are on different timelines"},
-		{leader + member("replica", "streaming", marked+level), "primary", "no member may take over from it"},
-		{leader + member("replica", "streaming", `"tags": {"failover_priority": 0}`), "master", "no member may take over from it"},
-		{leader + member("replica", "streaming", marked+level), "replica", ""},
-	} {
-		cluster := `{"members": [` + strings.TrimSuffix(tc.members, ", ") + `]}`
-		got := refusal(t, "patroni", "curl", `case $* in */cluster) echo '`+cluster+`' ;; *) echo '{"role": "`+tc.role+`"}' ;; esac`)
-		if got != tc.want {
-			t.Errorf("%s on a %s: %q, want %q", tc.members, tc.role, got, tc.want)
-		}
-	}
-}
-
-// A paused Patroni neither fails over nor starts PostgreSQL again, however healthy its members are.
-func TestPatroniMayNotStopWhileItIsPaused(t *testing.T) {
-	const members = `[{"role": "leader", "state": "running"}, {"role": "replica", "state": "streaming", "lag": 0}]`
-	for pause, want := range map[string]string{
-		"false": "",
-		"true":  "Patroni is paused, and would not restart PostgreSQL",
-	} {
-		cluster := `{"pause": ` + pause + `, "members": ` + members + `}`
-		curl := `case $* in */cluster) echo '` + cluster + `' ;; *) echo '{"role": "replica"}' ;; esac`
-		if got := refusal(t, "patroni", "curl", curl); got != want {
-			t.Errorf("with pause %s: %q, want %q", pause, got, want)
-		}
-	}
-}
-
-func TestPatroniSkipsTheSwitchoverOnlyOnAReplica(t *testing.T) {
-	for status, want := range map[string]string{"200": "Successfully switched over", "503": "", "502": "/leader answers 502\nfailed", "": "failed"} {
-		if got := runWith(t, profile.Cluster{Profile: "patroni"}, "drain", map[string]string{"curl": patroniCurl}, "STATUS="+status); got != want {
-			t.Errorf("status %q: %q, want %q", status, got, want)
-		}
-	}
-}
-
-func TestPatroniCanaryReadsOnlyInAStandbyCluster(t *testing.T) {
-	programs := map[string]string{"curl": patroniCurl, "psql": `case $* in *read-write) exit 2 ;; esac`}
-	for role, want := range map[string]string{"standby_leader": "", "leader": "failed"} {
-		if got := runWith(t, profile.Cluster{Profile: "patroni"}, "canary", programs, "CLUSTER="+role); got != want {
-			t.Errorf("with a %s: %q, want %q", role, got, want)
 		}
 	}
 }

@@ -1,0 +1,62 @@
+package profile
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll/generic"
+)
+
+// Recipe is a valid recipe for one cluster.
+type Recipe struct {
+	// File is a complete operator's file that has only this cluster.
+	File string
+	// Sections is the part of File that describes the cluster. It begins with [clusters.NAME].
+	Sections string
+	// Context is the content of Sections.
+	Context shell.ClusterContext
+}
+
+// Recipe returns the recipe that the flags describe, for a cluster with the given name. It returns
+// a usage error if the flags are invalid, or if a roll would not accept the recipe.
+func (f *Flags) Recipe(c *cli.Context, name string) (Recipe, error) {
+	cluster, err := f.cluster(c, name)
+	if err != nil {
+		return Recipe{}, usageError(c, err)
+	}
+
+	recipe, err := recipeOf(cluster)
+	if err != nil {
+		return Recipe{}, usageError(c, err)
+	}
+	return recipe, nil
+}
+
+func usageError(c *cli.Context, cause error) error {
+	command := c.Command.HelpName
+	return shell.WithHint(shell.Usagef("%s: %v", command, cause), "`"+command+" --help` has examples")
+}
+
+// recipeOf renders a cluster, and reads the result as a roll would.
+func recipeOf(cluster Cluster) (Recipe, error) {
+	text, err := Render(cluster)
+	if err != nil {
+		return Recipe{}, err
+	}
+
+	file, err := shell.ParseContexts([]byte(text))
+	if err != nil {
+		return Recipe{}, err
+	}
+	context := file.Clusters[cluster.Name]
+	if _, err = generic.Read(cluster.Name, &context.Settings); err != nil {
+		return Recipe{}, errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+
+	const heading = "[clusters."
+	_, afterHeading, _ := strings.Cut(text, "\n"+heading)
+	return Recipe{File: text, Sections: heading + afterHeading, Context: context}, nil
+}
