@@ -34,24 +34,31 @@ func DeleteContext(path, name string) error {
 
 // rewriteContexts edits the text of the operator's file, if that changes its content exactly as change does.
 func rewriteContexts(path, what string, edit func(text string) string, change func(*Contexts)) error {
-	_, err := changeContexts(path, what, func(old []byte) ([]byte, error) {
-		want, err := ParseContexts(old)
-		if err != nil {
-			return nil, err
-		}
-		change(&want)
-		body := strings.TrimPrefix(string(old), ByteOrderMark)
-		text := append(slices.Clone(old[:len(old)-len(body)]), edit(body)...)
-		got, err := ParseContexts(text)
-		if len(got.Clusters)+len(want.Clusters) == 0 {
-			got.Clusters = want.Clusters // empty or absent
-		}
-		if err != nil || !reflect.DeepEqual(got, want) {
-			return nil, errors.New("it is written in a way that this program cannot edit")
-		}
-		return text, nil
-	})
+	rewrite := func(old []byte) ([]byte, error) { return verifiedEdit(old, edit, change) }
+	_, err := changeContexts(path, what, rewrite, nil)
 	return err
+}
+
+// verifiedEdit applies edit to the text of an operator's file. It fails unless that changes the content exactly as
+// change does.
+func verifiedEdit(old []byte, edit func(text string) string, change func(*Contexts)) ([]byte, error) {
+	want, err := ParseContexts(old)
+	if err != nil {
+		return nil, err
+	}
+	change(&want)
+
+	body := strings.TrimPrefix(string(old), ByteOrderMark)
+	text := append(slices.Clone(old[:len(old)-len(body)]), edit(body)...)
+
+	got, err := ParseContexts(text)
+	if len(got.Clusters)+len(want.Clusters) == 0 {
+		got.Clusters = want.Clusters // empty or absent
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		return nil, errors.New("it is written in a way that this program cannot edit")
+	}
+	return text, nil
 }
 
 // withCurrent returns the text with the key current set.
@@ -70,7 +77,7 @@ func without(text string, path ...string) string {
 	var out []byte
 	at := 0
 	for _, e := range expressions(text) {
-		if len(e.path) >= len(path) && slices.Equal(e.path[:len(path)], path) {
+		if e.isAtOrBelow(path) {
 			kept := text[at:e.lines.from]
 			if e.heading && (kept == "\n" || strings.HasSuffix(kept, "\n\n")) {
 				kept = kept[:len(kept)-1] // the empty line above a section

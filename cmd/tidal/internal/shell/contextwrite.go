@@ -24,7 +24,8 @@ import (
 // WriteContext stores a cluster in the operator's file, and makes it current if no cluster is.
 // All other bytes of the file are preserved. It reports whether the cluster is current.
 func WriteContext(path, name string, c ClusterContext) (current bool, _ error) {
-	file, err := changeContexts(path, "write context "+name+" into", func(old []byte) ([]byte, error) { return editContexts(old, name, c) })
+	edit := func(old []byte) ([]byte, error) { return editContexts(old, name, c) }
+	file, err := changeContexts(path, "write context "+name+" into", edit, nil)
 	return file.Current == name, err
 }
 
@@ -32,7 +33,8 @@ func WriteContext(path, name string, c ClusterContext) (current bool, _ error) {
 const lockPatience = 10 * time.Second
 
 // changeContexts applies edit to the text of the operator's file, and returns the new content. what begins its errors.
-func changeContexts(path, what string, edit func(old []byte) ([]byte, error)) (Contexts, error) {
+// beforeWrite may be nil. It is called with the resolved path while the file is locked, and only if the text changes.
+func changeContexts(path, what string, edit func(old []byte) ([]byte, error), beforeWrite func(path string) error) (Contexts, error) {
 	resolved, err := files.Resolve(path)
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: %w", what, path, failed.Err)), "set TIDAL_CONFIG to another")
@@ -51,6 +53,11 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error)) (C
 	defer files.Unlock(lock)                                             //nolint:errcheck // nothing is written to it
 	if text, _, err = editedContexts(resolved, what, edit); err != nil { // another command may have come first
 		return Contexts{}, err
+	}
+	if beforeWrite != nil {
+		if err = beforeWrite(resolved); err != nil {
+			return Contexts{}, err
+		}
 	}
 	if err = files.Replace(resolved, text, files.Private); err != nil {
 		return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
@@ -85,9 +92,7 @@ func lockContexts(path string) (*os.File, error) {
 // editContexts returns the file's text with the cluster set. It rewrites only changed values,
 // and preserves comments and order.
 func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
-	if len(bytes.TrimSpace(old)) == 0 {
-		old = fmt.Appendf(nil, "version = %d\n", contextsVersion)
-	}
+	old = orNewFile(old)
 	before, err := ParseContexts(old)
 	if err != nil {
 		return nil, err
@@ -100,10 +105,7 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 	if s, found := findSection(text, name); found {
 		text = s.set(text, before.Clusters[name], c)
 	} else {
-		if !strings.HasSuffix(text, "\n") {
-			text += "\n"
-		}
-		text += fmt.Sprintf("\n[clusters.%s]\n", name) + section{}.missing(c)
+		text = withLineEnd(text) + fmt.Sprintf("\n[clusters.%s]\n", name) + section{}.missing(c)
 	}
 	if before.Current == "" {
 		text = withCurrent(text, name)
@@ -112,6 +114,22 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 		text = ByteOrderMark + text
 	}
 	return []byte(text), verifyEdit([]byte(text), old, name, c)
+}
+
+// orNewFile returns the text of an operator's file, or that of a new file if it is empty.
+func orNewFile(text []byte) []byte {
+	if len(bytes.TrimSpace(text)) == 0 {
+		return fmt.Appendf(nil, "version = %d\n", contextsVersion)
+	}
+	return text
+}
+
+// withLineEnd returns the text with its last line ended.
+func withLineEnd(text string) string {
+	if strings.HasSuffix(text, "\n") {
+		return text
+	}
+	return text + "\n"
 }
 
 // setting is a key of a section with its value, as TOML; "" is not written.
@@ -179,6 +197,11 @@ type expression struct {
 	path    []string // from the top of the file
 	lines   span
 	value   span // of a setting
+}
+
+// isAtOrBelow reports whether the expression has the given path, or is a part of what has that path.
+func (e expression) isAtOrBelow(path []string) bool {
+	return len(e.path) >= len(path) && slices.Equal(e.path[:len(path)], path)
 }
 
 // expressions locates the headings and settings of a valid text.
