@@ -253,6 +253,9 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 		if slices.Contains(u.path, "rows") { // for rows these flags take keys
 			return nil
 		}
+		if slices.Contains(u.path, "context") { // a new context has other nodes than the selected cluster
+			return nil
+		}
 		return a.nodeNames(ctx, u)
 	case "only", "skip":
 		return a.nodeNames(ctx, u)

@@ -16,6 +16,7 @@ func TestCompletionAsksSelectedClusterForNames(t *testing.T) {
 		"tables create ":              {"", ""},
 		"node drain ":                 {"a b", "GET /cluster/status?limit=0&offset=0"},
 		"rows list t --from ":         {"", ""},
+		"context add pg --node ":      {"", ""},
 		"tables move t --from b --to": {"--to", ""},
 		"tables move t --from b --to ": {
 			"a b", "GET /cluster/status?limit=0&offset=0",

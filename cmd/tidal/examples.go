@@ -210,6 +210,9 @@ func setupExamples() map[string][]string {
 		"tidal context add": {
 			"tidal context add prod --endpoint https://node-a:8433 --ca bundle.crt --cert tls.crt --key tls.key",
 			"tidal context add local --endpoint http://127.0.0.1:8433 --use",
+			"tidal context add pg --profile patroni --node a=db-a --node b=db-b --node c=db-c --secret PATRONI_AUTH",
+			"tidal context add etcd --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key",
+			"tidal context add pg --profile patroni --force",
 		},
 		"tidal context list":   {"tidal context list"},
 		"tidal context show":   {"tidal context show prod"},

@@ -9,38 +9,61 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/shell"
 )
 
 func (a *app) addCommand() *cli.Command {
+	recipeFlags := &profile.Flags{}
+	tidalFlags := []cli.Flag{
+		&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node of tidal (may be repeated)"},
+		&cli.StringFlag{Name: "cluster-id", Usage: "refuse every cluster of tidal but the one with this `ID`"},
+	}
+	fileFlags := []cli.Flag{
+		&cli.BoolFlag{Name: "use", Usage: "make it the current context"},
+		&cli.BoolFlag{Name: "force", Usage: "replace the endpoints and certificates of an existing context, or its recipe"},
+	}
+
 	return &cli.Command{
-		Name:      "add",
-		Usage:     "add a context",
-		UsageText: "tidal context add NAME --endpoint URL [--ca FILE --cert FILE --key FILE] [--use]",
-		Description: "Checks the certificates, and stores their absolute paths. The context becomes current if none is. Comments\n" +
-			"and other contexts in the operator's file are preserved.",
-		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node (may be repeated)"},
-			&cli.StringFlag{Name: "ca", Usage: "`FILE` of trusted authorities"},
-			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate"},
-			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key"},
-			&cli.StringFlag{Name: "kube-context", Usage: "reach the pods through the kubectl context `NAME`"},
-			&cli.StringFlag{Name: "cluster-id", Usage: "refuse every cluster but the one with this `ID`"},
-			&cli.BoolFlag{Name: "use", Usage: "make it the current context"},
-			&cli.BoolFlag{Name: "force", Usage: "replace the endpoints and certificates of an existing context"},
-		},
-		Action: a.add,
+		Name:  "add",
+		Usage: "add a context, for tidal or for another system",
+		UsageText: "tidal context add NAME --endpoint URL [--ca FILE --cert FILE --key FILE] [--use]\n" +
+			"tidal context add NAME --profile SYSTEM --node ID=HOST... [--unit UNIT | --statefulset S | --command COMMAND]\n" +
+			"tidal context add NAME --profile SYSTEM --force",
+		Description: "The context becomes current if none is. Comments and other contexts in the operator's file are preserved.\n\n" +
+			"With --endpoint, it checks the certificates of a tidal cluster, and stores their absolute paths.\n\n" +
+			"With --profile, it writes the recipe for another system, which by default restarts a node with systemd over ssh.\n\n" +
+			"--force replaces an existing recipe. Without --node, it replaces only the rules that an earlier release copied\n" +
+			"into a recipe for etcd or Patroni. In both cases the former file is saved beside the new one.",
+		Flags:  slices.Concat(tidalFlags, recipeFlags.Definitions(), fileFlags),
+		Action: func(c *cli.Context) error { return a.add(c, recipeFlags) },
 	}
 }
 
-func (a *app) add(c *cli.Context) error {
+func (a *app) add(c *cli.Context, recipeFlags *profile.Flags) error {
 	f, err := a.open(c, "NAME")
 	if err != nil {
 		return err
 	}
+
+	// A context that was written by hand may have any name.
 	name := c.Args().First()
-	if !regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`).MatchString(name) {
+	_, exists := f.Clusters[name]
+	if !exists && !regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`).MatchString(name) {
 		return shell.WithHint(shell.Usagef("context add: %q is not a name for a context", name), "use up to 63 letters, digits, dashes and underscores")
+	}
+
+	if recipeFlags.Profile != "" {
+		return a.addRecipe(c, &f, name, recipeFlags)
+	}
+	return a.addEndpoints(c, &f, name)
+}
+
+// addEndpoints is `tidal context add` for a tidal cluster.
+func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
+	if flag := firstRecipeFlag(c, "ca", "cert", "key", "kube-context"); flag != "" {
+		return shell.WithHint(shell.Usagef("context add: --%s goes with --profile", flag),
+			"add --profile with one of "+strings.Join(profile.Names(), ", ")+", or name a node of tidal with --endpoint")
 	}
 	next, err := contextOf(c)
 	if err != nil {
@@ -48,21 +71,16 @@ func (a *app) add(c *cli.Context) error {
 	}
 	switch old, exists := f.Clusters[name]; {
 	case exists && old.Kind != "" && old.Kind != "tidal":
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("context %s exists, and is of kind %s", name, old.Kind)), "choose another name")
+		return refusal(fmt.Errorf("context %s exists, and is of kind %s", name, old.Kind), "choose another name")
 	case exists && !c.Bool("force") && !sameContext(&old, &next):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("context %s exists in %s", name, f.path)), "--force replaces its endpoints and certificates")
+		return refusal(fmt.Errorf("context %s exists in %s", name, f.path), "--force replaces its endpoints and certificates")
 	}
 	current, err := shell.WriteContext(f.path, name, next)
 	if err != nil {
 		return err
 	}
-	a.Notef("context %s is in %s", name, f.path)
-	if current || c.Bool("use") {
-		if err = a.use(c); err != nil {
-			return err
-		}
-	} else {
-		a.Notef("the current context stays %s; `tidal context use %s` or --cluster %s selects the new one", f.Current, name, name)
+	if err = a.announce(c, f, name, current); err != nil {
+		return err
 	}
 	if next.Cert == "" && strings.HasPrefix(next.Endpoints[0], "https:") {
 		a.Notef("warning: a node refuses clients without a certificate; repeat this command with --ca, --cert, --key and --force")
@@ -70,6 +88,16 @@ func (a *app) add(c *cli.Context) error {
 	}
 	a.Notef("next: wait for the nodes, restart them one by one, and watch them:\n"+
 		"  tidal wait ready --cluster %[1]s\n  tidal roll --cluster %[1]s\n  tidal top --cluster %[1]s", name)
+	return nil
+}
+
+// announce says where a context has been written. It selects the context if --use or isDefault asks for that.
+func (a *app) announce(c *cli.Context, f *operatorFile, name string, isDefault bool) error {
+	a.Notef("context %s is in %s", name, f.path)
+	if isDefault || c.Bool("use") {
+		return a.use(c)
+	}
+	a.Notef("the current context stays %s; `tidal context use %s` or --cluster %s selects the new one", f.Current, name, name)
 	return nil
 }
 
@@ -83,7 +111,8 @@ func contextOf(c *cli.Context) (next shell.ClusterContext, err error) {
 		next.Endpoints = append(next.Endpoints, strings.Split(list, ",")...)
 	}
 	if len(next.Endpoints) == 0 {
-		return next, shell.WithHint(shell.Usagef("context add: --endpoint is missing"), "name a node with --endpoint https://HOST:8433")
+		return next, shell.WithHint(shell.Usagef("context add: --endpoint is missing"),
+			"name a node with --endpoint https://HOST:8433, or another system with --profile")
 	}
 	for _, path := range []*string{&next.CA, &next.Cert, &next.Key} {
 		if *path == "" {

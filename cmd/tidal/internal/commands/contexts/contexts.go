@@ -20,8 +20,8 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:  "context",
 		Usage: "list, select and edit the clusters that commands talk to",
-		Description: "A context has the endpoints and certificates of one cluster. Contexts are kept in the operator's file:\n" +
-			"$TIDAL_CONFIG, or ~/.config/tidal/config.toml. These commands contact no node.",
+		Description: "A context has the endpoints and certificates of one cluster, or the recipe for another system. Contexts are\n" +
+			"kept in the operator's file: $TIDAL_CONFIG, or ~/.config/tidal/config.toml. These commands contact no node.",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the contexts; * marks the one that commands use", Flags: []cli.Flag{shell.OutputFlag()}, Action: a.list},
 			{

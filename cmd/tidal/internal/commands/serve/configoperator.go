@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/roll"
 )
@@ -36,9 +37,26 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 		if err != nil {
 			return shell.WithCode(shell.ExitConfig, err)
 		}
+		a.warnOfUnsafeCopy(path, t)
 	}
 	_, err = fmt.Fprintln(a.Stdout, shell.CleanLines(fmt.Sprintf("%s is a valid operator's file; its clusters: %s", path, shell.OrDash(strings.Join(names, ", ")))))
 	return err
+}
+
+// warnOfUnsafeCopy warns if the context t has the unsafe rules of an earlier release. t comes from the operator's
+// file at path.
+func (a *app) warnOfUnsafeCopy(path string, t shell.Target) {
+	warning := recipe.UnsafeCopyWarning(t)
+	if warning == "" {
+		return
+	}
+	a.Notef("warning: %s", warning)
+
+	// The command in the warning edits the usual operator's file, which need not be the one that is checked.
+	usualPath, _ := a.ContextsPath() // Without a home there is no usual file.
+	if path != usualPath {
+		a.Notef("note: run that command with TIDAL_CONFIG=%s", shell.Quote(path))
+	}
 }
 
 // checkEndpoints checks the connection settings of a tidal cluster by making a client from them.

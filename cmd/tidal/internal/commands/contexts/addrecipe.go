@@ -1,0 +1,149 @@
+package contexts
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// addRecipe is `tidal context add --profile`.
+func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+	for _, tidalFlag := range []string{"endpoint", "cluster-id"} {
+		if c.IsSet(tidalFlag) {
+			return shell.WithHint(shell.Usagef("context add: --%s and --profile exclude each other", tidalFlag),
+				"--profile is for another system than tidal; name its nodes with --node ID=HOST")
+		}
+	}
+	if err := profile.CheckName(flags.Profile); err != nil {
+		return shell.WithHint(shell.Usagef("context add: %v", err), "for another system, write a recipe with probes: "+shell.ContextsHint)
+	}
+
+	former, exists := f.Clusters[name]
+	if exists && !former.IsGeneric() {
+		return refusal(fmt.Errorf("context %s exists, and is of kind %s", name, cmp.Or(former.Kind, "tidal")),
+			"choose another name, or first run `tidal context remove "+shell.Quote(name)+"`")
+	}
+
+	var err error
+	if c.IsSet("node") {
+		err = a.writeRecipe(c, f, name, flags)
+	} else {
+		err = a.convertRecipe(c, f, name, flags.Profile)
+	}
+	if err != nil {
+		return err
+	}
+
+	isDefault := f.Current == "" || f.Current == name
+	if err = a.announce(c, f, name, isDefault); err != nil {
+		return err
+	}
+	a.Notef("next: see the nodes, and what a roll would do:\n"+
+		"  tidal status --cluster %[1]s\n  tidal roll --cluster %[1]s --dry-run", shell.Quote(name))
+	return nil
+}
+
+// writeRecipe writes the whole recipe that the flags describe, unless the file has it already.
+func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+	next, err := flags.Recipe(c, name)
+	if err != nil {
+		return err
+	}
+
+	former, exists := f.Clusters[name]
+	if exists && reflect.DeepEqual(former, next.Context) {
+		return nil
+	}
+	if exists && !c.Bool("force") {
+		return refusal(fmt.Errorf("context %s exists in %s, with another recipe", name, f.path),
+			"--force replaces the whole recipe, and saves the former file")
+	}
+
+	copyPath, err := shell.WriteRecipe(f.path, name, next.Sections, next.Context)
+	if err != nil {
+		return err
+	}
+	if copyPath != "" {
+		a.Notef("replaced the recipe of %s; the former file is saved as %s", name, copyPath)
+	}
+	return nil
+}
+
+// convertRecipe replaces the rules that an earlier release copied into a recipe with the built-in ones.
+func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName string) error {
+	former, exists := f.Clusters[name]
+	if !exists {
+		return shell.WithHint(shell.Usagef("context add: --node is missing"), "name each node with --node ID=HOST")
+	}
+	if flag := firstRecipeFlag(c, "profile"); flag != "" {
+		return shell.WithHint(shell.Usagef("context add: --%s needs --node", flag),
+			"name each node with --node ID=HOST to replace the whole recipe, or edit it in "+f.path)
+	}
+
+	if former.Profile == profileName {
+		a.Notef("context %s has the built-in rules for %s already", name, profileName)
+		return nil
+	}
+	if err := checkIsCopyOf(profileName, name, &former); err != nil {
+		return err
+	}
+	if !c.Bool("force") {
+		return refusal(fmt.Errorf("context %s exists in %s", name, f.path),
+			"--force replaces its copied rules with the built-in ones, and saves the former file")
+	}
+
+	edit := recipe.Conversion(former, profileName)
+	converted := shell.Target{Name: name, ClusterContext: former}
+	converted.Settings = edit.Result
+	if _, err := recipe.Read(f.path, converted); err != nil {
+		return shell.WithHint(err, "nothing was changed; correct that in "+f.path+", or replace the whole recipe by adding --node")
+	}
+
+	copyPath, err := shell.EditRecipe(f.path, name, edit)
+	if err != nil {
+		return err
+	}
+	a.Notef("context %s now has the built-in rules for %s", name, profileName)
+	a.Notef("removed these keys: %s", strings.Join(edit.RemovedKeys, ", "))
+	a.Notef("if you had edited one of them, it is in the former file, which is saved as %s", copyPath)
+	return nil
+}
+
+// checkIsCopyOf refuses a recipe unless an earlier release copied the rules of the given profile into it.
+func checkIsCopyOf(profileName, name string, former *shell.ClusterContext) error {
+	const replaceWholeRecipe = "to replace the whole recipe, name each node with --node ID=HOST, and add --force"
+
+	copiedProfile := recipe.CopiedProfile(&former.Settings)
+	if copiedProfile == "" {
+		return refusal(fmt.Errorf("context %s has no copied rules that the profile %s could replace", name, profileName), replaceWholeRecipe)
+	}
+	if copiedProfile != profileName {
+		return refusal(fmt.Errorf("context %s has the rules for %s, not for %s", name, copiedProfile, profileName),
+			"use --profile "+copiedProfile+"; or, "+replaceWholeRecipe)
+	}
+	return nil
+}
+
+// firstRecipeFlag returns the name of the first flag for a recipe that is given, or "". It skips the allowed ones.
+func firstRecipeFlag(c *cli.Context, allowed ...string) string {
+	var recipeFlags profile.Flags
+	for _, flag := range shell.FlagNames(recipeFlags.Definitions()) {
+		if c.IsSet(flag) && !slices.Contains(allowed, flag) {
+			return flag
+		}
+	}
+	return ""
+}
+
+// refusal returns the error for a context that must stay as it is.
+func refusal(reason error, hint string) error {
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, reason), hint)
+}
