@@ -1,0 +1,63 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"tidal/roll/internal/system"
+)
+
+// CheckHandover implements system.Cluster. It asks the leader to hand over to itself, for which etcd
+// checks the user's rights and then does nothing.
+func (c *cluster) CheckHandover(ctx context.Context, leader string) error {
+	address := c.recipe.Node(leader).Values["url"]
+	status, err := c.queries.status(ctx, address)
+	if err != nil {
+		return err
+	}
+
+	err = c.client.moveLeader(ctx, address, status.GetHeader().GetMemberId())
+	if errors.Is(err, rpctypes.ErrNotLeader) {
+		return nil // The leadership has just moved, and etcd has accepted the user before it said so.
+	}
+	return err
+}
+
+// HandOver implements system.Cluster.
+func (c *cluster) HandOver(ctx context.Context, node string, preferred []string) error {
+	address := c.recipe.Node(node).Values["url"]
+	status, err := c.queries.status(ctx, address)
+	if err != nil {
+		return err
+	}
+	if status.GetLeader() != status.GetHeader().GetMemberId() {
+		return nil
+	}
+
+	s := c.observe(ctx, nil)
+	successor := s.successorOf(node, preferred)
+	if successor == nil {
+		return errors.New("no other voter is healthy")
+	}
+	if err = c.client.moveLeader(ctx, address, successor.id); err != nil {
+		return fmt.Errorf("move the leadership to %s: %w", s.nameOf(successor), err)
+	}
+	return nil
+}
+
+// successorOf returns the voter that should lead after a node, or nil. A healthy voter has just shown
+// that it has applied everything, so it can take over at once.
+func (s *snapshot) successorOf(node string, preferred []string) *member {
+	candidates := slices.DeleteFunc(s.voters(), func(m *member) bool { return m.node == node || !m.isHealthy() })
+	if len(candidates) == 0 {
+		return nil
+	}
+	return slices.MinFunc(candidates, func(a, b *member) int {
+		return cmp.Compare(system.Rank(preferred, a.node), system.Rank(preferred, b.node))
+	})
+}

@@ -1,0 +1,152 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/roll/internal/system"
+)
+
+// observe asks every node of the recipe, and then every member that the recipe lacks. If one of the
+// nodes in stopping is silent, it also asks the others whether they are still connected to it.
+func (c *cluster) observe(ctx context.Context, stopping []string) *snapshot {
+	s := &snapshot{members: make([]*member, len(c.recipe.Nodes))}
+	var asking sync.WaitGroup
+	for i, node := range c.recipe.Nodes {
+		asking.Go(func() { s.members[i] = c.observeMember(ctx, node.ID, node.Values["url"]) })
+	}
+	asking.Wait()
+
+	s.identifySilentNodes()
+	s.members = append(s.members, c.observeUnlisted(ctx, s)...)
+
+	stopsSilentNode := slices.ContainsFunc(s.members, func(m *member) bool {
+		return !m.answers() && slices.Contains(stopping, m.node)
+	})
+	if stopsSilentNode {
+		c.observeConnections(ctx, s)
+	}
+	return s
+}
+
+// observeMember asks the member at an address. node is its id in the recipe, or "".
+func (c *cluster) observeMember(ctx context.Context, node, address string) *member {
+	m := &member{node: node, url: address}
+	m.status = system.Read(c.queries.status(ctx, address))
+	if !m.answers() {
+		return m
+	}
+	m.id = m.status.Value.GetHeader().GetMemberId()
+
+	// A learner answers no other query, and a read through a member without a leader would only hang.
+	if m.status.Value.GetIsLearner() {
+		return m
+	}
+	if m.hasLeader() {
+		m.readErr = c.queries.readThroughQuorum(ctx, address)
+	}
+	// The list comes after the read, so that it has every change of members that was committed.
+	m.list = system.Read(c.queries.members(ctx, address))
+	return m
+}
+
+// observeUnlisted asks the members that etcd knows and the recipe does not, at the addresses that they advertise.
+func (c *cluster) observeUnlisted(ctx context.Context, s *snapshot) []*member {
+	entries := slices.DeleteFunc(slices.Clone(s.entries()), func(entry *pb.Member) bool { return s.byID(entry.GetID()) != nil })
+	unlisted := make([]*member, len(entries))
+	var asking sync.WaitGroup
+	for i, entry := range entries {
+		asking.Go(func() { unlisted[i] = c.observeEntry(ctx, entry) })
+	}
+	asking.Wait()
+	return unlisted
+}
+
+func (c *cluster) observeEntry(ctx context.Context, entry *pb.Member) *member {
+	silent := &member{id: entry.GetID()}
+	silent.status.Err = errors.New("it has never started")
+
+	ownScheme := parseURL(c.recipe.Nodes[0].Values["url"]).Scheme
+	for _, address := range entry.GetClientURLs() {
+		// A password must not travel without TLS only because a member advertises such an address.
+		if parseURL(address).Scheme != ownScheme {
+			silent.status.Err = errors.New("it advertises no " + ownScheme + " address")
+			continue
+		}
+		m := c.observeMember(ctx, "", address)
+		switch {
+		case !m.answers():
+			silent.status.Err = m.status.Err
+		case m.id != entry.GetID():
+			silent.status.Err = errors.New("another member answers at its address " + address)
+		default:
+			return m
+		}
+	}
+	return silent
+}
+
+// observeConnections reads from each node that answers which peers it is connected to.
+func (c *cluster) observeConnections(ctx context.Context, s *snapshot) {
+	var asking sync.WaitGroup
+	for i, node := range c.recipe.Nodes {
+		m := s.members[i]
+		if !m.answers() {
+			continue
+		}
+		asking.Go(func() {
+			page, err := c.queries.metrics(ctx, metricsURL(node.Values))
+			m.connectedPeers = system.Read(activePeers(page), err)
+		})
+	}
+	asking.Wait()
+}
+
+// activePeers returns the ids of the peers that a member's metrics show as connected.
+func activePeers(metrics string) []uint64 {
+	activePeer := regexp.MustCompile(`(?m)^etcd_network_active_peers\{.*Remote="([0-9a-f]{1,16})".*\} 1$`)
+	var ids []uint64
+	for _, found := range activePeer.FindAllStringSubmatch(metrics, -1) {
+		id, _ := strconv.ParseUint(found[1], 16, 64) // The pattern admits only such numbers.
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// startTime returns the start of a node's process, which only its metrics tell.
+func (c *cluster) startTime(ctx context.Context, node system.Node) (string, error) {
+	page, err := c.queries.metrics(ctx, metricsURL(node.Values))
+	if errors.Is(err, system.ErrTimeout) {
+		return "", err
+	}
+	if err != nil {
+		return "", system.Unknownf("it answers gRPC, but not %v; if etcd has --listen-client-http-urls or --listen-metrics-urls, "+
+			"set the value http_port, and if needed http_scheme", err)
+	}
+
+	found := regexp.MustCompile(`(?m)^process_start_time_seconds (\S+)$`).FindStringSubmatch(page)
+	if found == nil {
+		return "", system.Unknownf("its metrics have no process_start_time_seconds; give the recipe a probe incarnation")
+	}
+	seconds, err := strconv.ParseFloat(found[1], 64)
+	if err != nil {
+		return "", system.Unknownf("its process_start_time_seconds is %.40q", found[1])
+	}
+	return strconv.FormatFloat(seconds, 'f', -1, 64), nil
+}
+
+// parseURL returns an empty address for an invalid one, which then equals no other.
+func parseURL(text string) *url.URL {
+	address, err := url.Parse(text)
+	if err != nil {
+		return &url.URL{}
+	}
+	return address
+}

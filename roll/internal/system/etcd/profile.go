@@ -1,0 +1,75 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"time"
+
+	"tidal/roll/internal/system"
+)
+
+// Profile returns the profile for etcd.
+func Profile() system.Profile {
+	return system.Profile{
+		Values: map[string]string{
+			"scheme":      "http",
+			"port":        "2379",
+			"url":         "{scheme}://{host}:{port}",
+			"http_scheme": "",
+			"http_port":   "",
+		},
+		CheckValues: checkValues,
+		LagUnit:     "entries",
+		Handover:    "it has handed its leadership to another member",
+		Canary:      "writes the key " + canaryKey,
+		CanaryEvery: 500 * time.Millisecond,
+		Open:        open,
+	}
+}
+
+func checkValues(values map[string]string) error {
+	if err := system.CheckURL("url", values["url"]); err != nil {
+		return err
+	}
+	return system.CheckURL("the address from http_scheme and http_port", metricsURL(values))
+}
+
+// cluster implements system.Cluster.
+type cluster struct {
+	recipe system.Recipe
+	// queries is what the snapshots are made from. Tests replace it with recorded answers.
+	queries queries
+	client  *client
+}
+
+func open(recipe system.Recipe) system.Cluster {
+	connections := &client{recipe: recipe}
+	return &cluster{recipe: recipe, queries: connections, client: connections}
+}
+
+// State implements system.Cluster.
+func (c *cluster) State(ctx context.Context, id string) system.State {
+	node := c.recipe.Node(id)
+	member := c.observeMember(ctx, node.ID, node.Values["url"])
+	state := member.state(len(c.recipe.Nodes))
+	if state.Down == nil {
+		state.Incarnation = system.Read(c.startTime(ctx, node))
+	}
+	return state
+}
+
+// MayStop implements system.Cluster.
+func (c *cluster) MayStop(ctx context.Context, q system.Question) ([]string, error) {
+	return c.observe(ctx, q.Nodes).mayStop(&q)
+}
+
+// metricsURL returns the address of a node's metrics. By default they share the port of its clients.
+func metricsURL(values map[string]string) string {
+	address := parseURL(values["url"])
+	address.Scheme = cmp.Or(values["http_scheme"], address.Scheme)
+	if port := values["http_port"]; port != "" {
+		address.Host = net.JoinHostPort(address.Hostname(), port)
+	}
+	return address.JoinPath("metrics").String()
+}

@@ -1,0 +1,103 @@
+package etcd
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/roll/internal/system"
+	"tidal/roll/internal/system/systemtest"
+)
+
+var (
+	recordAs    = flag.String("record", "", "record the cluster of -nodes as testdata/`NAME`.json")
+	recordNodes = flag.String("nodes", "", "the nodes to record, as JSON")
+)
+
+// recordedVersions are the folders of testdata.
+var recordedVersions = []string{"3.4.23", "3.7.3"}
+
+// recordedQueries implements queries with a recording. live is needed only while it records.
+type recordedQueries struct {
+	recording *systemtest.Recording
+	live      *client
+}
+
+func replay(recording *systemtest.Recording) system.Cluster {
+	return &cluster{recipe: system.Recipe{Nodes: recording.Nodes}, queries: recordedQueries{recording: recording}}
+}
+
+func (q recordedQueries) askMessage(query string, into proto.Message, live func() (proto.Message, error)) error {
+	text, err := q.recording.Ask(query, func() ([]byte, error) {
+		answer, err := live()
+		if err != nil {
+			return nil, err
+		}
+		return protojson.Marshal(answer)
+	})
+	if err != nil {
+		return err
+	}
+	return protojson.Unmarshal(text, into)
+}
+
+func (q recordedQueries) status(ctx context.Context, url string) (*pb.StatusResponse, error) {
+	answer := &pb.StatusResponse{}
+	if err := q.askMessage("status "+url, answer, func() (proto.Message, error) { return q.live.status(ctx, url) }); err != nil {
+		return nil, err
+	}
+	return answer, nil
+}
+
+func (q recordedQueries) members(ctx context.Context, url string) (*pb.MemberListResponse, error) {
+	answer := &pb.MemberListResponse{}
+	if err := q.askMessage("members "+url, answer, func() (proto.Message, error) { return q.live.members(ctx, url) }); err != nil {
+		return nil, err
+	}
+	return answer, nil
+}
+
+func (q recordedQueries) readThroughQuorum(ctx context.Context, url string) error {
+	_, err := q.recording.Ask("read "+url, func() ([]byte, error) { return nil, q.live.readThroughQuorum(ctx, url) })
+	return err
+}
+
+func (q recordedQueries) metrics(ctx context.Context, url string) (string, error) {
+	text, err := q.recording.Ask("metrics "+url, func() ([]byte, error) {
+		page, err := q.live.metrics(ctx, url)
+		if err != nil {
+			return nil, err
+		}
+		// The whole page has thousands of lines.
+		return json.Marshal(regexp.MustCompile(`(?m)^(process_start_time|etcd_network_active_peers).*$`).FindAllString(page, -1))
+	})
+	if err != nil {
+		return "", err
+	}
+	var lines []string
+	err = json.Unmarshal(text, &lines)
+	return strings.Join(lines, "\n"), err
+}
+
+// record asks a running cluster everything that the rules can ask. DESIGN.md has the command.
+func record(t *testing.T) {
+	t.Helper()
+	recording := systemtest.Start(t, *recordNodes)
+	recipe := system.Recipe{Nodes: recording.Nodes, Getenv: os.Getenv, Timeout: 2 * time.Second}
+	live := &cluster{recipe: recipe, queries: recordedQueries{recording: recording, live: &client{recipe: recipe}}}
+
+	for _, node := range recording.Nodes {
+		live.State(t.Context(), node.ID)
+	}
+	live.observe(t.Context(), nil)
+	recording.Save(t, *recordAs)
+}

@@ -1,0 +1,142 @@
+package patroni
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"tidal/roll/internal/system"
+)
+
+// connectLimit limits the wait for one server, so that a machine that reboots leaves time for the others.
+const connectLimit = 2 * time.Second
+
+// writeStatements commit a write. PostgreSQL waits for its synchronous standbys only if a transaction has
+// written to the log, which a message does without a table. The statements take the number of the attempt.
+const writeStatements = `select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') in ('off', 'local');
+select json_build_object(
+	'position', pg_logical_emit_message(true, 'tidal-canary', '%d'::text) - '0/0'::pg_lsn,
+	'transaction', txid_current(),
+	'timeline', ` + timelineExpression + `)`
+
+// timelineExpression is the primary's timeline, which is in the first eight digits of the name of a log file.
+const timelineExpression = `('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint`
+
+// errNoPrimary is the failure of an attempt for which some servers answered, and all of them as replicas.
+var errNoPrimary = errors.New("no node takes writes")
+
+// canary implements system.Canary.
+type canary struct {
+	cluster *cluster
+
+	mu struct {
+		sync.Mutex
+		primary      int // the index of the node that was the primary most recently
+		acknowledged []write
+	}
+}
+
+// write is a commit of the canary.
+type write struct {
+	Timeline    uint64 `json:"timeline"`
+	Position    uint64 `json:"position"` // the end of its message in the log, which its commit follows
+	Transaction uint64 `json:"transaction"`
+}
+
+// Canary implements system.Cluster.
+func (c *cluster) Canary() system.Canary { return &canary{cluster: c} }
+
+// Attempt implements system.Canary.
+func (c *canary) Attempt(ctx context.Context, n uint64) error {
+	conn, _, err := c.connectToPrimary(ctx)
+	if errors.Is(err, errNoPrimary) && len(c.acknowledgedWrites()) == 0 && c.isStandbyCluster(ctx) {
+		return nil // Its clients can only read, and a replica has just answered a query.
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // The commit has been acknowledged, or has failed.
+
+	value, err := lastValue(ctx, conn, fmt.Sprintf(writeStatements, n))
+	if err != nil {
+		return err
+	}
+	var committed write
+	if err = json.Unmarshal(value, &committed); err != nil {
+		return fmt.Errorf("read the position of the commit: %w", err)
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.acknowledged = append(c.mu.acknowledged, committed)
+	return nil
+}
+
+func (c *canary) acknowledgedWrites() []write {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.mu.acknowledged)
+}
+
+// connectToPrimary tries the nodes in turn, as libpq does for target_session_attrs=read-write.
+func (c *canary) connectToPrimary(ctx context.Context) (*pgconn.PgConn, system.Node, error) {
+	nodes := c.cluster.recipe.Nodes
+	c.mu.Lock()
+	first := c.mu.primary
+	c.mu.Unlock()
+
+	var firstFailure error
+	hasFoundReplica := false
+	for offset := range nodes {
+		index := (first + offset) % len(nodes)
+		conn, err := c.connectIfPrimary(ctx, nodes[index])
+		if err == nil {
+			c.mu.Lock()
+			c.mu.primary = index
+			c.mu.Unlock()
+			return conn, nodes[index], nil
+		}
+		hasFoundReplica = hasFoundReplica || errors.Is(err, errNoPrimary)
+		firstFailure = cmp.Or(firstFailure, fmt.Errorf("%s: %w", nodes[index].ID, err))
+	}
+
+	if hasFoundReplica {
+		return nil, system.Node{}, errNoPrimary
+	}
+	return nil, system.Node{}, firstFailure
+}
+
+func (c *canary) connectIfPrimary(ctx context.Context, described system.Node) (*pgconn.PgConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectLimit)
+	defer cancel()
+	conn, err := c.cluster.client.connect(ctx, databaseServerOf(described))
+	if err != nil {
+		return nil, err
+	}
+
+	readOnly, err := lastValue(ctx, conn, "show transaction_read_only")
+	if err == nil && string(readOnly) == "off" {
+		return conn, nil
+	}
+	_ = conn.Close(ctx) // Nothing was written.
+	return nil, cmp.Or(err, errNoPrimary)
+}
+
+// isStandbyCluster reports whether Patroni has a standby leader instead of a primary.
+func (c *canary) isStandbyCluster(ctx context.Context) bool {
+	for _, described := range c.cluster.recipe.Nodes {
+		list := readPage[memberList](ctx, c.cluster.queries, newNode(described).url+"/cluster")
+		if list.Err == nil {
+			leader := list.Value.leader()
+			return leader != nil && leader.leadsStandbyCluster()
+		}
+	}
+	return false
+}

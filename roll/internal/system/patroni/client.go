@@ -1,0 +1,169 @@
+package patroni
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"tidal/roll/internal/system"
+)
+
+// queries are the questions that tidal asks a single member.
+type queries interface {
+	// page returns a page of Patroni's REST API.
+	page(ctx context.Context, url string) ([]byte, error)
+	// row runs an SQL query that returns one value.
+	row(ctx context.Context, server databaseServer, query string) ([]byte, error)
+	// addressesOf returns the IP addresses of a host, or none if it cannot find them.
+	addressesOf(ctx context.Context, host string) []string
+}
+
+// databaseServer says how to reach the PostgreSQL of a member.
+type databaseServer struct {
+	host, port, user, database, sslMode string
+}
+
+func databaseServerOf(node system.Node) databaseServer {
+	return databaseServer{
+		host:     cmp.Or(node.Values["host"], parseURL(node.Values["url"]).Hostname()),
+		port:     node.Values["pg_port"],
+		user:     node.Values["pg_user"],
+		database: node.Values["pg_database"],
+		sslMode:  node.Values["pg_sslmode"],
+	}
+}
+
+// client implements queries for real members, with the credentials that curl and psql would use.
+type client struct{ recipe system.Recipe }
+
+func (c *client) page(ctx context.Context, url string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	return system.Get(ctx, c.recipe.HTTP, url)
+}
+
+func (c *client) addressesOf(ctx context.Context, host string) []string {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	addresses, _ := net.DefaultResolver.LookupHost(ctx, host) // The member can still be found by its name.
+	return addresses
+}
+
+// switchoverRequest is the body of POST /switchover.
+type switchoverRequest struct {
+	Leader    string `json:"leader"`
+	Candidate string `json:"candidate,omitempty"`
+}
+
+// postSwitchover sends the request to the API at url. Patroni answers once the leader lock has moved.
+func (c *client) postSwitchover(ctx context.Context, url string, switchover switchoverRequest) error {
+	body, err := json.Marshal(switchover)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/switchover", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	if login := c.recipe.Getenv("PATRONI_AUTH"); login != "" {
+		user, password, _ := strings.Cut(login, ":")
+		request.SetBasicAuth(user, password)
+	}
+
+	_, err = system.Send(c.recipe.HTTP, request)
+	return err
+}
+
+func (c *client) row(ctx context.Context, server databaseServer, query string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	conn, err := c.connect(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // The answer has arrived.
+	return lastValue(ctx, conn, query)
+}
+
+// lastValue runs statements in one transaction, and returns the single value that the last one selects.
+func lastValue(ctx context.Context, conn *pgconn.PgConn, statements string) ([]byte, error) {
+	results, err := conn.Exec(ctx, statements).ReadAll()
+	if err != nil {
+		return nil, explain(ctx, err)
+	}
+	if len(results) == 0 {
+		return nil, errors.New("PostgreSQL has returned no result")
+	}
+	rows := results[len(results)-1].Rows
+	if len(rows) != 1 || len(rows[0]) != 1 {
+		return nil, fmt.Errorf("PostgreSQL has returned %d rows instead of one value", len(rows))
+	}
+	return rows[0][0], nil
+}
+
+// connect logs in to a server. The password, and any TLS setting that the recipe lacks, come from
+// libpq's variables and files, such as PGPASSWORD and ~/.pgpass.
+func (c *client) connect(ctx context.Context, server databaseServer) (*pgconn.PgConn, error) {
+	sslMode := server.sslMode
+	if sslMode == "" && c.recipe.CA != "" {
+		sslMode = "verify-full"
+	}
+	settings := [][2]string{
+		{"host", server.host},
+		{"port", server.port},
+		{"user", server.user},
+		{"dbname", server.database},
+		{"sslmode", sslMode},
+		{"sslrootcert", c.recipe.CA},
+		{"sslcert", c.recipe.Cert},
+		{"sslkey", c.recipe.Key},
+		{"target_session_attrs", "any"},
+	}
+	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
+	var text strings.Builder
+	for _, pair := range settings {
+		if pair[1] != "" {
+			fmt.Fprintf(&text, "%s='%s' ", pair[0], escape.Replace(pair[1]))
+		}
+	}
+
+	config, err := pgconn.ParseConfig(text.String())
+	if err != nil {
+		return nil, fmt.Errorf("read the settings for PostgreSQL: %w", err)
+	}
+	// PGOPTIONS could make the session behave unlike that of a client, so it is dropped.
+	config.RuntimeParams = map[string]string{"application_name": "tidal"}
+
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if err != nil {
+		return nil, explain(ctx, err)
+	}
+	return conn, nil
+}
+
+// explain shortens an error of PostgreSQL or of its connection, and adds the usual remedy for a refused login.
+func explain(ctx context.Context, err error) error {
+	const (
+		classInvalidAuthorization = "28"
+		refusedTLS                = "server refused TLS connection"
+	)
+	answer, isAnswer := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case isAnswer && strings.HasPrefix(answer.Code, classInvalidAuthorization):
+		return fmt.Errorf("%s; export PGPASSWORD or use ~/.pgpass, and check the values pg_user and pg_database", answer.Message)
+	case isAnswer:
+		return errors.New(answer.Message)
+	case strings.Contains(err.Error(), refusedTLS):
+		return errors.New("it has no TLS; if that is intended, set the value pg_sslmode to disable")
+	}
+	return system.PlainCause(ctx, err)
+}

@@ -1,0 +1,63 @@
+package patroni
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+)
+
+// databaseFacts are what only SQL tells about a member.
+type databaseFacts struct {
+	// IsReadOnly is set if new transactions cannot write, for example after default_transaction_read_only.
+	IsReadOnly bool `json:"read_only"`
+	// ReceivesLog is set if a standby leader is connected to its source.
+	ReceivesLog bool `json:"receives_log"`
+	// IsDelayed is set if recovery_min_apply_delay holds back the replay of a replica.
+	IsDelayed bool `json:"delayed"`
+	// SynchronousStandbyNames is PostgreSQL's setting of that name.
+	SynchronousStandbyNames string `json:"synchronous_standby_names"`
+	// ExpiredRoles are the roles that may replicate, and whose password has expired.
+	ExpiredRoles []string `json:"expired_roles"`
+	LogicalSlots []string `json:"logical_slots"`
+	// OldestTransactionSeconds covers other users' sessions only if tidal's user has pg_read_all_stats.
+	OldestTransactionSeconds int64 `json:"oldest_transaction_seconds"`
+}
+
+// factsQuery selects the databaseFacts. Any user may run it.
+const factsQuery = `select json_build_object(
+	'read_only', current_setting('transaction_read_only')::boolean,
+	'receives_log', exists (select from pg_stat_wal_receiver),
+	'delayed', current_setting('recovery_min_apply_delay') <> '0',
+	'synchronous_standby_names', current_setting('synchronous_standby_names'),
+	'expired_roles', array(select rolname from pg_roles where (rolreplication or rolsuper) and rolvaliduntil < now()),
+	'logical_slots', array(select slot_name from pg_replication_slots where slot_type = 'logical' and not temporary order by 1),
+	'oldest_transaction_seconds', (select extract(epoch from now() - min(xact_start))::bigint
+		from pg_stat_activity where backend_type = 'client backend'))`
+
+func (c *cluster) readDatabase(ctx context.Context, server databaseServer) (databaseFacts, error) {
+	var facts databaseFacts
+	value, err := c.queries.row(ctx, server, factsQuery)
+	if err != nil {
+		return facts, err
+	}
+	if err = json.Unmarshal(value, &facts); err != nil {
+		return facts, fmt.Errorf("its answer is unreadable: %w", err)
+	}
+	return facts, nil
+}
+
+// standbysPerCommit returns the number of standbys for which each commit waits. For example, that is 2 for
+// "ANY 2 (a, b, c)", and 1 for "a, b".
+func (f *databaseFacts) standbysPerCommit() int {
+	if f.SynchronousStandbyNames == "" {
+		return 0
+	}
+	found := regexp.MustCompile(`(?i)^\s*(?:any|first)?\s*(\d{1,6})\s*\(`).FindStringSubmatch(f.SynchronousStandbyNames)
+	if found == nil {
+		return 1
+	}
+	count, _ := strconv.Atoi(found[1]) // The pattern admits only small numbers.
+	return count
+}

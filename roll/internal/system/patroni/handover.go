@@ -1,0 +1,105 @@
+package patroni
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"tidal/roll/internal/system"
+)
+
+// CheckHandover implements system.Cluster. It sends a switchover that names no leader. Patroni checks the
+// credentials first, and then refuses that request as incomplete.
+func (c *cluster) CheckHandover(ctx context.Context, leader string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	err := c.client.postSwitchover(ctx, newNode(c.recipe.Node(leader)).url, switchoverRequest{})
+
+	answer, isAnswer := errors.AsType[*system.StatusError](err)
+	switch {
+	case !isAnswer:
+		return err
+	case answer.Code == http.StatusBadRequest:
+		return nil
+	case answer.Code == http.StatusUnauthorized:
+		return system.Refuse(err.Error(), "export PATRONI_AUTH as USER:PASSWORD of Patroni's restapi.authentication")
+	case answer.Code == http.StatusForbidden:
+		return system.Refuse(err.Error(), "give the recipe a client certificate, or add this machine to Patroni's restapi.allowlist")
+	}
+	return err
+}
+
+// HandOver implements system.Cluster. It applies all rules again, because a switchover is the one step of
+// a roll that can lose data.
+func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) error {
+	state := c.State(ctx, id)
+	if state.Down != nil {
+		return state.Down
+	}
+	roleIsKnown := state.Role != ""
+	if roleIsKnown && !state.Leads {
+		return nil
+	}
+
+	s := c.observe(ctx, nil)
+	// The checks of the roll have settled which other nodes may be away, and whether commits may hang.
+	question := &system.Question{Nodes: []string{id}, AllowUnavailable: true}
+	for _, other := range c.recipe.Nodes {
+		if other.ID != id {
+			question.Excused = append(question.Excused, other.ID)
+		}
+	}
+	if _, err := s.mayStop(question); err != nil {
+		return err
+	}
+	leader := s.leader()
+	if leader == nil || leader.id != id {
+		return nil
+	}
+
+	successor := s.successor(question, preferred)
+	err := c.client.postSwitchover(ctx, leader.url, switchoverRequest{Leader: leader.entry.Name, Candidate: successor.entry.Name})
+	if err != nil {
+		return fmt.Errorf("switch over to %s: %w", successor.name(), err)
+	}
+	return nil
+}
+
+// successor returns the replica that should take over from the leader, or nil. It prefers one after whose
+// promotion commits go on, then the operator's failover_priority, and then the order of preferred.
+func (s *snapshot) successor(q *system.Question, preferred []string) *node {
+	candidates := slices.DeleteFunc(s.replicas(), func(n *node) bool { return q.Stops(n.id) || !s.canTakeOver(n) })
+	if len(candidates) == 0 {
+		return nil
+	}
+
+	missingStandbys := func(n *node) int { return max(0, s.standbysNeeded()-s.standbysRemaining(q, n)) }
+	return slices.MinFunc(candidates, func(a, b *node) int {
+		return cmp.Or(
+			cmp.Compare(missingStandbys(a), missingStandbys(b)),
+			cmp.Compare(b.entry.Tags.FailoverPriority.number(1), a.entry.Tags.FailoverPriority.number(1)),
+			cmp.Compare(system.Rank(preferred, a.id), system.Rank(preferred, b.id)),
+		)
+	})
+}
+
+// canTakeOver reports whether a replica has everything, and could be promoted at once. It must stream from
+// the leader itself, because a primary that shuts down sends the end of its log only to its own standbys.
+func (s *snapshot) canTakeOver(replica *node) bool {
+	leader := s.leader()
+	if !replica.isRunning() || !replica.mayTakeOver() || replica.status.Value.WatchdogFailed {
+		return false
+	}
+	if !leader.status.Value.streamsTo(replica.entry.Name) || !s.streams(replica) {
+		return false
+	}
+
+	mustBeSynchronous := s.config.Value.isSynchronous() && !leader.entry.leadsStandbyCluster()
+	if mustBeSynchronous && !replica.entry.isSynchronous() {
+		return false
+	}
+	return s.checkKeepsUp(replica) == nil
+}

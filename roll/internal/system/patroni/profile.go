@@ -1,0 +1,85 @@
+package patroni
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"tidal/node/unstable/duration"
+	"tidal/roll/internal/system"
+)
+
+// Profile returns the profile for Patroni.
+func Profile() system.Profile {
+	return system.Profile{
+		Values: map[string]string{
+			"scheme":         "http",
+			"port":           "8008",
+			"url":            "{scheme}://{host}:{port}",
+			"member":         "{node}",
+			"pg_port":        "5432",
+			"pg_user":        "postgres",
+			"pg_database":    "postgres",
+			"pg_sslmode":     "",
+			"catch_up_limit": "3s",
+		},
+		CheckValues: checkValues,
+		Quorum:      1, // A primary serves alone. The rules decide which replicas it needs.
+		LagUnit:     "bytes",
+		Version:     normalVersion,
+		Handover:    "a switchover, which restarts its PostgreSQL and pauses writes for some seconds",
+		Canary:      "commits a message to the write-ahead log, and creates no table",
+		CanaryEvery: time.Second,
+		Open:        open,
+	}
+}
+
+func checkValues(values map[string]string) error {
+	if err := system.CheckURL("url", values["url"]); err != nil {
+		return err
+	}
+	sslModes := []string{"", "disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
+	if !slices.Contains(sslModes, values["pg_sslmode"]) {
+		return fmt.Errorf("pg_sslmode is %q: want one of libpq's modes, such as disable, require or verify-full", values["pg_sslmode"])
+	}
+	if limit, err := duration.Parse(values["catch_up_limit"]); err != nil || limit <= 0 {
+		return fmt.Errorf("catch_up_limit is %q: want a duration above 0; %s", values["catch_up_limit"], duration.Units)
+	}
+	return nil
+}
+
+// normalVersion rewrites the number by which Patroni reports a version, and leaves any other text as it is.
+func normalVersion(text string) string {
+	const firstWithTwoParts = 100000 // PostgreSQL 10
+	number, err := strconv.Atoi(text)
+	if err != nil || number < firstWithTwoParts {
+		return text
+	}
+	return fmt.Sprintf("%d.%d", number/10000, number%10000)
+}
+
+// cluster implements system.Cluster.
+type cluster struct {
+	recipe system.Recipe
+	// queries is what the snapshots are made from. Tests replace it with recorded answers.
+	queries queries
+	client  *client
+}
+
+func open(recipe system.Recipe) system.Cluster {
+	connections := &client{recipe: recipe}
+	return &cluster{recipe: recipe, queries: connections, client: connections}
+}
+
+// State implements system.Cluster.
+func (c *cluster) State(ctx context.Context, id string) system.State {
+	s := c.observeAround(ctx, c.recipe.Node(id))
+	return s.stateOf(s.nodes[0])
+}
+
+// MayStop implements system.Cluster.
+func (c *cluster) MayStop(ctx context.Context, q system.Question) ([]string, error) {
+	return c.observe(ctx, q.Nodes).mayStop(&q)
+}

@@ -1,0 +1,64 @@
+package patroni
+
+import (
+	"context"
+	"flag"
+	"net/http"
+	"os"
+	"testing"
+	"time"
+
+	"tidal/roll/internal/system"
+	"tidal/roll/internal/system/systemtest"
+)
+
+var (
+	recordAs    = flag.String("record", "", "record the cluster of -nodes as testdata/`NAME`.json")
+	recordNodes = flag.String("nodes", "", "the nodes to record, as JSON")
+)
+
+// recordedVersions are the folders of testdata. They ran PostgreSQL 15 and 18.
+var recordedVersions = []string{"3.0.2", "4.1.5"}
+
+// recordedQueries implements queries with a recording. live is needed only while it records.
+type recordedQueries struct {
+	recording *systemtest.Recording
+	live      *client
+}
+
+func replay(recording *systemtest.Recording) system.Cluster {
+	// A recorded answer never changes, so it is useless to wait for a replica.
+	recording.Nodes[0].Values["catch_up_limit"] = "1ns"
+	recipe := system.Recipe{Nodes: recording.Nodes, Timeout: time.Minute}
+	return &cluster{recipe: recipe, queries: recordedQueries{recording: recording}}
+}
+
+func (q recordedQueries) page(ctx context.Context, url string) ([]byte, error) {
+	return q.recording.Ask("GET "+url, func() ([]byte, error) { return q.live.page(ctx, url) })
+}
+
+func (q recordedQueries) row(ctx context.Context, server databaseServer, query string) ([]byte, error) {
+	return q.recording.Ask("SQL "+server.host, func() ([]byte, error) { return q.live.row(ctx, server, query) })
+}
+
+// addressesOf knows one name, for the test of nodes that the recipe names otherwise than Patroni does.
+func (recordedQueries) addressesOf(_ context.Context, host string) []string {
+	if host == "second.example.com" {
+		return []string{"127.0.0.12"}
+	}
+	return nil
+}
+
+// record asks a running cluster everything that the rules can ask. DESIGN.md has the command.
+func record(t *testing.T) {
+	t.Helper()
+	recording := systemtest.Start(t, *recordNodes)
+	recipe := system.Recipe{Nodes: recording.Nodes, HTTP: &http.Client{}, Getenv: os.Getenv, Timeout: 2 * time.Second}
+	live := &cluster{recipe: recipe, queries: recordedQueries{recording: recording, live: &client{recipe: recipe}}}
+
+	for _, described := range recording.Nodes {
+		live.State(t.Context(), described.ID)
+	}
+	live.observe(t.Context(), nil)
+	recording.Save(t, *recordAs)
+}

@@ -1,0 +1,123 @@
+package patroni
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/roll/internal/system"
+)
+
+// stateOf describes a node.
+func (s *snapshot) stateOf(n *node) system.State {
+	if !n.answers() {
+		return system.State{Down: n.status.Err}
+	}
+	status := &n.status.Value
+	if !status.isRunning() {
+		return system.State{Down: fmt.Errorf("the state of PostgreSQL is: %s", status.State)}
+	}
+
+	state := system.State{
+		Incarnation: system.Read(status.StartTime, nil),
+		Version:     normalVersion(strconv.Itoa(status.ServerVersion)),
+		Leads:       status.isPrimary(),
+	}
+	switch {
+	case n.list.Err != nil:
+		state.NotReady = system.Unknownf("Patroni does not list its members: %v", n.list.Err)
+		state.Lag.Err = state.NotReady
+	case n.entry == nil:
+		state.NotReady = errors.New("Patroni lists no such member; if it has another name, set the node's key member") //nolint:staticcheck // a name
+		state.Lag.Err = state.NotReady
+	case n.entry.holdsLock():
+		state.Leads = true
+		state.NotReady = s.leaderFault(n)
+	default:
+		state.NotReady = s.replicaFault(n)
+		state.Lag = s.lagReading(n)
+	}
+
+	if n.entry != nil {
+		state.Role = strings.ReplaceAll(n.entry.Role, "_", " ")
+	}
+	return state
+}
+
+func (s *snapshot) lagReading(replica *node) system.Reading[uint64] {
+	leader := s.leader()
+	if leader == nil || !leader.isRunning() {
+		return system.Reading[uint64]{Err: system.Unknownf("no leader reports its position")}
+	}
+	return system.Read(s.lagOf(replica), nil)
+}
+
+// leaderFault returns why a leader that runs does not do its job, or nil if it does.
+func (s *snapshot) leaderFault(leader *node) error {
+	if s.config.Err != nil {
+		return system.Unknownf("Patroni does not show its settings: %v", s.config.Err)
+	}
+	if leader.entry.leadsStandbyCluster() {
+		return s.standbyLeaderFault()
+	}
+
+	status := &leader.status.Value
+	if !status.isPrimary() {
+		return errors.New("it holds the leader lock, but is not promoted yet")
+	}
+	if s.config.Value.isStrict() && !slices.ContainsFunc(status.Senders, sender.confirmsCommits) {
+		return errors.New("its commits hang, because strict mode finds no synchronous standby")
+	}
+	return nil
+}
+
+func (s *snapshot) standbyLeaderFault() error {
+	// Without a host, the standby cluster is fed from an archive, whose progress nothing shows.
+	if !s.config.Value.StandbyCluster.Host.isSet() {
+		return nil
+	}
+	if s.database.Err != nil {
+		return system.Unknownf("its PostgreSQL does not answer: %v", s.database.Err)
+	}
+	if !s.database.Value.ReceivesLog {
+		return errors.New("it does not stream from the source of the standby cluster")
+	}
+	return nil
+}
+
+// replicaFault returns why a replica that runs does not replicate, or nil if it does.
+func (s *snapshot) replicaFault(replica *node) error {
+	status := &replica.status.Value
+	if status.isPrimary() {
+		return errors.New("it is a primary without the leader lock")
+	}
+	leader := s.leader()
+	if leader == nil {
+		return errors.New("no member leads")
+	}
+	if s.streams(replica) {
+		return nil
+	}
+
+	readsArchiveByDesign := replica.entry.Tags.NoStream.isOn() || !replica.mayTakeOver()
+	if readsArchiveByDesign && status.ReplicationState == "in archive recovery" {
+		return nil
+	}
+	// After its start, a delayed replica connects only once it has replayed the log that it has already.
+	// That takes as long as its delay, which may be hours.
+	if replica.database.Value.IsDelayed {
+		return nil
+	}
+	if replica.database.Err != nil {
+		return system.Unknownf("it does not stream, and its PostgreSQL cannot say whether it is delayed: %v", replica.database.Err)
+	}
+
+	for _, source := range []*node{leader, s.nodeOf(replica.entry.Tags.ReplicateFrom.text())} {
+		if source != nil && !source.answers() {
+			return system.Unknownf("%s cannot say whether it streams: %v", source.name(), source.status.Err)
+		}
+	}
+	return errors.New("it does not stream; its log of PostgreSQL has the cause")
+}

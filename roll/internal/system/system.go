@@ -1,0 +1,138 @@
+package system
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// Profile holds what tidal knows of a system before it has contacted a cluster.
+type Profile struct {
+	// Values are the defaults of a recipe's values. They may have placeholders, such as {host}.
+	Values map[string]string
+	// CheckValues refuses the values of a node if the profile cannot work with them.
+	CheckValues func(values map[string]string) error
+	// Quorum is the default of the recipe's key "quorum". 0 means more than half of the nodes.
+	Quorum  int
+	LagUnit string
+	// Version rewrites a version in the form that State has, for example "150018" as "15.18". It may
+	// be nil.
+	Version func(text string) string
+
+	// Handover tells the operator what happens to the leader. It continues the sentence "Node a leads,
+	// so it stops only after".
+	Handover string
+	// Canary tells the operator what the canary does. It continues the sentence "A canary".
+	Canary      string
+	CanaryEvery time.Duration
+
+	// Open returns a cluster. It contacts no node.
+	Open func(Recipe) Cluster
+}
+
+// Recipe is the operator's description of a cluster.
+type Recipe struct {
+	Nodes []Node
+	// HTTP has the recipe's TLS files, and uses no proxy.
+	HTTP *http.Client
+	// CA, Cert and Key are the paths of those files. Each may be empty.
+	CA, Cert, Key string
+	// Getenv reads the variables that hold passwords.
+	Getenv func(name string) string
+	// Timeout limits each query.
+	Timeout time.Duration
+}
+
+// Node is a node of a recipe.
+type Node struct {
+	ID string
+	// Values holds the node's own keys and the cluster's values, with their placeholders filled.
+	Values map[string]string
+}
+
+// Node returns the node with that id. The roll asks only about nodes of the recipe.
+func (r *Recipe) Node(id string) Node {
+	at := slices.IndexFunc(r.Nodes, func(n Node) bool { return n.ID == id })
+	return r.Nodes[at]
+}
+
+// Cluster is a running cluster of a system. Its methods are safe for concurrent use, and keep no
+// connection open, so each call sees what a new client would see.
+type Cluster interface {
+	// State looks at one node.
+	State(ctx context.Context, node string) State
+	// MayStop answers the question with yes if it returns no error, and with no if the error is a
+	// *RefusalError. Any other error means that the answer is unknown. The warnings name what the
+	// operator should know although the answer is yes.
+	MayStop(ctx context.Context, q Question) (warnings []string, _ error)
+	// CheckHandover tries the credentials that HandOver will need on the leader, and changes nothing.
+	CheckHandover(ctx context.Context, leader string) error
+	// HandOver moves the leadership away from a node, and does nothing if the node does not lead. Among
+	// equally good successors, it takes the first one in preferred.
+	HandOver(ctx context.Context, node string, preferred []string) error
+	// Canary returns a new canary, which has written nothing yet.
+	Canary() Canary
+}
+
+// Canary writes as a client does. Its methods are safe for concurrent use.
+type Canary interface {
+	// Attempt makes attempt number n, and remembers the write if the cluster has acknowledged it.
+	Attempt(ctx context.Context, n uint64) error
+	// LostWrites counts the acknowledged writes that the cluster no longer has.
+	LostWrites(ctx context.Context) (uint64, error)
+}
+
+// State is the result of one look at a node. Each of its errors is a bad answer of the node, unless
+// it is an *UnknownError.
+type State struct {
+	// Down is set if the node gives no usable answer. All other fields are empty then.
+	Down error
+	// Incarnation changes with each start of the node.
+	Incarnation Reading[string]
+	// NotReady is set unless the node does its job: a leader takes writes, and any other node replicates.
+	NotReady error
+	Version  string
+	Leads    bool
+	// Role is the system's own word for what the node is, such as "sync standby".
+	Role string
+	Lag  Reading[uint64]
+	// Alarm describes a fault that clients feel, although the node counts as ready.
+	Alarm string
+}
+
+// Question asks whether some nodes may stop together now.
+type Question struct {
+	Nodes []string
+	// Undrained lists those of Nodes that would stop without a further call of HandOver, so they must
+	// not lead.
+	Undrained []string
+	// Excused lists nodes that may be away, because the operator has left them out of the roll.
+	Excused []string
+	// AllowUnavailable accepts that clients cannot write while the nodes are away. It never accepts a
+	// loss of data.
+	AllowUnavailable bool
+}
+
+// Stops reports whether the node is one of those that would stop.
+func (q *Question) Stops(node string) bool { return slices.Contains(q.Nodes, node) }
+
+// Excuses reports whether the node may be away.
+func (q *Question) Excuses(node string) bool { return slices.Contains(q.Excused, node) }
+
+// Reading is the result of one query.
+type Reading[T any] struct {
+	Value T
+	Err   error
+}
+
+// Read turns the two results of a query into a Reading.
+func Read[T any](value T, err error) Reading[T] { return Reading[T]{Value: value, Err: err} }
+
+// Rank returns the place of a node in preferred. Nodes that it lacks come after all others.
+func Rank(preferred []string, node string) int {
+	if at := slices.Index(preferred, node); at >= 0 {
+		return at
+	}
+	return len(preferred)
+}
