@@ -33,6 +33,9 @@ type Canary struct {
 	// Around is the time for which the canary runs before the first node is rolled, and after the
 	// last.
 	Around time.Duration
+	// LostWrites counts the acknowledged writes of the attempts that the cluster no longer has. It is
+	// nil if the canary cannot tell.
+	LostWrites func(ctx context.Context) (uint64, error)
 
 	mu struct {
 		sync.Mutex
@@ -46,6 +49,9 @@ type Canary struct {
 		// result. An older attempt that ends later says nothing about the present.
 		newestBegan   time.Time
 		newestFailure string
+		// lostWrites and uncheckedWrites hold the result of LostWrites.
+		lostWrites      uint64
+		uncheckedWrites string
 	}
 }
 
@@ -55,6 +61,9 @@ type CanaryReport struct {
 	Before  CanaryPhase `json:"before"`
 	During  CanaryPhase `json:"during"`
 	After   CanaryPhase `json:"after"`
+	// LostWrites is the number of writes that were acknowledged to the canary, and were missing when a
+	// run of the roll ended. Only the canary of a built-in profile looks for them.
+	LostWrites uint64 `json:"lost_writes,omitempty"`
 	// Unknown describes the parts of the roll that are missing from the figures.
 	Unknown string `json:"unknown,omitempty"`
 }
@@ -203,6 +212,9 @@ func (c *Canary) report() *CanaryReport {
 		Before:  out[canaryBefore],
 		During:  out[canaryDuring],
 		After:   out[canaryAfter],
+
+		LostWrites: c.mu.lostWrites,
+		Unknown:    c.mu.uncheckedWrites,
 	}
 }
 
@@ -218,14 +230,20 @@ func (r *Runner) refused() uint64 {
 	return r.counter.refused() + r.Canary.failed()
 }
 
-// withCanary calls work while the roll's canary, if it has one, runs in the background. The canary
-// must succeed at least once before work is called, because otherwise its later failures would say
-// nothing about the roll.
+// withCanary calls work while the roll's canary, if it has one, runs in the background. Afterwards it
+// checks that the cluster still has the canary's writes.
 func (r *Runner) withCanary(ctx context.Context, work func(context.Context) error) error {
-	c := r.Canary
-	if c == nil {
+	if r.Canary == nil {
 		return work(ctx)
 	}
+	workErr := r.workBesideCanary(ctx, work)
+	return r.checkWritesSurvived(ctx, workErr)
+}
+
+// workBesideCanary calls work while the canary runs. The canary must succeed at least once before work is
+// called, because otherwise its later failures would say nothing about the roll.
+func (r *Runner) workBesideCanary(ctx context.Context, work func(context.Context) error) error {
+	c := r.Canary
 	life, end := context.WithCancel(ctx)
 	var g errgroup.Group
 	defer func() {

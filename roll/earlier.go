@@ -124,7 +124,8 @@ func (e *earlierRuns) addCanary(r *Report, was *CanaryReport) {
 		r.Canary.Before.add(&was.Before)
 		r.Canary.During.add(&was.During)
 		r.Canary.After.add(&was.After)
-		r.Canary.Unknown = was.Unknown
+		r.Canary.LostWrites += was.LostWrites
+		r.Canary.Unknown = joinGaps(was.Unknown, r.Canary.Unknown)
 	}
 	if r.Canary != nil {
 		r.Canary.Unknown = joinGaps(r.Canary.Unknown, e.gap)

@@ -39,6 +39,8 @@ type Question struct {
 	After time.Time
 	// MaxUnavailable limits the nodes that are down or not ready, including those in Nodes.
 	MaxUnavailable int
+	// Excused lists nodes that do not count towards MaxUnavailable.
+	Excused []string
 	// ByZone requires that all unavailable nodes are in one zone.
 	ByZone bool
 	// Zones gives the zone of each node for which the view has none.
@@ -128,9 +130,16 @@ func checkBudget(v *View, q Question) Check {
 		Level:  OK,
 		Detail: fmt.Sprintf("all other nodes are ready; %d may be down at once", limit),
 	}
+	if len(q.Excused) > 0 {
+		c.Level = Warn
+		c.Detail = "skipped, and not ready when the roll was planned: " + names(q.Excused)
+	}
 	var down, inOtherZones []string
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
+		if slices.Contains(q.Excused, n.ID) {
+			continue
+		}
 		rolled := slices.Contains(q.Nodes, v.Nodes[i].ID)
 		if !n.Ready() && !rolled {
 			down = append(down, fmt.Sprintf("%s (%s)", n.ID, n.why()))

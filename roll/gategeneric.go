@@ -17,9 +17,12 @@ const Unknown Level = "unknown"
 func genericChecks(v *View, q Question) []Check {
 	view := checkView(v, q)
 	members := checkMembers(v, q)
-	if view.Level == OK {
+	switch {
+	case view.Level == OK && v.Profile != "":
+		view.Detail = fmt.Sprintf("of %d nodes, by the profile %s", len(v.Nodes), v.Profile)
+	case view.Level == OK:
 		view.Detail = fmt.Sprintf("of %d nodes, as seen from this machine; the nodes' own view is unknown", len(v.Nodes))
-	} else {
+	default:
 		view.Hint = "check that the nodes are reachable from here, and run their probes by hand"
 	}
 	if same := equalIncarnations(v); view.Level == OK && same != "" {
@@ -33,7 +36,36 @@ func genericChecks(v *View, q Question) []Check {
 	if budget.Level == Block {
 		budget.Hint = "bring it back, or roll it first"
 	}
-	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{checkCount(v, q), checkCanary(q)})
+	count := checkCount(v, q)
+	if v.Profile != "" {
+		deferToProfile(v, q, &members, &budget, &count)
+	}
+	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{count, checkCanary(q)})
+}
+
+// deferToProfile adapts the checks that only count the nodes of the recipe to a cluster with a built-in
+// profile, whose check "safe" asks the system itself.
+func deferToProfile(v *View, q Question, members, budget, count *Check) {
+	if members.Level == OK {
+		members.Detail = "as configured; the check safe compares them with the system's own list"
+	}
+	if budget.Level == Block {
+		budget.Hint = "bring it back, roll it alone with --only, or leave it out with --skip, " +
+			"which leaves the cluster with one copy less during the roll"
+	}
+
+	// A restart may be the repair, and takes nothing away if the node does not do its job anyway. For
+	// example, a primary whose commits hang is not ready until its only standby has been restarted.
+	stopsReadyNode := slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Ready() && slices.Contains(q.Nodes, n.ID) })
+	if stopsReadyNode {
+		return
+	}
+	for _, check := range []*Check{budget, count} {
+		if check.Level == Block {
+			check.Level = Warn
+			check.Hint = ""
+		}
+	}
 }
 
 // checkGroups checks that stopping q.Nodes would not leave two nodes of the same Node.Group down

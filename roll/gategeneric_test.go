@@ -68,3 +68,45 @@ func TestGenericClusterReportsUnevaluableChecksAsUnknown(t *testing.T) {
 		})
 	}
 }
+
+// Node c is down in all cases.
+func TestOnlyAProfileLetsARollGoOnBesideANodeThatIsAway(t *testing.T) {
+	for _, tc := range []struct {
+		name, profile string
+		options       roll.Options
+		bIsNotReady   bool
+		isBlocked     bool
+	}{
+		{"c is skipped", "patroni", roll.Options{Skip: []string{"c"}}, false, false},
+		{"c is only not selected", "patroni", roll.Options{Only: []string{"b"}}, false, true},
+		{"c is skipped without a profile", "", roll.Options{Skip: []string{"c"}}, false, true},
+		{"b needs a repair", "patroni", roll.Options{Only: []string{"b"}}, true, false},
+		{"b needs a repair without a profile", "", roll.Options{Only: []string{"b"}}, true, true},
+	} {
+		v := counted()
+		v.Profile = tc.profile
+		v.Quorum = 1
+		v.Nodes[2].Silent = "no answer"
+		if tc.bIsNotReady {
+			v.Nodes[1].Wrong = []string{"it does not stream"}
+		}
+
+		p, err := roll.NewPlan(v, tc.options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if blocked := roll.Blocked(p.Checks); (len(blocked) > 0) != tc.isBlocked {
+			t.Errorf("%s: these checks block: %+v", tc.name, blocked)
+		}
+	}
+}
+
+// A skipped node that fails during the roll is news to the operator.
+func TestSkippedNodeIsExcusedOnlyIfItWasAwayAtThePlan(t *testing.T) {
+	v := counted()
+	v.Profile = "etcd"
+	p, err := roll.NewPlan(v, roll.Options{Skip: []string{"c"}})
+	if err != nil || len(p.Excused()) > 0 {
+		t.Errorf("these nodes are excused: %v, %v", p.Excused(), err)
+	}
+}

@@ -100,6 +100,10 @@ type Plan struct {
 	Checks []Check `json:"checks"`
 	// Kind is KindGeneric, or empty for a tidal cluster.
 	Kind string `json:"kind,omitempty"`
+	// Profile names the built-in profile of a generic cluster, if it has one.
+	Profile string `json:"profile,omitempty"`
+	// Notes say in words what that profile will do.
+	Notes []string `json:"notes,omitempty"`
 	// Commands are the commands run in a generic cluster, in order.
 	Commands []PlannedCommand `json:"commands,omitempty"`
 	// Canary is the canary's command, or "".
@@ -137,6 +141,8 @@ type Planned struct {
 	Ready bool   `json:"ready"`
 	Role  string `json:"role,omitempty"`
 	Group string `json:"group,omitempty"`
+	// SystemRole is the role in the system's own words, such as "sync standby".
+	SystemRole string `json:"system_role,omitempty"`
 }
 
 // NewPlan makes the plan of a roll. It fails if the options name an unknown node.
@@ -153,6 +159,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		Made:      v.At.UTC(),
 		Options:   o,
 		Kind:      v.Kind,
+		Profile:   v.Profile,
 		Canary:    v.Canary,
 		Tables:    fingerprint(v),
 		Checks:    []Check{},
@@ -177,6 +184,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 			Ready:       n.Ready(),
 			Role:        v.role(n),
 			Group:       n.Group,
+			SystemRole:  n.SystemRole,
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {
@@ -281,7 +289,24 @@ func (p *Plan) question(nodes []string) Question {
 		MaxRefusals:      p.Options.MaxRefusals,
 		Kind:             p.Kind,
 		Canary:           p.Canary != "",
+		Excused:          p.Excused(),
 	}
+}
+
+// Excused returns the nodes that may stay away during the roll: those that were not ready when the
+// operator left them out with --skip, such as a delayed replica that is switched off. Only a built-in
+// profile can judge whether the system can spare them, so without one no node is excused.
+func (p *Plan) Excused() []string {
+	if p.Profile == "" {
+		return nil
+	}
+	var excused []string
+	for _, n := range p.Nodes {
+		if !n.Ready && slices.Contains(p.Options.Skip, n.Node) {
+			excused = append(excused, n.Node)
+		}
+	}
+	return excused
 }
 
 // Expected returns all nodes of the plan, including skipped nodes.

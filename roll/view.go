@@ -14,7 +14,10 @@ type View struct {
 	// Quorum is the number of nodes of a generic cluster that must be ready.
 	Quorum int
 	// Canary is the command of a generic cluster's canary, if it has one.
-	Canary     string
+	Canary string
+	// Profile names the built-in profile of a generic cluster, if it has one. Its check "safe" then
+	// knows which nodes the system can spare.
+	Profile    string
 	At         time.Time // the time at which the queries began
 	Cluster    string
 	ClusterID  string
@@ -56,6 +59,8 @@ type Node struct {
 	Leads bool
 	// Role is the result of a generic node's leader probe. It is empty if there is no such probe.
 	Role string
+	// SystemRole is the role in the system's own words, such as "sync standby". Only a profile sets it.
+	SystemRole string
 	// RoleError is the reason why a generic node's leader probe cannot run.
 	RoleError string
 	// Group is a generic node's group, if it has one. Two nodes of one group are never stopped

@@ -66,7 +66,7 @@ func (p *Picture) setProbed(cluster *probed.Cluster, findings []api.Finding, now
 func describeChange(before, now *probed.Node) string {
 	asRole := ""
 	if now.Role != "" {
-		asRole = " as " + now.Role
+		asRole = " as " + now.RoleText()
 	}
 	switch {
 	case before.State == probed.Asking:
@@ -81,7 +81,7 @@ func describeChange(before, now *probed.Node) string {
 		return ""
 	case now.Incarnation != before.Incarnation:
 		return "has restarted, and serves" + asRole
-	case now.Role != before.Role && now.Role != "":
+	case now.RoleText() != before.RoleText() && now.Role != "":
 		return "now serves" + asRole
 	}
 	return ""

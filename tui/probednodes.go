@@ -22,7 +22,7 @@ func (p *Picture) probedRows(th *theme) []nodeRow {
 			id:          clean(n.Node),
 			state:       api.MemberState(n.State),
 			why:         clean(n.Why),
-			meta:        clean(n.Role),
+			meta:        clean(n.RoleText()),
 			version:     clean(n.Version),
 			zone:        clean(n.Zone),
 			address:     clean(n.Address),
@@ -79,7 +79,7 @@ func (rd renderer) probedCells(r *nodeRow) []cell {
 		return cell{n.Cell(probe, text), st}
 	}
 	roleStyle := plain
-	if r.meta == "leader" {
+	if n.Role == "leader" {
 		roleStyle = accent
 	}
 	cert := value(probed.Certificate, secondsText(r.cert), plain)
@@ -133,7 +133,7 @@ func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	add("state", r.style, r.symbol+" "+stateText(r))
 	add("", plain, n.Why)
 	add("may stop", stopStyle(n), n.StopText())
-	add("role", plain, n.Cell(probed.Leader, n.Role))
+	add("role", plain, n.Cell(probed.Leader, n.RoleText()))
 	add("version", plain, n.Cell(probed.Version, n.Version))
 	add("lag", plain, n.Cell(probed.Lag, n.LagText(rd.p.probed.LagUnit)))
 	if n.Expires != nil {

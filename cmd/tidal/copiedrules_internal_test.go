@@ -139,8 +139,9 @@ func checkConversion(t *testing.T, text, profile string) {
 	if difference := cmp.Diff(keptBefore, keptAfter); difference != "" {
 		t.Error(difference)
 	}
-	if hasTLS := after.CA != ""; hasTLS != (after.Values["scheme"] == "https") {
-		t.Errorf("ca is %q, and the scheme is %v", after.CA, after.Values["scheme"])
+	url, _ := after.Values["url"].(string)
+	if hasTLS := after.CA != ""; hasTLS != strings.HasPrefix(url, "https://") {
+		t.Errorf("ca is %q, and the url is %q", after.CA, url)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"tidal/node/unstable/clip"
 	"tidal/node/unstable/probed"
 	"tidal/roll"
+	"tidal/roll/internal/system"
 )
 
 const (
@@ -62,6 +63,7 @@ type Cluster struct {
 		sync.Mutex
 		nodes  map[string]*nodeState
 		viewed bool
+		system system.Cluster // the profile's side of the cluster, once it has been needed
 	}
 }
 
@@ -127,6 +129,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	}
 	v := &roll.View{
 		Kind:      roll.KindGeneric,
+		Profile:   cfg.profileName,
 		Quorum:    cfg.quorum,
 		At:        time.Now(),
 		Cluster:   cfg.Name,
@@ -176,6 +179,7 @@ func (c *Cluster) remember(nodes ...roll.Node) {
 type nodeAnswers struct {
 	node     roll.Node
 	failures map[probed.Probe]error
+	alarm    string // a fault that the profile sees although the node is ready
 }
 
 // probeNode runs the probes of one node.
@@ -200,7 +204,7 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	if n.Incarnation, err = ask.label("incarnation", cfg.incarnation); err != nil {
 		n.Silent = err.Error()
 		failures[probed.Incarnation] = cmp.Or(errors.Unwrap(err), err)
-		return nodeAnswers{n, failures}
+		return nodeAnswers{node: n, failures: failures}
 	}
 	c.mu.Lock()
 	state.incarnation = n.Incarnation
@@ -235,7 +239,15 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 			failures[probed.Leader] = err
 		}
 	}
-	return nodeAnswers{n, failures}
+
+	answers := nodeAnswers{node: n, failures: failures}
+	if cfg.leader.builtIn != "" {
+		answers.node.SystemRole, _ = ask(Probe{builtIn: builtInRole}) // The probe "leader" has reported any failure.
+	}
+	if cfg.ready.builtIn != "" {
+		answers.alarm, _ = ask(Probe{builtIn: builtInAlarm}) // The probe "ready" has reported any failure.
+	}
+	return answers
 }
 
 // setRole sets a node's role from the result of its leader probe. If the probe got no answer, the
@@ -333,7 +345,7 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 		if err = c.Holds(ctx, h); err != nil {
 			return 0, err
 		}
-		err = c.commandWithPeer(ctx, c.Config.drain, m, h)
+		err = c.runDrain(ctx, m, h)
 		c.mu.Lock()
 		state.drained = err == nil
 		state.drainedAs = incarnation
@@ -356,6 +368,14 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 		return 0, &roll.NotYetError{How: "it is not drained: " + err.Error()}
 	}
 	return 0, nil
+}
+
+// runDrain runs the drain command of the recipe, or else the handover of its profile.
+func (c *Cluster) runDrain(ctx context.Context, m *member, h roll.Hold) error {
+	if c.Config.drain.builtIn {
+		return c.handOver(ctx, m)
+	}
+	return c.commandWithPeer(ctx, c.Config.drain, m, h)
 }
 
 // Undrain implements roll.Cluster.
@@ -397,6 +417,9 @@ func (c *Cluster) Canary() *roll.Canary {
 	cfg := c.Config
 	if cfg.canary.empty() {
 		return nil
+	}
+	if cfg.canary.builtIn {
+		return c.builtInCanary()
 	}
 	return &roll.Canary{Every: cfg.every, Around: cfg.canaryAround, Attempt: func(ctx context.Context, n uint64) string {
 		_, err := c.run(ctx, cfg.canary, cfg.attempt(strconv.FormatUint(n, 10)), cfg.canaryLimit)

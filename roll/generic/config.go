@@ -1,6 +1,7 @@
 package generic
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -13,6 +14,7 @@ import (
 	"tidal/node/unstable/duration"
 	"tidal/roll"
 	"tidal/roll/internal/jq"
+	"tidal/roll/internal/system"
 )
 
 // Settings holds the keys that describe a generic cluster in the operator's file. A command is
@@ -47,6 +49,9 @@ type Settings struct {
 	DrainStops bool           `json:",omitempty" toml:"drain_stops"` // the drain ends the process
 	Lag        any            `json:",omitempty" toml:"lag"`         // a probe that finds the node's lag; it also names the unit
 	TLS        *TLSSettings   `json:",omitempty" toml:"tls"`
+	// Profile names a built-in profile, which supplies the probes, the drain and the canary that the
+	// settings leave out.
+	Profile string `json:",omitempty" toml:"profile"`
 }
 
 // Keys returns the names of the TOML keys that are set, in the order of the fields. It leaves out
@@ -85,6 +90,9 @@ const (
 type Config struct {
 	Name    string
 	Journal string // empty if the caller's default applies
+
+	profileName string
+	profile     *system.Profile // nil if the recipe has none
 
 	id                                           string
 	members                                      []member // sorted by id
@@ -126,15 +134,14 @@ func Read(name string, s *Settings) (*Config, error) {
 	c := &Config{
 		Name:       name,
 		Journal:    s.Journal,
-		quorum:     s.Quorum,
 		id:         fingerprint(s),
 		drainStops: s.DrainStops,
 		secrets:    s.Secrets,
 	}
+	s = p.withProfileDefaults(c, s)
 	p.members(c, s)
-	if c.quorum == 0 {
-		c.quorum = len(c.members)/2 + 1
-	}
+	p.profileValues(c)
+	c.quorum = cmp.Or(s.Quorum, len(c.members)/2+1)
 	if c.quorum < 1 || c.quorum > len(c.members) {
 		p.add("quorum", fmt.Errorf("is %d, and there are %d nodes", c.quorum, len(c.members)))
 	}
@@ -147,6 +154,7 @@ func Read(name string, s *Settings) (*Config, error) {
 	p.duration("limit", s.Limit, defaultLimit, &c.limit)
 	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)
 	p.canary(c, s.Canary)
+	c.addBuiltInParts()
 	return c, errors.Join(p.all...)
 }
 
@@ -170,7 +178,7 @@ func (p *problems) probes(c *Config, s *Settings) {
 		{"safe", s.Safe, &c.safe, false, c.anyPeer()},
 	} {
 		*x.to = p.probe(x.key, c, x.from, x.peer)
-		if x.must && x.from == nil {
+		if x.must && x.from == nil && c.profileName == "" {
 			p.add(x.key, errors.New("is missing: a roll needs this probe"))
 		}
 	}
@@ -240,7 +248,7 @@ func (p *problems) canary(c *Config, s *CanarySettings) {
 	}
 	var err error
 	c.canary, err = templateOf(s.Command)
-	if err == nil && c.canary.empty() {
+	if err == nil && c.canary.empty() && c.profileName == "" {
 		err = errors.New("is missing")
 	}
 	p.add("canary.command", err)
@@ -259,6 +267,7 @@ func (c *Config) DrainStops() bool { return c.drainStops }
 // Describe adds the canary, and the commands and probes of each node, to a plan.
 func (c *Config) Describe(p *roll.Plan) {
 	p.Canary = c.canaryCommand()
+	p.Notes = c.profileNotes(p)
 	restart := c.restart
 	if p.Options.Preset != "" {
 		restart = shellTemplate(p.Options.Command)
@@ -279,7 +288,7 @@ func (c *Config) Describe(p *roll.Plan) {
 			for _, v := range x.t.variables {
 				add(x.what+" $"+v.name, v.probe.verbatim(vars))
 			}
-			if !x.t.empty() {
+			if !x.t.empty() && !x.t.builtIn {
 				add(x.what, x.t.verbatim(vars))
 			}
 		}
@@ -295,17 +304,20 @@ func (c *Config) Describe(p *roll.Plan) {
 			{"version", c.version},
 			{"group", c.group},
 		} {
-			if !x.p.empty() {
+			if !x.p.empty() && x.p.builtIn == "" {
 				add(x.what, x.p.verbatim(vars))
 			}
 		}
 	}
 }
 
-// canaryCommand returns the canary's command, or "".
+// canaryCommand returns the canary's command, or "". For a built-in canary it returns a description.
 func (c *Config) canaryCommand() string {
 	if c.canary.empty() {
 		return ""
+	}
+	if c.canary.builtIn {
+		return "built in: " + c.profile.Canary
 	}
 	return c.canary.verbatim(c.attempt("{attempt}"))
 }

@@ -31,11 +31,7 @@ func (c *Cluster) valuesFor(ctx context.Context, m *member, texts ...string) (ma
 }
 
 // peerOf selects the peer for a node's commands, such as the node that is to take over its
-// leadership. The peer is in the same group, was ready in the last view, and is not being rolled.
-//
-// Nodes that do not lead are preferred, and among them those that were restarted already, so that
-// the leadership moves only once. After a failed drain, the next candidate is tried. After a
-// successful drain, the peer stays the same.
+// leadership. It is the first of peersLocked. After a successful drain, the peer stays the same.
 func (c *Cluster) peerOf(m *member) (*member, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,6 +39,25 @@ func (c *Cluster) peerOf(m *member) (*member, error) {
 	if state.drained && state.peer != nil {
 		return state.peer, nil
 	}
+	peers := c.peersLocked(m)
+	switch {
+	case len(peers) > 0:
+		state.peer = peers[0]
+		return state.peer, nil
+	case state.group != "":
+		return nil, errors.New("it needs a peer, and no other node of its group is ready")
+	}
+	return nil, errors.New("it needs a peer, and no other node is ready")
+}
+
+// peersLocked returns the nodes that are in the same group as m, were ready in the last view, and are
+// not being rolled.
+//
+// Nodes that do not lead come first, and among them those that were restarted already, so that the
+// leadership moves only once. Each failed drain moves the first node to the end, so that the next
+// attempt tries another.
+func (c *Cluster) peersLocked(m *member) []*member {
+	state := c.stateLocked(m.id)
 	var ranked [4][]*member
 	for i := range c.Config.members {
 		other := &c.Config.members[i]
@@ -61,13 +76,11 @@ func (c *Cluster) peerOf(m *member) (*member, error) {
 		}
 		ranked[rank] = append(ranked[rank], other)
 	}
+
 	all := slices.Concat(ranked[:]...)
-	switch {
-	case len(all) > 0:
-		state.peer = all[state.drainFailures%len(all)]
-		return state.peer, nil
-	case state.group != "":
-		return nil, errors.New("it needs a peer, and no other node of its group is ready")
+	if len(all) == 0 {
+		return nil
 	}
-	return nil, errors.New("it needs a peer, and no other node is ready")
+	first := state.drainFailures % len(all)
+	return slices.Concat(all[first:], all[:first])
 }

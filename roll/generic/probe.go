@@ -12,10 +12,13 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/probed"
 	"tidal/roll"
 	"tidal/roll/internal/jq"
+	"tidal/roll/internal/system"
 )
 
 // pageMax limits the bytes that a probe reads of an HTTP response.
@@ -31,6 +34,10 @@ type Probe struct {
 
 	jq         string         // an expression that is applied to the answer before find
 	expression *jq.Expression // the compiled form of jq, or nil
+
+	// builtIn names the part of the profile's look at the node that answers this probe. All other fields
+	// are empty if it is set.
+	builtIn probed.Probe
 }
 
 // probeOf parses a probe. The setting is a URL, a command, or a table that has one of the two and
@@ -76,7 +83,9 @@ func isHTTPURL(text string) bool {
 	return strings.HasPrefix(text, "http://") || strings.HasPrefix(text, "https://")
 }
 
-func (p Probe) empty() bool { return p.url == "" && p.command.empty() && p.find == "" && p.jq == "" }
+func (p Probe) empty() bool {
+	return p.url == "" && p.command.empty() && p.find == "" && p.jq == "" && p.builtIn == ""
+}
 
 // texts returns the parts of the probe that may have placeholders.
 func (p Probe) texts() []string { return append([]string{p.url, p.find}, p.command.words...) }
@@ -153,7 +162,11 @@ type prober func(Probe) (string, error)
 // the same URL or command query the node only once.
 func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
 	answers := map[string]answer{}
+	state := sync.OnceValue(func() system.State { return c.builtIn().State(ctx, vars["node"]) })
 	return func(p Probe) (string, error) {
+		if p.builtIn != "" {
+			return c.builtInAnswer(p.builtIn, state())
+		}
 		source := Probe{url: p.url, command: p.command}.verbatim(vars)
 		if _, asked := answers[source]; !asked {
 			answers[source] = c.fetch(ctx, p, vars)

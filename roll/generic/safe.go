@@ -2,50 +2,121 @@ package generic
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/unstable/checkname"
 	"tidal/roll"
+	"tidal/roll/internal/system"
 )
 
-// CheckSafe runs the probe "safe" for each of the nodes, to ask the system whether the node may
-// stop now. It returns the first refusal. Nodes that do not answer are not asked, because they have
-// stopped already.
+// unknownHint is the way on if a profile could not read what it needs for an answer.
+const unknownHint = "tidal stops no node without evidence, so mend that first; `tidal status` shows what it can see"
+
+// hasSafe reports whether anything asks the system before a node stops.
+func (c *Config) hasSafe() bool { return c.profile != nil || !c.safe.empty() }
+
+// CheckSafe is CheckSafeInPlan for nodes that stop one at a time, with the default options.
 func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
-	if c.Config.safe.empty() {
+	return c.CheckSafeInPlan(ctx, &roll.Plan{}, nodes)
+}
+
+// CheckSafeInPlan asks the system whether each of the nodes may stop now, and returns the first refusal.
+//
+// It asks the profile about each node together with those that the plan stops at the same time. The probe
+// "safe" is run for each node alone, and not for a node that does not answer.
+func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
+	if !c.Config.hasSafe() {
 		return roll.Check{
 			Name:   checkname.Safe,
 			Level:  roll.Unknown,
 			Detail: "not checked: whether the system lets a node stop, since there is no probe safe",
 		}
 	}
+
 	refusals := make([]error, len(nodes))
+	warningsByNode := make([][]string, len(nodes))
 	var g errgroup.Group
 	g.SetLimit(probeConcurrency)
 	for i := range nodes {
-		if nodes[i].Live() {
-			g.Go(func() error {
-				m, err := c.Config.member(nodes[i].ID)
-				refusals[i] = err
-				if err == nil {
-					refusals[i] = c.probeWithPeer(ctx, c.Config.safe, m)
-				}
-				return nil
-			})
-		}
+		g.Go(func() error {
+			m, err := c.Config.member(nodes[i].ID)
+			refusals[i] = err
+			if err == nil {
+				warningsByNode[i], refusals[i] = c.askSafe(ctx, m, c.questionFor(p, &nodes[i]), nodes[i].Live())
+			}
+			return nil
+		})
 	}
 	_ = g.Wait() // the functions return no errors
+
 	for i, err := range refusals {
 		if err != nil {
-			return roll.Check{
-				Name:   checkname.Safe,
-				Level:  roll.Block,
-				Detail: fmt.Sprintf("node %s may not stop now: %v", nodes[i].ID, err),
-				Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run` prints the probe",
-			}
+			return c.refusalCheck(nodes[i].ID, err)
 		}
 	}
+	warnings := slices.Compact(slices.Sorted(slices.Values(slices.Concat(warningsByNode...))))
+	if len(warnings) > 0 {
+		return roll.Check{Name: checkname.Safe, Level: roll.Warn, Detail: shortened(strings.Join(warnings, "; "))}
+	}
 	return roll.Check{Name: checkname.Safe, Level: roll.OK, Detail: "the system lets each node stop"}
+}
+
+// questionFor returns the question that the profile must answer before a node of a plan stops.
+func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
+	q := system.Question{
+		Nodes:            append([]string{n.ID}, p.StopsWith(n.ID)...),
+		Excused:          p.Excused(),
+		AllowUnavailable: p.Options.AllowUnavailable,
+	}
+
+	// A roll drains no node that is silent, and drains the others only once. So if such a node leads all
+	// the same, nothing would move its leadership away.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !n.Live() || c.stateLocked(n.ID).drained {
+		q.Undrained = []string{n.ID}
+	}
+	return q
+}
+
+// askSafe asks the profile, and then runs the probe "safe" if the node answers. It returns the profile's
+// warnings. The error is a noAnswerError if it is unknown whether the node may stop.
+func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nodeAnswers bool) (warnings []string, err error) {
+	if c.Config.profile != nil {
+		warnings, err = c.builtIn().MayStop(ctx, q)
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		return nil, system.Refuse(c.profileError(refusal).Error(), refusal.Hint)
+	}
+	if err != nil {
+		return nil, noAnswerError{error: c.profileError(err)}
+	}
+
+	if nodeAnswers && !c.Config.safe.empty() {
+		err = c.probeWithPeer(ctx, c.Config.safe, m)
+	}
+	return warnings, err
+}
+
+// refusalCheck returns the check for an error of askSafe.
+func (c *Cluster) refusalCheck(node string, err error) roll.Check {
+	check := roll.Check{
+		Name:   checkname.Safe,
+		Level:  roll.Block,
+		Detail: fmt.Sprintf("node %s may not stop now: %v", node, err),
+		Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run --verbose` prints the probe",
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		check.Hint = refusal.Hint
+	}
+	if _, isUnknown := errors.AsType[noAnswerError](err); isUnknown && c.Config.profile != nil {
+		check.Detail = fmt.Sprintf("it is unknown whether node %s may stop: %v", node, err)
+		check.Hint = unknownHint
+	}
+	return check
 }

@@ -42,7 +42,7 @@ type TLSSettings struct {
 }
 
 // served sets the addresses at which each node serves its certificates. Without tls.served, it uses
-// the address of the probe "ready" or "incarnation", if that is an https URL.
+// the address of the probe "ready" or "incarnation", or a profile's value "url", if that is an https URL.
 func (p *problems) served(c *Config, s *TLSSettings) {
 	for i := range c.members {
 		m := &c.members[i]
@@ -62,7 +62,11 @@ func (p *problems) served(c *Config, s *TLSSettings) {
 }
 
 func (c *Config) addressOfHTTPSProbe(m *member) []*url.URL {
-	for _, text := range []string{c.ready.url, c.incarnation.url} {
+	texts := []string{c.ready.url, c.incarnation.url}
+	if c.profile != nil {
+		texts = append(texts, m.vars["url"])
+	}
+	for _, text := range texts {
 		address, err := url.Parse(c.secrets.inURL(fill(text, m.vars)))
 		if err == nil && address.Scheme == "https" {
 			return []*url.URL{{Host: net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), "443"))}}

@@ -52,7 +52,7 @@ func (s *Survey) Snapshot() probed.Cluster {
 			node.WhyNotStop = "no answer"
 		case len(blocking) > 0:
 			explainBlock(node, blocking[0], out.Nodes)
-		case config.safe.empty():
+		case !config.hasSafe():
 			node.MayStop = new(true)
 		default:
 			s.addSafeLocked(node, &s.mu.nodes[i].safe)
@@ -68,7 +68,8 @@ func isUncertain(state probed.State) bool {
 // viewLocked builds a view from the latest answers, so that the checks of a roll can run on it. A
 // node whose answer is out of date counts as silent.
 func (s *Survey) viewLocked() *roll.View {
-	view := &roll.View{Kind: roll.KindGeneric, Quorum: s.cluster.Config.quorum, At: time.Now()}
+	config := s.cluster.Config
+	view := &roll.View{Kind: roll.KindGeneric, Profile: config.profileName, Quorum: config.quorum, At: time.Now()}
 	for i := range s.mu.nodes {
 		state := &s.mu.nodes[i].state
 		node := state.value.node
@@ -137,7 +138,9 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 		Zone:        node.Zone,
 		Group:       node.Group,
 		Version:     node.Version,
+		SystemRole:  node.SystemRole,
 		Incarnation: node.Incarnation,
+		Alarm:       n.state.value.alarm,
 		Unknown:     map[probed.Probe]string{},
 	}
 	if n.state.answered.IsZero() {

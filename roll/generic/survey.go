@@ -10,6 +10,7 @@ import (
 	"tidal/node/unstable/probed"
 	"tidal/node/unstable/sleep"
 	"tidal/roll"
+	"tidal/roll/internal/system"
 )
 
 const (
@@ -168,7 +169,10 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 		}
 		// As in a roll, the probe "safe" runs only if all other checks pass.
 		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {
-			n.safe.refreshLocked(tasks, &s.mu, func() (struct{}, error) { return struct{}{}, c.probeWithPeer(ctx, c.Config.safe, n.member) })
+			n.safe.refreshLocked(tasks, &s.mu, func() (struct{}, error) {
+				_, err := c.askSafe(ctx, n.member, system.Question{Nodes: []string{n.member.id}}, true)
+				return struct{}{}, err
+			})
 		}
 	}
 }
@@ -178,7 +182,7 @@ func (s *Survey) safeIsDueLocked(n *surveyedNode) bool {
 	if n.safe.asked.Before(s.mu.changed) {
 		pause = s.interval
 	}
-	return !s.cluster.Config.safe.empty() && n.safe.isDue(pause)
+	return s.cluster.Config.hasSafe() && n.safe.isDue(pause)
 }
 
 // hangs reports whether the node's last probe for its incarnation timed out. Fetching the

@@ -17,6 +17,7 @@ type Template struct {
 	shell     bool
 	variables []variable
 	input     string // the text that the command gets on stdin
+	builtIn   bool   // the profile does the work, and there are no words
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.
@@ -47,7 +48,7 @@ func templateOf(v any) (Template, error) {
 	return Template{}, fmt.Errorf("is %v: want a list of arguments, or a string for the shell", v)
 }
 
-func (t Template) empty() bool { return len(t.words) == 0 }
+func (t Template) empty() bool { return len(t.words) == 0 && !t.builtIn }
 
 // peerPrefix begins the placeholders that refer to another, ready node, as in {peer.host}.
 const peerPrefix = "peer."

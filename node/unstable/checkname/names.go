@@ -22,10 +22,13 @@ const (
 
 // These checks concern only another system.
 const (
-	Groups = "groups"
-	Leader = "leader"
-	Quorum = "quorum"
-	Safe   = "safe"
+	Groups   = "groups"
+	Handover = "handover"
+	Leader   = "leader"
+	Login    = "login"
+	Quorum   = "quorum"
+	Recipe   = "recipe"
+	Safe     = "safe"
 )
 
 // These checks concern the way in which a roll restarts a node.

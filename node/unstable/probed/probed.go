@@ -1,6 +1,7 @@
 package probed
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 )
@@ -61,6 +62,10 @@ type Node struct {
 	Incarnation string     `json:"incarnation,omitempty"`
 	Lag         *float64   `json:"lag,omitempty"`
 	Expires     *time.Time `json:"certificate_expires,omitempty"`
+	// SystemRole is Role in the system's own words, such as "sync standby". Alarm is a fault that
+	// clients feel although the node serves. Only a built-in profile sets these two.
+	SystemRole string `json:"system_role,omitempty"`
+	Alarm      string `json:"alarm,omitempty"`
 	// MayStop is nil if the answer is unknown. WhyNotStop explains both nil and false.
 	MayStop    *bool            `json:"may_stop"`
 	WhyNotStop string           `json:"why_not_stop,omitempty"`
@@ -92,6 +97,9 @@ func (n *Node) Cell(probe Probe, value string) string {
 	}
 	return value
 }
+
+// RoleText returns the role for people, in the system's own words if those are known.
+func (n *Node) RoleText() string { return cmp.Or(n.SystemRole, n.Role) }
 
 // LagText returns the exact lag with its unit, such as "12 entries", or "" if there is none.
 func (n *Node) LagText(unit string) string {

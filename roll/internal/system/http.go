@@ -45,7 +45,7 @@ func Send(client *http.Client, request *http.Request) ([]byte, error) {
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	subject := request.Method + " " + request.URL.Redacted()
 
-	response, err := direct.Do(request)
+	response, err := direct.Do(request) //nolint:gosec // The address is that of a member of the operator's own cluster.
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", subject, PlainCause(request.Context(), err))
 	}

@@ -21,7 +21,6 @@ func Conversion(former shell.ClusterContext, profile string) *shell.RecipeEdit {
 	removeGeneratedQuorum(edit)
 	removeCanaryCommand(edit)
 	removeUnusedHelpers(edit, former.Roll)
-	addScheme(edit)
 	return edit
 }
 
@@ -103,18 +102,4 @@ func removeUnusedHelpers(edit *shell.RecipeEdit, rollDefaults shell.RollDefaults
 		delete(settings.Values, helper)
 		edit.RemovedKeys = append(edit.RemovedKeys, "values."+helper)
 	}
-}
-
-// addScheme sets the value scheme in a recipe with TLS. The copied rules had the scheme only within the value url,
-// but the built-in rules also make other addresses from it.
-func addScheme(edit *shell.RecipeEdit) {
-	values := edit.Result.Values
-	url, _ := values["url"].(string)
-	_, hasScheme := values["scheme"]
-	if hasScheme || !strings.HasPrefix(url, "https://") {
-		return
-	}
-
-	values["scheme"] = "https"
-	edit.AddedKeys = append(edit.AddedKeys, shell.AddedKey{After: "values.url", Name: "scheme", Value: "https"})
 }

@@ -21,6 +21,9 @@ import (
 // clusters have no such finding.
 const kindUnknown = "unknown"
 
+// kindRecipe is the kind of the warning that a recipe has the unsafe rules of an earlier release.
+const kindRecipe = "recipe"
+
 // Report is one look at a generic cluster. It is the JSON of `tidal status` and `tidal top`, and
 // its last three fields mean the same as for tidal's clusters.
 type Report struct {
@@ -32,7 +35,8 @@ type Report struct {
 	Findings []api.Finding `json:"findings"`
 	Degraded bool          `json:"degraded"`
 
-	journalErr error
+	journalErr    error
+	recipeWarning string
 }
 
 // Unreachable returns an error if every node is down. The fault is then probably on this machine.
@@ -99,6 +103,9 @@ func (r *Report) addFindings() {
 	}
 	r.Findings = append(r.Findings, r.probeFindings()...)
 	r.Findings = append(r.Findings, r.rollFindings()...)
+	if r.recipeWarning != "" {
+		r.Findings = append(r.Findings, api.Finding{Kind: kindRecipe, Planned: true, Text: r.recipeWarning})
+	}
 	slices.SortStableFunc(r.Findings, func(a, b api.Finding) int { return cmp.Compare(weight(b), weight(a)) })
 	r.Problems = []string{}
 	for _, f := range r.Findings {
@@ -122,7 +129,9 @@ func weight(f api.Finding) int {
 func (r *Report) clusterFindings() []api.Finding {
 	failed := 0
 	followers := 0
+	alarm := ""
 	for _, n := range r.Nodes {
+		alarm = cmp.Or(alarm, n.Alarm)
 		if n.State == probed.Down || n.State == probed.NotReady {
 			failed++
 		}
@@ -134,6 +143,9 @@ func (r *Report) clusterFindings() []api.Finding {
 	if len(r.Nodes)-failed < r.Quorum {
 		text := fmt.Sprintf("%d of %d nodes are ready, and the quorum is %d", r.Serving(), len(r.Nodes), r.Quorum)
 		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: text})
+	}
+	if alarm != "" {
+		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: alarm})
 	}
 	if followers == len(r.Nodes) {
 		// As in a plan, this only warns. For example, a healthy NATS without streams has no leader.

@@ -28,8 +28,9 @@ const (
 type Watch struct {
 	Journal Journal
 
-	survey *generic.Survey
-	mu     struct {
+	survey        *generic.Survey
+	recipeWarning string
+	mu            struct {
 		sync.Mutex
 		openRoll   *api.Roll // It is nil unless a roll is running or paused.
 		journalErr error
@@ -46,7 +47,8 @@ func NewWatch(a *shell.App, t shell.Target, interval time.Duration) (*Watch, err
 		journal.Close()
 		return nil, err
 	}
-	return &Watch{Journal: journal, survey: cluster.Survey(interval, t.Roll.MaxUnavailable)}, nil
+	survey := cluster.Survey(interval, t.Roll.MaxUnavailable)
+	return &Watch{Journal: journal, survey: survey, recipeWarning: UnsafeCopyWarning(t)}, nil
 }
 
 // Run keeps the watch current until ctx ends.
@@ -88,7 +90,7 @@ func (w *Watch) newReport() *Report {
 	cluster := w.survey.Snapshot()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := &Report{Cluster: cluster, Kind: "generic", Roll: w.mu.openRoll, journalErr: w.mu.journalErr}
+	r := &Report{Cluster: cluster, Kind: "generic", Roll: w.mu.openRoll, journalErr: w.mu.journalErr, recipeWarning: w.recipeWarning}
 	r.reserveForRoll()
 	return r
 }

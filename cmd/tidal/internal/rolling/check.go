@@ -25,7 +25,7 @@ func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) erro
 	if err != nil {
 		return err
 	}
-	if o.MaxRefusals > 0 && t.Canary == nil {
+	if o.MaxRefusals > 0 && t.Canary == nil && t.Profile == "" {
 		return noCanary(t.Name)
 	}
 	if err = checkPlaceholders(conf, o); err != nil {

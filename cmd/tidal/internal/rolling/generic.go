@@ -12,6 +12,8 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/checkname"
+	"tidal/node/unstable/plural"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -20,7 +22,8 @@ import (
 type genericCluster struct {
 	*generic.Cluster
 
-	app *shell.App
+	app    *shell.App
+	target shell.Target
 }
 
 // openGeneric opens a session for a generic cluster.
@@ -29,7 +32,7 @@ func openGeneric(app *shell.App, t shell.Target, invocation Invocation) (*Sessio
 	if err != nil {
 		return nil, err
 	}
-	w := newSession(app, t, invocation, journal, genericCluster{nodes, app})
+	w := newSession(app, t, invocation, journal, genericCluster{Cluster: nodes, app: app, target: t})
 	w.title += ", journal in " + journal.String()
 	return w, nil
 }
@@ -47,6 +50,7 @@ func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Option
 	if o.Version != "" && !g.Config.HasVersion() {
 		return o, shell.WithHint(shell.Usagef("%s: --upgrade-to: the version of a node of %s is not known", request.Origin, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
 	}
+	o.Version = g.Config.NormalVersion(o.Version)
 	switch {
 	case g.Canary() != nil:
 	case request.MaxRefusals != nil:
@@ -83,7 +87,7 @@ func checkPlaceholders(conf *generic.Config, o roll.Options) error {
 func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Driver = g.Cluster
 	r.Canary = g.Canary()
-	r.Safe = g.CheckSafe
+	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return g.CheckSafeInPlan(ctx, r.Plan, nodes) }
 	r.DrainStops = g.Config.DrainStops()
 	r.RunForNode = g.RunForNode
 	if o := r.Plan.Options; reboots(o) {
@@ -136,9 +140,16 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
 	g.Config.Describe(p)
-	p.Checks = append(p.Checks, g.CheckSafe(ctx, p.Pick(v)))
+
+	rolled := p.Pick(v)
+	p.Checks = append(p.Checks, g.CheckSafeInPlan(ctx, p, rolled))
+	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)
+	p.Checks = append(p.Checks, g.checkLogins(ctx, o, rolled)...)
 	if reboots(o) {
 		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
+	}
+	if warning := recipe.UnsafeCopyWarning(g.target); warning != "" {
+		p.Checks = append(p.Checks, roll.Check{Name: checkname.Recipe, Level: roll.Warn, Detail: warning})
 	}
 	return p, nil
 }
@@ -233,6 +244,9 @@ func (g genericCluster) printReport(r *roll.Report) error {
 	}
 	g.app.Notef("only the canary's requests are counted: nodes of kind generic count nothing")
 	g.app.Notef("the total leaves out the row \"before\", because the roll had not changed anything yet")
+	if lost := r.Canary.LostWrites; lost > 0 {
+		g.app.Notef("the cluster has lost %s of the canary", plural.Count(int(lost), "acknowledged write"))
+	}
 	g.app.Notef("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, r.Canary.During.Attempts+r.Canary.After.Attempts)
 	return err
 }

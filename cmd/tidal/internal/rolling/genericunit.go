@@ -4,37 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/sshopts"
 	"tidal/roll"
 )
 
 // checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
 // node at boot. It takes the name of the systemd unit from the recipe's value "unit".
 func (g genericCluster) checkUnits(ctx context.Context, nodes []string) roll.Check {
-	const (
-		ssh         = "ssh " + sshopts.Unattended + " -- {host} "
-		timeLimit   = 20 * time.Second
-		concurrency = 10
-	)
 	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd starts every node at boot"}
 	var queries errgroup.Group
-	queries.SetLimit(concurrency)
+	queries.SetLimit(machineConcurrency)
 	for _, id := range nodes {
 		// `systemctl is-enabled` also succeeds for a unit that is enabled only until the next boot,
 		// so the command rules out the state enabled-runtime itself.
-		command := `state=$(` + ssh + `systemctl is-enabled {unit}) && [ "$state" != enabled-runtime ] || { echo "its unit {unit} is $state"; exit 1; }`
+		command := `state=$(` + presetSSH + ` systemctl is-enabled {unit}) && [ "$state" != enabled-runtime ] || { echo "its unit {unit} is $state"; exit 1; }`
 		if g.Config.Value(id, "unit") == "" {
-			command = ssh + "true"
+			command = presetSSH + " true"
 			check.Level = roll.Warn
 			check.Detail = "not checked: whether the nodes start at boot, since the recipe has no value unit"
 		}
 		queries.Go(func() error {
-			err := g.RunForNode(ctx, id, command, timeLimit)
+			err := g.RunForNode(ctx, id, command, machineTimeout)
 			if failed, ok := errors.AsType[*roll.CommandError](err); ok {
 				return fmt.Errorf("node %s is not known to return from a reboot: %.300s", id, failed.Exit())
 			}

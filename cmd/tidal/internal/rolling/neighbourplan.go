@@ -75,6 +75,9 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		first := roll.Question{Nodes: o.Only[:1], AllowUnavailable: o.AllowUnavailable}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
 	}
+	for _, note := range part.Notes {
+		h.plan.Notes = append(h.plan.Notes, "Cluster "+name+": "+note)
+	}
 	for _, check := range part.Checks {
 		check.Name = name + "/" + check.Name
 		h.plan.Checks = append(h.plan.Checks, check)

@@ -1,6 +1,7 @@
 package rolling
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,9 +14,11 @@ import (
 )
 
 // printPlan prints a plan. The commands come first because they are long, and the steps and checks
-// should be next to the request for confirmation.
+// should be next to the request for confirmation. A plan with a built-in profile says in words what will
+// happen, and so shows its commands only on request.
 func (w *Session) printPlan(p *roll.Plan) error {
-	if rows := commandRows(p); len(rows) > 0 {
+	hidesCommands := p.Profile != "" && !w.invocation.Verbose
+	if rows := commandRows(p); len(rows) > 0 && !hidesCommands {
 		if err := w.printSection([]string{"NODE", "WHAT", "COMMAND"}, rows); err != nil {
 			return err
 		}
@@ -23,7 +26,11 @@ func (w *Session) printPlan(p *roll.Plan) error {
 	if err := w.printSection(stepRows(p)); err != nil {
 		return err
 	}
-	if notes := planNotes(p); len(notes) > 0 {
+	notes := planNotes(p)
+	if hidesCommands {
+		notes = append(notes, "--verbose shows the commands.")
+	}
+	if len(notes) > 0 {
 		if err := w.app.WriteTextf("%s\n\n", strings.Join(notes, "\n")); err != nil {
 			return err
 		}
@@ -52,9 +59,10 @@ func actionText(o roll.Options) string {
 	return "rebooted"
 }
 
-// planNotes returns a sentence on the condition, and one for each cluster that shares the machines.
+// planNotes returns the notes of the profile, a sentence on the condition, and one for each cluster that
+// shares the machines.
 func planNotes(p *roll.Plan) []string {
-	var notes []string
+	notes := slices.Clone(p.Notes)
 	if p.Options.If != "" {
 		notes = append(notes, "A node stops only if this condition holds: "+p.Options.If)
 	}
@@ -109,7 +117,8 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		if p.Kind == roll.KindGeneric {
 			holds = shell.OrDash(n.Group)
 		}
-		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(n.Role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), incarnationText(n.Incarnation)})
+		role := cmp.Or(n.SystemRole, n.Role)
+		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), incarnationText(n.Incarnation)})
 	}
 	return headings, rows
 }

@@ -63,7 +63,7 @@ func writeProbed(a shell.App, r *recipe.Report) error {
 		rows = append(rows, []string{
 			n.Node,
 			state,
-			n.Cell(probed.Leader, n.Role),
+			n.Cell(probed.Leader, n.RoleText()),
 			n.Cell(probed.Version, n.Version),
 			n.Cell(probed.Lag, n.LagText(r.LagUnit)),
 			n.Cell(probed.Certificate, expires),

@@ -18,7 +18,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"tidal/roll/internal/system"
 )
@@ -226,5 +226,5 @@ func explain(ctx context.Context, err error) error {
 	}
 
 	wrapping := regexp.MustCompile(`connection error: desc = |transport: |Error while dialing: |\S+:\d+->|["\\]`)
-	return fmt.Errorf("gRPC: %s", wrapping.ReplaceAllString(status.Convert(err).Message(), ""))
+	return fmt.Errorf("gRPC: %s", wrapping.ReplaceAllString(grpcstatus.Convert(err).Message(), ""))
 }

@@ -99,7 +99,7 @@ func (a *app) noteFounding(c *cli.Context, opts *genOptions, named []pki.Node, p
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}
-	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal roll init`. %s. "+
+	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal context add NAME --profile SYSTEM`. %s. "+
 		"Otherwise run `tidal certs renew --cluster %s --dir %s`",
 		otherAuthorityAdvice, r.Cluster, shell.Quote(r.Dir))
 }

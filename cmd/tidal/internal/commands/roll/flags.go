@@ -208,7 +208,7 @@ func startFlags(flags *rollFlags) []cli.Flag {
 }
 
 func verboseFlag() cli.Flag {
-	return &cli.BoolFlag{Name: flagVerbose, Usage: "print every check, step and wait"}
+	return &cli.BoolFlag{Name: flagVerbose, Usage: "print every command, check, step and wait"}
 }
 
 func binaryFlag(path *string) cli.Flag {

@@ -1,0 +1,167 @@
+package generic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/node/unstable/checkname"
+	"tidal/node/unstable/probed"
+	"tidal/roll"
+	"tidal/roll/internal/system"
+)
+
+// This file runs the probes, the drain and the canary that a built-in profile supplies.
+
+// These parts of a profile's look at a node have no probe in a recipe.
+const (
+	builtInRole  probed.Probe = "role"
+	builtInAlarm probed.Probe = "alarm"
+)
+
+// builtIn returns the profile's side of the cluster. The recipe must have a profile.
+func (c *Cluster) builtIn() system.Cluster {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.system != nil {
+		return c.mu.system
+	}
+
+	recipe := system.Recipe{
+		HTTP:    c.HTTP,
+		CA:      c.getenv("TIDAL_ROLL_CA"),
+		Cert:    c.getenv("TIDAL_ROLL_CERT"),
+		Key:     c.getenv("TIDAL_ROLL_KEY"),
+		Getenv:  c.getenv,
+		Timeout: c.Config.probeLimit,
+	}
+	for _, m := range c.Config.members {
+		values := maps.Clone(m.vars)
+		values["url"] = c.Config.secrets.inURL(values["url"])
+		recipe.Nodes = append(recipe.Nodes, system.Node{ID: m.id, Values: values})
+	}
+	c.mu.system = c.Config.profile.Open(recipe)
+	return c.mu.system
+}
+
+// getenv returns a variable as a command of the recipe would see it.
+func (c *Cluster) getenv(name string) string {
+	for _, setting := range slices.Backward(c.Env) {
+		if value, isIt := strings.CutPrefix(setting, name+"="); isIt {
+			return value
+		}
+	}
+	return os.Getenv(name)
+}
+
+// builtInAnswer returns the value of a probe from the profile's look at a node, as a prober does.
+func (c *Cluster) builtInAnswer(probe probed.Probe, state system.State) (string, error) {
+	if state.Down != nil {
+		err := c.profileError(state.Down)
+		if probe == probed.Leader { // A node that is down has not said that it follows.
+			err = noAnswerError{error: err}
+		}
+		return "", err
+	}
+
+	switch probe { //nolint:exhaustive // A profile has no other parts.
+	case probed.Incarnation:
+		return state.Incarnation.Value, c.profileError(state.Incarnation.Err)
+	case probed.Ready:
+		return "", c.profileError(state.NotReady)
+	case probed.Version:
+		return state.Version, nil
+	case probed.Lag:
+		return strconv.FormatUint(state.Lag.Value, 10), c.profileError(state.Lag.Err)
+	case builtInRole:
+		return state.Role, nil
+	case builtInAlarm:
+		return state.Alarm, nil
+	}
+	if !state.Leads {
+		return "", errors.New("it does not lead")
+	}
+	return "", nil
+}
+
+// profileError turns an error of the profile into that of a probe. Its text may come from a server, so it
+// is shortened and freed of secrets.
+func (c *Cluster) profileError(err error) error {
+	if err == nil {
+		return nil
+	}
+	plain := errors.New(shortened(c.Config.secrets.hide(err.Error())))
+	if _, isUnknown := errors.AsType[*system.UnknownError](err); isUnknown {
+		return noAnswerError{error: plain, cannotRun: true}
+	}
+	return plain
+}
+
+// handOver is the built-in drain. Like a command, it runs on if ctx is cancelled, because its result would
+// be unknown otherwise.
+func (c *Cluster) handOver(ctx context.Context, m *member) error {
+	c.mu.Lock()
+	var preferred []string
+	for _, peer := range c.peersLocked(m) {
+		preferred = append(preferred, peer.id)
+	}
+	c.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
+	defer cancel()
+	return c.profileError(c.builtIn().HandOver(ctx, m.id, preferred))
+}
+
+// CheckHandover tries the credentials with which the profile will move the leadership away from those
+// nodes that lead. The leader is rolled last, so a wrong password would otherwise show only at the end.
+// It returns no check if no such handover is planned.
+func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.Check {
+	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader })
+	if !c.Config.drain.builtIn || at < 0 {
+		return nil
+	}
+	leader := nodes[at].ID
+
+	err := c.builtIn().CheckHandover(ctx, leader)
+	if err == nil {
+		return []roll.Check{{Name: checkname.Handover, Level: roll.OK, Detail: "node " + leader + " accepts the credentials for its handover"}}
+	}
+	check := roll.Check{
+		Name:   checkname.Handover,
+		Level:  roll.Block,
+		Detail: fmt.Sprintf("node %s would not hand over its leadership: %v", leader, c.profileError(err)),
+		Hint:   unknownHint,
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		check.Hint = refusal.Hint
+	}
+	return []roll.Check{check}
+}
+
+func (c *Cluster) builtInCanary() *roll.Canary {
+	config := c.Config
+	writer := c.builtIn().Canary()
+	return &roll.Canary{
+		Every:  config.every,
+		Around: config.canaryAround,
+		Attempt: func(ctx context.Context, n uint64) string {
+			ctx, cancel := context.WithTimeout(ctx, config.canaryLimit)
+			defer cancel()
+			if err := writer.Attempt(ctx, n); err != nil {
+				return c.profileError(err).Error()
+			}
+			return ""
+		},
+		LostWrites: func(ctx context.Context) (uint64, error) {
+			ctx, cancel := context.WithTimeout(ctx, config.canaryLimit)
+			defer cancel()
+			lost, err := writer.LostWrites(ctx)
+			return lost, c.profileError(err)
+		},
+	}
+}

@@ -1,0 +1,125 @@
+package generic
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidal/node/unstable/probed"
+	"tidal/roll"
+	"tidal/roll/internal/system"
+	"tidal/roll/internal/system/etcd"
+	"tidal/roll/internal/system/patroni"
+)
+
+// This file completes a recipe from its built-in profile. builtin.go runs the parts that it adds.
+
+// These defaults replace the usual ones in a recipe with a profile. A database may need minutes to stop,
+// and its clients wait for some seconds while the leadership moves.
+const (
+	profileLimit       = "5m"
+	profileCanaryLimit = "10s"
+)
+
+func profilesByName() map[string]system.Profile {
+	return map[string]system.Profile{"etcd": etcd.Profile(), "patroni": patroni.Profile()}
+}
+
+// withProfileDefaults looks up the profile of s, and returns a copy of s with that profile's defaults.
+// Without a profile it returns s.
+func (p *problems) withProfileDefaults(c *Config, s *Settings) *Settings {
+	if s.Profile == "" {
+		return s
+	}
+	c.profileName = strings.ToLower(s.Profile)
+	profile, exists := profilesByName()[c.profileName]
+	if !exists {
+		known := strings.Join(slices.Sorted(maps.Keys(profilesByName())), " or ")
+		p.add("profile", fmt.Errorf("is %q: want %s", s.Profile, known))
+		return s
+	}
+	c.profile = &profile
+
+	completed := *s
+	completed.Quorum = cmp.Or(s.Quorum, profile.Quorum)
+	completed.Limit = cmp.Or(s.Limit, profileLimit)
+	completed.Values = map[string]any{}
+	for key, value := range profile.Values {
+		completed.Values[key] = value
+	}
+	maps.Copy(completed.Values, s.Values)
+
+	var canary CanarySettings
+	if s.Canary != nil {
+		canary = *s.Canary
+	}
+	canary.Every = cmp.Or(canary.Every, profile.CanaryEvery.String())
+	canary.Limit = cmp.Or(canary.Limit, profileCanaryLimit)
+	completed.Canary = &canary
+	return &completed
+}
+
+// profileValues checks that the profile can work with the values of each node.
+func (p *problems) profileValues(c *Config) {
+	valuesAreResolved := len(p.all) == 0
+	if c.profile == nil || !valuesAreResolved {
+		return
+	}
+	p.checkForEachNode("", c, nil, func(vars map[string]string) error {
+		values := maps.Clone(vars)
+		values["url"] = c.secrets.replace(vars["url"], func(string) string { return "0" })
+		return c.profile.CheckValues(values)
+	})
+}
+
+// addBuiltInParts lets the profile answer each probe and run each command that the recipe leaves out. The
+// probe "safe" is no such part, because the profile is asked even if the recipe has one.
+func (c *Config) addBuiltInParts() {
+	if c.profile == nil {
+		return
+	}
+	if c.lag.empty() {
+		c.lagUnit = c.profile.LagUnit
+	}
+	probes := map[probed.Probe]*Probe{
+		probed.Incarnation: &c.incarnation,
+		probed.Ready:       &c.ready,
+		probed.Version:     &c.version,
+		probed.Leader:      &c.leader,
+		probed.Lag:         &c.lag,
+	}
+	for name, probe := range probes {
+		if probe.empty() {
+			probe.builtIn = name
+		}
+	}
+
+	c.drain.builtIn = c.drain.empty()
+	c.canary.builtIn = c.canary.empty()
+}
+
+// NormalVersion returns a version in the form in which the nodes report it. For example, the profile
+// for Patroni turns 150018 into 15.18.
+func (c *Config) NormalVersion(text string) string {
+	if c.version.builtIn == "" || c.profile.Version == nil {
+		return text
+	}
+	return c.profile.Version(text)
+}
+
+// profileNotes says in words what the profile will do during the roll of a plan.
+func (c *Config) profileNotes(p *roll.Plan) []string {
+	var notes []string
+	for _, n := range p.Nodes {
+		handsOver := c.drain.builtIn && n.Skip == "" && n.Role == roll.RoleLeader
+		if handsOver {
+			notes = append(notes, fmt.Sprintf("Node %s leads, so it stops only after %s.", n.Node, c.profile.Handover))
+		}
+	}
+	if c.canary.builtIn {
+		notes = append(notes, "Throughout the roll, a canary "+c.profile.Canary+". The roll fails if one of its writes is lost.")
+	}
+	return notes
+}
