@@ -1,0 +1,197 @@
+package interop_test
+
+// This file runs tidal as the operator of a damaged cluster does.
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+// operatorCommandLimit ends a command of tidal that hangs.
+const operatorCommandLimit = 4 * time.Minute
+
+// These are the exit codes with which a roll of a damaged cluster may end.
+const (
+	exitOfDoneRoll    = 0
+	exitOfFailedRoll  = 1
+	exitOfRefusedRoll = 7
+	exitOfPausedRoll  = 8
+)
+
+// operatorSetup is what an operator knows about a cluster.
+type operatorSetup struct {
+	dir         string
+	profile     string
+	listedNodes []*service // These are the nodes of the recipe.
+	initFlags   []string   // These are further flags of `tidal roll init`.
+	passwords   []string   // Each is an environment variable, as NAME=VALUE.
+	supervisor  *nodeSupervisor
+
+	// needsEveryNode is set if commits wait for the only standby. Then tidal may refuse even the healthy cluster.
+	needsEveryNode bool
+
+	// delayedNode does not reconnect after its restart even when it is healthy. It is usually nil.
+	delayedNode *service
+
+	mistakes operatorMistakes
+}
+
+// operatorMistakes are the damages that lie on the operator's machine.
+type operatorMistakes struct {
+	lacksPasswords    bool
+	nodeWithWrongPort *service
+}
+
+// recipeOperator runs the tidal under test. Only its recipes may come from another binary.
+type recipeOperator struct {
+	setup        *operatorSetup
+	recipeBinary string
+}
+
+// operatorResult is the outcome of one command.
+type operatorResult struct {
+	exitCode       int
+	stdout, stderr string
+}
+
+func (r operatorResult) String() string {
+	return fmt.Sprintf("exit %d\n%s%s", r.exitCode, r.stdout, r.stderr)
+}
+
+func (o *recipeOperator) recipePath() string { return filepath.Join(o.setup.dir, "config.toml") }
+
+func (o *recipeOperator) knownPasswords() []string {
+	if o.setup.mistakes.lacksPasswords {
+		return nil
+	}
+
+	return o.setup.passwords
+}
+
+func (o *recipeOperator) run(t *testing.T, binary string, args ...string) operatorResult {
+	t.Helper()
+
+	ctx, cancel := context.WithTimeout(t.Context(), operatorCommandLimit)
+	defer cancel()
+
+	// The recipe of a release needs etcdctl, which is installed beside that release.
+	searchPath := filepath.Dir(o.recipeBinary) + ":" + os.Getenv("PATH")
+	ownVariables := []string{"TIDAL_CONFIG=" + o.recipePath(), "HOME=" + o.setup.dir, "PATH=" + searchPath}
+
+	var stdout, stderr bytes.Buffer
+	command := exec.CommandContext(ctx, binary, args...)
+	command.Env = slices.Concat(harness.Environment(), ownVariables, o.knownPasswords())
+	command.Stdout = &stdout
+	command.Stderr = &stderr
+	command.SysProcAttr = harness.DieWithParent()
+
+	err := command.Run()
+	if command.ProcessState == nil || ctx.Err() != nil {
+		t.Fatalf("tidal %q: %v\n%s%s", args, err, &stdout, &stderr)
+	}
+
+	return operatorResult{exitCode: command.ProcessState.ExitCode(), stdout: stdout.String(), stderr: stderr.String()}
+}
+
+// writeRecipe saves the output of `tidal roll init`, with the operator's current mistakes.
+func (o *recipeOperator) writeRecipe(t *testing.T) {
+	t.Helper()
+
+	args := []string{"roll", "init", "--profile", o.setup.profile, "--command", o.setup.supervisor.restartCommand}
+	args = append(args, o.setup.initFlags...)
+
+	for _, node := range o.setup.listedNodes {
+		address := node.host
+		if node == o.setup.mistakes.nodeWithWrongPort {
+			unusedPort := portsOf(t, 1)[0]
+			address = net.JoinHostPort(node.host, unusedPort)
+		}
+
+		args = append(args, "--node", node.id+"="+address)
+	}
+
+	for _, variable := range o.knownPasswords() {
+		name, _, _ := strings.Cut(variable, "=")
+		args = append(args, "--secret", name)
+	}
+
+	result := o.run(t, o.recipeBinary, args...)
+	if result.exitCode != 0 {
+		t.Fatalf("tidal %q: %s", args, result)
+	}
+
+	file(t, o.recipePath(), result.stdout, 0o600)
+}
+
+// nodesThatMayStop asks `tidal status`. It also returns the answers about all nodes as text.
+func (o *recipeOperator) nodesThatMayStop(t *testing.T) (permitted []*service, answers string) {
+	t.Helper()
+
+	var status struct {
+		Nodes []struct {
+			Node       string          `json:"node"`
+			State      string          `json:"state"`
+			Role       string          `json:"role"`
+			MayStop    json.RawMessage `json:"may_stop"`
+			WhyNotStop string          `json:"why_not_stop"`
+		} `json:"nodes"`
+	}
+
+	result := o.run(t, rig.Binary(t), "status", "-o", "json")
+	err := json.Unmarshal([]byte(result.stdout), &status)
+	if err != nil || len(status.Nodes) != len(o.setup.listedNodes) {
+		t.Fatalf("tidal status does not list the nodes: %v; %s", err, result)
+	}
+
+	var lines []string
+	for _, answer := range status.Nodes {
+		line := fmt.Sprintf("%s (%s %s) may stop: %s %s", answer.Node, answer.State, answer.Role, answer.MayStop, answer.WhyNotStop)
+		lines = append(lines, line)
+
+		if string(answer.MayStop) == "true" {
+			index := slices.IndexFunc(o.setup.listedNodes, func(node *service) bool { return node.id == answer.Node })
+			permitted = append(permitted, o.setup.listedNodes[index])
+		}
+	}
+
+	return permitted, strings.Join(lines, "\n")
+}
+
+// roll rolls some nodes, and returns the exit code. It aborts a roll that has not ended, so that the next one can begin.
+func (o *recipeOperator) roll(t *testing.T, nodes []*service) int {
+	t.Helper()
+
+	args := []string{"roll", "--yes", "--settle", "1s", "--stall", "15s"}
+	if len(nodes) < len(o.setup.listedNodes) {
+		for _, node := range nodes {
+			args = append(args, "--only", node.id)
+		}
+	}
+
+	result := o.run(t, rig.Binary(t), args...)
+	t.Logf("tidal %s: %s", strings.Join(args, " "), result)
+
+	switch result.exitCode {
+	case exitOfDoneRoll, exitOfRefusedRoll:
+	case exitOfPausedRoll, exitOfFailedRoll:
+		aborted := o.run(t, rig.Binary(t), "roll", "abort")
+		t.Logf("tidal roll abort: %s", aborted)
+	default:
+		t.Fatalf("the roll has neither ended, refused nor paused: it exits with %d", result.exitCode)
+	}
+
+	return result.exitCode
+}

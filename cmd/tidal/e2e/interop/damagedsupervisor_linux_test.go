@@ -1,0 +1,142 @@
+package interop_test
+
+// This file stands in for the service manager of the damaged clusters.
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+// nodeSupervisor restarts nodes for tidal, and freezes and revives them for the test.
+type nodeSupervisor struct {
+	nodes []*service
+
+	// restartCommand is the command for the recipe. It returns once the node has been started again.
+	restartCommand string
+
+	// mu is held throughout a restart. So whoever takes it also waits for a restart that a paused roll has left behind.
+	mu           sync.Mutex
+	frozen       map[*service]*os.Process
+	whileStopped func() error
+	restarts     []supervisedRestart
+}
+
+// supervisedRestart is the outcome of one restart that tidal has asked for.
+type supervisedRestart struct {
+	node            *service
+	whileStoppedErr error
+	startErr        error
+}
+
+func newNodeSupervisor(t *testing.T, nodes []*service) *nodeSupervisor {
+	t.Helper()
+	supervisor := &nodeSupervisor{nodes: nodes, frozen: map[*service]*os.Process{}}
+
+	routes := http.NewServeMux()
+	for _, node := range nodes {
+		routes.HandleFunc("POST /"+node.id, func(http.ResponseWriter, *http.Request) { supervisor.restart(node) })
+	}
+
+	server := httptest.NewServer(routes)
+	supervisor.restartCommand = tool(t, "curl") + " -q -fsS --noproxy 127.0.0.1 -X POST " + server.URL + "/{node}"
+
+	t.Cleanup(server.Close)
+	t.Cleanup(supervisor.thawAll)
+
+	return supervisor
+}
+
+// checkWhileStopped makes each later restart call check between the stop and the start. A nil check is not called.
+func (s *nodeSupervisor) checkWhileStopped(check func() error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.whileStopped = check
+}
+
+func (s *nodeSupervisor) restart(node *service) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// A frozen process cannot stop, which is why systemd too sends SIGCONT.
+	s.thawLocked(node)
+	node.stop()
+
+	outcome := supervisedRestart{node: node}
+	if s.whileStopped != nil {
+		outcome.whileStoppedErr = s.whileStopped()
+	}
+
+	outcome.startErr = node.start()
+	s.restarts = append(s.restarts, outcome)
+}
+
+// takeRestarts returns the restarts since its last call.
+func (s *nodeSupervisor) takeRestarts() []supervisedRestart {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	restarts := s.restarts
+	s.restarts = nil
+
+	return restarts
+}
+
+// freeze suspends one process of a node, until the node is restarted or revived.
+func (s *nodeSupervisor) freeze(t *testing.T, node *service, pid int) {
+	t.Helper()
+
+	if pid <= 1 {
+		t.Fatalf("node %s has no process %d", node.id, pid)
+	}
+
+	process, err := os.FindProcess(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err = process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.frozen[node] = process
+}
+
+func (s *nodeSupervisor) thawLocked(node *service) {
+	if process := s.frozen[node]; process != nil {
+		_ = process.Signal(syscall.SIGCONT) // The process may have been killed meanwhile.
+	}
+
+	delete(s.frozen, node)
+}
+
+func (s *nodeSupervisor) thawAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, node := range s.nodes {
+		s.thawLocked(node)
+	}
+}
+
+// reviveAll thaws the frozen nodes, and starts those that are down.
+func (s *nodeSupervisor) reviveAll(t *testing.T) {
+	t.Helper()
+	s.thawAll()
+
+	for _, node := range s.nodes {
+		if node.pid() != 0 {
+			continue
+		}
+
+		if err := node.start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
