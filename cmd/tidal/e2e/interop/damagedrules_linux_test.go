@@ -116,7 +116,7 @@ func (j *ruleJudge) checkCase(t *testing.T, drawn drawnCase, damage boundDamage)
 	}
 	j.setup.supervisor.checkWhileStopped(whileStopped)
 
-	if err := j.rollWhatIsPermitted(t, drawn, damage, random); err != nil {
+	if err := j.rollAsExpected(t, drawn, damage.expectedRoll, random); err != nil {
 		return err
 	}
 
@@ -187,26 +187,40 @@ func (j *ruleJudge) writeAfterDamage(t *testing.T) bool {
 	return true
 }
 
-// rollWhatIsPermitted rolls a healthy cluster as a whole. Of a damaged one, it rolls one node that may stop.
-func (j *ruleJudge) rollWhatIsPermitted(t *testing.T, drawn drawnCase, damage boundDamage, random *rand.Rand) error {
+// rollAsExpected rolls a healthy cluster as a whole, and a damaged one as its damage says.
+func (j *ruleJudge) rollAsExpected(t *testing.T, drawn drawnCase, expected expectedRoll, random *rand.Rand) error {
 	t.Helper()
 
 	if drawn.damageName == noDamage && !j.setup.needsEveryNode {
 		return j.rollAndDemandSuccess(t, j.setup.listedNodes)
 	}
 
-	if damage.expectedRoll == rollThatPausesAtFirstReplica {
-		return j.rollAndDemandEarlyPause(t)
+	var err error
+	switch expected {
+	case rollOfPermittedNode:
+		err = j.rollPermittedNode(t, drawn, random)
+	case successfulRoll:
+		err = j.rollDespiteDamage(t, drawn, random)
+	case rollThatPausesAtFirstReplica:
+		err = j.rollAndDemandEarlyPause(t)
 	}
 
-	if damage.expectedRoll == successfulRoll {
-		if err := j.awaitEveryNodeMayStop(t); err != nil {
-			return err
-		}
+	return err
+}
 
-		node := j.drawNodeToRoll(drawn, j.setup.listedNodes, random)
-		return j.rollAndDemandSuccess(t, []*service{node})
+func (j *ruleJudge) rollDespiteDamage(t *testing.T, drawn drawnCase, random *rand.Rand) error {
+	t.Helper()
+
+	if err := j.awaitEveryNodeMayStop(t); err != nil {
+		return err
 	}
+
+	node := j.drawNodeToRoll(drawn, j.setup.listedNodes, random)
+	return j.rollAndDemandSuccess(t, []*service{node})
+}
+
+func (j *ruleJudge) rollPermittedNode(t *testing.T, drawn drawnCase, random *rand.Rand) error {
+	t.Helper()
 
 	permitted, answers := j.operator.nodesThatMayStop(t)
 	t.Logf("status says:\n%s", answers)
