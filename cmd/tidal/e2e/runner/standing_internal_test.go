@@ -13,7 +13,7 @@ const (
 )
 
 func TestPassCountsUntilAFolderOfItsPartChanges(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) { ran(t) }`)
 	v := p.verification("load")
 	p.expectTable(v, false, "load 0 0 1 0.0 never")
@@ -36,7 +36,7 @@ func TestPassCountsUntilAFolderOfItsPartChanges(t *testing.T) {
 }
 
 func TestEveryKindOfChangeVoidsAPass(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) {}`)
 	commit := p.change(fileOfLoad)
 	v := p.verification("load")
@@ -72,7 +72,7 @@ func TestPassAtACommitThatIsGoneDoesNotCount(t *testing.T) {
 }
 
 func TestFailureOutlastsRepeatsAndProseButNotAChangeOfAnyCode(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `
 		func TestFlaky(t *testing.T) { if !marked("luck") { t.Error("no luck") } }
 		func TestGood(t *testing.T) {}`)
@@ -92,7 +92,7 @@ func TestFailureOutlastsRepeatsAndProseButNotAChangeOfAnyCode(t *testing.T) {
 
 // The tests of base read the prose, so a change of it may be the fix. But it may also have nothing to do with the failure.
 func TestFailureThatProseMayHaveMendedStaysInTheReport(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestFlaky(t *testing.T) { if !marked("luck") { t.Fail() } }`)
 	p.runAsCI(false)
 	p.mark("luck")
@@ -109,7 +109,7 @@ func TestProseMendsNoRace(t *testing.T) {
 }
 
 func TestFailedSeedsAreRepeatedUntilTheyPass(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestGenerated(t *testing.T) {
 		seed := os.Getenv("TIDAL_SEEDS")
 		if seed == "" && marked("luck") { seed = "8" }
@@ -141,7 +141,7 @@ func TestSeedsOfTwoDrawsAreNoRange(t *testing.T) {
 }
 
 func TestReleaseCheckFailsUntilSoakHasPassedWhatItFailed(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) { if os.Getenv("TIDAL_TEST") == "soak" && !marked("fix") { t.Fail() } }`)
 	soak := p.verification("load")
 	soak.ledger.size = tier.Soak
@@ -158,7 +158,7 @@ func TestReleaseCheckFailsUntilSoakHasPassedWhatItFailed(t *testing.T) {
 }
 
 func TestPartPassesOnlyWithAllItsTestsAtOneCommit(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `
 		func TestA(t *testing.T) {}
 		func TestB(t *testing.T) { if !marked("root") { t.Skip("needs root") } }`)
@@ -180,7 +180,7 @@ const testsOfEachSize = `
 	func TestLacking(t *testing.T) { if !atRelease(t) { t.Skip("needs tmux") } }`
 
 func TestPartLeavesOutOnlyWhatBaseHasPassedAtTheSameSize(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, testsOfEachSize)
 	p.expect(p.verification("base", "load"), false, "load: 4 of 4 checks to run", "load 4 0 0")
 
@@ -192,7 +192,7 @@ func TestPartLeavesOutOnlyWhatBaseHasPassedAtTheSameSize(t *testing.T) {
 }
 
 func TestPartRunsAllItsTestsIfBaseHasNotRunAtItsCommit(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) {}`)
 	p.expect(p.verification("base", "load"), true, "load 0 0 0", "every part has passed")
 	p.change(fileOfLoad)
@@ -200,7 +200,7 @@ func TestPartRunsAllItsTestsIfBaseHasNotRunAtItsCommit(t *testing.T) {
 }
 
 func TestTestThatIsFlakyInBaseStandsInForNothing(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestFlaky(t *testing.T) { if !marked("luck") { t.Fail() } }`)
 	p.expect(p.verification("base"), false)
 	p.mark("luck")
@@ -216,7 +216,7 @@ func (p *project) runAsCI(succeeds bool, phrases ...string) {
 }
 
 func TestReleaseCheckAcceptsWhatCIHasPassedAtItsCommit(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) { ran(t) }`)
 	p.runAsCI(true)
 	p.hasRun("TestA")

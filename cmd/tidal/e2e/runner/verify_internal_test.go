@@ -47,7 +47,7 @@ func TestSoakLeavesNoTestToAHigherTier(t *testing.T) {
 }
 
 func TestBrokenPackageNeverPasses(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	for name, tc := range map[string]struct{ tests, row, cause string }{
 		"crash": {`
 			func TestGood(t *testing.T) {}
@@ -81,7 +81,7 @@ func (cancel interrupter) Write(line []byte) (int, error) {
 }
 
 func TestInterruptionLosesOnlyTheRunningTest(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `
 		func TestFirst(t *testing.T) { ran(t) }
 		func TestSecond(t *testing.T) { if !marked("again") { t.Fail() } }
@@ -110,7 +110,7 @@ const pathOfProduct = `const product = "../../../../node/"
 `
 
 func TestPassDuringAChangeIsNotRecorded(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, pathOfProduct+`func TestA(t *testing.T) { if !marked("calm") { os.WriteFile(product+"node.go", nil, 0o600) } }`)
 	v := p.verification("load")
 	p.expect(v, false, "load 0 0 1", "has changed during the run")
@@ -157,7 +157,7 @@ func TestLogAtTheTopIsNoChange(t *testing.T) {
 }
 
 func TestPassThatIsTooOldIsRepeated(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	p := newProject(t, `func TestA(t *testing.T) {}`)
 	v := p.verification("load")
 	p.expect(v, true)
