@@ -53,6 +53,9 @@ func deferToProfile(v *View, q Question, members, budget, count *Check) {
 		budget.Hint = "bring it back, roll it alone with --only, or leave it out with --skip, " +
 			"which leaves the cluster with one copy less during the roll"
 	}
+	if count.Level == Block {
+		count.Hint = "bring the others back first; --only restarts a node that is down"
+	}
 
 	// A restart may be the repair, and takes nothing away if the node does not do its job anyway. For
 	// example, a primary whose commits hang is not ready until its only standby has been restarted.

@@ -70,7 +70,7 @@ func (c *Canary) countLostWrites(ctx context.Context, patience time.Duration) (u
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.mu.uncheckedWrites = "lost writes of one run: " + journalText(err.Error(), canaryTextBytes)
+		c.mu.uncheckedWrites = "whether the cluster has kept the canary's writes of one run, because the search failed: " + journalText(err.Error(), canaryTextBytes)
 		return 0, err
 	}
 	c.mu.lostWrites = lost

@@ -182,7 +182,24 @@ func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
 	if !n.Live() {
 		return nil
 	}
-	return r.blameDrain(ctx, n.ID, r.drain(ctx, n.ID, nodeData{Before: n.Incarnation}))
+	if err := r.drain(ctx, n.ID, nodeData{Before: n.Incarnation}); err != nil {
+		return r.blameDrain(ctx, n.ID, err)
+	}
+	if n.Leads && r.Plan.Profile != "" {
+		r.announceNewLeader(ctx, n.ID)
+	}
+	return nil
+}
+
+// announceNewLeader tells the operator which node has taken over from the former leader.
+func (r *Runner) announceNewLeader(ctx context.Context, former string) {
+	note := "it has handed over its leadership"
+	if v, err := r.Cluster.View(ctx); err == nil {
+		if at := slices.IndexFunc(v.Nodes, func(n Node) bool { return n.Role == RoleLeader }); at >= 0 {
+			note += " to " + v.Nodes[at].ID
+		}
+	}
+	r.emit(Event{Event: "note", Node: former, Note: note})
 }
 
 // recheckMachine repeats the checks of a node and its companions. The node comes last, because its
@@ -380,10 +397,14 @@ func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string)
 // *retryError.
 func (r *Runner) recheck(ctx context.Context, was Node, batch []string) (Node, error) {
 	at, err := r.awaitGate(ctx, was.ID, batch, was.Live())
-	if err == nil && at.Incarnation != was.Incarnation {
-		err = &retryError{"it has restarted meanwhile"}
+	if err != nil || at.Incarnation == was.Incarnation {
+		return at, err
 	}
-	return at, err
+	// A switchover of Patroni restarts PostgreSQL on the former leader, which is no cause for alarm.
+	if was.Leads && r.Plan.Profile != "" {
+		return at, &retryError{"the handover has restarted it"}
+	}
+	return at, &retryError{"it has restarted meanwhile"}
 }
 
 // drain claims a node's drain, and waits until the node owns nothing and no peer routes to it.

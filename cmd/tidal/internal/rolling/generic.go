@@ -243,7 +243,7 @@ func (g genericCluster) printReport(r *roll.Report) error {
 		err = errors.Join(err, g.app.WriteTable([]string{"CANARY", "TIMES", "FAILURE"}, failures))
 	}
 	g.app.Notef("only the canary's requests are counted: nodes of kind generic count nothing")
-	g.app.Notef("the total leaves out the row \"before\", because the roll had not changed anything yet")
+	g.app.Notef("the total leaves out the row \"before\", which covers the seconds before each run of the roll took its first step")
 	if lost := r.Canary.LostWrites; lost > 0 {
 		g.app.Notef("the cluster has lost %s of the canary", plural.Count(int(lost), "acknowledged write"))
 	}

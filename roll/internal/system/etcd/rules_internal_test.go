@@ -153,3 +153,5 @@ func TestMetricsHaveTheirOwnAddressOnlyIfTheRecipeSaysSo(t *testing.T) {
 		}
 	}
 }
+
+func FuzzAnswersOfEtcd(f *testing.F) { systemtest.FuzzAnswers(f, "3.7.3/c-down", replay) }

@@ -153,7 +153,9 @@ func (s *snapshot) checkLeader(q *system.Question) error {
 	case leader.entry.leadsStandbyCluster():
 		return nil
 	case !status.isPrimary():
-		return system.Refuse(leader.name()+" holds the leader lock, but is not promoted yet", "it may still be replaying its log; "+listHint)
+		return system.Refuse(leader.name()+" is listed as the leader, but is no primary",
+			"it may still be replaying its log before its promotion, or may have been demoted because Patroni has lost its "+
+				"configuration store, such as etcd; its log of Patroni tells which")
 	case s.database.Value.IsReadOnly:
 		return system.Refuse("the primary "+leader.name()+" is read-only", "reset default_transaction_read_only, which may also be set for tidal's user")
 	}
@@ -201,7 +203,7 @@ func (s *snapshot) checkKeepsUp(replica *node) error {
 		hint = system.SkipHint(replica.id)
 	}
 	if !replica.answers() {
-		return system.Unknownf("%s does not answer: %v", replica.name(), replica.status.Err)
+		return system.Refuse(fmt.Sprintf("%s does not answer: %v", replica.name(), replica.status.Err), hint)
 	}
 	if !replica.isRunning() {
 		return system.Refuse(fmt.Sprintf("the state of %s is: %s", replica.name(), replica.status.Value.State), hint)
@@ -222,7 +224,7 @@ func (s *snapshot) checkKeepsUp(replica *node) error {
 		return system.Refuse(replica.name()+" has paused its replay", "run `select pg_wal_replay_resume()` there, or tag it nofailover")
 	}
 	if !replica.hasCaughtUp(s.leader().status.Value.position()) {
-		return system.Refuse(fmt.Sprintf("%s lags by %d bytes", replica.name(), s.lagOf(replica)),
+		return system.Refuse(fmt.Sprintf("%s lags by %d bytes, and does not catch up in time", replica.name(), s.lagOf(replica)),
 			"a long query there can hold back its replay. Tag it nofailover if it is delayed on purpose. If it only needs more time, "+
 				"raise the value catch_up_limit; a switchover may then pause writes for that long")
 	}

@@ -30,7 +30,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 
 	const (
 		strictHangs  = "no: commits would hang: synchronous_mode_strict needs 1 of the standbys, and 0 would remain"
-		bLags        = `no: b lags by \d+ bytes`
+		bLags        = `no: b lags by \d+ bytes.*`
 		bIsCutOff    = "no: b does not stream"
 		expired      = "no: the password of the role replicator has expired.*"
 		paused       = "no: Patroni is paused.*"
@@ -129,7 +129,7 @@ func TestRulesOnEditedRecordings(t *testing.T) {
 		node, verdict               string
 	}{
 		{"a second primary", statusOfC, `"role": "replica"`, `"role": "primary"`, "b", "no: c is a primary without the leader lock"},
-		{"a leader that is not promoted", statusOfA, `"role": "(primary|master)"`, `"role": "replica"`, "b", "no: a holds the leader lock, but is not promoted yet"},
+		{"a leader that is not promoted", statusOfA, `"role": "(primary|master)"`, `"role": "replica"`, "b", "no: a is listed as the leader, but is no primary"},
 		{"a leader that recovers", statusOfA, anyField, `"state": "starting"`, "b", "no: the state of the leader a is: starting"},
 		{"a replica that starts", statusOfC, anyField, `"state": "starting"`, "b", "no: the state of c is: starting"},
 		{"another scope", statusOfC, `"scope": "\w+"`, `"scope": "other"`, "b", "no: c belongs to another cluster than a"},
@@ -144,7 +144,7 @@ func TestRulesOnEditedRecordings(t *testing.T) {
 		{"a base backup", statusOfB, anyField, anyField + `, "replication": [{"state": "backup"}]`, "b", "yes: the stop of b would cut off a base backup"},
 		{"a long transaction", `SQL`, `seconds": \d+`, `seconds": 600`, "a", "yes: the switchover would roll back a transaction that has run for 10m0s"},
 		{"a logical slot", `SQL`, `slots": \[\]`, `slots": ["feed"]`, "a", "yes: the logical slot feed is not among.*"},
-		{"a page of another service", statusOfC, `(?s).+`, `{}`, "b", `\?: c does not answer: .*another service`},
+		{"a page of another service", statusOfC, `(?s).+`, `{}`, "b", "no: c does not answer: .*another service"},
 	}
 	for _, version := range recordedVersions {
 		for _, c := range cases {
@@ -168,7 +168,7 @@ func TestNoRunningNodeStopsDuringAnElection(t *testing.T) {
 func TestLeaderThatIsNotPromotedDoesNotServe(t *testing.T) {
 	recording := systemtest.Load(t, "3.0.2/healthy")
 	recording.Edit(t, statusOfA, `"role": "master"`, `"role": "replica"`)
-	systemtest.Match(t, "the state of a", systemtest.Condition(t, replay(recording), "a"), "leader, not ready: .*not promoted yet")
+	systemtest.Match(t, "the state of a", systemtest.Condition(t, replay(recording), "a"), "leader, not ready: .*not promoted yet.*")
 }
 
 func TestSuccessorHasEverythingAndCanBePromoted(t *testing.T) {
@@ -310,3 +310,5 @@ func TestWritesAreLostIfTheirTimelineWasLeftBeforeThem(t *testing.T) {
 		t.Error("a write counts as kept although the end of its timeline is unknown")
 	}
 }
+
+func FuzzAnswersOfPatroni(f *testing.F) { systemtest.FuzzAnswers(f, "4.1.5/b-named-synchronous", replay) }

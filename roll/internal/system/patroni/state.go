@@ -65,7 +65,7 @@ func (s *snapshot) leaderFault(leader *node) error {
 
 	status := &leader.status.Value
 	if !status.isPrimary() {
-		return errors.New("it holds the leader lock, but is not promoted yet")
+		return errors.New("it is listed as the leader, but is no primary: it is not promoted yet, or has lost its configuration store")
 	}
 	if s.config.Value.isStrict() && !slices.ContainsFunc(status.Senders, sender.confirmsCommits) {
 		return errors.New("its commits hang, because strict mode finds no synchronous standby")

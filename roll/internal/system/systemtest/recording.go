@@ -61,15 +61,15 @@ func (r *Recording) Save(t *testing.T, name string) {
 }
 
 // Load reads testdata/NAME.json.
-func Load(t *testing.T, name string) *Recording {
-	t.Helper()
+func Load(tb testing.TB, name string) *Recording {
+	tb.Helper()
 	text, err := os.ReadFile(pathOf(name))
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	r := &Recording{}
 	if err = json.Unmarshal(text, r); err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	return r
 }
