@@ -183,7 +183,7 @@ func (e *etcdCluster) watchDown(stop <-chan struct{}) int {
 func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []byte, roll.Report) {
 	t.Helper()
 	cmd := exec.Command(rig.Binary(t), append([]string{"roll", "--cluster", "etcd"}, args...)...)
-	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config, "PATH="+e.etcdctl(t)+":"+os.Getenv("PATH"))
+	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config)
 	cmd.SysProcAttr = harness.DieWithParent()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -195,29 +195,23 @@ func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []
 	return cmd.ProcessState.ExitCode(), append(stderr.Bytes(), stdout.Bytes()...), r
 }
 
-// etcdctl returns a directory with an etcdctl that logs its arguments.
-func (e *etcdCluster) etcdctl(t *testing.T) string {
+// stopsAsLeader returns how often a member was stopped while it led. Such a member hands over by itself, and logs that.
+func (e *etcdCluster) stopsAsLeader(t *testing.T) int {
 	t.Helper()
-	dir := filepath.Join(e.dir, "bin")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
+	stops := 0
+	for _, id := range etcdIDs() {
+		text, err := os.ReadFile(filepath.Join(e.dir, id+".log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		stops += bytes.Count(text, []byte("received signal; shutting down"))
+		stops -= bytes.Count(text, []byte("skipped leadership transfer; local server is not leader"))
 	}
-	file(t, filepath.Join(dir, "etcdctl"), fmt.Sprintf("#!/bin/sh\necho \"$@\" >> %s\nexec %s \"$@\"\n", filepath.Join(e.dir, "etcdctl.log"), rig.Install(t, "etcdctl")), 0o755)
-	return dir
+	return stops
 }
 
-// moves returns the etcdctl calls that moved the leadership.
-func (e *etcdCluster) moves(t *testing.T) []string {
-	t.Helper()
-	b, err := os.ReadFile(filepath.Join(e.dir, "etcdctl.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return regexp.MustCompile(`(?m)^.* move-leader .*$`).FindAllString(string(b), -1)
-}
-
-// This test is the control for TestRollOfEtcdStopsOneMemberAtATime. Configured to need only one member, the roll stops
-// two at once, which both watchDown and the canary must detect.
+// This test is the control for TestRollOfEtcdStopsOneMemberAtATime. With a recipe that has no rules and needs only
+// one member, the roll stops two at once, which both watchDown and the canary must detect.
 func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	e := newEtcds(t, 30*time.Second)
@@ -226,7 +220,11 @@ func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file(t, config, regexp.MustCompile(`(?s)safe\.command = '''.*?'''\nsafe\.jq = '''.*?'''`).ReplaceAllString(string(text), "quorum = 1"), 0o600)
+	withoutRules := `quorum = 1
+ready = "http://{host}:{port}/health"
+incarnation = { url = "http://{host}:{port}/metrics", find = '(?m)^process_start_time_seconds (\S+)$' }
+canary.command = "` + rig.Install(t, "etcdctl") + " --endpoints=" + strings.Join(e.ports[:3], ",") + ` put tidal-canary {attempt}"`
+	file(t, config, strings.Replace(string(text), `profile = "etcd"`, withoutRules, 1), 0o600)
 	stop, down := make(chan struct{}), make(chan int, 1)
 	go func() { down <- e.watchDown(stop) }()
 	code, out, report := e.roll(t, config, "--yes", "--max-unavailable", "2", "--max-refusals", "0", "--settle", "1s", "-o", "json")
@@ -248,11 +246,17 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	e := newEtcds(t, 100*time.Millisecond)
 	config := e.recipe(t)
 	run := func(args ...string) (int, []byte, roll.Report) { return e.roll(t, config, args...) }
-	code, out, _ := run("plan")
-	if code != 0 || !bytes.Contains(out, []byte("move-leader")) || !bytes.Contains(out, []byte("kill -TERM $(cat ")) || !bytes.Contains(out, []byte("the system lets each node stop")) {
+	const restartCommand = "kill -TERM $(cat "
+	code, out, _ := run("--dry-run")
+	inWords := regexp.MustCompile(`(?s)leads, so it stops only after.*the system lets each node stop.*handover +ok`)
+	if code != 0 || !inWords.Match(out) || bytes.Contains(out, []byte(restartCommand)) {
 		t.Fatalf("plan: exit %d\n%s", code, out)
 	}
 	t.Logf("plan:\n%s", out)
+	_, out, _ = run("--dry-run", "--verbose")
+	if !bytes.Contains(out, []byte(restartCommand)) {
+		t.Errorf("--verbose does not show the commands:\n%s", out)
+	}
 
 	var planned roll.Plan
 	code, out, _ = run("plan", "-o", "json")
@@ -300,10 +304,11 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 		t.Errorf("roll: exit %d\n%s", code, out)
 	}
 	t.Logf("canary: %+v", report.Canary)
-	if moves := e.moves(t); len(moves) == 0 {
-		t.Error("the leader was stopped without its drain")
-	} else {
-		t.Logf("the lead was moved by: %s", strings.Join(moves, "; "))
+	if !bytes.Contains(out, []byte("it has handed over its leadership to n")) {
+		t.Errorf("the roll does not name the new leader:\n%s", out)
+	}
+	if stops := e.stopsAsLeader(t); stops != 0 {
+		t.Errorf("a leader was stopped %d times without its drain", stops)
 	}
 	_, shown, _ := run("show")
 	t.Logf("show:\n%s", shown)
@@ -326,6 +331,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	}
 	close(stop)
 	writers.Wait()
+	e.checkLossFailsTheRoll(t, config)
 	if most := <-down; most != 1 {
 		t.Errorf("%d members were down at once", most)
 	}
@@ -349,5 +355,15 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 		if !alive {
 			t.Errorf("%s does not run", id)
 		}
+	}
+}
+
+// checkLossFailsTheRoll deletes the canary's key during a roll. To the canary, that looks as if etcd had gone back in time.
+func (e *etcdCluster) checkLossFailsTheRoll(t *testing.T, config string) {
+	t.Helper()
+	deleteKey := rig.Install(t, "etcdctl") + " --endpoints=" + e.ports[1] + " del tidal-canary"
+	code, out, report := e.roll(t, config, "--yes", "--only", "n1", "--settle", "0s", "--max-refusals", "50", "--hook-before", deleteKey, "-o", "json")
+	if code != 8 || report.Canary == nil || report.Canary.LostWrites == 0 {
+		t.Errorf("a roll that loses writes: exit %d\n%s", code, out)
 	}
 }

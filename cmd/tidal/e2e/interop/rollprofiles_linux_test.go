@@ -18,6 +18,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
+	"tidal/node/unstable/checkname"
 	"tidal/roll"
 )
 
@@ -170,11 +171,14 @@ func (c *foreignSystem) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *
 	return p
 }
 
-// awaitPlan waits until no check blocks or warns.
+// awaitPlan waits until no check blocks, or warns of anything but the recipe of an earlier release.
 func (c *foreignSystem) awaitPlan(t *testing.T) *roll.Plan {
 	t.Helper()
 	return c.planWhen(t, func(p *roll.Plan) bool {
-		return !slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Level == roll.Block || c.Level == roll.Warn })
+		return !slices.ContainsFunc(p.Checks, func(c roll.Check) bool {
+			warnsOfCluster := c.Level == roll.Warn && c.Name != checkname.Recipe
+			return c.Level == roll.Block || warnsOfCluster
+		})
 	})
 }
 

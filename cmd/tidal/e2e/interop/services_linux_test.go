@@ -134,6 +134,8 @@ func (c *services) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = s.process().Signal(syscall.SIGHUP)
 	case "show --property=MainPID --value":
 		fmt.Fprintln(w, s.pid())
+	case "show --property=LoadState --property=ActiveState":
+		fmt.Fprintln(w, "LoadState=loaded\nActiveState=active")
 	default:
 		http.Error(w, "Unknown operation: "+string(words), http.StatusBadRequest)
 	}

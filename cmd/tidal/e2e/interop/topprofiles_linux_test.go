@@ -130,7 +130,7 @@ func (c *foreignSystem) agreeOnHealth(screen *topScreen) (replica *service) {
 	for _, s := range c.all {
 		role := "leader"
 		if !c.awaitOwnView(screen.t, s, func(v ownView) bool { return v.up }).leads {
-			role = "follower"
+			role = "(follower|replica)"
 			replica = s
 		}
 		screen.shows(rowOf(s.id, "serving +"+role+` +\d\S+ +\d.* \d+d +yes`))
@@ -159,8 +159,8 @@ func freezeProcess(c *foreignSystem, screen *topScreen, replica *service) {
 	c.agreeOnLoss(screen, replica, "frozen")
 }
 
-// freezeReplication freezes the process that receives a replica's log. Patroni still calls the
-// replica ready, so only its lag shows the fault.
+// freezeReplication freezes the process that receives a replica's log. The leader still lists the
+// replica as streaming, so only its lag shows the fault.
 func freezeReplication(c *foreignSystem, screen *topScreen, replica *service) {
 	t := screen.t
 	writer := c.client(0).(*postgresWriter)
@@ -177,7 +177,7 @@ func freezeReplication(c *foreignSystem, screen *topScreen, replica *service) {
 		t.Fatal(err)
 	}
 	view := c.awaitOwnView(t, replica, func(v ownView) bool { return v.lagMiB >= 20 })
-	took := screen.shows(rowOf(replica.id, fmt.Sprintf("serving .* %dMiB", view.lagMiB)), "leader .* no: member-. lags")
+	took := screen.shows(rowOf(replica.id, fmt.Sprintf("serving .* %dMiB", view.lagMiB)), "leader .* no: . lags")
 	tier.Goal(t, "top shows the lag of patronictl", took, agreementGoal)
 	t.Logf("frozen after %s:\n%s", took, strings.TrimSpace(screen.text()))
 }

@@ -169,6 +169,10 @@ func planFromRecipe(t *testing.T, path string, certs harness.Certs) json.RawMess
 		t.Fatal(err)
 	}
 
+	if bytes.Contains(recipe, []byte("\nprofile = ")) {
+		return planFromBuiltInProfile(t, path)
+	}
+
 	// The recipe of NATS probes a monitoring port without TLS, even if its clients use TLS.
 	var serverTLS *tls.Config
 	if bytes.Contains(recipe, []byte("https://")) {
@@ -207,6 +211,24 @@ func planFromRecipe(t *testing.T, path string, certs harness.Certs) json.RawMess
 		t.Fatalf("plan a roll with %s: %v\n%s", filepath.Base(path), err, &messages)
 	}
 	return regexp.MustCompile(`([ :=])`+port+`\b`).ReplaceAll(plan, []byte("${1}PORT"))
+}
+
+// planFromBuiltInProfile describes a roll without a cluster, because no stand-in can convince a built-in profile. The
+// rules are not in such a recipe, so only its commands and limits have to keep their meaning.
+func planFromBuiltInProfile(t *testing.T, path string) json.RawMessage {
+	t.Helper()
+	file, err := shell.ReadContexts(path)
+	must(t, err)
+	cluster := file.Clusters[file.Current]
+	config, err := generic.Read(file.Current, &cluster.Settings)
+	must(t, err)
+
+	plan := roll.Plan{Nodes: []roll.Planned{{Node: "a"}, {Node: "b"}, {Node: "c"}}}
+	plan.Options.MaxRefusals = cluster.Roll.MaxRefusals
+	config.Describe(&plan)
+	text, err := json.Marshal(plan)
+	must(t, err)
+	return text
 }
 
 // serveProbeAnswer answers every HTTP request at recipeHosts, and returns the port. serverTLS may be nil.
