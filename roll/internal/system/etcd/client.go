@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	grpcstatus "google.golang.org/grpc/status"
 
+	"tidal/node/unstable/sleep"
 	"tidal/roll/internal/system"
 )
 
@@ -98,8 +100,21 @@ func (c *client) callMember(ctx context.Context, url string, request func(contex
 // callAny sends a request to any node of the recipe that accepts a connection, as applications do.
 func (c *client) callAny(ctx context.Context, request func(context.Context, *clientv3.Client) error) error {
 	return c.call(ctx, c.allURLs(), func(ctx context.Context, connected *clientv3.Client) error {
-		return explain(ctx, request(ctx, connected))
+		return pastLearners(ctx, func() error { return request(ctx, connected) })
 	})
+}
+
+// pastLearners repeats a request that a learner has refused, so that the client takes its next connection.
+// etcd's client does so by itself, but does not recognise the refusal of etcd 3.4, which has another code.
+func pastLearners(ctx context.Context, request func() error) error {
+	const pause = 20 * time.Millisecond // The other connections may not be ready yet.
+	refusalOfLearner := rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner)
+
+	err := request()
+	for err != nil && rpctypes.ErrorDesc(err) == refusalOfLearner && sleep.For(ctx, pause) {
+		err = request()
+	}
+	return explain(ctx, err)
 }
 
 func (c *client) allURLs() []string {
@@ -140,6 +155,7 @@ func (c *client) call(ctx context.Context, urls []string, request func(context.C
 
 func wantsLogin(err error) bool {
 	return errors.Is(err, rpctypes.ErrUserEmpty) ||
+		errors.Is(err, rpctypes.ErrUserNotFound) || // The name in the client's certificate is no user.
 		errors.Is(err, rpctypes.ErrInvalidAuthToken) ||
 		errors.Is(err, rpctypes.ErrAuthOldRevision) ||
 		errors.Is(err, rpctypes.ErrPermissionDenied)
@@ -165,12 +181,13 @@ func (c *client) logIn(ctx context.Context, user, password string) error {
 	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
 	defer cancel()
 
-	answer, err := connected.Authenticate(ctx, user, password)
-	if err != nil {
-		return explain(ctx, err)
-	}
-	c.token.Store(&answer.Token)
-	return nil
+	return pastLearners(ctx, func() error {
+		answer, loginErr := connected.Authenticate(ctx, user, password)
+		if loginErr == nil {
+			c.token.Store(&answer.Token)
+		}
+		return loginErr
+	})
 }
 
 func (c *client) withToken(ctx context.Context) context.Context {
