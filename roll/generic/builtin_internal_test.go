@@ -52,6 +52,14 @@ func (f *fakeSystem) HandOver(_ context.Context, node string, preferred []string
 	return f.handoverError
 }
 
+func (*fakeSystem) Canary() system.Canary { return failingCanary{} }
+
+type failingCanary struct{}
+
+func (failingCanary) Attempt(context.Context, uint64) error { return errors.New("no primary") }
+
+func (failingCanary) LostWrites(context.Context) (uint64, error) { return 0, errors.New("no history") }
+
 func patroniSettings() *Settings {
 	nodes := map[string]map[string]any{"a": {"host": "a"}, "b": {"host": "b"}, "c": {"host": "c"}}
 	return &Settings{Profile: "patroni", Restart: "true", Nodes: nodes}
@@ -214,5 +222,17 @@ func TestRecipeWithAProfileIsCheckedAndLeftAsItIs(t *testing.T) {
 	settings := patroniSettings()
 	if _, err := Read("db", settings); err != nil || !reflect.DeepEqual(settings, patroniSettings()) {
 		t.Errorf("Read has changed the settings to %+v: %v", settings, err)
+	}
+}
+
+func TestFailuresOfTheBuiltInCanaryReachTheRoll(t *testing.T) {
+	cluster, _ := withFakeSystem(t, patroniSettings())
+	canary := cluster.Canary()
+
+	if failure := canary.Attempt(t.Context(), 1); failure != "no primary" {
+		t.Errorf("the attempt ends with %q", failure)
+	}
+	if _, err := canary.LostWrites(t.Context()); err == nil {
+		t.Error("a search that has failed counts as one that has found no loss")
 	}
 }

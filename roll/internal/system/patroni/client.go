@@ -110,9 +110,22 @@ func lastValue(ctx context.Context, conn *pgconn.PgConn, statements string) ([]b
 	return rows[0][0], nil
 }
 
-// connect logs in to a server. The password, and any TLS setting that the recipe lacks, come from
-// libpq's variables and files, such as PGPASSWORD and ~/.pgpass.
+// connect logs in to a server.
 func (c *client) connect(ctx context.Context, server databaseServer) (*pgconn.PgConn, error) {
+	config, err := c.connectionConfig(server)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if err != nil {
+		return nil, explain(ctx, err)
+	}
+	return conn, nil
+}
+
+// connectionConfig returns the settings for a login. The password, and any TLS setting that the recipe
+// lacks, come from libpq's variables and files, such as PGPASSWORD and ~/.pgpass.
+func (c *client) connectionConfig(server databaseServer) (*pgconn.Config, error) {
 	sslMode := server.sslMode
 	if sslMode == "" && c.recipe.CA != "" {
 		sslMode = "verify-full"
@@ -142,12 +155,7 @@ func (c *client) connect(ctx context.Context, server databaseServer) (*pgconn.Pg
 	}
 	// PGOPTIONS could make the session behave unlike that of a client, so it is dropped.
 	config.RuntimeParams = map[string]string{"application_name": "tidal"}
-
-	conn, err := pgconn.ConnectConfig(ctx, config)
-	if err != nil {
-		return nil, explain(ctx, err)
-	}
-	return conn, nil
+	return config, nil
 }
 
 // explain shortens an error of PostgreSQL or of its connection, and adds the usual remedy for a refused login.

@@ -30,7 +30,7 @@ func Profile() system.Profile {
 		LagUnit:     "bytes",
 		Version:     normalVersion,
 		Handover:    "a switchover, which restarts its PostgreSQL and pauses writes for some seconds",
-		Canary:      "commits a message to the write-ahead log, and creates no table",
+		Canary:      "commits messages to the write-ahead log, or only reads in a standby cluster",
 		CanaryEvery: time.Second,
 		Open:        open,
 	}

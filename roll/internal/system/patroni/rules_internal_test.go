@@ -311,4 +311,6 @@ func TestWritesAreLostIfTheirTimelineWasLeftBeforeThem(t *testing.T) {
 	}
 }
 
-func FuzzAnswersOfPatroni(f *testing.F) { systemtest.FuzzAnswers(f, "4.1.5/b-named-synchronous", replay) }
+func FuzzAnswersOfPatroni(f *testing.F) {
+	systemtest.FuzzAnswers(f, "4.1.5/b-named-synchronous", replay)
+}

@@ -1,0 +1,118 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"tidal/roll/internal/system"
+)
+
+// fakeMember stores only the version of the canary's key. Like etcd, it answers a serializable read without a quorum.
+type fakeMember struct {
+	pb.UnimplementedKVServer
+
+	mu          sync.Mutex
+	version     int64
+	isFull      bool
+	lacksQuorum bool
+}
+
+func (m *fakeMember) change(edit func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	edit()
+}
+
+func (m *fakeMember) Range(_ context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.lacksQuorum && !request.GetSerializable() {
+		return nil, rpctypes.ErrGRPCTimeout
+	}
+	return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Version: m.version}}}, nil
+}
+
+func (m *fakeMember) Put(_ context.Context, request *pb.PutRequest) (*pb.PutResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.isFull {
+		return nil, rpctypes.ErrGRPCNoSpace
+	}
+	answer := &pb.PutResponse{}
+	if request.GetPrevKv() {
+		answer.PrevKv = &mvccpb.KeyValue{Version: m.version}
+	}
+	m.version++
+	return answer, nil
+}
+
+// serve returns a client of a cluster whose only node is m.
+func (m *fakeMember) serve(t *testing.T) *client {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	pb.RegisterKVServer(server, m)
+
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) })
+	t.Cleanup(serving.Wait)
+	t.Cleanup(server.Stop)
+
+	node := system.Node{ID: "a", Values: map[string]string{"url": "http://" + listener.Addr().String()}}
+	return &client{recipe: system.Recipe{Nodes: []system.Node{node}, Getenv: func(string) string { return "" }, Timeout: time.Minute}}
+}
+
+func TestReadThatProvesHealthNeedsAQuorum(t *testing.T) {
+	connections := (&fakeMember{lacksQuorum: true}).serve(t)
+	if err := connections.readThroughQuorum(t.Context(), connections.allURLs()[0]); !errors.Is(err, rpctypes.ErrTimeout) {
+		t.Errorf("the read ends with %v", err)
+	}
+}
+
+func TestCanaryReadsOnlyInAClusterThatWasFullBeforeItsFirstWrite(t *testing.T) {
+	member := &fakeMember{isFull: true}
+	writer := &canary{client: member.serve(t)}
+	if err := writer.Attempt(t.Context(), 1); err != nil {
+		t.Errorf("in a cluster that was full from the start: %v", err)
+	}
+
+	member.change(func() { member.isFull = false })
+	if err := writer.Attempt(t.Context(), 2); err != nil {
+		t.Fatal(err)
+	}
+	member.change(func() { member.isFull = true })
+	if err := writer.Attempt(t.Context(), 3); !errors.Is(err, rpctypes.ErrNoSpace) {
+		t.Errorf("in a cluster that has filled up, the attempt ends with %v", err)
+	}
+}
+
+func TestCanaryFindsLossesBetweenItsWritesAndAfterTheLast(t *testing.T) {
+	member := &fakeMember{}
+	writer := &canary{client: member.serve(t)}
+	writeThenLose := func(lost int64) {
+		for n := range uint64(4) {
+			if err := writer.Attempt(t.Context(), n); err != nil {
+				t.Fatal(err)
+			}
+		}
+		member.change(func() { member.version -= lost })
+	}
+
+	writeThenLose(2)
+	writeThenLose(1)
+	if lost, err := writer.LostWrites(t.Context()); lost != 3 || err != nil {
+		t.Errorf("%d writes count as lost, want 3: %v", lost, err)
+	}
+}
