@@ -23,6 +23,15 @@ import (
 // operatorCommandLimit ends a command of tidal that hangs.
 const operatorCommandLimit = 4 * time.Minute
 
+// These are the values of --stall.
+const (
+	// shortStall saves time in a roll that may pause, because its node may never come back.
+	shortStall = 15 * time.Second
+
+	// longStall is for a roll that must succeed. On a busy machine, a healthy Patroni can take over 20 seconds to start.
+	longStall = time.Minute
+)
+
 // These are the exit codes with which a roll of a damaged cluster may end.
 const (
 	exitOfDoneRoll    = 0
@@ -171,10 +180,10 @@ func (o *recipeOperator) nodesThatMayStop(t *testing.T) (permitted []*service, a
 }
 
 // roll rolls some nodes, and returns the exit code. It aborts a roll that has not ended, so that the next one can begin.
-func (o *recipeOperator) roll(t *testing.T, nodes []*service) int {
+func (o *recipeOperator) roll(t *testing.T, nodes []*service, stall time.Duration) int {
 	t.Helper()
 
-	args := []string{"roll", "--yes", "--settle", "1s", "--stall", "15s"}
+	args := []string{"roll", "--yes", "--settle", "1s", "--stall", stall.String()}
 	if len(nodes) < len(o.setup.listedNodes) {
 		for _, node := range nodes {
 			args = append(args, "--only", node.id)

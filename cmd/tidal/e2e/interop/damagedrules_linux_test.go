@@ -230,7 +230,7 @@ func (j *ruleJudge) rollPermittedNode(t *testing.T, drawn drawnCase, random *ran
 
 	// The roll may refuse or pause, because it can learn more than status knew.
 	node := j.drawNodeToRoll(drawn, permitted, random)
-	j.operator.roll(t, []*service{node})
+	j.operator.roll(t, []*service{node}, shortStall)
 
 	_, err := j.awaitRestarts(t)
 	return err
@@ -239,7 +239,7 @@ func (j *ruleJudge) rollPermittedNode(t *testing.T, drawn drawnCase, random *ran
 func (j *ruleJudge) rollAndDemandSuccess(t *testing.T, nodes []*service) error {
 	t.Helper()
 
-	exitCode := j.operator.roll(t, nodes)
+	exitCode := j.operator.roll(t, nodes, longStall)
 
 	restarted, err := j.awaitRestarts(t)
 	if err != nil {
@@ -256,7 +256,7 @@ func (j *ruleJudge) rollAndDemandSuccess(t *testing.T, nodes []*service) error {
 func (j *ruleJudge) rollAndDemandEarlyPause(t *testing.T) error {
 	t.Helper()
 
-	exitCode := j.operator.roll(t, j.setup.listedNodes)
+	exitCode := j.operator.roll(t, j.setup.listedNodes, shortStall)
 
 	restarted, err := j.awaitRestarts(t)
 	if err != nil {
