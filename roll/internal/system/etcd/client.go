@@ -105,7 +105,7 @@ func (c *client) callAny(ctx context.Context, request func(context.Context, *cli
 }
 
 // pastLearners repeats a request that a learner has refused, so that the client takes its next connection.
-// etcd's client does so by itself, but does not recognise the refusal of etcd 3.4, which has another code.
+// It compares the text, because etcd 3.4 gives that refusal another code than later versions do.
 func pastLearners(ctx context.Context, request func() error) error {
 	const pause = 20 * time.Millisecond // The other connections may not be ready yet.
 	refusalOfLearner := rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner)
@@ -212,6 +212,8 @@ func (c *client) connect(urls []string) (*clientv3.Client, error) {
 		TLS:         config,
 		Logger:      zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
+		// By default the client sends a refused token 100 times, which can take longer than a probe may.
+		MaxUnaryRetries: 1,
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"tidal/roll/internal/system"
 )
@@ -19,11 +21,24 @@ import (
 // fakeMember stores only the version of the canary's key. Like etcd, it answers a serializable read without a quorum.
 type fakeMember struct {
 	pb.UnimplementedKVServer
+	pb.UnimplementedAuthServer
 
 	mu          sync.Mutex
 	version     int64
 	isFull      bool
 	lacksQuorum bool
+	// validToken is the only token that a read accepts. If it is empty, reads need none.
+	validToken    string
+	refusedTokens int
+}
+
+func (m *fakeMember) Authenticate(_ context.Context, login *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if login.GetName() != "root" || login.GetPassword() != "se:cret" {
+		return nil, rpctypes.ErrGRPCAuthFailed
+	}
+	return &pb.AuthenticateResponse{Token: m.validToken}, nil
 }
 
 func (m *fakeMember) change(edit func()) {
@@ -32,9 +47,13 @@ func (m *fakeMember) change(edit func()) {
 	edit()
 }
 
-func (m *fakeMember) Range(_ context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (m *fakeMember) Range(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.validToken != "" && !slices.Contains(metadata.ValueFromIncomingContext(ctx, "token"), m.validToken) {
+		m.refusedTokens++
+		return nil, rpctypes.ErrGRPCInvalidAuthToken
+	}
 	if m.lacksQuorum && !request.GetSerializable() {
 		return nil, rpctypes.ErrGRPCTimeout
 	}
@@ -64,6 +83,7 @@ func (m *fakeMember) serve(t *testing.T) *client {
 	}
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, m)
+	pb.RegisterAuthServer(server, m)
 
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) })
@@ -115,4 +135,23 @@ func TestCanaryFindsLossesBetweenItsWritesAndAfterTheLast(t *testing.T) {
 	if lost, err := writer.LostWrites(t.Context()); lost != 3 || err != nil {
 		t.Errorf("%d writes count as lost, want 3: %v", lost, err)
 	}
+}
+
+// A member that restarts forgets its tokens.
+func TestRefusedTokenIsReplacedAtOnce(t *testing.T) {
+	member := &fakeMember{}
+	connections := member.serve(t)
+	connections.recipe.Getenv = func(name string) string { return map[string]string{"ETCDCTL_USER": "root:se:cret"}[name] }
+
+	for _, token := range []string{"first", "first", "second"} {
+		member.change(func() { member.validToken = token })
+		if err := connections.readThroughQuorum(t.Context(), connections.allURLs()[0]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	member.change(func() {
+		if member.refusedTokens != 2 {
+			t.Errorf("%d requests were refused, want one for each new token", member.refusedTokens)
+		}
+	})
 }
