@@ -55,6 +55,11 @@ type certifiedSystem struct {
 	profile string
 }
 
+// patientBuiltInProfile has the same timings for a short recipe, which has no such lines to edit.
+const patientBuiltInProfile = `
+probe_limit = "30s"
+canary = { every = "2s", around = "1s" }`
+
 // checkCertificates does not run in parallel: its programs keep two cores busy, and the canaries
 // of four clusters would time out.
 func checkCertificates(t *testing.T, profile string, start func(*testing.T) *foreignSystem) {
@@ -70,6 +75,7 @@ func checkCertificates(t *testing.T, profile string, start func(*testing.T) *for
 	c.editRecipe(`(?m)^stall =`, "settle = \"1s\"\nstall =")
 	c.editRecipe(`(?m)^every = .*`, "every = \"2s\"\naround = \"1s\"")
 	c.editRecipe(`(?m)^probe_limit = .*`, `probe_limit = "30s"`) // The machine may be loaded.
+	c.editRecipe(`(?m)^profile = .*`, `profile = "`+profile+`"`+patientBuiltInProfile)
 	c.awaitPlan(t)
 
 	c.checkIneffectiveReload()

@@ -226,7 +226,7 @@ func (c *foreignSystem) roll(t *testing.T, flags ...string) {
 	if got := c.starts(); code != 0 || !slices.Equal(got, want) {
 		t.Fatalf("roll: exit %d; the nodes were started %v times, want %v\n%s%s", code, got, want, out, talk)
 	}
-	t.Logf("%s", roll.LastLine(string(talk)))
+	t.Logf("%s", talk)
 }
 
 // checkPlanOfRelease looks at the cluster through the recipe of release 0.5.0, and carries out a
