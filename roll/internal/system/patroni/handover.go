@@ -44,7 +44,7 @@ func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) e
 		return nil
 	}
 
-	s := c.observe(ctx, nil)
+	s := c.observe(ctx, []string{id})
 	// The checks of the roll have settled which other nodes may be away, and whether commits may hang.
 	question := &system.Question{Nodes: []string{id}, AllowUnavailable: true}
 	for _, other := range c.recipe.Nodes {
