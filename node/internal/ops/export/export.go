@@ -14,7 +14,11 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/unstable/sleep"
 )
+
+// ownerPoll is the pause before an export asks the replicas again while their table changes its owner.
+const ownerPoll = 50 * time.Millisecond
 
 // Options configure an Exporter.
 type Options struct {
@@ -56,7 +60,34 @@ type moment struct {
 // Open returns a snapshot of a table, which outlives ctx. It has every write that was acknowledged before the call,
 // unless the read is local: then it needs no quorum. With revisions, a history table has its heads and leases. The code
 // stale-owner means that a node of an older release is in the way.
+//
+// Like a request for a row, it waits for a hand-over or an election until ctx ends. It does not wait if this node hears no
+// majority of the replicas, so that a backup soon reports such a table and goes on to the next.
 func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool) (api.Export, Snapshot, error) {
+	var previous error
+	for {
+		head, snapshot, err := ex.openAtAny(ctx, read, revisions)
+		if err != nil && previous != nil && ctx.Err() != nil { // an interrupted attempt would blame nodes that are well
+			return api.Export{}, nil, previous
+		}
+		temporary, ok := errors.AsType[*temporaryError](err)
+		if !ok {
+			return head, snapshot, err
+		}
+		previous = temporary.refusal
+		if !sleep.For(ctx, ownerPoll) {
+			return api.Export{}, nil, previous
+		}
+	}
+}
+
+// temporaryError is a refusal that is likely to end once the table has an owner again.
+type temporaryError struct{ refusal *api.Error }
+
+func (e *temporaryError) Error() string { return e.refusal.Error() }
+
+// openAtAny asks each replica once, and returns the first snapshot that it gets.
+func (ex *Exporter) openAtAny(ctx context.Context, read *api.Request, revisions bool) (api.Export, Snapshot, error) {
 	name := read.Table
 	if err := ex.o.Cluster.Gate.Fence(); err != nil {
 		return api.Export{}, nil, err
@@ -68,7 +99,9 @@ func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool)
 	refusal := &api.Error{Code: api.CodeStaleOwner, RetryAfter: time.Second}
 	var reasons []string
 	call := wire.ExportCall{Table: info.ID, Local: read.Local, Extended: ex.o.Cluster.View().Level >= wire.Level3, Revisions: revisions, Principal: read.Principal}
-	for _, node := range ex.holders(info) {
+	holders := ex.holders(info)
+	awaitsOwner := false
+	for _, node := range holders {
 		snapshot, at, err := ex.openAt(ctx, node, call)
 		if api.CodeOf(err) == api.CodeForbidden {
 			return api.Export{}, nil, err
@@ -80,6 +113,7 @@ func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool)
 				History: info.History.Public(), Revision: at.revision, Closed: at.closed, Leases: len(snapshot.Terms()),
 			}, snapshot, nil
 		}
+		awaitsOwner = awaitsOwner || api.CodeOf(err) == api.CodeNoOwner
 		if api.CodeOf(err) != api.CodeStaleOwner {
 			refusal.Code = api.CodeNoOwner
 		}
@@ -92,6 +126,9 @@ func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool)
 		reasons = []string{"node " + ex.o.Node + " hears no node that has a replica"}
 	}
 	refusal.Message = "table " + name + " cannot be exported: " + strings.Join(reasons, "; ")
+	if awaitsOwner && len(holders) > len(info.Replicas)/2 {
+		return api.Export{}, nil, &temporaryError{refusal}
+	}
 	return api.Export{}, nil, refusal
 }
 

@@ -3,6 +3,7 @@ package export
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"time"
 
@@ -95,6 +96,12 @@ func (ex *Exporter) unreadable(err error) error {
 	return apierr.NotReady("node %s cannot read its replica: %v", ex.o.Node, err)
 }
 
+// unconfirmed returns the refusal for a replica that is not known to have all acknowledged writes. Its code tells Open,
+// also on another node, that a later attempt may succeed.
+func unconfirmed(format string, args ...any) error {
+	return &api.Error{Code: api.CodeNoOwner, Message: fmt.Sprintf(format, args...)}
+}
+
 // awaitAcknowledged waits until the local replica has applied all acknowledged writes.
 func (ex *Exporter) awaitAcknowledged(ctx context.Context, id api.TableID) error {
 	index, err := ex.confirmedIndex(ctx, id)
@@ -109,7 +116,7 @@ func (ex *Exporter) awaitAcknowledged(ctx context.Context, id api.TableID) error
 			return nil
 		}
 		if !sleep.For(ctx, catchUpPoll) {
-			return apierr.NotReady("the replica on node %s is behind", ex.o.Node)
+			return unconfirmed("the replica on node %s is behind", ex.o.Node)
 		}
 	}
 }
@@ -121,7 +128,7 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 	route, _ := ex.o.Cluster.Peers.Find(local.Name)
 	switch route.Owner {
 	case "":
-		return 0, apierr.NotReady("no node owns it")
+		return 0, unconfirmed("no node owns it")
 	case ex.o.Node:
 		if ex.o.Host.ReadIndex(ctx, uint64(id)) == nil {
 			local, _ = ex.o.Tables.Local(id)
@@ -133,7 +140,7 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 			return 0, err
 		}
 		if err != nil {
-			return 0, apierr.NotReady("its owner, node %s, does not answer", route.Owner)
+			return 0, unconfirmed("its owner, node %s, does not answer", route.Owner)
 		}
 		confs, err := wire.DecodeConfs(answer)
 		if err != nil {
@@ -143,5 +150,5 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 			return confs[0].Index, nil
 		}
 	}
-	return 0, apierr.NotReady("its owner, node %s, reaches no quorum", route.Owner)
+	return 0, unconfirmed("its owner, node %s, reaches no quorum", route.Owner)
 }
