@@ -2,15 +2,18 @@ package node_test
 
 import (
 	"context"
+	"encoding/json"
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/pki"
 )
@@ -23,6 +26,30 @@ func (c *testCluster) row(on, from, key string) {
 	}
 	if code, body, _ := c.do(http.MethodGet, from, "/v1/tables/t0/rows/"+key, nil); code != http.StatusOK || string(body) != key {
 		c.t.Errorf("get %s on %s: %d %q", key, from, code, body)
+	}
+}
+
+// rowAfterCrash writes and reads a row on a node while the table may be electing an owner. A request waits for that only
+// for api.Patience, and on a busy machine an election can take longer. So it repeats a request that has run out of time, as
+// a client would. Any other refusal fails the test.
+func (c *testCluster) rowAfterCrash(on, key string) {
+	c.t.Helper()
+	ask := func(method string, value []byte) (code int, body []byte) {
+		c.t.Helper()
+		c.await(method+" "+key+" on "+on, func() (bool, string) {
+			code, body, _ = c.do(method, on, "/v1/tables/t0/rows/"+key, value)
+			var problem struct{ Code api.Code }
+			_ = json.Unmarshal(body, &problem) // any other body leaves the code empty
+			timeouts := []api.Code{api.CodeNoOwner, api.CodeStaleOwner, api.CodeOwnerUnreachable, api.CodeOutcomeUnknown}
+			return !slices.Contains(timeouts, problem.Code), string(body)
+		})
+		return code, body
+	}
+	if code, body := ask(http.MethodPut, []byte(key)); code/100 != 2 {
+		c.t.Errorf("put %s on %s: %d %s", key, on, code, body)
+	}
+	if code, body := ask(http.MethodGet, nil); code != http.StatusOK || string(body) != key {
+		c.t.Errorf("get %s on %s: %d %q", key, on, code, body)
 	}
 }
 
@@ -122,7 +149,7 @@ func TestMovedNodeIsReachedDespiteStaleDNS(t *testing.T) {
 		return strings.Contains(string(body), ".test:") && strings.Contains(string(body), "does not answer"), string(body)
 	})
 	c.kill("c")
-	c.row("b", "b", "of two")
+	c.rowAfterCrash("b", "of two")
 	dns.age()
 	c.ready("a")
 	c.row("a", "b", "after")

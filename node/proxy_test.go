@@ -84,6 +84,21 @@ func (c *faultyConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// completePut follows a put that has timed out, because an election on a busy machine took longer than api.Patience. That
+// put may have been applied, so this one writes only if the key still has its former version.
+func (p testProxy) completePut(c *testCluster, key string, formerVersion int64) (err error) {
+	c.t.Helper()
+	txn := &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte(key), Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: formerVersion}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}}},
+	}
+	c.await("the table has an owner again", func() (bool, string) {
+		_, err = pb.NewKVClient(p.conn).Txn(c.t.Context(), txn)
+		return !errors.Is(err, rpctypes.ErrGRPCTimeout), fmt.Sprint(err)
+	})
+	return err
+}
+
 func TestProxyKeepsAWatchAndAppliesEachWriteOnceWhateverHappensToNodes(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDataset(t, "a", "b", "c"), t.Context()
@@ -105,6 +120,9 @@ func TestProxyKeepsAWatchAndAppliesEachWriteOnceWhateverHappensToNodes(t *testin
 	} {
 		fault()
 		_, err := pb.NewKVClient(p.conn).Put(ctx, &pb.PutRequest{Key: []byte("k")})
+		if hasCrashed := len(d.ctl) < len(d.ports); hasCrashed && errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			err = p.completePut(d.testCluster, "k", int64(i))
+		}
 		d.check(err)
 		resp, err := stream.Recv()
 		if e := resp.GetEvents(); len(e) != 1 || e[0].GetKv().GetVersion() != int64(i+1) || lose.Load() {
