@@ -25,6 +25,7 @@ type openTest struct {
 	grows  bool              // the test, or a subtest, has more to do in a higher tier
 	skip   outcome           // "" if nothing was skipped
 	reason string
+	clues  []clue
 	// subtestSeconds is the time of the direct subtests. The time that Go reports for a test lacks its parallel subtests.
 	subtestSeconds float64
 
@@ -87,6 +88,9 @@ func (t *openTest) note(e event, isSubtest bool) {
 			return
 		}
 		t.output.WriteString(e.Output)
+		if isClue(e.Output) {
+			t.clues = append(t.clues, clue{test: e.Test, line: strings.TrimSpace(e.Output)})
+		}
 		if strings.HasPrefix(e.Output, "    ") && !strings.HasPrefix(e.Output, "     ") && strings.Contains(e.Output, ".go:") {
 			t.logged[e.Test] = strings.TrimSpace(e.Output)
 		}
@@ -94,6 +98,9 @@ func (t *openTest) note(e event, isSubtest bool) {
 		t.paused = e.Action == "pause" && !isSubtest
 	case "skip":
 		t.noteSkip(t.logged[e.Test], isSubtest)
+	}
+	if e.Action == "pass" || e.Action == "skip" {
+		t.clues = slices.DeleteFunc(t.clues, func(c clue) bool { return c.test == e.Test })
 	}
 }
 
@@ -140,6 +147,6 @@ func (r *eventReader) end(id testID, o outcome, seconds float64) {
 	delete(r.open, id)
 	r.report(result{
 		pkg: id.pkg, test: id.test, outcome: o, grows: t.grows,
-		seconds: max(seconds, t.subtestSeconds), reason: t.reason, output: t.output.String(),
+		seconds: max(seconds, t.subtestSeconds), reason: t.reason, output: t.output.String(), clues: fewOf(t.clues),
 	})
 }

@@ -34,6 +34,8 @@ type result struct {
 	seconds float64
 	reason  string // of a skip
 	output  string // that of a test includes its subtests
+	// clues are the lines of the output that may say why the test has failed.
+	clues []string
 }
 
 // goTest is a call of `go test`.

@@ -15,7 +15,8 @@ import (
 )
 
 // summarize runs tests, and prints a line for each package and the output of the failed tests. Then it lists the slowest
-// tests, and those that were skipped for lack of a program or a privilege.
+// tests, and those that were skipped for lack of a program or a privilege. The failed tests come last, each with a few of
+// its messages, because CI may show only the end of a log.
 // It also passes each result to observe.
 func summarize(ctx context.Context, out io.Writer, g goTest, observe func(result)) error {
 	const slowestShown = 10
@@ -42,6 +43,9 @@ func summarize(ctx context.Context, out io.Writer, g goTest, observe func(result
 	}
 	for _, r := range tests[failed] {
 		fmt.Fprintf(out, "  failed: %s %s\n", r.pkg, r.test)
+		for _, line := range r.clues {
+			fmt.Fprintf(out, "    %s\n", line)
+		}
 	}
 
 	fmt.Fprintf(out, "this took %.0f s, and left %d longer tests to higher tiers\n", time.Since(begun).Seconds(), len(tests[tooLong]))
