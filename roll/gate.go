@@ -41,6 +41,8 @@ type Question struct {
 	MaxUnavailable int
 	// Excused lists nodes that do not count towards MaxUnavailable.
 	Excused []string
+	// ShareMachine is set if Nodes stop together because their machine reboots.
+	ShareMachine bool
 	// ByZone requires that all unavailable nodes are in one zone.
 	ByZone bool
 	// Zones gives the zone of each node for which the view has none.

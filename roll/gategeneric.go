@@ -86,6 +86,7 @@ func checkGroups(v *View, q Question) []Check {
 		for i := range v.Nodes {
 			switch other := &v.Nodes[i]; {
 			case other.ID == id || !shareGroup(n.Group, other.Group):
+			case profileJudgesPair(v, q, n, other):
 			case slices.Contains(q.Nodes, other.ID):
 				return []Check{{
 					Name:   checkname.Groups,
@@ -104,6 +105,17 @@ func checkGroups(v *View, q Question) []Check {
 		}
 	}
 	return []Check{{Name: checkname.Groups, Level: OK, Detail: "no two nodes of a group would be down together"}}
+}
+
+// profileJudgesPair reports whether the check "safe" of a built-in profile decides if n may stop although
+// other is in its group. The profile knows what the group needs, so it decides wherever the roll has no
+// better choice.
+func profileJudgesPair(v *View, q Question, n, other *Node) bool {
+	stopTogether := slices.Contains(q.Nodes, other.ID)
+	if stopTogether {
+		return q.ShareMachine
+	}
+	return v.Profile != "" && (slices.Contains(q.Excused, other.ID) || !n.Ready())
 }
 
 func shareGroup(a, b string) bool {
@@ -148,6 +160,8 @@ func checkLeaders(v *View) []Check {
 			Level:  Warn,
 			Detail: "the leader probe gets no answer from " + names(byRole[RoleUnknown]),
 		}}
+	case len(byRole[RoleLeader]) == 0 && v.Profile != "":
+		return nil // The profile knows whether its system needs a leader. NATS without streams has none.
 	case len(byRole[RoleLeader]) == 0:
 		return []Check{{
 			Name:   checkname.Leader,

@@ -36,8 +36,11 @@ func (r *Runner) checkWritesSurvived(ctx context.Context, workErr error) error {
 		lost += earlier.Canary.LostWrites
 	}
 
+	// The canary's writes may lie in what the operator has agreed to erase. The report still counts them.
+	isLossAccepted := len(r.Plan.Losses) > 0
+
 	switch {
-	case lost > 0 && !errors.Is(workErr, ErrAborted):
+	case lost > 0 && !isLossAccepted && !errors.Is(workErr, ErrAborted):
 		return lossError(lost, workErr)
 	case err != nil && workErr == nil:
 		return &TroubleError{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -34,7 +35,8 @@ type MainRoll struct {
 	Began time.Time `json:"began"`
 }
 
-// companion is a node of another cluster that runs on the same machine as the node being rolled.
+// companion is a node that runs on the same machine as the node being rolled. It belongs to a neighbour,
+// or to the same cluster.
 type companion struct {
 	SharedHost
 
@@ -42,7 +44,14 @@ type companion struct {
 	node   Node // the node as it was when it passed its checks
 }
 
+// batch returns the companion and the other nodes of its cluster that stop with it.
+func (c *companion) batch() []string { return c.runner.Plan.nodesOnMachineOf(c.OtherNode) }
+
 func (r *Runner) companionsOf(id string) []*companion {
+	return slices.Concat(r.ownCompanionsOf(id), r.neighbourCompanionsOf(id))
+}
+
+func (r *Runner) neighbourCompanionsOf(id string) []*companion {
 	var companions []*companion
 	for _, shared := range r.Plan.SharedHosts {
 		if shared.Node == id {
@@ -56,8 +65,12 @@ func (r *Runner) companionsOf(id string) []*companion {
 // into an error of the main roll.
 func forEachCompanion(companions []*companion, step func(*companion) error) error {
 	for _, c := range companions {
-		if err := step(c); err != nil {
+		err := step(c)
+		if isOfNeighbour := c.runner.main != nil; err != nil && isOfNeighbour {
 			return c.runner.main.neighbourError(c.Cluster, err)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -142,7 +155,7 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 	pause := &TroubleError{Why: fmt.Sprintf("roll %d of cluster %s has paused: %v", r.main.Roll.ID, r.main.Plan.Cluster, mainErr)}
 	if trouble, ok := errors.AsType[*TroubleError](mainErr); ok {
 		pause.requested = trouble.requested
-		for _, c := range r.main.companionsOf(trouble.Node) {
+		for _, c := range r.main.neighbourCompanionsOf(trouble.Node) {
 			if c.Cluster == name {
 				pause.Node = c.OtherNode
 			}
@@ -155,7 +168,7 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 // rebooted. It returns the first check that blocks, or nil. It runs together with the node's own
 // checks, so that all clusters allow the reboot at the same moment.
 func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
-	for _, c := range r.companionsOf(id) {
+	for _, c := range r.neighbourCompanionsOf(id) {
 		for _, check := range c.blockingChecks(ctx) {
 			// Skip the check "refused". The count of refused requests never falls, so waiting for
 			// it would be useless. When the companion runs its own checks, that check pauses the
@@ -179,16 +192,16 @@ func (c *companion) blockingChecks(ctx context.Context) []Check {
 			Hint:   "see `tidal status --cluster " + c.Cluster + "`",
 		}}
 	}
-	return c.runner.blockedNow(ctx, view, c.runner.question([]string{c.OtherNode}), c.OtherNode)
+	return c.runner.blockedNow(ctx, view, c.runner.question(c.batch()), c.OtherNode)
 }
 
 func (c *companion) check(ctx context.Context) (err error) {
-	c.node, err = c.runner.checkNode(ctx, c.OtherNode, []string{c.OtherNode})
+	c.node, err = c.runner.checkNode(ctx, c.OtherNode, c.batch())
 	return err
 }
 
 func (c *companion) recheck(ctx context.Context) (err error) {
-	c.node, err = c.runner.recheck(ctx, c.node, []string{c.OtherNode})
+	c.node, err = c.runner.recheck(ctx, c.node, c.batch())
 	return err
 }
 

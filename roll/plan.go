@@ -64,6 +64,8 @@ type Options struct {
 	If string `json:"if,omitempty"`
 	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
 	SharesHosts []string `json:"shares_hosts,omitempty"`
+	// AllowDataLoss accepts the losses that Plan.Losses lists, and no others.
+	AllowDataLoss bool `json:"allow_data_loss,omitempty"`
 	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".
 	// Runner.Change does the delivery.
 	Certificates string `json:"certificates,omitempty"`
@@ -78,6 +80,13 @@ type Target struct {
 // TargetOf returns the release that a node must run after the roll.
 func (o *Options) TargetOf(node string) Target {
 	return cmp.Or(o.Targets[node], Target{Binary: o.Binary, Version: o.Version})
+}
+
+// Reboots reports whether the roll reboots the machines of its nodes.
+func (o *Options) Reboots() bool {
+	preset := o.PresetName()
+	runsCommands := o.Driver == DriverExec || o.Driver == KindGeneric
+	return runsCommands && (preset == PresetReboot || preset == PresetPatch)
 }
 
 // Limit returns the timeout for a command that the operator has supplied, such as a restart command
@@ -104,6 +113,10 @@ type Plan struct {
 	Profile string `json:"profile,omitempty"`
 	// Notes say in words what that profile will do.
 	Notes []string `json:"notes,omitempty"`
+	// Outages and Losses name what the stops would make unavailable, and what they would erase. Only a
+	// built-in profile finds them.
+	Outages []Harm `json:"outages,omitempty"`
+	Losses  []Harm `json:"losses,omitempty"`
 	// Commands are the commands run in a generic cluster, in order.
 	Commands []PlannedCommand `json:"commands,omitempty"`
 	// Canary is the canary's command, or "".
@@ -113,6 +126,18 @@ type Plan struct {
 	// PartOf is set if this cluster shares machines that another cluster's roll reboots, and this
 	// roll exists only to take part in those reboots. It identifies the other cluster's roll.
 	PartOf *MainRoll `json:"part_of,omitempty"`
+}
+
+// Harm is an outage or a loss of data that a stop would cause. Subject and Detail together form a
+// sentence.
+type Harm struct {
+	Subject string `json:"subject"` // for example "stream ORDERS"
+	Detail  string `json:"detail"`  // for example "would lose its 100 messages"
+}
+
+// ListsLoss reports whether the plan has told the operator that the roll would erase subject.
+func (p *Plan) ListsLoss(subject string) bool {
+	return slices.ContainsFunc(p.Losses, func(loss Harm) bool { return loss.Subject == subject })
 }
 
 // PlannedCommand is a command of a plan, with its placeholders filled.
@@ -143,6 +168,9 @@ type Planned struct {
 	Group string `json:"group,omitempty"`
 	// SystemRole is the role in the system's own words, such as "sync standby".
 	SystemRole string `json:"system_role,omitempty"`
+	// Machine is set if the roll reboots a machine that has several nodes of the cluster. These nodes
+	// have the same value.
+	Machine string `json:"machine,omitempty"`
 }
 
 // NewPlan makes the plan of a roll. It fails if the options name an unknown node.
@@ -185,6 +213,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 			Role:        v.role(n),
 			Group:       n.Group,
 			SystemRole:  n.SystemRole,
+			Machine:     n.Machine,
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {
@@ -290,6 +319,7 @@ func (p *Plan) question(nodes []string) Question {
 		Kind:             p.Kind,
 		Canary:           p.Canary != "",
 		Excused:          p.Excused(),
+		ShareMachine:     len(nodes) > 0 && len(p.nodesOnMachineOf(nodes[0])) > 1,
 	}
 }
 

@@ -173,6 +173,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	if err := r.runHookAfter(ctx, id, &d); err != nil {
 		return err
 	}
+	r.returnLeadership(ctx, id)
 
 	if d.LeftRunning {
 		return r.record(ctx, id, StateDone, d, notNeededNote)

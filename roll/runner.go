@@ -158,6 +158,8 @@ type Runner struct {
 	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
 	// stopping its process, and then calls reboot. It may be nil.
 	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
+	// TakeOver moves the leadership of a node's group to that node. It may be nil.
+	TakeOver func(ctx context.Context, node string, h Hold) error
 	// Neighbours holds a runner for each cluster in Plan.SharedHosts, keyed by the cluster's name.
 	// The caller must have started or taken over a roll for each of them, and Run runs those rolls
 	// too. A plan with shared hosts must stop one node at a time.
@@ -481,7 +483,9 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		}
 		var g errgroup.Group
 		for _, id := range batch {
-			g.Go(func() error { return r.workOnNode(ctx, id, batch) })
+			if r.Plan.IsFirstOnMachine(id) {
+				g.Go(func() error { return r.workOnNode(ctx, id, batch) })
+			}
 		}
 		if err := g.Wait(); err != nil {
 			return err
@@ -553,7 +557,11 @@ func (r *Runner) remaining() []string {
 // progress, it returns those. Otherwise it forms a new batch, whose size is limited by the
 // parameter most.
 func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]string, error) {
-	if begun := r.inProgress(rest); len(begun) > 0 {
+	begun := r.inProgress(rest)
+	if len(begun) > 0 && r.Plan.hasSharedMachines() {
+		return r.Plan.nodesOnMachineOf(begun[0]), nil
+	}
+	if len(begun) > 0 {
 		return begun, nil
 	}
 	var batch []string
@@ -574,6 +582,7 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 func (r *Runner) inProgress(rest []string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	hasCompanions := len(r.Neighbours) > 0 || r.Plan.hasSharedMachines()
 	var stopped, drained []string
 	for _, id := range rest {
 		switch state := r.mu.entries[id].state; {
@@ -581,7 +590,7 @@ func (r *Runner) inProgress(rest []string) []string {
 			stopped = append(stopped, id)
 		case state != "" && state != StateCheck && !r.Plan.traits().claimsExpire:
 			drained = append(drained, id)
-		case len(r.Neighbours) > 0 && r.drainedEarlier(id): // A node of another cluster may still be drained.
+		case hasCompanions && r.drainedEarlier(id): // Another node on its machine may still be drained.
 			drained = append(drained, id)
 		}
 	}

@@ -32,6 +32,10 @@ func (v *View) handsOver(id string) bool {
 
 // sets divides the nodes into the sets that stop together. order lists the nodes in rolling order.
 func (p *Plan) sets(v *View, order []string) [][]string {
+	if p.hasSharedMachines() {
+		return p.setsByMachine(order)
+	}
+
 	var out [][]string
 	for rest := slices.Clone(order); len(rest) > 0; {
 		most := p.Options.MaxUnavailable
@@ -71,6 +75,10 @@ func (p *Plan) StopsWith(id string) []string {
 func (r *Runner) batch(v *View, rest []string, most int) []string {
 	order := Order(v, rest)
 	first := order[0]
+	if r.Plan.hasSharedMachines() {
+		return r.Plan.nodesOnMachineOf(first)
+	}
+
 	planned := r.Plan.StopsWith(order[0])
 	order = slices.DeleteFunc(order, func(id string) bool { return id != first && !slices.Contains(planned, id) })
 	return nextSet(v, order, most, r.question)

@@ -186,20 +186,30 @@ func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
 		return r.blameDrain(ctx, n.ID, err)
 	}
 	if n.Leads && r.Plan.Profile != "" {
-		r.announceNewLeader(ctx, n.ID)
+		r.announceNewLeader(ctx, n)
 	}
 	return nil
 }
 
 // announceNewLeader tells the operator which node has taken over from the former leader.
-func (r *Runner) announceNewLeader(ctx context.Context, former string) {
-	note := "it has handed over its leadership"
+func (r *Runner) announceNewLeader(ctx context.Context, former Node) {
+	var leaders []string
 	if v, err := r.Cluster.View(ctx); err == nil {
-		if at := slices.IndexFunc(v.Nodes, func(n Node) bool { return n.Role == RoleLeader }); at >= 0 {
-			note += " to " + v.Nodes[at].ID
+		for i := range v.Nodes {
+			if n := &v.Nodes[i]; n.Role == RoleLeader && n.Group == former.Group {
+				leaders = append(leaders, n.ID)
+			}
 		}
 	}
-	r.emit(Event{Event: "note", Node: former, Note: note})
+
+	note := "it has handed over its leadership"
+	switch {
+	case slices.Contains(leaders, former.ID):
+		note = "it keeps a part of its leadership until its process stops"
+	case len(leaders) == 1:
+		note += " to " + leaders[0]
+	}
+	r.emit(Event{Event: "note", Node: former.ID, Note: note})
 }
 
 // recheckMachine repeats the checks of a node and its companions. The node comes last, because its

@@ -66,6 +66,9 @@ type Node struct {
 	// Group is a generic node's group, if it has one. Two nodes of one group are never stopped
 	// together.
 	Group string
+	// Machine names the machine of a node that shares it with others of the cluster. The caller of
+	// NewPlan sets it for a roll that reboots, and those nodes then stop together.
+	Machine string
 
 	Silent string   // error of a node that did not answer
 	Owned  int      // the number of tables that it owns, by its own report

@@ -28,10 +28,14 @@ const (
 func (c *Cluster) builtIn() system.Cluster {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.system != nil {
-		return c.mu.system
+	if c.mu.system == nil {
+		c.mu.system = c.Config.profile.Open(c.profileRecipe())
 	}
+	return c.mu.system
+}
 
+// profileRecipe returns the recipe in the form that a profile takes.
+func (c *Cluster) profileRecipe() system.Recipe {
 	recipe := system.Recipe{
 		HTTP:    c.HTTP,
 		CA:      c.getenv("TIDAL_ROLL_CA"),
@@ -45,8 +49,7 @@ func (c *Cluster) builtIn() system.Cluster {
 		values["url"] = c.Config.secrets.inURL(values["url"])
 		recipe.Nodes = append(recipe.Nodes, system.Node{ID: m.id, Values: values})
 	}
-	c.mu.system = c.Config.profile.Open(recipe)
-	return c.mu.system
+	return recipe
 }
 
 // getenv returns a variable as a command of the recipe would see it.
@@ -76,7 +79,12 @@ func (c *Cluster) builtInAnswer(probe probed.Probe, state system.State) (string,
 		return "", c.profileError(state.NotReady)
 	case probed.Version:
 		return state.Version, nil
+	case probed.Group:
+		return state.Group, nil
 	case probed.Lag:
+		if state.HasNoLag {
+			return noLag, nil
+		}
 		return strconv.FormatUint(state.Lag.Value, 10), c.profileError(state.Lag.Err)
 	case builtInRole:
 		return state.Role, nil
@@ -96,7 +104,10 @@ func (c *Cluster) profileError(err error) error {
 		return nil
 	}
 	plain := errors.New(shortened(c.Config.secrets.hide(err.Error())))
-	if _, isUnknown := errors.AsType[*system.UnknownError](err); isUnknown {
+	if _, isUnsupported := errors.AsType[*system.UnsupportedError](err); isUnsupported {
+		return noAnswerError{error: &UnsupportedError{Why: plain.Error()}, cannotRun: true}
+	}
+	if system.IsUnknown(err) {
 		return noAnswerError{error: plain, cannotRun: true}
 	}
 	return plain
@@ -117,12 +128,38 @@ func (c *Cluster) handOver(ctx context.Context, m *member) error {
 	return c.profileError(c.builtIn().HandOver(ctx, m.id, preferred))
 }
 
+// TakeOver moves the leadership of a node's group to that node. It does nothing if the node leads.
+func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
+	if !c.Config.handsOver {
+		return errors.New("the recipe has a drain of its own")
+	}
+	v, err := c.View(ctx)
+	if err != nil {
+		return err
+	}
+	successor, isListed := v.Node(id)
+	at := slices.IndexFunc(v.Nodes, func(n roll.Node) bool { return isListed && n.Role == roll.RoleLeader && n.Group == successor.Group })
+	if at < 0 {
+		return errors.New("no node of its group leads")
+	}
+	if v.Nodes[at].ID == id {
+		return nil
+	}
+
+	if err = c.Holds(ctx, h); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
+	defer cancel()
+	return c.profileError(c.builtIn().HandOver(ctx, v.Nodes[at].ID, []string{id}))
+}
+
 // CheckHandover tries the credentials with which the profile will move the leadership away from those
 // nodes that lead. The leader is rolled last, so a wrong password would otherwise show only at the end.
 // It returns no check if no such handover is planned.
 func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.Check {
 	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader })
-	if !c.Config.drain.builtIn || at < 0 {
+	if !c.Config.handsOver || at < 0 {
 		return nil
 	}
 	leader := nodes[at].ID

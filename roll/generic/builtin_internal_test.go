@@ -22,6 +22,7 @@ type fakeSystem struct {
 	down          map[string]error
 	alarm         string
 	verdict       error
+	effects       system.Effects
 	handoverError error
 
 	mu         sync.Mutex
@@ -38,11 +39,11 @@ func (f *fakeSystem) State(_ context.Context, node string) system.State {
 	return state
 }
 
-func (f *fakeSystem) MayStop(_ context.Context, q system.Question) ([]string, error) {
+func (f *fakeSystem) MayStop(_ context.Context, q system.Question) (system.Effects, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.questions[q.Nodes[0]] = q
-	return nil, f.verdict
+	return f.effects, f.verdict
 }
 
 func (f *fakeSystem) CheckHandover(context.Context, string) error { return f.handoverError }
@@ -167,9 +168,9 @@ func TestProbesAndCommandsOfTheRecipeReplaceTheBuiltInOnes(t *testing.T) {
 
 func TestProfileIsAskedAboutTheWholeSetAndAboutNodesThatNothingDrains(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
-	p, nodes := planOf(t, cluster, roll.Options{MaxUnavailable: 2, AllowUnavailable: true})
+	p, nodes := planOf(t, cluster, roll.Options{MaxUnavailable: 2, Driver: roll.KindGeneric, Preset: roll.PresetReboot})
 	cluster.CheckSafeInPlan(t.Context(), p, nodes)
-	if want := (system.Question{Nodes: []string{"b", "c"}, AllowUnavailable: true}); !reflect.DeepEqual(fake.questions["b"], want) {
+	if want := (system.Question{Nodes: []string{"b", "c"}, Reboots: true}); !reflect.DeepEqual(fake.questions["b"], want) {
 		t.Errorf("the question is %+v, want %+v", fake.questions["b"], want)
 	}
 
@@ -206,11 +207,11 @@ func TestRefusedHandoverBlocksOnlyAPlanThatRollsTheLeader(t *testing.T) {
 
 func TestRecipeWithAProfileIsCheckedAndLeftAsItIs(t *testing.T) {
 	for want, change := range map[string]func(*Settings){
-		`profile is "mysql": want etcd or patroni`: func(s *Settings) { s.Profile = "mysql" },
-		`url is "ftp://a:8008"`:                    func(s *Settings) { s.Values = map[string]any{"scheme": "ftp"} },
-		`pg_sslmode is "on"`:                       func(s *Settings) { s.Values = map[string]any{"pg_sslmode": "on"} },
-		`catch_up_limit is "3"`:                    func(s *Settings) { s.Values = map[string]any{"catch_up_limit": int64(3)} },
-		`has the placeholder {host}`:               func(s *Settings) { s.Nodes["b"] = nil },
+		`profile is "mysql": want one of etcd, nats, patroni, valkey`: func(s *Settings) { s.Profile = "mysql" },
+		`url is "ftp://a:8008"`:      func(s *Settings) { s.Values = map[string]any{"scheme": "ftp"} },
+		`pg_sslmode is "on"`:         func(s *Settings) { s.Values = map[string]any{"pg_sslmode": "on"} },
+		`catch_up_limit is "3"`:      func(s *Settings) { s.Values = map[string]any{"catch_up_limit": int64(3)} },
+		`has the placeholder {host}`: func(s *Settings) { s.Nodes["b"] = nil },
 	} {
 		settings := patroniSettings()
 		change(settings)

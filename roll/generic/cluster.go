@@ -42,6 +42,13 @@ func (e *SilentError) Error() string {
 	return fmt.Sprintf("none of the %d nodes answers: %s", e.Nodes, e.Why)
 }
 
+// UnsupportedError is returned by View if the nodes run in a mode that the profile cannot judge, such
+// as Valkey with Sentinel.
+type UnsupportedError struct{ Why string }
+
+// Error implements error.
+func (e *UnsupportedError) Error() string { return e.Why }
+
 // Cluster implements roll.Cluster and roll.Driver for another system, such as etcd, with the
 // commands and probes of its Config. For example, Drain runs the configured drain command, and View
 // runs the probes of every node.
@@ -58,6 +65,9 @@ type Cluster struct {
 	// Holds returns an error unless h still holds the roll's lock. It is called before a node is
 	// drained, restarted or undrained.
 	Holds func(ctx context.Context, h roll.Hold) error
+	// StopsWith returns the nodes that stop together with a node, and so must not take over from it. It
+	// may be nil.
+	StopsWith func(node string) []string
 
 	mu struct {
 		sync.Mutex
@@ -137,11 +147,14 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 		Canary:    cfg.canaryCommand(),
 		Nodes:     make([]roll.Node, len(cfg.members)),
 	}
+	unsupported := make([]string, len(cfg.members))
 	var g errgroup.Group
 	g.SetLimit(probeConcurrency)
 	for i := range cfg.members {
 		g.Go(func() error {
-			v.Nodes[i] = c.probeNode(ctx, &cfg.members[i]).node
+			answers := c.probeNode(ctx, &cfg.members[i])
+			v.Nodes[i] = answers.node
+			unsupported[i] = answers.unsupportedMode()
 			return nil
 		})
 	}
@@ -156,6 +169,9 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 		if v.Nodes[i].Silent != "" {
 			silent++
 		}
+	}
+	if why := cmp.Or(unsupported...); silent == len(v.Nodes) && why != "" {
+		return nil, &UnsupportedError{Why: why}
 	}
 	if silent == len(v.Nodes) {
 		return nil, &SilentError{Nodes: silent, Why: v.Nodes[0].Silent}
@@ -182,12 +198,21 @@ type nodeAnswers struct {
 	alarm    string // a fault that the profile sees although the node is ready
 }
 
+// unsupportedMode says why the profile cannot judge the node at all, or returns "".
+func (a *nodeAnswers) unsupportedMode() string {
+	silence, _ := errors.AsType[noAnswerError](a.failures[probed.Incarnation])
+	if unsupported, isUnsupported := errors.AsType[*UnsupportedError](silence.error); isUnsupported {
+		return unsupported.Why
+	}
+	return ""
+}
+
 // probeNode runs the probes of one node.
 func (c *Cluster) probeNode(ctx context.Context, m *member) nodeAnswers {
 	cfg := c.Config
 	n := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
 	// Marking the node as a voter makes the runner wait until the drain has moved its leadership away.
-	n.MetaVoter = !cfg.leader.empty() && !cfg.drain.empty() && !cfg.drainStops
+	n.MetaVoter = cfg.awaitsHandover()
 	if !cfg.leader.empty() {
 		n.Role = roll.RoleUnknown
 	}
@@ -320,8 +345,8 @@ func failureText(err error) string {
 
 // Drain implements roll.Cluster. Each call runs the drain command, until the command has succeeded
 // once. From then on, each call runs the probe "drained". The node stays drained until Undrain. If
-// the drain command ends the node's process, Drain runs nothing, and leaves that command to
-// Restart.
+// the drain command ends the node's process, Drain runs only the handover of a
+// profile, and leaves that command to Restart.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {
@@ -330,12 +355,12 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 	c.mu.Lock()
 	state := c.stateLocked(id)
 	state.claimed = true
-	drained := state.drained || c.Config.drain.empty()
+	drained := state.drained || (c.Config.drain.empty() && !c.Config.handsOver)
 	incarnation := state.incarnation
 	failed := state.drainError
 	lastDrainAt := state.lastDrainAt
 	c.mu.Unlock()
-	if c.Config.drainStops {
+	if c.Config.drainStops && !c.Config.handsOver {
 		return 0, nil
 	}
 	if !drained {
@@ -361,7 +386,7 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 			return 0, &roll.NotYetError{How: failed}
 		}
 	}
-	if c.Config.drained.empty() {
+	if c.Config.drained.empty() || c.Config.drainStops {
 		return 0, nil
 	}
 	if err = c.probeWithPeer(ctx, c.Config.drained, m); err != nil {
@@ -372,7 +397,7 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 
 // runDrain runs the drain command of the recipe, or else the handover of its profile.
 func (c *Cluster) runDrain(ctx context.Context, m *member, h roll.Hold) error {
-	if c.Config.drain.builtIn {
+	if c.Config.handsOver {
 		return c.handOver(ctx, m)
 	}
 	return c.commandWithPeer(ctx, c.Config.drain, m, h)

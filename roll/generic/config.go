@@ -103,6 +103,8 @@ type Config struct {
 	drain, undrain, restart                      Template
 	install, reload                              Template
 	drainStops                                   bool
+	// handsOver is set if the profile moves the leadership away from a node before that node stops.
+	handsOver bool
 	// values holds those of the cluster's placeholders that do not depend on a node.
 	values            map[string]string
 	secrets           secrets
@@ -264,6 +266,9 @@ func (c *Config) HasVersion() bool { return !c.version.empty() }
 // DrainStops reports whether the drain ends a node's process.
 func (c *Config) DrainStops() bool { return c.drainStops }
 
+// SharesMachines reports whether a roll may reboot a machine that has several nodes of the cluster.
+func (c *Config) SharesMachines() bool { return c.profile != nil && c.profile.SharesMachines }
+
 // Describe adds the canary, and the commands and probes of each node, to a plan.
 func (c *Config) Describe(p *roll.Plan) {
 	p.Canary = c.canaryCommand()
@@ -288,7 +293,7 @@ func (c *Config) Describe(p *roll.Plan) {
 			for _, v := range x.t.variables {
 				add(x.what+" $"+v.name, v.probe.verbatim(vars))
 			}
-			if !x.t.empty() && !x.t.builtIn {
+			if !x.t.empty() {
 				add(x.what, x.t.verbatim(vars))
 			}
 		}
@@ -317,7 +322,7 @@ func (c *Config) canaryCommand() string {
 		return ""
 	}
 	if c.canary.builtIn {
-		return "built in: " + c.profile.Canary
+		return "built in: " + c.builtInCanaryText()
 	}
 	return c.canary.verbatim(c.attempt("{attempt}"))
 }

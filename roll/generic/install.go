@@ -71,7 +71,7 @@ func (p *problems) install(c *Config, s *TLSSettings) {
 			CAFiles:         fileNames(s.CAFiles, "bundle.crt", m.vars),
 			Owner:           fill(s.Owner, m.vars),
 			Mode:            cmp.Or(s.Mode, "0600"),
-			CanReload:       s.Reload != nil,
+			CanReload:       s.Reload != nil || c.hasBuiltInReload(),
 			ReloadLimit:     reloadLimit,
 			RestartForTrust: s.RestartForTrust,
 		}
@@ -135,8 +135,19 @@ func (c *Cluster) RunInstall(ctx context.Context, node, script string) (string, 
 	return c.runTLSCommand(ctx, "tls.install", command, node)
 }
 
-// RunReload runs the command tls.reload for a node.
+func (c *Config) hasBuiltInReload() bool {
+	return c.profile != nil && c.profile.ReloadCertificates != nil
+}
+
+// RunReload runs the command tls.reload for a node, or else the reload of the profile.
 func (c *Cluster) RunReload(ctx context.Context, node string) error {
+	if c.Config.reload.empty() && c.Config.hasBuiltInReload() {
+		if err := c.Config.profile.ReloadCertificates(ctx, c.profileRecipe(), node); err != nil {
+			return fmt.Errorf("the reload failed for node %s: %w", node, c.profileError(err))
+		}
+		return nil
+	}
+
 	_, err := c.runTLSCommand(ctx, "tls.reload", c.Config.reload, node)
 	return err
 }

@@ -10,6 +10,9 @@ import (
 	"strconv"
 )
 
+// noLag is the answer of the probe "lag" for a node that has none.
+const noLag = "-"
+
 // lag parses the probe "lag". It is a table like that of any other probe, with the additional key
 // "unit".
 func (p *problems) lag(c *Config, setting any) {
@@ -33,7 +36,7 @@ func (c *Cluster) probeLag(ctx context.Context, m *member) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if text == "-" {
+	if text == noLag {
 		return math.NaN(), nil
 	}
 	lag, err := strconv.ParseFloat(text, 64)

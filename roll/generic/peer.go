@@ -58,12 +58,17 @@ func (c *Cluster) peerOf(m *member) (*member, error) {
 // attempt tries another.
 func (c *Cluster) peersLocked(m *member) []*member {
 	state := c.stateLocked(m.id)
+	var leaving []string
+	if c.StopsWith != nil {
+		leaving = c.StopsWith(m.id)
+	}
+
 	var ranked [4][]*member
 	for i := range c.Config.members {
 		other := &c.Config.members[i]
 		otherState := c.stateLocked(other.id)
 		isInSameGroup := other.id != m.id && otherState.group == state.group
-		isAvailable := otherState.ready && !otherState.claimed
+		isAvailable := otherState.ready && !otherState.claimed && !slices.Contains(leaving, other.id)
 		if !isInSameGroup || !isAvailable {
 			continue
 		}

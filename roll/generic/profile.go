@@ -11,7 +11,9 @@ import (
 	"tidal/roll"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/etcd"
+	"tidal/roll/internal/system/nats"
 	"tidal/roll/internal/system/patroni"
+	"tidal/roll/internal/system/valkey"
 )
 
 // This file completes a recipe from its built-in profile. builtin.go runs the parts that it adds.
@@ -24,7 +26,12 @@ const (
 )
 
 func profilesByName() map[string]system.Profile {
-	return map[string]system.Profile{"etcd": etcd.Profile(), "patroni": patroni.Profile()}
+	return map[string]system.Profile{
+		"etcd":    etcd.Profile(),
+		"nats":    nats.Profile(),
+		"patroni": patroni.Profile(),
+		"valkey":  valkey.Profile(),
+	}
 }
 
 // withProfileDefaults looks up the profile of s, and returns a copy of s with that profile's defaults.
@@ -36,8 +43,8 @@ func (p *problems) withProfileDefaults(c *Config, s *Settings) *Settings {
 	c.profileName = strings.ToLower(s.Profile)
 	profile, exists := profilesByName()[c.profileName]
 	if !exists {
-		known := strings.Join(slices.Sorted(maps.Keys(profilesByName())), " or ")
-		p.add("profile", fmt.Errorf("is %q: want %s", s.Profile, known))
+		known := strings.Join(slices.Sorted(maps.Keys(profilesByName())), ", ")
+		p.add("profile", fmt.Errorf("is %q: want one of %s", s.Profile, known))
 		return s
 	}
 	c.profile = &profile
@@ -90,13 +97,18 @@ func (c *Config) addBuiltInParts() {
 		probed.Leader:      &c.leader,
 		probed.Lag:         &c.lag,
 	}
+	namesGroups := slices.ContainsFunc(c.members, func(m member) bool { return m.group != "" })
+	if c.profile.HasGroups && !namesGroups {
+		probes[probed.Group] = &c.group
+	}
 	for name, probe := range probes {
 		if probe.empty() {
 			probe.builtIn = name
 		}
 	}
 
-	c.drain.builtIn = c.drain.empty()
+	// A drain that ends the process is only a way to stop the node, so the handover comes before it.
+	c.handsOver = c.drain.empty() || c.drainStops
 	c.canary.builtIn = c.canary.empty()
 }
 
@@ -111,15 +123,38 @@ func (c *Config) NormalVersion(text string) string {
 
 // profileNotes says in words what the profile will do during the roll of a plan.
 func (c *Config) profileNotes(p *roll.Plan) []string {
-	var notes []string
+	var leaders []string
 	for _, n := range p.Nodes {
-		handsOver := c.drain.builtIn && n.Skip == "" && n.Role == roll.RoleLeader
-		if handsOver {
-			notes = append(notes, fmt.Sprintf("Node %s leads, so it stops only after %s.", n.Node, c.profile.Handover))
+		if c.handsOver && n.Skip == "" && n.Role == roll.RoleLeader {
+			leaders = append(leaders, n.Node)
 		}
 	}
+
+	var notes []string
+	if len(leaders) == 1 {
+		notes = append(notes, fmt.Sprintf("Node %s leads, so it stops only after %s.", leaders[0], c.profile.Handover))
+	}
+	if len(leaders) > 1 {
+		notes = append(notes, fmt.Sprintf("Nodes %s lead, so each stops only after %s.", strings.Join(leaders, ", "), c.profile.Handover))
+	}
+	if slices.ContainsFunc(p.Nodes, func(n roll.Planned) bool { return n.Machine != "" }) {
+		notes = append(notes, "Each machine reboots once for all its nodes. Afterwards, those that lead now take over again.")
+	}
 	if c.canary.builtIn {
-		notes = append(notes, "Throughout the roll, a canary "+c.profile.Canary+". The roll fails if one of its writes is lost.")
+		notes = append(notes, "Throughout the roll, a canary "+c.builtInCanaryText()+".")
 	}
 	return notes
+}
+
+func (c *Config) builtInCanaryText() string { return c.profile.Canary(c.members[0].vars) }
+
+// awaitsHandover reports whether a roll must wait until a drained node no longer leads.
+func (c *Config) awaitsHandover() bool {
+	if c.leader.empty() {
+		return false
+	}
+	if c.handsOver {
+		return !c.profile.HandoverIsPartial
+	}
+	return !c.drain.empty() && !c.drainStops
 }

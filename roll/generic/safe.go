@@ -26,10 +26,49 @@ func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 }
 
 // CheckSafeInPlan asks the system whether each of the nodes may stop now, and returns the first refusal.
+// It accepts only the harm that the options of the plan accept.
 //
 // It asks the profile about each node together with those that the plan stops at the same time. The probe
 // "safe" is run for each node alone, and not for a node that does not answer.
 func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
+	return c.judge(p, c.askAbout(ctx, p, nodes))
+}
+
+// PlanSafe is CheckSafeInPlan for a plan that is being made. It first writes the outages and the losses of
+// all its stops into p.
+func (c *Cluster) PlanSafe(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
+	answers := c.askAbout(ctx, p, nodes)
+	listHarms(p, answers)
+	return c.judge(p, answers)
+}
+
+// stopAnswer is the system's answer about the stop of one node.
+type stopAnswer struct {
+	node    string
+	effects system.Effects
+	err     error
+}
+
+func (c *Cluster) askAbout(ctx context.Context, p *roll.Plan, nodes []roll.Node) []stopAnswer {
+	answers := make([]stopAnswer, len(nodes))
+	var g errgroup.Group
+	g.SetLimit(probeConcurrency)
+	for i := range nodes {
+		g.Go(func() error {
+			m, err := c.Config.member(nodes[i].ID)
+			answers[i] = stopAnswer{node: nodes[i].ID, err: err}
+			if err == nil {
+				answers[i].effects, answers[i].err = c.askSafe(ctx, m, c.questionFor(p, &nodes[i]), nodes[i].Live())
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // the functions return no errors
+	return answers
+}
+
+// judge turns the answers into the check "safe". Damage comes before any harm, because no flag overrides it.
+func (c *Cluster) judge(p *roll.Plan, answers []stopAnswer) roll.Check {
 	if !c.Config.hasSafe() {
 		return roll.Check{
 			Name:   checkname.Safe,
@@ -37,29 +76,21 @@ func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []rol
 			Detail: "not checked: whether the system lets a node stop, since there is no probe safe",
 		}
 	}
-
-	refusals := make([]error, len(nodes))
-	warningsByNode := make([][]string, len(nodes))
-	var g errgroup.Group
-	g.SetLimit(probeConcurrency)
-	for i := range nodes {
-		g.Go(func() error {
-			m, err := c.Config.member(nodes[i].ID)
-			refusals[i] = err
-			if err == nil {
-				warningsByNode[i], refusals[i] = c.askSafe(ctx, m, c.questionFor(p, &nodes[i]), nodes[i].Live())
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // the functions return no errors
-
-	for i, err := range refusals {
-		if err != nil {
-			return c.refusalCheck(nodes[i].ID, err)
+	for _, answer := range answers {
+		if answer.err != nil {
+			return c.refusalCheck(answer.node, answer.err)
 		}
 	}
-	warnings := slices.Compact(slices.Sorted(slices.Values(slices.Concat(warningsByNode...))))
+	if node, refusal := unacceptedHarm(p, answers); refusal != nil {
+		return c.refusalCheck(node, refusal)
+	}
+
+	var warnings []string
+	for _, answer := range answers {
+		warnings = append(warnings, answer.effects.Warnings...)
+	}
+	warnings = slices.Compact(slices.Sorted(slices.Values(warnings)))
+	warnings = append(acceptedHarmWarnings(p), warnings...)
 	if len(warnings) > 0 {
 		return roll.Check{Name: checkname.Safe, Level: roll.Warn, Detail: shortened(strings.Join(warnings, "; "))}
 	}
@@ -69,9 +100,9 @@ func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []rol
 // questionFor returns the question that the profile must answer before a node of a plan stops.
 func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
 	q := system.Question{
-		Nodes:            append([]string{n.ID}, p.StopsWith(n.ID)...),
-		Excused:          p.Excused(),
-		AllowUnavailable: p.Options.AllowUnavailable,
+		Nodes:   append([]string{n.ID}, p.StopsWith(n.ID)...),
+		Excused: p.Excused(),
+		Reboots: p.Options.Reboots(),
 	}
 
 	// A roll drains no node that is silent, and drains the others only once. So if such a node leads all
@@ -84,23 +115,23 @@ func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
 	return q
 }
 
-// askSafe asks the profile, and then runs the probe "safe" if the node answers. It returns the profile's
-// warnings. The error is a noAnswerError if it is unknown whether the node may stop.
-func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nodeAnswers bool) (warnings []string, err error) {
+// askSafe asks the profile, and then runs the probe "safe" if the node answers. It returns the effects that
+// the profile foresees. The error is a noAnswerError if it is unknown whether the node may stop.
+func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nodeAnswers bool) (effects system.Effects, err error) {
 	if c.Config.profile != nil {
-		warnings, err = c.builtIn().MayStop(ctx, q)
+		effects, err = c.builtIn().MayStop(ctx, q)
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
-		return nil, system.Refuse(c.profileError(refusal).Error(), refusal.Hint)
+		return effects, system.Refuse(c.profileError(refusal).Error(), refusal.Hint)
 	}
 	if err != nil {
-		return nil, noAnswerError{error: c.profileError(err)}
+		return effects, noAnswerError{error: c.profileError(err)}
 	}
 
 	if nodeAnswers && !c.Config.safe.empty() {
 		err = c.probeWithPeer(ctx, c.Config.safe, m)
 	}
-	return warnings, err
+	return effects, err
 }
 
 // refusalCheck returns the check for an error of askSafe.

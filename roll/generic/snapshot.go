@@ -10,6 +10,7 @@ import (
 	"tidal/node/unstable/checkname"
 	"tidal/node/unstable/probed"
 	"tidal/roll"
+	"tidal/roll/internal/system"
 )
 
 const (
@@ -109,7 +110,8 @@ func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
 	}
 }
 
-func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[struct{}]) {
+func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[system.Effects]) {
+	harm := worstHarmText(&safe.value)
 	_, unanswered := errors.AsType[noAnswerError](safe.err)
 	switch {
 	case safe.asked.Before(s.mu.changed):
@@ -123,6 +125,10 @@ func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[struct{}]) {
 		node.MayStop = new(false)
 		node.WhyNotStop = safe.err.Error()
 		node.Unsafe = true
+	case harm != "":
+		node.MayStop = new(false)
+		node.WhyNotStop = harm
+		node.NeedsConsent = true
 	default:
 		node.MayStop = new(true)
 	}
@@ -141,6 +147,7 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 		SystemRole:  node.SystemRole,
 		Incarnation: node.Incarnation,
 		Alarm:       n.state.value.alarm,
+		Unsupported: n.state.value.unsupportedMode(),
 		Unknown:     map[probed.Probe]string{},
 	}
 	if n.state.answered.IsZero() {

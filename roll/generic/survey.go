@@ -44,7 +44,7 @@ type surveyedNode struct {
 	state       reading[nodeAnswers]
 	lag         reading[float64]
 	certificate reading[*x509.Certificate]
-	safe        reading[struct{}]
+	safe        reading[system.Effects]
 }
 
 // reading holds the latest answer to one of the survey's questions about a node, such as its lag.
@@ -169,9 +169,8 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 		}
 		// As in a roll, the probe "safe" runs only if all other checks pass.
 		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {
-			n.safe.refreshLocked(tasks, &s.mu, func() (struct{}, error) {
-				_, err := c.askSafe(ctx, n.member, system.Question{Nodes: []string{n.member.id}}, true)
-				return struct{}{}, err
+			n.safe.refreshLocked(tasks, &s.mu, func() (system.Effects, error) {
+				return c.askSafe(ctx, n.member, system.Question{Nodes: []string{n.member.id}}, true)
 			})
 		}
 	}

@@ -17,7 +17,7 @@ type Template struct {
 	shell     bool
 	variables []variable
 	input     string // the text that the command gets on stdin
-	builtIn   bool   // the profile does the work, and there are no words
+	builtIn   bool   // the profile supplies the canary, and there are no words
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.

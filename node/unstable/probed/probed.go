@@ -71,6 +71,11 @@ type Node struct {
 	WhyNotStop string           `json:"why_not_stop,omitempty"`
 	Unknown    map[Probe]string `json:"unknown,omitempty"`
 
+	// NeedsConsent is set if only an outage or a loss forbids the stop, which a flag of a roll can accept.
+	NeedsConsent bool `json:"-"`
+	// Unsupported says why the profile cannot judge the node at all.
+	Unsupported string `json:"-"`
+
 	ExpiresSoon bool          `json:"-"`
 	Unsafe      bool          `json:"-"` // The probe safe is the one that forbids the stop.
 	Age         time.Duration `json:"-"` // It is the time since the answer that State comes from.

@@ -1,6 +1,9 @@
 package system
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // RefusalError is the answer no: tidal has seen why a stop would do harm.
 type RefusalError struct {
@@ -25,6 +28,21 @@ func (e *UnknownError) Error() string { return e.Reason }
 func Unknownf(format string, args ...any) error {
 	return &UnknownError{Reason: fmt.Sprintf(format, args...)}
 }
+
+// UnsupportedError says that a node answers, but runs in a mode that the profile cannot judge.
+type UnsupportedError struct{ Reason string }
+
+// Error implements error.
+func (e *UnsupportedError) Error() string { return e.Reason }
+
+// IsUnknown reports whether err is an *UnknownError.
+func IsUnknown(err error) bool {
+	_, isUnknown := errors.AsType[*UnknownError](err)
+	return isUnknown
+}
+
+// CanaryFindsLosses ends the description of a canary that writes.
+const CanaryFindsLosses = ". The roll fails if one of its writes is lost"
 
 // SkipHint is the way on if a node of the recipe is away, and so blocks the stop of others.
 func SkipHint(node string) string {

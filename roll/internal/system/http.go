@@ -11,8 +11,9 @@ import (
 	"strings"
 )
 
-// maxPage limits the size of an HTTP response, in bytes. The metrics of etcd have about 200 KiB.
-const maxPage = 16 << 20
+// maxPage limits the size of an HTTP response, in bytes. NATS needs about 1 KiB for each stream and
+// each consumer.
+const maxPage = 128 << 20
 
 // ErrTimeout is the error of a query that got no answer within its time.
 var ErrTimeout = errors.New("it did not answer in time")
@@ -49,11 +50,14 @@ func Send(client *http.Client, request *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", subject, PlainCause(request.Context(), err))
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxPage))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxPage+1))
 	if err = errors.Join(err, response.Body.Close()); err != nil {
 		return nil, fmt.Errorf("%s: its answer broke off", subject)
 	}
 
+	if len(body) > maxPage {
+		return nil, Unknownf("%s: its answer is longer than %d MiB", subject, maxPage>>20)
+	}
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %w", subject, &StatusError{Code: response.StatusCode, Body: string(body)})
 	}
@@ -73,6 +77,14 @@ func PlainCause(ctx context.Context, err error) error {
 		return request.Err
 	}
 	return err
+}
+
+// CheckBoolean refuses the value of a recipe's key unless it is "true" or "false".
+func CheckBoolean(key string, values map[string]string) error {
+	if text := values[key]; text != "true" && text != "false" {
+		return fmt.Errorf(`%s is %q: want "true" or "false"`, key, text)
+	}
+	return nil
 }
 
 // CheckURL refuses the value of a recipe's key unless it is an HTTP or HTTPS address.

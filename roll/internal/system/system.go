@@ -23,12 +23,23 @@ type Profile struct {
 	// Handover tells the operator what happens to the leader. It continues the sentence "Node a leads,
 	// so it stops only after".
 	Handover string
-	// Canary tells the operator what the canary does. It continues the sentence "A canary".
-	Canary      string
+	// HandoverIsPartial is set if a node may still lead after its handover, so that a roll must not wait
+	// for that to end.
+	HandoverIsPartial bool
+	// HasGroups is set if State names the group of each node.
+	HasGroups bool
+	// SharesMachines is set if several nodes on one machine are a usual layout, which a roll may reboot.
+	SharesMachines bool
+	// Canary tells the operator what the canary does. It continues the sentence "A canary", and gets
+	// the values of the first node.
+	Canary      func(values map[string]string) string
 	CanaryEvery time.Duration
 
 	// Open returns a cluster. It contacts no node.
 	Open func(Recipe) Cluster
+	// ReloadCertificates makes a node read its TLS files again. It is nil if the recipe needs a command
+	// for that.
+	ReloadCertificates func(ctx context.Context, recipe Recipe, node string) error
 }
 
 // Recipe is the operator's description of a cluster.
@@ -63,13 +74,14 @@ type Cluster interface {
 	// State looks at one node.
 	State(ctx context.Context, node string) State
 	// MayStop answers the question with yes if it returns no error, and with no if the error is a
-	// *RefusalError. Any other error means that the answer is unknown. The warnings name what the
-	// operator should know although the answer is yes.
-	MayStop(ctx context.Context, q Question) (warnings []string, _ error)
+	// *RefusalError. Any other error means that the answer is unknown. A yes holds only if the operator
+	// accepts its effects.
+	MayStop(ctx context.Context, q Question) (Effects, error)
 	// CheckHandover tries the credentials that HandOver will need on the leader, and changes nothing.
 	CheckHandover(ctx context.Context, leader string) error
 	// HandOver moves the leadership away from a node, and does nothing if the node does not lead. Among
-	// equally good successors, it takes the first one in preferred.
+	// equally good successors, it takes the first one in preferred. That list has the ready nodes of the
+	// same group that stay up.
 	HandOver(ctx context.Context, node string, preferred []string) error
 	// Canary returns a new canary, which has written nothing yet.
 	Canary() Canary
@@ -96,7 +108,11 @@ type State struct {
 	Leads    bool
 	// Role is the system's own word for what the node is, such as "sync standby".
 	Role string
-	Lag  Reading[uint64]
+	// Group names the nodes that hold the same data, such as a shard.
+	Group string
+	Lag   Reading[uint64]
+	// HasNoLag is set if the node replicates nothing, or has no figure for that.
+	HasNoLag bool
 	// Alarm describes a fault that clients feel, although the node counts as ready.
 	Alarm string
 }
@@ -109,9 +125,8 @@ type Question struct {
 	Undrained []string
 	// Excused lists nodes that may be away, because the operator has left them out of the roll.
 	Excused []string
-	// AllowUnavailable accepts that clients cannot write while the nodes are away. It never accepts a
-	// loss of data.
-	AllowUnavailable bool
+	// Reboots is set if the machines of the nodes would restart too.
+	Reboots bool
 }
 
 // Stops reports whether the node is one of those that would stop.

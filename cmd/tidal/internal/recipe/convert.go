@@ -3,6 +3,7 @@ package recipe
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"strings"
 
 	"tidal/cmd/tidal/internal/shell"
@@ -17,7 +18,9 @@ func Conversion(former shell.ClusterContext, profile string) *shell.RecipeEdit {
 	edit.Result.Profile = profile
 	edit.AddedKeys = append(edit.AddedKeys, shell.AddedKey{After: "kind", Name: "profile", Value: profile})
 
+	keepValkeyUser(edit)
 	removeRules(edit)
+	removeValkeyReload(edit)
 	removeGeneratedQuorum(edit)
 	removeCanaryCommand(edit)
 	removeUnusedHelpers(edit, former.Roll)
@@ -27,39 +30,69 @@ func Conversion(former shell.ClusterContext, profile string) *shell.RecipeEdit {
 // removeRules removes the probes and commands that a built-in profile supplies.
 func removeRules(edit *shell.RecipeEdit) {
 	settings := &edit.Result
-	rules := []struct {
+	type rule struct {
 		key   string
 		value *any
-	}{
+	}
+	rules := []rule{
 		{"ready", &settings.Ready},
 		{"incarnation", &settings.Incarnation},
 		{"version", &settings.Version},
 		{"leader", &settings.Leader},
 		{"lag", &settings.Lag},
 		{"safe", &settings.Safe},
-		{"drain", &settings.Drain},
-		{"drained", &settings.Drained},
 	}
+	if settings.Profile == profileValkey {
+		rules = append(rules, rule{"group", &settings.Group})
+	}
+
+	// A drain that ends the process is no rule, but the way to stop a node, such as lame duck mode.
+	if !settings.DrainStops {
+		rules = append(rules, rule{"drain", &settings.Drain}, rule{"drained", &settings.Drained})
+	}
+
 	for _, rule := range rules {
 		if *rule.value != nil {
 			*rule.value = nil
 			edit.RemovedKeys = append(edit.RemovedKeys, rule.key)
 		}
 	}
-
-	// This key describes the drain that was removed. A built-in drain never stops its node.
-	if settings.DrainStops {
-		settings.DrainStops = false
-		edit.RemovedKeys = append(edit.RemovedKeys, "drain_stops")
-	}
 }
 
-// removeGeneratedQuorum removes the quorum that the recipes for Patroni had: all nodes but one. Any other quorum is
-// the operator's choice.
+// keepValkeyUser turns a user that the operator has added to the command line of valkey-cli into the value user.
+func keepValkeyUser(edit *shell.RecipeEdit) {
+	values := edit.Result.Values
+	commandLines := fmt.Sprint(values["valkey_cli"], " ", values["cli"])
+	found := regexp.MustCompile(`--user +"?([\w.@-]+)`).FindStringSubmatch(commandLines)
+	_, hasUser := values["user"]
+	if edit.Result.Profile != profileValkey || found == nil || hasUser {
+		return
+	}
+
+	values["user"] = found[1]
+	edit.AddedKeys = append(edit.AddedKeys, shell.AddedKey{After: "values.port", Name: "user", Value: found[1]})
+}
+
+// removeValkeyReload removes the generated reload of certificates, which needs valkey-cli. The profile does the same.
+func removeValkeyReload(edit *shell.RecipeEdit) {
+	if edit.Result.TLS == nil || !strings.Contains(fmt.Sprint(edit.Result.TLS.Reload), "{cli} config set tls-cert-file") {
+		return
+	}
+
+	certificates := *edit.Result.TLS
+	certificates.Reload = nil
+	edit.Result.TLS = &certificates
+	edit.RemovedKeys = append(edit.RemovedKeys, "tls.reload")
+}
+
+// removeGeneratedQuorum removes the quorum that the recipes had: all nodes but one for Patroni, and 1 for Valkey.
+// Any other quorum is the operator's choice.
 func removeGeneratedQuorum(edit *shell.RecipeEdit) {
 	settings := &edit.Result
 	isAllNodesButOne := settings.Quorum > 0 && settings.Quorum == len(settings.Nodes)-1
-	if settings.Profile == profilePatroni && isAllNodesButOne {
+	isOfPatroni := settings.Profile == profilePatroni && isAllNodesButOne
+	isOfValkey := settings.Profile == profileValkey && settings.Quorum == 1
+	if isOfPatroni || isOfValkey {
 		settings.Quorum = 0
 		edit.RemovedKeys = append(edit.RemovedKeys, "quorum")
 	}
@@ -85,8 +118,8 @@ func removeCanaryCommand(edit *shell.RecipeEdit) {
 func removeUnusedHelpers(edit *shell.RecipeEdit, rollDefaults shell.RollDefaults) {
 	settings := &edit.Result
 
-	// leads comes before curl, because it uses curl.
-	for _, helper := range []string{"etcdctl", "unset", "leads", "curl"} {
+	// A helper comes before those that it uses: leads before curl, and cli before valkey_cli.
+	for _, helper := range []string{"etcdctl", "unset", "leads", "curl", "nats", "cli", "valkey_cli"} {
 		if _, exists := settings.Values[helper]; !exists {
 			continue
 		}

@@ -11,7 +11,9 @@ import (
 // Releases up to 0.6.0 copied their rules for these systems into each recipe.
 const (
 	profileEtcd    = "etcd"
+	profileNATS    = "nats"
 	profilePatroni = "patroni"
+	profileValkey  = "valkey"
 )
 
 // copiedPhrase is a part of a rule that an earlier release copied into the recipes of a profile.
@@ -28,6 +30,10 @@ func copiedPhrases() []copiedPhrase {
 		{profileEtcd, `echo "$report" | grep ' is unhealthy' || echo "$report"`},
 		{profileEtcd, `[ "$(field MemberID)" = "$(field Leader)" ] || exit 0`},
 		{profileEtcd, `{etcdctl} --endpoints={url} move-leader "$PEER_ID"`},
+		{profileNATS, `has a peer that is offline or behind"; exit 1`},
+		{profileNATS, `error("JetStream's peer \($behind[0]) is offline or behind")`},
+		{profileValkey, `it is a primary without a replica that is online`},
+		{profileValkey, `{peer.node} is marked nofailover, and another replica is not`},
 		{profilePatroni, `Patroni is paused, and would not restart PostgreSQL`},
 		{profilePatroni, `${PATRONI_AUTH:+--user "$PATRONI_AUTH"} {url}/switchover`},
 	}
@@ -50,7 +56,7 @@ func CopiedProfile(settings *generic.Settings) string {
 	return ""
 }
 
-// UnsafeCopyWarning returns a warning if an earlier release copied its rules for etcd or Patroni into the target's
+// UnsafeCopyWarning returns a warning if an earlier release copied its rules into the target's
 // recipe. The warning ends with the command that replaces them. For every other target it returns "".
 func UnsafeCopyWarning(t shell.Target) string {
 	profile := CopiedProfile(&t.Settings)

@@ -24,6 +24,10 @@ const kindUnknown = "unknown"
 // kindRecipe is the kind of the warning that a recipe has the unsafe rules of an earlier release.
 const kindRecipe = "recipe"
 
+// kindLayout is the kind of the warning that a stop would cause an outage or a loss although nothing is
+// damaged, for example because a stream has only one replica.
+const kindLayout = "layout"
+
 // Report is one look at a generic cluster. It is the JSON of `tidal status` and `tidal top`, and
 // its last three fields mean the same as for tidal's clusters.
 type Report struct {
@@ -39,8 +43,13 @@ type Report struct {
 	recipeWarning string
 }
 
-// Unreachable returns an error if every node is down. The fault is then probably on this machine.
+// Unreachable returns an error if every node is down, because the fault is then probably on this machine.
+// It also returns one if the only answers come from nodes that the profile cannot judge.
 func (r *Report) Unreachable() error {
+	at := slices.IndexFunc(r.Nodes, func(n probed.Node) bool { return n.Unsupported != "" })
+	if at >= 0 && !slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.Reachable }) {
+		return &generic.UnsupportedError{Why: r.Nodes[at].Unsupported}
+	}
 	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.State != probed.Down }) {
 		return nil
 	}
@@ -74,6 +83,7 @@ func (r *Report) reserveForRoll() {
 		n.MayStop = new(false)
 		n.WhyNotStop = reason
 		n.Unsafe = false
+		n.NeedsConsent = false
 	}
 }
 
@@ -135,7 +145,8 @@ func (r *Report) clusterFindings() []api.Finding {
 		if n.State == probed.Down || n.State == probed.NotReady {
 			failed++
 		}
-		if n.Role == roll.RoleFollower {
+		// A built-in profile, which sets SystemRole, knows whether its system needs a leader.
+		if n.Role == roll.RoleFollower && n.SystemRole == "" {
 			followers++
 		}
 	}
@@ -199,10 +210,14 @@ func (r *Report) probeFindings() []api.Finding {
 			key := cause{finding.AtRisk, "", " may not stop: " + n.WhyNotStop}
 			nodesByCause[key] = append(nodesByCause[key], n.Node)
 		}
+		if n.NeedsConsent {
+			key := cause{kindLayout, "", " may stop only if you accept that " + n.WhyNotStop}
+			nodesByCause[key] = append(nodesByCause[key], n.Node)
+		}
 	}
 	var out []api.Finding
 	for key, nodes := range nodesByCause {
-		f := api.Finding{Kind: key.kind, Text: key.before + plural.Count(len(nodes), "node") + key.after}
+		f := api.Finding{Kind: key.kind, Planned: key.kind == kindLayout, Text: key.before + plural.Count(len(nodes), "node") + key.after}
 		if len(nodes) == 1 {
 			f.Node = nodes[0]
 			f.Text = key.before + "node " + f.Node + key.after

@@ -72,7 +72,7 @@ func noCanary(name string) error {
 
 // checkPlaceholders fails if a node lacks a value that the preset or the condition needs.
 func checkPlaceholders(conf *generic.Config, o roll.Options) error {
-	usesSSH := reboots(o) || o.If == roll.ConditionRebootRequired
+	usesSSH := o.Reboots() || o.If == roll.ConditionRebootRequired
 	if err := conf.CheckCommand("{host}"); err != nil && usesSSH {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: the preset %w", conf.Name, err)), "give each node the key host")
 	}
@@ -90,7 +90,9 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return g.CheckSafeInPlan(ctx, r.Plan, nodes) }
 	r.DrainStops = g.Config.DrainStops()
 	r.RunForNode = g.RunForNode
-	if o := r.Plan.Options; reboots(o) {
+	r.TakeOver = g.TakeOver
+	g.StopsWith = r.Plan.StopsWith
+	if o := r.Plan.Options; o.Reboots() {
 		r.Driver = &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: g.Cluster, Limit: o.Limit()}
 		r.AroundReboot = g.AroundReboot
 	}
@@ -135,6 +137,7 @@ func canaryChange(was, now string) string {
 }
 
 func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
+	g.markSharedMachines(ctx, v, o)
 	p, err := roll.NewPlan(v, o)
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
@@ -142,10 +145,11 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 	g.Config.Describe(p)
 
 	rolled := p.Pick(v)
-	p.Checks = append(p.Checks, g.CheckSafeInPlan(ctx, p, rolled))
+	safe := g.PlanSafe(ctx, p, rolled)
+	p.Checks = append(p.Checks, safe)
 	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)
 	p.Checks = append(p.Checks, g.checkLogins(ctx, o, rolled)...)
-	if reboots(o) {
+	if o.Reboots() {
 		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
 	}
 	if warning := recipe.UnsafeCopyWarning(g.target); warning != "" {

@@ -43,7 +43,7 @@ type login struct {
 // loginOf recognises the ways in which the presets and the generated recipes restart a node. It returns
 // false for any other command, which tidal cannot try without restarting the node.
 func (g genericCluster) loginOf(o roll.Options) (login, bool) {
-	if reboots(o) {
+	if o.Reboots() {
 		return login{ssh: presetSSH, usesSudo: true}, true
 	}
 	restart, _ := g.target.Restart.(string)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -72,9 +73,17 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 	// If one of the neighbour's nodes is down, the neighbour's plan assumes that this node stops
 	// first. But the main roll sets the order, so also check the node that really stops first.
 	if len(roll.Blocked(part.Checks)) == 0 {
-		first := roll.Question{Nodes: o.Only[:1], AllowUnavailable: o.AllowUnavailable}
+		firstNodes := append([]string{o.Only[0]}, part.StopsWith(o.Only[0])...)
+		first := roll.Question{
+			Nodes:            firstNodes,
+			MaxUnavailable:   len(firstNodes),
+			ShareMachine:     len(firstNodes) > 1,
+			AllowUnavailable: o.AllowUnavailable,
+		}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
 	}
+	h.plan.Outages = append(h.plan.Outages, harmsOfNeighbour(name, part.Outages)...)
+	h.plan.Losses = append(h.plan.Losses, harmsOfNeighbour(name, part.Losses)...)
 	for _, note := range part.Notes {
 		h.plan.Notes = append(h.plan.Notes, "Cluster "+name+": "+note)
 	}
@@ -84,6 +93,28 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 	}
 	return nil
 }
+
+// harmsOfNeighbour returns the harms of a neighbour's plan as the main plan lists them.
+func harmsOfNeighbour(name string, harms []roll.Harm) []roll.Harm {
+	named := slices.Clone(harms)
+	for i := range named {
+		named[i].Subject = neighbourPrefix(name) + named[i].Subject
+	}
+	return named
+}
+
+// lossesOfNeighbour returns the losses that the main plan lists for a neighbour, as that neighbour names them.
+func lossesOfNeighbour(name string, main *roll.Plan) []roll.Harm {
+	var losses []roll.Harm
+	for _, loss := range main.Losses {
+		if subject, isOfNeighbour := strings.CutPrefix(loss.Subject, neighbourPrefix(name)); isOfNeighbour {
+			losses = append(losses, roll.Harm{Subject: subject, Detail: loss.Detail})
+		}
+	}
+	return losses
+}
+
+func neighbourPrefix(name string) string { return "in cluster " + name + ", " }
 
 func neighbourLockedError(name string, open *api.Roll) error {
 	err := fmt.Errorf("cluster %s shares the machines, and its roll %d of %s is %s", name, open.ID, open.By, open.Status)
@@ -99,10 +130,13 @@ func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) 
 	sharesAny := false
 	for _, planned := range h.plan.Nodes {
 		own, _ := h.views[0].Node(planned.Node)
-		at := slices.IndexFunc(v.Nodes, func(other roll.Node) bool { return h.machines.same(own.Address, other.Address) })
-		sharesAny = sharesAny || at >= 0
-		if at >= 0 && planned.Skip == "" {
-			h.plan.SharedHosts = append(h.plan.SharedHosts, roll.SharedHost{Node: own.ID, Cluster: name, OtherNode: v.Nodes[at].ID})
+		rebootsMachine := planned.Skip == "" && h.plan.IsFirstOnMachine(own.ID)
+		for _, other := range v.Nodes {
+			isShared := h.machines.same(own.Address, other.Address)
+			sharesAny = sharesAny || isShared
+			if isShared && rebootsMachine {
+				h.plan.SharedHosts = append(h.plan.SharedHosts, roll.SharedHost{Node: own.ID, Cluster: name, OtherNode: other.ID})
+			}
 		}
 	}
 	if !sharesAny {

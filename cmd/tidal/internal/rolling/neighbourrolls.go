@@ -82,6 +82,7 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		Stall:            main.Options.Stall,
 		MaxRefusals:      defaults.MaxRefusals,
 		AllowUnavailable: defaults.AllowUnavailable || main.Options.AllowUnavailable,
+		AllowDataLoss:    main.Options.AllowDataLoss,
 		Driver:           roll.DriverExec,
 		Command:          roll.Preset(roll.PresetReboot),
 		Preset:           roll.PresetReboot,
@@ -154,9 +155,13 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	if err != nil {
 		return part, nil, err
 	}
+	if other, isGeneric := w.cluster.(genericCluster); isGeneric {
+		other.markSharedMachines(ctx, v, o)
+	}
 	if p, err = roll.NewPlan(v, o); err != nil {
 		return part, nil, err
 	}
+	p.Losses = lossesOfNeighbour(w.target.Name, main.Plan)
 	p.Cluster = w.target.Name
 	p.PartOf = &roll.MainRoll{Cluster: mainName, Roll: main.Roll.ID, Began: main.Roll.Began}
 	part, err = w.begin(ctx, p)

@@ -35,6 +35,7 @@ type Request struct {
 	Stall             *string
 	MaxRefusals       *uint64
 	AllowUnavailable  *bool
+	AllowDataLoss     bool // No key of the operator's file sets it, because each loss is a decision of its own.
 	AllowConfigChange *bool
 	UpgradeTo         string
 	BinaryFile        *string
@@ -80,6 +81,7 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		PauseAfter:        givenOr(request.PauseAfter, file.PauseAfter),
 		MaxRefusals:       givenOr(request.MaxRefusals, file.MaxRefusals),
 		AllowUnavailable:  givenOr(request.AllowUnavailable, file.AllowUnavailable),
+		AllowDataLoss:     request.AllowDataLoss,
 		AllowConfigChange: givenOr(request.AllowConfigChange),
 		Driver:            givenOr(request.Driver, file.Driver, DefaultDriver),
 		Command:           roll.Preset(commandOrPreset),
@@ -93,7 +95,7 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		useRecipe(&o, t)
 	}
 
-	if reboots(o) {
+	if o.Reboots() {
 		file.Stall = cmp.Or(file.Stall, DefaultRebootStall)
 	}
 	var err error
@@ -151,11 +153,11 @@ func checkDriver(request Request, t shell.Target, o roll.Options) error {
 	name := request.Origin
 	if t.IsGeneric() {
 		hint := "the commands of " + t.Name + " are in the operator's file; --command patch-ssh or reboot-ssh replaces its restart"
-		if o.Command != "" && !reboots(o) {
+		if o.Command != "" && !o.Reboots() {
 			return shell.WithHint(shell.Usagef("%s: this --command is only for tidal clusters", name), hint)
 		}
 		driver := givenOr(request.Driver, t.Roll.Driver, roll.DriverExec)
-		if driver != roll.DriverExec || (request.Driver != nil && !reboots(o)) {
+		if driver != roll.DriverExec || (request.Driver != nil && !o.Reboots()) {
 			return shell.WithHint(shell.Usagef("%s: --driver is only for tidal clusters", name), hint)
 		}
 		return nil
@@ -174,7 +176,7 @@ func checkDriver(request Request, t shell.Target, o roll.Options) error {
 // that a plain restart still restarts every node.
 func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Options) error {
 	name := request.Origin
-	if reboots(*o) {
+	if o.Reboots() {
 		named := slices.Concat(file.SharesHosts, request.SharesHosts)
 		o.SharesHosts = slices.Compact(slices.Sorted(slices.Values(named)))
 	} else if file.If == roll.ConditionRebootRequired {
@@ -182,7 +184,7 @@ func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Option
 	}
 	o.If = givenOr(request.If, file.If)
 	switch {
-	case len(request.SharesHosts) > 0 && !reboots(*o):
+	case len(request.SharesHosts) > 0 && !o.Reboots():
 		return shell.Usagef("%s: --shares-hosts goes with --command patch-ssh or reboot-ssh", name)
 	case len(o.SharesHosts) > 0 && o.MaxUnavailable > 1:
 		return shell.WithHint(shell.Usagef("%s: machines that several clusters share are rebooted one at a time", name), "add --max-unavailable 1")

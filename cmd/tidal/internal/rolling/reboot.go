@@ -1,6 +1,7 @@
 package rolling
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -13,12 +14,6 @@ import (
 	"tidal/node/unstable/checkname"
 	"tidal/roll"
 )
-
-func reboots(o roll.Options) bool {
-	preset := o.PresetName()
-	runsCommands := o.Driver == roll.DriverExec || o.Driver == roll.KindGeneric
-	return runsCommands && (preset == roll.PresetReboot || preset == roll.PresetPatch)
-}
 
 // machines maps hosts to their IP addresses, to tell whether two addresses lead to the same
 // machine. This is needed because one cluster may list a machine by its name, and another by its IP
@@ -64,17 +59,50 @@ func (m machines) isThisMachine(address string) bool {
 	})
 }
 
-// checkHosts blocks the reboot of a machine that has a second node, or that runs the roll itself.
+// markSharedMachines sets Node.Machine for the nodes of v that share their machine with another one, if
+// the roll reboots machines and the profile can stop several nodes together.
+func (g genericCluster) markSharedMachines(ctx context.Context, v *roll.View, o roll.Options) {
+	if !o.Reboots() || !g.Config.SharesMachines() {
+		return
+	}
+
+	m := machines{}
+	m.resolve(ctx, addressesOf(v))
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		first := slices.IndexFunc(v.Nodes, func(other roll.Node) bool { return m.same(other.Address, n.Address) })
+		if first < i {
+			v.Nodes[first].Machine = cmp.Or(v.Nodes[first].Machine, hostOf(v.Nodes[first].Address))
+			n.Machine = v.Nodes[first].Machine
+		}
+	}
+}
+
+// checkHosts blocks the reboot of a machine that runs the roll itself, or that has a second node which the
+// plan does not stop with the first.
 func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
+	detail := "each node has a host of its own, which is not this machine"
 	for _, n := range rebooted {
 		for _, other := range v.Nodes {
-			if other.ID != n.ID && m.same(other.Address, n.Address) {
-				return roll.Check{
-					Name:   checkname.Hosts,
-					Level:  roll.Block,
-					Detail: fmt.Sprintf("a reboot of %s would stop the nodes %s and %s", hostOf(n.Address), n.ID, other.ID),
-					Hint:   "give each node a machine of its own",
-				}
+			if other.ID == n.ID || !m.same(other.Address, n.Address) {
+				continue
+			}
+			mayStopTogether := n.Machine != "" && n.Machine == other.Machine
+			isRebooted := slices.ContainsFunc(rebooted, func(x roll.Node) bool { return x.ID == other.ID })
+			if mayStopTogether && isRebooted {
+				detail = "the nodes of each host stop together, and no host is this machine"
+				continue
+			}
+
+			hint := "give each node a machine of its own"
+			if mayStopTogether {
+				hint = "name all nodes of a machine with --only, or all with --skip"
+			}
+			return roll.Check{
+				Name:   checkname.Hosts,
+				Level:  roll.Block,
+				Detail: fmt.Sprintf("a reboot of %s would stop the nodes %s and %s", hostOf(n.Address), n.ID, other.ID),
+				Hint:   hint,
 			}
 		}
 	}
@@ -88,11 +116,7 @@ func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 			}
 		}
 	}
-	return roll.Check{
-		Name:   checkname.Hosts,
-		Level:  roll.OK,
-		Detail: "each node has a host of its own, which is not this machine",
-	}
+	return roll.Check{Name: checkname.Hosts, Level: roll.OK, Detail: detail}
 }
 
 // hostOf returns the host of a tidal node's URL, or of a recipe's host, which may begin with USER@.

@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/roll"
+	"tidal/tui"
 )
 
 // printPlan prints a plan. The commands come first because they are long, and the steps and checks
@@ -35,6 +36,9 @@ func (w *Session) printPlan(p *roll.Plan) error {
 			return err
 		}
 	}
+	if err := w.printHarms(p); err != nil {
+		return err
+	}
 	var rows [][]string
 	for _, c := range p.Checks {
 		if !w.brief || c.Level != roll.OK {
@@ -47,11 +51,40 @@ func (w *Session) printPlan(p *roll.Plan) error {
 	return w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
 }
 
+// printHarms lists what the roll would make unavailable, and what it would erase. It never shortens the
+// second list, because --allow-data-loss accepts exactly that.
+func (w *Session) printHarms(p *roll.Plan) error {
+	const shownOutages = 20
+
+	outages := harmLines(p.Outages)
+	if hidden := len(outages) - shownOutages; hidden > 0 && !w.invocation.Verbose {
+		outages = append(outages[:shownOutages], fmt.Sprintf("  --verbose shows %d more.", hidden))
+	}
+	if len(outages) > 0 {
+		if err := w.app.WriteTextf("Unavailable during the roll, which needs --allow-unavailable:\n%s\n\n", strings.Join(outages, "\n")); err != nil {
+			return err
+		}
+	}
+
+	if len(p.Losses) == 0 {
+		return nil
+	}
+	return w.app.WriteTextf("Erased by the roll, which needs --allow-data-loss:\n%s\n\n", strings.Join(harmLines(p.Losses), "\n"))
+}
+
+func harmLines(harms []roll.Harm) []string {
+	var lines []string
+	for _, harm := range harms {
+		lines = append(lines, "  "+tui.Clean(harm.Subject+" "+harm.Detail))
+	}
+	return lines
+}
+
 // actionText says what the roll does to the nodes, such as "restarted" or "rebooted". The result
 // completes the sentence "The nodes will be ...".
 func actionText(o roll.Options) string {
 	switch {
-	case !reboots(o):
+	case !o.Reboots():
 		return "restarted"
 	case o.PresetName() == roll.PresetPatch:
 		return "patched and rebooted"
@@ -95,7 +128,7 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		roll.KindGeneric:      "restart by commands",
 	}
 	method := methodsByDriver[p.Options.Driver]
-	if p.Kind == roll.KindGeneric && reboots(p.Options) {
+	if p.Kind == roll.KindGeneric && p.Options.Reboots() {
 		method = p.Options.Preset
 	}
 	headings = []string{"NODE", "STEP", "READY", "ROLE", "TABLES", "ZONE", "VERSION", "INCARNATION"}

@@ -135,7 +135,7 @@ func (w *Session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*ro
 // other clusters on those machines.
 func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	p, err := w.cluster.plan(ctx, v, o, b)
-	if err != nil || !reboots(o) {
+	if err != nil || !o.Reboots() {
 		return p, err
 	}
 	return p, w.planSharedHosts(ctx, v, p)
@@ -200,14 +200,30 @@ func (w *Session) showAndCheck(p *roll.Plan) error {
 }
 
 func (w *Session) confirm(p *roll.Plan) error {
+	atOnce := max(p.Options.MaxUnavailable, 1)
+	for _, n := range p.Nodes {
+		if n.Machine != "" {
+			atOnce = max(atOnce, len(p.StopsWith(n.Node))+1)
+		}
+	}
+
 	what := fmt.Sprintf("%d of %s of cluster %s will be %s, at most %d at a time.",
-		len(p.Rolled()), plural.Count(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), max(p.Options.MaxUnavailable, 1))
+		len(p.Rolled()), plural.Count(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), atOnce)
+	if len(p.Losses) > 0 {
+		what += " This erases the data that the plan lists."
+	}
 	return w.invocation.Confirm(what, p.Cluster)
 }
 
 // begin takes the lock, and stores the plan in the journal.
 func (w *Session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
-	data, err := json.Marshal(p)
+	// The journal limits the size of a plan, and a cluster of NATS may have thousands of outages. A roll
+	// does not need their list, unlike that of the losses.
+	const storedOutages = 100
+	stored := *p
+	stored.Outages = p.Outages[:min(len(p.Outages), storedOutages)]
+
+	data, err := json.Marshal(&stored)
 	if err != nil {
 		return api.Roll{}, err
 	}
@@ -247,7 +263,18 @@ func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b
 	if err != nil {
 		return nil, err
 	}
-	return p, checkSets(saved, p, path)
+	return p, cmp.Or(checkSets(saved, p, path), checkLosses(saved, p, path))
+}
+
+// checkLosses fails if the plan that was just made would erase something that the saved one does not list.
+func checkLosses(saved, now *roll.Plan, path string) error {
+	for _, loss := range now.Losses {
+		if !saved.ListsLoss(loss.Subject) {
+			change := fmt.Errorf("the cluster has changed since the plan was made: %s %s", loss.Subject, loss.Detail)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, change), "make a new plan: tidal roll plan --out "+path)
+		}
+	}
+	return nil
 }
 
 // checkSets compares a saved plan with the plan that was just made from its options. It fails if

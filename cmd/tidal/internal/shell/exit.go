@@ -133,6 +133,9 @@ func codeOfKind(err error) ExitCode {
 	if _, ok := errors.AsType[*generic.SilentError](err); ok {
 		return ExitUnreachable
 	}
+	if _, ok := errors.AsType[*generic.UnsupportedError](err); ok {
+		return ExitConfig
+	}
 	if _, ok := errors.AsType[*generic.BusyError](err); ok {
 		return ExitLocked
 	}

@@ -22,7 +22,7 @@ func Profile() system.Profile {
 		CheckValues: checkValues,
 		LagUnit:     "entries",
 		Handover:    "it has handed its leadership to another member",
-		Canary:      "writes the key " + canaryKey,
+		Canary:      func(map[string]string) string { return "writes the key " + canaryKey + system.CanaryFindsLosses },
 		CanaryEvery: 500 * time.Millisecond,
 		Open:        open,
 	}
@@ -60,7 +60,7 @@ func (c *cluster) State(ctx context.Context, id string) system.State {
 }
 
 // MayStop implements system.Cluster.
-func (c *cluster) MayStop(ctx context.Context, q system.Question) ([]string, error) {
+func (c *cluster) MayStop(ctx context.Context, q system.Question) (system.Effects, error) {
 	return c.observe(ctx, q.Nodes).mayStop(&q)
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // mayStop implements system.Cluster.MayStop. The first rule that does not pass gives the answer.
-func (s *snapshot) mayStop(q *system.Question) (warnings []string, _ error) {
+func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
 	rules := []func(*system.Question) error{
 		s.checkAnswers,
 		s.checkIdentities,
@@ -23,10 +23,10 @@ func (s *snapshot) mayStop(q *system.Question) (warnings []string, _ error) {
 	}
 	for _, rule := range rules {
 		if err := rule(q); err != nil {
-			return nil, err
+			return system.Effects{}, err
 		}
 	}
-	return s.warnings(), nil
+	return system.Effects{Warnings: s.warnings()}, nil
 }
 
 // checkAnswers gives an unknown if a query has failed for a cause that says nothing about the member,

@@ -92,7 +92,6 @@ func TestRulesFollowTheOptionsOfTheRoll(t *testing.T) {
 		{"a voter with the learner", "learner", system.Question{Nodes: []string{"b", "d"}}, "yes"},
 		{"two voters beside the learner", "learner", system.Question{Nodes: []string{"b", "c"}}, "no: 1 of 3 voters would remain.*"},
 		{"one of three is excused", "c-down", system.Question{Nodes: []string{"b"}, Excused: []string{"c"}}, "no: 1 of 3 voters would remain.*"},
-		{"an outage is accepted", "two-voters", system.Question{Nodes: []string{"b"}, AllowUnavailable: true}, "no: 1 of 2 voters.*"},
 		{"one of five is down", "e-of-five-down", system.Question{Nodes: []string{"b"}}, "no: e does not answer.*"},
 		{"one of five is excused", "e-of-five-down", system.Question{Nodes: []string{"b"}, Excused: []string{"e"}}, "yes"},
 	}

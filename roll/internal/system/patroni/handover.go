@@ -46,7 +46,7 @@ func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) e
 
 	s := c.observe(ctx, []string{id})
 	// The checks of the roll have settled which other nodes may be away, and whether commits may hang.
-	question := &system.Question{Nodes: []string{id}, AllowUnavailable: true}
+	question := &system.Question{Nodes: []string{id}}
 	for _, other := range c.recipe.Nodes {
 		if other.ID != id {
 			question.Excused = append(question.Excused, other.ID)

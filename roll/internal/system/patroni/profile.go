@@ -30,7 +30,9 @@ func Profile() system.Profile {
 		LagUnit:     "bytes",
 		Version:     normalVersion,
 		Handover:    "a switchover, which restarts its PostgreSQL and pauses writes for some seconds",
-		Canary:      "commits messages to the write-ahead log, or only reads in a standby cluster",
+		Canary: func(map[string]string) string {
+			return "commits messages to the write-ahead log, or only reads in a standby cluster" + system.CanaryFindsLosses
+		},
 		CanaryEvery: time.Second,
 		Open:        open,
 	}
@@ -80,6 +82,6 @@ func (c *cluster) State(ctx context.Context, id string) system.State {
 }
 
 // MayStop implements system.Cluster.
-func (c *cluster) MayStop(ctx context.Context, q system.Question) ([]string, error) {
+func (c *cluster) MayStop(ctx context.Context, q system.Question) (system.Effects, error) {
 	return c.observe(ctx, q.Nodes).mayStop(&q)
 }

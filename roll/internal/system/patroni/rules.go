@@ -11,7 +11,7 @@ import (
 const listHint = "`patronictl list` and Patroni's log show the cause"
 
 // mayStop implements system.Cluster.MayStop. The first rule that does not pass gives the answer.
-func (s *snapshot) mayStop(q *system.Question) (warnings []string, _ error) {
+func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
 	rules := []func(*system.Question) error{
 		s.checkAnswers,
 		s.checkIdentities,
@@ -24,18 +24,11 @@ func (s *snapshot) mayStop(q *system.Question) (warnings []string, _ error) {
 	}
 	for _, rule := range rules {
 		if err := rule(q); err != nil {
-			return nil, err
+			return system.Effects{}, err
 		}
 	}
 
-	warnings = s.warnings(q)
-	if outage := s.checkCommitsGoOn(q); outage != nil {
-		if !q.AllowUnavailable {
-			return nil, outage
-		}
-		warnings = append(warnings, outage.Error())
-	}
-	return warnings, nil
+	return system.Effects{Warnings: s.warnings(q), Outages: s.hangingCommits(q)}, nil
 }
 
 // checkAnswers requires the list of members from every node that answers. A node without it has lost the

@@ -29,7 +29,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 	}
 
 	const (
-		strictHangs  = "no: commits would hang: synchronous_mode_strict needs 1 of the standbys, and 0 would remain"
+		strictHangs  = "outage: commits would hang: synchronous_mode_strict needs 1 of the standbys, and 0 would remain"
 		bLags        = `no: b lags by \d+ bytes.*`
 		bIsCutOff    = "no: b does not stream"
 		expired      = "no: the password of the role replicator has expired.*"
@@ -54,7 +54,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 		{"strict", []string{"leader", "sync standby", "replica"}, allMay},
 		{"strict-c-nosync", []string{"leader", "sync standby", "replica"}, []string{strictHangs, strictHangs, "yes"}},
 		{"strict-hangs", []string{"leader, not ready: its commits hang.*", "down: .*", "down: .*"}, []string{"no: b is down", "yes", "yes"}},
-		{"b-named-synchronous", healthy, []string{"yes", "no: commits would hang: synchronous_standby_names.*", "yes"}},
+		{"b-named-synchronous", healthy, []string{"yes", "outage: commits would hang: synchronous_standby_names.*", "yes"}},
 		{"b-replay-held-by-query", healthy, []string{bLags, "yes", bLags}},
 		{"b-receiver-frozen", healthy, []string{bLags, "yes", bLags}},
 		{"b-cannot-log-in", []string{"leader", "replica, not ready: it does not stream.*", "replica"}, []string{bIsCutOff, "yes", bIsCutOff}},
@@ -106,9 +106,7 @@ func TestRulesFollowTheOptionsOfTheRoll(t *testing.T) {
 	}{
 		{"a leader that nothing drains", "healthy", system.Question{Nodes: a, Undrained: a}, "no: a leads, and would stop without a switchover.*"},
 		{"a replica that nothing drains", "healthy", system.Question{Nodes: b, Undrained: b}, "yes"},
-		{"both standbys in strict mode", "strict", system.Question{Nodes: []string{"b", "c"}}, "no: commits would hang.*"},
-		{"an outage is accepted", "strict-c-nosync", system.Question{Nodes: b, AllowUnavailable: true}, "yes: commits would hang.*"},
-		{"an outage is no excuse for a loss", "b-cannot-log-in", system.Question{Nodes: a, AllowUnavailable: true}, "no: b does not stream"},
+		{"both standbys in strict mode", "strict", system.Question{Nodes: []string{"b", "c"}}, "outage: commits would hang.*"},
 		{"a node that is off is excused", "c-down", system.Question{Nodes: a, Excused: []string{"c"}}, "yes"},
 		{"the only successor stops too", "c-delayed", system.Question{Nodes: []string{"a", "b"}}, "no: no member can take over from a"},
 	}

@@ -9,8 +9,8 @@ import (
 
 // This file decides whether commits would find the synchronous standbys that they wait for.
 
-// checkCommitsGoOn refuses a stop during which commits would hang.
-func (s *snapshot) checkCommitsGoOn(q *system.Question) error {
+// hangingCommits returns an outage if commits would hang during a stop.
+func (s *snapshot) hangingCommits(q *system.Question) []system.Harm {
 	leader := s.leader()
 	if leader == nil || s.commitsHang() {
 		return nil // No stop can make this worse, and a restart may bring a standby back.
@@ -30,8 +30,11 @@ func (s *snapshot) checkCommitsGoOn(q *system.Question) error {
 	if s.config.Value.isSynchronous() {
 		cause = "synchronous_mode_strict"
 	}
-	return system.Refuse(fmt.Sprintf("commits would hang: %s needs %d of the standbys, and %d would remain", cause, needed, remaining),
-		"add a standby first; or accept with --allow-unavailable that no client can commit until the node is back, which loses no data")
+	return []system.Harm{{
+		Subject: "commits",
+		Detail:  fmt.Sprintf("would hang: %s needs %d of the standbys, and %d would remain", cause, needed, remaining),
+		Remedy:  "add a standby first",
+	}}
 }
 
 // commitsHang reports whether the primary lacks synchronous standbys already. While Patroni manages them,

@@ -3,6 +3,7 @@ package systemtest
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,9 +11,10 @@ import (
 )
 
 // Verdict returns the answer to a question as a text: "yes", "yes: WARNINGS", "no: REASON" or "?: CAUSE".
+// A yes that needs consent begins with "loss: " or "outage: " instead, and lists each harm.
 func Verdict(t *testing.T, cluster system.Cluster, q system.Question) string {
 	t.Helper()
-	warnings, err := cluster.MayStop(t.Context(), q)
+	effects, err := cluster.MayStop(t.Context(), q)
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
 		if refusal.Hint == "" {
 			t.Errorf("the refusal %q shows no way on", refusal.Reason)
@@ -22,10 +24,27 @@ func Verdict(t *testing.T, cluster system.Cluster, q system.Question) string {
 	if err != nil {
 		return "?: " + err.Error()
 	}
-	if len(warnings) > 0 {
-		return "yes: " + strings.Join(warnings, "; ")
+
+	harms := slices.Concat(describeHarms(t, "loss: ", effects.Losses), describeHarms(t, "outage: ", effects.Outages))
+	switch {
+	case len(harms) > 0:
+		return strings.Join(harms, "; ")
+	case len(effects.Warnings) > 0:
+		return "yes: " + strings.Join(effects.Warnings, "; ")
 	}
 	return "yes"
+}
+
+func describeHarms(t *testing.T, prefix string, harms []system.Harm) []string {
+	t.Helper()
+	var texts []string
+	for _, harm := range harms {
+		if harm.Remedy == "" {
+			t.Errorf("%q shows no way on", harm)
+		}
+		texts = append(texts, prefix+harm.String())
+	}
+	return texts
 }
 
 // Condition returns the state of a node as a text: "ROLE", "ROLE, not ready: WHY", "ROLE, ?: WHY", "down: WHY"

@@ -13,6 +13,7 @@ import (
 const (
 	flagAllowConfigChange = "allow-config-change"
 	flagAllowUnavailable  = "allow-unavailable"
+	flagAllowDataLoss     = "allow-data-loss"
 	flagBinary            = "binary"
 	flagByZone            = "by-zone"
 	flagCommand           = "command"
@@ -46,6 +47,7 @@ type rollFlags struct {
 	stall             string
 	maxRefusals       uint64
 	allowUnavailable  bool
+	allowDataLoss     bool
 	allowConfigChange bool
 	upgradeTo         string
 	binary            string
@@ -131,7 +133,12 @@ func planFlags(flags *rollFlags) []cli.Flag {
 		&cli.BoolFlag{
 			Name:        flagAllowUnavailable,
 			Destination: &flags.allowUnavailable,
-			Usage:       "also restart nodes that hold the only replica of a table",
+			Usage:       "also restart nodes without which a table, a stream or a shard is unavailable",
+		},
+		&cli.BoolFlag{
+			Name:        flagAllowDataLoss,
+			Destination: &flags.allowDataLoss,
+			Usage:       "also restart nodes of NATS or Valkey although that erases the data which the plan lists",
 		},
 		&cli.BoolFlag{
 			Name:        flagAllowConfigChange,
@@ -246,6 +253,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		Stall:             ifGiven(c, flagStall, flags.stall),
 		MaxRefusals:       ifGiven(c, flagMaxRefusals, flags.maxRefusals),
 		AllowUnavailable:  ifGiven(c, flagAllowUnavailable, flags.allowUnavailable),
+		AllowDataLoss:     flags.allowDataLoss,
 		AllowConfigChange: ifGiven(c, flagAllowConfigChange, flags.allowConfigChange),
 		UpgradeTo:         flags.upgradeTo,
 		BinaryFile:        ifGiven(c, flagBinary, flags.binary),

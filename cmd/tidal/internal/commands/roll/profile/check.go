@@ -29,7 +29,7 @@ func (c Cluster) check(d defaults) error {
 	if (c.Cert == "") != (c.Key == "") || (c.Cert != "" && c.CA == "") {
 		return errors.New("a client certificate needs --ca, --cert and --key")
 	}
-	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkUsesTLS(d), c.checkRestart())
+	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkUsesTLS(), c.checkRestart())
 }
 
 func (c Cluster) checkNodes(d defaults) error {
@@ -128,10 +128,9 @@ func isPositiveDuration(text string) bool {
 	return err == nil && length > 0
 }
 
-// checkUsesTLS refuses trusted authorities that no connection of a built-in profile would use.
-func (c Cluster) checkUsesTLS(d defaults) error {
-	wantsTLS := d.isBuiltIn && c.CA != ""
-	if wantsTLS && len(c.tlsAddresses()) == 0 {
+// checkUsesTLS refuses trusted authorities that no connection would use.
+func (c Cluster) checkUsesTLS() error {
+	if c.CA != "" && len(c.tlsAddresses()) == 0 {
 		return errors.New("--ca is for TLS, and the values of --set turn all TLS off: leave out one of them")
 	}
 	return nil

@@ -18,10 +18,8 @@ var templates embed.FS
 
 // defaults are the settings of a profile besides its template.
 type defaults struct {
-	unit       string
-	minNodes   int
-	drainStops bool // whether the drain ends the process when systemd runs the node
-	isBuiltIn  bool // whether tidal has the rules, so that the recipe only names its profile
+	unit     string
+	minNodes int
 
 	// values are in every recipe of the profile.
 	values map[string]string
@@ -34,29 +32,28 @@ func profiles() map[string]defaults {
 		"etcd": {
 			unit:           "etcd",
 			minNodes:       3,
-			isBuiltIn:      true,
 			values:         map[string]string{"port": "2379"},
 			optionalValues: []string{valueScheme, "http_port", "http_scheme"},
 		},
 		"nats": {
-			unit:       "nats-server",
-			minNodes:   3,
-			drainStops: true,
+			unit:     "nats-server",
+			minNodes: 3,
 			values: map[string]string{
 				"port":           "4222",
 				"monitor_port":   "8222",
 				"monitor_scheme": "http",
 			},
+			optionalValues: []string{valueHandshakeFirst, "canary_stream", "canary_subject"},
 		},
 		"valkey": {
-			unit:     "valkey-server",
-			minNodes: 2,
-			values:   map[string]string{"port": "6379"},
+			unit:           "valkey-server",
+			minNodes:       2,
+			values:         map[string]string{"port": "6379"},
+			optionalValues: []string{"user", "verify_host"},
 		},
 		"patroni": {
-			unit:      "patroni",
-			minNodes:  2,
-			isBuiltIn: true,
+			unit:     "patroni",
+			minNodes: 2,
 			values: map[string]string{
 				"port":        "8008",
 				"pg_port":     "5432",
@@ -70,9 +67,10 @@ func profiles() map[string]defaults {
 
 // These values have checks of their own, or decide where a node serves a certificate.
 const (
-	valueScheme       = "scheme"
-	valueSSLMode      = "pg_sslmode"
-	valueCatchUpLimit = "catch_up_limit"
+	valueScheme         = "scheme"
+	valueHandshakeFirst = "handshake_first"
+	valueSSLMode        = "pg_sslmode"
+	valueCatchUpLimit   = "catch_up_limit"
 )
 
 // Names returns the names of the profiles.
@@ -131,22 +129,17 @@ func Render(c Cluster) (string, error) {
 		return "", err
 	}
 
-	layout := "scripted.tmpl"
-	if d.isBuiltIn {
-		layout = "builtin.tmpl"
-	}
+	const layout = "recipe.tmpl"
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
 			"quote":        quote,
 			"quoteAll":     quoteAll,
 			"quoteList":    quoteList,
-			"each":         c.each,
 			"tlsAddresses": c.tlsAddresses,
-			"drainStops":   func() bool { return d.drainStops },
 			"sshOptions":   func() string { return sshopts.Unattended },
 			"file":         func(key string) string { return files[key] },
 		}).
-		ParseFS(templates, layout, "parts.tmpl", c.Profile+".tmpl")
+		ParseFS(templates, layout, c.Profile+".tmpl")
 	if err != nil {
 		return "", err
 	}
@@ -159,34 +152,27 @@ func Render(c Cluster) (string, error) {
 // allValues returns the values of the recipe: those of the profile, overridden by those of the user.
 func (c Cluster) allValues(d defaults) map[string]string {
 	values := maps.Clone(d.values)
-	if d.isBuiltIn && c.CA != "" {
+	if slices.Contains(d.optionalValues, valueScheme) && c.CA != "" {
 		values[valueScheme] = "https"
 	}
 	maps.Copy(values, c.Values)
 	return values
 }
 
-// tlsAddresses returns the addresses at which a node of a built-in profile serves a certificate.
+// tlsAddresses returns the addresses at which a node serves a certificate.
 func (c Cluster) tlsAddresses() []string {
+	if c.Profile == "nats" && c.Values[valueHandshakeFirst] != "true" {
+		return []string{"nats://{host}:{port}"}
+	}
+
 	var addresses []string
-	if c.Values[valueScheme] == "https" {
+	if c.Values[valueScheme] != "http" {
 		addresses = append(addresses, "{host}:{port}")
 	}
 	if c.Profile == "patroni" && c.Values[valueSSLMode] != "disable" {
 		addresses = append(addresses, "postgres://{host}:{pg_port}")
 	}
 	return addresses
-}
-
-// each fills in format once for each node, and joins the results with sep. {host} becomes the
-// node's host. {port} becomes the node's port if it has its own, and otherwise remains as the
-// placeholder for the cluster's port.
-func (c Cluster) each(format, sep string) string {
-	var all []string
-	for _, n := range c.Nodes {
-		all = append(all, strings.NewReplacer("{host}", n.Host, "{port}", cmp.Or(n.Port, "{port}")).Replace(format))
-	}
-	return strings.Join(all, sep)
 }
 
 // quote returns a text as a TOML string.

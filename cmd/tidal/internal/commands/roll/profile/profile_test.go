@@ -47,15 +47,11 @@ func TestEachProfileIsValidWithEachRestartAndTLS(t *testing.T) {
 		for _, c := range []profile.Cluster{{}, {StatefulSet: "db", Namespace: "n", CA: "/ca"}, {Command: "true", CA: "/ca", Cert: "/cert", Key: "/key"}} {
 			c.Profile = name
 			context, commands := planned(t, c)
-			hasProbes := commands["safe"] != "" && commands["leader"] != "" && commands["version"] != ""
-			hasOwnRules := hasProbes && strings.Contains(commands["canary"], "10.0.0.2")
-			if context.Profile != name && !hasOwnRules {
+			if context.Profile != name || commands["safe"] != "" {
 				t.Errorf("%+v: %q", c, commands)
 			}
 			for what, command := range commands {
 				if script, ok := strings.CutPrefix(command, "/bin/sh -c "); ok {
-					script, _, _ = strings.Cut(script, "  finds ")
-					script, _, _ = strings.Cut(script, "  jq ")
 					if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", "/bin/sh -n -c "+script).CombinedOutput(); err != nil {
 						t.Errorf("%+v: %s: %s", c, what, out)
 					}
@@ -135,22 +131,26 @@ func TestEtcdMembersMayShareAHost(t *testing.T) {
 	}
 }
 
-func TestRecipesOfBuiltInProfilesAreShortAndHaveNoRules(t *testing.T) {
+func TestRecipesAreShortAndHaveNoRules(t *testing.T) {
 	t.Parallel()
 	nodes := []profile.Node{{ID: "a", Host: "a"}, {ID: "b", Host: "b"}, {ID: "c", Host: "c"}}
-	for _, name := range []string{"etcd", "patroni"} {
+	for _, name := range profile.Names() {
 		text, err := profile.Render(profile.Cluster{Profile: name, Name: "db", Nodes: nodes})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if lines := strings.Count(text, "\n"); lines > 30 {
+		if lines := strings.Count(text, "\n"); lines > 35 {
 			t.Errorf("%s has %d lines:\n%s", name, lines, text)
 		}
 
 		context, _ := planned(t, profile.Cluster{Profile: name})
 		keys := context.Keys()
 		slices.Sort(keys)
-		if want := []string{"nodes", "profile", "restart", "values"}; !slices.Equal(keys, want) {
+		want := []string{"nodes", "profile", "restart", "values"}
+		if name == "nats" {
+			want = append([]string{"drain", "drain_stops"}, want...) // for lame duck mode
+		}
+		if !slices.Equal(keys, want) {
 			t.Errorf("%s has the keys %v, want %v", name, keys, want)
 		}
 	}
@@ -166,12 +166,15 @@ func TestOnlyAddressesWithTLSAreServed(t *testing.T) {
 		wantServed []string
 	}{
 		{"etcd", nil, "https", []string{api}},
+		{"valkey", nil, "", []string{api}},
+		{"nats", nil, "", []string{"nats://" + api}},
+		{"nats", map[string]string{"handshake_first": "true"}, "", []string{api}},
 		{"patroni", nil, "https", []string{api, postgres}},
 		{"patroni", map[string]string{"scheme": "http"}, "http", []string{postgres}},
 		{"patroni", map[string]string{"pg_sslmode": "disable"}, "https", []string{api}},
 	} {
 		context, _ := planned(t, profile.Cluster{Profile: tc.profile, CA: "/ca", Values: tc.values})
-		if context.Values["scheme"] != tc.wantScheme || !slices.Equal(context.TLS.Served, tc.wantServed) {
+		if scheme, _ := context.Values["scheme"].(string); scheme != tc.wantScheme || !slices.Equal(context.TLS.Served, tc.wantServed) {
 			t.Errorf("%+v: the scheme is %v, and served is %q", tc, context.Values["scheme"], context.TLS.Served)
 		}
 	}

@@ -1,0 +1,101 @@
+package generic
+
+import (
+	"fmt"
+	"slices"
+
+	"tidal/node/unstable/plural"
+	"tidal/roll"
+	"tidal/roll/internal/system"
+)
+
+// This file decides whether the operator has accepted the outages and the losses that a profile foresees.
+
+// listHarms writes the outages and the losses of all answers into a plan.
+func listHarms(p *roll.Plan, answers []stopAnswer) {
+	isListed := map[string]bool{}
+	for _, answer := range answers {
+		if isListed[answer.node] || answer.err != nil {
+			continue
+		}
+		// The answer about a node also covers those that stop with it.
+		for _, other := range p.StopsWith(answer.node) {
+			isListed[other] = true
+		}
+		p.Outages = append(p.Outages, harmsForPlan(answer.effects.Outages)...)
+		p.Losses = append(p.Losses, harmsForPlan(answer.effects.Losses)...)
+	}
+	p.Outages = slices.Compact(p.Outages)
+}
+
+func harmsForPlan(harms []system.Harm) []roll.Harm {
+	var listed []roll.Harm
+	for _, harm := range harms {
+		listed = append(listed, roll.Harm{Subject: harm.Subject, Detail: harm.Detail})
+	}
+	return listed
+}
+
+// unacceptedHarm returns a refusal, and the node that it concerns, if a stop would do harm that the operator
+// has not accepted. A loss comes first, so that no hint recommends a flag and hides what would be erased.
+func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal error) {
+	for _, answer := range answers {
+		losses := answer.effects.Losses
+		if len(losses) > 0 && !p.Options.AllowDataLoss {
+			flags := "--allow-data-loss"
+			if len(answer.effects.Outages) > 0 && !p.Options.AllowUnavailable {
+				flags += " --allow-unavailable"
+			}
+			return answer.node, refuseHarms(losses, "; or start the roll with "+flags+", which erases for good what its plan lists")
+		}
+
+		unlisted := slices.DeleteFunc(slices.Clone(losses), func(loss system.Harm) bool { return p.ListsLoss(loss.Subject) })
+		if len(unlisted) > 0 {
+			return answer.node, refuseHarms(unlisted, "; --allow-data-loss covers only what the plan has listed, so this loss needs a new roll")
+		}
+	}
+
+	for _, answer := range answers {
+		if outages := answer.effects.Outages; len(outages) > 0 && !p.Options.AllowUnavailable {
+			return answer.node, refuseHarms(outages, "; or accept the outage with --allow-unavailable, which loses no data")
+		}
+	}
+	return "", nil
+}
+
+// refuseHarms returns a refusal that names the first harm. Its hint is that harm's remedy, followed by otherWay.
+func refuseHarms(harms []system.Harm, otherWay string) error {
+	return system.Refuse(firstHarmText(harms), harms[0].Remedy+otherWay)
+}
+
+// firstHarmText describes the first harm, and counts the others.
+func firstHarmText(harms []system.Harm) string {
+	text := shortened(harms[0].String())
+	if len(harms) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(harms)-1)
+	}
+	return text
+}
+
+// worstHarmText describes the gravest effect of a stop that needs the operator's consent, or returns "".
+func worstHarmText(effects *system.Effects) string {
+	switch {
+	case len(effects.Losses) > 0:
+		return firstHarmText(effects.Losses)
+	case len(effects.Outages) > 0:
+		return firstHarmText(effects.Outages)
+	}
+	return ""
+}
+
+// acceptedHarmWarnings reminds the operator of the harm that the flags of a plan accept.
+func acceptedHarmWarnings(p *roll.Plan) []string {
+	var warnings []string
+	if len(p.Losses) > 0 {
+		warnings = append(warnings, "--allow-data-loss accepts that the roll erases data in "+plural.Count(len(p.Losses), "place"))
+	}
+	if len(p.Outages) > 0 {
+		warnings = append(warnings, "--allow-unavailable accepts "+plural.Count(len(p.Outages), "outage"))
+	}
+	return warnings
+}

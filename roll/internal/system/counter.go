@@ -1,0 +1,54 @@
+package system
+
+import "sync"
+
+// WriteCounter follows a number in the cluster that each write of a canary raises by one, and so finds lost
+// writes. For example, if the cluster has acknowledged 12 and a later request finds 9, three are gone. It is
+// safe for concurrent use.
+type WriteCounter struct {
+	mu           sync.Mutex
+	acknowledged int64
+	lost         int64
+}
+
+// Acknowledged returns the highest number that the cluster has acknowledged, or 0.
+func (c *WriteCounter) Acknowledged() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.acknowledged
+}
+
+// Wrote records a write that has raised the number to raised. expected is what Acknowledged returned
+// before that write began.
+func (c *WriteCounter) Wrote(expected, raised int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.compareLocked(expected, raised-1)
+	c.acknowledged = max(c.acknowledged, raised)
+}
+
+// Restart forgets the acknowledged number, after the cluster has rightly dropped it.
+func (c *WriteCounter) Restart() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acknowledged = 0
+}
+
+// Lost returns the number of lost writes, after a read has found stored. expected is what Acknowledged
+// returned before that read began.
+func (c *WriteCounter) Lost(expected, stored int64) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.compareLocked(expected, stored)
+	return uint64(max(c.lost, 0))
+}
+
+// compareLocked counts the writes between found and expected as lost. It then continues from found, so
+// that later requests do not count the same loss again.
+func (c *WriteCounter) compareLocked(expected, found int64) {
+	if found >= expected || c.acknowledged < expected {
+		return
+	}
+	c.lost += expected - found
+	c.acknowledged = found
+}

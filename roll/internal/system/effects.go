@@ -1,0 +1,38 @@
+package system
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// Effects describes what a stop would cost although nothing is damaged, because the cluster was set up
+// that way. Waiting changes none of it, so the operator has to decide.
+type Effects struct {
+	// Warnings name what the operator should know. They need no consent.
+	Warnings []string
+	// Outages name what clients cannot use while the nodes are away.
+	Outages []Harm
+	// Losses name what the stop would erase.
+	Losses []Harm
+}
+
+// Harm is an outage or a loss. Subject and Detail together form a sentence.
+type Harm struct {
+	// Subject names what is harmed, such as "stream ORDERS". It stays the same throughout a roll,
+	// because it is what the operator accepts.
+	Subject string
+	// Detail says what would happen, such as "would lose its 100 messages".
+	Detail string
+	// Remedy tells the operator how to avoid the harm.
+	Remedy string
+}
+
+// String returns the sentence.
+func (h Harm) String() string { return h.Subject + " " + h.Detail }
+
+// IsTemporaryFolder reports whether Linux distributions usually empty a folder when the machine boots.
+func IsTemporaryFolder(folder string) bool {
+	isBelow := func(top string) bool { return strings.HasPrefix(path.Clean(folder)+"/", top) }
+	return slices.ContainsFunc([]string{"/tmp/", "/run/", "/var/run/", "/dev/shm/"}, isBelow)
+}

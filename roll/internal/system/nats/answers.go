@@ -1,0 +1,165 @@
+package nats
+
+import (
+	"slices"
+	"time"
+)
+
+// This file has the parts of the monitoring pages that the rules read.
+
+// serverInfo is the page /varz.
+type serverInfo struct {
+	ID             string `json:"server_id"`
+	Name           string `json:"server_name"`
+	Version        string `json:"version"`
+	Connections    int    `json:"connections"`
+	MaxConnections int    `json:"max_connections"`
+	Cluster        struct {
+		Name string `json:"name"`
+	} `json:"cluster"`
+	Gateway struct {
+		Name string `json:"name"`
+	} `json:"gateway"`
+}
+
+// healthInfo is the page /healthz.
+type healthInfo struct {
+	Status string `json:"status"`
+	Error  string `json:"error"`
+}
+
+// routeList is the page /routez.
+type routeList struct {
+	ServerID string `json:"server_id"`
+	Routes   []struct {
+		RemoteID   string `json:"remote_id"`
+		RemoteName string `json:"remote_name"` // NATS 2.9 leaves it out.
+		IP         string `json:"ip"`
+	} `json:"routes"`
+}
+
+// raftGroups is the page /raftz, which has the group of JetStream's metadata under its account and its name.
+type raftGroups map[string]map[string]struct {
+	Committed uint64 `json:"committed"`
+	Applied   uint64 `json:"applied"`
+}
+
+// unapplied returns the number of entries that are committed, and that the server has not applied yet.
+func (groups raftGroups) unapplied() uint64 {
+	var most uint64
+	for _, ofAccount := range groups {
+		for _, group := range ofAccount {
+			most = max(most, group.Committed-min(group.Applied, group.Committed))
+		}
+	}
+	return most
+}
+
+// jetStreamInfo is the page /jsz. It has only the streams and consumers of which this server holds a replica.
+type jetStreamInfo struct {
+	ServerID   string `json:"server_id"`
+	IsDisabled bool   `json:"disabled"`
+	Config     struct {
+		StoreDir string `json:"store_dir"`
+		Domain   string `json:"domain"`
+	} `json:"config"`
+	Meta        *raftView     `json:"meta_cluster"`
+	StreamCount int           `json:"streams"`
+	Accounts    []accountInfo `json:"account_details"`
+}
+
+type accountInfo struct {
+	ID      string       `json:"id"`
+	Name    string       `json:"name"`
+	Streams []streamInfo `json:"stream_detail"`
+}
+
+// streamInfo is also the answer of JetStream's API about a stream.
+type streamInfo struct {
+	Name   string       `json:"name"`
+	View   raftView     `json:"cluster"`
+	Config streamConfig `json:"config"`
+	State  struct {
+		Messages     uint64 `json:"messages"`
+		LastSequence uint64 `json:"last_seq"`
+	} `json:"state"`
+	Consumers []consumerInfo `json:"consumer_detail"`
+}
+
+type streamConfig struct {
+	Subjects              []string      `json:"subjects"`
+	Storage               string        `json:"storage"`
+	Replicas              int           `json:"num_replicas"`
+	Retention             string        `json:"retention"`
+	MaxMessages           int64         `json:"max_msgs"`
+	MaxMessagesPerSubject int64         `json:"max_msgs_per_subject"`
+	MaxBytes              int64         `json:"max_bytes"`
+	MaxAge                time.Duration `json:"max_age"`
+}
+
+// removesMessages reports whether a message may leave the stream without a client's request.
+func (c *streamConfig) removesMessages() bool {
+	hasLimit := c.MaxMessages > 0 || c.MaxMessagesPerSubject > 0 || c.MaxBytes > 0 || c.MaxAge > 0
+	return hasLimit || c.Retention != "limits"
+}
+
+type consumerInfo struct {
+	Name      string         `json:"name"`
+	View      raftView       `json:"cluster"`
+	Config    consumerConfig `json:"config"`
+	Delivered struct {
+		Sequence uint64 `json:"consumer_seq"`
+	} `json:"delivered"`
+}
+
+type consumerConfig struct {
+	DurableName       string        `json:"durable_name"`
+	AckPolicy         string        `json:"ack_policy"`
+	IsInMemory        bool          `json:"mem_storage"`
+	Replicas          int           `json:"num_replicas"` // It is 0 if the consumer follows its stream.
+	InactiveThreshold time.Duration `json:"inactive_threshold"`
+}
+
+// longestEphemeralLife is the idle time up to which a consumer is not expected to outlast its client. It
+// is also the time that the clients of NATS set for an ordered consumer.
+const longestEphemeralLife = 5 * time.Minute
+
+func (c *consumerConfig) isEphemeral() bool {
+	return c.DurableName == "" && c.InactiveThreshold <= longestEphemeralLife
+}
+
+// isOrdered reports whether the consumer is of the kind that clients create again by themselves, such as
+// that of a watch on a bucket.
+func (c *consumerConfig) isOrdered() bool { return c.isEphemeral() && c.AckPolicy == "none" }
+
+// raftView is what one server knows of a raft group. Only the leader knows how far its peers are.
+type raftView struct {
+	Leader string `json:"leader"`
+	// Peers lacks the server itself, unless there is no leader.
+	Peers []peerInfo `json:"replicas"`
+	// Size is set only for the metadata.
+	Size int `json:"cluster_size"`
+}
+
+func (v *raftView) peer(name string) *peerInfo {
+	at := slices.IndexFunc(v.Peers, func(p peerInfo) bool { return p.Name == name })
+	if at < 0 {
+		return nil
+	}
+	return &v.Peers[at]
+}
+
+type peerInfo struct {
+	Name      string `json:"name"`
+	IsCurrent bool   `json:"current"`
+	IsOffline bool   `json:"offline"`
+	// Silence is the time since the leader last heard of the peer, or 0 if it never has.
+	Silence time.Duration `json:"active"`
+}
+
+// longestSilence allows for two missed heartbeats. NATS itself calls a dead peer current for ten seconds.
+const longestSilence = 3 * time.Second
+
+func (p *peerInfo) isInContact() bool {
+	return !p.IsOffline && p.Silence > 0 && p.Silence < longestSilence
+}

@@ -1,0 +1,200 @@
+package nats
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/roll/internal/system"
+)
+
+// canaryWord begins each message of the canary, and replaces the wildcards in the subject of its stream.
+const canaryWord = "tidal-canary"
+
+// readConcurrency limits the reads with which the canary looks for its messages at the end of a roll.
+const readConcurrency = 64
+
+func describeCanary(values map[string]string) string {
+	switch {
+	case values[valueCanarySubject] != "":
+		return "publishes to the subject " + values[valueCanarySubject] + ", and reads each message back" + system.CanaryFindsLosses
+	case values[valueCanaryStream] != "":
+		return "publishes to the stream " + values[valueCanaryStream] + ", and reads each message back" + system.CanaryFindsLosses
+	}
+	return "only lists the streams, so it cannot see what publishers see. The value canary_stream or canary_subject makes it publish"
+}
+
+// canary implements system.Canary. It publishes only where the operator has allowed that, because consumers
+// would get its messages.
+type canary struct {
+	recipe *system.Recipe
+	stream string
+	// run makes the messages of this canary differ from those of any other.
+	run string
+
+	mu struct {
+		sync.Mutex
+		subject      string
+		acknowledged []storedMessage
+	}
+}
+
+// storedMessage is a message whose publication JetStream has acknowledged.
+type storedMessage struct {
+	Stream   string `json:"stream"`
+	Sequence uint64 `json:"seq"`
+
+	content []byte
+}
+
+// Canary implements system.Cluster.
+func (c *cluster) Canary() system.Canary {
+	values := c.recipe.Nodes[0].Values
+	writer := &canary{recipe: &c.recipe, stream: values[valueCanaryStream], run: rand.Text()}
+	writer.mu.subject = values[valueCanarySubject]
+	return writer
+}
+
+// Attempt implements system.Canary.
+func (c *canary) Attempt(ctx context.Context, n uint64) error {
+	opened, err := connect(ctx, c.recipe, "")
+	if err != nil {
+		return err
+	}
+	defer opened.close()
+
+	subject, err := c.subject(ctx, opened)
+	if err != nil {
+		return err
+	}
+	if subject == "" {
+		return listStreams(ctx, opened)
+	}
+
+	content := fmt.Appendf(nil, "%s %s %d", canaryWord, c.run, n)
+	message, err := request[storedMessage](ctx, opened, subject, content)
+	if err != nil {
+		return fmt.Errorf("publish to %s: %w", subject, err)
+	}
+	if message.Stream == "" {
+		return fmt.Errorf("publish to %s: the answer is no acknowledgement of a stream", subject)
+	}
+	message.content = content
+
+	c.mu.Lock()
+	c.mu.acknowledged = append(c.mu.acknowledged, message)
+	c.mu.Unlock()
+
+	isLost, err := message.isLost(ctx, opened)
+	if isLost {
+		return errors.New("the stream lacks a message that it has just acknowledged")
+	}
+	return err
+}
+
+// listStreams asks the leader of JetStream's metadata. Without JetStream, the login was the whole attempt.
+func listStreams(ctx context.Context, opened *session) error {
+	hasJetStream, _ := opened.connection.ConnectedServerJetStream()
+	if !hasJetStream || opened.connection.IsSystemAccount() {
+		return nil
+	}
+	if _, err := opened.streamNames(ctx, 0); err != nil && !hasCode(err, codeAccountHasNoAccess) {
+		return fmt.Errorf("list the streams: %w", err)
+	}
+	return nil
+}
+
+// subject returns the subject to publish to, or "" if the operator has named neither a subject nor a stream.
+func (c *canary) subject(ctx context.Context, opened *session) (string, error) {
+	c.mu.Lock()
+	known := c.mu.subject
+	c.mu.Unlock()
+	if known != "" || c.stream == "" {
+		return known, nil
+	}
+
+	info, err := opened.streamInfo(ctx, c.stream)
+	if err != nil {
+		return "", fmt.Errorf("look up the stream %s: %w", c.stream, err)
+	}
+	if len(info.Config.Subjects) == 0 {
+		return "", fmt.Errorf("the stream %s has no subject, so it takes no messages", c.stream)
+	}
+
+	tokens := strings.Split(info.Config.Subjects[0], ".")
+	for i, token := range tokens {
+		if token == "*" || token == ">" {
+			tokens[i] = canaryWord
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.subject = strings.Join(tokens, ".")
+	return c.mu.subject, nil
+}
+
+// LostWrites implements system.Canary.
+func (c *canary) LostWrites(ctx context.Context) (uint64, error) {
+	c.mu.Lock()
+	messages := slices.Clone(c.mu.acknowledged)
+	c.mu.Unlock()
+	if len(messages) == 0 {
+		return 0, nil
+	}
+
+	opened, err := connect(ctx, c.recipe, "")
+	if err != nil {
+		return 0, err
+	}
+	defer opened.close()
+
+	var lost atomic.Uint64
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(readConcurrency)
+	for _, message := range messages {
+		reads.Go(func() error {
+			isLost, readErr := message.isLost(ctx, opened)
+			if isLost {
+				lost.Add(1)
+			}
+			return readErr
+		})
+	}
+	if err = reads.Wait(); err != nil {
+		return 0, err
+	}
+	return lost.Load(), nil
+}
+
+// isLost reads the message from the leader of its stream. A missing message is no loss if the stream may
+// have removed it, as a work queue or a stream with limits does. The stream then still knows its sequence.
+func (m *storedMessage) isLost(ctx context.Context, opened *session) (bool, error) {
+	type messageAnswer struct {
+		Message struct {
+			Data []byte `json:"data"`
+		} `json:"message"`
+	}
+	answer, err := request[messageAnswer](ctx, opened, "$JS.API.STREAM.MSG.GET."+m.Stream, fmt.Appendf(nil, `{"seq":%d}`, m.Sequence))
+	switch {
+	case err == nil:
+		return !bytes.Equal(answer.Message.Data, m.content), nil
+	case hasCode(err, codeNoSuchStream):
+		return true, nil
+	case !hasCode(err, codeNoSuchMessage):
+		return false, fmt.Errorf("read from the stream %s: %w", m.Stream, err)
+	}
+
+	info, err := opened.streamInfo(ctx, m.Stream)
+	if err != nil {
+		return false, fmt.Errorf("look up the stream %s: %w", m.Stream, err)
+	}
+	return info.State.LastSequence < m.Sequence || !info.Config.removesMessages(), nil
+}

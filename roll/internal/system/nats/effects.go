@@ -1,0 +1,167 @@
+package nats
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/node/unstable/plural"
+	"tidal/roll/internal/system"
+)
+
+// defaultStoreFolder is where a server without store_dir keeps its files. The systemd unit that comes with
+// NATS gives each start an empty /tmp, and so does a new container.
+const defaultStoreFolder = "/tmp/nats/jetstream"
+
+// effects names what a stop costs, once the rules have found no damage.
+func (s *snapshot) effects(q *system.Question) system.Effects {
+	effects := system.Effects{Warnings: s.warnings(q)}
+
+	// A consumer shares the fate of its stream, so it is listed only if it fares worse.
+	isUnavailable := map[groupName]bool{}
+	isErased := map[groupName]bool{}
+	for _, g := range s.affectedGroups(q) {
+		if outage := g.outage(q); outage != nil && !isUnavailable[g.ofStream()] {
+			isUnavailable[g.groupName] = true
+			effects.Outages = append(effects.Outages, *outage)
+		}
+		if loss := g.loss(q); loss != nil && !isErased[g.ofStream()] {
+			isErased[g.groupName] = true
+			effects.Losses = append(effects.Losses, *loss)
+		}
+	}
+
+	effects.Outages = append(effects.Outages, s.refusedConnections(q)...)
+	effects.Losses = append(effects.Losses, s.lossesOfHangingServers(q)...)
+	return effects
+}
+
+// outage returns a harm if the group has too few replicas to serve during the stop, or nil.
+func (g *group) outage(q *system.Question) *system.Harm {
+	size := g.memberCount()
+	stopping := g.stoppingReplicas(q)
+	isUnavailableAlready := g.leader() == nil
+	if isUnavailableAlready || size-len(stopping) >= majorityOf(size) {
+		return nil
+	}
+
+	return &system.Harm{
+		Subject: g.String(),
+		Detail:  fmt.Sprintf("has %s, and would be unavailable without %s", plural.Count(size, "replica"), nodesOf(stopping)),
+		Remedy:  g.remedy(),
+	}
+}
+
+// loss returns a harm if the stop would erase what no other replica of the group has, or nil.
+func (g *group) loss(q *system.Question) *system.Harm {
+	stopping := g.stoppingReplicas(q)
+	furthest := slices.MaxFunc(stopping, func(a, b *replica) int { return cmp.Compare(a.position, b.position) })
+	place := g.volatilePlace(q, furthest.server)
+
+	// With a leader, checkGroup has made sure that the replicas which stay have caught up.
+	hasOtherReplica := g.leader() != nil && g.memberCount() > len(stopping)
+	hasEqualReplica := slices.ContainsFunc(g.replicas, func(r *replica) bool { return !q.Stops(r.server.node) && r.position >= furthest.position })
+	isExpendable := !g.isStream() && g.consumerConfig.isEphemeral()
+	if place == "" || hasOtherReplica || hasEqualReplica || isExpendable {
+		return nil
+	}
+
+	content := "its record of deliveries and acknowledgements"
+	if g.isStream() {
+		content = "all its messages, now " + strconv.FormatUint(furthest.messages, 10)
+	}
+	return &system.Harm{
+		Subject: g.String(),
+		Detail:  fmt.Sprintf("would lose %s, because it is kept only %s of %s", content, place, nodesOf(stopping)),
+		Remedy:  g.remedy(),
+	}
+}
+
+// volatilePlace says where a server keeps the group if the stop would erase that place, or returns "".
+func (g *group) volatilePlace(q *system.Question, holder *server) string {
+	folder := holder.jetStream.Value.Config.StoreDir
+	switch {
+	case g.isInMemory:
+		return "in the memory"
+	case folder == defaultStoreFolder, q.Reboots && system.IsTemporaryFolder(folder):
+		return "in the temporary folder " + folder
+	}
+	return ""
+}
+
+func (g *group) remedy() string {
+	if g.isStream() {
+		return "give it three replicas first, with `nats stream edit --replicas 3`"
+	}
+	return "give it three replicas first, with `nats consumer edit --replicas 3`"
+}
+
+func nodesOf(replicas []*replica) string {
+	var nodes []string
+	for _, r := range replicas {
+		nodes = append(nodes, r.server.node)
+	}
+	return strings.Join(nodes, " and ")
+}
+
+// refusedConnections returns a harm if the other servers have no room for the clients of those that stop.
+func (s *snapshot) refusedConnections(q *system.Question) []system.Harm {
+	moving, room := 0, 0
+	hasOtherServer := false
+	for _, each := range s.answering() {
+		info := &each.info.Value
+		switch {
+		case q.Stops(each.node):
+			moving += info.Connections
+		case info.MaxConnections <= 0:
+			return nil // This server has no limit.
+		default:
+			hasOtherServer = true
+			room += max(0, info.MaxConnections-info.Connections)
+		}
+	}
+	if moving <= room || !hasOtherServer {
+		return nil
+	}
+
+	return []system.Harm{{
+		Subject: "the clients of " + strings.Join(q.Nodes, " and "),
+		Detail:  fmt.Sprintf("have %s, and max_connections leaves room for %d on the other servers", plural.Count(moving, "connection"), room),
+		Remedy:  "raise max_connections first, which needs only a reload",
+	}}
+}
+
+// lossesOfHangingServers returns a harm for each stopping server that may still run, but cannot list its
+// streams. A server that refuses the connection and has no peers has ended, so its memory is gone already.
+func (s *snapshot) lossesOfHangingServers(q *system.Question) []system.Harm {
+	var losses []system.Harm
+	for _, each := range s.servers {
+		if each.hangs() && q.Stops(each.node) {
+			losses = append(losses, system.Harm{
+				Subject: "node " + each.node,
+				Detail:  "would lose any stream that it keeps only in its own memory; it hangs, so tidal cannot list them",
+				Remedy:  "find out why it hangs, and whether `nats stream report` lists missing streams",
+			})
+		}
+	}
+	return losses
+}
+
+func (s *snapshot) warnings(q *system.Question) []string {
+	var warnings []string
+	for _, stranger := range s.strangers() {
+		warnings = append(warnings, "the recipe lacks "+stranger+", so no roll restarts it")
+	}
+
+	for _, g := range s.affectedGroups(q) {
+		holder := g.stoppingReplicas(q)[0].server
+		isInTemporaryFolder := g.volatilePlace(q, holder) == "" && system.IsTemporaryFolder(holder.jetStream.Value.Config.StoreDir)
+		if isInTemporaryFolder && g.memberCount() == 1 {
+			return append(warnings, holder.node+" keeps the only replica of a stream or consumer in a temporary folder, "+
+				"which its restart empties if its unit has PrivateTmp")
+		}
+	}
+	return warnings
+}

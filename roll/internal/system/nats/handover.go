@@ -1,0 +1,139 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidal/node/unstable/sleep"
+)
+
+// electionInterval is the pause between two looks for the new leader of a stream.
+const electionInterval = 20 * time.Millisecond
+
+// CheckHandover implements system.Cluster. It tries only the login, because a stream that tidal may not
+// move still gets a new leader when its server stops.
+func (c *cluster) CheckHandover(ctx context.Context, _ string) error {
+	opened, err := connect(ctx, &c.recipe, "")
+	if err != nil {
+		return err
+	}
+	opened.close()
+	return nil
+}
+
+// HandOver implements system.Cluster. It moves the streams of tidal's own account one by one, each to a
+// server that will not need to hand it over again. The server itself moves all that remains as it stops, so
+// a stream that cannot be moved is no reason to hold up the roll.
+func (c *cluster) HandOver(ctx context.Context, node string, preferred []string) error {
+	leader := c.observeServer(ctx, c.recipe.Node(node), pageOfLedStreams)
+	if err := cmp.Or(leader.info.Err, leader.jetStream.Err); err != nil {
+		return err
+	}
+	led := leader.ledStreams()
+	if len(led) == 0 || !canNameSuccessor(leader.info.Value.Version) {
+		return nil
+	}
+
+	opened, err := connect(ctx, &c.recipe, node)
+	if err != nil {
+		return err
+	}
+	defer opened.close()
+
+	successors := c.serverNames(ctx, preferred)
+	for _, stream := range c.ownStreams(ctx, opened) {
+		if slices.Contains(led, stream) {
+			c.moveStream(ctx, opened, stream, leader.name(), successors)
+		}
+	}
+	return nil
+}
+
+// canNameSuccessor reports whether a server is at least NATS 2.11. An older one cannot be told who shall
+// lead, and refuses publishers for 250 ms before it steps down on request. Its own stop costs them less.
+func canNameSuccessor(version string) bool {
+	var major, minor int
+	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil {
+		return false
+	}
+	return major > 2 || (major == 2 && minor >= 11)
+}
+
+// serverNames returns the names of those nodes that answer, in the same order.
+func (c *cluster) serverNames(ctx context.Context, nodes []string) []string {
+	var names []string
+	for _, node := range nodes {
+		if info := readPage[serverInfo](ctx, c, c.recipe.Node(node), "/varz"); info.Err == nil {
+			names = append(names, info.Value.Name)
+		}
+	}
+	return names
+}
+
+// ownStreams returns those streams of the session's account that it can list.
+func (c *cluster) ownStreams(ctx context.Context, opened *session) []string {
+	var names []string
+	for {
+		call, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+		page, err := opened.streamNames(call, len(names))
+		cancel()
+
+		names = append(names, page.Names...)
+		if err != nil || len(page.Names) == 0 || len(names) >= page.Total {
+			return names
+		}
+	}
+}
+
+// stepDownRequest asks the leader of a stream to hand over.
+type stepDownRequest struct {
+	Placement struct {
+		Preferred string `json:"preferred"`
+	} `json:"placement"`
+}
+
+// moveStream asks a stream's leader to hand over, and waits for the new one. It does nothing unless the
+// server with the name former leads, because another account may have a stream of the same name.
+func (c *cluster) moveStream(ctx context.Context, opened *session, stream, former string, successors []string) {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+
+	info, err := opened.streamInfo(ctx, stream)
+	if err != nil || info.View.Leader != former {
+		return
+	}
+	at := slices.IndexFunc(successors, func(name string) bool {
+		peer := info.View.peer(name)
+		return peer != nil && peer.isInContact()
+	})
+	if at < 0 {
+		return
+	}
+
+	var stepDown stepDownRequest
+	stepDown.Placement.Preferred = successors[at]
+	body, _ := json.Marshal(stepDown) //nolint:errchkjson // A struct of strings always encodes.
+	if _, err = request[struct{}](ctx, opened, "$JS.API.STREAM.LEADER.STEPDOWN."+stream, body); err != nil {
+		return
+	}
+
+	for sleep.For(ctx, electionInterval) {
+		if hasNewLeader(ctx, opened, stream, former) {
+			return
+		}
+	}
+}
+
+// hasNewLeader asks once, and only briefly, because nobody answers a request that meets the election.
+func hasNewLeader(ctx context.Context, opened *session, stream, former string) bool {
+	const patience = 500 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	info, err := opened.streamInfo(ctx, stream)
+	return err == nil && info.View.Leader != "" && info.View.Leader != former
+}

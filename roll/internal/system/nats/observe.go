@@ -1,0 +1,84 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+
+	"tidal/roll/internal/system"
+)
+
+// These are the two forms of /jsz. Without a limit it would list only 1,024 accounts, and its paging is
+// unreliable in NATS 2.9. That release also ignores stream-leader-only, which merely shortens the answer.
+const (
+	pageOfLedStreams = "/jsz?accounts=true&streams=true&stream-leader-only=true&limit=1000000"
+	pageOfEverything = "/jsz?accounts=true&streams=true&consumers=true&config=true&limit=1000000"
+)
+
+// observe asks the monitoring port of every node of the recipe.
+func (c *cluster) observe(ctx context.Context) *snapshot {
+	servers := make([]*server, len(c.recipe.Nodes))
+	var asking sync.WaitGroup
+	for i, node := range c.recipe.Nodes {
+		asking.Go(func() {
+			servers[i] = c.observeServer(ctx, node, pageOfEverything)
+			if servers[i].answers() {
+				servers[i].routes = readPage[routeList](ctx, c, node, "/routez")
+			}
+		})
+	}
+	asking.Wait()
+	return newSnapshot(servers)
+}
+
+func (c *cluster) observeServer(ctx context.Context, node system.Node, jetStreamPage string) *server {
+	s := &server{node: node.ID, info: readPage[serverInfo](ctx, c, node, "/varz")}
+	if s.answers() && (s.info.Value.ID == "" || s.info.Value.Name == "") {
+		s.info.Err = system.Unknownf("%s is not the monitoring port of a NATS server", node.Values[valueMonitor])
+	}
+	if !s.answers() {
+		return s
+	}
+
+	s.health = readPage[healthInfo](ctx, c, node, "/healthz")
+	s.jetStream = readPage[jetStreamInfo](ctx, c, node, jetStreamPage)
+	if s.jetStream.Err == nil && s.jetStream.Value.ServerID != s.info.Value.ID {
+		s.jetStream.Err = errors.New("another process has answered /jsz than /varz")
+	}
+	return s
+}
+
+// readPage decodes a page of a node's monitoring port.
+func readPage[Page any](ctx context.Context, c *cluster, node system.Node, path string) system.Reading[Page] {
+	var page Page
+	text, err := c.fetch(ctx, strings.TrimSuffix(node.Values[valueMonitor], "/")+path)
+	if err != nil {
+		return system.Read(page, err)
+	}
+	if err = json.Unmarshal(text, &page); err != nil {
+		name, _, _ := strings.Cut(path, "?")
+		return system.Read(page, system.Unknownf("its page %s is not that of a NATS server: %v", name, err))
+	}
+	return system.Read(page, nil)
+}
+
+// fetchPage returns a page of a monitoring port.
+func fetchPage(ctx context.Context, recipe *system.Recipe, address string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, recipe.Timeout)
+	defer cancel()
+
+	text, err := system.Get(ctx, recipe.HTTP, address)
+	failure, hasStatus := errors.AsType[*system.StatusError](err)
+	switch {
+	case !hasStatus:
+		return text, err
+	case strings.HasSuffix(address, "/healthz") && json.Valid([]byte(failure.Body)):
+		return []byte(failure.Body), nil // The page says why the server is unhealthy.
+	case strings.HasSuffix(address, "/raftz") && failure.Code == http.StatusNotFound:
+		return []byte("{}"), nil // The page came with NATS 2.10.
+	}
+	return nil, system.Unknownf("%v; check the values monitor_port and monitor_scheme", err)
+}

@@ -1,0 +1,106 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"tidal/node/unstable/sleep"
+	"tidal/roll/internal/system"
+)
+
+// These are the keys of a recipe's values that have more than one reader.
+const (
+	valueMonitor        = "monitor"
+	valueHandshakeFirst = "handshake_first"
+	valueCanaryStream   = "canary_stream"
+	valueCanarySubject  = "canary_subject"
+)
+
+// Under load, a healthy replica is a little behind at most moments. So tidal looks several times, until
+// each replica has what its leader had at the first look.
+const (
+	maxLooks          = 5
+	pauseBetweenLooks = 250 * time.Millisecond
+)
+
+// Profile returns the profile for NATS.
+func Profile() system.Profile {
+	return system.Profile{
+		Values: map[string]string{
+			"port":              "4222",
+			"monitor_port":      "8222",
+			"monitor_scheme":    "http",
+			valueMonitor:        "{monitor_scheme}://{host}:{monitor_port}",
+			valueHandshakeFirst: "false",
+			valueCanaryStream:   "",
+			valueCanarySubject:  "",
+		},
+		CheckValues: checkValues,
+		LagUnit:     "entries",
+		Handover: "the streams of tidal's account have other leaders. Before NATS 2.11, and for all else, " +
+			"the server itself hands over as it stops",
+		HandoverIsPartial: true,
+		Canary:            describeCanary,
+		CanaryEvery:       time.Second,
+		Open:              open,
+	}
+}
+
+func checkValues(values map[string]string) error {
+	if strings.ContainsAny(values[valueCanaryStream], ".*> \t\r\n") {
+		return fmt.Errorf("%s is %q: want the name of a stream", valueCanaryStream, values[valueCanaryStream])
+	}
+	if strings.ContainsAny(values[valueCanarySubject], "*> \t\r\n") {
+		return fmt.Errorf("%s is %q: want a subject without wildcards", valueCanarySubject, values[valueCanarySubject])
+	}
+	return errors.Join(system.CheckURL(valueMonitor, values[valueMonitor]), system.CheckBoolean(valueHandshakeFirst, values))
+}
+
+// cluster implements system.Cluster.
+type cluster struct {
+	recipe system.Recipe
+	// fetch returns a page of a monitoring port. Tests replace it with recorded answers.
+	fetch func(ctx context.Context, address string) ([]byte, error)
+	pause time.Duration // between two looks
+}
+
+func open(recipe system.Recipe) system.Cluster {
+	fetch := func(ctx context.Context, address string) ([]byte, error) { return fetchPage(ctx, &recipe, address) }
+	return &cluster{recipe: recipe, fetch: fetch, pause: pauseBetweenLooks}
+}
+
+// State implements system.Cluster.
+func (c *cluster) State(ctx context.Context, id string) system.State {
+	node := c.recipe.Node(id)
+	server := c.observeServer(ctx, node, pageOfLedStreams)
+	state := server.state()
+	if state.Down != nil {
+		return state
+	}
+
+	groups := readPage[raftGroups](ctx, c, node, "/raftz")
+	state.Lag = system.Read(groups.Value.unapplied(), groups.Err)
+	state.HasNoLag = groups.Err == nil && len(groups.Value) == 0
+	return state
+}
+
+// MayStop implements system.Cluster.
+func (c *cluster) MayStop(ctx context.Context, q system.Question) (system.Effects, error) {
+	s := c.observe(ctx)
+	firstPositions := s.leaderPositions()
+
+	for look := 1; ; look++ {
+		s.wantedPositions = firstPositions
+		effects, err := s.mayStop(&q)
+
+		_, isRefusal := errors.AsType[*system.RefusalError](err)
+		isWorthAnotherLook := isRefusal && look < maxLooks && !s.hasHangingServer()
+		if !isWorthAnotherLook || !sleep.For(ctx, c.pause) {
+			return effects, err
+		}
+		s = c.observe(ctx)
+	}
+}

@@ -1,0 +1,209 @@
+package nats
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/roll/internal/system"
+)
+
+// This file has the rules about the servers and JetStream's metadata. streamrules.go has those about
+// each stream and consumer.
+
+// mayStop implements system.Cluster.MayStop. The first rule that does not pass gives the answer.
+func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
+	rules := []func(*system.Question) error{
+		s.checkAnswers,
+		s.checkIdentities,
+		s.checkSilentNodesAreDown,
+		s.checkOtherServers,
+		s.checkRoutes,
+		s.checkMetadata,
+		s.checkGroups,
+	}
+	for _, rule := range rules {
+		if err := rule(q); err != nil {
+			return system.Effects{}, err
+		}
+	}
+	return s.effects(q), nil
+}
+
+// checkAnswers requires all pages of each server that answers at all.
+func (s *snapshot) checkAnswers(q *system.Question) error {
+	for _, each := range s.servers {
+		isSilent := !each.answers() && !system.IsUnknown(each.info.Err)
+		if isSilent || q.Excuses(each.node) {
+			continue
+		}
+		if err := cmp.Or(each.info.Err, each.health.Err, each.jetStream.Err, each.routes.Err); err != nil {
+			return system.Unknownf("%s: %v", each.node, err)
+		}
+		if each.routes.Value.ServerID != each.info.Value.ID {
+			return system.Unknownf("%s: another process has answered /routez than /varz", each.node)
+		}
+		if each.jetStream.Value.StreamCount > 0 && len(each.jetStream.Value.Accounts) == 0 {
+			return system.Unknownf("%s has streams, but does not list them", each.node)
+		}
+	}
+
+	if len(s.answering()) == 0 {
+		return system.Unknownf("no server answers")
+	}
+	return nil
+}
+
+// checkIdentities requires that the nodes are different servers of one cluster or supercluster.
+func (s *snapshot) checkIdentities(*system.Question) error {
+	servers := s.answering()
+	for i, each := range servers {
+		for _, earlier := range servers[:i] {
+			own, other := &each.info.Value, &earlier.info.Value
+			isInSameCluster := own.Cluster.Name != "" && own.Cluster.Name == other.Cluster.Name
+			isInSupercluster := own.Gateway.Name != "" && other.Gateway.Name != ""
+
+			switch {
+			case own.ID == other.ID:
+				return system.Refuse(fmt.Sprintf("the same server answers for %s and %s", earlier.node, each.node),
+					"give each node of the recipe the address of its own server, and not that of a load balancer")
+			case own.Name == other.Name:
+				return system.Refuse(fmt.Sprintf("%s and %s have the same server_name", earlier.node, each.node),
+					"JetStream takes them for one server, so give each a name of its own")
+			case !isInSameCluster && !isInSupercluster:
+				return system.Refuse(fmt.Sprintf("%s and %s are not in the same cluster", earlier.node, each.node),
+					"correct the recipe if it names the wrong machine, or else the block cluster in that server's configuration")
+			}
+		}
+	}
+	return nil
+}
+
+// checkSilentNodesAreDown requires that the peers of a node that does not answer tidal have lost it too.
+// Otherwise it may be serving clients, and hold streams that no other server knows.
+func (s *snapshot) checkSilentNodesAreDown(q *system.Question) error {
+	at := slices.IndexFunc(s.servers, func(each *server) bool { return !each.answers() && q.Stops(each.node) })
+	strangers := s.strangers()
+	if at < 0 || len(strangers) == 0 {
+		return nil
+	}
+	return system.Unknownf("%s does not answer tidal, but may be %s, with which its peers are in contact; "+
+		"check its monitoring port and that the recipe lists every server, or restart it by hand if it hangs", s.servers[at].node, strangers[0])
+}
+
+func (s *snapshot) stopsHealthyServer(q *system.Question) bool {
+	return slices.ContainsFunc(s.stopping(q), (*server).isHealthy)
+}
+
+// checkOtherServers lets a healthy server stop only while all others are healthy, so that a roll never uses
+// up the margin of a damaged cluster.
+func (s *snapshot) checkOtherServers(q *system.Question) error {
+	if !s.stopsHealthyServer(q) {
+		return nil
+	}
+	for _, each := range s.servers {
+		if !each.isHealthy() && !q.Stops(each.node) && !q.Excuses(each.node) {
+			return system.Refuse(fmt.Sprintf("%s is unhealthy: %v", each.node, each.fault()), system.SkipHint(each.node))
+		}
+	}
+	return nil
+}
+
+// checkRoutes requires a route between any two healthy servers of a cluster that stay up. A server passes
+// a message on only once, so two servers without a route split their clients even without JetStream.
+func (s *snapshot) checkRoutes(q *system.Question) error {
+	staying := slices.DeleteFunc(s.answering(), func(each *server) bool { return q.Stops(each.node) || q.Excuses(each.node) || !each.isHealthy() })
+	for _, from := range staying {
+		for _, to := range staying {
+			needsRoute := from != to && from.info.Value.Cluster.Name == to.info.Value.Cluster.Name
+			if needsRoute && !from.hasRouteTo(to) {
+				return system.Refuse(fmt.Sprintf("%s has no route to %s", from.node, to.node),
+					"mend the network or the routes between these two; either of them may be restarted, with --only")
+			}
+		}
+	}
+	return nil
+}
+
+func (s *server) hasRouteTo(other *server) bool {
+	for _, route := range s.routes.Value.Routes {
+		if route.RemoteID == other.info.Value.ID {
+			return true
+		}
+	}
+	return false
+}
+
+// checkMetadata requires that JetStream's metadata keeps its quorum, and that no other voter is missing.
+func (s *snapshot) checkMetadata(q *system.Question) error {
+	stoppingVoters := slices.DeleteFunc(s.stopping(q), func(each *server) bool { return each.meta() == nil })
+	if len(stoppingVoters) == 0 {
+		return nil
+	}
+
+	view := stoppingVoters[0].meta()
+	leader := s.metaLeader()
+	switch {
+	case leader != nil:
+		return s.checkVotersOfLeader(q, leader)
+	case view.Leader != "" && s.byName(view.Leader) == nil:
+		return s.checkListedVotersSuffice(q, view)
+	case s.stopsHealthyServer(q):
+		return system.Refuse("JetStream's metadata has no leader", "wait for the election")
+	}
+	return nil // There is no quorum to lose, and a restart may bring it back.
+}
+
+// checkVotersOfLeader judges the metadata by the view of its leader.
+func (s *snapshot) checkVotersOfLeader(q *system.Question, leader *server) error {
+	remaining := 1
+	if q.Stops(leader.node) {
+		remaining = 0
+	}
+
+	var missing []string
+	for _, peer := range leader.meta().Peers {
+		listed := s.byName(peer.Name)
+		switch {
+		case listed != nil && q.Stops(listed.node):
+		case peer.isInContact() && peer.IsCurrent:
+			remaining++
+		case listed == nil || !q.Excuses(listed.node):
+			missing = append(missing, s.describe(peer.Name))
+		}
+	}
+
+	// The name of a silent node is unknown, so each one that may be away accounts for any missing voter.
+	mayBeAway := slices.DeleteFunc(slices.Clone(s.servers), func(each *server) bool {
+		return each.answers() || (!q.Excuses(each.node) && !q.Stops(each.node))
+	})
+	if len(missing) > len(mayBeAway) && s.stopsHealthyServer(q) {
+		return system.Refuse("JetStream's metadata has voters that are offline or behind: "+strings.Join(missing, ", "),
+			"wait, or start them; remove a server that is gone for good with `nats server cluster peer-remove`")
+	}
+
+	size := max(leader.meta().Size, len(leader.meta().Peers)+1)
+	if remaining < majorityOf(size) {
+		return system.Refuse(fmt.Sprintf("JetStream's metadata would keep %d of %d voters, and its quorum is %d", remaining, size, majorityOf(size)),
+			"bring the other voters back first; JetStream needs three to serve while one restarts")
+	}
+	return nil
+}
+
+// checkListedVotersSuffice judges the metadata if tidal cannot ask its leader. A server is healthy only if it
+// is current, so the healthy nodes of the recipe are the evidence.
+func (s *snapshot) checkListedVotersSuffice(q *system.Question, view *raftView) error {
+	remaining := 0
+	for _, each := range s.answering() {
+		followsSameLeader := each.meta() != nil && each.meta().Leader == view.Leader
+		if followsSameLeader && each.isHealthy() && !q.Stops(each.node) {
+			remaining++
+		}
+	}
+	if view.Size > 0 && remaining >= majorityOf(view.Size) {
+		return nil
+	}
+	return system.Unknownf("JetStream's metadata is led by %s, which does not answer as a node of the recipe; "+
+		"list every server with JetStream, also those of the other clusters of a supercluster", s.describe(view.Leader))
+}

@@ -1,0 +1,169 @@
+package nats
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"tidal/node/unstable/clip"
+	"tidal/roll/internal/system"
+)
+
+// snapshot holds the answers of all nodes of the recipe.
+type snapshot struct {
+	servers []*server
+	// groups has the streams and consumers. Each stream comes before its consumers.
+	groups []*group
+	// wantedPositions says how far a replica of each group must have come to count as caught up.
+	wantedPositions map[groupName]uint64
+}
+
+func newSnapshot(servers []*server) *snapshot {
+	return &snapshot{servers: servers, groups: groupsOf(servers)}
+}
+
+// server holds the answers of one node. If info has an error, the other readings are empty.
+type server struct {
+	node      string
+	info      system.Reading[serverInfo]
+	health    system.Reading[healthInfo]
+	jetStream system.Reading[jetStreamInfo]
+	routes    system.Reading[routeList]
+}
+
+func (s *server) answers() bool { return s.info.Err == nil }
+
+// name returns the name by which the other servers know this one.
+func (s *server) name() string { return s.info.Value.Name }
+
+// fault says why a server does not do its job, or returns nil.
+func (s *server) fault() error {
+	if err := cmp.Or(s.info.Err, s.health.Err, s.jetStream.Err); err != nil {
+		return err
+	}
+	if s.health.Value.Status != "ok" {
+		return errors.New(cmp.Or(s.health.Value.Error, "its /healthz does not say ok"))
+	}
+	return nil
+}
+
+func (s *server) isHealthy() bool { return s.fault() == nil }
+
+func (s *server) hangs() bool { return errors.Is(s.info.Err, system.ErrTimeout) }
+
+// meta returns the server's view of JetStream's metadata, or nil if it is no voter.
+func (s *server) meta() *raftView { return s.jetStream.Value.Meta }
+
+func (s *server) leadsMeta() bool { return s.meta() != nil && s.meta().Leader == s.name() }
+
+// ledStreams returns the names of the streams that this server leads, and that another one could lead.
+func (s *server) ledStreams() []string {
+	var names []string
+	for _, account := range s.jetStream.Value.Accounts {
+		for i := range account.Streams {
+			if stream := &account.Streams[i]; stream.View.Leader == s.name() && len(stream.View.Peers) > 0 {
+				names = append(names, stream.Name)
+			}
+		}
+	}
+	return names
+}
+
+func (s *server) state() system.State {
+	if !s.answers() {
+		return system.State{Down: s.info.Err}
+	}
+
+	// The beginning of the random id is enough to tell two starts apart.
+	const incarnationLength = 12
+	id := s.info.Value.ID
+
+	return system.State{
+		Incarnation: system.Read(id[:min(len(id), incarnationLength)], nil),
+		NotReady:    s.fault(),
+		Version:     s.info.Value.Version,
+		// Only publishers feel a change of leader, so the leaders of streams are the ones that go last.
+		Leads: len(s.ledStreams()) > 0,
+		Role:  s.role(),
+	}
+}
+
+func (s *server) role() string {
+	leadsStream := len(s.ledStreams()) > 0
+	switch {
+	case s.jetStream.Err != nil:
+		return "unknown"
+	case s.leadsMeta() && leadsStream:
+		return "meta+stream leader"
+	case s.leadsMeta():
+		return "meta leader"
+	case leadsStream:
+		return "stream leader"
+	case s.jetStream.Value.IsDisabled:
+		return "no JetStream"
+	}
+	return "follower"
+}
+
+// answering returns the servers that answer.
+func (s *snapshot) answering() []*server {
+	return slices.DeleteFunc(slices.Clone(s.servers), func(each *server) bool { return !each.answers() })
+}
+
+// stopping returns the servers that answer and would stop.
+func (s *snapshot) stopping(q *system.Question) []*server {
+	return slices.DeleteFunc(s.answering(), func(each *server) bool { return !q.Stops(each.node) })
+}
+
+// byName returns the server that answers under that name, or nil.
+func (s *snapshot) byName(name string) *server {
+	at := slices.IndexFunc(s.servers, func(each *server) bool { return each.answers() && each.name() == name })
+	if at < 0 {
+		return nil
+	}
+	return s.servers[at]
+}
+
+// describe returns the operator's name for a server that its peers know under name.
+func (s *snapshot) describe(name string) string {
+	if listed := s.byName(name); listed != nil {
+		return listed.node
+	}
+	const longestName = 60
+	return "server " + clip.To(name, longestName)
+}
+
+func (s *snapshot) hasHangingServer() bool { return slices.ContainsFunc(s.servers, (*server).hangs) }
+
+// metaLeader returns the listed server that leads the metadata, or nil.
+func (s *snapshot) metaLeader() *server {
+	at := slices.IndexFunc(s.servers, (*server).leadsMeta)
+	if at < 0 {
+		return nil
+	}
+	return s.servers[at]
+}
+
+// strangers describes the running servers that the nodes are in contact with, and that do not answer as
+// a node of the recipe.
+func (s *snapshot) strangers() []string {
+	var names []string
+	for _, each := range s.answering() {
+		for _, route := range each.routes.Value.Routes {
+			isListed := slices.ContainsFunc(s.servers, func(other *server) bool { return other.info.Value.ID == route.RemoteID })
+			if !isListed {
+				names = append(names, s.describe(cmp.Or(route.RemoteName, route.IP)))
+			}
+		}
+	}
+
+	// The metadata of a supercluster also has voters to which no route leads.
+	if leader := s.metaLeader(); leader != nil && len(names) == 0 {
+		for _, peer := range leader.meta().Peers {
+			if peer.isInContact() && s.byName(peer.Name) == nil {
+				names = append(names, s.describe(peer.Name))
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}

@@ -1,0 +1,89 @@
+package nats
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/roll/internal/system"
+)
+
+// This file refuses a stop that a damaged stream or consumer could not bear. No flag overrides these rules.
+// effects.go names what a stop costs a healthy one.
+
+// affectedGroups returns the streams and consumers that have a replica on a server that would stop. It leaves
+// out ordered consumers, because their clients replace them without a failure.
+func (s *snapshot) affectedGroups(q *system.Question) []*group {
+	return slices.DeleteFunc(slices.Clone(s.groups), func(g *group) bool {
+		return len(g.stoppingReplicas(q)) == 0 || g.consumerConfig.isOrdered()
+	})
+}
+
+func (s *snapshot) checkGroups(q *system.Question) error {
+	for _, g := range s.affectedGroups(q) {
+		var err error
+		if g.leader() == nil {
+			err = s.checkLeaderlessGroup(q, g)
+		} else {
+			err = s.checkGroup(q, g)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLeaderlessGroup judges a group of which no node of the recipe is the leader.
+func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
+	for _, r := range g.stoppingReplicas(q) {
+		if r.view.Leader != "" && s.byName(r.view.Leader) == nil {
+			return system.Unknownf("%s is led by %s, which does not answer as a node of the recipe; list every server", g, s.describe(r.view.Leader))
+		}
+		if r.view.Leader != "" || r.server.isHealthy() {
+			return system.Refuse(fmt.Sprintf("%s is electing a leader", g), "wait for the election")
+		}
+	}
+	return nil // The group serves nobody, and a restart may be its repair.
+}
+
+// checkGroup requires that a group with a leader keeps its quorum. If it has too few replicas for that
+// in any case, all those that stay must have caught up.
+func (s *snapshot) checkGroup(q *system.Question, g *group) error {
+	size := g.memberCount()
+	if g.configuredSize > 0 && size > g.configuredSize {
+		return system.Refuse(fmt.Sprintf("%s is moving to other servers", g), "wait until the move has finished")
+	}
+
+	leader := g.leader()
+	stopsUsefulReplica := q.Stops(leader.server.node)
+	remaining := 1
+	if stopsUsefulReplica {
+		remaining = 0
+	}
+
+	var behind []string
+	for i := range leader.view.Peers {
+		peer := &leader.view.Peers[i]
+		listed := s.byName(peer.Name)
+		switch {
+		case listed != nil && q.Stops(listed.node):
+			// Even a replica that is behind votes, and confirms new messages.
+			stopsUsefulReplica = stopsUsefulReplica || peer.isInContact()
+		case s.isCaughtUp(g, peer):
+			remaining++
+		default:
+			behind = append(behind, s.describe(peer.Name))
+		}
+	}
+
+	needed := min(majorityOf(size), size-len(g.stoppingReplicas(q)))
+	if remaining >= needed || !stopsUsefulReplica {
+		return nil
+	}
+	reason := fmt.Sprintf("%s would keep %d of %d replicas that have caught up", g, remaining, size)
+	if len(behind) > 0 {
+		reason += "; offline or behind: " + strings.Join(behind, ", ")
+	}
+	return system.Refuse(reason, "wait until they have caught up, or restart them first with --only; `nats stream report` shows the replicas")
+}

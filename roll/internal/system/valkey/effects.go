@@ -1,0 +1,187 @@
+package valkey
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/roll/internal/system"
+)
+
+// effects names what a stop costs, once the rules have found no damage.
+func (s *snapshot) effects(q *system.Question) system.Effects {
+	effects := system.Effects{Warnings: s.warnings(q)}
+	for _, primary := range s.affectedPrimaries(q) {
+		shard := "shard " + s.entryOf(primary).shardName()
+		switch {
+		case !primary.answers():
+			effects.Losses = append(effects.Losses, s.lossesOfFailedPrimary(shard, primary)...)
+		case s.stopsWithoutSuccessor(q, primary):
+			effects.Outages = append(effects.Outages, outageWithoutSuccessor(shard, primary))
+			effects.Losses = append(effects.Losses, lossesWithoutSuccessor(q, shard, primary)...)
+		default:
+			effects.Outages = append(effects.Outages, s.refusedWrites(q, shard, primary)...)
+		}
+	}
+	return effects
+}
+
+// affectedPrimaries returns the primaries of the shards that have a stopping node. It has a silent primary
+// only if that stops itself.
+func (s *snapshot) affectedPrimaries(q *system.Question) []*node {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
+		own := s.entryOf(n)
+		if own == nil || !own.holdsSlots() {
+			return true
+		}
+		hasStoppingReplica := slices.ContainsFunc(s.stopping(q), func(stopping *node) bool {
+			member := s.entryOf(stopping)
+			return member != nil && member.primaryID == own.id
+		})
+		return !q.Stops(n.ID) && (!hasStoppingReplica || !n.answers())
+	})
+}
+
+func (s *snapshot) stopsWithoutSuccessor(q *system.Question, primary *node) bool {
+	return q.Stops(primary.ID) && len(s.stayingReplicasOf(q, primary.myself())) == 0
+}
+
+// needsSettingsOf reports whether the effects of a stop depend on settings of a node that INFO does not show.
+func (s *snapshot) needsSettingsOf(q *system.Question, n *node) bool {
+	if !n.answers() || q.Excuses(n.ID) {
+		return false
+	}
+	return slices.ContainsFunc(s.affectedPrimaries(q), func(primary *node) bool {
+		isInShard := n == primary || n.myself().primaryID == primary.valkeyID
+		dependsOnPersistence := n == primary && s.stopsWithoutSuccessor(q, primary)
+		return dependsOnPersistence || (isInShard && n.needsReplicasToWrite())
+	})
+}
+
+const addReplicaRemedy = "give the shard a replica on another machine first"
+
+func outageWithoutSuccessor(shard string, primary *node) system.Harm {
+	return system.Harm{
+		Subject: shard,
+		Detail: fmt.Sprintf("keeps no replica that could take over from %s, and would be unavailable; "+
+			"with cluster-require-full-coverage, so would the others", primary.ID),
+		Remedy: addReplicaRemedy,
+	}
+}
+
+// lossesWithoutSuccessor returns a harm unless the primary is known to read its keys again. The files of a
+// replica do not help, because that copies its primary as soon as both are back.
+func lossesWithoutSuccessor(q *system.Question, shard string, primary *node) []system.Harm {
+	cause := primary.whyKeysAreVolatile(q)
+	if cause == "" {
+		return nil
+	}
+	return []system.Harm{{
+		Subject: shard,
+		Detail:  fmt.Sprintf("would lose its keys, now %d, because %s %s and no replica takes over", primary.info.keyCount(), primary.ID, cause),
+		Remedy:  addReplicaRemedy,
+	}}
+}
+
+// whyKeysAreVolatile says why a stop by SIGTERM would not leave all keys of the node on its disk, or returns "".
+func (n *node) whyKeysAreVolatile(q *system.Question) string {
+	settings := n.settings.Value
+	onShutdown := strings.Fields(settings["shutdown-on-sigterm"])
+	savesOnShutdown := slices.Contains(onShutdown, "save") || (settings["save"] != "" && !slices.Contains(onShutdown, "nosave"))
+	appends := n.info["aof_enabled"] == "1"
+
+	switch {
+	case !appends && !savesOnShutdown:
+		return "saves nothing when it stops"
+	case n.hasFailedToSave() || (appends && n.info["aof_last_bgrewrite_status"] == "err"):
+		return "has failed to write to its disk"
+	case q.Reboots && system.IsTemporaryFolder(settings["dir"]):
+		return "saves to the temporary folder " + settings["dir"]
+	}
+	return ""
+}
+
+// lossesOfFailedPrimary returns a harm if a primary that has failed, and was not replaced, may come back
+// with less than a running node has now. tidal cannot ask what it has on its disk.
+func (s *snapshot) lossesOfFailedPrimary(shard string, primary *node) []system.Harm {
+	own := s.entryOf(primary)
+	for _, replica := range s.replicasOf(own) {
+		listed := s.byID(replica.id)
+		isEmpty := listed != nil && listed.answers() && listed.info.keyCount() == 0 && !listed.isLoading()
+		if isEmpty || (listed != nil && listed.hasEnded()) {
+			continue
+		}
+		return []system.Harm{{
+			Subject: shard,
+			Detail:  fmt.Sprintf("would lose the keys on %s that its failed primary %s has not saved, because a replica copies its primary", s.describe(replica), primary.ID),
+			Remedy:  "first " + s.failoverHint(own, " force"),
+		}}
+	}
+
+	if primary.hasEnded() {
+		return nil
+	}
+	return []system.Harm{{
+		Subject: shard,
+		Detail:  fmt.Sprintf("would lose the keys that %s has only in its memory; it may still run, and tidal cannot ask it", primary.ID),
+		Remedy:  "find out why it does not answer",
+	}}
+}
+
+// refusedWrites returns a harm if the shard would keep fewer replicas than min-replicas-to-write demands.
+func (s *snapshot) refusedWrites(q *system.Question, shard string, primary *node) []system.Harm {
+	remaining := 0
+	for _, replica := range s.stayingReplicasOf(q, primary.myself()) {
+		if listed := s.byID(replica.id); listed == nil || listed.isReady() {
+			remaining++
+		}
+	}
+
+	writer := primary
+	if q.Stops(primary.ID) {
+		writer, _ = s.successorOf(q, primary, nil) // checkStoppingPrimaries has found one.
+		remaining--
+	}
+	if !writer.needsReplicasToWrite() {
+		return nil
+	}
+
+	// A setting that is in force is at least 1, whatever CONFIG GET has answered.
+	needed, _ := strconv.Atoi(writer.settings.Value["min-replicas-to-write"])
+	needed = max(needed, 1)
+	goodReplicas, _ := strconv.Atoi(primary.info["min_slaves_good_slaves"])
+	refusesAlready := writer == primary && goodReplicas < needed
+	if remaining >= needed || refusesAlready {
+		return nil
+	}
+	return []system.Harm{{
+		Subject: shard,
+		Detail:  fmt.Sprintf("would refuse writes: min-replicas-to-write is %d on %s, and %d of its replicas would remain", needed, writer.ID, remaining),
+		Remedy:  "add a replica to the shard, or lower min-replicas-to-write with CONFIG SET for the time of the roll",
+	}}
+}
+
+func (s *snapshot) warnings(q *system.Question) []string {
+	var warnings []string
+	for _, unlisted := range s.unlistedEntries() {
+		warnings = append(warnings, "the recipe lacks "+s.describe(unlisted)+", so no roll restarts it")
+	}
+
+	for _, primary := range s.stoppingPrimaries(q) {
+		successor, err := s.successorOf(q, primary, nil)
+		if err != nil {
+			continue
+		}
+		if primary.info["aof_enabled"] == "1" && successor.info["aof_enabled"] != "1" {
+			warnings = append(warnings, successor.ID+" takes over from "+primary.ID+", but has no append-only file")
+		}
+		if successor.needsReplicasToWrite() {
+			warnings = append(warnings, "under min-replicas-to-write, a new primary refuses writes until its replicas have followed")
+		}
+		if primary.info.number("blocked_clients") > 0 {
+			warnings = append(warnings, "a failover interrupts the clients that wait in BLPOP, XREAD or the like")
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,124 @@
+package valkey
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"tidal/node/unstable/sleep"
+	"tidal/roll/internal/system"
+)
+
+const (
+	// failoverLimit is a little above the 5 s after which Valkey gives a failover up.
+	failoverLimit    = 7 * time.Second
+	failoverInterval = 50 * time.Millisecond
+
+	// failoverBackoff is the pause after a failover that has not worked. Each attempt holds the shard's writes
+	// for 5 s, so a quick repeat would hurt its clients.
+	failoverBackoff = 30 * time.Second
+
+	// redirectTime is the time for which a former primary goes on running. Clients learn of a failover
+	// only from its redirections.
+	redirectTime = 2 * time.Second
+)
+
+// CheckHandover implements system.Cluster. It sends each replica a failover with an invalid option. Valkey
+// checks the user's rights, which each node has of its own, and then refuses the syntax.
+func (c *cluster) CheckHandover(ctx context.Context, _ string) error {
+	for _, n := range c.observe(ctx, &system.Question{}).nodes {
+		if !n.isReplica() {
+			continue
+		}
+		err := c.sendFailover(ctx, n.Node, "tidal-checks-its-rights")
+		if isRefusal(err, "NOPERM") || isRefusal(err, "ERR unknown") {
+			return system.Refuse(fmt.Sprintf("%s refuses CLUSTER FAILOVER: %v", n.ID, err), "give the user +cluster|failover on every node")
+		}
+		if !isRefusal(err, "ERR syntax") {
+			return fmt.Errorf("%s: %w", n.ID, cmp.Or(explain(ctx, err), errors.New("it accepts an invalid CLUSTER FAILOVER")))
+		}
+	}
+	return nil
+}
+
+func (c *cluster) sendFailover(ctx context.Context, replica system.Node, options ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	return c.client.withConnection(ctx, replica, func(connection redis.Conn) error {
+		_, err := send(ctx, connection, slices.Concat([]string{"CLUSTER", "FAILOVER"}, options)...)
+		return err
+	})
+}
+
+// HandOver implements system.Cluster. Only a node in preferred takes over. If there is none, the primary
+// stays one, and the rules then decide whether it may stop like that.
+func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) error {
+	c.failingOver.Lock()
+	defer c.failingOver.Unlock()
+
+	successor, err := c.chooseSuccessor(ctx, id, preferred)
+	if err != nil || successor == nil {
+		return err
+	}
+	if time.Since(c.lastFailure) < failoverBackoff {
+		return errNotTakenOver(successor)
+	}
+
+	// The plain form loses nothing: the primary holds its writes until the replica has them all.
+	if err = c.sendFailover(ctx, successor.Node); err != nil {
+		return fmt.Errorf("ask %s to take over: %w", successor.ID, explain(ctx, err))
+	}
+	if !c.awaitDemotion(ctx, id) {
+		c.lastFailure = time.Now()
+		return errNotTakenOver(successor)
+	}
+	sleep.For(ctx, redirectTime)
+	return nil
+}
+
+func errNotTakenOver(successor *node) error {
+	return fmt.Errorf("%s has not taken over, and its log says why; tidal tries again every %s", successor.ID, failoverBackoff)
+}
+
+// chooseSuccessor returns nil if the node holds no slots, or if preferred is empty.
+func (c *cluster) chooseSuccessor(ctx context.Context, id string, preferred []string) (successor *node, _ error) {
+	// The checks of the roll have settled which other nodes may be away.
+	q := &system.Question{Nodes: []string{id}}
+	for _, other := range c.recipe.Nodes {
+		if other.ID != id && !slices.Contains(preferred, other.ID) {
+			q.Excused = append(q.Excused, other.ID)
+		}
+	}
+
+	err := c.lookUntilAccepted(ctx, q, func(s *snapshot) (err error) {
+		primary := s.stopping(q)[0]
+		if !primary.answers() || !primary.myself().holdsSlots() || len(preferred) == 0 {
+			return primary.silence
+		}
+		if err = s.checkNoSlotMoves(primary); err != nil {
+			return err
+		}
+		successor, err = s.successorOf(q, primary, preferred)
+		return err
+	})
+	return successor, err
+}
+
+// awaitDemotion reports whether a primary has become a replica within failoverLimit. Valkey tells of a
+// failover that it has given up only in its log.
+func (c *cluster) awaitDemotion(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, failoverLimit)
+	defer cancel()
+
+	for sleep.For(ctx, failoverInterval) {
+		if c.observeNode(ctx, c.recipe.Node(id)).isReplica() {
+			return true
+		}
+	}
+	return false
+}

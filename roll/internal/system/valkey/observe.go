@@ -1,0 +1,89 @@
+package valkey
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"tidal/roll/internal/system"
+)
+
+// observe asks every node of the recipe. It reads the settings only of those nodes whose settings decide
+// the question, because many installations forbid CONFIG.
+func (c *cluster) observe(ctx context.Context, q *system.Question) *snapshot {
+	s := &snapshot{nodes: make([]*node, len(c.recipe.Nodes))}
+	var asking sync.WaitGroup
+	for i, listed := range c.recipe.Nodes {
+		asking.Go(func() { s.nodes[i] = c.observeNode(ctx, listed) })
+	}
+	asking.Wait()
+
+	c.identifySilentNodes(ctx, s)
+
+	for _, n := range s.nodes {
+		if s.needsSettingsOf(q, n) {
+			asking.Go(func() {
+				answer := c.queries.ask(ctx, n.Node, commandSettings)[0]
+				n.settings = system.Read(parseFields(answer.Value), answer.Err)
+			})
+		}
+	}
+	asking.Wait()
+	return s
+}
+
+func (c *cluster) observeNode(ctx context.Context, listed system.Node) *node {
+	answers := c.queries.ask(ctx, listed, commandInfo, commandClusterInfo, commandNodes)
+	info, clusterInfo, entries := answers[0], answers[1], answers[2]
+
+	n := &node{Node: listed, info: parseFields(info.Value), clusterInfo: parseFields(clusterInfo.Value)}
+	if n.silence = cmp.Or(info.Err, checkMode(n.info), clusterInfo.Err, entries.Err); n.silence != nil {
+		return n
+	}
+
+	var err error
+	if n.entries, err = parseEntries(entries.Value); err != nil {
+		n.silence = system.Unknownf("%v", err)
+		return n
+	}
+	n.valkeyID = n.myself().id
+	c.rememberNode(n.valkeyID, listed)
+	return n
+}
+
+// checkMode refuses the INFO of a server that is no part of a Valkey Cluster.
+func checkMode(info fields) error {
+	mode := cmp.Or(info["server_mode"], info["redis_mode"])
+	switch {
+	case mode == "" || info["run_id"] == "":
+		return system.Unknownf("its answer to INFO is not that of Valkey")
+	case mode != "cluster":
+		return &system.UnsupportedError{Reason: "tidal supports only Valkey Cluster, and not Valkey with Sentinel or plain replication"}
+	}
+	return nil
+}
+
+// identifySilentNodes finds the entries that the other nodes have for those that do not answer.
+func (c *cluster) identifySilentNodes(ctx context.Context, s *snapshot) {
+	silent := slices.DeleteFunc(slices.Clone(s.nodes), (*node).answers)
+	for _, n := range silent {
+		host := n.Values["host"]
+		names, _ := c.queries.resolve(ctx, host) // A node that stays unidentified makes the answer unknown.
+		names = append(names, host)
+
+		matches := slices.DeleteFunc(s.unlistedEntries(), func(e *entry) bool {
+			hasHost := slices.Contains(names, e.ip) || slices.Contains(names, e.hostname)
+			return !hasHost || e.port != n.Values["port"]
+		})
+		if len(matches) == 1 {
+			n.valkeyID = matches[0].id
+		}
+	}
+
+	// Behind NAT no address matches. But if only one node and one entry are left, they belong together.
+	unidentified := slices.DeleteFunc(silent, func(n *node) bool { return n.valkeyID != "" })
+	if unlisted := s.unlistedEntries(); len(unidentified) == 1 && len(unlisted) == 1 {
+		unidentified[0].valkeyID = unlisted[0].id
+	}
+}

@@ -1,0 +1,156 @@
+package valkey
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"tidal/node/unstable/sleep"
+	"tidal/roll/internal/system"
+)
+
+// These are the keys of a recipe's values that have more than one reader.
+const (
+	valueUser       = "user"
+	valueVerifyHost = "verify_host"
+)
+
+// Under load, a healthy replica is a little behind at most moments. So tidal looks several times, until
+// each replica has what its primary had at the first look.
+const (
+	maxLooks          = 5
+	pauseBetweenLooks = 250 * time.Millisecond
+)
+
+// Profile returns the profile for Valkey Cluster.
+func Profile() system.Profile {
+	return system.Profile{
+		Values:      map[string]string{"port": "6379", valueUser: "", valueVerifyHost: "true"},
+		CheckValues: checkValues,
+		// The shards decide what may stop, and no count of all nodes says anything about them.
+		Quorum:   1,
+		LagUnit:  "bytes",
+		Handover: "a failover to a replica that has everything, if its shard keeps a replica",
+		// The operator may accept the stop of a primary that has no replica.
+		HandoverIsPartial:  true,
+		HasGroups:          true,
+		SharesMachines:     true,
+		Canary:             describeCanary,
+		CanaryEvery:        500 * time.Millisecond,
+		Open:               open,
+		ReloadCertificates: reloadCertificates,
+	}
+}
+
+func checkValues(values map[string]string) error {
+	if values["host"] == "" {
+		return errors.New("host is missing")
+	}
+	if port, err := strconv.ParseUint(values["port"], 10, 16); err != nil || port == 0 {
+		return fmt.Errorf("port is %q: want 1 to 65535", values["port"])
+	}
+	return system.CheckBoolean(valueVerifyHost, values)
+}
+
+// cluster implements system.Cluster.
+type cluster struct {
+	recipe system.Recipe
+	// queries is what the snapshots are made from. Tests replace it with recorded answers.
+	queries queries
+	client  *client
+	pause   time.Duration // between two looks
+
+	// failingOver is held during a failover. A primary votes only once in an epoch, so two failovers at
+	// the same time would spoil each other.
+	failingOver sync.Mutex
+	// lastFailure holds the end of the last failover that has not worked. failingOver guards it.
+	lastFailure time.Time
+
+	mu struct {
+		sync.Mutex
+		// nodesByID has the node of the recipe that last answered under each of Valkey's ids.
+		nodesByID map[string]system.Node
+	}
+}
+
+func open(recipe system.Recipe) system.Cluster {
+	connections := &client{recipe: recipe}
+	return &cluster{recipe: recipe, queries: connections, client: connections, pause: pauseBetweenLooks}
+}
+
+// State implements system.Cluster.
+func (c *cluster) State(ctx context.Context, id string) system.State {
+	n := c.observeNode(ctx, c.recipe.Node(id))
+	state := n.state()
+	if state.Down != nil || !n.isReplica() {
+		return state
+	}
+
+	primary, isListed := c.listedNode(n.myself().primaryID)
+	state.HasNoLag = !isListed
+	if isListed {
+		state.Lag = system.Read(c.lagBehind(ctx, n, primary))
+	}
+	return state
+}
+
+// lagBehind returns the bytes that a primary has written, and that its replica had not applied a moment ago.
+func (c *cluster) lagBehind(ctx context.Context, replica *node, primary system.Node) (uint64, error) {
+	// A primary that hangs must not make its replica look slow too.
+	const patience = time.Second
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	answer := c.queries.ask(ctx, primary, commandInfo)[0]
+	if answer.Err != nil {
+		return 0, fmt.Errorf("its primary %s: %w", primary.ID, answer.Err)
+	}
+	written := parseFields(answer.Value).number("master_repl_offset")
+	return written - min(replica.offset(), written), nil
+}
+
+// MayStop implements system.Cluster.
+func (c *cluster) MayStop(ctx context.Context, q system.Question) (effects system.Effects, _ error) {
+	err := c.lookUntilAccepted(ctx, &q, func(s *snapshot) (err error) {
+		effects, err = s.mayStop(&q)
+		return err
+	})
+	return effects, err
+}
+
+// lookUntilAccepted calls judge with a new snapshot until it no longer refuses, or the looks are used up.
+func (c *cluster) lookUntilAccepted(ctx context.Context, q *system.Question, judge func(*snapshot) error) error {
+	s := c.observe(ctx, q)
+	firstOffsets := s.offsets()
+
+	for look := 1; ; look++ {
+		s.firstOffsets = firstOffsets
+		err := judge(s)
+
+		_, isRefusal := errors.AsType[*system.RefusalError](err)
+		isWorthAnotherLook := isRefusal && look < maxLooks && !s.hasHangingNode()
+		if !isWorthAnotherLook || !sleep.For(ctx, c.pause) {
+			return err
+		}
+		s = c.observe(ctx, q)
+	}
+}
+
+func (c *cluster) rememberNode(valkeyID string, listed system.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.nodesByID == nil {
+		c.mu.nodesByID = map[string]system.Node{}
+	}
+	c.mu.nodesByID[valkeyID] = listed
+}
+
+func (c *cluster) listedNode(valkeyID string) (_ system.Node, isListed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	listed, isListed := c.mu.nodesByID[valkeyID]
+	return listed, isListed
+}

@@ -1,0 +1,213 @@
+package valkey
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+
+	"tidal/roll/internal/system"
+)
+
+// snapshot holds the answers of all nodes of the recipe.
+type snapshot struct {
+	nodes []*node
+	// firstOffsets has the replication offset of each node at the first look, by Valkey's id.
+	firstOffsets map[string]uint64
+}
+
+// node holds the answers of one node.
+type node struct {
+	system.Node
+
+	// valkeyID is the node's id in the cluster. It is empty if the node is silent and was not identified.
+	valkeyID string
+	// silence says why the node gives no usable answer. If it is set, entries is empty.
+	silence     error
+	info        fields
+	clusterInfo fields
+	entries     []entry
+	// settings is empty unless snapshot.needsSettingsOf asks for it.
+	settings system.Reading[fields]
+}
+
+func (n *node) answers() bool { return n.silence == nil }
+
+func (n *node) hangs() bool { return errors.Is(n.silence, system.ErrTimeout) }
+
+// hasEnded reports whether nothing suggests that the process of a silent node still runs.
+func (n *node) hasEnded() bool {
+	return !n.answers() && strings.Contains(n.silence.Error(), syscall.ECONNREFUSED.Error())
+}
+
+// myself returns the entry that a node has for itself. The node must answer.
+func (n *node) myself() *entry {
+	return &n.entries[slices.IndexFunc(n.entries, func(e entry) bool { return e.has("myself") })]
+}
+
+func (n *node) isReplica() bool { return n.answers() && n.myself().has("slave") }
+
+func (n *node) isLoading() bool { return n.info["loading"] == "1" || n.info["async_loading"] == "1" }
+
+// offset returns the position in its shard's stream of changes that the node has applied.
+func (n *node) offset() uint64 {
+	if n.isReplica() {
+		return n.info.number("slave_repl_offset")
+	}
+	return n.info.number("master_repl_offset")
+}
+
+// needsReplicasToWrite reports whether min-replicas-to-write is in force. INFO has this field only then.
+func (n *node) needsReplicasToWrite() bool { return n.info["min_slaves_good_slaves"] != "" }
+
+func (n *node) hasFailedToSave() bool {
+	return n.info["rdb_last_bgsave_status"] == "err" || n.info["aof_last_write_status"] == "err"
+}
+
+// fault says why a node does not do its job, or returns nil.
+func (n *node) fault() error {
+	switch {
+	case !n.answers():
+		return n.silence
+	case n.isLoading():
+		return errors.New("it is loading its data")
+	case n.clusterInfo["cluster_state"] != "ok":
+		return errors.New("its cluster_state is not ok")
+	case n.isReplica() && n.info["master_link_status"] != "up":
+		return errors.New("its link to the primary is down")
+	case n.info["aof_last_write_status"] == "err":
+		return errors.New("it cannot write its append-only file")
+	case n.myself().holdsSlots() && n.info["min_slaves_good_slaves"] == "0":
+		return errors.New("it takes no writes, because min-replicas-to-write finds no replica")
+	}
+	return nil
+}
+
+func (n *node) isReady() bool { return n.fault() == nil }
+
+func (n *node) state() system.State {
+	if !n.answers() {
+		return system.State{Down: n.silence}
+	}
+
+	// The beginning of the random id is enough to tell two starts apart.
+	const incarnationLength = 12
+	runID := n.info["run_id"]
+
+	state := system.State{
+		Incarnation: system.Read(runID[:min(len(runID), incarnationLength)], nil),
+		NotReady:    n.fault(),
+		Version:     cmp.Or(n.info["valkey_version"], n.info["redis_version"]),
+		Leads:       n.myself().holdsSlots(),
+		Role:        "primary",
+		Group:       cmp.Or(entryByID(n.entries, n.myself().primaryID), n.myself()).shardName(),
+	}
+	if n.isReplica() {
+		state.Role = "replica"
+	}
+	if n.info["rdb_last_bgsave_status"] == "err" {
+		state.Alarm = "the last snapshot of " + n.ID + " has failed, and by default a primary then refuses writes"
+	}
+	return state
+}
+
+// witnesses returns the nodes that answer, except those that the operator has left out.
+func (s *snapshot) witnesses(q *system.Question) []*node {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !n.answers() || q.Excuses(n.ID) })
+}
+
+// reference returns the node whose view of the cluster the rules use, or nil if no node answers. It prefers
+// a ready one that knows the most nodes.
+func (s *snapshot) reference() *node {
+	var best *node
+	for _, n := range s.nodes {
+		if !n.answers() {
+			continue
+		}
+		isBetter := best == nil || (n.isReady() && !best.isReady())
+		knowsMore := best != nil && n.isReady() == best.isReady() && len(n.entries) > len(best.entries)
+		if isBetter || knowsMore {
+			best = n
+		}
+	}
+	return best
+}
+
+// entries returns the cluster as the reference sees it.
+func (s *snapshot) entries() []entry {
+	if reference := s.reference(); reference != nil {
+		return reference.entries
+	}
+	return nil
+}
+
+// entryOf returns a node's own entry, or else the one that its peers have for it. It may return nil.
+func (s *snapshot) entryOf(n *node) *entry {
+	if n.answers() {
+		return n.myself()
+	}
+	return entryByID(s.entries(), n.valkeyID)
+}
+
+// byID returns the node of the recipe with that id of Valkey, or nil.
+func (s *snapshot) byID(valkeyID string) *node {
+	at := slices.IndexFunc(s.nodes, func(n *node) bool { return n.valkeyID != "" && n.valkeyID == valkeyID })
+	if at < 0 {
+		return nil
+	}
+	return s.nodes[at]
+}
+
+// unlistedEntries returns the members that no node of the recipe is known to be. It leaves out ghosts.
+func (s *snapshot) unlistedEntries() []*entry {
+	var unlisted []*entry
+	entries := s.entries()
+	for i := range entries {
+		if e := &entries[i]; s.byID(e.id) == nil && !isGhost(e) {
+			unlisted = append(unlisted, e)
+		}
+	}
+	return unlisted
+}
+
+// isGhost reports whether an entry is what remains of a node that has come back under a new id.
+func isGhost(e *entry) bool { return e.has("noaddr") && !e.holdsSlots() }
+
+// describe returns the operator's name for a member.
+func (s *snapshot) describe(e *entry) string {
+	if listed := s.byID(e.id); listed != nil {
+		return listed.ID
+	}
+	return "the node at " + e.address()
+}
+
+// isAway reports whether a member would stop, or is one that the operator has left out.
+func (s *snapshot) isAway(q *system.Question, valkeyID string) bool {
+	listed := s.byID(valkeyID)
+	return listed != nil && (q.Stops(listed.ID) || q.Excuses(listed.ID))
+}
+
+func (s *snapshot) stopping(q *system.Question) []*node {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !q.Stops(n.ID) })
+}
+
+func (s *snapshot) hasHangingNode() bool { return slices.ContainsFunc(s.nodes, (*node).hangs) }
+
+func (s *snapshot) offsets() map[string]uint64 {
+	offsets := map[string]uint64{}
+	for _, n := range s.nodes {
+		if n.answers() {
+			offsets[n.valkeyID] = n.offset()
+		}
+	}
+	return offsets
+}
+
+// allPeersSay reports whether every witness has an entry for a member, for which holds is true.
+func (s *snapshot) allPeersSay(q *system.Question, valkeyID string, holds func(*entry) bool) bool {
+	return !slices.ContainsFunc(s.witnesses(q), func(n *node) bool {
+		seen := entryByID(n.entries, valkeyID)
+		return seen == nil || !holds(seen)
+	})
+}
