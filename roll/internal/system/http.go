@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"syscall"
 )
 
 // maxPage limits the size of an HTTP response, in bytes. NATS needs about 1 KiB for each stream and
@@ -78,6 +79,10 @@ func PlainCause(ctx context.Context, err error) error {
 	}
 	return err
 }
+
+// NothingListens reports whether a machine has refused a connection. That is the only failure which shows
+// that no process runs there. After any other, one may still hold data in its memory.
+func NothingListens(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
 
 // CheckBoolean refuses the value of a recipe's key unless it is "true" or "false".
 func CheckBoolean(key string, values map[string]string) error {

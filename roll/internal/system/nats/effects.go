@@ -34,7 +34,7 @@ func (s *snapshot) effects(q *system.Question) system.Effects {
 	}
 
 	effects.Outages = append(effects.Outages, s.refusedConnections(q)...)
-	effects.Losses = append(effects.Losses, s.lossesOfHangingServers(q)...)
+	effects.Losses = append(effects.Losses, s.lossesOfSilentServers(q)...)
 	return effects
 }
 
@@ -133,16 +133,17 @@ func (s *snapshot) refusedConnections(q *system.Question) []system.Harm {
 	}}
 }
 
-// lossesOfHangingServers returns a harm for each stopping server that may still run, but cannot list its
+// lossesOfSilentServers returns a harm for each stopping server that may still run, but cannot list its
 // streams. A server that refuses the connection and has no peers has ended, so its memory is gone already.
-func (s *snapshot) lossesOfHangingServers(q *system.Question) []system.Harm {
+func (s *snapshot) lossesOfSilentServers(q *system.Question) []system.Harm {
 	var losses []system.Harm
 	for _, each := range s.servers {
-		if each.hangs() && q.Stops(each.node) {
+		mayRun := !each.answers() && !system.NothingListens(each.info.Err)
+		if mayRun && q.Stops(each.node) {
 			losses = append(losses, system.Harm{
 				Subject: "node " + each.node,
-				Detail:  "would lose any stream that it keeps only in its own memory; it hangs, so tidal cannot list them",
-				Remedy:  "find out why it hangs, and whether `nats stream report` lists missing streams",
+				Detail:  "would lose any stream that it keeps only in its own memory; it may still run, and tidal cannot list them",
+				Remedy:  "find out why it does not answer, and whether `nats stream report` lists missing streams",
 			})
 		}
 	}

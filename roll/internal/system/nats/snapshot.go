@@ -148,22 +148,30 @@ func (s *snapshot) metaLeader() *server {
 // a node of the recipe.
 func (s *snapshot) strangers() []string {
 	var names []string
-	for _, each := range s.answering() {
-		for _, route := range each.routes.Value.Routes {
-			isListed := slices.ContainsFunc(s.servers, func(other *server) bool { return other.info.Value.ID == route.RemoteID })
-			if !isListed {
-				names = append(names, s.describe(cmp.Or(route.RemoteName, route.IP)))
-			}
-		}
-	}
-
-	// The metadata of a supercluster also has voters to which no route leads.
-	if leader := s.metaLeader(); leader != nil && len(names) == 0 {
+	if leader := s.metaLeader(); leader != nil {
 		for _, peer := range leader.meta().Peers {
 			if peer.isInContact() && s.byName(peer.Name) == nil {
 				names = append(names, s.describe(peer.Name))
 			}
 		}
 	}
+
+	// The routes also show a server that hangs or has no JetStream, but NATS 2.9 tells only its address.
+	if len(names) == 0 {
+		names = s.unlistedEndsOfRoutes()
+	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+func (s *snapshot) unlistedEndsOfRoutes() []string {
+	var names []string
+	for _, each := range s.answering() {
+		for _, route := range each.routes.Value.Routes {
+			isListed := slices.ContainsFunc(s.servers, func(other *server) bool { return other.info.Value.ID == route.RemoteID })
+			if !isListed {
+				names = append(names, s.describe(cmp.Or(route.RemoteName, "at "+route.IP)))
+			}
+		}
+	}
+	return names
 }

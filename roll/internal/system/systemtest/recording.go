@@ -8,7 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"tidal/roll/internal/system"
@@ -95,12 +97,20 @@ func (r *Recording) Ask(query string, live func() ([]byte, error)) ([]byte, erro
 		return nil, fmt.Errorf("the recording has no answer to %s", query)
 	case answer.IsUnknown:
 		return nil, system.Unknownf("%s", answer.Error)
-	case answer.Error == system.ErrTimeout.Error():
-		return nil, system.ErrTimeout
 	case answer.Error != "":
-		return nil, errors.New(answer.Error)
+		return nil, errorOf(answer.Error)
 	}
 	return answer.Value, nil
+}
+
+// errorOf turns a recorded text into an error again. It restores the causes that the rules tell apart.
+func errorOf(text string) error {
+	for _, cause := range []error{system.ErrTimeout, syscall.ECONNREFUSED} {
+		if before, hasCause := strings.CutSuffix(text, cause.Error()); hasCause {
+			return fmt.Errorf("%s%w", before, cause)
+		}
+	}
+	return errors.New(text)
 }
 
 func (r *Recording) store(query string, live func() ([]byte, error)) {

@@ -79,7 +79,7 @@ func (s *snapshot) checkSilentNodes(q *system.Question) error {
 		hasFailed := s.allPeersSay(q, own.id, func(e *entry) bool { return e.has("fail") })
 		if !holdsNoSlots && !hasFailed {
 			return system.Refuse(fmt.Sprintf("%s does not answer tidal, but is the primary of shard %s for its peers: %v", n.ID, own.shardName(), n.silence),
-				s.failoverHint(own, "")+", and roll "+n.ID+" afterwards; a restart without that can erase the shard")
+				s.failoverHint(own, "")+", and then roll with --only "+n.ID+"; a restart without that can erase the shard")
 		}
 	}
 	return nil

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-	"strings"
-	"syscall"
 
 	"tidal/roll/internal/system"
 )
@@ -36,10 +34,7 @@ func (n *node) answers() bool { return n.silence == nil }
 
 func (n *node) hangs() bool { return errors.Is(n.silence, system.ErrTimeout) }
 
-// hasEnded reports whether nothing suggests that the process of a silent node still runs.
-func (n *node) hasEnded() bool {
-	return !n.answers() && strings.Contains(n.silence.Error(), syscall.ECONNREFUSED.Error())
-}
+func (n *node) hasEnded() bool { return system.NothingListens(n.silence) }
 
 // myself returns the entry that a node has for itself. The node must answer.
 func (n *node) myself() *entry {

@@ -1,0 +1,209 @@
+package nats
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"tidal/roll/internal/system"
+	"tidal/roll/internal/system/systemtest"
+)
+
+// These patterns select the queries of a recording by the last digit of the node's address.
+const (
+	streamsOfA = `\.1:\d+/jsz.*config`
+	streamsOfB = `\.2:\d+/jsz.*config`
+	streamsOfC = `\.3:\d+/jsz.*config`
+)
+
+func stopOf(nodes ...string) system.Question { return system.Question{Nodes: nodes} }
+
+// In each recording, a leads the streams with three replicas. The patterns are for the nodes a, b and c.
+func TestRulesOnRecordedClusters(t *testing.T) {
+	if *recordAs != "" {
+		record(t)
+		return
+	}
+
+	const (
+		cIsUnhealthy = "no: c is unhealthy: .*"
+		cMayRun      = `\?: c does not answer tidal, but may be server .*`
+		cIsForeign   = "no: a and c are not in the same cluster"
+		cIsMissing   = "no: JetStream's metadata has voters that are offline or behind: server n-c"
+		cIsUnlisted  = "yes: the recipe lacks server n-c, so no roll restarts it"
+		oneServer    = "no: the same server answers for a and c"
+		twoReplicas  = "outage: stream FILE2 in account LOGS has 2 replicas, and would be unavailable without "
+	)
+	cases := map[string][]string{
+		"healthy":             {"yes", "yes", "yes"},
+		"without-jetstream":   {"yes", "yes", "yes"},
+		"c-down":              {cIsUnhealthy, cIsUnhealthy, "yes"},
+		"c-frozen":            {cIsUnhealthy, cIsUnhealthy, cMayRun},
+		"c-unreachable":       {cIsUnhealthy, cIsUnhealthy, cMayRun},
+		"c-alone":             {cIsForeign, cIsForeign, cIsForeign},
+		"c-unlisted":          {cIsUnlisted, cIsUnlisted},
+		"c-unlisted-and-down": {cIsMissing, cIsMissing},
+		"one-server-twice":    {oneServer, oneServer, oneServer},
+		"few-replicas-b-down": {"no: .*", "yes", "no: .*"},
+
+		// NATS 2.9 keeps the route to a frozen server for longer.
+		"c-frozen-and-dropped": {cIsUnhealthy, cIsUnhealthy, cMayRun + "|loss: node c would lose any stream .*"},
+
+		"few-replicas": {
+			"loss: stream MEMORY1 in account SHOP would lose all its messages, now 100, because it is kept only in the memory of a; " +
+				twoReplicas + "a; outage: stream MEMORY1 in account SHOP has 1 replica, and would be unavailable without a",
+			twoReplicas + "b",
+			"loss: consumer READER of stream FILE1 in account LOGS would lose its record [^;]* memory of c; " +
+				"outage: stream FILE1 in account LOGS has 1 replica, and would be unavailable without c",
+		},
+	}
+	for _, version := range recordedVersions {
+		for name, patterns := range cases {
+			recording := systemtest.Load(t, version+"/"+name)
+			for i, pattern := range patterns {
+				node := recording.Nodes[i].ID
+				systemtest.Match(t, version+"/"+name+": "+node, systemtest.Verdict(t, replay(recording), stopOf(node)), pattern)
+			}
+		}
+	}
+}
+
+func TestStateOfRecordedServers(t *testing.T) {
+	for name, patterns := range map[string][]string{
+		"2.15.2/healthy":             {"stream leader", "meta leader", "follower"},
+		"2.9.10/healthy":             {`meta\+stream leader`, "follower", "follower"},
+		"2.15.2/without-jetstream":   {"no JetStream"},
+		"2.9.10/few-replicas-b-down": {".*, not ready: JetStream stream 'LOGS > FILE2' is not current", "down: .*refused"},
+	} {
+		recording := systemtest.Load(t, name)
+		for i, pattern := range patterns {
+			systemtest.Match(t, name, systemtest.Condition(t, replay(recording), recording.Nodes[i].ID), pattern)
+		}
+	}
+
+	// c leads a stream too, but no other server could.
+	fewReplicas := replay(systemtest.Load(t, "2.15.2/few-replicas"))
+	if !fewReplicas.State(t.Context(), "a").Leads || fewReplicas.State(t.Context(), "c").Leads {
+		t.Error("only a should count as a leader")
+	}
+	if old := replay(systemtest.Load(t, "2.9.10/healthy")).State(t.Context(), "a"); !old.HasNoLag || old.Version != "2.9.10" {
+		t.Errorf("the state of a server without /raftz is %+v", old)
+	}
+}
+
+func TestNoFailedQueryLeadsToYes(t *testing.T) {
+	for _, version := range recordedVersions {
+		for _, node := range []string{"a", "b", "c"} {
+			systemtest.FailEachQuery(t, version+"/healthy", node, replay)
+		}
+		systemtest.FailEachQuery(t, version+"/without-jetstream", "a", replay)
+	}
+}
+
+func TestRulesOnSetsAndExcusedNodes(t *testing.T) {
+	for _, version := range recordedVersions {
+		for _, c := range []struct {
+			recording string
+			question  system.Question
+			want      string
+		}{
+			{"healthy", stopOf("b", "c"), "no: JetStream's metadata would keep 1 of 3 voters, and its quorum is 2"},
+			{"c-down", system.Question{Nodes: []string{"b"}, Excused: []string{"c"}}, "no: JetStream's metadata would keep 1 of 3 .*"},
+			{"e-of-five-down", stopOf("b"), "no: e is unhealthy.*"},
+			{"e-of-five-down", system.Question{Nodes: []string{"b"}, Excused: []string{"e"}}, "yes"},
+			{"e-of-five-down", system.Question{Nodes: []string{"b", "d"}, Excused: []string{"e"}}, "no: JetStream's metadata would keep 2 of 5 .*"},
+
+			// The recorded servers keep their files below /tmp.
+			{"few-replicas", system.Question{Nodes: []string{"c"}, Reboots: true}, "loss: stream FILE1 .* only in the temporary folder /tmp/[^;]*; outage: [^;]*"},
+		} {
+			recording := systemtest.Load(t, version+"/"+c.recording)
+			systemtest.Match(t, version+"/"+c.recording, systemtest.Verdict(t, replay(recording), c.question), c.want)
+		}
+	}
+}
+
+// Each case changes one real answer into a state that is hard to hold still for a recording.
+func TestRulesOnEditedAnswers(t *testing.T) {
+	const (
+		peerC       = `"current": true,\s*"name": "n-c"`
+		cIsBehind   = "no: stream CACHE in account LOGS would keep 1 of 3 replicas that have caught up; offline or behind: c"
+		leaderA     = `"leader": "n-a"`
+		readerOfOne = `"ack_policy": "explicit",\s*"durable_name": "READER"`
+	)
+	for name, c := range map[string]struct {
+		recording, queries, pattern, replacement, node, want string
+	}{
+		"a replica lacks messages":          {"healthy", streamsOfC, `"last_seq": 10`, `"last_seq": 3`, "b", cIsBehind},
+		"a replica that is behind may stop": {"healthy", streamsOfC, `"last_seq": 10`, `"last_seq": 3`, "c", "yes"},
+		"a replica is missing":              {"healthy", streamsOfC, `"name": "CACHE"`, `"name": "ZZZ"`, "b", cIsBehind},
+		"a peer is offline":                 {"healthy", streamsOfA, peerC, `"offline": true, $0`, "b", cIsBehind},
+		"a peer has fallen silent":          {"healthy", streamsOfA, `"active": \d+(,\s*` + peerC + `)`, `"active": 9000000000$1`, "b", cIsBehind},
+		"a voter of the metadata is behind": {"healthy", streamsOfB, peerC, `"current": false, "name": "n-c"`, "a", "no: .* offline or behind: c"},
+		"a stream has no leader":            {"healthy", streamsOfA, leaderA, `"leader": ""`, "b", "no: stream CACHE in account LOGS is electing a leader"},
+		"two servers lead a stream":         {"healthy", streamsOfC, leaderA, `"leader": "n-c"`, "b", "no: stream CACHE in account LOGS is electing a leader"},
+		"an unlisted server leads a stream": {"healthy", "config", leaderA, `"leader": "n-x"`, "b", `\?: stream CACHE .* is led by server n-x.*`},
+		"the metadata has no leader":        {"healthy", "config", `"leader": "n-b",(\s*"name": "x",\s*"replicas")`, `$1`, "c", "no: .* has no leader"},
+		"a stream is moving":                {"healthy", "config", `"num_replicas": 3`, `"num_replicas": 1`, "b", "no: stream CACHE .* is moving .*"},
+		"two servers have one name":         {"healthy", "varz", `"n-c"`, `"n-b"`, "a", "no: b and c have the same server_name"},
+		"a route is missing":                {"healthy", `\.2:\d+/routez`, `"remote_id": "`, `"remote_id": "x`, "a", "no: b has no route to c"},
+		"a server has restarted meanwhile":  {"healthy", streamsOfC, `"server_id": "`, `"server_id": "x`, "a", `\?: c: another process .*`},
+		"a server hides its streams":        {"few-replicas", streamsOfA, `"account_details"`, `"other"`, "a", `\?: a has streams, but does not list them`},
+		"a server is in lame duck mode":     {"healthy", `\.3:\d+/healthz`, `"ok"`, `"error"`, "a", "no: c is unhealthy.*"},
+		"the others are nearly full":        {"healthy", "varz", `"connections": 0`, `"connections": 50000`, "a", "outage: the clients of a .* room for 31072 .*"},
+		"the others have room":              {"healthy", "varz", `"connections": 0`, `"connections": 40000`, "a", "yes"},
+		"files lie in the default folder":   {"few-replicas", streamsOfC, `"/tmp/[^"]*"`, `"/tmp/nats/jetstream"`, "c", "loss: stream FILE1 .*"},
+		"a consumer is ephemeral":           {"few-replicas", streamsOfC, readerOfOne, `"ack_policy": "explicit"`, "c", "outage: stream FILE1 [^;]*"},
+		"a consumer has only a name":        {"few-replicas", streamsOfC, readerOfOne, `"inactive_threshold": 86400000000000`, "c", "loss: consumer READER .*"},
+	} {
+		recording := systemtest.Load(t, "2.15.2/"+c.recording)
+		recording.Edit(t, c.queries, c.pattern, c.replacement)
+		systemtest.Match(t, name, systemtest.Verdict(t, replay(recording), stopOf(c.node)), c.want)
+	}
+}
+
+func TestConsumerWithOneReplicaCountsUnlessItIsOrdered(t *testing.T) {
+	for config, want := range map[string]string{
+		`"durable_name": "X", "ack_policy": "none"`: "outage: consumer X of stream ORDERS in account SHOP has 1 replica.*",
+		`"ack_policy": "explicit"`:                  "outage: consumer X .*",
+		`"ack_policy": "none", "mem_storage": true`: "yes",
+		`"durable_name": "X", "mem_storage": true`:  "loss: consumer X .*; outage: consumer X .*",
+	} {
+		recording := systemtest.Load(t, "2.15.2/healthy")
+		recording.Edit(t, streamsOfC, `"consumer_detail": \[`, `$0 {"name": "X", "cluster": {"leader": "n-c"}, "config": {`+config+`}},`)
+		verdict := systemtest.Verdict(t, replay(recording), stopOf("c"))
+		systemtest.Match(t, config, verdict, want)
+	}
+}
+
+// The leader is ahead at every look, as under load. What counts is that the replica reaches its first position.
+func TestReplicaThatFollowsABusyLeaderHasCaughtUp(t *testing.T) {
+	recording := systemtest.Load(t, "2.15.2/healthy")
+	busy := replay(recording).(*cluster)
+	var looksAtA, looksAtC atomic.Int64
+	busy.fetch = func(_ context.Context, address string) ([]byte, error) {
+		page, err := recording.Ask(address, nil)
+		position := int64(10)
+		switch {
+		case regexp.MustCompile(streamsOfA).MatchString(address):
+			position = 100 * looksAtA.Add(1)
+		case regexp.MustCompile(streamsOfC).MatchString(address):
+			position = 100*looksAtC.Add(1) - 50
+		}
+		return []byte(strings.ReplaceAll(string(page), `"last_seq": 10`, fmt.Sprint(`"last_seq": `, position))), err
+	}
+
+	systemtest.Match(t, "may b stop", systemtest.Verdict(t, busy, stopOf("b")), "yes")
+}
+
+func TestOnlyRecentServersAreAskedToStepDown(t *testing.T) {
+	for version, want := range map[string]bool{"2.9.10": false, "2.10.29": false, "2.11.0-RC.1": true, "3.0.0": true, "": false} {
+		if canNameSuccessor(version) != want {
+			t.Errorf("%q: want %t", version, want)
+		}
+	}
+}
+
+func FuzzAnswersOfNATS(f *testing.F) { systemtest.FuzzAnswers(f, "2.15.2/few-replicas", replay) }
