@@ -86,7 +86,7 @@ func checkGroups(v *View, q Question) []Check {
 		for i := range v.Nodes {
 			switch other := &v.Nodes[i]; {
 			case other.ID == id || !shareGroup(n.Group, other.Group):
-			case profileJudgesPair(v, q, n, other):
+			case isLeftToProfile(v, q, other):
 			case slices.Contains(q.Nodes, other.ID):
 				return []Check{{
 					Name:   checkname.Groups,
@@ -107,15 +107,14 @@ func checkGroups(v *View, q Question) []Check {
 	return []Check{{Name: checkname.Groups, Level: OK, Detail: "no two nodes of a group would be down together"}}
 }
 
-// profileJudgesPair reports whether the check "safe" of a built-in profile decides if n may stop although
-// other is in its group. The profile knows what the group needs, so it decides wherever the roll has no
-// better choice.
-func profileJudgesPair(v *View, q Question, n, other *Node) bool {
-	stopTogether := slices.Contains(q.Nodes, other.ID)
-	if stopTogether {
+// isLeftToProfile reports whether the check "safe" of a built-in profile decides if a node may stop beside
+// other, which is in its group. The profile knows what a group needs. So the groups only keep two nodes out
+// of one set, unless a shared machine leaves no choice.
+func isLeftToProfile(v *View, q Question, other *Node) bool {
+	if slices.Contains(q.Nodes, other.ID) {
 		return q.ShareMachine
 	}
-	return v.Profile != "" && (slices.Contains(q.Excused, other.ID) || !n.Ready())
+	return v.Profile != ""
 }
 
 func shareGroup(a, b string) bool {

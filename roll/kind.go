@@ -28,6 +28,7 @@ type clusterTraits struct {
 	handOverStatus func(owned int, leads bool) string
 	peersAckedNote string
 	ownersBackNote string
+	notLevelHint   string
 	oldIncarnation string // a format that takes the incarnation and the node's state
 	undrainFailed  string // a format that takes the error
 }
@@ -52,6 +53,7 @@ func tidalTraits() clusterTraits {
 		handOverStatus: func(owned int, leads bool) string {
 			return fmt.Sprintf("it owns %s, and leads the metadata: %t", plural.Count(owned, "table"), leads)
 		},
+		notLevelHint:   "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`",
 		oldIncarnation: "its peers still see incarnation %s, %s",
 		undrainFailed:  "its claim could not be released, and will expire: %v",
 	}
@@ -67,6 +69,7 @@ func genericTraits() clusterTraits {
 		},
 		peersAckedNote: "not checked: requests still routed to the node",
 		ownersBackNote: "not checked: the return of its leadership",
+		notLevelHint:   "the node's log shows the cause, or it needs longer than --stall to catch up; once `tidal status` shows it serving: `tidal roll resume`",
 		oldIncarnation: "its incarnation is still %s, %s",
 		undrainFailed:  "it could not be undrained, and stays drained: %v",
 	}

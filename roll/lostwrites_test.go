@@ -58,6 +58,18 @@ func TestRollIsDoneOnlyIfTheCanarysWritesAreKnownToBeThere(t *testing.T) {
 	}
 }
 
+func TestLossThatThePlanListsIsReportedButFailsNoRoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		report, err := newFakeCluster().run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {
+			withLostWrites(func() (uint64, error) { return 3, nil })(r)
+			r.Plan.Losses = []roll.Harm{{Subject: "stream CACHE"}}
+		})
+		if err != nil || report.Canary.LostWrites != 3 {
+			t.Errorf("%v: %+v", err, report.Canary)
+		}
+	})
+}
+
 // The canary of a resumed roll is new, and cannot find the loss again.
 func TestLossBeforeAPauseFailsTheResumedRollToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -200,7 +200,7 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 		hint  string
 	}{
 		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause. If nothing starts the node, first start it yourself; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`"},
+		{StateLevel, "to be level and ready", caughtUpAndReady, r.Plan.traits().notLevelHint},
 	} {
 		err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
 			return rejoining.check(v, s.is)

@@ -95,6 +95,12 @@ func TestCopiedRulesOfReleasesAreReportedAndConverted(t *testing.T) {
 		{"0.6.0", "patroni", ""},
 		{"0.6.0", "etcd", "-tls"},
 		{"0.6.0", "patroni", "-tls"},
+		{"0.5.0", "nats", ""},
+		{"0.5.0", "valkey", ""},
+		{"0.6.0", "nats", ""},
+		{"0.6.0", "valkey", ""},
+		{"0.6.0", "nats", "-tls"},
+		{"0.6.0", "valkey", "-tls"},
 	} {
 		fileName := recorded.profile + recorded.suffix + ".toml"
 		text := releasedRecipe(t, recorded.release, fileName)
@@ -127,20 +133,26 @@ func checkConversion(t *testing.T, text, profile string) {
 		t.Errorf("after the conversion, config check says: %s", warning)
 	}
 
-	for _, leftover := range []string{"This machine needs", "{etcdctl}", "unset", "curl", "List new", "quorum"} {
+	for _, leftover := range []string{"This machine needs", "{etcdctl}", "unset", "curl", "List new", "quorum", "cli}", "{nats}"} {
 		if strings.Contains(file.text(""), leftover) {
 			t.Errorf("%q is left in:\n%s", leftover, file.text(""))
 		}
 	}
 
 	after := file.context(profile)
+	if profile == "valkey" && before.TLS != nil {
+		before.TLS.Reload = nil // The profile reloads by itself.
+	}
+	if profile == "nats" && (after.Drain != before.Drain || !after.DrainStops) {
+		t.Errorf("the lame duck mode is gone:\n%s", file.text(""))
+	}
 	keptBefore := []any{before.Nodes, before.CA, before.Restart, before.TLS, before.Roll, before.Canary.Every, before.Values["url"]}
 	keptAfter := []any{after.Nodes, after.CA, after.Restart, after.TLS, after.Roll, after.Canary.Every, after.Values["url"]}
 	if difference := cmp.Diff(keptBefore, keptAfter); difference != "" {
 		t.Error(difference)
 	}
-	url, _ := after.Values["url"].(string)
-	if hasTLS := after.CA != ""; hasTLS != strings.HasPrefix(url, "https://") {
+	url, hasURL := after.Values["url"].(string)
+	if hasTLS := after.CA != ""; hasURL && hasTLS != strings.HasPrefix(url, "https://") {
 		t.Errorf("ca is %q, and the url is %q", after.CA, url)
 	}
 }
@@ -158,6 +170,17 @@ func TestConversionKeepsWhatTheOperatorHasChosen(t *testing.T) {
 	}
 	if after.Values["leads"] == nil || after.Values["curl"] == nil {
 		t.Errorf("the values that undrain needs are gone:\n%s", file.text(""))
+	}
+}
+
+func TestConversionKeepsTheUserOfValkey(t *testing.T) {
+	text := strings.Replace(releasedRecipe(t, "0.6.0", "valkey.toml"), "valkey-cli -e", "valkey-cli -e --user ops", 1)
+	file := newRecipeFile(t, text)
+
+	file.run(shell.ExitOK, "context", "add", "valkey", "--profile", "valkey", "--force")
+
+	if user := file.context("valkey").Values["user"]; user != "ops" {
+		t.Errorf("the user is %v in:\n%s", user, file.text(""))
 	}
 }
 
@@ -189,7 +212,7 @@ nodes.a = { host = "a", id = "1" }
 `
 	withProfile := strings.Replace(releasedRecipe(t, "0.6.0", "etcd.toml"), "secrets = []", `profile = "etcd"`, 1)
 
-	for _, text := range []string{handWritten, withProfile, releasedRecipe(t, "0.6.0", "nats.toml"), releasedRecipe(t, "0.6.0", "valkey.toml")} {
+	for _, text := range []string{handWritten, withProfile} {
 		if warning := newRecipeFile(t, text).check(); warning != "" {
 			t.Errorf("config check says %s of:\n%s", warning, text)
 		}

@@ -26,13 +26,37 @@ func (c *foreignSystem) checkHealthy(t *testing.T, profile, row string) {
 func TestNATSWithoutJetStreamIsHealthy(t *testing.T) {
 	bin := rig.Foreign(t, "nats-server")
 	c := newServices(t, "nats-server", 3)
-	ports := portsOf(t, 2)
+	ports := portsOf(t, 3)
+	routeTo := func(s *service) string { return "nats://" + net.JoinHostPort(s.host, ports[2]) }
 	for _, s := range c.all {
 		_, cert, key := c.files(s)
-		c.launch(t, s, bin, "--addr", s.host, "--port", ports[0], "--http_port", ports[1], "--tls", "--tlscert", cert, "--tlskey", key)
+		c.launch(t, s, bin, "--addr", s.host, "--port", ports[0], "--http_port", ports[1], "--tls", "--tlscert", cert, "--tlskey", key,
+			"--cluster_name", "prod", "--cluster", routeTo(s), "--routes", routeTo(c.all[0])+","+routeTo(c.all[1]))
 	}
 	system := &foreignSystem{services: c, flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[1]}}
-	system.checkHealthy(t, "nats", `serving +follower +\S+ +- +\S+ +yes`)
+	system.checkHealthy(t, "nats", `serving +no JetStream +\S+ +- +\S+ +yes`)
+	system.roll(t, "--settle", "1s")
+}
+
+func TestValkeyOutsideClusterModeIsRefusedInOneSentence(t *testing.T) {
+	bin := rig.Foreign(t, "valkey-server")
+	c := newServices(t, "valkey-server", 2)
+	port := portsOf(t, 1)[0]
+	for _, s := range c.all {
+		ca, cert, key := c.files(s)
+		c.launch(t, s, bin, "--bind", s.host, "--port", "0", "--tls-port", port, "--protected-mode", "no",
+			"--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key)
+	}
+	system := &foreignSystem{services: c, flags: []string{"--set", "port=" + port}}
+	system.printFile(t, rig.Binary(t), "valkey")
+
+	const want = "tidal: only Valkey Cluster is supported, and not Valkey with Sentinel or plain replication\n"
+	rig.Eventually(t, time.Minute, func() error {
+		if code, out, talk := system.tidal(t, "status"); code != 3 || len(out) > 0 || string(talk) != want {
+			return fmt.Errorf("exit %d\n%s%s", code, out, talk)
+		}
+		return nil
+	})
 }
 
 func TestEtcdWithALearnerIsHealthy(t *testing.T) {

@@ -128,9 +128,9 @@ func (c *foreignSystem) awaitOwnView(t *testing.T, s *service, accept func(ownVi
 func (c *foreignSystem) agreeOnHealth(screen *topScreen) (replica *service) {
 	screen.shows("all well")
 	for _, s := range c.all {
-		role := "leader"
+		role := `(leader|\S*stream leader|primary)`
 		if !c.awaitOwnView(screen.t, s, func(v ownView) bool { return v.up }).leads {
-			role = "(follower|replica)"
+			role = "(follower|replica|meta leader)"
 			replica = s
 		}
 		screen.shows(rowOf(s.id, "serving +"+role+` +\d\S+ +\d.* \d+d +yes`))

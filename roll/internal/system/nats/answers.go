@@ -34,7 +34,6 @@ type routeList struct {
 	Routes   []struct {
 		RemoteID   string `json:"remote_id"`
 		RemoteName string `json:"remote_name"` // NATS 2.9 leaves it out.
-		IP         string `json:"ip"`
 	} `json:"routes"`
 }
 

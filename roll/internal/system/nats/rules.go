@@ -72,12 +72,19 @@ func (s *snapshot) checkIdentities(*system.Question) error {
 				return system.Refuse(fmt.Sprintf("%s and %s have the same server_name", earlier.node, each.node),
 					"JetStream takes them for one server, so give each a name of its own")
 			case !isInSameCluster && !isInSupercluster:
-				return system.Refuse(fmt.Sprintf("%s and %s are not in the same cluster", earlier.node, each.node),
-					"correct the recipe if it names the wrong machine, or else the block cluster in that server's configuration")
+				return system.Refuse(fmt.Sprintf("%s is %s, and %s is %s", earlier.node, other.membership(), each.node, own.membership()),
+					"correct the recipe if it names the wrong machine; otherwise mend the block cluster in that server's configuration, and restart it by hand")
 			}
 		}
 	}
 	return nil
+}
+
+func (i *serverInfo) membership() string {
+	if i.Cluster.Name == "" {
+		return "in no cluster"
+	}
+	return "in the cluster " + i.Cluster.Name
 }
 
 // checkSilentNodesAreDown requires that the peers of a node that does not answer tidal have lost it too.
@@ -88,7 +95,7 @@ func (s *snapshot) checkSilentNodesAreDown(q *system.Question) error {
 	if at < 0 || len(strangers) == 0 {
 		return nil
 	}
-	return system.Unknownf("%s does not answer tidal, but may be %s, with which its peers are in contact; "+
+	return system.Unknownf("%s does not answer tidal, but may be %s, to which its peers are still connected; "+
 		"check its monitoring port and that the recipe lists every server, or restart it by hand if it hangs", s.servers[at].node, strangers[0])
 }
 
@@ -204,6 +211,14 @@ func (s *snapshot) checkListedVotersSuffice(q *system.Question, view *raftView) 
 	if view.Size > 0 && remaining >= majorityOf(view.Size) {
 		return nil
 	}
-	return system.Unknownf("JetStream's metadata is led by %s, which does not answer as a node of the recipe; "+
-		"list every server with JetStream, also those of the other clusters of a supercluster", s.describe(view.Leader))
+	return s.errLeaderCannotBeAsked("JetStream's metadata", view.Leader)
+}
+
+// errLeaderCannotBeAsked returns the unknown for a group whose leader is no node that answers.
+func (s *snapshot) errLeaderCannotBeAsked(group, leader string) error {
+	wayOn := "list every server with JetStream in the recipe, also those of the other clusters of a supercluster"
+	if len(s.answering()) < len(s.servers) {
+		wayOn = "if that is a node that is down, wait for the election"
+	}
+	return system.Unknownf("%s is led by %s, which tidal cannot ask; %s", group, s.describe(leader), wayOn)
 }

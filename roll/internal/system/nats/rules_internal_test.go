@@ -31,7 +31,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 	const (
 		cIsUnhealthy = "no: c is unhealthy: .*"
 		cMayRun      = `\?: c does not answer tidal, but may be server .*`
-		cIsForeign   = "no: a and c are not in the same cluster"
+		cIsForeign   = "no: a is in the cluster x, and c is in no cluster"
 		cIsMissing   = "no: JetStream's metadata has voters that are offline or behind: server n-c"
 		cIsUnlisted  = "yes: the recipe lacks server n-c, so no roll restarts it"
 		oneServer    = "no: the same server answers for a and c"

@@ -156,7 +156,7 @@ func (s *snapshot) strangers() []string {
 		}
 	}
 
-	// The routes also show a server that hangs or has no JetStream, but NATS 2.9 tells only its address.
+	// The routes also show a server that hangs or has no JetStream, but NATS 2.9 does not tell its name.
 	if len(names) == 0 {
 		names = s.unlistedEndsOfRoutes()
 	}
@@ -169,7 +169,7 @@ func (s *snapshot) unlistedEndsOfRoutes() []string {
 		for _, route := range each.routes.Value.Routes {
 			isListed := slices.ContainsFunc(s.servers, func(other *server) bool { return other.info.Value.ID == route.RemoteID })
 			if !isListed {
-				names = append(names, s.describe(cmp.Or(route.RemoteName, "at "+route.IP)))
+				names = append(names, s.describe(cmp.Or(route.RemoteName, "(unnamed)")))
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func (s *snapshot) checkGroups(q *system.Question) error {
 func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
 	for _, r := range g.stoppingReplicas(q) {
 		if r.view.Leader != "" && s.byName(r.view.Leader) == nil {
-			return system.Unknownf("%s is led by %s, which does not answer as a node of the recipe; list every server", g, s.describe(r.view.Leader))
+			return s.errLeaderCannotBeAsked(g.String(), r.view.Leader)
 		}
 		if r.view.Leader != "" || r.server.isHealthy() {
 			return system.Refuse(fmt.Sprintf("%s is electing a leader", g), "wait for the election")

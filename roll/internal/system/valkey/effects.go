@@ -18,8 +18,8 @@ func (s *snapshot) effects(q *system.Question) system.Effects {
 		case !primary.answers():
 			effects.Losses = append(effects.Losses, s.lossesOfFailedPrimary(shard, primary)...)
 		case s.stopsWithoutSuccessor(q, primary):
-			effects.Outages = append(effects.Outages, outageWithoutSuccessor(shard, primary))
-			effects.Losses = append(effects.Losses, lossesWithoutSuccessor(q, shard, primary)...)
+			effects.Outages = append(effects.Outages, s.outageWithoutSuccessor(shard, primary))
+			effects.Losses = append(effects.Losses, s.lossesWithoutSuccessor(q, shard, primary)...)
 		default:
 			effects.Outages = append(effects.Outages, s.refusedWrites(q, shard, primary)...)
 		}
@@ -61,25 +61,37 @@ func (s *snapshot) needsSettingsOf(q *system.Question, n *node) bool {
 
 const addReplicaRemedy = "give the shard a replica on another machine first"
 
-func outageWithoutSuccessor(shard string, primary *node) system.Harm {
+// whyNoSuccessor completes a sentence about a primary from which no replica would take over.
+func (s *snapshot) whyNoSuccessor(primary *node) string {
+	var names []string
+	for _, replica := range s.replicasOf(primary.myself()) {
+		names = append(names, s.describe(replica))
+	}
+	if len(names) == 0 {
+		return "has no replica"
+	}
+	return "has no replica that stays up, but only " + strings.Join(names, " and ")
+}
+
+func (s *snapshot) outageWithoutSuccessor(shard string, primary *node) system.Harm {
 	return system.Harm{
 		Subject: shard,
-		Detail: fmt.Sprintf("keeps no replica that could take over from %s, and would be unavailable; "+
-			"with cluster-require-full-coverage, so would the others", primary.ID),
+		Detail: fmt.Sprintf("would be unavailable, because %s %s; with cluster-require-full-coverage, so would the others",
+			primary.ID, s.whyNoSuccessor(primary)),
 		Remedy: addReplicaRemedy,
 	}
 }
 
 // lossesWithoutSuccessor returns a harm unless the primary is known to read its keys again. The files of a
 // replica do not help, because that copies its primary as soon as both are back.
-func lossesWithoutSuccessor(q *system.Question, shard string, primary *node) []system.Harm {
+func (s *snapshot) lossesWithoutSuccessor(q *system.Question, shard string, primary *node) []system.Harm {
 	cause := primary.whyKeysAreVolatile(q)
 	if cause == "" {
 		return nil
 	}
 	return []system.Harm{{
 		Subject: shard,
-		Detail:  fmt.Sprintf("would lose its keys, now %d, because %s %s and no replica takes over", primary.info.keyCount(), primary.ID, cause),
+		Detail:  fmt.Sprintf("would lose its keys, now %d, because %s %s and %s", primary.info.keyCount(), primary.ID, cause, s.whyNoSuccessor(primary)),
 		Remedy:  addReplicaRemedy,
 	}}
 }

@@ -38,7 +38,8 @@ func (c *cluster) observeNode(ctx context.Context, listed system.Node) *node {
 	info, clusterInfo, entries := answers[0], answers[1], answers[2]
 
 	n := &node{Node: listed, info: parseFields(info.Value), clusterInfo: parseFields(clusterInfo.Value)}
-	if n.silence = cmp.Or(info.Err, checkMode(n.info), clusterInfo.Err, entries.Err); n.silence != nil {
+	n.silence = cmp.Or(info.Err, checkMode(n.info), clusterInfo.Err, entries.Err)
+	if n.silence != nil {
 		return n
 	}
 
@@ -59,7 +60,7 @@ func checkMode(info fields) error {
 	case mode == "" || info["run_id"] == "":
 		return system.Unknownf("its answer to INFO is not that of Valkey")
 	case mode != "cluster":
-		return &system.UnsupportedError{Reason: "tidal supports only Valkey Cluster, and not Valkey with Sentinel or plain replication"}
+		return &system.UnsupportedError{Reason: "only Valkey Cluster is supported, and not Valkey with Sentinel or plain replication"}
 	}
 	return nil
 }

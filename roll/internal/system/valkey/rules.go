@@ -78,8 +78,13 @@ func (s *snapshot) checkSilentNodes(q *system.Question) error {
 		holdsNoSlots := s.allPeersSay(q, own.id, func(e *entry) bool { return !e.holdsSlots() })
 		hasFailed := s.allPeersSay(q, own.id, func(e *entry) bool { return e.has("fail") })
 		if !holdsNoSlots && !hasFailed {
+			// Only a primary that runs can take part in a plain failover.
+			wayOn := s.failoverHint(own, "")
+			if !s.allPeersSay(q, own.id, (*entry).isInTouch) {
+				wayOn = "wait for the failover, or " + s.failoverHint(own, " force")
+			}
 			return system.Refuse(fmt.Sprintf("%s does not answer tidal, but is the primary of shard %s for its peers: %v", n.ID, own.shardName(), n.silence),
-				s.failoverHint(own, "")+", and then roll with --only "+n.ID+"; a restart without that can erase the shard")
+				wayOn+", and then roll with --only "+n.ID+"; a restart without that can erase the shard")
 		}
 	}
 	return nil

@@ -27,7 +27,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 		dIsForeign  = "no: a and d are not in the same cluster"
 		oneNode     = "no: the same node answers for e and f"
 		noSuccessor = "no: no replica can take over from a: "
-		unavailable = "outage: shard 0-5460 keeps no replica that could take over from a[^:]*"
+		unavailable = "outage: shard 0-5460 would be unavailable, because a has no replica; [^:]*"
 		noWrites    = "outage: shard 0-5460 would refuse writes: min-replicas-to-write is 1 on "
 		lacksNode   = "yes: the recipe lacks the node at .*"
 	)
@@ -64,7 +64,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 }
 
 func TestStateOfRecordedNodes(t *testing.T) {
-	const unsupported = "down: tidal supports only Valkey Cluster.*"
+	const unsupported = "down: only Valkey Cluster is supported.*"
 	for _, version := range recordedVersions {
 		for _, c := range []struct{ recording, node, want string }{
 			{"healthy", "a", "primary"},
@@ -123,7 +123,7 @@ func TestRulesOnSetsAndExcusedNodes(t *testing.T) {
 			want      string
 		}{
 			{"healthy", stopOf("a", "e"), "yes"},
-			{"healthy", stopOf("a", "d"), "loss: shard 0-5460 would lose its keys, now 100.*; outage: .*"},
+			{"healthy", stopOf("a", "d"), "loss: shard 0-5460 would lose its keys, now 100.* stays up, but only d; outage: .*"},
 			{"healthy", system.Question{Nodes: []string{"a"}, Undrained: []string{"a"}}, "no: a holds slots, and would stop without a failover"},
 			{"healthy", system.Question{Nodes: []string{"d"}, Undrained: []string{"d"}}, "yes"},
 			{"d-down", system.Question{Nodes: []string{"b"}, Excused: []string{"d"}}, "yes"},

@@ -1,4 +1,3 @@
 // Package profile writes the recipe for etcd, NATS, Valkey or Patroni, from the flags that `tidal roll init` and
-// `tidal context add` share. The recipes for etcd and Patroni only name rules that are built into tidal. All that tidal
-// knows of NATS and Valkey is in the templates of this folder.
+// `tidal context add` share. The rules for these systems are in roll/internal/system, so a recipe only names its profile.
 package profile

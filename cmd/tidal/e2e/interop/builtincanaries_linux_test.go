@@ -1,0 +1,68 @@
+package interop_test
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/roll"
+)
+
+// checkLossFailsRoll rolls the first node of the plan, and runs erase afterwards.
+func (c *foreignSystem) checkLossFailsRoll(t *testing.T, erase []string) {
+	t.Helper()
+	first := c.awaitPlan(t).Nodes[0].Node
+
+	code, out, talk := c.tidal(t, "roll", "--yes", "--settle", "1s", "--only", first, "--hook-after", roll.Verbatim(erase))
+	if code != exitOfPausedRoll || !bytes.Contains(talk, []byte("of the writes that it had acknowledged to the canary")) {
+		t.Errorf("exit %d\n%s%s", code, out, talk)
+	}
+}
+
+func TestCanaryOfNATSFindsLostMessages(t *testing.T) {
+	c := startNATS(t)
+	port := strings.TrimPrefix(c.flags[1], "port=")
+	c.flags = append(c.flags, "--set", "canary_stream=load")
+	c.printFile(t, rig.Binary(t), "nats")
+
+	ca, cert, key := c.files(c.all[0])
+	server := net.JoinHostPort(c.all[0].host, port)
+	c.checkLossFailsRoll(t, []string{
+		rig.Foreign(t, "nats"), "--no-context", "--tlsca", ca, "--tlscert", cert, "--tlskey", key, "--server", server, "stream", "purge", "load", "--force",
+	})
+}
+
+func TestCanaryOfValkeyFindsLostCounts(t *testing.T) {
+	c := startValkey(t)
+	port := strings.TrimPrefix(c.flags[1], "port=")
+	c.printFile(t, rig.Binary(t), "valkey")
+
+	// valkey-cli has made the first three nodes the primaries.
+	ca, cert, key := c.files(c.all[0])
+	c.checkLossFailsRoll(t, []string{
+		rig.Foreign(t, "valkey-cli"), "-e", "--tls", "--cacert", ca, "--cert", cert, "--key", key, "-h", c.all[0].host, "-p", port, "flushall",
+	})
+}
+
+func TestStreamHasAnotherLeaderBeforeLameDuckMode(t *testing.T) {
+	c := startNATS(t)
+	c.printFile(t, rig.Binary(t), "nats")
+	p := c.awaitPlan(t)
+	successor, leader := p.Nodes[0].Node, p.Nodes[len(p.Nodes)-1].Node
+
+	code, _, talk := c.tidal(t, "roll", "--yes", "--settle", "1s", "--only", leader)
+	handover := fmt.Sprintf("it has handed over its leadership to %s\n", successor)
+	if code != 0 || !bytes.Contains(talk, []byte(handover)) {
+		t.Fatalf("exit %d\n%s", code, talk)
+	}
+
+	log, err := os.ReadFile(c.all[slices.IndexFunc(c.all, func(s *service) bool { return s.id == leader })].log)
+	if err != nil || !bytes.Contains(log, []byte(c.drainMark)) {
+		t.Errorf("the server has not entered lame duck mode: %v", err)
+	}
+}
