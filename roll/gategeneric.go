@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/unstable/checkname"
+	"tidal/node/unstable/plural"
 )
 
 // Unknown is the level of a check that cannot be evaluated. It does not block, and is shown so
@@ -228,7 +229,7 @@ func checkCanary(q Question) Check {
 	c := Check{
 		Name:   checkname.Refused,
 		Level:  OK,
-		Detail: fmt.Sprintf("%d attempts of the canary failed since the roll began", q.Refused),
+		Detail: plural.Count(int(q.Refused), "attempt") + " of the canary failed since the roll began",
 	}
 	if q.Refused > q.MaxRefusals {
 		c.Level = Block

@@ -58,6 +58,30 @@ func TestRollIsDoneOnlyIfTheCanarysWritesAreKnownToBeThere(t *testing.T) {
 	}
 }
 
+func TestCanaryMayFailInAnAcceptedOutageUnlessALimitIsSet(t *testing.T) {
+	for _, tc := range []struct {
+		outages []roll.Harm
+		limit   uint64
+		status  string
+	}{
+		{[]roll.Harm{{Subject: "shard 0-5460"}}, 0, "done"},
+		{[]roll.Harm{{Subject: "shard 0-5460"}}, 1, "paused"},
+		{nil, 0, "paused"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			report, _ := newFakeCluster().run(t, roll.Options{AllowUnavailable: true, MaxRefusals: tc.limit}, func(r *roll.Runner) {
+				r.Plan.Outages = tc.outages
+				r.Canary = &roll.Canary{Every: time.Second, Attempt: func(_ context.Context, n uint64) string {
+					return map[uint64]string{3: "down", 4: "down"}[n]
+				}}
+			})
+			if report.Status != tc.status {
+				t.Errorf("%+v: the roll is %s: %s", tc, report.Status, report.Why)
+			}
+		})
+	}
+}
+
 func TestLossThatThePlanListsIsReportedButFailsNoRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		report, err := newFakeCluster().run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {

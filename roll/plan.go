@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -315,12 +316,22 @@ func (p *Plan) question(nodes []string) Question {
 		AllowUnavailable: p.Options.AllowUnavailable,
 		ByZone:           p.Options.ByZone,
 		Zones:            zones,
-		MaxRefusals:      p.Options.MaxRefusals,
+		MaxRefusals:      p.refusalLimit(),
 		Kind:             p.Kind,
 		Canary:           p.Canary != "",
 		Excused:          p.Excused(),
 		ShareMachine:     len(nodes) > 0 && len(p.nodesOnMachineOf(nodes[0])) > 1,
 	}
+}
+
+// refusalLimit returns the number of requests that may be refused before the roll pauses. The canary cannot
+// help failing in an outage that the operator has accepted, so the default of 0 does not apply then.
+func (p *Plan) refusalLimit() uint64 {
+	hasAcceptedOutage := p.Options.AllowUnavailable && len(p.Outages) > 0
+	if hasAcceptedOutage && p.Options.MaxRefusals == 0 {
+		return math.MaxUint64
+	}
+	return p.Options.MaxRefusals
 }
 
 // Excused returns the nodes that may stay away during the roll: those that were not ready when the

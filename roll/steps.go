@@ -205,7 +205,7 @@ func (r *Runner) announceNewLeader(ctx context.Context, former Node) {
 	note := "it has handed over its leadership"
 	switch {
 	case slices.Contains(leaders, former.ID):
-		note = "it keeps a part of its leadership until its process stops"
+		note = "it still leads, until its process stops"
 	case len(leaders) == 1:
 		note += " to " + leaders[0]
 	}

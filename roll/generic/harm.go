@@ -57,7 +57,11 @@ func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal er
 
 	for _, answer := range answers {
 		if outages := answer.effects.Outages; len(outages) > 0 && !p.Options.AllowUnavailable {
-			return answer.node, refuseHarms(outages, "; or accept the outage with --allow-unavailable, which loses no data")
+			otherWay := "; or accept the outage with --allow-unavailable, which loses no data"
+			if len(p.Losses) > 0 {
+				otherWay = "; or add --allow-unavailable, and the roll then erases what its plan lists"
+			}
+			return answer.node, refuseHarms(outages, otherWay)
 		}
 	}
 	return "", nil

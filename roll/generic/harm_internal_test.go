@@ -1,6 +1,7 @@
 package generic
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -18,6 +19,51 @@ func harmsOf(subjects ...string) []system.Harm {
 	return harms
 }
 
+func fullPlanOf(t *testing.T, cluster *Cluster, options roll.Options) (*roll.Plan, []roll.Node) {
+	t.Helper()
+	view, err := cluster.View(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := cluster.Plan(t.Context(), view, options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p, p.Pick(view)
+}
+
+// setsAreCostly is a system in which a set of more than spare nodes has the answer of its fakeSystem.
+type setsAreCostly struct {
+	*fakeSystem
+
+	spare int
+}
+
+func (s setsAreCostly) MayStop(_ context.Context, q system.Question) (system.Effects, error) {
+	if len(q.Nodes) > s.spare {
+		return s.effects, s.verdict
+	}
+	return system.Effects{}, nil
+}
+
+func TestSetsShrinkUntilTheyCostNothing(t *testing.T) {
+	for spare := 1; spare <= 3; spare++ {
+		for _, verdict := range []error{nil, system.Refuse("no quorum", "wait")} {
+			settings := patroniSettings()
+			settings.Nodes["d"] = map[string]any{"host": "d"}
+			cluster, fake := withFakeSystem(t, settings)
+			fake.effects.Outages = harmsOf("stream A")
+			fake.verdict = verdict
+			cluster.mu.system = setsAreCostly{fakeSystem: fake, spare: spare}
+
+			p, _ := fullPlanOf(t, cluster, roll.Options{MaxUnavailable: 3, AllowUnavailable: true})
+			if len(p.StopsWith("b")) != spare-1 || len(p.Outages) > 0 || len(roll.Blocked(p.Checks)) > 0 {
+				t.Errorf("with %d to spare and %v: %+v", spare, verdict, p)
+			}
+		}
+	}
+}
+
 func TestEachKindOfHarmNeedsItsOwnFlag(t *testing.T) {
 	outage := system.Effects{Outages: harmsOf("stream A")}
 	both := system.Effects{Outages: harmsOf("stream A"), Losses: harmsOf("stream B", "stream C")}
@@ -28,21 +74,22 @@ func TestEachKindOfHarmNeedsItsOwnFlag(t *testing.T) {
 		wantLevel                roll.Level
 		wantInDetail, wantInHint string
 	}{
-		"an outage":               {outage, nil, false, false, roll.Block, "stream A would suffer", "add replicas; or accept the outage with --allow-unavailable"},
-		"an accepted outage":      {outage, nil, true, false, roll.Warn, "--allow-unavailable accepts 1 outage", ""},
-		"the wrong flag":          {outage, nil, false, true, roll.Block, "stream A", "--allow-unavailable"},
-		"a loss":                  {both, nil, false, false, roll.Block, "stream B would suffer (and 1 more)", "--allow-data-loss --allow-unavailable, which erases"},
-		"a loss with one flag":    {both, nil, true, false, roll.Block, "stream B", "--allow-data-loss, which erases"},
-		"a loss with both flags":  {both, nil, true, true, roll.Warn, "erases data", ""},
-		"damage beside all flags": {both, system.Refuse("b is behind", "wait"), true, true, roll.Block, "b is behind", "wait"},
-		"doubt beside all flags":  {both, errors.New("no answer"), true, true, roll.Block, "it is unknown", "evidence"},
+		"an outage":                 {outage, nil, false, false, roll.Block, "stream A would suffer", "add replicas; or accept the outage with --allow-unavailable"},
+		"an accepted outage":        {outage, nil, true, false, roll.Warn, "--allow-unavailable accepts 1 outage", ""},
+		"the wrong flag":            {outage, nil, false, true, roll.Block, "stream A", "--allow-unavailable"},
+		"a loss":                    {both, nil, false, false, roll.Block, "stream B would suffer (and 1 more)", "--allow-data-loss --allow-unavailable, which erases"},
+		"a loss with one flag":      {both, nil, true, false, roll.Block, "stream B", "--allow-data-loss, which erases"},
+		"only the loss is accepted": {both, nil, false, true, roll.Block, "stream A", "then erases what its plan lists"},
+		"a loss with both flags":    {both, nil, true, true, roll.Warn, "erases data", ""},
+		"damage beside all flags":   {both, system.Refuse("b is behind", "wait"), true, true, roll.Block, "b is behind", "wait"},
+		"doubt beside all flags":    {both, errors.New("no answer"), true, true, roll.Block, "it is unknown", "evidence"},
 	} {
 		cluster, fake := withFakeSystem(t, patroniSettings())
 		fake.effects = tc.effects
 		fake.verdict = tc.verdict
-		p, nodes := planOf(t, cluster, roll.Options{AllowUnavailable: tc.allowsOutage, AllowDataLoss: tc.allowsLoss})
+		p, _ := fullPlanOf(t, cluster, roll.Options{AllowUnavailable: tc.allowsOutage, AllowDataLoss: tc.allowsLoss})
 
-		check := cluster.PlanSafe(t.Context(), p, nodes)
+		check := p.Checks[len(p.Checks)-1]
 		if check.Level != tc.wantLevel || !strings.Contains(check.Detail, tc.wantInDetail) || !strings.Contains(check.Hint, tc.wantInHint) {
 			t.Errorf("%s: %+v", name, check)
 		}
@@ -52,10 +99,9 @@ func TestEachKindOfHarmNeedsItsOwnFlag(t *testing.T) {
 func TestLossThatThePlanHasNotListedIsRefused(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.effects.Losses = harmsOf("stream A")
-	p, nodes := planOf(t, cluster, roll.Options{Only: []string{"b", "c"}, MaxUnavailable: 2, AllowDataLoss: true})
+	p, nodes := fullPlanOf(t, cluster, roll.Options{Only: []string{"b", "c"}, MaxUnavailable: 2, AllowDataLoss: true})
 
 	// The two nodes stop together, so their loss is one.
-	cluster.PlanSafe(t.Context(), p, nodes)
 	if want := []roll.Harm{{Subject: "stream A", Detail: "would suffer"}}; !slices.Equal(p.Losses, want) {
 		t.Fatalf("the plan lists %+v", p.Losses)
 	}

@@ -34,14 +34,6 @@ func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []rol
 	return c.judge(p, c.askAbout(ctx, p, nodes))
 }
 
-// PlanSafe is CheckSafeInPlan for a plan that is being made. It first writes the outages and the losses of
-// all its stops into p.
-func (c *Cluster) PlanSafe(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
-	answers := c.askAbout(ctx, p, nodes)
-	listHarms(p, answers)
-	return c.judge(p, answers)
-}
-
 // stopAnswer is the system's answer about the stop of one node.
 type stopAnswer struct {
 	node    string

@@ -138,15 +138,12 @@ func canaryChange(was, now string) string {
 
 func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
 	g.markSharedMachines(ctx, v, o)
-	p, err := roll.NewPlan(v, o)
+	p, err := g.Plan(ctx, v, o)
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
-	g.Config.Describe(p)
 
 	rolled := p.Pick(v)
-	safe := g.PlanSafe(ctx, p, rolled)
-	p.Checks = append(p.Checks, safe)
 	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)
 	p.Checks = append(p.Checks, g.checkLogins(ctx, o, rolled)...)
 	if o.Reboots() {

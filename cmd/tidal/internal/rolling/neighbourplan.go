@@ -103,15 +103,15 @@ func harmsOfNeighbour(name string, harms []roll.Harm) []roll.Harm {
 	return named
 }
 
-// lossesOfNeighbour returns the losses that the main plan lists for a neighbour, as that neighbour names them.
-func lossesOfNeighbour(name string, main *roll.Plan) []roll.Harm {
-	var losses []roll.Harm
-	for _, loss := range main.Losses {
-		if subject, isOfNeighbour := strings.CutPrefix(loss.Subject, neighbourPrefix(name)); isOfNeighbour {
-			losses = append(losses, roll.Harm{Subject: subject, Detail: loss.Detail})
+// ownHarms picks the harms of a neighbour from those of the main plan, and names them as that neighbour does.
+func ownHarms(name string, ofMainPlan []roll.Harm) []roll.Harm {
+	var own []roll.Harm
+	for _, listed := range ofMainPlan {
+		if subject, isOfNeighbour := strings.CutPrefix(listed.Subject, neighbourPrefix(name)); isOfNeighbour {
+			own = append(own, roll.Harm{Subject: subject, Detail: listed.Detail})
 		}
 	}
-	return losses
+	return own
 }
 
 func neighbourPrefix(name string) string { return "in cluster " + name + ", " }

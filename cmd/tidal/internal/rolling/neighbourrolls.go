@@ -161,7 +161,8 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	if p, err = roll.NewPlan(v, o); err != nil {
 		return part, nil, err
 	}
-	p.Losses = lossesOfNeighbour(w.target.Name, main.Plan)
+	p.Outages = ownHarms(w.target.Name, main.Plan.Outages)
+	p.Losses = ownHarms(w.target.Name, main.Plan.Losses)
 	p.Cluster = w.target.Name
 	p.PartOf = &roll.MainRoll{Cluster: mainName, Roll: main.Roll.ID, Began: main.Roll.Began}
 	part, err = w.begin(ctx, p)

@@ -95,6 +95,9 @@ func (g *group) remedy() string {
 	if g.isStream() {
 		return "give it three replicas first, with `nats stream edit --replicas 3`"
 	}
+	if g.consumerConfig.DurableName == "" {
+		return "wait until its client has ended it, or let that client ask for three replicas"
+	}
 	return "give it three replicas first, with `nats consumer edit --replicas 3`"
 }
 

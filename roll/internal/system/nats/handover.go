@@ -4,25 +4,35 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	natsclient "github.com/nats-io/nats.go"
+
 	"tidal/node/unstable/sleep"
+	"tidal/roll/internal/system"
 )
 
 // electionInterval is the pause between two looks for the new leader of a stream.
 const electionInterval = 20 * time.Millisecond
 
-// CheckHandover implements system.Cluster. It tries only the login, because a stream that tidal may not
-// move still gets a new leader when its server stops.
+// CheckHandover implements system.Cluster. It tries the login and the list of streams, which the canary needs
+// too. A stream that tidal may not move still gets a new leader when its server stops.
 func (c *cluster) CheckHandover(ctx context.Context, _ string) error {
 	opened, err := connect(ctx, &c.recipe, "")
 	if err != nil {
 		return err
 	}
-	opened.close()
-	return nil
+	defer opened.close()
+
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	if err = listStreams(ctx, opened); errors.Is(err, natsclient.ErrPermissionViolation) {
+		return system.Refuse(err.Error(), "let the user publish to $JS.API.STREAM.>, and subscribe to _INBOX.>")
+	}
+	return nil // Any other failure is damage, which the rules judge.
 }
 
 // HandOver implements system.Cluster. It moves the streams of tidal's own account one by one, each to a

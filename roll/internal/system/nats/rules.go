@@ -156,27 +156,37 @@ func (s *snapshot) checkMetadata(q *system.Question) error {
 		return s.checkVotersOfLeader(q, leader)
 	case view.Leader != "" && s.byName(view.Leader) == nil:
 		return s.checkListedVotersSuffice(q, view)
-	case s.stopsHealthyServer(q):
+	}
+
+	voters := slices.DeleteFunc(s.answering(), func(each *server) bool { return each.meta() == nil })
+	if s.stopsHealthyServer(q) || spoilsElection(q, voters, view.Size) {
 		return system.Refuse("JetStream's metadata has no leader", "wait for the election")
 	}
 	return nil // There is no quorum to lose, and a restart may bring it back.
 }
 
+// spoilsElection reports whether the running members of a group without a leader could elect one, and could
+// no longer after the stop.
+func spoilsElection(q *system.Question, running []*server, size int) bool {
+	staying := slices.DeleteFunc(slices.Clone(running), func(each *server) bool { return !each.canBeCountedOn(q) })
+	return len(running) >= majorityOf(size) && len(staying) < majorityOf(size)
+}
+
 // checkVotersOfLeader judges the metadata by the view of its leader.
 func (s *snapshot) checkVotersOfLeader(q *system.Question, leader *server) error {
-	remaining := 1
-	if q.Stops(leader.node) {
-		remaining = 0
+	remaining := 0
+	if leader.canBeCountedOn(q) {
+		remaining++
 	}
 
 	var missing []string
 	for _, peer := range leader.meta().Peers {
 		listed := s.byName(peer.Name)
 		switch {
-		case listed != nil && q.Stops(listed.node):
+		case listed != nil && !listed.canBeCountedOn(q):
 		case peer.isInContact() && peer.IsCurrent:
 			remaining++
-		case listed == nil || !q.Excuses(listed.node):
+		default:
 			missing = append(missing, s.describe(peer.Name))
 		}
 	}
@@ -193,7 +203,7 @@ func (s *snapshot) checkVotersOfLeader(q *system.Question, leader *server) error
 	size := max(leader.meta().Size, len(leader.meta().Peers)+1)
 	if remaining < majorityOf(size) {
 		return system.Refuse(fmt.Sprintf("JetStream's metadata would keep %d of %d voters, and its quorum is %d", remaining, size, majorityOf(size)),
-			"bring the other voters back first; JetStream needs three to serve while one restarts")
+			"bring back the voters that are away; JetStream needs three to serve while one restarts")
 	}
 	return nil
 }
@@ -204,7 +214,7 @@ func (s *snapshot) checkListedVotersSuffice(q *system.Question, view *raftView) 
 	remaining := 0
 	for _, each := range s.answering() {
 		followsSameLeader := each.meta() != nil && each.meta().Leader == view.Leader
-		if followsSameLeader && each.isHealthy() && !q.Stops(each.node) {
+		if followsSameLeader && each.isHealthy() && each.canBeCountedOn(q) {
 			remaining++
 		}
 	}

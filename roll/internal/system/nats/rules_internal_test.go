@@ -112,6 +112,7 @@ func TestRulesOnSetsAndExcusedNodes(t *testing.T) {
 		}{
 			{"healthy", stopOf("b", "c"), "no: JetStream's metadata would keep 1 of 3 voters, and its quorum is 2"},
 			{"c-down", system.Question{Nodes: []string{"b"}, Excused: []string{"c"}}, "no: JetStream's metadata would keep 1 of 3 .*"},
+			{"healthy", system.Question{Nodes: []string{"b"}, Excused: []string{"c"}}, "no: JetStream's metadata would keep 1 of 3 .*"},
 			{"e-of-five-down", stopOf("b"), "no: e is unhealthy.*"},
 			{"e-of-five-down", system.Question{Nodes: []string{"b"}, Excused: []string{"e"}}, "yes"},
 			{"e-of-five-down", system.Question{Nodes: []string{"b", "d"}, Excused: []string{"e"}}, "no: JetStream's metadata would keep 2 of 5 .*"},
@@ -161,6 +162,28 @@ func TestRulesOnEditedAnswers(t *testing.T) {
 		recording := systemtest.Load(t, "2.15.2/"+c.recording)
 		recording.Edit(t, c.queries, c.pattern, c.replacement)
 		systemtest.Match(t, name, systemtest.Verdict(t, replay(recording), stopOf(c.node)), c.want)
+	}
+}
+
+// Without a leader of the metadata, every server is unhealthy.
+func TestUnhealthyServerMayStopUnlessOthersNeedIt(t *testing.T) {
+	const (
+		metaLeader   = `"leader": "n-b"`
+		streamLeader = `"leader": "n-a"`
+	)
+	for name, c := range map[string]struct{ recording, leader, healthOfC, want string }{
+		"the others can elect":              {"healthy", metaLeader, "no leader", "yes"},
+		"the metadata needs its vote":       {"c-down", metaLeader, "", "no: JetStream's metadata has no leader"},
+		"the third server is about to exit": {"healthy", metaLeader, "failed to be ready for connections", "no: JetStream's metadata has no leader"},
+		"the others can elect for a stream": {"healthy", streamLeader, "no leader", "yes"},
+	} {
+		recording := systemtest.Load(t, "2.15.2/"+c.recording)
+		recording.Edit(t, "config", c.leader, `"leader": ""`)
+		recording.Edit(t, `\.[12]:\d+/healthz`, `"ok"`, `"error"`)
+		if c.healthOfC != "" {
+			recording.Edit(t, `\.3:\d+/healthz`, `"ok"`, `"error", "error": "`+c.healthOfC+`"`)
+		}
+		systemtest.Match(t, name, systemtest.Verdict(t, replay(recording), stopOf("a")), c.want)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"tidal/node/unstable/clip"
 	"tidal/roll/internal/system"
@@ -48,6 +49,13 @@ func (s *server) fault() error {
 }
 
 func (s *server) isHealthy() bool { return s.fault() == nil }
+
+// canBeCountedOn reports whether the server will still be there while others restart. NATS 2.9 goes on
+// replicating in lame duck mode, which shows only in its closed port for clients.
+func (s *server) canBeCountedOn(q *system.Question) bool {
+	isLeaving := strings.Contains(s.health.Value.Error, "failed to be ready for connections")
+	return !q.Stops(s.node) && !q.Excuses(s.node) && !isLeaving
+}
 
 func (s *server) hangs() bool { return errors.Is(s.info.Err, system.ErrTimeout) }
 

@@ -36,11 +36,16 @@ func (s *snapshot) checkGroups(q *system.Question) error {
 
 // checkLeaderlessGroup judges a group of which no node of the recipe is the leader.
 func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
+	var holders []*server
+	for _, r := range g.replicas {
+		holders = append(holders, r.server)
+	}
+
 	for _, r := range g.stoppingReplicas(q) {
 		if r.view.Leader != "" && s.byName(r.view.Leader) == nil {
 			return s.errLeaderCannotBeAsked(g.String(), r.view.Leader)
 		}
-		if r.view.Leader != "" || r.server.isHealthy() {
+		if r.view.Leader != "" || r.server.isHealthy() || spoilsElection(q, holders, g.memberCount()) {
 			return system.Refuse(fmt.Sprintf("%s is electing a leader", g), "wait for the election")
 		}
 	}
@@ -57,9 +62,9 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 
 	leader := g.leader()
 	stopsUsefulReplica := q.Stops(leader.server.node)
-	remaining := 1
-	if stopsUsefulReplica {
-		remaining = 0
+	remaining := 0
+	if leader.server.canBeCountedOn(q) {
+		remaining++
 	}
 
 	var behind []string
@@ -70,7 +75,7 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 		case listed != nil && q.Stops(listed.node):
 			// Even a replica that is behind votes, and confirms new messages.
 			stopsUsefulReplica = stopsUsefulReplica || peer.isInContact()
-		case s.isCaughtUp(g, peer):
+		case s.isCaughtUp(g, peer) && (listed == nil || listed.canBeCountedOn(q)):
 			remaining++
 		default:
 			behind = append(behind, s.describe(peer.Name))

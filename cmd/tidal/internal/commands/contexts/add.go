@@ -34,7 +34,7 @@ func (a *app) addCommand() *cli.Command {
 			"With --endpoint, it checks the certificates of a tidal cluster, and stores their absolute paths.\n\n" +
 			"With --profile, it writes the recipe for another system, which by default restarts a node with systemd over ssh.\n\n" +
 			"--force replaces an existing recipe. Without --node, it replaces only the rules that an earlier release copied\n" +
-			"into a recipe for etcd or Patroni. In both cases the former file is saved beside the new one.",
+			"into a recipe. In both cases the former file is saved beside the new one.",
 		Flags:  slices.Concat(tidalFlags, recipeFlags.Definitions(), fileFlags),
 		Action: func(c *cli.Context) error { return a.add(c, recipeFlags) },
 	}
