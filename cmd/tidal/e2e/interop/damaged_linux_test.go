@@ -1,6 +1,6 @@
 package interop_test
 
-// These tests damage real clusters of etcd and Patroni, and hold tidal's answers to two rules:
+// These tests damage real clusters of other systems, and hold tidal's answers to two rules:
 //
 //  1. If tidal says that a node may stop, then a roll of that node costs no acknowledged write, and the cluster goes on
 //     taking writes.

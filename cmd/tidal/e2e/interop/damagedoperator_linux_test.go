@@ -52,6 +52,10 @@ type operatorSetup struct {
 	// needsEveryNode is set if commits wait for the only standby. Then tidal may refuse even the healthy cluster.
 	needsEveryNode bool
 
+	// probesIdleStops demands a write during each stop even of an idle cluster. It is for a system in which a lost quorum
+	// returns with the node, and leaves no trace.
+	probesIdleStops bool
+
 	// delayedNode does not reconnect after its restart even when it is healthy. It is usually nil.
 	delayedNode *service
 
@@ -62,6 +66,12 @@ type operatorSetup struct {
 type operatorMistakes struct {
 	lacksPasswords    bool
 	nodeWithWrongPort *service
+
+	// forcingFlags are given to a roll of a dangerous node, whatever status says. Without them there is no such roll.
+	forcingFlags []string
+
+	// editRecipe makes a mistake for which `tidal roll init` has no flag. It is usually nil.
+	editRecipe func(recipe string) string
 }
 
 // recipeOperator runs the tidal under test. Only its recipes may come from another binary.
@@ -142,7 +152,12 @@ func (o *recipeOperator) writeRecipe(t *testing.T) {
 		t.Fatalf("tidal %q: %s", args, result)
 	}
 
-	file(t, o.recipePath(), result.stdout, 0o600)
+	recipe := result.stdout
+	if edit := o.setup.mistakes.editRecipe; edit != nil {
+		recipe = edit(recipe)
+	}
+
+	file(t, o.recipePath(), recipe, 0o600)
 }
 
 // nodesThatMayStop asks `tidal status`. It also returns the answers about all nodes as text.
@@ -180,10 +195,11 @@ func (o *recipeOperator) nodesThatMayStop(t *testing.T) (permitted []*service, a
 }
 
 // roll rolls some nodes, and returns the exit code. It aborts a roll that has not ended, so that the next one can begin.
-func (o *recipeOperator) roll(t *testing.T, nodes []*service, stall time.Duration) int {
+func (o *recipeOperator) roll(t *testing.T, nodes []*service, stall time.Duration, flags ...string) int {
 	t.Helper()
 
 	args := []string{"roll", "--yes", "--settle", "1s", "--stall", stall.String()}
+	args = append(args, flags...)
 	if len(nodes) < len(o.setup.listedNodes) {
 		for _, node := range nodes {
 			args = append(args, "--only", node.id)

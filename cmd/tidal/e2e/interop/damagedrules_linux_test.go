@@ -33,14 +33,14 @@ var (
 	errHealthyRefused = errors.New("rule 2 is broken, because a healthy cluster was refused")
 )
 
-// damageableCluster is a running cluster of etcd or Patroni. Its methods ask the servers, and never tidal.
+// damageableCluster is a running cluster of another system. Its methods ask the servers, and never tidal.
 type damageableCluster interface {
 	ledgerStore
 
 	// checkHealth fails unless every node runs and replicates.
 	checkHealth() error
 
-	// dangerousNodes returns the leader and the synchronous standbys.
+	// dangerousNodes returns the nodes whose stop is most likely to do harm, such as the leader and the synchronous standbys.
 	dangerousNodes() []*service
 
 	// operatorSetup returns what an operator needs to know to roll the cluster.
@@ -111,7 +111,7 @@ func (j *ruleJudge) checkCase(t *testing.T, drawn drawnCase, damage boundDamage)
 	takesWrites := j.writeAfterDamage(t)
 
 	var whileStopped func() error
-	if drawn.isUnderWrites && takesWrites {
+	if (drawn.isUnderWrites || j.setup.probesIdleStops) && takesWrites {
 		whileStopped = func() error { return j.ledger.awaitWrite(outageLimit) }
 	}
 	j.setup.supervisor.checkWhileStopped(whileStopped)
@@ -195,6 +195,10 @@ func (j *ruleJudge) rollAsExpected(t *testing.T, drawn drawnCase, expected expec
 		return j.rollAndDemandSuccess(t, j.setup.listedNodes)
 	}
 
+	if err := j.tryToForceRoll(t, random); err != nil {
+		return err
+	}
+
 	var err error
 	switch expected {
 	case rollOfPermittedNode:
@@ -205,6 +209,22 @@ func (j *ruleJudge) rollAsExpected(t *testing.T, drawn drawnCase, expected expec
 		err = j.rollAndDemandEarlyPause(t)
 	}
 
+	return err
+}
+
+// tryToForceRoll holds a roll to the first rule even if the operator insists on it.
+func (j *ruleJudge) tryToForceRoll(t *testing.T, random *rand.Rand) error {
+	t.Helper()
+
+	flags := j.setup.mistakes.forcingFlags
+	if len(flags) == 0 {
+		return nil
+	}
+
+	node := drawOneOf(random, j.cluster.dangerousNodes()...)
+	j.operator.roll(t, []*service{node}, shortStall, flags...)
+
+	_, err := j.awaitRestarts(t)
 	return err
 }
 
@@ -236,10 +256,10 @@ func (j *ruleJudge) rollPermittedNode(t *testing.T, drawn drawnCase, random *ran
 	return err
 }
 
-func (j *ruleJudge) rollAndDemandSuccess(t *testing.T, nodes []*service) error {
+func (j *ruleJudge) rollAndDemandSuccess(t *testing.T, nodes []*service, flags ...string) error {
 	t.Helper()
 
-	exitCode := j.operator.roll(t, nodes, longStall)
+	exitCode := j.operator.roll(t, nodes, longStall, flags...)
 
 	restarted, err := j.awaitRestarts(t)
 	if err != nil {

@@ -22,6 +22,7 @@ type nodeSupervisor struct {
 	mu           sync.Mutex
 	frozen       map[*service]*os.Process
 	whileStopped func() error
+	slowUntil    <-chan struct{}
 	restarts     []supervisedRestart
 }
 
@@ -58,6 +59,14 @@ func (s *nodeSupervisor) checkWhileStopped(check func() error) {
 	s.whileStopped = check
 }
 
+// slowRestartsUntil keeps each node that is restarted down until a channel is closed, as a slow start would.
+func (s *nodeSupervisor) slowRestartsUntil(closed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.slowUntil = closed
+}
+
 func (s *nodeSupervisor) restart(node *service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,6 +74,10 @@ func (s *nodeSupervisor) restart(node *service) {
 	// A frozen process cannot stop, which is why systemd too sends SIGCONT.
 	s.thawLocked(node)
 	node.stop()
+
+	if s.slowUntil != nil {
+		<-s.slowUntil
+	}
 
 	outcome := supervisedRestart{node: node}
 	if s.whileStopped != nil {
