@@ -4,6 +4,9 @@ package interop_test
 
 import (
 	"errors"
+	"fmt"
+	"strconv"
+	"sync"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
@@ -14,14 +17,33 @@ func TestDamagedOldestValkeyStopsOnlySafely(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	t.Parallel()
 
-	checkDrawnClusters(t, valkeyHazards(oldestValkey(t)))
+	checkDrawnValkeyClusters(t, oldestValkey(t))
 }
 
 func TestDamagedNewestValkeyStopsOnlySafely(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	t.Parallel()
 
-	checkDrawnClusters(t, valkeyHazards(newestValkey(t)))
+	checkDrawnValkeyClusters(t, newestValkey(t))
+}
+
+// checkDrawnValkeyClusters is like checkDrawnClusters, but runs the clusters of a seed side by side. They mostly wait,
+// so they share one place among the parallel tests.
+func checkDrawnValkeyClusters(t *testing.T, program string) {
+	t.Helper()
+	hazards := valkeyHazards(program)
+
+	for seed := range tier.Seeds(t, 1, 1, 4) {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			var clusters sync.WaitGroup
+			for index, drawn := range hazards.drawClusters(seed) {
+				clusters.Go(func() {
+					t.Run(fmt.Sprintf("cluster-%d", index+1), func(t *testing.T) { hazards.checkCluster(t, drawn) })
+				})
+			}
+			clusters.Wait()
+		})
+	}
 }
 
 // The recipe of 0.6.0 does not know min-replicas-to-write. So it lets a node stop without which the shard takes no write.
@@ -50,7 +72,9 @@ func TestControlDetectsLostKeysWithValkeyRecipeOfRelease(t *testing.T) {
 	primary := cluster.shards[0][0]
 	cluster.refuseNewClients(t, primary)
 
-	err := cluster.checkSilentPrimaryIsRefused(t, primary)
+	cluster.operator.writeRecipe(t)
+
+	err := cluster.checkRollIsRefusedForSilence(t, "--only", primary.id)
 	if !errors.Is(err, errUnsafeStop) {
 		t.Fatalf("the test has not detected an unsafe stop; its result is: %v", err)
 	}

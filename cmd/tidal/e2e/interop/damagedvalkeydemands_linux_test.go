@@ -47,13 +47,23 @@ func (v *damageableValkey) demandOwnLedgerIsComplete(t *testing.T) {
 // demandFailoverByHand demands that a primary that does not answer tidal is rolled only after it has been replaced.
 func (v *damageableValkey) demandFailoverByHand(t *testing.T, roles valkeyRoles, failover valkeyFailover) {
 	t.Helper()
+	v.operator.writeRecipe(t)
 
-	if err := v.checkSilentPrimaryIsRefused(t, roles.primary); err != nil {
+	if err := v.checkRollIsRefusedForSilence(t, "--only", roles.primary.id); err != nil {
 		t.Fatal(err)
 	}
 
+	if err := v.checkRollIsRefusedForSilence(t); err != nil {
+		t.Fatal(err)
+	}
+
+	permitted := v.nodesThatMayStop(t)
+	if slices.Contains(permitted, roles.primary) {
+		t.Fatalf("status says that the silent primary %s may stop", roles.primary.id)
+	}
+
 	// The replica may have the only copy of the keys. If tidal lets it stop, the ledger tells whether that was safe.
-	if v.mayStop(t, roles.replica) {
+	if slices.Contains(permitted, roles.replica) {
 		v.rollWith(t, shortStall, "--only", roles.replica.id)
 	}
 
@@ -70,29 +80,21 @@ func (v *damageableValkey) demandFailoverByHand(t *testing.T, roles valkeyRoles,
 	v.demandOwnLedgerIsComplete(t)
 }
 
-// checkSilentPrimaryIsRefused tries the flags that an operator would try. It returns errUnsafeStop if a roll loses keys.
-func (v *damageableValkey) checkSilentPrimaryIsRefused(t *testing.T, primary *service) error {
+// checkRollIsRefusedForSilence tries a roll that would stop a silent primary, and tolerates the failures of the canary, as
+// an impatient operator would. It returns errUnsafeStop if the roll loses keys.
+func (v *damageableValkey) checkRollIsRefusedForSilence(t *testing.T, flags ...string) error {
 	t.Helper()
-	v.operator.writeRecipe(t)
 
-	for _, flags := range [][]string{{"--only", primary.id, "--max-refusals", "1000"}, {"--max-refusals", "1000"}} {
-		outcome := v.rollWith(t, shortStall, flags...)
-		if outcome.isRefusal() {
-			continue
-		}
-
-		if err := v.ownLedger.checkWritableAndComplete(); err != nil {
-			return fmt.Errorf("%w: %w", errUnsafeStop, err)
-		}
-
-		return fmt.Errorf("the silent primary %s must be refused, but %s", primary.id, outcome)
+	outcome := v.rollWith(t, shortStall, append([]string{"--max-refusals", "1000"}, flags...)...)
+	if outcome.isRefusal() {
+		return nil
 	}
 
-	if v.mayStop(t, primary) {
-		return fmt.Errorf("status says that the silent primary %s may stop", primary.id)
+	if err := v.ownLedger.checkWritableAndComplete(); err != nil {
+		return fmt.Errorf("%w: %w", errUnsafeStop, err)
 	}
 
-	return nil
+	return fmt.Errorf("a silent primary must be refused, but %s", outcome)
 }
 
 func (v *damageableValkey) failOverByHand(t *testing.T, roles valkeyRoles, failover valkeyFailover) {
@@ -167,7 +169,7 @@ func (v *damageableValkey) demandAnnouncedHarm(t *testing.T, node *service, lose
 	t.Helper()
 	v.operator.writeRecipe(t)
 
-	if v.mayStop(t, node) {
+	if slices.Contains(v.nodesThatMayStop(t), node) {
 		t.Fatalf("status says that node %s may stop, although its shard would take no write", node.id)
 	}
 
@@ -199,13 +201,13 @@ func (v *damageableValkey) demandAnnouncedHarm(t *testing.T, node *service, lose
 	}
 }
 
-func (v *damageableValkey) mayStop(t *testing.T, node *service) bool {
+func (v *damageableValkey) nodesThatMayStop(t *testing.T) []*service {
 	t.Helper()
 
 	permitted, answers := v.operator.nodesThatMayStop(t)
 	t.Logf("status says:\n%s", answers)
 
-	return slices.Contains(permitted, node)
+	return permitted
 }
 
 func (v *damageableValkey) demandRefusal(t *testing.T, node *service, flags ...string) {
