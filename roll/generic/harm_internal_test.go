@@ -116,6 +116,15 @@ func TestLossThatThePlanHasNotListedIsRefused(t *testing.T) {
 	}
 }
 
+func TestPlanListsTheLossesOfEveryStop(t *testing.T) {
+	cluster, fake := withFakeSystem(t, patroniSettings())
+	fake.effects.Losses = harmsOf("stream A")
+
+	if p, _ := fullPlanOf(t, cluster, roll.Options{}); len(p.Losses) != 3 {
+		t.Errorf("three stops have the losses %+v", p.Losses)
+	}
+}
+
 func TestHarmForbidsAStopWithoutCountingAsDamage(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.effects = system.Effects{Outages: harmsOf("stream A"), Losses: harmsOf("stream B")}

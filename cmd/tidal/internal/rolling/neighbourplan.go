@@ -82,6 +82,12 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
 	}
+	h.adopt(name, part)
+	return nil
+}
+
+// adopt adds the harms, the notes and the checks of a neighbour's plan to the main plan.
+func (h *hostPlanner) adopt(name string, part *roll.Plan) {
 	h.plan.Outages = append(h.plan.Outages, harmsOfNeighbour(name, part.Outages)...)
 	h.plan.Losses = append(h.plan.Losses, harmsOfNeighbour(name, part.Losses)...)
 	for _, note := range part.Notes {
@@ -91,7 +97,6 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		check.Name = name + "/" + check.Name
 		h.plan.Checks = append(h.plan.Checks, check)
 	}
-	return nil
 }
 
 // harmsOfNeighbour returns the harms of a neighbour's plan as the main plan lists them.

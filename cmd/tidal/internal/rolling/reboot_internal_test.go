@@ -1,6 +1,7 @@
 package rolling
 
 import (
+	"slices"
 	"testing"
 
 	"tidal/roll"
@@ -23,5 +24,31 @@ func TestRebootOfASharedMachineOrOfTheOwnMachineIsBlocked(t *testing.T) {
 		if c := known.checkHosts(v, v.Nodes[:1]); c.Level != want {
 			t.Errorf("%v: %+v", addresses, c)
 		}
+	}
+}
+
+func TestMachineWithTwoNodesRebootsOnlyIfBothMayAndDoStop(t *testing.T) {
+	for _, c := range []struct {
+		machine  string
+		rebooted int
+		want     roll.Level
+	}{{"192.0.2.1", 2, roll.OK}, {"192.0.2.1", 1, roll.Block}, {"", 2, roll.Block}} {
+		v := &roll.View{Nodes: []roll.Node{{ID: "a", Address: "192.0.2.1", Machine: c.machine}, {ID: "b", Address: "192.0.2.1", Machine: c.machine}}}
+		if check := (machines{}).checkHosts(v, v.Nodes[:c.rebooted]); check.Level != c.want {
+			t.Errorf("%+v: %+v", c, check)
+		}
+	}
+}
+
+func TestHarmsOfANeighbourAreListedInTheMainPlanAndReturnToIt(t *testing.T) {
+	ofNeighbour := []roll.Harm{{Subject: "stream A", Detail: "would suffer"}}
+	planner := &hostPlanner{plan: &roll.Plan{Losses: []roll.Harm{{Subject: "shard 0-1"}}}}
+
+	planner.adopt("bus", &roll.Plan{Outages: ofNeighbour, Losses: ofNeighbour})
+
+	main := planner.plan
+	returned := slices.Equal(ownHarms("bus", main.Losses), ofNeighbour) && slices.Equal(ownHarms("bus", main.Outages), ofNeighbour)
+	if !main.ListsLoss("in cluster bus, stream A") || !returned {
+		t.Errorf("the main plan is %+v", main)
 	}
 }

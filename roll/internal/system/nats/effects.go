@@ -62,9 +62,12 @@ func (g *group) loss(q *system.Question) *system.Harm {
 
 	// With a leader, checkGroup has made sure that the replicas which stay have caught up.
 	hasOtherReplica := g.leader() != nil && g.memberCount() > len(stopping)
+	// A majority that comes back empty can elect one of its own, and the others then follow that one.
+	emptiesMajority := len(stopping) >= majorityOf(g.memberCount())
 	hasEqualReplica := slices.ContainsFunc(g.replicas, func(r *replica) bool { return !q.Stops(r.server.node) && r.position >= furthest.position })
 	isExpendable := !g.isStream() && g.consumerConfig.isEphemeral()
-	if place == "" || hasOtherReplica || hasEqualReplica || isExpendable {
+	survives := (hasOtherReplica || hasEqualReplica) && !emptiesMajority
+	if place == "" || survives || isExpendable {
 		return nil
 	}
 
@@ -72,11 +75,11 @@ func (g *group) loss(q *system.Question) *system.Harm {
 	if g.isStream() {
 		content = "all its messages, now " + strconv.FormatUint(furthest.messages, 10)
 	}
-	return &system.Harm{
-		Subject: g.String(),
-		Detail:  fmt.Sprintf("would lose %s, because it is kept only %s of %s", content, place, nodesOf(stopping)),
-		Remedy:  g.remedy(),
+	detail := fmt.Sprintf("would lose %s, because it is kept only %s of %s", content, place, nodesOf(stopping))
+	if hasOtherReplica {
+		detail = fmt.Sprintf("may lose %s, because most of its replicas are %s of %s", content, place, nodesOf(stopping))
 	}
+	return &system.Harm{Subject: g.String(), Detail: detail, Remedy: g.remedy()}
 }
 
 // volatilePlace says where a server keeps the group if the stop would erase that place, or returns "".

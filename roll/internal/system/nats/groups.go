@@ -145,15 +145,21 @@ func (g *group) replicaOn(name string) *replica {
 	return g.replicas[at]
 }
 
-// leaderPositions returns how far the leader of each group has come.
-func (s *snapshot) leaderPositions() map[groupName]uint64 {
+// furthestPositions returns how far any replica of each group has come.
+func (s *snapshot) furthestPositions() map[groupName]uint64 {
 	positions := map[groupName]uint64{}
 	for _, g := range s.groups {
-		if leader := g.leader(); leader != nil {
-			positions[g.groupName] = leader.position
+		for _, r := range g.replicas {
+			positions[g.groupName] = max(positions[g.groupName], r.position)
 		}
 	}
 	return positions
+}
+
+// hasReachedWantedPosition reports whether a replica has all that any replica had at the first look. For a
+// group that is newer than that look, there is nothing to reach yet.
+func (s *snapshot) hasReachedWantedPosition(g *group, r *replica) bool {
+	return r.position >= s.wantedPositions[g.groupName]
 }
 
 // isCaughtUp reports whether a follower of a group could keep that group going.
@@ -172,12 +178,7 @@ func (s *snapshot) isCaughtUp(g *group, peer *peerInfo) bool {
 		return false
 	}
 
-	wanted, wasSeenBefore := s.wantedPositions[g.groupName]
-	if !wasSeenBefore {
-		wanted = g.leader().position
-	}
-	hasReached := own.position >= wanted
-	return hasReached || (peer.IsCurrent && !g.isStream())
+	return s.hasReachedWantedPosition(g, own) || (peer.IsCurrent && !g.isStream())
 }
 
 func majorityOf(size int) int { return size/2 + 1 }

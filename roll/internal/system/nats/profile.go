@@ -20,7 +20,7 @@ const (
 )
 
 // Under load, a healthy replica is a little behind at most moments. So tidal looks several times, until
-// each replica has what its leader had at the first look.
+// each replica has what the furthest one had at the first look.
 const (
 	maxLooks          = 5
 	pauseBetweenLooks = 250 * time.Millisecond
@@ -90,7 +90,7 @@ func (c *cluster) State(ctx context.Context, id string) system.State {
 // MayStop implements system.Cluster.
 func (c *cluster) MayStop(ctx context.Context, q system.Question) (system.Effects, error) {
 	s := c.observe(ctx)
-	firstPositions := s.leaderPositions()
+	firstPositions := s.furthestPositions()
 
 	for look := 1; ; look++ {
 		s.wantedPositions = firstPositions

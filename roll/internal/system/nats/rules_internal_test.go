@@ -139,6 +139,7 @@ func TestRulesOnEditedAnswers(t *testing.T) {
 	}{
 		"a replica lacks messages":          {"healthy", streamsOfC, `"last_seq": 10`, `"last_seq": 3`, "b", cIsBehind},
 		"a replica that is behind may stop": {"healthy", streamsOfC, `"last_seq": 10`, `"last_seq": 3`, "c", "yes"},
+		"the leader lacks messages":         {"healthy", streamsOfA, `"last_seq": 10`, `"last_seq": 0`, "c", "no: a follower of stream CACHE .* its leader a lacks"},
 		"a replica is missing":              {"healthy", streamsOfC, `"name": "CACHE"`, `"name": "ZZZ"`, "b", cIsBehind},
 		"a peer is offline":                 {"healthy", streamsOfA, peerC, `"offline": true, $0`, "b", cIsBehind},
 		"a peer has fallen silent":          {"healthy", streamsOfA, `"active": \d+(,\s*` + peerC + `)`, `"active": 9000000000$1`, "b", cIsBehind},
@@ -163,6 +164,15 @@ func TestRulesOnEditedAnswers(t *testing.T) {
 		recording.Edit(t, c.queries, c.pattern, c.replacement)
 		systemtest.Match(t, name, systemtest.Verdict(t, replay(recording), stopOf(c.node)), c.want)
 	}
+}
+
+func TestMajorityOfReplicasInMemoryIsALoss(t *testing.T) {
+	s := replay(systemtest.Load(t, "2.9.10/healthy")).(*cluster).observe(t.Context())
+	question := stopOf("b", "c")
+
+	// Only CACHE is in memory. The recorded metadata could not spare two servers, so the rules are left out.
+	losses := s.effects(&question).Losses
+	systemtest.Match(t, "the losses", fmt.Sprint(losses), `\[stream CACHE in account LOGS may lose all its messages, now 10, .* memory of b and c\]`)
 }
 
 // Without a leader of the metadata, every server is unhealthy.

@@ -61,6 +61,11 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	}
 
 	leader := g.leader()
+	if g.isStream() && !s.hasReachedWantedPosition(g, leader) {
+		return system.Refuse(fmt.Sprintf("a follower of %s has messages that its leader %s lacks", g, leader.server.node),
+			"the replicas have diverged, and a restart may erase those messages; `nats server stream-check` shows the difference")
+	}
+
 	stopsUsefulReplica := q.Stops(leader.server.node)
 	remaining := 0
 	if leader.server.canBeCountedOn(q) {

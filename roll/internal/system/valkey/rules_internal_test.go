@@ -159,6 +159,7 @@ func TestRulesOnEditedAnswers(t *testing.T) {
 		"a node suspects another":           {"healthy", "^b CLUSTER NODES", lineOfD, "${1}slave,fail? $2", "c", "no: b cannot reach d"},
 		"a node has not heard of a change":  {"healthy", "^f CLUSTER NODES", "0-5460", "0-5459", "e", "no: a and f disagree .*"},
 		"only the target knows of a move":   {"slot-moves", "^a CLUSTER NODES", ` \[[^\]"]*\]`, "", "a", "no: a slot is moving to or from a"},
+		"a slot moves atomically":           {"healthy", "^a INFO", `"maxmemory:0"`, `$0, "mem_cluster_slot_export:1664"`, "a", "no: a slot is moving to or from a"},
 		"both nodes are at the same limit":  {"d-has-little-memory", "^a INFO", "maxmemory:0", "maxmemory:1000000", "a", "yes"},
 		"a primary is told not to save":     {saved, "^a CONFIG", onShutdown, "shutdown-on-sigterm:nosave now", "a", "loss: .* saves nothing .*"},
 		"a primary is told to save":         {"a-alone", "^a CONFIG", onShutdown, "shutdown-on-sigterm:save", "a", "outage: .*"},

@@ -97,7 +97,10 @@ func (s *snapshot) checkNoSlotMoves(primary *node) error {
 		partners := n.myself().migratesWith
 		return (n == primary && len(partners) > 0) || slices.Contains(partners, primary.valkeyID)
 	}
-	if slices.ContainsFunc(s.nodes, movesSlots) {
+
+	// An atomic migration of Valkey 9 shows in no list of nodes. But its connection takes memory on both sides.
+	migratesAtomically := primary.info.number("mem_cluster_slot_import")+primary.info.number("mem_cluster_slot_export") > 0
+	if migratesAtomically || slices.ContainsFunc(s.nodes, movesSlots) {
 		return system.Refuse("a slot is moving to or from "+primary.ID,
 			"wait until the resharding has finished; `valkey-cli --cluster fix` closes one that was interrupted")
 	}

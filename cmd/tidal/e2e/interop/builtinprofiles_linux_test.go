@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -47,6 +48,24 @@ func TestCanaryOfValkeyFindsLostCounts(t *testing.T) {
 	c.checkLossFailsRoll(t, []string{
 		rig.Foreign(t, "valkey-cli"), "-e", "--tls", "--cacert", ca, "--cert", cert, "--key", key, "-h", c.all[0].host, "-p", port, "flushall",
 	})
+}
+
+func TestSavedPlanErasesNoStreamThatItDoesNotList(t *testing.T) {
+	c := startNATS(t)
+	c.printFile(t, rig.Binary(t), "nats")
+	plan := filepath.Join(c.dir, "plan.json")
+	c.awaitSuccess(t, rig.Binary(t), "roll", "--dry-run", "--allow-unavailable", "--allow-data-loss", "--out", plan)
+
+	admin := &natsWriter{services: c.services, port: strings.TrimPrefix(c.flags[1], "port=")}
+	defer admin.close()
+	if err := admin.request("$JS.API.STREAM.CREATE.late", `{"name":"late","storage":"memory"}`); err != nil {
+		t.Fatal(err)
+	}
+
+	code, _, talk := c.tidal(t, "roll", "--yes", "--plan", plan)
+	if code != exitOfRefusedRoll || !bytes.Contains(talk, []byte("changed since the plan was made: stream late would lose")) {
+		t.Errorf("exit %d\n%s", code, talk)
+	}
 }
 
 func TestStreamHasAnotherLeaderBeforeLameDuckMode(t *testing.T) {

@@ -1,0 +1,123 @@
+package valkey
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"tidal/roll/internal/system"
+)
+
+// fakeNode is the only primary of a cluster, with one counter for all keys.
+type fakeNode struct {
+	mu          sync.Mutex
+	counter     int
+	evictedKeys int
+	refusal     string // the error with which it answers INCR, or ""
+}
+
+func (n *fakeNode) change(edit func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	edit()
+}
+
+func (n *fakeNode) answer(words []string) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	text := strconv.Itoa(n.counter)
+	switch command := strings.Join(words, " "); {
+	case words[0] == "INCR" && n.refusal != "":
+		return "-" + n.refusal + "\r\n"
+	case words[0] == "INCR":
+		n.counter++
+		text = strconv.Itoa(n.counter)
+	case command == commandInfo:
+		text = fmt.Sprintf("server_mode:cluster\r\nrun_id:1\r\nevicted_keys:%d\r\n", n.evictedKeys)
+	case command == commandNodes:
+		text = "1 :0@0 myself,master - 0 0 1 connected 0-16383\n"
+	}
+	return fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)
+}
+
+func (n *fakeNode) serve(connection net.Conn) {
+	defer connection.Close()
+	requests := redis.NewConn(connection, 0, 0) // A request has the form of an answer with a list.
+	for {
+		words, err := redis.Strings(requests.Receive())
+		if err != nil {
+			return
+		}
+		if _, err = connection.Write([]byte(n.answer(words))); err != nil {
+			return
+		}
+	}
+}
+
+func startCanary(t *testing.T) (*fakeNode, system.Canary) {
+	t.Helper()
+	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+
+	server := &fakeNode{}
+	go func() {
+		for {
+			connection, acceptErr := listener.Accept()
+			if acceptErr != nil {
+				return
+			}
+			go server.serve(connection)
+		}
+	}()
+
+	host, port, _ := net.SplitHostPort(listener.Addr().String())
+	nodes := []system.Node{{ID: "a", Values: map[string]string{"host": host, "port": port}}}
+	return server, open(system.Recipe{Nodes: nodes, Getenv: func(string) string { return "" }, Timeout: time.Minute}).Canary()
+}
+
+func TestCanaryCountsLostWritesButNoEvictedOnes(t *testing.T) {
+	for _, c := range []struct {
+		evictedKeys    int
+		writesAfterIt  bool
+		wantLostWrites uint64
+	}{{0, false, 2}, {0, true, 2}, {1, false, 0}, {1, true, 0}} {
+		server, writer := startCanary(t)
+		err := errors.Join(writer.Attempt(t.Context(), 1), writer.Attempt(t.Context(), 2))
+
+		server.change(func() { server.counter, server.evictedKeys = 0, c.evictedKeys })
+		if c.writesAfterIt {
+			err = errors.Join(err, writer.Attempt(t.Context(), 3))
+		}
+
+		lost, searchErr := writer.LostWrites(t.Context())
+		if err = errors.Join(err, searchErr); err != nil || lost != c.wantLostWrites {
+			t.Errorf("%+v: %d writes count as lost: %v", c, lost, err)
+		}
+	}
+}
+
+func TestCanaryReadsOnlyIfTheShardWasFullBeforeTheRoll(t *testing.T) {
+	server, writer := startCanary(t)
+	attempt := func(refusal string) error {
+		server.change(func() { server.refusal = refusal })
+		return writer.Attempt(t.Context(), 1)
+	}
+
+	if err := errors.Join(attempt("OOM command not allowed"), attempt("")); err != nil {
+		t.Fatal(err)
+	}
+	if err := attempt("OOM command not allowed"); err == nil {
+		t.Error("a shard that fills up during the roll fails no attempt")
+	}
+}

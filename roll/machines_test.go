@@ -1,0 +1,24 @@
+package roll_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"tidal/roll"
+)
+
+// A second change of leader would cost the clients something, and gain nothing.
+func TestLeaderOnAMachineOfItsOwnDoesNotTakeOverAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, err := newFakeCluster().run(t, roll.Options{}, func(r *roll.Runner) {
+			r.TakeOver = func(_ context.Context, node string, _ roll.Hold) error {
+				t.Errorf("node %s takes over", node)
+				return nil
+			}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
