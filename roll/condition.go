@@ -44,6 +44,9 @@ func (r *Runner) needsRestart(ctx context.Context, n Node) (bool, error) {
 	if r.Plan.Options.If == "" {
 		return true, nil
 	}
+	if r.Plan.Options.If == ConditionOutdated {
+		return r.restartWouldUpdate(ctx, n.ID)
+	}
 	err := r.runCondition(ctx, n)
 	if err == nil {
 		return true, nil
@@ -75,35 +78,37 @@ func (r *Runner) runCondition(ctx context.Context, n Node) error {
 	return Shell(ctx, options.Limit(), line, "TIDAL_NODE="+n.ID)
 }
 
-// leaveRunning records that a node and its companions need no restart, and returns the node's new
-// journal entry. If the roll has neither drained the node nor patched its machine, they are all
-// done at once. Otherwise they continue as if they had been restarted: they are undrained, and must
+// finishWithoutStop ends the work on a machine for which the roll's condition does not hold, and returns the
+// new journal entry of its node. If the roll has neither drained the node nor patched the machine, all nodes
+// on it are done at once. Otherwise they continue as if they had been restarted: they are undrained, and must
 // become ready.
-func (r *Runner) leaveRunning(ctx context.Context, at Node, companions []*companion) (journalEntry, error) {
-	wasTouched := r.patches() || r.drainedEarlier(at.ID) || slices.Contains(r.claimedNodes(), at.ID)
-	err := forEachCompanion(companions, func(c *companion) error { return c.runner.recordLeftRunning(ctx, c.node, wasTouched) })
-	if err == nil {
-		err = r.recordLeftRunning(ctx, at, wasTouched)
+func (r *Runner) finishWithoutStop(ctx context.Context, stop *pendingStop) (journalEntry, error) {
+	id := stop.node.ID
+	wasTouched := stop.isPrepared || r.drainedEarlier(id) || slices.Contains(r.claimedNodes(), id)
+	if wasTouched && r.completesPatches() {
+		return r.restartReplacedServices(ctx, stop)
 	}
-	return r.entryOf(at.ID), err
+
+	leaveRunning := func(runner *Runner, n Node) error {
+		if wasTouched || runner.awaitsUndo(n.ID) {
+			return runner.recordTouchedAndLeftRunning(ctx, n, patchData{})
+		}
+		return runner.record(ctx, n.ID, StateDone, nodeData{LeftRunning: true}, notNeededNote)
+	}
+	err := forEachCompanion(stop.companions, func(c *companion) error { return leaveRunning(c.runner, c.node) })
+	if err == nil {
+		err = leaveRunning(r, stop.node)
+	}
+	return r.entryOf(id), err
 }
 
-func (r *Runner) recordLeftRunning(ctx context.Context, at Node, wasTouched bool) error {
-	if !wasTouched {
-		return r.record(ctx, at.ID, StateDone, nodeData{LeftRunning: true}, notNeededNote)
-	}
+func (r *Runner) recordTouchedAndLeftRunning(ctx context.Context, at Node, found patchData) error {
 	r.stopRenewing(at.ID)
-	return r.record(ctx, at.ID, StateStarted, nodeData{After: at.Incarnation, LeftRunning: true}, notNeededNote)
+	return r.record(ctx, at.ID, StateStarted, nodeData{After: at.Incarnation, LeftRunning: true, Patch: found}, notNeededNote)
 }
 
 // wasSkipped reports whether the node is done without having been drained or restarted, for example
 // because the roll's condition did not hold.
 func (e journalEntry) wasSkipped() bool {
 	return e.state == StateDone && e.data.LeftRunning && e.data.After == ""
-}
-
-// leftRunning returns the nodes that were not restarted because the roll's condition did not hold.
-func (r *Runner) leftRunning() []string {
-	ids := slices.DeleteFunc(r.Plan.Rolled(), func(id string) bool { return !r.entryOf(id).data.LeftRunning })
-	return slices.Sorted(slices.Values(ids))
 }

@@ -85,10 +85,7 @@ func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
 // IPv6 URL are harmless: the shell reads them as a glob, finds no matching file, and leaves the
 // word as it is.
 func expandCommand(command string, n Node) (string, error) {
-	host := n.Address
-	if u, err := url.Parse(n.Address); err == nil && u.Hostname() != "" {
-		host = u.Hostname()
-	}
+	host := n.host()
 	label, _, _ := strings.Cut(host, ".")
 	words := []string{}
 	for _, w := range []struct{ name, word string }{{"node", n.ID}, {"host", host}, {"label", label}, {"address", n.Address}} {
@@ -99,6 +96,14 @@ func expandCommand(command string, n Node) (string, error) {
 		words = append(words, "{"+w.name+"}", w.word)
 	}
 	return strings.NewReplacer(words...).Replace(command), nil
+}
+
+// host returns the host in the node's address, which is a URL or, in a recipe, a host itself.
+func (n *Node) host() string {
+	if u, err := url.Parse(n.Address); err == nil && u.Hostname() != "" {
+		return u.Hostname()
+	}
+	return n.Address
 }
 
 // Manual prompts the operator to restart each node.

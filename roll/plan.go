@@ -36,6 +36,7 @@ type Options struct {
 	Command          string        `json:"command,omitempty"`     // the shell command of DriverExec
 	HookBefore       string        `json:"hook_before,omitempty"` // hooks run on the operator's machine
 	HookAfter        string        `json:"hook_after,omitempty"`
+	HookUndo         string        `json:"hook_undo,omitempty"`
 	// Binary is the SHA-256 of the binary that the nodes must run afterwards. If it is empty, they
 	// restart with their installed binary.
 	Binary string `json:"binary,omitempty"`
@@ -60,8 +61,8 @@ type Options struct {
 	// Undoes is the id of the upgrade that this rollback undoes, or 0. The nodes install Binary as
 	// soon as such a rollback begins.
 	Undoes uint64 `json:"undoes,omitempty"`
-	// If is a shell command or ConditionRebootRequired. It runs for each node: exit code 0 restarts
-	// the node, 1 leaves it running, and anything else pauses the roll.
+	// If is a shell command, ConditionRebootRequired or ConditionOutdated. A command runs for each node:
+	// exit code 0 restarts the node, 1 leaves it running, and anything else pauses the roll.
 	If string `json:"if,omitempty"`
 	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
 	SharesHosts []string `json:"shares_hosts,omitempty"`
@@ -169,6 +170,8 @@ type Planned struct {
 	Group string `json:"group,omitempty"`
 	// SystemRole is the role in the system's own words, such as "sync standby".
 	SystemRole string `json:"system_role,omitempty"`
+	// Host is the node's host, which the hooks get.
+	Host string `json:"host,omitempty"`
 	// Machine is set if the roll reboots a machine that has several nodes of the cluster. These nodes
 	// have the same value.
 	Machine string `json:"machine,omitempty"`
@@ -215,6 +218,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 			Group:       n.Group,
 			SystemRole:  n.SystemRole,
 			Machine:     n.Machine,
+			Host:        n.host(),
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {

@@ -23,7 +23,7 @@ const failedCommandPatience = 30 * time.Second
 func (r *Runner) mayBlameCommand(id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	rebootsMachine := r.AroundReboot != nil
+	rebootsMachine := r.AroundReboot != nil && !r.mu.entries[id].data.Patch.ServiceOnly
 	return r.mu.commandErrors[id] != nil && r.Plan.Kind == KindGeneric && !rebootsMachine
 }
 
@@ -173,6 +173,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	if err := r.runHookAfter(ctx, id, &d); err != nil {
 		return err
 	}
+	r.setAwaitsUndo(id, false)
 	r.returnLeadership(ctx, id)
 
 	if d.LeftRunning {

@@ -62,6 +62,10 @@ type Report struct {
 	GoesBack bool `json:"goes_back,omitempty"`
 	// NotRestarted lists the nodes that Options.If has left running.
 	NotRestarted []string `json:"not_restarted,omitempty"`
+	// Outcomes says what has happened to each finished node. Only a roll that reboots machines has it.
+	Outcomes []Outcome `json:"outcomes,omitempty"`
+	// Outdated lists the nodes that are outdated although the roll is done.
+	Outdated []OutdatedNode `json:"outdated,omitempty"`
 }
 
 // noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and

@@ -133,6 +133,15 @@ type Runner struct {
 	// Before and After are optional hooks. Before is called before a node is drained, and After
 	// once the node has settled. An error from either pauses the roll.
 	Before, After func(ctx context.Context, node string) error
+	// Undo is an optional hook that takes back what Before has done. It is called for a node on which the
+	// roll gives up, when it pauses or is aborted.
+	Undo func(ctx context.Context, node string) error
+	// Outdated tells whether a node is outdated. It answers ConditionOutdated, and is asked about every node
+	// when the roll is done. It may be nil.
+	Outdated func(ctx context.Context, node string) (Outdated, error)
+	// Service restarts a node whose program or libraries a patch has replaced, if its machine needs no reboot.
+	// If it is nil, such a node keeps running.
+	Service Service
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
 	Running func(ctx context.Context, node string) (sha256 string, err error)
 	// Programs lists a node's binaries. If Programs is set, the nodes of an upgrade run
@@ -168,10 +177,12 @@ type Runner struct {
 	// cannot apply it while they run.
 	Change Change
 
-	main     *Runner // The runner that has this one among its Neighbours, or nil.
-	counter  requestCounter
-	earlier  earlierRuns
-	emitting sync.Mutex // held while Say is called
+	main        *Runner   // The runner that has this one among its Neighbours, or nil.
+	began       time.Time // the start of this run
+	finalReport *Report   // the report of this run, once it has ended
+	counter     requestCounter
+	earlier     earlierRuns
+	emitting    sync.Mutex // held while Say is called
 	// renewing is held while claims are renewed, so that stopRenewing can wait for a renewal in
 	// flight. A late renewal would drain a node again after it was undrained.
 	// It is a channel because the virtual time of a test stands still during a wait for a mutex.
@@ -183,6 +194,7 @@ type Runner struct {
 		announced   string          // the last request that was announced in an event
 		stopReason  string          // the reason for stopRequest, or empty if an operator has made the request
 		entries     map[string]journalEntry
+		awaitsUndo  map[string]bool // nodes for which the hook Undo is due if the roll gives up
 		// lastPassedView is the time of the newest view that passed the checks.
 		lastPassedView time.Time
 		// commandErrors holds the error of each node whose restart command has failed.
@@ -209,6 +221,9 @@ type nodeData struct {
 	// LeftRunning is set if the node needed no restart, for example because the roll's condition
 	// did not hold.
 	LeftRunning bool `json:"left_running,omitempty"`
+	// AwaitsUndo is set from the start of the hook Before until the hook After or Undo has succeeded.
+	AwaitsUndo bool      `json:"awaits_undo,omitempty"`
+	Patch      patchData `json:"patch,omitzero"`
 }
 
 // TroubleError is the reason that a roll paused.
@@ -266,7 +281,9 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 // Afterwards it records the result in the journal.
 func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
 	r.renewing = make(chan struct{}, 1)
+	r.began = time.Now()
 	r.mu.heldClaims = map[string]bool{}
+	r.mu.awaitsUndo = map[string]bool{}
 	r.mu.entries = map[string]journalEntry{}
 	r.mu.commandErrors = map[string]error{}
 	for _, n := range r.Roll.Nodes {
@@ -277,6 +294,7 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 			}
 		}
 		r.mu.entries[n.Node] = e
+		r.mu.awaitsUndo[n.Node] = e.data.AwaitsUndo
 		// If an earlier run was killed, this node may still be drained. Adopt its claim, so that a
 		// pause or an abort undrains the node.
 		if !e.state.stopped() && !r.Plan.traits().claimsExpire && r.drainedEarlier(n.Node) {
@@ -301,6 +319,7 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 	cancel(nil)
 	_ = g.Wait() // the functions return no errors
 	report, err := r.finish(ctx, err)
+	r.finalReport = report
 	if err != nil {
 		return report, err
 	}
@@ -318,6 +337,12 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	if r.Change == nil {
 		report.NotRestarted = r.leftRunning()
 	}
+	report.Outcomes = r.outcomes()
+	if err == nil {
+		report.Outdated = r.stillOutdated(ctx)
+	}
+	r.addNeighbours(report)
+	report.limitPackages()
 	r.addCanary(report)
 	r.earlier.addTo(report)
 	report.noteUnmeasured()
@@ -507,8 +532,8 @@ func (r *Runner) reportLateRequest() {
 	}
 }
 
-// giveUp undrains the nodes whose claims the roll holds, after err has ended the run. It returns
-// err, except that it turns errStopRequested into the error for a pause or an abort.
+// giveUp undrains the nodes whose claims the roll holds and undoes their hooks, after err has ended the
+// run. It returns err, except that it turns errStopRequested into the error for a pause or an abort.
 func (r *Runner) giveUp(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
@@ -522,12 +547,23 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 			r.emit(Event{Event: "note", Node: id, Note: note})
 		}
 	}
+
+	r.mu.Lock()
+	isAborted := errors.Is(err, errStopRequested) && r.mu.stopRequest == api.RollAskAbort
+	r.mu.Unlock()
+	undoFailure := ""
+	if !errors.Is(err, ErrTaken) { // The new operator may be working on those nodes.
+		undoFailure = r.undoHooks(ctx, isAborted)
+	}
+
 	if !errors.Is(err, errStopRequested) {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
+	case isAborted && undoFailure != "":
+		return &TroubleError{Why: "asked to abort, but " + undoFailure, Hint: "mend the cause, then run `tidal roll abort` again"}
 	case r.mu.stopRequest == api.RollAskAbort && undrainFailure != "" && !r.Plan.traits().claimsExpire:
 		return &TroubleError{Why: "asked to abort, but a node is still drained: " + undrainFailure, Hint: "fix the undrain command, then run `tidal roll abort` again"}
 	case r.mu.stopRequest == api.RollAskAbort:
@@ -634,6 +670,7 @@ const recordAttempts = 4
 // record records a node's state in the journal, and then emits an event. A step is taken only
 // after this succeeds.
 func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, text string) error {
+	d.AwaitsUndo = r.awaitsUndo(node)
 	e := journalEntry{state: s, note: text, data: d}
 	c, err := r.journalChange(node, e, "")
 	if err != nil {

@@ -88,13 +88,14 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 		return e, err
 	}
 	if !needed {
-		return r.leaveRunning(ctx, stop.node, stop.companions)
+		return r.finishWithoutStop(ctx, stop)
 	}
+	packages := r.listPackages(ctx, stop.node)
 	if err = forEachCompanion(stop.companions, func(c *companion) error { return c.recordStop(ctx) }); err != nil {
 		return e, err
 	}
 	e.state = StateStop
-	e.data = nodeData{Before: node.Incarnation, Trial: r.trialTerms(id)}
+	e.data = nodeData{Before: node.Incarnation, Trial: r.trialTerms(id), Patch: packages}
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
 		return e, err
 	}
@@ -108,6 +109,7 @@ type pendingStop struct {
 	passed     time.Time // the time of those checks
 	batch      []string
 	companions []*companion
+	isPrepared bool // the hooks, the drains and any patch have run
 }
 
 // checkNode records that a node is being checked, and waits until it may stop.
@@ -139,6 +141,9 @@ func (r *Runner) prepareIfNeeded(ctx context.Context, stop *pendingStop) (bool, 
 // over ssh takes seconds, in which a node may fail or the operator may ask for a pause. The checks
 // are therefore repeated afterwards.
 func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, error) {
+	if r.hasNothingToPatch(ctx, stop) {
+		return false, nil
+	}
 	if err := r.prepare(ctx, stop); err != nil {
 		return false, err
 	}
@@ -156,6 +161,7 @@ func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, e
 // checks, because the clusters may have changed meanwhile.
 func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 	before := stop.node
+	stop.isPrepared = true
 	if err := r.takeOutOfService(ctx, before); err != nil {
 		return err
 	}
@@ -174,10 +180,8 @@ func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 
 // takeOutOfService runs the hook Before for a node, and drains the node if it answers.
 func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
-	if r.Before != nil {
-		if err := r.Before(ctx, n.ID); err != nil {
-			return &TroubleError{Node: n.ID, Why: fmt.Sprintf("the hook before node %s: %v", n.ID, err)}
-		}
+	if err := r.runHookBefore(ctx, n.ID); err != nil {
+		return err
 	}
 	if !n.Live() {
 		return nil
@@ -239,7 +243,7 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 				return err
 			}
 		}
-		err := r.callDriver(ctx, node, stop.companions)
+		err := r.callDriver(ctx, node, stop.companions, d.Patch.ServiceOnly)
 		if failed, ok := errors.AsType[*CommandError](err); ok {
 			return r.commandFailed(node, failed)
 		}
@@ -266,7 +270,7 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 
 // callDriver renews the roll's lock, and then has the driver restart the node. Not every driver
 // would notice that another operator has taken the roll over, but the renewal fails in that case.
-func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion) error {
+func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion, serviceOnly bool) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
@@ -276,6 +280,10 @@ func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companio
 	case err != nil:
 		return NothingDone(err)
 	}
+	if serviceOnly {
+		return r.Service.Restart(ctx, at, r.identity())
+	}
+
 	restartMachine := func() error { return r.Driver.Restart(ctx, at, r.identity()) }
 	for _, c := range companions {
 		restartMachine = c.wrapReboot(ctx, restartMachine)

@@ -49,6 +49,8 @@ type Settings struct {
 	DrainStops bool           `json:",omitempty" toml:"drain_stops"` // the drain ends the process
 	Lag        any            `json:",omitempty" toml:"lag"`         // a probe that finds the node's lag; it also names the unit
 	TLS        *TLSSettings   `json:",omitempty" toml:"tls"`
+	// Outdated is a probe that succeeds if the node needs a restart, and finds the reason.
+	Outdated any `json:",omitempty" toml:"outdated"`
 	// Profile names a built-in profile, which supplies the probes, the drain and the canary that the
 	// settings leave out.
 	Profile string `json:",omitempty" toml:"profile"`
@@ -99,7 +101,7 @@ type Config struct {
 	quorum                                       int
 	ready, incarnation, version, leader, drained Probe
 	lagUnit                                      string
-	group, safe, lag                             Probe
+	group, safe, lag, outdated                   Probe
 	drain, undrain, restart                      Template
 	install, reload                              Template
 	drainStops                                   bool
@@ -176,6 +178,7 @@ func (p *problems) probes(c *Config, s *Settings) {
 		{"version", s.Version, &c.version, false, nil},
 		{"leader", s.Leader, &c.leader, false, nil},
 		{"group", s.Group, &c.group, false, nil},
+		{"outdated", s.Outdated, &c.outdated, false, nil},
 		{"drained", s.Drained, &c.drained, false, c.anyPeer()},
 		{"safe", s.Safe, &c.safe, false, c.anyPeer()},
 	} {
@@ -308,6 +311,7 @@ func (c *Config) Describe(p *roll.Plan) {
 			{"leader", c.leader},
 			{"version", c.version},
 			{"group", c.group},
+			{"outdated", c.outdated},
 		} {
 			if !x.p.empty() && x.p.builtIn == "" {
 				add(x.what, x.p.verbatim(vars))

@@ -229,6 +229,13 @@ type noAnswerError struct {
 	cannotRun bool
 }
 
+// exitAnswer is the negative answer of a command.
+type exitAnswer struct {
+	error
+
+	code int
+}
+
 // The exit codes of a shell for a program that it cannot run.
 const (
 	exitNotExecutable = 126
@@ -242,7 +249,7 @@ func commandAnswer(failed *roll.CommandError) error {
 	err := errors.New(failureText(failed))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
 		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
-			return err
+			return exitAnswer{error: err, code: code}
 		}
 		return noAnswerError{error: err, cannotRun: true}
 	}

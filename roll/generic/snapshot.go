@@ -169,7 +169,19 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	out.State, out.Why = n.condition(out.Unknown, interval)
 	n.addLag(&out, interval)
 	n.addCertificate(&out)
+	n.addOutdated(&out)
 	return out
+}
+
+func (n *surveyedNode) addOutdated(out *probed.Node) {
+	switch {
+	case !out.Reachable || n.outdated.answered.IsZero():
+	case n.outdated.err != nil:
+		out.Unknown[probed.Outdated] = n.outdated.err.Error()
+	default:
+		out.Outdated = n.outdated.value.Why
+		out.Procedure = n.outdated.value.Procedure
+	}
 }
 
 func (n *surveyedNode) condition(unknown map[probed.Probe]string, interval time.Duration) (_ probed.State, why string) {

@@ -21,8 +21,8 @@ const (
 
 // Survey looks at a cluster without changing it. It runs only probes, and never a drain or a canary.
 //
-// It asks four questions about each node: its state, its lag, its certificate, and whether it is
-// safe to stop. Each question has its own schedule, and is not asked again until it has been
+// It asks five questions about each node: its state, its lag, its certificate, whether it is outdated,
+// and whether it is safe to stop. Each question has its own schedule, and is not asked again until it has been
 // answered. Probes therefore never pile up, and one that hangs delays no other. Snapshot returns
 // the latest answers at any time. A Survey is safe for concurrent use.
 type Survey struct {
@@ -45,6 +45,7 @@ type surveyedNode struct {
 	lag         reading[float64]
 	certificate reading[*x509.Certificate]
 	safe        reading[system.Effects]
+	outdated    reading[roll.Outdated]
 }
 
 // reading holds the latest answer to one of the survey's questions about a node, such as its lag.
@@ -138,6 +139,7 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 	hasRestarted := now.Incarnation != before.Incarnation
 	if hasRestarted {
 		n.lag.answered = time.Time{}
+		n.outdated.answered = time.Time{}
 		n.certificate.answered = time.Time{}
 	}
 	if hasRestarted || now.Ready() != before.Ready() || now.Role != before.Role {
@@ -166,6 +168,9 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 		}
 		if !c.Config.lag.empty() && n.lag.isDue(s.interval) {
 			n.lag.refreshLocked(tasks, &s.mu, func() (float64, error) { return c.probeLag(ctx, n.member) })
+		}
+		if c.KnowsOutdated() && n.outdated.isDue(max(s.interval, safeInterval)) {
+			n.outdated.refreshLocked(tasks, &s.mu, func() (roll.Outdated, error) { return c.Outdated(ctx, n.member.id) })
 		}
 		// As in a roll, the probe "safe" runs only if all other checks pass.
 		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {

@@ -6,6 +6,8 @@ const (
 	Members = "members"
 	Budget  = "budget"
 	Refused = "refused"
+
+	Condition = "condition"
 )
 
 // These checks concern only a tidal cluster.

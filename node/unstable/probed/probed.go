@@ -32,6 +32,7 @@ const (
 	Leader      Probe = "leader"
 	Lag         Probe = "lag"
 	Safe        Probe = "safe"
+	Outdated    Probe = "outdated"
 	Certificate Probe = "tls.served"
 )
 
@@ -66,6 +67,11 @@ type Node struct {
 	// clients feel although the node serves. Only a built-in profile sets these two.
 	SystemRole string `json:"system_role,omitempty"`
 	Alarm      string `json:"alarm,omitempty"`
+	// Outdated says why the node needs a restart in order to apply a change. Procedure is set if no roll
+	// can do that, and says what can.
+	Outdated  string `json:"outdated,omitempty"`
+	Procedure string `json:"outdated_procedure,omitempty"`
+
 	// MayStop is nil if the answer is unknown. WhyNotStop explains both nil and false.
 	MayStop    *bool            `json:"may_stop"`
 	WhyNotStop string           `json:"why_not_stop,omitempty"`

@@ -87,6 +87,13 @@ type Cluster interface {
 	Canary() Canary
 }
 
+// PendingChanges is implemented by a Cluster whose system tells that a node needs a restart.
+type PendingChanges interface {
+	// Outdated returns why a node needs a restart, or "" if it needs none. procedure is set if the restart
+	// of a roll would not help, and tells the operator what does.
+	Outdated(ctx context.Context, node string) (why, procedure string, _ error)
+}
+
 // Canary writes as a client does. Its methods are safe for concurrent use.
 type Canary interface {
 	// Attempt makes attempt number n, and remembers the write if the cluster has acknowledged it.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +28,9 @@ const kindRecipe = "recipe"
 // kindLayout is the kind of the warning that a stop would cause an outage or a loss although nothing is
 // damaged, for example because a stream has only one replica.
 const kindLayout = "layout"
+
+// kindOutdated is the kind of the warning that nodes need a restart in order to apply a change.
+const kindOutdated = "outdated"
 
 // Report is one look at a generic cluster. It is the JSON of `tidal status` and `tidal top`, and
 // its last three fields mean the same as for tidal's clusters.
@@ -112,6 +116,7 @@ func (r *Report) addFindings() {
 		r.Findings = append(r.Findings, nodeFindings(&r.Nodes[i], r.Time)...)
 	}
 	r.Findings = append(r.Findings, r.probeFindings()...)
+	r.Findings = append(r.Findings, r.outdatedFindings()...)
 	r.Findings = append(r.Findings, r.rollFindings()...)
 	if r.recipeWarning != "" {
 		r.Findings = append(r.Findings, api.Finding{Kind: kindRecipe, Planned: true, Text: r.recipeWarning})
@@ -244,6 +249,30 @@ func (r *Report) rollFindings() []api.Finding {
 		return []api.Finding{{Kind: finding.RollAbandoned, Planned: true, Text: text}}
 	}
 	return nil
+}
+
+// outdatedFindings returns one warning for all nodes that are outdated for the same reason.
+func (r *Report) outdatedFindings() []api.Finding {
+	applyByRoll := "`tidal roll --cluster " + shell.Quote(r.Name) + " --if outdated` applies the change"
+	nodesByText := map[string][]string{}
+	for _, n := range r.Nodes {
+		if n.Outdated != "" {
+			text := n.Outdated + ". " + cmp.Or(n.Procedure, applyByRoll)
+			nodesByText[text] = append(nodesByText[text], n.Node)
+		}
+	}
+
+	var out []api.Finding
+	for _, text := range slices.Sorted(maps.Keys(nodesByText)) {
+		nodes := nodesByText[text]
+		f := api.Finding{Kind: kindOutdated, Planned: true, Text: "nodes " + strings.Join(nodes, ", ") + " are outdated: " + text}
+		if len(nodes) == 1 {
+			f.Node = nodes[0]
+			f.Text = "node " + f.Node + " is outdated: " + text
+		}
+		out = append(out, f)
+	}
+	return out
 }
 
 func (r *Report) resumeCommand() string {

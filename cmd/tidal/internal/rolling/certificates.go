@@ -108,6 +108,7 @@ func (c CertificateRolls) Start(ctx context.Context, dir string, nodes []string,
 		AllowUnavailable: defaults.AllowUnavailable,
 		HookBefore:       defaults.HookBefore,
 		HookAfter:        defaults.HookAfter,
+		HookUndo:         defaults.HookUndo,
 	}
 	other, _ := w.cluster.(genericCluster) // open always returns a generic cluster.
 	view, err := delivery.Unverifiable{Cluster: other.Cluster}.View(ctx)

@@ -197,6 +197,11 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 		r.Why = "asked to abort by " + by + "; still drained: " + stillDrained
 		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", stillDrained)), "fix the undrain command, "+abortAgain)
 	}
+	if notUndone := strings.Join(w.undoHooks(ctx, &r), ", "); notUndone != "" {
+		r.Status = api.RollPaused
+		r.Why = "asked to abort by " + by + "; the hook undo has failed for " + notUndone
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; the hook undo has failed for %s", notUndone)), "mend the cause, "+abortAgain)
+	}
 	if stuck := w.endParts(ctx, &r, func(n *Session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
 		r.Status = api.RollPaused
 		r.Why = clip.To("asked to abort by "+by+"; "+stuck.Error(), api.MaxRollText)

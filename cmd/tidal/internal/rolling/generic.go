@@ -50,6 +50,9 @@ func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Option
 	if o.Version != "" && !g.Config.HasVersion() {
 		return o, shell.WithHint(shell.Usagef("%s: --upgrade-to: the version of a node of %s is not known", request.Origin, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
 	}
+	if o.If == roll.ConditionOutdated && !g.KnowsOutdated() {
+		return o, shell.WithHint(shell.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
+	}
 	o.Version = g.Config.NormalVersion(o.Version)
 	switch {
 	case g.Canary() != nil:
@@ -95,9 +98,14 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	if o := r.Plan.Options; o.Reboots() {
 		r.Driver = &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: g.Cluster, Limit: o.Limit()}
 		r.AroundReboot = g.AroundReboot
+		r.Service = recipeService{Cluster: g.Cluster, target: g.target}
+	}
+	if g.KnowsOutdated() {
+		r.Outdated = g.Outdated
 	}
 	r.Before = g.hidingSecrets(r.Before)
 	r.After = g.hidingSecrets(r.After)
+	r.Undo = g.hidingSecrets(r.Undo)
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
 			g.Begun(n.Node, r.Plan.Options.Stall)
@@ -142,6 +150,8 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
+
+	p.Notes = append(p.Notes, g.procedureNotes(ctx, v.Nodes)...)
 
 	rolled := p.Pick(v)
 	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)

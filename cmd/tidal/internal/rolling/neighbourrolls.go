@@ -88,6 +88,7 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		Preset:           roll.PresetReboot,
 		HookBefore:       defaults.HookBefore,
 		HookAfter:        defaults.HookAfter,
+		HookUndo:         defaults.HookUndo,
 	}
 	if w.target.IsGeneric() {
 		o.Driver = roll.KindGeneric

@@ -45,6 +45,7 @@ type Request struct {
 	SharesHosts       []string
 	HookBefore        *string
 	HookAfter         *string
+	HookUndo          *string
 	Trial             *string
 	RollbackOnFailure bool
 }
@@ -87,6 +88,7 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		Command:           roll.Preset(commandOrPreset),
 		HookBefore:        givenOr(request.HookBefore, file.HookBefore),
 		HookAfter:         givenOr(request.HookAfter, file.HookAfter),
+		HookUndo:          givenOr(request.HookUndo, file.HookUndo),
 	}
 	if o.Command != commandOrPreset {
 		o.Preset = commandOrPreset

@@ -269,6 +269,7 @@ func (w *Session) endUnconfirmed(ctx context.Context, r api.Roll, why string, fa
 		return err
 	}
 	w.releaseClaims(ctx, &r, w.operator) // Claims that cannot be released expire by themselves.
+	w.undoHooks(ctx, &r)                 // A failure has been reported, and must not hold up the way back.
 
 	report.Status = string(api.RollAborted)
 	report.Why = why

@@ -133,7 +133,9 @@ func (w *Session) printReport(r *roll.Report) error {
 	if w.printsJSON() {
 		return w.writeLine(r)
 	}
-	if len(r.NotRestarted) > 0 {
+	w.printOutcomes(r)
+	w.printOutdated(r.Outdated)
+	if len(r.NotRestarted) > 0 && len(r.Outcomes) == 0 {
 		w.app.Notef("not restarted, because the condition does not hold: %s", strings.Join(r.NotRestarted, ", "))
 	}
 	return w.cluster.printReport(r)
@@ -347,7 +349,11 @@ func (w *Session) reportEnd(r *api.Roll) error {
 		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: hint})
 	case api.RollAborted:
 		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d was aborted: %s", r.ID, r.Why))
-	case api.RollRunning, api.RollDone:
+	case api.RollDone:
+		if p, unreadable := planOf(r); unreadable == nil {
+			return checkNoneOutdated(p, report)
+		}
+	case api.RollRunning:
 	}
 	return nil
 }

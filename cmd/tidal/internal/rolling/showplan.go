@@ -92,13 +92,10 @@ func actionText(o roll.Options) string {
 	return "rebooted"
 }
 
-// planNotes returns the notes of the profile, a sentence on the condition, and one for each cluster that
+// planNotes returns the notes of the profile, those on the condition and the hooks, and one for each cluster that
 // shares the machines.
 func planNotes(p *roll.Plan) []string {
-	notes := slices.Clone(p.Notes)
-	if p.Options.If != "" {
-		notes = append(notes, "A node stops only if this condition holds: "+p.Options.If)
-	}
+	notes := slices.Concat(p.Notes, commandNotes(&p.Options))
 	for _, name := range neighboursOf(p) {
 		var pairs []string
 		for _, shared := range p.SharedHosts {

@@ -135,8 +135,12 @@ func (w *Session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*ro
 // other clusters on those machines.
 func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	p, err := w.cluster.plan(ctx, v, o, b)
-	if err != nil || !o.Reboots() {
-		return p, err
+	if err != nil {
+		return nil, err
+	}
+	p.Checks = append(p.Checks, checkCondition(&o)...)
+	if !o.Reboots() {
+		return p, nil
 	}
 	return p, w.planSharedHosts(ctx, v, p)
 }
@@ -209,9 +213,14 @@ func (w *Session) confirm(p *roll.Plan) error {
 
 	what := fmt.Sprintf("%d of %s of cluster %s will be %s, at most %d at a time.",
 		len(p.Rolled()), plural.Count(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), atOnce)
+	if p.Options.If != "" {
+		what = "Up to " + what
+	}
 	if len(p.Losses) > 0 {
 		what += " This erases the data that the plan lists."
 	}
+	// Each command has a line of its own, so that its end is clear.
+	what = strings.Join(append(commandNotes(&p.Options), what), "\n")
 	return w.invocation.Confirm(what, p.Cluster)
 }
 
@@ -330,7 +339,7 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	if advice := w.cluster.nextStep(ctx, p); advice != "" {
 		w.app.Notef("%s", advice)
 	}
-	return report, printErr
+	return report, cmp.Or(checkNoneOutdated(p, report), printErr)
 }
 
 // runner returns the runner of a roll. The caller sets Say and Stop.
@@ -341,8 +350,9 @@ func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runn
 		Plan:    p,
 		Roll:    r,
 		By:      r.By,
-		Before:  hook(p.Options.HookBefore, p.Options.Limit(), r.ID),
-		After:   hook(p.Options.HookAfter, p.Options.Limit(), r.ID),
+		Before:  hook(p.Options.HookBefore, p, r.ID),
+		After:   hook(p.Options.HookAfter, p, r.ID),
+		Undo:    hook(p.Options.HookUndo, p, r.ID),
 	}
 	w.cluster.prepare(out, tell)
 	return out
@@ -371,14 +381,4 @@ func rollError(id uint64, err error) error {
 		return shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "tidal roll status")
 	}
 	return fmt.Errorf("roll %d: %w", id, err)
-}
-
-// hook returns a function that runs a hook for a node, or nil for an empty command.
-func hook(command string, limit time.Duration, id uint64) func(context.Context, string) error {
-	if command == "" {
-		return nil
-	}
-	return func(ctx context.Context, node string) error {
-		return roll.Shell(ctx, limit, command, "TIDAL_NODE="+node, fmt.Sprintf("TIDAL_ROLL=%d", id))
-	}
 }

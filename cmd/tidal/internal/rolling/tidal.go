@@ -122,6 +122,12 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 	t.Targets = o.Targets
 	r.Running = t.Running
 	r.Programs = t.Programs
+	r.Outdated = func(ctx context.Context, node string) (roll.Outdated, error) {
+		return t.outdated(ctx, node, o.Binary != "")
+	}
+	if o.Reboots() {
+		r.Service = tidalService{t.execDriver(&roll.Options{Command: roll.Preset(roll.PresetSystemd), Stall: o.Stall})}
+	}
 	switch o.Driver {
 	case roll.DriverExec:
 		r.Driver = t.execDriver(o)

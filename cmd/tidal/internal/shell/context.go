@@ -180,6 +180,7 @@ type RollDefaults struct {
 	AllowUnavailable bool     `toml:"allow_unavailable"`
 	HookBefore       string   `toml:"hook_before"`
 	HookAfter        string   `toml:"hook_after"`
+	HookUndo         string   `toml:"hook_undo"`
 	If               string   `toml:"if"`
 	SharesHosts      []string `toml:"shares_hosts"`
 }

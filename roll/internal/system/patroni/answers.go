@@ -25,10 +25,13 @@ type memberStatus struct {
 	} `json:"xlog"`
 	Senders []sender `json:"replication"`
 	// ReplicationState is a replica's own word, such as "streaming". Patroni 3.0.2 lacks it.
-	ReplicationState string `json:"replication_state"`
-	WatchdogFailed   bool   `json:"watchdog_failed"`
-	InFailsafeMode   bool   `json:"failsafe_mode_is_active"`
-	Patroni          struct {
+	ReplicationState  string `json:"replication_state"`
+	WatchdogFailed    bool   `json:"watchdog_failed"`
+	InFailsafeMode    bool   `json:"failsafe_mode_is_active"`
+	HasPendingRestart bool   `json:"pending_restart"`
+	// PendingSettings is keyed by the names of the settings that wait for the restart. Patroni 3.0.2 lacks it.
+	PendingSettings map[string]setting `json:"pending_restart_reason"`
+	Patroni         struct {
 		Scope string `json:"scope"`
 		Name  string `json:"name"` // Patroni 3.0.2 lacks it.
 	} `json:"patroni"`
@@ -143,7 +146,10 @@ type dynamicConfig struct {
 	StandbyCluster        struct {
 		Host setting `json:"host"`
 	} `json:"standby_cluster"`
-	Slots map[string]setting `json:"slots"` // the permanent replication slots
+	Slots      map[string]setting `json:"slots"` // the permanent replication slots
+	PostgreSQL struct {
+		Parameters map[string]setting `json:"parameters"`
+	} `json:"postgresql"`
 }
 
 func (c *dynamicConfig) isSynchronous() bool {

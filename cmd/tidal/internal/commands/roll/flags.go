@@ -20,6 +20,7 @@ const (
 	flagDriver            = "driver"
 	flagHookAfter         = "hook-after"
 	flagHookBefore        = "hook-before"
+	flagHookUndo          = "hook-undo"
 	flagIf                = "if"
 	flagMaxRefusals       = "max-refusals"
 	flagMaxUnavailable    = "max-unavailable"
@@ -57,6 +58,7 @@ type rollFlags struct {
 	sharesHosts       cli.StringSlice
 	hookBefore        string
 	hookAfter         string
+	hookUndo          string
 	trial             string
 	rollbackOnFailure bool
 
@@ -166,7 +168,8 @@ func planFlags(flags *rollFlags) []cli.Flag {
 		&cli.StringFlag{
 			Name:        flagIf,
 			Destination: &flags.condition,
-			Usage:       "shell `COMMAND` that exits with 0 to restart a node, and with 1 to leave it running; or the preset reboot-required",
+			Usage: "shell `COMMAND` that runs on this machine for each node, such as 'ssh {host} test -e /run/restart-wanted': " +
+				"exit code 0 restarts the node, and 1 leaves it running; or the preset outdated or reboot-required",
 		},
 		&cli.StringSliceFlag{
 			Name:        flagSharesHosts,
@@ -176,12 +179,17 @@ func planFlags(flags *rollFlags) []cli.Flag {
 		&cli.StringFlag{
 			Name:        flagHookBefore,
 			Destination: &flags.hookBefore,
-			Usage:       "shell `COMMAND` to run before each node, with TIDAL_NODE and TIDAL_ROLL set; a failure pauses the roll",
+			Usage:       "shell `COMMAND` to run on this machine before each node, with TIDAL_NODE, TIDAL_HOST and TIDAL_ROLL set; a failure pauses the roll",
 		},
 		&cli.StringFlag{
 			Name:        flagHookAfter,
 			Destination: &flags.hookAfter,
-			Usage:       "shell `COMMAND` to run after each node",
+			Usage:       "shell `COMMAND` to run likewise after each node",
+		},
+		&cli.StringFlag{
+			Name:        flagHookUndo,
+			Destination: &flags.hookUndo,
+			Usage:       "shell `COMMAND` that takes back --hook-before for a node on which the roll gives up",
 		},
 	}
 }
@@ -263,6 +271,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		SharesHosts:       flags.sharesHosts.Value(),
 		HookBefore:        ifGiven(c, flagHookBefore, flags.hookBefore),
 		HookAfter:         ifGiven(c, flagHookAfter, flags.hookAfter),
+		HookUndo:          ifGiven(c, flagHookUndo, flags.hookUndo),
 		Trial:             ifGiven(c, flagTrial, flags.trial),
 		RollbackOnFailure: flags.rollbackOnFailure,
 	}

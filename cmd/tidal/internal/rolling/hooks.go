@@ -1,0 +1,103 @@
+package rolling
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/unstable/checkname"
+	"tidal/roll"
+)
+
+// This file deals with the commands that the operator adds to a roll: the hooks and the condition.
+
+// hook returns a function that runs a hook of roll id for a node, or nil for an empty command.
+func hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
+	if command == "" {
+		return nil
+	}
+	return func(ctx context.Context, node string) error {
+		host := ""
+		if at := slices.IndexFunc(p.Nodes, func(n roll.Planned) bool { return n.Node == node }); at >= 0 {
+			host = p.Nodes[at].Host
+		}
+		return roll.Shell(ctx, p.Options.Limit(), command, "TIDAL_NODE="+node, "TIDAL_HOST="+host, fmt.Sprintf("TIDAL_ROLL=%d", id))
+	}
+}
+
+// undoHooks runs the hook undo for the nodes of an aborted roll that await it, and returns those for which
+// it has failed.
+func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
+	p, err := planOf(r)
+	if err != nil {
+		return nil // A plan that cannot be read must not prevent an abort.
+	}
+	// The runner hides the cluster's secrets in the errors of the hook.
+	undo := w.runner(*r, p, func(string) {}).Undo
+
+	var failed []string
+	for i := range r.Nodes {
+		n := &r.Nodes[i]
+		if undo == nil || !roll.AwaitsUndo(n) {
+			continue
+		}
+		if err = undo(ctx, n.Node); err != nil {
+			w.app.Notef("the hook undo has failed for node %s: %v", n.Node, err)
+			failed = append(failed, n.Node)
+			continue
+		}
+		w.app.Notef("the hook undo has run for node %s", n.Node)
+	}
+	return failed
+}
+
+// commandNotes returns a sentence for the condition and for each hook.
+func commandNotes(o *roll.Options) []string {
+	var notes []string
+	if o.If != "" {
+		notes = append(notes, conditionNote(o))
+	}
+	for _, each := range []struct{ when, command string }{
+		{"Before each node", o.HookBefore},
+		{"After each node", o.HookAfter},
+		{"If the roll gives up on a node", o.HookUndo},
+	} {
+		if each.command != "" {
+			notes = append(notes, each.when+", this machine runs: "+each.command)
+		}
+	}
+	return notes
+}
+
+func conditionNote(o *roll.Options) string {
+	condition := "this command succeeds on the machine that runs the roll: " + o.If
+	switch o.If {
+	case roll.ConditionOutdated:
+		condition = "the node is outdated."
+	case roll.ConditionRebootRequired:
+		condition = "the node's machine says over ssh that it needs a reboot."
+	}
+
+	if o.PresetName() == roll.PresetPatch {
+		return "After its patch, a node restarts if it runs replaced files. Its machine reboots only if " + condition
+	}
+	return "A node stops only if " + condition
+}
+
+// checkCondition warns of a condition that gives the same answer for every node. Its author has probably
+// meant it to run on the node, as in `test -e /run/reboot-required`.
+func checkCondition(o *roll.Options) []roll.Check {
+	isPreset := o.If == roll.ConditionOutdated || o.If == roll.ConditionRebootRequired
+	namesNode := regexp.MustCompile(`(^|[^$])\{[a-z][a-z0-9_]*\}|TIDAL_NODE`).MatchString(o.If)
+	if o.If == "" || isPreset || namesNode {
+		return nil
+	}
+	return []roll.Check{{
+		Name:  checkname.Condition,
+		Level: roll.Warn,
+		Detail: "the condition runs on this machine and has no placeholder, so it gives the same answer for every node " +
+			"unless it reads TIDAL_NODE; to ask the node, write --if 'ssh {host} COMMAND'",
+	}}
+}

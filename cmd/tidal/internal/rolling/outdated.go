@@ -1,0 +1,114 @@
+package rolling
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/cmd/tidal/internal/harm"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll"
+)
+
+// outdated tells whether the file or the installed binary of a tidal node differs from what it runs.
+// isUpgrade leaves the binary out, because a node installs that of an upgrade only after the roll.
+func (t tidalCluster) outdated(ctx context.Context, node string, isUpgrade bool) (roll.Outdated, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*shell.AnswerTime)
+	defer cancel()
+
+	address, err := t.addressOf(ctx, node)
+	if err != nil {
+		return roll.Outdated{}, err
+	}
+	local, err := t.Client.LocalStatus(ctx, address)
+	switch {
+	case err != nil:
+		return roll.Outdated{}, err
+	case local.ConfigProblem != "":
+		return roll.Outdated{}, fmt.Errorf("its file is unusable: %s", local.ConfigProblem)
+	case len(local.ConfigChanged) > 0:
+		return roll.Outdated{Why: "its file differs from its running configuration in " + strings.Join(local.ConfigChanged, ", ")}, nil
+	case isUpgrade || local.OnTrial:
+		return roll.Outdated{}, nil
+	}
+
+	next := local.NextStart
+	if next == nil || next.Pending {
+		checked, checkErr := harm.NextStart(ctx, t.Client, address)
+		if checkErr != nil {
+			return roll.Outdated{}, checkErr
+		}
+		next = &checked
+	}
+	if next.Problem != "" {
+		return roll.Outdated{}, fmt.Errorf("its installed binary is unusable: %s", next.Problem)
+	}
+	if next.Differs {
+		return roll.Outdated{Why: "it runs another binary than the one that is installed at " + next.Path}, nil
+	}
+	return roll.Outdated{}, nil
+}
+
+func (t tidalCluster) addressOf(ctx context.Context, node string) (string, error) {
+	status, err := t.Client.Status(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, member := range status.Members {
+		if member.Node == node && member.Lease != nil {
+			return member.Lease.Address, nil
+		}
+	}
+	return "", fmt.Errorf("node %s has no lease", node)
+}
+
+// procedureNotes tells the operator before a roll of a change that this roll cannot apply.
+func (g genericCluster) procedureNotes(ctx context.Context, nodes []roll.Node) []string {
+	// Such a change concerns the primary in any case.
+	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader && n.SystemRole != "" })
+	if at < 0 || !g.KnowsOutdated() {
+		return nil
+	}
+	if outdated, err := g.Outdated(ctx, nodes[at].ID); err == nil && outdated.Procedure != "" {
+		return []string{outdated.Procedure + "."}
+	}
+	return nil
+}
+
+// printOutdated names the nodes that a roll has left outdated, and says each procedure once.
+func (w *Session) printOutdated(nodes []roll.OutdatedNode) {
+	var procedures []string
+	for _, n := range nodes {
+		if n.Unknown != "" {
+			w.app.Notef("warning: it is unknown whether node %s is outdated: %s", n.Node, n.Unknown)
+			continue
+		}
+		w.app.Notef("warning: node %s is still outdated: %s", n.Node, n.Why)
+		if n.Procedure != "" && !slices.Contains(procedures, n.Procedure) {
+			procedures = append(procedures, n.Procedure)
+		}
+	}
+	for _, procedure := range procedures {
+		w.app.Notef("%s.", procedure)
+	}
+}
+
+// checkNoneOutdated fails a finished roll with --if outdated, unless all its nodes are known to be up to date.
+func checkNoneOutdated(p *roll.Plan, report *roll.Report) error {
+	if p.Options.If != roll.ConditionOutdated || report == nil {
+		return nil
+	}
+
+	var names []string
+	for _, n := range report.Outdated {
+		if slices.Contains(p.Rolled(), n.Node) {
+			names = append(names, n.Node)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	err := fmt.Errorf("roll %d is done, but the change is not known to be in effect on %s", report.Roll, strings.Join(names, ", "))
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "`tidal status` shows why these nodes are outdated")
+}

@@ -1,0 +1,65 @@
+package generic
+
+import (
+	"context"
+	"errors"
+
+	"tidal/roll"
+	"tidal/roll/internal/system"
+)
+
+// KnowsOutdated reports whether the recipe has a probe "outdated", or its profile answers that question.
+func (c *Cluster) KnowsOutdated() bool {
+	return !c.Config.outdated.empty() || c.pendingChanges() != nil
+}
+
+func (c *Cluster) pendingChanges() system.PendingChanges {
+	if c.Config.profile == nil {
+		return nil
+	}
+	changes, _ := c.builtIn().(system.PendingChanges)
+	return changes
+}
+
+// Outdated tells whether a node needs a restart in order to apply a change. It fails unless KnowsOutdated.
+func (c *Cluster) Outdated(ctx context.Context, id string) (roll.Outdated, error) {
+	m, err := c.Config.member(id)
+	switch {
+	case err != nil:
+		return roll.Outdated{}, err
+	case !c.Config.outdated.empty():
+		why, probeErr := c.probeOutdated(ctx, m)
+		return roll.Outdated{Why: why}, probeErr
+	case c.pendingChanges() == nil:
+		return roll.Outdated{}, errors.New("the recipe has no probe outdated")
+	}
+
+	why, procedure, err := c.pendingChanges().Outdated(ctx, id)
+	return roll.Outdated{Why: shortened(why), Procedure: shortened(procedure)}, c.profileError(err)
+}
+
+// probeOutdated returns the reason that the probe "outdated" gives, or "" if the node is up to date. Unlike
+// for other probes, a failure counts as a no only if it is a deliberate one: the exit code 1, or an answer in
+// which jq or find finds nothing. For example, the exit code 255 of ssh says nothing about the node.
+func (c *Cluster) probeOutdated(ctx context.Context, m *member) (string, error) {
+	probe := c.Config.outdated
+	fetched := c.fetch(ctx, probe, m.vars)
+	if exit, hasExited := errors.AsType[exitAnswer](fetched.err); hasExited && exit.code == 1 {
+		return "", nil
+	}
+	if fetched.err != nil {
+		return "", fetched.err
+	}
+
+	why, err := probe.value(probe.evaluate(ctx, fetched, m.vars, c.Config.secrets), m.vars, c.Config.secrets)
+	if _, isUnanswered := errors.AsType[noAnswerError](err); isUnanswered {
+		return "", err
+	}
+	if err != nil {
+		return "", nil //nolint:nilerr // The answer has no reason in it.
+	}
+	if why == "" || why == "true" {
+		return "its probe outdated says so", nil
+	}
+	return shortened(why), nil
+}

@@ -1,0 +1,101 @@
+package patroni
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// A standby cannot run with a lower value of these settings than its primary. So Patroni starts it with the
+// primary's value, whatever the configuration says. The numbers are Patroni's defaults.
+func sharedMemorySettings() map[string]int {
+	return map[string]int{
+		"max_connections":           100,
+		"max_locks_per_transaction": 64,
+		"max_prepared_transactions": 0,
+		"max_wal_senders":           10,
+		"max_worker_processes":      8,
+	}
+}
+
+// runningLimitsQuery selects the values of the sharedMemorySettings that are in effect. Any user may run it.
+const runningLimitsQuery = `select json_object_agg(name, setting::int) from pg_settings where name in
+	('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', 'max_worker_processes')`
+
+// Outdated implements system.PendingChanges.
+func (c *cluster) Outdated(ctx context.Context, id string) (why, procedure string, _ error) {
+	s := c.observeAround(ctx, c.recipe.Node(id))
+	own := s.nodes[0]
+	if state := s.stateOf(own); state.Down != nil {
+		return "", "", state.Down
+	}
+	if !own.status.Value.HasPendingRestart {
+		return "", "", nil
+	}
+
+	why = "Patroni has a pending restart"
+	if names := slices.Sorted(maps.Keys(own.status.Value.PendingSettings)); len(names) > 0 {
+		why += " for " + strings.Join(names, ", ")
+	}
+
+	leader := s.leader()
+	if leader == nil {
+		return "", "", errors.New(why + ", but no member leads")
+	}
+	lowered, raised, err := c.changedLimits(ctx, leader)
+	if err != nil {
+		return "", "", fmt.Errorf("%s, and the settings of the leader cannot be read: %w", why, err)
+	}
+	return why, procedureFor(lowered, raised, own.status.Value.Patroni.Scope, leader.entry.Name), nil
+}
+
+// changedLimits compares the sharedMemorySettings of the configuration with those that the leader runs with.
+// It describes each difference, as in "max_connections from 100 to 60".
+func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, raised []string, _ error) {
+	config := readPage[dynamicConfig](ctx, c.queries, leader.url+"/config")
+	if config.Err != nil {
+		return nil, nil, config.Err
+	}
+	answer, err := c.queries.row(ctx, leader.server, runningLimitsQuery)
+	if err != nil {
+		return nil, nil, err
+	}
+	var running map[string]int
+	if err = json.Unmarshal(answer, &running); err != nil {
+		return nil, nil, fmt.Errorf("its answer is unreadable: %w", err)
+	}
+
+	defaults := sharedMemorySettings()
+	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+		configured := config.Value.PostgreSQL.Parameters[name]
+		wanted := configured.number(defaults[name])
+		change := fmt.Sprintf("%s from %d to %d", name, running[name], wanted)
+		if wanted < running[name] {
+			lowered = append(lowered, change)
+		}
+		if wanted > running[name] {
+			raised = append(raised, change)
+		}
+	}
+	return lowered, raised, nil
+}
+
+// procedureFor follows the section "PostgreSQL parameters that touch shared memory" of Patroni's manual. It
+// returns "" if a roll can apply the changes.
+func procedureFor(lowered, raised []string, scope, leader string) string {
+	if len(lowered) == 0 {
+		return ""
+	}
+
+	procedure := "No roll can lower " + strings.Join(lowered, " and ") + ", because Patroni starts a replica with the value of its primary. "
+	if len(raised) > 0 {
+		return procedure + "The primary must restart first for that, but last in order to raise " + strings.Join(raised, " and ") +
+			". So take the lower values back with `patronictl edit-config`, run `tidal roll --if outdated`, and lower them afterwards"
+	}
+	return procedure + fmt.Sprintf("Restart the primary in place with `patronictl restart %s %s`, during which no client can write. "+
+		"Then run `tidal roll --if outdated`", scope, leader)
+}
