@@ -180,13 +180,15 @@ func badValues() map[string][]wrong {
 		"--only": {{value: "nowhere", says: "nowhere", asks: true}}, "--skip": {{value: "nowhere", says: "nowhere", asks: true}},
 		"roll rollback --only": text, "roll rollback --skip": text, // known wrong only once the nodes have said what they ran before
 		"roll rollback --binary": each("takes no --binary", "text"), "roll rollback --upgrade-to": each("takes no --upgrade-to", "v2"), "--by-zone": text, "--allow-unavailable": text,
+		"--allow-data-loss":     text,
 		"--allow-config-change": text,
 		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"), "roll init --shares-hosts": text, "roll init --append": text,
 		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
 		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,
-		"--plan": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "text is not a plan", code: shell.ExitConfig}}, "--out": text,
+		"--hook-undo": text,
+		"--plan":      {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "text is not a plan", code: shell.ExitConfig}}, "--out": text,
 
 		"roll init --profile": each("there is no profile", "redis", "Etcd", "file"), "roll init --cluster": names,
 		"roll init --node": each("node", "a", "A=h", "a=", "a=h;id", "a=$(id)", "a=-oProxyCommand=x", "a=h\"\n", "a=https://h", "a=::1", "a=h:0", "a=h:x", "a=h"),

@@ -71,7 +71,11 @@ func TestEveryStepOfARunbookShowsItsOutput(t *testing.T) {
 
 func TestEveryStepOfARunbookIsFollowedByATest(t *testing.T) {
 	var calls strings.Builder
-	for _, file := range []string{"deploy/server", "deploy/others", "deploy/kubernetes", "backup/drills_linux_test.go", "backup/fulldrills_linux_test.go"} {
+	followers := []string{
+		"deploy/server", "deploy/others", "deploy/kubernetes",
+		"backup/drills_linux_test.go", "backup/fulldrills_linux_test.go", "interop/pages_linux_test.go",
+	}
+	for _, file := range followers {
 		calls.WriteString(readDoc(t, "cmd/tidal/e2e/"+file))
 	}
 	for _, name := range runbooks(t) {

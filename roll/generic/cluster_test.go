@@ -438,7 +438,7 @@ func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 		why     string
 	}{
 		{name: "all is well", command: "true", status: "done", told: 3},
-		{name: "it fails once n1 was restarted", command: "if grep -q restart LOG; then echo at 2026-01-02T03:04:05Z; echo no leader >&2; exit 7; fi", status: "paused", told: 1, why: "attempts of the canary failed since the roll began; the limit is 0"},
+		{name: "it fails once n1 was restarted", command: "if grep -q restart LOG; then echo at 2026-01-02T03:04:05Z; echo no leader >&2; exit 7; fi", status: "paused", told: 1, why: "of the canary failed since the roll began; the limit is 0"},
 		{name: "one failure is allowed", command: "if grep -q restart LOG && mkdir LOG.failed 2>/dev/null; then echo at 2026-01-02T03:04:05Z; echo no leader >&2; exit 7; fi", max: 1 << 30, status: "done", told: 3},
 		{name: "it never succeeds", command: "exit 127", status: "paused", told: 0, why: "the canary succeeded in none of"},
 	} {

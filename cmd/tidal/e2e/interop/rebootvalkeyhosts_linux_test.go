@@ -103,7 +103,10 @@ func installStandInForSSH(t *testing.T, dir string, hosts []*valkeyHost) {
 // answer does what the host would do for a command over ssh.
 func (h *valkeyHost) answer(t *testing.T, command string) (exitCode int, output string) {
 	t.Helper()
-	const exitOfSSH = 255
+	const (
+		exitOfSSH          = 255
+		exitOfScriptForYes = 10
+	)
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,6 +116,7 @@ func (h *valkeyHost) answer(t *testing.T, command string) (exitCode int, output 
 	}
 
 	asksWhetherUnitIsEnabled := func(node *service) bool { return command == "systemctl is-enabled valkey-server@"+node.id }
+	restarted := slices.IndexFunc(h.nodes, func(node *service) bool { return command == "sudo -n systemctl restart valkey-server@"+node.id })
 
 	switch {
 	case command == "true" || command == "sudo -n true":
@@ -121,6 +125,16 @@ func (h *valkeyHost) answer(t *testing.T, command string) (exitCode int, output 
 		return 0, "enabled"
 	case strings.HasPrefix(command, "sudo sh -ec ") && strings.Contains(command, "apt-get update"):
 		h.history = append(h.history, hostWasPatched)
+		return 0, ""
+	case strings.Contains(command, "--simulate"), strings.Contains(command, "reboot-required"), strings.Contains(command, "dpkg-query"):
+		return exitOfScriptForYes, ""
+	case strings.HasPrefix(command, "sudo -n systemctl show "):
+		return 0, "LoadState=loaded\nActiveState=active"
+	case restarted >= 0:
+		h.nodes[restarted].stop()
+		if err := h.nodes[restarted].start(); err != nil {
+			return 1, err.Error()
+		}
 		return 0, ""
 	case command == "sudo systemctl reboot":
 		h.history = append(h.history, hostWasRebooted)

@@ -128,7 +128,7 @@ func (c *foreignSystem) awaitOwnView(t *testing.T, s *service, accept func(ownVi
 func (c *foreignSystem) agreeOnHealth(screen *topScreen) (replica *service) {
 	screen.shows("all well")
 	for _, s := range c.all {
-		role := `(leader|\S*stream leader|primary)`
+		role := `(leader|stream leader|primary)`
 		if !c.awaitOwnView(screen.t, s, func(v ownView) bool { return v.up }).leads {
 			role = "(follower|replica|meta leader)"
 			replica = s

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -120,7 +119,7 @@ func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
 	}
 	runner := &roll.Runner{
 		Plan:   &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
-		Before: hook("true", time.Minute, 1),
+		Before: hook("true", &roll.Plan{}, 1),
 	}
 	cluster.prepare(runner, nil)
 	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {

@@ -135,7 +135,7 @@ func (w *Session) printReport(r *roll.Report) error {
 	}
 	w.printOutcomes(r)
 	w.printOutdated(r.Outdated)
-	if len(r.NotRestarted) > 0 && len(r.Outcomes) == 0 {
+	if len(r.NotRestarted) > 0 {
 		w.app.Notef("not restarted, because the condition does not hold: %s", strings.Join(r.NotRestarted, ", "))
 	}
 	return w.cluster.printReport(r)

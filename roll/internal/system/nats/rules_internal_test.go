@@ -74,7 +74,7 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 func TestStateOfRecordedServers(t *testing.T) {
 	for name, patterns := range map[string][]string{
 		"2.15.2/healthy":             {"stream leader", "meta leader", "follower"},
-		"2.9.10/healthy":             {`meta\+stream leader`, "follower", "follower"},
+		"2.9.10/healthy":             {"leader", "follower", "follower"},
 		"2.15.2/without-jetstream":   {"no JetStream"},
 		"2.9.10/few-replicas-b-down": {".*, not ready: JetStream stream 'LOGS > FILE2' is not current", "down: .*refused"},
 	} {

@@ -102,7 +102,7 @@ func (s *server) role() string {
 	case s.jetStream.Err != nil:
 		return "unknown"
 	case s.leadsMeta() && leadsStream:
-		return "meta+stream leader"
+		return "leader"
 	case s.leadsMeta():
 		return "meta leader"
 	case leadsStream:

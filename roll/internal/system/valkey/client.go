@@ -69,10 +69,11 @@ func (c *client) resolve(ctx context.Context, host string) ([]string, error) {
 // withConnection connects to a node, logs in, and calls use.
 func (c *client) withConnection(ctx context.Context, node system.Node, use func(redis.Conn) error) error {
 	address := net.JoinHostPort(node.Values["host"], node.Values["port"])
-	connection, err := redis.DialContext(ctx, "tcp", address, c.tlsOptions(node)...)
+	stream, err := c.dial(ctx, address, node)
 	if err != nil {
 		return err
 	}
+	connection := redis.NewConn(stream, 0, 0)
 	defer func() { _ = connection.Close() }() // Every command has had its answer by then.
 
 	if err = c.logIn(ctx, connection, node.Values[valueUser]); err != nil {
@@ -92,11 +93,13 @@ func (c *client) logIn(ctx context.Context, connection redis.Conn, user string) 
 	return err
 }
 
-// tlsOptions turns TLS on if the recipe has trusted authorities.
-func (c *client) tlsOptions(node system.Node) []redis.DialOption {
+// dial connects, with TLS if the recipe has trusted authorities. The client's own dialer would let a handshake
+// outlast ctx.
+func (c *client) dial(ctx context.Context, address string, node system.Node) (net.Conn, error) {
 	if c.recipe.CA == "" {
-		return nil
+		return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	}
+
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if transport, isPlain := c.recipe.HTTP.Transport.(*http.Transport); isPlain && transport.TLSClientConfig != nil {
 		config = transport.TLSClientConfig.Clone()
@@ -108,7 +111,7 @@ func (c *client) tlsOptions(node system.Node) []redis.DialOption {
 		config.InsecureSkipVerify = true
 		config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state.PeerCertificates, config.RootCAs) }
 	}
-	return []redis.DialOption{redis.DialUseTLS(true), redis.DialTLSConfig(config)}
+	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 }
 
 // verifyChain checks all that TLS usually checks of a server's certificate, except its names.
