@@ -3,9 +3,9 @@ package roll
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -97,7 +97,7 @@ func askScript(ctx context.Context, n Node, script string, arguments ...string) 
 
 // upgradedPackages returns the packages that the machine of node n has installed since a time.
 func upgradedPackages(ctx context.Context, n Node, since time.Time) ([]string, error) {
-	age := fmt.Sprint(int64(time.Since(since).Seconds()))
+	age := strconv.Itoa(int(time.Since(since).Seconds()))
 	_, output, err := askScript(ctx, n, upgradedPackagesScript, age)
 	if err != nil || output == "" {
 		return nil, err

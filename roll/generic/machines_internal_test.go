@@ -131,6 +131,7 @@ func (j killableJournal) ChangeRoll(ctx context.Context, a api.RollAction, id ui
 
 // The first machine takes one state for each step of its two nodes, so the kills cover all of them.
 func TestEachMachineRebootsOnceAndGetsItsPrimaryBackWhereverTheRollIsKilled(t *testing.T) {
+	t.Parallel()
 	for killAfter := 1; killAfter <= 2*len(roll.States()); killAfter++ {
 		t.Run(strconv.Itoa(killAfter), func(t *testing.T) {
 			t.Parallel()

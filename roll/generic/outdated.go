@@ -44,7 +44,7 @@ func (c *Cluster) Outdated(ctx context.Context, id string) (roll.Outdated, error
 func (c *Cluster) probeOutdated(ctx context.Context, m *member) (string, error) {
 	probe := c.Config.outdated
 	fetched := c.fetch(ctx, probe, m.vars)
-	if exit, hasExited := errors.AsType[exitAnswer](fetched.err); hasExited && exit.code == 1 {
+	if exit, hasExited := errors.AsType[exitError](fetched.err); hasExited && exit.code == 1 {
 		return "", nil
 	}
 	if fetched.err != nil {

@@ -229,8 +229,8 @@ type noAnswerError struct {
 	cannotRun bool
 }
 
-// exitAnswer is the negative answer of a command.
-type exitAnswer struct {
+// exitError is the negative answer of a command.
+type exitError struct {
 	error
 
 	code int
@@ -249,7 +249,7 @@ func commandAnswer(failed *roll.CommandError) error {
 	err := errors.New(failureText(failed))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
 		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
-			return exitAnswer{error: err, code: code}
+			return exitError{error: err, code: code}
 		}
 		return noAnswerError{error: err, cannotRun: true}
 	}

@@ -22,8 +22,8 @@ import (
 // session is a connection to one server. It never reconnects, so each failure is seen.
 type session struct {
 	connection *natsclient.Conn
-	// denied ends once the server has refused a subject. It does not answer such a request otherwise.
-	denied context.Context //nolint:containedctx // It carries the end of the session, and not that of a call.
+	// denials gets the server's refusal of a subject, which is all that it answers to such a request.
+	denials chan error
 }
 
 // connect opens a session with any node that accepts one, and tries them in a random order as clients do.
@@ -40,7 +40,7 @@ func connect(ctx context.Context, recipe *system.Recipe, avoided string) (*sessi
 
 	var failure error
 	for _, node := range append(nodes, lastResort...) {
-		opened, err := connectTo(recipe, node)
+		opened, err := connectTo(ctx, recipe, node)
 		if err == nil {
 			return opened, nil
 		}
@@ -55,11 +55,17 @@ func connect(ctx context.Context, recipe *system.Recipe, avoided string) (*sessi
 	return nil, failure
 }
 
-func connectTo(recipe *system.Recipe, node system.Node) (*session, error) {
-	denied, deny := context.WithCancelCause(context.Background())
+func connectTo(ctx context.Context, recipe *system.Recipe, node system.Node) (*session, error) {
+	denials := make(chan error, 1)
+	noteDenial := func(_ *natsclient.Conn, _ *natsclient.Subscription, cause error) {
+		select {
+		case denials <- cause:
+		default: // One refusal is enough.
+		}
+	}
+
 	options, err := loginOptions(recipe.Getenv)
 	if err != nil {
-		deny(nil)
 		return nil, err
 	}
 	options = append(options, tlsOptions(recipe, node)...)
@@ -67,25 +73,24 @@ func connectTo(recipe *system.Recipe, node system.Node) (*session, error) {
 		natsclient.Name("tidal"),
 		natsclient.Timeout(recipe.Timeout),
 		natsclient.NoReconnect(),
-		natsclient.ErrorHandler(func(_ *natsclient.Conn, _ *natsclient.Subscription, cause error) { deny(cause) }),
+		natsclient.ErrorHandler(noteDenial),
 	)
 
 	connection, err := natsclient.Connect("nats://"+net.JoinHostPort(node.Values["host"], node.Values["port"]), options...)
 	if err != nil {
-		deny(nil)
-		return nil, explainConnectionFailure(err)
+		return nil, explainConnectionFailure(ctx, err)
 	}
-	return &session{connection: connection, denied: denied}, nil
+	return &session{connection: connection, denials: denials}, nil
 }
 
-func explainConnectionFailure(err error) error {
+func explainConnectionFailure(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, natsclient.ErrAuthorization), errors.Is(err, natsclient.ErrAuthExpired), errors.Is(err, natsclient.ErrAuthRevoked):
 		return system.Unknownf("%v; export NATS_USER and NATS_PASSWORD, NATS_TOKEN, NATS_CREDS or NATS_NKEY", err)
 	case errors.Is(err, io.EOF), errors.Is(err, os.ErrDeadlineExceeded):
 		return errors.New(`the server sends no greeting; if its TLS has handshake_first, set the value handshake_first to "true"`)
 	}
-	return system.PlainCause(context.Background(), err)
+	return system.PlainCause(ctx, err)
 }
 
 // loginOptions reads the credentials from the variables that the program nats reads.
@@ -153,15 +158,20 @@ func hasCode(err error, code int) bool {
 
 // request sends one request, never repeats it, and decodes JetStream's answer.
 func request[Answer any](ctx context.Context, s *session, subject string, body []byte) (Answer, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stopWatching := context.AfterFunc(s.denied, cancel) //nolint:contextcheck // A denial ends the request too.
-	defer stopWatching()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		select {
+		case denial := <-s.denials:
+			cancel(denial)
+		case <-ctx.Done():
+		}
+	}()
 
 	var answer Answer
 	reply, err := s.connection.RequestWithContext(ctx, subject, body)
-	if err != nil && s.denied.Err() != nil {
-		return answer, context.Cause(s.denied)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, natsclient.ErrPermissionViolation) {
+		return answer, cause
 	}
 	if err != nil {
 		return answer, system.PlainCause(ctx, err)
