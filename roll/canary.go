@@ -49,6 +49,8 @@ type Canary struct {
 		// result. An older attempt that ends later says nothing about the present.
 		newestBegan   time.Time
 		newestFailure string
+		// hasEnded is set once no further attempt is made, so that later time counts as no gap.
+		hasEnded bool
 		// lostWrites and uncheckedWrites hold the result of LostWrites.
 		lostWrites      uint64
 		uncheckedWrites string
@@ -94,6 +96,7 @@ const (
 func (c *Canary) run(ctx context.Context) {
 	tick := time.NewTicker(c.Every)
 	defer tick.Stop()
+	defer c.end()
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	free := make(chan struct{}, canaryConcurrency)
@@ -119,11 +122,19 @@ func (c *Canary) run(ctx context.Context) {
 	}
 }
 
+func (c *Canary) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.updateGapLocked(time.Now())
+	c.mu.hasEnded = true
+}
+
 // enter begins a phase. An attempt counts for the phase in which it ends.
 func (c *Canary) enter(phase int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.updateGapLocked(time.Now())
+	c.mu.hasEnded = false
 	c.mu.phase = phase
 	c.mu.began = time.Now()
 }
@@ -134,7 +145,7 @@ func (c *Canary) updateGapLocked(now time.Time) {
 	if since.IsZero() {
 		since = c.mu.began
 	}
-	if since.IsZero() {
+	if since.IsZero() || c.mu.hasEnded {
 		return
 	}
 	p := &c.mu.phases[c.mu.phase]

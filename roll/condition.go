@@ -104,7 +104,18 @@ func (r *Runner) finishWithoutStop(ctx context.Context, stop *pendingStop) (jour
 
 func (r *Runner) recordTouchedAndLeftRunning(ctx context.Context, at Node, found patchData) error {
 	r.stopRenewing(at.ID)
-	return r.record(ctx, at.ID, StateStarted, nodeData{After: at.Incarnation, LeftRunning: true, Patch: found}, notNeededNote)
+	data := nodeData{After: at.Incarnation, LeftRunning: true, Patch: found}
+	return r.record(ctx, at.ID, StateStarted, data, r.leftRunningNote(at.ID, data))
+}
+
+// leftRunningNote returns the note for a node that the roll has drained, and has not had to stop. A
+// switchover or the script of a package may have restarted it.
+func (r *Runner) leftRunningNote(id string, data nodeData) string {
+	isAsPlanned := func(n Planned) bool { return n.Node == id && n.Incarnation == data.After }
+	if slices.ContainsFunc(r.Plan.Nodes, isAsPlanned) {
+		return notNeededNote
+	}
+	return "it has restarted during the roll, and needs no further restart"
 }
 
 // wasSkipped reports whether the node is done without having been drained or restarted, for example

@@ -58,6 +58,18 @@ func TestRollIsDoneOnlyIfTheCanarysWritesAreKnownToBeThere(t *testing.T) {
 	}
 }
 
+func TestTimeAfterTheLastAttemptIsNoGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		report, err := newFakeCluster().run(t, roll.Options{}, withLostWrites(func() (uint64, error) {
+			<-time.After(time.Minute)
+			return 0, nil
+		}))
+		if err != nil || report.Canary.After.GapMS > 1000 {
+			t.Errorf("%v: %+v", err, report.Canary)
+		}
+	})
+}
+
 func TestCanaryMayFailInAnAcceptedOutageUnlessALimitIsSet(t *testing.T) {
 	for _, tc := range []struct {
 		outages []roll.Harm

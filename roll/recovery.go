@@ -177,7 +177,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	r.returnLeadership(ctx, id)
 
 	if d.LeftRunning {
-		return r.record(ctx, id, StateDone, d, notNeededNote)
+		return r.record(ctx, id, StateDone, d, r.leftRunningNote(id, d))
 	}
 	return r.record(ctx, id, StateDone, d, "")
 }

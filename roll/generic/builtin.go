@@ -37,6 +37,7 @@ func (c *Cluster) builtIn() system.Cluster {
 // profileRecipe returns the recipe in the form that a profile takes.
 func (c *Cluster) profileRecipe() system.Recipe {
 	recipe := system.Recipe{
+		Name:    c.Config.Name,
 		HTTP:    c.HTTP,
 		CA:      c.getenv("TIDAL_ROLL_CA"),
 		Cert:    c.getenv("TIDAL_ROLL_CERT"),

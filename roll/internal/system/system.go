@@ -44,6 +44,8 @@ type Profile struct {
 
 // Recipe is the operator's description of a cluster.
 type Recipe struct {
+	// Name is that of the cluster in the operator's file, for the commands in hints.
+	Name  string
 	Nodes []Node
 	// HTTP has the recipe's TLS files, and uses no proxy.
 	HTTP *http.Client

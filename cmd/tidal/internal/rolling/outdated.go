@@ -110,5 +110,5 @@ func checkNoneOutdated(p *roll.Plan, report *roll.Report) error {
 		return nil
 	}
 	err := fmt.Errorf("roll %d is done, but the change is not known to be in effect on %s", report.Roll, strings.Join(names, ", "))
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "`tidal status` shows why these nodes are outdated")
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "`tidal status --cluster "+shell.Quote(p.Cluster)+"` shows why these nodes are outdated")
 }

@@ -50,7 +50,7 @@ func (c *cluster) Outdated(ctx context.Context, id string) (why, procedure strin
 	if err != nil {
 		return "", "", fmt.Errorf("%s, and the settings of the leader cannot be read: %w", why, err)
 	}
-	return why, procedureFor(lowered, raised, own.status.Value.Patroni.Scope, leader.entry.Name), nil
+	return why, c.procedureFor(lowered, raised, own.status.Value.Patroni.Scope, leader.entry.Name), nil
 }
 
 // changedLimits compares the sharedMemorySettings of the configuration with those that the leader runs with.
@@ -86,16 +86,17 @@ func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, rai
 
 // procedureFor follows the section "PostgreSQL parameters that touch shared memory" of Patroni's manual. It
 // returns "" if a roll can apply the changes.
-func procedureFor(lowered, raised []string, scope, leader string) string {
+func (c *cluster) procedureFor(lowered, raised []string, scope, leader string) string {
 	if len(lowered) == 0 {
 		return ""
 	}
 
+	roll := "`tidal roll --cluster " + c.recipe.Name + " --if outdated`"
 	procedure := "No roll can lower " + strings.Join(lowered, " and ") + ", because Patroni starts a replica with the value of its primary. "
 	if len(raised) > 0 {
 		return procedure + "The primary must restart first for that, but last in order to raise " + strings.Join(raised, " and ") +
-			". So take the lower values back with `patronictl edit-config`, run `tidal roll --if outdated`, and lower them afterwards"
+			". So take the lower values back with `patronictl edit-config`, run " + roll + ", and lower them afterwards"
 	}
 	return procedure + fmt.Sprintf("Restart the primary in place with `patronictl restart %s %s`, during which no client can write. "+
-		"Then run `tidal roll --if outdated`", scope, leader)
+		"Then run %s", scope, leader, roll)
 }
