@@ -93,17 +93,23 @@ func TestServersGoBackAlthoughTheRollIsKilled(t *testing.T) {
 }
 
 // runSceneOfOthers runs a function of the script others on Debian systems with Patroni and etcd.
-func runSceneOfOthers(t *testing.T, lowest tier.Tier, scene string) {
+func runSceneOfOthers(t *testing.T, lowest tier.Tier, scene string, args ...string) {
 	t.Helper()
 	tier.SkipBelow(t, lowest)
 	rig.NeedRoot(t)
 	rig.Foreign(t, "debian-patroni")
 	t.Parallel()
-	runWithoutPackages(t, "others", "main", scene, rig.Binary(t))
+	runWithoutPackages(t, "others", append([]string{"main", scene, rig.Binary(t)}, args...)...)
 }
 
 func TestPatroniAndEtcdArePatchedTogether(t *testing.T) {
 	runSceneOfOthers(t, tier.Release, "patroni_with_etcd")
+}
+
+func TestPatchesAndSettingsAreInEffectAfterTheirRoll(t *testing.T) {
+	// The systems have the other packages that needrestart depends on.
+	downloads := rig.DownloadPackages(t, "needrestart", "libintl-perl", "libmodule-find-perl", "libsort-naturally-perl")
+	runSceneOfOthers(t, tier.Release, "changes_take_effect", downloads)
 }
 
 func TestEtcdAndTidalAreRebootedTogether(t *testing.T) {

@@ -62,3 +62,15 @@ func LaunchForeign(t *testing.T, name string, args ...string) {
 		}
 	})
 }
+
+// DownloadPackages returns a folder with the files of some small Debian packages. It installs nothing.
+func DownloadPackages(t *testing.T, names ...string) string {
+	t.Helper()
+	tier.SkipBelow(t, tier.Release)
+	cmd := exec.Command("apt-get", append([]string{"download", "-qq"}, names...)...)
+	cmd.Dir = t.TempDir()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Skipf("needs Debian's packages %v: %v: %s", names, err, out)
+	}
+	return cmd.Dir
+}
