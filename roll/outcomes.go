@@ -24,6 +24,8 @@ type Outcome struct {
 	Replaced string `json:"replaced,omitempty"`
 	// ReplacedUnknown is the reason why tidal could not tell whether the node runs a replaced file.
 	ReplacedUnknown string `json:"replaced_unknown,omitempty"`
+	// StillReplaced names a replaced file that the node runs even after its restart.
+	StillReplaced string `json:"still_replaced,omitempty"`
 	// Packages lists what the node's machine has installed, each as "NAME VERSION". MorePackages counts those
 	// beyond the first hundred. Of several nodes on one machine, only one has the list.
 	Packages        []string `json:"packages,omitempty"`
@@ -75,6 +77,7 @@ func (r *Runner) outcomes() []Outcome {
 			Action:          r.actionOn(planned),
 			Replaced:        patch.Replaced,
 			ReplacedUnknown: patch.ReplacedUnknown,
+			StillReplaced:   patch.StillReplaced,
 			Packages:        patch.Packages,
 			MorePackages:    patch.MorePackages,
 			PackagesUnknown: patch.PackagesUnknown,

@@ -2,6 +2,8 @@ package roll_test
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -19,6 +21,20 @@ func TestNodeThatNoRestartCanUpdateIsLeftRunningAndReported(t *testing.T) {
 
 		s.wantTouched(t)
 		if err != nil || len(report.Outdated) != 3 || report.Outdated[0].Outdated != lowered {
+			t.Errorf("%v: %+v", err, report)
+		}
+	})
+}
+
+func TestNodeThatCannotBeAskedAtTheEndIsReportedUnlessItWasSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeCluster()
+
+		report, err := s.run(t, roll.Options{Only: []string{"a"}}, func(r *roll.Runner) {
+			r.Outdated = func(context.Context, string) (roll.Outdated, error) { return roll.Outdated{}, errors.New("no answer") }
+		})
+
+		if want := []roll.OutdatedNode{{Node: "a", Unknown: "no answer"}}; err != nil || !slices.Equal(report.Outdated, want) {
 			t.Errorf("%v: %+v", err, report)
 		}
 	})

@@ -26,6 +26,8 @@ type patchData struct {
 	Replaced    string `json:"replaced,omitempty"`
 	// ReplacedUnknown is the reason why tidal could not look for such a file.
 	ReplacedUnknown string `json:"replaced_unknown,omitempty"`
+	// StillReplaced names a replaced file that the node runs even after that restart.
+	StillReplaced string `json:"still_replaced,omitempty"`
 
 	// The packages are recorded for the node in whose name the machine is patched.
 	Packages        []string `json:"packages,omitempty"`
@@ -127,4 +129,19 @@ func (r *Runner) restartIfReplaced(ctx context.Context, n Node, batch []string, 
 		return err
 	}
 	return r.restart(ctx, stop, data)
+}
+
+// confirmServiceRestart looks again at a node that has restarted because of a replaced file. A restart command
+// may leave processes of the unit running, as `patronictl restart` does.
+func (r *Runner) confirmServiceRestart(ctx context.Context, id string, found *patchData) {
+	at := slices.IndexFunc(r.Plan.Nodes, func(n Planned) bool { return n.Node == id })
+	if !found.ServiceOnly || at < 0 {
+		return
+	}
+
+	file, err := r.replacedFile(ctx, Node{ID: id, Address: r.Plan.Nodes[at].Host})
+	if err != nil {
+		found.ReplacedUnknown = err.Error()
+	}
+	found.StillReplaced = file
 }

@@ -48,7 +48,8 @@ exit 10`
 
 // replacedFileScript prints a program or library that a process of the systemd unit $1 runs, and that has
 // been replaced on disk. Python maps no file for its modules, so for such a service, as Patroni is, it also
-// looks for a script or any module that is newer than the start of the unit.
+// looks for a script or any module that is newer than the start of the unit. The modules are those of the
+// system, and those of the script's virtual environment.
 const replacedFileScript = `
 property() { TZ=UTC systemctl show --property="$1" --value -- "$unit"; }
 unit=$1
@@ -65,11 +66,11 @@ file=$(echo "$mapped" | while read -r inode path; do
 	esac
 done | head -n 1)
 main=$(property MainPID)
-if [ -z "$file" ] && readlink "/proc/$main/exe" | grep -q '/python[^/]*$'; then
+if [ -z "$file" ] && readlink "/proc/$main/exe" | grep -q 'python[^/]*$'; then
 	started=$(property ExecMainStartTimestamp) || exit 2
 	script=$(tr '\0' '\n' <"/proc/$main/cmdline" | sed 1d | grep -m 1 '^[^-]')
 	file=$(find -H "${script:-/nonexistent}" -maxdepth 0 -type f -perm /111 -newerct "$started" 2>/dev/null
-		find /usr/lib*/python3* /usr/local/lib*/python3* -name '*.py' -newerct "$started" -print -quit 2>/dev/null)
+		find /usr/lib*/python3* /usr/local/lib*/python3* "${script%/bin/*}"/lib*/python3* -name '*.py' -newerct "$started" -print -quit 2>/dev/null)
 fi
 [ -n "$file" ] || exit 11
 echo "$file" | head -n 1

@@ -72,7 +72,7 @@ func TestEveryStepOfARunbookShowsItsOutput(t *testing.T) {
 func TestEveryStepOfARunbookIsFollowedByATest(t *testing.T) {
 	var calls strings.Builder
 	followers := []string{
-		"deploy/server", "deploy/others", "deploy/kubernetes",
+		"deploy/server", "deploy/others", "deploy/kubernetes", "deploy/outdated.sh",
 		"backup/drills_linux_test.go", "backup/fulldrills_linux_test.go", "interop/pages_linux_test.go",
 	}
 	for _, file := range followers {

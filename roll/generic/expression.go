@@ -49,7 +49,11 @@ func (p Probe) evaluate(ctx context.Context, a answer, vars map[string]string, s
 		return answer{text: text}
 	}
 	message := shortened(s.hide(err.Error()))
-	if _, refuses := errors.AsType[*jq.RefusalError](err); refuses {
+	refusal, refuses := errors.AsType[*jq.RefusalError](err)
+	if refuses && refusal.IsRaised {
+		return answer{err: raisedError{errors.New(message)}}
+	}
+	if refuses {
 		return answer{err: errors.New(message)}
 	}
 	// jq's error messages quote the start of a value, and hide would not recognise a secret that is
@@ -59,6 +63,9 @@ func (p Probe) evaluate(ctx context.Context, a answer, vars map[string]string, s
 	}
 	return answer{err: cannotRunf("%s", message)}
 }
+
+// raisedError is the negative answer of a jq expression that has called error("REASON").
+type raisedError struct{ error }
 
 func cannotRunf(format string, args ...any) error {
 	return noAnswerError{error: fmt.Errorf(format, args...), cannotRun: true}

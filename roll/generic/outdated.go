@@ -3,7 +3,9 @@ package generic
 import (
 	"context"
 	"errors"
+	"time"
 
+	"tidal/node/unstable/sleep"
 	"tidal/roll"
 	"tidal/roll/internal/system"
 )
@@ -19,6 +21,21 @@ func (c *Cluster) pendingChanges() system.PendingChanges {
 	}
 	changes, _ := c.builtIn().(system.PendingChanges)
 	return changes
+}
+
+// AwaitNotice waits until a node has had the time to notice a change that was made at changedAt. Before
+// that, Outdated may overlook the change. For example, Patroni reads its configuration every ten seconds.
+func (c *Cluster) AwaitNotice(ctx context.Context, id string, changedAt time.Time) error {
+	if !c.Config.outdated.empty() || c.pendingChanges() == nil {
+		return nil
+	}
+
+	noticeTime, err := c.pendingChanges().NoticeTime(ctx, id)
+	if err != nil {
+		return c.profileError(err)
+	}
+	sleep.For(ctx, time.Until(changedAt.Add(noticeTime)))
+	return context.Cause(ctx)
 }
 
 // Outdated tells whether a node needs a restart in order to apply a change. It fails unless KnowsOutdated.
@@ -52,7 +69,9 @@ func (c *Cluster) probeOutdated(ctx context.Context, m *member) (string, error) 
 	}
 
 	why, err := probe.value(probe.evaluate(ctx, fetched, m.vars, c.Config.secrets), m.vars, c.Config.secrets)
-	if _, isUnanswered := errors.AsType[noAnswerError](err); isUnanswered {
+	_, isUnanswered := errors.AsType[noAnswerError](err)
+	_, isRaised := errors.AsType[raisedError](err)
+	if isUnanswered || isRaised {
 		return "", err
 	}
 	if err != nil {

@@ -42,7 +42,10 @@ func (e *SyntaxError) Error() string { return e.Err.Error() }
 
 // RefusalError is the negative answer of an expression that works: it gave false, null or nothing,
 // or it called error("REASON").
-type RefusalError struct{ Reason string }
+type RefusalError struct {
+	Reason   string
+	IsRaised bool // It has called error.
+}
 
 // Error implements error.
 func (e *RefusalError) Error() string { return e.Reason }
@@ -157,7 +160,7 @@ func explain(failure error) error {
 	if err != nil {
 		return err
 	}
-	return &RefusalError{Reason: reason}
+	return &RefusalError{Reason: reason, IsRaised: true}
 }
 
 func format(result any) (string, error) {

@@ -94,6 +94,8 @@ type PendingChanges interface {
 	// Outdated returns why a node needs a restart, or "" if it needs none. procedure is set if the restart
 	// of a roll would not help, and tells the operator what does.
 	Outdated(ctx context.Context, node string) (why, procedure string, _ error)
+	// NoticeTime returns how long a node may take to notice a change. Until then, it calls itself up to date.
+	NoticeTime(ctx context.Context, node string) (time.Duration, error)
 }
 
 // Canary writes as a client does. Its methods are safe for concurrent use.

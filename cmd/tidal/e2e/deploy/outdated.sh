@@ -101,7 +101,9 @@ patch_that_restarts_patroni() {
 
 raise_setting() {
 	step 'a roll applies a raised setting'
-	configure_max_connections 120
+	# The roll begins before the members have noticed the change.
+	await 60 tidal check --cluster pg
+	edit_max_connections 120
 	instead=$quickly under_load follow operate/patroni.md 'Apply a setting'
 	all_run_with_max_connections 120
 	await 60 tidal check --cluster pg
@@ -234,10 +236,14 @@ leaders() {
 
 # Settings
 
+edit_max_connections() {
+	on node-a patronictl --config-file /etc/patroni/config.yml edit-config --force --pg "max_connections=$1"
+}
+
 # configure_max_connections VALUE: changes the configuration, and waits until status calls all members outdated.
 configure_max_connections() {
 	await 60 tidal check --cluster pg
-	on node-a patronictl --config-file /etc/patroni/config.yml edit-config --force --pg "max_connections=$1"
+	edit_max_connections "$1"
 	await 60 prints 'nodes a, b, c are outdated: Patroni has a pending restart' tidal status --cluster pg
 }
 

@@ -191,12 +191,12 @@ func (s *haproxySite) unpackSocat(t *testing.T) {
 // for them. Only the path of the socket is replaced.
 func (s *haproxySite) copyFromManual(t *testing.T) (statsLine string) {
 	t.Helper()
-	printed, err := os.ReadFile("../../../../docs/operate/restart.md")
+	printed, err := os.ReadFile("../../../../docs/reference/rolls.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	page := strings.ReplaceAll(string(printed), "/run/haproxy/admin.sock", s.path("admin.sock"))
-	blocks, err := manual.Section(page, "Load balancers, alerts and maintenance windows")
+	blocks, err := manual.Section(page, "Examples of hooks")
 	if err != nil {
 		t.Fatal(err)
 	}

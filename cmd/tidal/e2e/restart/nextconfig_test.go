@@ -62,6 +62,17 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 	c.Admin(t, 0, "roll --dry-run", "every node can start")
 }
 
+func TestRollIfOutdatedRestartsOnlyTheNodeWhoseFileHasChanged(t *testing.T) {
+	tier.SkipBelow(t, tier.Release)
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	editConfig(t, c, c.Nodes[0], "[node]", "[node]\nzone = \"east\"")
+
+	c.Admin(t, 0, "roll --yes --if outdated --settle 0s -o json", `"not_restarted":["n2","n3"]`)
+	c.Admin(t, 0, "roll --yes --if outdated --settle 0s -o json", `"not_restarted":["n1","n2","n3"]`)
+}
+
 func TestRevokedCertificateInTheFileRefusesRestart(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})

@@ -260,6 +260,7 @@ func (w *Session) Unlock(ctx context.Context, reason string) error {
 	if failure := w.cluster.binaryFailure(ctx, &r); failure != "" {
 		w.app.Notef("warning: unlike `tidal roll abort`, this makes the nodes install the binary that they run on trial, although %s", failure)
 	}
+	w.warnOfHooksNotUndone(&r)
 	if err = w.invocation.Confirm(what, strconv.FormatUint(r.ID, 10)); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Service = recipeService{Cluster: g.Cluster, target: g.target}
 	}
 	if g.KnowsOutdated() {
-		r.Outdated = g.Outdated
+		r.Outdated = g.outdatedIn(r.Plan)
 	}
 	r.Before = g.hidingSecrets(r.Before)
 	r.After = g.hidingSecrets(r.After)

@@ -49,8 +49,23 @@ func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
 			continue
 		}
 		w.app.Notef("the hook undo has run for node %s", n.Node)
+
+		// A hook outlives a roll that is killed, and the journal does not show its end.
+		if roll.State(n.State) == roll.StateCheck {
+			w.app.Notef("warning: the hook before may still be running for node %s, if the roll was killed; "+
+				"in that case, run the hook undo by hand when it has ended", n.Node)
+		}
 	}
 	return failed
+}
+
+// warnOfHooksNotUndone names the nodes for which an unlock, which runs no hook, leaves out the hook undo.
+func (w *Session) warnOfHooksNotUndone(r *api.Roll) {
+	for i := range r.Nodes {
+		if n := &r.Nodes[i]; roll.AwaitsUndo(n) {
+			w.app.Notef("warning: unlike `tidal roll abort`, this does not run the hook undo, which is due for node %s", n.Node)
+		}
+	}
 }
 
 // commandNotes returns a sentence for the condition and for each hook.

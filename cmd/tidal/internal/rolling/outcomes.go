@@ -41,6 +41,9 @@ func (w *Session) printOutcomes(report *roll.Report) {
 		}
 		w.app.Notef("%s%s", text, packagesText(outcome))
 
+		if outcome.StillReplaced != "" {
+			w.app.Notef("warning: node %s still runs the former %s; its restart may have left a process of its unit running", outcome.Node, outcome.StillReplaced)
+		}
 		if outcome.ReplacedUnknown != "" {
 			w.app.Notef("warning: it is unknown whether node %s still runs replaced files: %s", outcome.Node, outcome.ReplacedUnknown)
 		}

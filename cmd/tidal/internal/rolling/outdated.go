@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
@@ -61,6 +62,22 @@ func (t tidalCluster) addressOf(ctx context.Context, node string) (string, error
 		}
 	}
 	return "", fmt.Errorf("node %s has no lease", node)
+}
+
+// outdatedIn returns the function that tells a roll whether a node is outdated. With --if outdated, the
+// operator may have made the change a moment ago, so the function first gives the node time to notice it.
+func (g genericCluster) outdatedIn(p *roll.Plan) func(context.Context, string) (roll.Outdated, error) {
+	if p.Options.If != roll.ConditionOutdated {
+		return g.Outdated
+	}
+
+	began := time.Now()
+	return func(ctx context.Context, node string) (roll.Outdated, error) {
+		if err := g.AwaitNotice(ctx, node, began); err != nil {
+			return roll.Outdated{}, err
+		}
+		return g.Outdated(ctx, node)
+	}
 }
 
 // procedureNotes tells the operator before a roll of a change that this roll cannot apply.

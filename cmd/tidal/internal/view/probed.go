@@ -10,6 +10,7 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/probed"
+	"tidal/roll/generic"
 )
 
 // ShowProbed looks at a generic cluster once and prints the result, for `tidal status` and
@@ -19,6 +20,13 @@ func ShowProbed(ctx context.Context, a shell.App, t shell.Target, format string)
 	if err != nil {
 		return err
 	}
+
+	// The table of a cluster that the profile cannot judge would only repeat the reason for each node.
+	unreachable := r.Unreachable()
+	if _, isUnsupported := errors.AsType[*generic.UnsupportedError](unreachable); isUnsupported && format != shell.FormatJSON {
+		return unreachable
+	}
+
 	if format == shell.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
@@ -27,8 +35,8 @@ func ShowProbed(ctx context.Context, a shell.App, t shell.Target, format string)
 	if err != nil {
 		return err
 	}
-	if err = r.Unreachable(); err != nil {
-		return err
+	if unreachable != nil {
+		return unreachable
 	}
 	reasons := shell.FirstFew(r.Problems)
 	NoteFindings(a, r.Findings, reasons)

@@ -141,6 +141,7 @@ func forbids(prohibition, priority setting) bool {
 
 // dynamicConfig is the page /config.
 type dynamicConfig struct {
+	LoopWait              setting `json:"loop_wait"` // the seconds between two cycles of a member
 	SynchronousMode       setting `json:"synchronous_mode"`
 	SynchronousModeStrict setting `json:"synchronous_mode_strict"`
 	StandbyCluster        struct {

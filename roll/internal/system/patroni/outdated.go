@@ -8,17 +8,28 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 )
 
+const (
+	// defaultLoopWait is Patroni's default for loop_wait, in seconds.
+	defaultLoopWait = 10
+	// cycleTime allows for the cycle in which a member applies a new configuration. It pauses for a second there.
+	cycleTime = 3 * time.Second
+)
+
+// sharedMemorySetting has Patroni's limits for a setting. Patroni replaces a value below minimum by byDefault.
+type sharedMemorySetting struct{ byDefault, minimum int }
+
 // A standby cannot run with a lower value of these settings than its primary. So Patroni starts it with the
-// primary's value, whatever the configuration says. The numbers are Patroni's defaults.
-func sharedMemorySettings() map[string]int {
-	return map[string]int{
-		"max_connections":           100,
-		"max_locks_per_transaction": 64,
-		"max_prepared_transactions": 0,
-		"max_wal_senders":           10,
-		"max_worker_processes":      8,
+// primary's value, whatever the configuration says.
+func sharedMemorySettings() map[string]sharedMemorySetting {
+	return map[string]sharedMemorySetting{
+		"max_connections":           {byDefault: 100, minimum: 25},
+		"max_locks_per_transaction": {byDefault: 64, minimum: 32},
+		"max_prepared_transactions": {byDefault: 0, minimum: 0},
+		"max_wal_senders":           {byDefault: 10, minimum: 3},
+		"max_worker_processes":      {byDefault: 8, minimum: 2},
 	}
 }
 
@@ -53,6 +64,18 @@ func (c *cluster) Outdated(ctx context.Context, id string) (why, procedure strin
 	return why, c.procedureFor(lowered, raised, own.status.Value.Patroni.Scope, leader.entry.Name), nil
 }
 
+// NoticeTime implements system.PendingChanges. A member reads the configuration once in each cycle. Its field
+// dcs_last_seen does not show that cycle, because a request for /cluster renews the field too.
+func (c *cluster) NoticeTime(ctx context.Context, id string) (time.Duration, error) {
+	config := readPage[dynamicConfig](ctx, c.queries, newNode(c.recipe.Node(id)).url+"/config")
+	if config.Err != nil {
+		return 0, config.Err
+	}
+
+	loopWait := time.Duration(config.Value.LoopWait.number(defaultLoopWait)) * time.Second
+	return loopWait + cycleTime, nil
+}
+
 // changedLimits compares the sharedMemorySettings of the configuration with those that the leader runs with.
 // It describes each difference, as in "max_connections from 100 to 60".
 func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, raised []string, _ error) {
@@ -69,10 +92,14 @@ func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, rai
 		return nil, nil, fmt.Errorf("its answer is unreadable: %w", err)
 	}
 
-	defaults := sharedMemorySettings()
-	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+	settings := sharedMemorySettings()
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		configured := config.Value.PostgreSQL.Parameters[name]
-		wanted := configured.number(defaults[name])
+		wanted := configured.number(settings[name].byDefault)
+		if wanted < settings[name].minimum {
+			wanted = settings[name].byDefault
+		}
+
 		change := fmt.Sprintf("%s from %d to %d", name, running[name], wanted)
 		if wanted < running[name] {
 			lowered = append(lowered, change)
@@ -98,5 +125,5 @@ func (c *cluster) procedureFor(lowered, raised []string, scope, leader string) s
 			". So take the lower values back with `patronictl edit-config`, run " + roll + ", and lower them afterwards"
 	}
 	return procedure + fmt.Sprintf("Restart the primary in place with `patronictl restart %s %s`, during which no client can write. "+
-		"Then run %s", scope, leader, roll)
+		"When the replicas stream again, run %s", scope, leader, roll)
 }

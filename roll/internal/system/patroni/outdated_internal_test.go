@@ -22,6 +22,7 @@ func TestPendingRestartHasAProcedureOnlyIfALimitIsLowered(t *testing.T) {
 			"a limit is lowered": {pending, `"max_connections": "60", `, running, lowered + ".*`patronictl restart \\S+ \\S+`.*"},
 			"another is raised":  {pending, `"max_connections": 60, "max_wal_senders": 20, `, running, lowered + ".* raise max_wal_senders from 10 to 20.*"},
 			"a limit is removed": {pending, `"x": 1, `, `{"max_connections": 500}`, reason + ` \| No roll can lower max_connections from 500 to 100.*`},
+			"a limit is refused": {pending, `"max_connections": 10, `, running, reason + ` \|  \| <nil>`},
 			"the leader is mute": {pending, `"x": 1, `, `[]`, ` \|  \| ` + reason + ", and the settings of the leader cannot be read.*"},
 		} {
 			recording := systemtest.Load(t, version+"/healthy")
@@ -33,6 +34,29 @@ func TestPendingRestartHasAProcedureOnlyIfALimitIsLowered(t *testing.T) {
 				why, procedure, err := replay(recording).(*cluster).Outdated(t.Context(), node)
 				systemtest.Match(t, version+": "+name, fmt.Sprintf("%s | %s | %v", why, procedure, err), c.want)
 			}
+		}
+	}
+}
+
+func TestMemberNeedsOneCycleToNoticeAChange(t *testing.T) {
+	for _, version := range recordedVersions {
+		for loopWait, want := range map[string]string{`"loop_wait": 30`: "33s <nil>", `"other": 30`: "13s <nil>"} {
+			recording := systemtest.Load(t, version+"/healthy")
+			recording.Edit(t, "/config$", `"loop_wait": ?\d+`, loopWait)
+
+			noticeTime, err := replay(recording).(*cluster).NoticeTime(t.Context(), "a")
+			systemtest.Match(t, version+": "+loopWait, fmt.Sprint(noticeTime, err), want)
+		}
+	}
+}
+
+func TestSilentMemberIsNotCalledUpToDate(t *testing.T) {
+	for _, version := range recordedVersions {
+		recording := systemtest.Load(t, version+"/healthy")
+		recording.Edit(t, "/patroni$", `^`, "no JSON")
+
+		if why, _, err := replay(recording).(*cluster).Outdated(t.Context(), "a"); err == nil {
+			t.Errorf("%s: the answer is %q, and no error", version, why)
 		}
 	}
 }
