@@ -53,6 +53,13 @@ func (l *writeLedger) write() error {
 	return nil
 }
 
+// forgetWrites makes later checks ignore the writes so far.
+func (l *writeLedger) forgetWrites() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.acknowledged = nil
+}
+
 // awaitWrite tries new writes until one is acknowledged.
 func (l *writeLedger) awaitWrite(limit time.Duration) error {
 	return pollSlowly(limit, l.write)

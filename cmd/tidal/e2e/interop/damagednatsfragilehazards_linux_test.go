@@ -58,9 +58,13 @@ func (j *fragileJudge) checkElectionPermitsNoNeededServer(t *testing.T, _ *rand.
 		return fmt.Errorf("%w: status lets a server stop that shares a stream with %s:\n%s", errUnsafeStop, killed.id, wrongAnswers)
 	}
 
+	// tidal has stopped nothing here. NATS 2.9.10 can lose writes through the kill alone, and no later
+	// case must be blamed for those.
 	j.setup.supervisor.reviveAll(t)
+	err := j.checkHealthyClusterIsAccepted(t)
+	j.ledger.forgetWrites()
 
-	return j.checkNothingIsLostExcept(nil)
+	return err
 }
 
 // checkLastCopyIsKept kills one server of a stream with two replicas in memory. The other then has the only copy.
