@@ -25,6 +25,8 @@ import (
 
 // The manual's hooks take each node out of the real HAProxy, and put it back however the roll ends.
 // This HAProxy has no health checks and no retries, so only the hooks keep a read from a stopped node.
+//
+//nolint:thelper // The scenes are subtests, whose failures must name their own lines.
 func TestHooksForHAProxyWorkAsPrinted(t *testing.T) {
 	s := newHAProxySite(t)
 
