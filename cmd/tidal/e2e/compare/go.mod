@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/google/pprof v0.0.0-20261207092506-5fc685c84086
-	github.com/nats-io/nats.go v1.55.0
+	github.com/nats-io/nats.go v1.56.0
 	go.etcd.io/etcd/api/v3 v3.7.3
 	google.golang.org/grpc v1.85.0
 	tidal v0.0.0
