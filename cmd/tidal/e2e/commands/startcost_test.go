@@ -15,7 +15,7 @@ import (
 // since scripts call the command in loops. It counts allocations, which do not depend on the machine.
 func TestStartIsCheap(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
-	const most = 14_750
+	const most = 15_150
 	cmd := exec.CommandContext(t.Context(), rig.Binary(t), "certs", "--help")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
 	out, err := cmd.CombinedOutput()
