@@ -112,7 +112,8 @@ func TestHooksForHAProxyWorkAsPrinted(t *testing.T) {
 		roll := s.startRoll(t, "--settle=1s", "--only="+s.cluster.Nodes[0].ID)
 		s.restart(t, s.awaitHold(t))
 		roll.Exits(t, 0)
-		if reads.stop(); len(reads.failures) == 0 {
+		reads.stop()
+		if len(reads.failures) == 0 {
 			t.Errorf("none of %d reads has failed", reads.count)
 		}
 	})
