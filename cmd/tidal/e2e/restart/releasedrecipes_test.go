@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
@@ -142,7 +143,8 @@ func checkRecipes(t *testing.T, path string) {
 		if err = json.Unmarshal(planFromRecipe(t, recipe, certs), &today); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(recorded, today); diff != "" {
+		// The plans of 0.6.0 and earlier do not name the hosts, which hooks now get.
+		if diff := cmp.Diff(recorded, today, cmpopts.IgnoreFields(roll.Planned{}, "Host")); diff != "" {
 			t.Errorf("the plan of %s differs (-recorded +today):\n%s", filepath.Base(recipe), diff)
 		}
 		if strings.HasSuffix(recipe, tlsRecipeSuffix) {
