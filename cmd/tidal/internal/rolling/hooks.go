@@ -34,13 +34,17 @@ func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
 	if err != nil {
 		return nil // A plan that cannot be read must not prevent an abort.
 	}
+	if p.Options.HookUndo == "" {
+		return nil
+	}
+
 	// The runner hides the cluster's secrets in the errors of the hook.
 	undo := w.runner(*r, p, func(string) {}).Undo
 
 	var failed []string
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
-		if undo == nil || !roll.AwaitsUndo(n) {
+		if !roll.AwaitsUndo(n) {
 			continue
 		}
 		if err = undo(ctx, n.Node); err != nil {
