@@ -103,7 +103,8 @@ type Config struct {
 	lagUnit                                      string
 	group, safe, lag, outdated                   Probe
 	drain, undrain, restart                      Template
-	install, reload                              Template
+	certificates                                 []Certificate
+	signLimit                                    time.Duration
 	drainStops                                   bool
 	// handsOver is set if the profile moves the leadership away from a node before that node stops.
 	handsOver bool
@@ -153,7 +154,7 @@ func Read(name string, s *Settings) (*Config, error) {
 	p.probes(c, s)
 	p.lag(c, s.Lag)
 	p.served(c, s.TLS)
-	p.install(c, s.TLS)
+	p.certificates(c, s)
 	p.commands(c, s)
 	p.duration("limit", s.Limit, defaultLimit, &c.limit)
 	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)

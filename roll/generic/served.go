@@ -16,31 +16,6 @@ import (
 	"tidal/node/unstable/handshake"
 )
 
-// TLSSettings are the keys that describe a node's certificates.
-type TLSSettings struct {
-	// Served lists the addresses at which a node serves a certificate, as HOST:PORT. The prefixes
-	// postgres:// and nats:// select protocols that begin without TLS.
-	Served []string `json:",omitempty" toml:"served"`
-
-	// Install is a command that starts a shell on the node. The shell reads a script from stdin.
-	Install any `json:",omitempty" toml:"install"`
-	// Dir is the folder on the node that holds the files named in CertFiles, KeyFiles and CAFiles.
-	Dir       string   `json:",omitempty" toml:"dir"`
-	CertFiles []string `json:",omitempty" toml:"cert_files"`
-	KeyFiles  []string `json:",omitempty" toml:"key_files"`
-	CAFiles   []string `json:",omitempty" toml:"ca_files"`
-	// Owner is the USER or USER:GROUP of all files, and Mode the octal mode of the private key.
-	Owner string `json:",omitempty" toml:"owner"`
-	Mode  string `json:",omitempty" toml:"mode"`
-
-	// Reload is a command that makes the node read its files. Without one, the node is restarted.
-	Reload any `json:",omitempty" toml:"reload"`
-	// ReloadLimit is the time that the node may take, after Reload, to serve its new certificate.
-	ReloadLimit string `json:",omitempty" toml:"reload_limit"`
-	// RestartForTrust is set if the system reads its trusted authorities only when it starts.
-	RestartForTrust bool `json:",omitempty" toml:"restart_for_trust"`
-}
-
 // served sets the addresses at which each node serves its certificates. Without tls.served, it uses
 // the address of the probe "ready" or "incarnation", or a profile's value "url", if that is an https URL.
 func (p *problems) served(c *Config, s *TLSSettings) {

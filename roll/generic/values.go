@@ -28,7 +28,6 @@ type member struct {
 	group  string
 	vars   map[string]string // the node's own keys, and the cluster's values
 	served []*url.URL        // the addresses at which it serves certificates
-	files  NodeTLS
 }
 
 // texts validates a TOML table of placeholders, and returns their values as strings. The parameter
