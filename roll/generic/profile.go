@@ -75,6 +75,12 @@ func (p *problems) profileValues(c *Config) {
 		return
 	}
 	p.checkForEachNode("", c, nil, func(vars map[string]string) error {
+		if _, isSet := vars[valueCheckMemberPorts]; isSet {
+			if err := system.CheckBoolean(valueCheckMemberPorts, vars); err != nil {
+				return err
+			}
+		}
+
 		values := maps.Clone(vars)
 		values["url"] = c.secrets.replace(vars["url"], func(string) string { return "0" })
 		return c.profile.CheckValues(values)

@@ -15,7 +15,10 @@ type serverInfo struct {
 	Connections    int    `json:"connections"`
 	MaxConnections int    `json:"max_connections"`
 	Cluster        struct {
-		Name string `json:"name"`
+		Name        string `json:"name"`
+		Host        string `json:"addr"`
+		Port        int    `json:"cluster_port"`
+		RequiresTLS bool   `json:"tls_required"`
 	} `json:"cluster"`
 	Gateway struct {
 		Name string `json:"name"`

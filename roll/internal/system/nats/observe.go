@@ -35,10 +35,7 @@ func (c *cluster) observe(ctx context.Context) *snapshot {
 }
 
 func (c *cluster) observeServer(ctx context.Context, node system.Node, jetStreamPage string) *server {
-	s := &server{node: node.ID, info: readPage[serverInfo](ctx, c, node, "/varz")}
-	if s.answers() && (s.info.Value.ID == "" || s.info.Value.Name == "") {
-		s.info.Err = system.Unknownf("%s is not the monitoring port of a NATS server", node.Values[valueMonitor])
-	}
+	s := &server{node: node.ID, info: c.readServerInfo(ctx, node)}
 	if !s.answers() {
 		return s
 	}
@@ -49,6 +46,14 @@ func (c *cluster) observeServer(ctx context.Context, node system.Node, jetStream
 		s.jetStream.Err = errors.New("another process has answered /jsz than /varz")
 	}
 	return s
+}
+
+func (c *cluster) readServerInfo(ctx context.Context, node system.Node) system.Reading[serverInfo] {
+	info := readPage[serverInfo](ctx, c, node, "/varz")
+	if info.Err == nil && (info.Value.ID == "" || info.Value.Name == "") {
+		info.Err = system.Unknownf("%s is not the monitoring port of a NATS server", node.Values[valueMonitor])
+	}
+	return info
 }
 
 // readPage decodes a page of a node's monitoring port.

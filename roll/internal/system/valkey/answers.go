@@ -47,6 +47,7 @@ type entry struct {
 	id        string
 	ip        string // It is empty until the node has met another.
 	port      string
+	busPort   string
 	hostname  string
 	flags     []string
 	primaryID string // It is empty for a primary.
@@ -89,7 +90,7 @@ func parseEntry(line string) (entry, error) {
 
 	// An IPv6 address has no brackets here, so the port begins after the last colon.
 	address, afterAddress, _ := strings.Cut(words[1], "@")
-	_, names, _ := strings.Cut(afterAddress, ",")
+	busPort, names, _ := strings.Cut(afterAddress, ",")
 	hostname, _, _ := strings.Cut(names, ",")
 	colon := strings.LastIndexByte(address, ':')
 
@@ -97,6 +98,7 @@ func parseEntry(line string) (entry, error) {
 		id:        words[0],
 		ip:        address[:max(colon, 0)],
 		port:      address[colon+1:],
+		busPort:   busPort,
 		hostname:  hostname,
 		flags:     strings.Split(words[2], ","),
 		primaryID: strings.TrimPrefix(words[3], "-"),

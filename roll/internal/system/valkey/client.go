@@ -26,6 +26,7 @@ const (
 	commandInfo        = "INFO"
 	commandClusterInfo = "CLUSTER INFO"
 	commandNodes       = "CLUSTER NODES"
+	commandBusTLS      = "CONFIG GET tls-cluster"
 	commandSettings    = "CONFIG GET save shutdown-on-sigterm dir min-replicas-to-write"
 )
 

@@ -94,6 +94,7 @@ func validPort(text string) bool {
 func (c Cluster) checkValues(d defaults) error {
 	knownKeys := slices.Collect(maps.Keys(d.values))
 	knownKeys = append(knownKeys, d.optionalValues...)
+	knownKeys = append(knownKeys, valueCheckMemberPorts)
 	slices.Sort(knownKeys)
 
 	for _, key := range slices.Sorted(maps.Keys(c.Values)) {

@@ -73,6 +73,9 @@ const (
 	valueCatchUpLimit   = "catch_up_limit"
 )
 
+// valueCheckMemberPorts is an optional value of every profile.
+const valueCheckMemberPorts = "check_member_ports"
+
 // Names returns the names of the profiles.
 func Names() []string { return slices.Sorted(maps.Keys(profiles())) }
 
