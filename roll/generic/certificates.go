@@ -33,7 +33,7 @@ type Certificate struct {
 	ID string
 	// Name is that of the table below tls.certificates or tls.clients. It is empty for a main certificate.
 	Name string
-	// Host is empty if the recipe does not name the machine.
+	// Host is the machine. If the recipe does not name that of a node, it is the id of the node.
 	Host string
 
 	vars                  map[string]string

@@ -1,6 +1,7 @@
 package generic
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -67,7 +68,7 @@ func (s *TLSSettings) needsInstall() bool {
 
 // mainCertificate returns what is known of a node's certificate without the table tls.
 func (m *member) mainCertificate() Certificate {
-	return Certificate{NodeTLS: NodeTLS{Node: m.id, Served: slices.Clone(m.served)}, ID: m.id, Host: m.vars["host"], vars: m.vars}
+	return Certificate{NodeTLS: NodeTLS{Node: m.id, Served: slices.Clone(m.served)}, ID: m.id, vars: m.vars}
 }
 
 func (r *certificateReader) readMain() error {
@@ -104,7 +105,7 @@ func (r *certificateReader) readFurther(name string) error {
 
 	for i := range r.config.members {
 		m := &r.config.members[i]
-		certificate := Certificate{NodeTLS: NodeTLS{Node: m.id}, ID: m.id + "/" + name, Name: name, Host: m.vars["host"], vars: m.vars}
+		certificate := Certificate{NodeTLS: NodeTLS{Node: m.id}, ID: m.id + "/" + name, Name: name, vars: m.vars}
 		for _, text := range settings.Served {
 			address, err := servedAddress(text, m.vars)
 			if err != nil {
@@ -144,7 +145,7 @@ func (r *certificateReader) readClient(name string) error {
 		}
 
 		vars := r.valuesOfHost(host)
-		certificate := Certificate{ID: "client/" + name + "/" + host, Name: name, Host: vars["host"], vars: vars}
+		certificate := Certificate{ID: "client/" + name + "/" + host, Name: name, vars: vars}
 		if err := r.add(table, certificate, settings); err != nil {
 			return err
 		}
@@ -168,6 +169,7 @@ func (r *certificateReader) valuesOfHost(host string) map[string]string {
 // add completes a certificate from the settings of its table, and adds it to the configuration.
 func (r *certificateReader) add(table string, certificate Certificate, settings CertificateSettings) error {
 	vars := certificate.vars
+	certificate.Host = cmp.Or(vars["host"], vars["node"])
 	certificate.Dir = fill(settings.Dir, vars)
 	certificate.CertFiles = fillAll(settings.CertFiles, vars)
 	certificate.KeyFiles = fillAll(settings.KeyFiles, vars)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"tidal/node/unstable/sleep"
-	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -22,225 +21,200 @@ const pollInterval = 500 * time.Millisecond
 type change struct {
 	folder  *folder
 	cluster *generic.Cluster
-	nodes   map[string]node
+	holders map[string][]holder // It has those of each node.
 	hold    roll.Hold
-	// begun has the former state of the nodes whose new files are not confirmed yet.
-	begun map[string]*comparison
+	// begun has the former state of each node's holders whose new files are not confirmed yet.
+	begun map[string][]*comparison
 }
 
-// Attach makes a runner deliver the folder that its plan names. client has the recipe's own files.
-func Attach(ctx context.Context, r *roll.Runner, cluster *generic.Cluster, client pki.Files) error {
-	f, err := readFolder(r.Plan.Options.Certificates, client)
-	if err != nil {
-		return err
-	}
-	c := &change{
-		folder:  f,
-		cluster: cluster,
-		nodes:   map[string]node{},
-		hold:    roll.Hold{Roll: r.Roll.ID, Epoch: r.Roll.Epoch, By: r.By},
-		begun:   map[string]*comparison{},
-	}
-	for _, n := range nodesOf(cluster) {
-		c.nodes[n.Node] = n
-	}
-	for _, id := range r.Plan.Rolled() {
-		if c.nodes[id].Dir == "" {
-			return fmt.Errorf("the recipe no longer says how to install the certificates of node %s", id)
-		}
-		// Probes and the canary fail on an expired certificate, which must not prevent its renewal.
-		if endpoints, _ := f.endpointsOf(ctx, c.nodes[id]); slices.ContainsFunc(endpoints, endpoint.hasExpired) {
-			r.Cluster = Unverifiable{cluster}
-			r.Canary = nil
-		}
-	}
-	r.Change = c
-	r.Before = inOrder(r.Before, c.installBeforeRestart)
-	r.After = inOrder(c.confirmAfterRestart, r.After)
-	return nil
-}
-
-type hook = func(ctx context.Context, node string) error
-
-// inOrder joins hooks, of which any may be nil.
-func inOrder(hooks ...hook) hook {
-	return func(ctx context.Context, id string) error {
-		for _, run := range hooks {
-			if run == nil {
-				continue
-			}
-			if err := run(ctx, id); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-}
-
-// Unverifiable is a cluster whose probes may all fail, because its certificates have expired.
-type Unverifiable struct{ *generic.Cluster }
-
-// View returns a view even if no node answers. The checks of a roll then still forbid a restart.
-func (u Unverifiable) View(ctx context.Context) (*roll.View, error) {
-	view, err := u.Cluster.View(ctx)
-	silence, isSilent := errors.AsType[*generic.SilentError](err)
-	if !isSilent {
-		return view, err
-	}
-	view = &roll.View{Kind: roll.KindGeneric, Cluster: u.Config.Name, At: time.Now(), Quorum: silence.Nodes}
-	for _, n := range u.Config.TLS() {
-		view.Nodes = append(view.Nodes, roll.Node{ID: n.Node, Silent: silence.Why})
-	}
-	return view, nil
+// expectation says what a node must do before its new files are confirmed.
+type expectation struct {
+	node        string
+	holders     []holder
+	leaves      map[string][]*x509.Certificate // Each address of the holder with that ID must serve one of these.
+	mustBeReady bool
+	// memberPorts must go on making handshakes. One stops if it shares the replaced key, and not the certificate.
+	memberPorts []memberPort
 }
 
 // ApplyLive implements roll.Change.
 func (c *change) ApplyLive(ctx context.Context, id string) (bool, error) {
-	state, err := c.folder.compare(ctx, c.nodes[id])
-	switch {
-	case err != nil:
-		return false, err
-	case state.silence != nil:
-		return false, state.silence
-	case state.isCurrent():
-		return true, nil
-	case state.needsRestart() && !state.hasExpired():
+	outdated, err := c.outdatedHolders(ctx, id)
+	if err != nil || len(outdated) == 0 {
+		return err == nil, err
+	}
+	needsRestart := slices.ContainsFunc(outdated, (*comparison).needsRestart)
+	if needsRestart && !slices.ContainsFunc(outdated, (*comparison).hasExpired) {
 		return false, nil
 	}
-	before := c.cluster.Probe(ctx, id)
-	if err = c.install(ctx, state); err != nil {
+
+	expected := c.expectAfterReload(ctx, id, outdated)
+	if err = c.install(ctx, outdated); err != nil {
 		return false, err
 	}
-	if state.needsRestart() {
+	if needsRestart {
 		return false, fmt.Errorf("node %s needs a restart, and with an expired certificate the checks cannot show that this is safe", id)
 	}
-	if err = c.cluster.RunReload(ctx, id); err != nil {
-		return false, err
+
+	for _, state := range outdated {
+		if err = state.reload(ctx); err != nil {
+			return false, err
+		}
 	}
-	return true, c.confirm(ctx, state.node, state.wantedLeaves(), before.Ready())
+	return true, c.confirm(ctx, expected)
 }
 
-func (c *change) install(ctx context.Context, state *comparison) error {
-	if err := state.checkAuthority(); err != nil {
-		return err
+// outdatedHolders returns those of a node that differ from the folder. It passes over one that is silent
+// if another has work, because etcd may serve its clients only once its certificate for peers is renewed.
+func (c *change) outdatedHolders(ctx context.Context, id string) ([]*comparison, error) {
+	all, err := c.folder.compareAll(ctx, c.holders[id])
+	if err != nil {
+		return nil, err
 	}
-	if err := c.cluster.Holds(ctx, c.hold); err != nil {
-		return err
+
+	var outdated []*comparison
+	var silence error
+	for _, state := range all {
+		if state.silence != nil {
+			silence = state.silence
+		} else if !state.isCurrent() {
+			outdated = append(outdated, state)
+		}
 	}
-	c.begun[state.Node] = state
-	return state.install(ctx, state.want)
+
+	if len(outdated) == 0 {
+		return nil, silence
+	}
+	return outdated, nil
+}
+
+// expectAfterReload expects the new certificates, and that whatever works now still works.
+func (c *change) expectAfterReload(ctx context.Context, id string, outdated []*comparison) *expectation {
+	expected := &expectation{node: id, leaves: map[string][]*x509.Certificate{}, mustBeReady: c.checkReady(ctx, id) == nil}
+	for _, state := range outdated {
+		expected.holders = append(expected.holders, state.holder)
+		expected.leaves[state.ID] = state.wantedLeaves()
+	}
+
+	ports := c.folder.memberPortsOf(ctx, c.cluster, id)
+	expected.memberPorts = slices.DeleteFunc(ports, func(port memberPort) bool { return port.silence != nil })
+	return expected
+}
+
+// expectAfterRestart holds the node to its own files. The folder may have a newer certificate by
+// now, if the roll was interrupted, and the next roll delivers that.
+func (c *change) expectAfterRestart(ctx context.Context, id string) (*expectation, error) {
+	expected := &expectation{node: id, holders: c.holders[id], leaves: map[string][]*x509.Certificate{}, mustBeReady: true}
+	for _, h := range expected.holders {
+		installed, err := h.readFiles(ctx)
+		if err != nil {
+			return nil, err
+		}
+		expected.leaves[h.ID] = installed.leaves()
+	}
+	return expected, nil
+}
+
+func (c *change) install(ctx context.Context, states []*comparison) error {
+	for _, state := range states {
+		if !state.hasFiles() {
+			return state.silence
+		}
+		if err := state.checkDeliverable(); err != nil {
+			return err
+		}
+		if err := c.cluster.Holds(ctx, c.hold); err != nil {
+			return err
+		}
+
+		keepsItsFiles := state.want.chain == nil && state.want.bundle == nil
+		if !keepsItsFiles || state.installed.isUnconfirmed {
+			c.begun[state.Node] = append(c.begun[state.Node], state)
+		}
+		if keepsItsFiles {
+			continue
+		}
+		if err := state.install(ctx, state.want); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // installBeforeRestart does not need the node to answer: a killed roll may have left it stopped.
 func (c *change) installBeforeRestart(ctx context.Context, id string) error {
-	state, err := c.folder.compare(ctx, c.nodes[id])
+	states, err := c.folder.compareAll(ctx, c.holders[id])
 	if err != nil {
 		return err
 	}
-	return c.install(ctx, state)
+	return c.install(ctx, states)
 }
 
-// confirmAfterRestart holds the node to its own files. The folder may have a newer certificate by
-// now, if the roll was interrupted, and the next roll delivers that.
 func (c *change) confirmAfterRestart(ctx context.Context, id string) error {
-	n := c.nodes[id]
-	installed, err := n.readFiles(ctx)
+	expected, err := c.expectAfterRestart(ctx, id)
 	if err != nil {
 		return err
 	}
-	return c.confirm(ctx, n, installed.leaves, true)
+	return c.confirm(ctx, expected)
 }
 
-// confirm waits until a node serves its new files, and then deletes the former ones.
-func (c *change) confirm(ctx context.Context, n node, leaves []*x509.Certificate, mustBeReady bool) error {
-	err := n.await(ctx, func() error {
-		if wrong := c.checkServes(ctx, n, leaves); wrong != nil || !mustBeReady {
-			return wrong
-		}
-		return n.checkReady(ctx)
-	})
-	if err != nil {
-		return fmt.Errorf("node %s does not work with its new files after %s: %w", n.Node, n.ReloadLimit, err)
+// confirm waits until a node works with its new files, and then deletes the former ones.
+func (c *change) confirm(ctx context.Context, expected *expectation) error {
+	id := expected.node
+	if err := c.await(ctx, id, func() error { return c.checkMeets(ctx, expected) }); err != nil {
+		return fmt.Errorf("node %s does not work with its new files after %s: %w", id, c.reloadLimit(id), err)
 	}
-	delete(c.begun, n.Node)
-	_, err = n.run(ctx, "confirm")
-	return err
-}
 
-func (c *change) checkServes(ctx context.Context, n node, leaves []*x509.Certificate) error {
-	endpoints, err := c.folder.endpointsOf(ctx, n)
-	for _, e := range endpoints {
-		if wrong := e.checkServes(leaves...); wrong != nil {
-			return wrong
+	delete(c.begun, id)
+	for _, h := range expected.holders {
+		if err := h.confirm(ctx); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
-func (n node) checkReady(ctx context.Context) error {
-	if state := n.cluster.Probe(ctx, n.Node); !state.Ready() {
+func (c *change) checkMeets(ctx context.Context, expected *expectation) error {
+	for _, h := range expected.holders {
+		endpoints, err := c.folder.endpointsOf(ctx, h)
+		if err != nil {
+			return err
+		}
+		for _, e := range endpoints {
+			if err = e.checkServes(expected.leaves[h.ID]...); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, port := range expected.memberPorts {
+		if _, err := shakeHands(ctx, port.address, c.folder.client...); err != nil {
+			return fmt.Errorf("its port between members, %s, no longer makes a handshake, and may share the replaced key: %w", port.address.Host, err)
+		}
+	}
+
+	if expected.mustBeReady {
+		return c.checkReady(ctx, expected.node)
+	}
+	return nil
+}
+
+func (c *change) checkReady(ctx context.Context, id string) error {
+	if state := c.cluster.Probe(ctx, id); !state.Ready() {
 		return errors.New(state.Silent + strings.Join(state.Wrong, "; "))
 	}
 	return nil
 }
 
+func (c *change) reloadLimit(id string) time.Duration { return c.holders[id][0].ReloadLimit }
+
 // await repeats a check until it passes, or the node's time for a reload is over.
-func (n node) await(ctx context.Context, check func() error) error {
-	deadline := time.Now().Add(n.ReloadLimit)
+func (c *change) await(ctx context.Context, id string, check func() error) error {
+	deadline := time.Now().Add(c.reloadLimit(id))
 	for {
 		err := check()
 		if err == nil || time.Now().After(deadline) || !sleep.For(ctx, pollInterval) {
 			return err
 		}
 	}
-}
-
-// Undo implements roll.Change.
-func (c *change) Undo(ctx context.Context, id string, wasStopped bool) string {
-	n := c.nodes[id]
-	before := c.begun[id]
-	switch {
-	case before == nil && !wasStopped, c.cluster.Holds(ctx, c.hold) != nil:
-		return ""
-	case before != nil && before.hasExpired():
-		return "its former certificate has expired, and does not return: restart the node yourself once it has the new files"
-	case wasStopped && c.worksWithItsFiles(ctx, n): // The pause has another cause, such as the canary.
-		return ""
-	}
-	if _, err := n.run(ctx, "restore"); err != nil {
-		return "its former files could not be put back: " + err.Error()
-	}
-	if err := c.loadFormerFiles(ctx, n, wasStopped); err != nil {
-		return "its former files are back, but it may not use them: " + err.Error()
-	}
-	return "its former files are back, and it is ready"
-}
-
-func (c *change) worksWithItsFiles(ctx context.Context, n node) bool {
-	installed, err := n.readFiles(ctx)
-	return err == nil && c.checkServes(ctx, n, installed.leaves) == nil && n.checkReady(ctx) == nil
-}
-
-// loadFormerFiles restarts a node without the roll's checks only if the roll has stopped it and it
-// is not ready, so that the cluster loses nothing. After a mere reload, a node whose probes fail
-// may still be serving its open connections.
-func (c *change) loadFormerFiles(ctx context.Context, n node, wasStopped bool) error {
-	var err error
-	state := c.cluster.Probe(ctx, n.Node)
-	if wasStopped && !state.Ready() {
-		err = c.cluster.Restart(ctx, state, c.hold)
-	} else if n.CanReload {
-		err = c.cluster.RunReload(ctx, n.Node)
-	}
-	if err != nil {
-		return err
-	}
-	return n.await(ctx, func() error {
-		if wasStopped {
-			if stillDrained := c.cluster.Undrain(ctx, n.Node, c.hold); stillDrained != nil {
-				return stillDrained
-			}
-		}
-		return n.checkReady(ctx)
-	})
 }

@@ -5,96 +5,260 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/url"
-	"sync"
+	"slices"
 	"time"
 
 	"tidal/cmd/tidal/internal/recipe"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
-// Served describes the certificate at one address of a node. Name is the node, and Path the address.
-type Served struct {
-	pki.Entry
-
-	Issued string `json:"issued,omitempty"` // This is the serial number in the folder.
-	Stale  bool   `json:"stale,omitempty"`  // The certificate or the trust differs from the folder.
-	Silent bool   `json:"silent,omitempty"` // The address makes no handshake.
-}
-
-// Check judges the certificate at each address, which must also be valid for the given names. It
-// makes only handshakes, so it needs neither ssh nor tls.install.
-func (s *System) Check(ctx context.Context, names []string) ([]*Served, error) {
-	config, err := recipe.ClientTLS(s.Client)
+// Check judges every certificate that can stop the cluster or a known client. Those for clients must also be
+// valid for the given names. It logs in to a machine only for tls.sign and tls.clients.
+func (s *System) Check(ctx context.Context, names []string) ([]*Checked, error) {
+	clientTLS, err := recipe.ClientTLS(s.Client)
 	if err != nil {
 		return nil, err
 	}
-	f := &folder{client: config.Certificates}
-	if s.Dir != "" {
-		if f, err = readFolder(s.Dir, s.Client); err != nil {
+	f, err := s.readFolder()
+	if err != nil {
+		return nil, err
+	}
+	c := checker{folder: f, roots: clientTLS.RootCAs, names: names}
+	if s.Cluster.Config.HasSigner() {
+		if c.ownStores, err = s.trustStores(nil); err != nil {
 			return nil, err
 		}
 	}
-	var all []*Served
-	var group sync.WaitGroup
-	for _, n := range nodesOf(s.Cluster) {
-		for _, address := range n.Served {
-			served := &Served{Entry: pki.Entry{Kind: "served", Name: n.Node, Path: address.Host}}
-			all = append(all, served)
-			group.Go(func() { served.judge(ctx, f, address, config.RootCAs, names) })
+
+	all := slices.Concat(forEachHolder(holdersOf(s.Cluster), func(h holder) []*Checked { return c.checkHolder(ctx, h) })...)
+	memberPorts, err := s.checkMemberPorts(ctx, f, all)
+	if err != nil {
+		return nil, err
+	}
+	inFolder, err := s.checkFolder(f)
+	if err != nil {
+		return nil, err
+	}
+
+	all = slices.Concat(all, memberPorts, inFolder)
+	all = append(all, s.checkRecipeCertificate(f, all)...)
+	return withAuthoritiesLast(all), ctx.Err()
+}
+
+// checker judges the certificates that the recipe names.
+type checker struct {
+	folder    *folder
+	roots     *x509.CertPool // The recipe trusts these.
+	ownStores []trustStore   // With tls.sign, it has the same authorities as roots.
+	names     []string
+}
+
+func (c checker) checkHolder(ctx context.Context, h holder) []*Checked {
+	var all []*Checked
+	var installed installedFiles
+	if h.IsClient() || h.cluster.Config.HasSigner() {
+		var err error
+		if installed, err = h.readFiles(ctx); err != nil {
+			all = append(all, unknown(h.kindOfFiles(), h.label(), h.placeOf(h.CertFiles[0]), err))
 		}
 	}
-	group.Wait()
-	return all, ctx.Err()
-}
 
-func (s *Served) judge(ctx context.Context, f *folder, address *url.URL, roots *x509.CertPool, names []string) {
-	found, err := f.examine(ctx, address)
-	if err != nil {
-		s.Silent = true
-		s.Problem = fmt.Sprintf("%s makes no handshake: %v", address.Host, err)
-		return
+	for _, address := range h.Served {
+		all = append(all, c.checkAddress(ctx, h, address, installed))
 	}
-	leaf := found.chain[0]
-	s.Serial = pki.Serial(leaf)
-	s.Issuer = leaf.Issuer.CommonName
-	s.NotBefore = leaf.NotBefore
-	s.NotAfter = leaf.NotAfter
-	s.State = StateByDates(leaf)
-	if f.dir != "" {
-		s.compareWithIssued(f, found)
-	}
-	if s.State != pki.StateOK && s.State != pki.StateDue {
-		return
-	}
-	for _, name := range append([]string{address.Hostname()}, names...) {
-		if err = verifyServer(found.chain, roots, name); err != nil {
-			s.State = pki.StateBroken
-			s.Problem = fmt.Sprintf("clients refuse the certificate at %s: %v", address.Host, err)
+	for i, chain := range installed.chains {
+		isServed := slices.ContainsFunc(all, func(checked *Checked) bool { return chain[0].Equal(checked.certificate) })
+		if !isServed {
+			all = append(all, c.checkFile(h, installed, i))
+		}
+		if !c.folder.hasAuthority() {
+			all = append(all, c.checkAuthorities(h, installed, i)...)
 		}
 	}
+	return all
 }
 
-func (s *Served) compareWithIssued(f *folder, found endpoint) {
-	issued, err := pki.ReadCert(pki.NodeFiles(f.dir, f.holderOf(s.Name)).Cert)
-	if err == nil {
-		s.Issued = pki.Serial(issued)
-		err = found.checkServes(issued)
+func (h holder) label() string {
+	if h.IsClient() {
+		return h.Name
+	}
+	return h.Node
+}
+
+func (h holder) kindOfFiles() string {
+	if h.IsClient() {
+		return kindClient
+	}
+	return kindFile
+}
+
+func (c checker) checkAddress(ctx context.Context, h holder, address *url.URL, installed installedFiles) *Checked {
+	found, err := c.folder.examine(ctx, address)
+	if err != nil {
+		return unknown(KindServed, h.Node, address.Host, fmt.Errorf("%s makes no handshake: %w", address.Host, err))
+	}
+	checked := describe(KindServed, h.Node, address.Host, found.chain[0])
+
+	issued := installed.leaves()
+	if c.folder.hasAuthority() {
+		issued, err = c.issuedInFolder(h)
+	}
+	if len(issued) > 0 {
+		checked.Issued = pki.Serial(issued[0])
+		err = found.checkServes(issued...)
 	}
 	if err != nil {
-		s.Stale = true
-		s.Problem = err.Error()
+		checked.markStale(err.Error())
 	}
+
+	if err = c.verifyAsClient(h, found, installed); err != nil && !checked.stopsClients() {
+		checked.State = pki.StateBroken
+		checked.Problem = fmt.Sprintf("clients refuse the certificate at %s: %v", address.Host, err)
+	}
+	return checked
 }
 
-// StateByDates returns the state of any certificate, judged only by its dates.
-func StateByDates(leaf *x509.Certificate) pki.State {
-	switch now := time.Now(); {
-	case now.Before(leaf.NotBefore):
-		return pki.StateEarly
-	case now.After(leaf.NotAfter):
-		return pki.StateExpired
-	case pki.Due(leaf, now):
-		return pki.StateDue
+func (c checker) issuedInFolder(h holder) ([]*x509.Certificate, error) {
+	issued, err := pki.ReadCert(c.folder.filesOf(h).Cert)
+	if err != nil {
+		return nil, err
 	}
-	return pki.StateOK
+	return []*x509.Certificate{issued}, nil
+}
+
+func (c checker) verifyAsClient(h holder, found endpoint, installed installedFiles) error {
+	// A further certificate is for others than tidal. They dial names that the recipe does not know.
+	if h.Name != "" {
+		if len(installed.bundles) == 0 {
+			return nil
+		}
+		trusted := slices.Concat(installed.bundles...)
+		for _, store := range c.ownStores {
+			trusted = append(trusted, store.authorities...)
+		}
+		return verifyServer(found.chain, certrules.Pool(trusted...), "")
+	}
+
+	// tls.sign keeps the names that the team has chosen. Clients of PostgreSQL and Valkey often verify none.
+	host := found.address.Hostname()
+	if h.cluster.Config.HasSigner() {
+		host = ""
+	}
+	for _, name := range append([]string{host}, c.names...) {
+		if err := verifyServer(found.chain, c.roots, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkFile judges the certificate in one of tls.cert_files.
+func (c checker) checkFile(h holder, installed installedFiles, at int) *Checked {
+	leaf := installed.chains[at][0]
+	checked := describe(h.kindOfFiles(), h.label(), h.placeOf(h.CertFiles[at]), leaf)
+	if installed.isUnconfirmed {
+		checked.markStale(checked.Path + " is installed, but its reload is not known to have worked")
+	}
+	if !c.folder.hasAuthority() {
+		return checked
+	}
+
+	issued, err := c.issuedInFolder(h)
+	if err != nil {
+		checked.markStale(err.Error())
+		return checked
+	}
+	checked.Issued = pki.Serial(issued[0])
+	if !issued[0].Equal(leaf) {
+		checked.markStale(checked.Path + " differs from " + c.folder.filesOf(h).Cert)
+	}
+	return checked
+}
+
+// checkAuthorities judges the authorities on which one of tls.cert_files depends. It looks at each store
+// alone, because one machine may have missed the renewal of a root.
+func (c checker) checkAuthorities(h holder, installed installedFiles, at int) []*Checked {
+	chain := installed.chains[at]
+	stores := slices.Concat(h.storesIn(installed), c.ownStores)
+	stores = append(stores, trustStore{place: h.placeOf(h.CertFiles[at]), authorities: chain[1:]})
+
+	var all []*Checked
+	for _, store := range stores {
+		intermediates := slices.DeleteFunc(slices.Clone(chain[1:]), func(ca *x509.Certificate) bool { return ca.CheckSignatureFrom(ca) == nil })
+		for _, ca := range authoritiesAbove(chain[0], slices.Concat(store.authorities, intermediates)) {
+			if slices.ContainsFunc(store.authorities, ca.Equal) {
+				all = append(all, describeAuthority(ca, store.place, renewCommand(h.cluster)))
+			}
+		}
+	}
+	return all
+}
+
+func describeAuthority(ca *x509.Certificate, place, renew string) *Checked {
+	checked := describe(kindAuthority, ca.Subject.CommonName, place, ca)
+	checked.Hint = fmt.Sprintf("have the authority %q renewed, and replace it wherever it is trusted; then this renews the chains: %s --all", checked.Name, renew)
+	if checked.State == pki.StateDue && !checked.IsAboutToExpire(time.Now()) { // The last third of an authority's life takes years.
+		checked.State = pki.StateOK
+	}
+	return checked
+}
+
+// withAuthoritiesLast also lists each authority only once.
+func withAuthoritiesLast(all []*Checked) []*Checked {
+	var others, authorities []*Checked
+	for _, checked := range all {
+		if checked.Kind != kindAuthority {
+			others = append(others, checked)
+			continue
+		}
+		if !slices.ContainsFunc(authorities, func(listed *Checked) bool { return listed.certificate.Equal(checked.certificate) }) {
+			authorities = append(authorities, checked)
+		}
+	}
+	return append(others, authorities...)
+}
+
+// checkFolder judges the authorities and the clients of the folder. No node serves them, but they can expire too.
+func (s *System) checkFolder(f *folder) ([]*Checked, error) {
+	if f.dir == "" {
+		return nil, nil
+	}
+	if !f.hasAuthority() {
+		return s.checkCopies(nil)
+	}
+
+	entries, err := pki.Survey(f.dir, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	copies, err := s.checkCopies(entries)
+
+	var all []*Checked
+	for _, entry := range entries {
+		clientHasAnother := slices.ContainsFunc(copies, func(copied *Checked) bool { return copied.Issued == entry.Serial })
+		isHidden := entry.Kind == "node" || (clientHasAnother && entry.State == pki.StateOK)
+		if !isHidden {
+			all = append(all, &Checked{Entry: entry, IsInFolder: true})
+		}
+	}
+	return append(all, copies...), err
+}
+
+// checkRecipeCertificate judges the certificate with which tidal itself connects, unless it is listed already.
+func (s *System) checkRecipeCertificate(f *folder, listed []*Checked) []*Checked {
+	if len(f.client) == 0 {
+		return nil
+	}
+	own := f.client[0].Leaf
+	isListed := slices.ContainsFunc(listed, func(checked *Checked) bool {
+		return own.Equal(checked.certificate) || isSameFile(checked.Path, s.Client.Cert)
+	})
+	if isListed {
+		return nil
+	}
+
+	checked := describe(kindClient, "tidal", s.Client.Cert, own)
+	checked.Hint = fmt.Sprintf("replace %s, with which tidal itself connects, or name it in tls.clients; see %s#clients", s.Client.Cert, referencePage)
+	return []*Checked{checked}
 }

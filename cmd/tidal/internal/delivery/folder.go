@@ -16,39 +16,53 @@ import (
 	"tidal/node/limited"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/roll/generic"
 )
 
 // maxFile is the size limit of a file in the folder, in bytes.
 const maxFile = 4 << 20
 
-// folder is the operator's folder of certificates, as it was at one moment.
+// folder is the operator's folder of certificates, as it was at one moment. It has either an authority
+// of tidal's, or the certificates that tls.sign has issued and that await their delivery.
 type folder struct {
-	dir      string
+	dir    string
+	client []tls.Certificate // It has the recipe's client certificate, if there is one.
+
+	// The remaining fields are set only with an authority of tidal's.
+
 	root     *x509.Certificate // Its authority signs new certificates.
 	bundle   []*x509.Certificate
 	progress Progress
-	client   []tls.Certificate // It has the recipe's client certificate, if there is one.
+	// postponesDrop is set in the phase drop while a file still has a certificate of the former authority.
+	postponesDrop bool
 }
 
-func readFolder(dir string, client pki.Files) (*folder, error) {
-	root, err := pki.ReadCert(authority.RootFile(dir))
+func readFolder(dir string, config *generic.Config, client pki.Files) (*folder, error) {
+	clientTLS, err := recipe.ClientTLS(client)
 	if err != nil {
 		return nil, err
 	}
-	bundle, err := readCertificates(authority.BundleFile(dir))
-	if err != nil {
+	f := &folder{dir: dir, client: clientTLS.Certificates}
+	if dir == "" || config.HasSigner() {
+		return f, nil
+	}
+
+	if f.root, err = pki.ReadCert(authority.RootFile(dir)); err != nil {
 		return nil, err
 	}
-	config, err := recipe.ClientTLS(client)
-	if err != nil {
+	if f.bundle, err = readCertificates(authority.BundleFile(dir)); err != nil {
 		return nil, err
 	}
-	progress, err := ReadProgress(dir)
-	return &folder{dir: dir, root: root, bundle: bundle, progress: progress, client: config.Certificates}, err
+	f.progress, err = ReadProgress(dir)
+	return f, err
 }
 
-// holderOf returns the name below nodes/ of a node's certificate, which all nodes may share.
-func (f *folder) holderOf(id string) string {
+func (s *System) readFolder() (*folder, error) { return readFolder(s.Dir, s.Cluster.Config, s.Client) }
+
+func (f *folder) hasAuthority() bool { return f.root != nil }
+
+// certificateNameOf returns the name below nodes/ of a node's certificate, which all nodes may share.
+func (f *folder) certificateNameOf(id string) string {
 	_, ownErr := os.Stat(pki.NodeFiles(f.dir, id).Cert)
 	_, sharedErr := os.Stat(pki.NodeFiles(f.dir, pki.Shared).Cert)
 	if ownErr != nil && sharedErr == nil {
@@ -57,92 +71,90 @@ func (f *folder) holderOf(id string) string {
 	return id
 }
 
-// wantedFiles holds the files that a node should have.
-type wantedFiles struct {
-	bundle []*x509.Certificate
-	chain  []*x509.Certificate // It is nil if the node keeps its certificate.
-	key    []byte              // It is nil if the node keeps its key.
+func (f *folder) filesOf(h holder) pki.Files {
+	if h.IsClient() {
+		return pki.ClientFiles(f.dir, h.Name)
+	}
+	return pki.NodeFiles(f.dir, f.certificateNameOf(h.Node))
 }
 
-// wantedBy returns the files that a node should have in the present phase.
-func (f *folder) wantedBy(n node) (wantedFiles, error) {
+// wantedFiles holds the files that a holder should have. It keeps each of those that are nil.
+type wantedFiles struct {
+	bundle []*x509.Certificate
+	chain  []*x509.Certificate
+	key    []byte
+}
+
+func (w wantedFiles) keyPair() (tls.Certificate, error) {
+	return tls.X509KeyPair(certrules.EncodePEM(w.chain...), w.key)
+}
+
+// wantedBy returns the files that a holder should have in the present phase.
+func (f *folder) wantedBy(found *inspection) (wantedFiles, error) {
+	if !f.hasAuthority() {
+		return f.stagedFor(found)
+	}
 	if f.progress.KeepsCertificates() {
 		return wantedFiles{bundle: f.bundle}, nil
 	}
-	return f.issuedTo(n)
+
+	want, err := f.issuedTo(found.holder)
+	if !f.postponesDrop {
+		want.bundle = f.bundle
+	}
+	return want, err
 }
 
-// issuedTo returns a node's files, unless its clients would refuse them.
-func (f *folder) issuedTo(n node) (wantedFiles, error) {
-	paths := pki.NodeFiles(f.dir, f.holderOf(n.Node))
-	issue := command("tidal", "certs", "gen", "--dir", f.dir, "--cluster", certrules.SignsFor(f.root), "--node", n.Node+"="+n.Served[0].Hostname())
+// issuedTo returns a holder's certificate and key, unless clients would refuse them.
+func (f *folder) issuedTo(h holder) (wantedFiles, error) {
+	paths := f.filesOf(h)
 	chain, err := readCertificates(paths.Cert)
 	if err != nil {
-		return wantedFiles{}, refusef(issue, "node %s has no certificate: %v", n.Node, err)
+		return wantedFiles{}, refusef(f.issueCommand(h), "%s has no certificate: %v", h, err)
 	}
 	if time.Now().After(chain[0].NotAfter) {
-		return wantedFiles{}, refusef(command("tidal", "certs", "renew", "--cluster", n.cluster.Config.Name), "%s has expired", paths.Cert)
+		return wantedFiles{}, refusef(renewCommand(h.cluster), "%s has expired", paths.Cert)
 	}
-	for _, address := range n.Served {
+	for _, address := range h.Served {
 		if err = verifyServer(chain, certrules.Pool(f.bundle...), address.Hostname()); err != nil {
-			hint := "make a certificate with all names of the node: " + issue + " --overwrite"
+			hint := "make a certificate with all names of the node: " + f.issueCommand(h) + " --overwrite"
 			return wantedFiles{}, refusef(hint, "clients of %s would refuse %s: %v", address.Host, paths.Cert, err)
 		}
 	}
+
 	key, err := limited.ReadFile(paths.Key, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return wantedFiles{bundle: f.bundle, chain: chain}, nil
+		return wantedFiles{chain: chain}, nil
 	}
+	issued := wantedFiles{chain: chain, key: key}
 	if err == nil {
-		_, err = tls.X509KeyPair(certrules.EncodePEM(chain...), key)
+		_, err = issued.keyPair()
 	}
 	if err != nil {
 		return wantedFiles{}, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", paths.Key, err))
 	}
-	return wantedFiles{bundle: f.bundle, chain: chain, key: key}, nil
+	return issued, nil
+}
+
+func (f *folder) issueCommand(h holder) string {
+	if h.IsClient() {
+		return command("tidal", "certs", "issue", "client", h.Name+"=writer", "--dir", f.dir)
+	}
+	return command("tidal", "certs", "gen", "--dir", f.dir, "--cluster", certrules.SignsFor(f.root), "--node", h.Node+"="+h.Served[0].Hostname())
+}
+
+func renewCommand(cluster *generic.Cluster) string {
+	return command("tidal", "certs", "renew", "--cluster", cluster.Config.Name)
 }
 
 // equalsBundle reports whether each of the bundles has exactly the folder's authorities.
 func (f *folder) equalsBundle(bundles [][]*x509.Certificate) bool {
-	return !slices.ContainsFunc(bundles, func(bundle []*x509.Certificate) bool {
-		return len(without(bundle, f.bundle)) > 0 || len(without(f.bundle, bundle)) > 0
-	})
+	return !slices.ContainsFunc(bundles, func(bundle []*x509.Certificate) bool { return !isSameSet(bundle, f.bundle) })
 }
 
-func without(all, some []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(some, c.Equal) })
-}
+// isForeign reports whether a chain comes from another authority than the folder's present one.
+func (f *folder) isForeign(chain []*x509.Certificate) bool { return !comesFrom(chain, f.root) }
 
 func refusef(hint, format string, args ...any) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), hint)
-}
-
-func readCertificates(path string) ([]*x509.Certificate, error) {
-	text, err := limited.ReadFile(path, maxFile)
-	if err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, err)
-	}
-	all, err := parseCertificates(text)
-	if err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", path, err))
-	}
-	return all, nil
-}
-
-func parseCertificates(text []byte) ([]*x509.Certificate, error) {
-	all, err := x509.ParseCertificates(slices.Concat(certrules.DecodePEM(text)...))
-	if err == nil && len(all) == 0 {
-		return nil, errors.New("a file holds no certificate")
-	}
-	return all, err
-}
-
-func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, host string) error {
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: certrules.Pool(chain[1:]...), DNSName: host})
-	return err
-}
-
-// comesFrom reports whether an authority has signed a part of a chain, whatever their dates.
-func comesFrom(chain []*x509.Certificate, signer *x509.Certificate) bool {
-	return slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return c.CheckSignatureFrom(signer) == nil })
 }

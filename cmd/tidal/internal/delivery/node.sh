@@ -1,9 +1,13 @@
-# These functions run on a node, in the folder of its certificates. $names lists the files.
+# These functions run on a node, in the folder of its certificates. $names lists the files to replace.
 #
-# Each file is a link through .tidal/current, which points to a folder with a complete set. One
-# rename therefore replaces the certificate, the key and the authorities together. The link
-# .tidal/previous exists from an installation until it is confirmed or undone. The link
-# .tidal/original keeps the files that tidal found at first, of which there may be no other copy.
+# Each file is a link through .tidal/current, which points to a folder with a complete set. One rename
+# therefore replaces the certificate, the key and the authorities together. Two more links point to sets:
+#
+#   .tidal/previous  has the former version of each file, until its installation is confirmed or undone.
+#   .tidal/original  has each file as tidal first found it, because there may be no other copy.
+#
+# Several certificates and clusters may share the folder. So a set is never changed, but replaced by a
+# copy, in which only the files in $names differ.
 set -eu
 umask 022
 
@@ -19,20 +23,37 @@ check_owner() {
 	fi
 }
 
+is_our_link() {
+	[ -L "$1" ] && [ "$(readlink -- "$1")" = ".tidal/current/$1" ]
+}
+
 # A link may lead into a private folder, whose protection a copy of its target would lose.
 check_files() {
 	check_owner
 	for name in $names; do
-		if [ -L "$name" ] && [ "$(readlink "$name")" != ".tidal/current/$name" ]; then
+		if [ -L "$name" ] && ! is_our_link "$name"; then
 			fail "$PWD/$name is a link: set tls.dir to the folder of the real files, or replace it with a file"
 		fi
+		if [ -L "$name" ] && [ ! -e "$name" ]; then fail "$(describe_damage)"; fi
 		[ -f "$name" ] || fail "there is no file $PWD/$name"
 	done
 }
 
+# Prints nothing unless one of our links leads nowhere, whichever cluster it belongs to.
+describe_damage() {
+	lost=
+	for entry in *; do
+		if [ ! -e "$entry" ] && is_our_link "$entry"; then lost="$lost $entry"; fi
+	done
+	[ -n "$lost" ] || return 0
+
+	echo "$PWD is damaged, as tidal 0.6.0 left a folder that two recipes share. These links lead nowhere:$lost." \
+		"Replace each with \`cp -p --remove-destination\`, from its authority's folder or from .tidal/original, or delete it if nothing reads it"
+}
+
 # The script of a command that was killed may still be running.
 lock() {
-	[ -d .tidal ] || mkdir .tidal
+	mkdir -p .tidal
 	check_owner
 	exec 9<.tidal
 	flock 9
@@ -44,77 +65,143 @@ point() {
 	mv -fT .tidal/link "$1"
 }
 
-# Copies the files in use to a new folder, whose path is then in $copy. It follows no link.
-copy_files() {
+# copy_set SET copies that set, if it exists, to a new and private folder, whose path is then in $copy.
+copy_set() {
 	copy=$(mktemp -d .tidal/files.XXXXXXXX)
-	sources=
-	for name in $names; do
-		if [ -L "$name" ]; then name=.tidal/current/$name; fi
-		sources="$sources $name"
-	done
-	cp -pP $sources "$copy"
+	if [ -d ".tidal/$1" ]; then cp -pP ".tidal/$1"/* "$copy"; fi
 }
 
+# use_copy SET replaces that set with $copy.
 use_copy() {
 	chmod 755 "$copy"
 	sync "$copy"/* "$copy"
-	point .tidal/current "${copy#.tidal/}"
+	point ".tidal/$1" "${copy#.tidal/}"
 	sync .tidal
 }
 
-# Turns the files into links without changing their content.
+# Turns those files into links that are none yet, without changing their content. If somebody has
+# replaced a link with a file, that is an original too, and the earlier one is kept as NAME.~1~.
 make_links() {
-	copy_files
-	use_copy
-	for name in $names; do point "$name" ".tidal/current/$name"; done
+	found=
+	for name in $names; do
+		[ -L "$name" ] || found="$found $name"
+	done
+	[ -n "$found" ] || return 0
+
+	copy_set original
+	cp -pP --backup=numbered $found "$copy"
+	use_copy original
+
+	copy_set current
+	cp -pP --remove-destination $found "$copy"
+	use_copy current
+
+	for name in $found; do point "$name" ".tidal/current/$name"; done
 	sync .
 }
 
-# Keeps the present set, and prepares the next. Somebody may have replaced a link with a file.
-begin() {
-	check_files
-	lock
-	for file in $names; do
-		[ "$file" -ef ".tidal/current/$file" ] || make_links
+# keep_in SET adds the present version of each file that the set lacks.
+keep_in() {
+	lacking=
+	for name in $names; do
+		[ -e ".tidal/$1/$name" ] || lacking="$lacking .tidal/current/$name"
 	done
-	[ -L .tidal/original ] || cp -P .tidal/current .tidal/original
-	[ -L .tidal/previous ] || cp -P .tidal/current .tidal/previous
-	copy_files
+	[ -n "$lacking" ] || return 0
+
+	copy_set "$1"
+	cp -pP $lacking "$copy"
+	use_copy "$1"
 }
 
-# put NAME OWNER MODE CONTENT. printf is built into the shell, so no process gets a key as an argument.
+# Keeps the present files, and prepares the next set.
+begin() {
+	lock
+	check_files
+	make_links
+	keep_in original
+	keep_in previous
+	copy_set current
+}
+
+# put NAME OWNER MODE CONTENT. If OWNER or MODE is empty, the file keeps its own. printf is built into
+# the shell, so no process gets a key as an argument.
 put() {
-	rm "$copy/$1"
-	(umask 077 && printf %s "$4" >"$copy/$1")
-	chown "$2" "$copy/$1"
-	chmod "$3" "$copy/$1"
+	rm -f "$copy/$1"
+	printf %s "$4" >"$copy/$1"
+	cp --attributes-only --preserve=mode,ownership ".tidal/current/$1" "$copy/$1"
+	[ -z "$2" ] || chown "$2" "$copy/$1"
+	[ -z "$3" ] || chmod "$3" "$copy/$1"
 }
 
-remove_unused() {
-	rm -f .tidal/previous
+forget_previous() {
+	copy_set previous
+	(cd "$copy" && rm -f $names)
+	if rmdir "$copy" 2>/dev/null; then rm -f .tidal/previous; else use_copy previous; fi
+
 	for folder in .tidal/files.*; do
-		[ "$folder" -ef .tidal/current ] || [ "$folder" -ef .tidal/original ] || rm -rf "$folder"
+		[ "$folder" -ef .tidal/current ] || [ "$folder" -ef .tidal/previous ] || [ "$folder" -ef .tidal/original ] || rm -rf "$folder"
 	done
 	sync .tidal
 }
 
+# Lists the former versions of the files in $former.
+find_previous() {
+	former=
+	for name in $names; do
+		if [ -e ".tidal/previous/$name" ]; then former="$former .tidal/previous/$name"; fi
+	done
+}
+
 confirm() {
+	[ -d .tidal ] || return 0
 	lock
-	remove_unused
+	forget_previous
 }
 
 restore() {
+	[ -d .tidal ] || return 0
 	lock
-	if [ -L .tidal/previous ]; then point .tidal/current "$(readlink .tidal/previous)"; fi
-	remove_unused
+	find_previous
+	if [ -n "$former" ]; then
+		copy_set current
+		cp -pP --remove-destination $former "$copy"
+		use_copy current
+	fi
+	forget_previous
+}
+
+heading() {
+	printf '\ntidal:%s\n' "$1"
 }
 
 # show KIND FILE prints a heading and the file's certificates, but never a key.
 show() {
-	printf '\ntidal:%s\n' "$1"
-	sed -n '/^-----BEGIN CERTIFICATE/,/^-----END CERTIFICATE/p' "$2"
+	[ -f "$2" ] || fail "there is no file $2 in $PWD"
+	heading "$1 $2"
+	sed -n '/-----BEGIN CERTIFICATE-----/,/-----END /p' "$2"
 }
 
 show_previous() {
 	if [ -e ".tidal/previous/$1" ]; then show previous ".tidal/previous/$1"; fi
+}
+
+# show_key FILE prints only the lines that say how the key is encoded.
+show_key() {
+	heading key
+	sed -n -e 's/.*-----BEGIN \([A-Z0-9 ]*\)-----.*/\1/p' -e 's/^Proc-Type: 4,ENCRYPTED.*/ENCRYPTED/p' "$1"
+}
+
+show_state() {
+	heading "clock $(date +%s)"
+	find_previous
+	[ -z "$former" ] || heading unconfirmed
+	heading damage
+	describe_damage
+}
+
+# list_files_with TEXT
+list_files_with() {
+	for entry in *; do
+		if [ -f "$entry" ] && grep -qsF -- "$1" "./$entry"; then echo "$entry"; fi
+	done
 }

@@ -1,14 +1,20 @@
 package delivery
 
-import "testing"
+import (
+	"slices"
+	"testing"
+	"time"
+)
 
 func FuzzParseInstalled(f *testing.F) {
 	f.Add("\ntidal:leaf\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n\ntidal:bundle\n")
-	f.Add("")
+	f.Add("\ntidal:key\nPRIVATE KEY\n\ntidal:clock 1\n\ntidal:unconfirmed\n\ntidal:damage\n")
 	f.Fuzz(func(t *testing.T, output string) {
-		installed, err := parseInstalled(output)
-		if err == nil && (len(installed.leaves) == 0 || len(installed.bundles) == 0) {
-			t.Error("an incomplete answer was accepted")
+		installed, err := parseInstalled(output, time.Now())
+		for _, certificates := range slices.Concat(installed.chains, installed.bundles) {
+			if err == nil && len(certificates) == 0 {
+				t.Error("a file without a certificate was accepted")
+			}
 		}
 	})
 }

@@ -76,21 +76,36 @@ func (s *System) runPhases(ctx context.Context, progress Progress, choices Rotat
 		if progress.Phase == phaseRetire {
 			return s.retire()
 		}
-		if err := s.changeFolder(ctx, progress); err != nil {
+		if err := s.runPhase(ctx, &progress); err != nil {
 			return err
 		}
-		if err := s.renewForPhase(ctx, &progress); err != nil {
-			return err
-		}
-		if err := s.deliver(ctx, rules{}); err != nil {
-			return err
-		}
+
 		s.Notef("phase %s is complete on every node", progress.Phase)
 		progress.Phase = following[progress.Phase]
 		if err := s.awaitOperator(progress, choices); err != nil {
 			return err
 		}
 	}
+}
+
+func (s *System) runPhase(ctx context.Context, progress *Progress) error {
+	if err := s.changeFolder(ctx, *progress); err != nil {
+		return err
+	}
+	if err := s.renewForPhase(ctx, progress); err != nil {
+		return err
+	}
+
+	err := s.deliver(ctx, rules{})
+	isDropOfMove := progress.Adopts && progress.Phase == PhaseDrop
+	if isDropOfMove && shell.CodeOf(err) == shell.ExitPaused {
+		s.Notef("note: a node cannot rejoin while its peers use certificates of the former authority. " +
+			"If they have files that the recipe lacks, add those to tls.cert_files and tls.key_files before you go on")
+	}
+	if err != nil {
+		return err
+	}
+	return s.checkMembersAreReady(ctx, *progress)
 }
 
 // changeFolder makes a phase's change to the authorities. Each of these steps can be repeated.
@@ -114,7 +129,7 @@ func (s *System) changeFolder(ctx context.Context, progress Progress) (err error
 }
 
 func (s *System) removeDroppedRoots(ctx context.Context) error {
-	f, err := readFolder(s.Dir, s.Client)
+	f, err := s.readFolder()
 	if err != nil {
 		return err
 	}
@@ -160,30 +175,10 @@ func (s *System) awaitOperator(next Progress, choices Rotation) error {
 		hint := fmt.Sprintf("when they are ready: %s --clients-ready %s", s.NextCommand(next), next.Phase)
 		return shell.WithHint(shell.WithCode(shell.ExitPaused, err), hint)
 	}
-	return s.checkOwnCertificate(next)
-}
-
-// checkOwnCertificate refuses a phase that would lock out the recipe's own probes.
-func (s *System) checkOwnCertificate(next Progress) error {
-	if s.Client.Cert == "" {
-		return nil
-	}
-	chain, err := readCertificates(s.Client.Cert)
-	if err != nil {
+	if err := s.checkOwnCertificate(next); err != nil {
 		return err
 	}
-	bundle, err := readCertificates(authority.BundleFile(s.Dir))
-	if err != nil {
-		return err
-	}
-	for _, root := range bundle {
-		if next.drops(root) && comesFrom(chain, root) {
-			admin := pki.ClientFiles(s.Dir, "admin")
-			hint := fmt.Sprintf("set cert = %q and key = %q in the recipe, and run the command again", admin.Cert, admin.Key)
-			return refusef(hint, "the recipe's own certificate %s comes from the outgoing authority", s.Client.Cert)
-		}
-	}
-	return nil
+	return s.rememberCopies(next.Phase == PhaseDrop)
 }
 
 func (s *System) retire() error {
@@ -195,5 +190,16 @@ func (s *System) retire() error {
 		s.Notef("the retired authority is in %s: delete it", retired)
 	}
 	s.Notef("Clients trust the outgoing authority until they get %s again. Connections that are open stay open.", authority.BundleFile(s.Dir))
+
+	f, err := s.readFolder()
+	if err != nil {
+		return err
+	}
+	for _, root := range f.bundle {
+		if !root.Equal(f.root) {
+			s.Notef("warning: the nodes still trust the authority %q; to end that, take it out with `tidal certs bundle remove`, and run: %s --force",
+				root.Subject.CommonName, renewCommand(s.Cluster))
+		}
+	}
 	return Progress{}.save(s.Dir)
 }

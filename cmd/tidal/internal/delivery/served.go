@@ -26,6 +26,8 @@ const handshakeLimit = 10 * time.Second
 type endpoint struct {
 	address *url.URL
 	chain   []*x509.Certificate
+	// The server refuses the recipe's client certificate, or demands one that the recipe lacks.
+	refusesRecipe bool
 	// The server refuses clients of these roots, although they are in the folder's bundle.
 	wronglyRefused []*x509.Certificate
 	// The server accepts clients of these roots, although they have left the bundle.
@@ -51,7 +53,7 @@ func (e endpoint) checkServes(leaves ...*x509.Certificate) error {
 	return e.checkTrust()
 }
 
-func (e endpoint) hasExpired() bool { return time.Now().After(pki.ValidUntil(e.chain)) }
+func (e endpoint) hasExpired() bool { return hasExpired(e.chain) }
 
 func shakeHands(ctx context.Context, address *url.URL, own ...tls.Certificate) (handshake.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
@@ -59,12 +61,12 @@ func shakeHands(ctx context.Context, address *url.URL, own ...tls.Certificate) (
 	return handshake.Try(ctx, address, own)
 }
 
-func (f *folder) endpointsOf(ctx context.Context, n node) ([]endpoint, error) {
+func (f *folder) endpointsOf(ctx context.Context, h holder) ([]endpoint, error) {
 	var all []endpoint
-	for _, address := range n.Served {
+	for _, address := range h.Served {
 		found, err := f.examine(ctx, address)
 		if err != nil {
-			return nil, fmt.Errorf("node %s makes no handshake at %s: %w", n.Node, address.Host, err)
+			return nil, fmt.Errorf("%s makes no handshake at %s: %w", h, address.Host, err)
 		}
 		all = append(all, found)
 	}
@@ -75,8 +77,8 @@ func (f *folder) endpointsOf(ctx context.Context, n node) ([]endpoint, error) {
 // from each authority whose key is in the folder.
 func (f *folder) examine(ctx context.Context, address *url.URL) (endpoint, error) {
 	first, err := shakeHands(ctx, address, f.client...)
-	found := endpoint{address: address, chain: first.Chain}
-	if err != nil || !first.AsksForCertificate || f.dir == "" {
+	found := endpoint{address: address, chain: first.Chain, refusesRecipe: first.Refusal != nil}
+	if err != nil || !first.AsksForCertificate || !f.hasAuthority() {
 		return found, err
 	}
 	for _, name := range []string{"ca", "ca-next", "ca-old"} {

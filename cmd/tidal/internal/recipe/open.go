@@ -28,7 +28,7 @@ func Open(a *shell.App, t shell.Target) (*generic.Cluster, Journal, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	probes, err := probeClient(t)
+	probes, err := ProbeClient(t.Files())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -68,7 +68,7 @@ func CheckReferences(a *shell.App, path string, t shell.Target, fileOnly bool) e
 	if _, _, err := journalPlace(a, path, t); err != nil || fileOnly {
 		return err
 	}
-	if _, err := probeClient(t); err != nil {
+	if _, err := ProbeClient(t.Files()); err != nil {
 		return fmt.Errorf("cluster %s: %w", t.Name, err)
 	}
 	return nil
@@ -79,10 +79,10 @@ func CheckSecrets(conf *generic.Config) error {
 	return shell.WithHint(shell.WithCode(shell.ExitConfig, conf.CheckSecrets()), "export it, or take it out of the cluster's secrets in the operator's file")
 }
 
-// probeClient returns the HTTP client for probes. It reuses no connections, so each probe
+// ProbeClient returns the HTTP client for probes. It reuses no connections, so each probe
 // reaches the current process.
-func probeClient(t shell.Target) (*http.Client, error) {
-	conf, err := ClientTLS(t.Files())
+func ProbeClient(files pki.Files) (*http.Client, error) {
+	conf, err := ClientTLS(files)
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,7 @@ func Command(sh shell.App) *cli.Command {
 			a.signCommand(),
 			a.renewCommand(),
 			a.checkCommand(),
+			a.confirmCopyCommand(),
 			a.lintCommand(),
 			a.coversCommand(),
 			a.verifyCommand(),

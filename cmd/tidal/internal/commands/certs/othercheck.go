@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -29,8 +30,8 @@ func (a *app) checkAnySystem(c *cli.Context, opts *checkOptions) error {
 func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	if c.NArg() > 0 {
 		o.system.Dir = c.Args().First()
-		if c.NArg() > 1 || !authority.IsIn(o.system.Dir) {
-			return shell.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`")
+		if c.NArg() > 1 || o.hasSigner() || !authority.IsIn(o.system.Dir) {
+			return shell.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`, and with none under tls.sign")
 		}
 	}
 	names, err := wantedNames(opts)
@@ -41,79 +42,74 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	if err != nil {
 		return err
 	}
-	if len(all) == 0 {
+	if !slices.ContainsFunc(all, func(checked *delivery.Checked) bool { return checked.Kind == delivery.KindServed }) {
 		err = fmt.Errorf("the recipe of cluster %s names no address with a certificate", o.target.Name)
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "list them in tls.served")
 	}
-	unserved, err := o.unservedCertificates()
-	if err != nil {
+	if err = o.printChecked(c, all); err != nil {
 		return err
 	}
-	all = append(all, unserved...)
-	if err = o.printServed(c, all); err != nil {
-		return err
+
+	var progress delivery.Progress
+	if o.system.Dir != "" && !o.hasSigner() {
+		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
+		progress, _ = delivery.ReadProgress(o.system.Dir) // Check has read it already.
 	}
-	var entries []checkEntry
-	for _, s := range all {
-		entries = append(entries, checkEntry{
-			Entry:  s.Entry,
-			Served: s.Kind == "served",
-			Stale:  s.Stale,
-			Silent: s.Silent,
-		})
-	}
-	if o.system.Dir == "" {
-		o.Notef("note: the recipe's ca is in no folder of tidal's, so the certificates that were issued are unknown")
-		return shell.WithHint(checkedVerdict(entries), "ask their authority for new ones, or move to one of tidal's: see docs/operate/etcd.md")
-	}
-	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
-	progress, _ := delivery.ReadProgress(o.system.Dir)
 	if progress.Phase != "" {
 		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
 	}
-	if slices.ContainsFunc(entries, func(e checkEntry) bool { return e.Silent }) {
-		return shell.WithHint(checkedVerdict(entries), "this shows which nodes are down: tidal status --cluster "+shell.Quote(o.target.Name))
+
+	var entries []checkEntry
+	for _, checked := range all {
+		entries = append(entries, checkEntry{
+			Entry:  checked.Entry,
+			Served: checked.Kind == delivery.KindServed || checked.Silent,
+			Stale:  checked.Stale,
+			Silent: checked.Silent,
+		})
 	}
-	if progress.KeepsCertificates() {
-		return shell.WithHint(checkedVerdict(entries), "the nodes get new certificates in the next phase: "+o.system.NextCommand(progress))
-	}
-	return shell.WithHint(checkedVerdict(entries), "this renews what is due, and delivers it: tidal certs renew --cluster "+shell.Quote(o.target.Name))
+	return shell.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress))
 }
 
-// unservedCertificates returns the CA and client certificates in the certificate directory. No node
-// serves them, but they can expire too.
-func (o *otherSystem) unservedCertificates() ([]*delivery.Served, error) {
-	if o.system.Dir == "" {
-		return nil, nil
+// hintAfterCheck returns the next step for the first certificate that needs one.
+func (o *otherSystem) hintAfterCheck(all []*delivery.Checked, progress delivery.Progress) string {
+	at := slices.IndexFunc(all, func(checked *delivery.Checked) bool { return checked.State != pki.StateOK || checked.Stale })
+	switch {
+	case at < 0:
+		return ""
+	case all[at].Silent:
+		return cmp.Or(all[at].Hint, "this shows which nodes are down: tidal status --cluster "+shell.Quote(o.target.Name))
+	case o.system.Dir == "":
+		return signerAdvice
+	case progress.KeepsCertificates():
+		return "the nodes get new certificates in the next phase: " + o.system.NextCommand(progress)
+	case all[at].Hint != "" && !all[at].IsInFolder:
+		return all[at].Hint
 	}
-	entries, err := pki.Survey(o.system.Dir, time.Now())
-	var all []*delivery.Served
-	for _, entry := range entries {
-		if entry.Kind != "node" {
-			all = append(all, &delivery.Served{Entry: entry})
-		}
-	}
-	return all, err
+	return o.renewalHint()
 }
 
-func (o *otherSystem) printServed(c *cli.Context, all []*delivery.Served) error {
+func (o *otherSystem) printChecked(c *cli.Context, all []*delivery.Checked) error {
 	if shell.Format(c) == shell.FormatJSON {
-		return o.WriteJSON(map[string][]*delivery.Served{"certificates": all})
+		return o.WriteJSON(map[string][]*delivery.Checked{"certificates": all})
 	}
 	var rows [][]string
 	for _, s := range all {
-		rows = append(rows, servedRow(s))
+		rows = append(rows, checkedRow(s))
 	}
 	err := o.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE", "ISSUED"}, rows)
 	for _, s := range all {
 		if s.Problem != "" {
 			o.Notef("%s: %s", s.Name, s.Problem)
 		}
+		if s.IsLeftBehind && o.system.Dir != "" {
+			o.Notef("note: %s: %s", s.Name, s.Hint)
+		}
 	}
 	return err
 }
 
-func servedRow(s *delivery.Served) []string {
+func checkedRow(s *delivery.Checked) []string {
 	state := string(s.State)
 	if s.Silent {
 		state = "no answer"
@@ -122,7 +118,7 @@ func servedRow(s *delivery.Served) []string {
 		state = "differs"
 	}
 	if s.Serial == "" {
-		return []string{s.Kind, shell.OrDash(s.Name), state, "-", "-", "-", s.Path, "-"}
+		return []string{s.Kind, shell.OrDash(s.Name), state, "-", "-", "-", shell.OrDash(s.Path), "-"}
 	}
 	return []string{
 		s.Kind,

@@ -56,6 +56,11 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 		}
 		return shell.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
 	}
+	if o.hasSigner() {
+		err := fmt.Errorf("tidal cannot replace the authority of cluster %s, because it has none of its keys: tls.sign signs the certificates", o.target.Name)
+		hint := "this replaces all certificates and their keys: tidal certs renew --all --cluster " + shell.Quote(o.target.Name)
+		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
+	}
 	if err := checkOtherRotationFlags(c, opts); err != nil {
 		return choices, err
 	}

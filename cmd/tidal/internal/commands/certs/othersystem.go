@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -24,6 +26,7 @@ type otherSystem struct {
 
 	target shell.Target
 	system *delivery.System
+	began  time.Time
 }
 
 // bySystem returns an action that calls forOther if the selected cluster runs another system, and
@@ -52,13 +55,32 @@ func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*othe
 		Rolls:   rolling.CertificateRolls{App: a.App, Target: t},
 		Notef:   a.Notef,
 	}
-	if dir := cmp.Or(c.String(flagDir), folderOfRecipe(t)); dir != "" {
-		if system.Dir, err = filepath.Abs(dir); err != nil {
-			return err
-		}
+	if system.Dir, err = a.folderOfOtherSystem(c, t, cluster.Config.HasSigner()); err != nil {
+		return err
 	}
-	return action(&otherSystem{app: a, target: t, system: system}, c)
+	return action(&otherSystem{app: a, target: t, system: system, began: time.Now()}, c)
 }
+
+// folderOfOtherSystem returns the absolute path of a cluster's folder of certificates, or "" if it has none.
+func (a *app) folderOfOtherSystem(c *cli.Context, t shell.Target, hasSigner bool) (string, error) {
+	if !hasSigner {
+		if dir := cmp.Or(c.String(flagDir), folderOfRecipe(t)); dir != "" {
+			return filepath.Abs(dir)
+		}
+		return "", nil
+	}
+
+	if c.IsSet(flagDir) {
+		return "", shell.Usagef("%s: --dir names an authority of tidal's, and cluster %s has its own in tls.sign", c.Command.HelpName, t.Name)
+	}
+	operatorFile, err := a.ContextsPath()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Abs(filepath.Join(filepath.Dir(operatorFile), "renewals", t.Name))
+}
+
+func (o *otherSystem) hasSigner() bool { return o.system.Cluster.Config.HasSigner() }
 
 // folderOfRecipe returns the certificate directory that holds a recipe's trust bundle, or "" if
 // tidal does not manage that bundle. It first looks for a rotation in progress, because an
@@ -71,20 +93,36 @@ func folderOfRecipe(t shell.Target) string {
 	return authority.DirectoryOf(t)
 }
 
-// checkDeliverable checks that the recipe says how to install certificates, and that the cluster
-// has a certificate directory from which to issue them.
+// signerAdvice is for a cluster of another system that has neither a signer nor an authority of tidal's.
+const signerAdvice = "let tidal renew under your own authority with the recipe's key tls.sign; see docs/operate/renew.md"
+
+// checkDeliverable checks that the recipe says how to install certificates, and who signs them.
 func (o *otherSystem) checkDeliverable() error {
 	if o.target.TLS == nil || o.target.TLS.Install == nil {
 		return shell.WithHint(shell.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),
-			"copy the table tls from the output of `tidal roll init` with --ca; docs/reference/recipes.md explains its keys")
+			"copy the table tls from the output of `tidal roll init` with --ca; docs/reference/delivery.md explains its keys")
 	}
-	if _, missing := os.Stat(authority.BundleFile(o.system.Dir)); o.system.Dir == "" || missing != nil {
-		err := fmt.Errorf("there is no folder of `tidal certs gen` for cluster %s", o.target.Name)
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
-			"set the recipe's ca to that folder's bundle.crt; docs/operate/etcd.md shows how to come from another authority")
+	if err := o.checkHasAuthority(); err != nil {
+		return err
 	}
-	o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
+
+	if o.hasSigner() {
+		o.Notef("cluster %s, with the authority of tls.sign", o.target)
+	} else {
+		o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
+	}
 	return recipe.CheckSecrets(o.system.Cluster.Config)
+}
+
+func (o *otherSystem) checkHasAuthority() error {
+	_, missing := os.Stat(authority.BundleFile(o.system.Dir))
+	hasFolder := o.system.Dir != "" && missing == nil
+	if hasFolder || o.hasSigner() {
+		return nil
+	}
+
+	err := fmt.Errorf("nothing signs for cluster %s: its recipe has no tls.sign, and its ca is in no folder of `tidal certs gen`", o.target.Name)
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), signerAdvice)
 }
 
 func (o *otherSystem) renewAndDeliver(c *cli.Context, opts *renewOptions) error {
@@ -99,25 +137,53 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context, opts *renewOptions) error 
 	if err = o.system.Renew(c.Context, renewal, opts.force); err != nil {
 		return err
 	}
-	o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
+	if !o.hasSigner() {
+		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
+	}
 	return o.reportDelivered(c)
 }
 
-// reportDelivered connects to the nodes after a delivery, and prints the certificates that they now
-// serve. It fails if any has a problem.
+// reportDelivered looks at the cluster again after a delivery, and prints the certificates that are in
+// use. It fails if one has a problem or is about to expire, so that the timer's unit fails in good time.
 func (o *otherSystem) reportDelivered(c *cli.Context) error {
-	served, err := o.system.Check(c.Context, nil)
+	all, err := o.system.Check(c.Context, nil)
 	if err != nil {
 		return err
 	}
-	if err = o.printServed(c, served); err != nil {
+	inUse := slices.DeleteFunc(all, func(checked *delivery.Checked) bool { return checked.IsInFolder })
+	if err = o.printChecked(c, inUse); err != nil {
 		return err
 	}
-	for _, s := range served {
-		if s.Problem != "" {
-			return shell.WithCode(shell.ExitDegraded, errors.New("the files are delivered, but not every address serves them now"))
+
+	for _, checked := range inUse {
+		if err = o.checkLasts(checked); err != nil {
+			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), cmp.Or(checked.Hint, o.renewalHint()))
+		}
+	}
+	for _, checked := range inUse {
+		if checked.Problem != "" {
+			err = fmt.Errorf("the files are delivered, but not every certificate is known to work: %s: %s", checked.Name, checked.Problem)
+			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), checked.Hint)
 		}
 	}
 	o.Notef("cluster %s: every node serves the certificate that was last issued to it", o.target.Name)
 	return nil
+}
+
+// checkLasts goes by the start of the command, which has chosen the certificates to renew by that time.
+func (o *otherSystem) checkLasts(checked *delivery.Checked) error {
+	certificate := fmt.Sprintf("the certificate of %s at %s", checked.Name, checked.Path)
+	switch {
+	case checked.State == pki.StateExpired:
+		return errors.New(certificate + " has expired")
+	case checked.State == pki.StateEarly:
+		return errors.New(certificate + " is not valid yet")
+	case checked.IsAboutToExpire(o.began):
+		return fmt.Errorf("%s expires in %s", certificate, leftText(time.Until(checked.NotAfter)))
+	}
+	return nil
+}
+
+func (o *otherSystem) renewalHint() string {
+	return "this renews what is due, and delivers it: tidal certs renew --cluster " + shell.Quote(o.target.Name)
 }

@@ -34,7 +34,8 @@ func (a *app) renewCommand() *cli.Command {
 			"certificate. The argument ca renews the intermediate authority.\n" +
 			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
 			"only DIR changes, and the command prints the steps that remain. Nodes load new files without a restart.\n" +
-			"For another system, --cluster installs the files as its recipe says, reloads or restarts each node, and checks what it serves.",
+			"For another system, --cluster installs the files as its recipe says, reloads or restarts each node, and checks what it serves.\n" +
+			"If the recipe has tls.sign, that command signs under your own authority, and each certificate gets a new key.",
 		Flags: append(shell.ConnectFlags(),
 			authorityFlag(),
 			&cli.BoolFlag{
@@ -45,7 +46,7 @@ func (a *app) renewCommand() *cli.Command {
 			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys", Destination: &opts.rekey},
 			&cli.BoolFlag{
 				Name:        flagForce,
-				Usage:       "deliver the bundle even if it lacks a root that a node trusts",
+				Usage:       "deliver the bundle even if it lacks a root that a node trusts; with tls.sign, accept changes such as a further name",
 				Destination: &opts.force,
 			},
 			lifeFlag("that of the old ones"), shell.OutputFlag()),

@@ -1,0 +1,74 @@
+package certs
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// confirmCopyOptions holds the flags of `certs confirm`.
+type confirmCopyOptions struct {
+	file    string
+	retired bool
+}
+
+func (a *app) confirmCopyCommand() *cli.Command {
+	opts := &confirmCopyOptions{}
+	forTidal := func(c *cli.Context) error {
+		if _, err := a.Target(c); err != nil {
+			return err
+		}
+		return shell.WithHint(shell.Usagef("certs confirm: this is only for clusters of other systems"), "a tidal cluster sees its clients: tidal clients list")
+	}
+	forOther := func(o *otherSystem, c *cli.Context) error { return o.confirmCopy(c, opts) }
+
+	return &cli.Command{
+		Name:      "confirm",
+		Usage:     "record which certificate a client of another system has",
+		UsageText: "tidal certs confirm CLIENT [--file FILE | --retired] [--cluster NAME]",
+		Description: "tidal cannot see the clients of a system such as etcd. So certs check and certs renew go by the certificate\n" +
+			"that each client was last known to have. Run this once a client uses its new one.",
+		Flags: append(shell.ConnectFlags(),
+			authorityFlag(),
+			&cli.StringFlag{
+				Name:        "file",
+				Usage:       "`FILE` with a copy of the client's certificate",
+				DefaultText: "the one that tidal last issued to it",
+				Destination: &opts.file,
+			},
+			&cli.BoolFlag{Name: "retired", Usage: "the client no longer exists, so stop watching it", Destination: &opts.retired},
+		),
+		Action: a.bySystem(forTidal, forOther),
+	}
+}
+
+func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) error {
+	args, err := shell.Args(c, "CLIENT")
+	if err != nil {
+		return err
+	}
+	client := args[0]
+	if opts.retired && opts.file != "" {
+		return shell.Usagef("certs confirm: --file and --retired exclude each other")
+	}
+	if err = o.checkHasAuthority(); err != nil {
+		return err
+	}
+
+	if opts.retired {
+		if err = o.system.RemoveCopy(client); err != nil {
+			return err
+		}
+		o.Notef("client %s is no longer watched", client)
+		return nil
+	}
+
+	entry, err := o.system.ConfirmCopy(client, opts.file)
+	if err != nil {
+		return err
+	}
+	o.Notef("client %s has the certificate %s, which expires on %s", client, shortSerial(entry.Serial), entry.NotAfter.Format(time.DateOnly))
+	return nil
+}

@@ -1,0 +1,97 @@
+package delivery
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// concurrentLogins stays below the ten unfinished logins that an sshd on a jump host allows.
+const concurrentLogins = 8
+
+// inspection holds the files that a holder has, and the certificates that it serves.
+type inspection struct {
+	holder
+
+	installed installedFiles
+	endpoints []endpoint
+	silence   error // It says why the files or the endpoints are unknown, or is nil.
+}
+
+// inspect changes nothing.
+func (f *folder) inspect(ctx context.Context, h holder) *inspection {
+	found := &inspection{holder: h}
+	found.installed, found.silence = h.readFiles(ctx)
+	if found.silence == nil {
+		found.endpoints, found.silence = f.endpointsOf(ctx, h)
+	}
+	return found
+}
+
+func (f *folder) inspectAll(ctx context.Context, holders []holder) []*inspection {
+	return forEachHolder(holders, func(h holder) *inspection { return f.inspect(ctx, h) })
+}
+
+// forEachHolder looks at several holders at a time, and returns the results in their order.
+func forEachHolder[Result any](holders []holder, look func(holder) Result) []Result {
+	results := make([]Result, len(holders))
+	var group errgroup.Group
+	group.SetLimit(concurrentLogins)
+	for i, h := range holders {
+		group.Go(func() error {
+			results[i] = look(h)
+			return nil
+		})
+	}
+
+	_ = group.Wait() // None of its functions fails.
+	return results
+}
+
+func (i *inspection) hasFiles() bool { return len(i.installed.chains) > 0 }
+
+// hasExpired goes by what the holder serves, and by its files only if no handshake shows that.
+func (i *inspection) hasExpired() bool {
+	if len(i.endpoints) == 0 {
+		return i.installed.hasExpired()
+	}
+	return slices.ContainsFunc(i.endpoints, endpoint.hasExpired)
+}
+
+// isStranded reports whether a node makes no handshake, and may make none until it has a new certificate. For
+// example, a restarted member of etcd serves no client while its peers refuse its expired certificate.
+func (i *inspection) isStranded() bool { return i.silence != nil && i.installed.hasExpired() }
+
+// checkFilesApart refuses holders that would overwrite each other's files.
+func checkFilesApart(holders []holder) error {
+	owners := map[string]holder{}
+	for _, h := range holders {
+		for _, name := range h.replacedFiles() {
+			place := h.placeOf(name)
+			if other, isTaken := owners[place]; isTaken {
+				return sharedFileError(other, h, place)
+			}
+			owners[place] = h
+		}
+	}
+	return nil
+}
+
+func sharedFileError(first, second holder, place string) error {
+	if first.Name == "" && second.Name == "" {
+		return refusef("give each node a folder of its own, with {node} in tls.dir", "nodes %s and %s share %s", first.Node, second.Node, place)
+	}
+	hint := "name each file in only one table of the recipe; two certificates that share a key each need a copy of that file"
+	return refusef(hint, "%s and %s share %s", first, second, place)
+}
+
+// placeOf returns the machine and the path of a file, as in db1:/etc/etcd/tls/tls.crt.
+func (h holder) placeOf(name string) string {
+	if !path.IsAbs(name) {
+		name = path.Join(h.Dir, name)
+	}
+	return fmt.Sprintf("%s:%s", h.Host, name)
+}

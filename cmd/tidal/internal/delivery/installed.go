@@ -1,0 +1,106 @@
+package delivery
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// installedFiles holds the public part of a holder's files.
+type installedFiles struct {
+	chains  [][]*x509.Certificate // There is one for each of tls.cert_files.
+	bundles [][]*x509.Certificate // There is one for each of tls.ca_files.
+	// keyBlocks has the types of the PEM blocks in all of tls.key_files, such as "RSA PRIVATE KEY".
+	keyBlocks []string
+
+	isUnconfirmed bool
+	// previous has the bundles from before an unconfirmed installation. The node may still use them.
+	previous [][]*x509.Certificate
+
+	// clockLag is the most by which the machine's clock can be behind ours.
+	clockLag time.Duration
+	// damage describes other files in the folder that are lost, or is empty.
+	damage string
+}
+
+func (f installedFiles) leaf() *x509.Certificate { return f.chains[0][0] }
+
+func (f installedFiles) leaves() []*x509.Certificate {
+	var all []*x509.Certificate
+	for _, chain := range f.chains {
+		all = append(all, chain[0])
+	}
+	return all
+}
+
+// hasOnlyLeaf reports whether every one of tls.cert_files has that certificate.
+func (f installedFiles) hasOnlyLeaf(want *x509.Certificate) bool {
+	return !slices.ContainsFunc(f.leaves(), func(leaf *x509.Certificate) bool { return !leaf.Equal(want) })
+}
+
+func (f installedFiles) hasExpired() bool { return slices.ContainsFunc(f.chains, hasExpired) }
+
+func (h holder) readFiles(ctx context.Context) (installedFiles, error) {
+	commands := []string{"check_files"}
+	for _, name := range h.CertFiles {
+		commands = append(commands, command("show", "leaf", name))
+	}
+	for _, name := range h.KeyFiles {
+		commands = append(commands, command("show_key", name))
+	}
+	for _, name := range h.CAFiles {
+		commands = append(commands, command("show", "bundle", name), command("show_previous", name))
+	}
+	output, err := h.run(ctx, append(commands, "show_state")...)
+	if err != nil {
+		return installedFiles{}, err
+	}
+
+	installed, err := parseInstalled(output, time.Now())
+	isComplete := len(installed.chains) == len(h.CertFiles) && len(installed.bundles) == len(h.CAFiles)
+	if err == nil && !isComplete {
+		err = errors.New("the answer is incomplete")
+	}
+	if err != nil {
+		return installedFiles{}, fmt.Errorf("read the files of %s in %s: %w", h, h.Dir, err)
+	}
+	return installed, nil
+}
+
+// parseInstalled reads the output of the functions in node.sh whose names begin with show.
+func parseInstalled(output string, now time.Time) (installedFiles, error) {
+	var installed installedFiles
+	lists := map[string]*[][]*x509.Certificate{"leaf": &installed.chains, "bundle": &installed.bundles, "previous": &installed.previous}
+
+	for _, section := range strings.Split(output, "\ntidal:")[1:] {
+		heading, text, _ := strings.Cut(section, "\n")
+		kind, argument, _ := strings.Cut(heading, " ")
+
+		switch kind {
+		case "leaf", "bundle", "previous":
+			certificates, err := parseCertificates([]byte(text))
+			if err != nil {
+				return installedFiles{}, fmt.Errorf("%s: %w", argument, err)
+			}
+			*lists[kind] = append(*lists[kind], certificates)
+		case "key":
+			installed.keyBlocks = append(installed.keyBlocks, strings.Split(strings.TrimSpace(text), "\n")...)
+		case "clock":
+			seconds, err := strconv.ParseInt(argument, 10, 64)
+			if err != nil {
+				return installedFiles{}, fmt.Errorf("its clock shows %q", argument)
+			}
+			installed.clockLag = now.Sub(time.Unix(seconds, 0))
+		case "unconfirmed":
+			installed.isUnconfirmed = true
+		case "damage":
+			installed.damage = strings.TrimSpace(text)
+		}
+	}
+	return installed, nil
+}
