@@ -44,6 +44,7 @@ func assignments() []assignment {
 		{"docs/start docs/develop docs/deploy docs/operate docs/repair", "random backup commands deploy"},
 		{"docs/reference/backups.md docs/reference/data.md", "random backup deploy"},
 		{"docs/reference/certificates.md docs/reference/configuration.md docs/reference/rolls.md", "random interop deploy"},
+		{"docs/operate/renew.md docs/reference/delivery.md", "random interop deploy"},
 		{"docs/reference/limits.md docs/deploy/plan.md", "random load deploy"},
 
 		// A subject's own folder repeats that subject.
