@@ -30,6 +30,7 @@ func groupsOf(called string) []commandGroup {
 			{"ANY CLUSTER", "rotate revoked export"},
 			{"AUTOMATIC CERTIFICATES", "token enrol enrolled remove names issuer auto"},
 			{"CERTIFICATES IN FILES", "reload ca csr sign bundle"},
+			{"OTHER SYSTEMS", "confirm"},
 		}
 	}
 	return nil

@@ -75,7 +75,7 @@ func newSite(t *testing.T, age time.Duration) *site {
 	for _, id := range []string{"a", "b"} {
 		s.sh("n=" + id + "; mkdir -p $n/tls $n/loaded; printf $n >$n/starts")
 		s.copyByHand("certs", id)
-		s.serve(id)
+		s.servers[id] = s.serve(id, "tls", "bundle.crt")
 		config += fmt.Sprintf("%s.address = %q\n", id, s.address(id))
 	}
 	s.must(os.WriteFile(s.path("config.toml"), []byte(config), 0o600))
@@ -92,8 +92,9 @@ func (s *site) copyByHand(folder, id string) {
 	s.sh(fmt.Sprintf("for to in tls loaded; do cp %[1]s/bundle.crt %[1]s/nodes/%[2]s/* %[2]s/$to; done", folder, id))
 }
 
-// serve starts a server. If NODE/only.crt exists, it is ready with no other certificate.
-func (s *site) serve(id string) {
+// serve starts a server with the files STEM.crt and STEM.key, which admits the clients of a bundle. If
+// NODE/only.crt exists, it is ready with no other main certificate.
+func (s *site) serve(id, stem, bundle string) *httptest.Server {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		only := s.read(id + "/only.crt")
 		isReady := only == "" || only == s.read(id+"/loaded/tls.crt")
@@ -105,9 +106,9 @@ func (s *site) serve(id string) {
 	}))
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		pair, err := tls.LoadX509KeyPair(s.path(id+"/loaded/tls.crt"), s.path(id+"/loaded/tls.key"))
+		pair, err := tls.LoadX509KeyPair(s.path(id+"/loaded/"+stem+".crt"), s.path(id+"/loaded/"+stem+".key"))
 		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM([]byte(s.read(id + "/loaded/bundle.crt")))
+		roots.AppendCertsFromPEM([]byte(s.read(id + "/loaded/" + bundle)))
 		return &tls.Config{
 			Certificates: []tls.Certificate{pair},
 			ClientCAs:    roots,
@@ -117,7 +118,7 @@ func (s *site) serve(id string) {
 	}}
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
-	s.servers[id] = server
+	return server
 }
 
 func (s *site) address(id string) string { return s.servers[id].Listener.Addr().String() }
@@ -128,6 +129,15 @@ func (s *site) read(name string) string {
 	text, _ := os.ReadFile(s.path(name))
 	return string(text)
 }
+
+func (s *site) write(name, text string) {
+	s.t.Helper()
+	s.must(os.MkdirAll(filepath.Dir(s.path(name)), 0o755))
+	s.must(os.RemoveAll(s.path(name))) // It may be a link.
+	s.must(os.WriteFile(s.path(name), []byte(text), 0o600))
+}
+
+func (s *site) addToRecipe(text string) { s.write("config.toml", s.read("config.toml")+text) }
 
 func (s *site) serial(name string) string {
 	certificate, err := pki.ReadCert(s.path(name))
@@ -164,6 +174,14 @@ func (s *site) editRecipe(old, with string) {
 // tidal runs a command, which must end with the code, and print something that matches the pattern.
 func (s *site) tidal(line string, code shell.ExitCode, pattern string) string {
 	s.t.Helper()
+	got, out := s.try(line)
+	if got != code || !regexp.MustCompile("(?s)"+pattern).MatchString(out) {
+		s.t.Fatalf("%s: exit %d, want %d and /%s/\n%s", line, got, code, pattern, out)
+	}
+	return out
+}
+
+func (s *site) try(line string) (shell.ExitCode, string) {
 	var out bytes.Buffer
 	app := shell.App{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Env: func(name string) (string, bool) {
 		value, isSet := map[string]string{"TIDAL_CONFIG": s.path("config.toml")}[name]
@@ -174,10 +192,7 @@ func (s *site) tidal(line string, code shell.ExitCode, pattern string) string {
 	if err != nil {
 		shell.Report(&out, err)
 	}
-	if shell.CodeOf(err) != code || !regexp.MustCompile("(?s)"+pattern).Match(out.Bytes()) {
-		s.t.Fatalf("%s: exit %d, want %d and /%s/\n%s", line, shell.CodeOf(err), code, pattern, &out)
-	}
-	return out.String()
+	return shell.CodeOf(err), out.String()
 }
 
 // withoutHelp keeps parallel tests from sharing the library's global flag --help.
