@@ -4,10 +4,8 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"fmt"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
@@ -49,6 +47,9 @@ type Node struct {
 type Client struct {
 	Name string
 	Role string // one of Roles
+	// NoCommonName leaves the common name out of the subject, also in all renewals. With authentication on,
+	// etcd's JSON gateway refuses a certificate that has one.
+	NoCommonName bool
 }
 
 // Report lists the files that a run created, changed or kept.
@@ -108,43 +109,6 @@ func gen(ctx context.Context, d directory, p Plan, now time.Time) (Report, error
 	return r.work(r.prepareRoot, r.prepareIntermediate, r.prepareBundle, r.prepareLeaves)
 }
 
-// leaf is a certificate that the plan asks for.
-type leaf struct {
-	id     Identity
-	names  []Name
-	within []string
-	life   time.Duration
-	serial *big.Int // chosen at random if nil
-}
-
-func (l leaf) isNode() bool { return l.id.Node != "" }
-
-func (l leaf) kind() string   { return subjectOf(l.id).kind }
-func (l leaf) name() string   { return subjectOf(l.id).name }
-func (l leaf) folder() string { return subjectOf(l.id).folder() }
-
-func (l leaf) String() string { return l.kind() + " " + l.name() }
-
-// subjectName returns the certificate's subject. tidal ignores it; other systems, such as
-// PostgreSQL, take the common name as the user.
-func (l leaf) subjectName() pkix.Name {
-	name := l.id.Node
-	unit := "node"
-	switch {
-	case l.id.Node == AnyNode:
-		name = "every node of " + l.id.Cluster
-	case !l.isNode():
-		name = l.id.Name
-		unit = l.id.Role
-	}
-	// If the common name contains a dot, OpenSSL treats it as a host name, and rejects it under the
-	// root's name constraints. The suffix keeps it from looking like a host name.
-	if strings.Contains(name, ".") {
-		name = fmt.Sprintf("%.50s (%s)", name, unit)
-	}
-	return pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}, Organization: []string{l.id.Cluster}}
-}
-
 // leaves validates the plan and returns the certificates that it asks for. The nodes come first,
 // then the clients that are passed as arguments, and then p.Clients.
 func (p Plan) leaves(always ...Client) ([]leaf, error) {
@@ -175,7 +139,7 @@ func (p Plan) leaves(always ...Client) ([]leaf, error) {
 		if err := checkClient(c.Name, c.Role); err != nil {
 			return nil, err
 		}
-		out = append(out, leaf{id: Identity{Cluster: p.Cluster, Role: c.Role, Name: c.Name}, life: life})
+		out = append(out, leaf{id: Identity{Cluster: p.Cluster, Role: c.Role, Name: c.Name}, life: life, noCommonName: c.NoCommonName})
 	}
 	for i, l := range out {
 		if slices.ContainsFunc(out[:i], func(o leaf) bool { return o.String() == l.String() }) {
@@ -567,6 +531,9 @@ func (r *run) keepLeaf(l leaf) error {
 	}
 	if lacks := missingNames(c, l.names); len(lacks) > 0 {
 		return refused(f.Cert, "the certificate of %s is there and is not valid for %s", l, strings.Join(lacks, ", "))
+	}
+	if l.noCommonName && c.Subject.CommonName != "" {
+		return refused(f.Cert, "the certificate of %s is there and has a common name", l)
 	}
 	r.keep(subjectOf(l.id), p)
 	return nil

@@ -86,3 +86,33 @@ func TestIssueCreatesLeafAndReplacesNone(t *testing.T) {
 		t.Error("a refused run changed something")
 	}
 }
+
+func TestClientWithoutACommonNameNeverGetsOne(t *testing.T) {
+	dir := t.TempDir()
+	mustGen(t, dir, abc(), start())
+	wantNoCommonName := func(step string, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%s: %v", step, err)
+		}
+		if name := cert(t, filepath.Join(dir, "clients", "patroni", "tls.crt")).Subject.CommonName; name != "" {
+			t.Fatalf("after %s, the common name is %q", step, name)
+		}
+	}
+
+	p := pki.Plan{Clients: []pki.Client{{Name: "patroni", Role: "writer", NoCommonName: true}}}
+	_, err := pki.Issue(t.Context(), dir, p, start())
+	wantNoCommonName("the issue", err)
+
+	_, err = pki.Renew(t.Context(), dir, pki.Renewal{All: true, Rekey: true}, start())
+	wantNoCommonName("the renewal", err)
+
+	for _, step := range rotated() {
+		_, err = step(t, dir, start())
+		wantNoCommonName("a step of the rotation", err)
+	}
+
+	p.Clients = []pki.Client{{Name: "admin", Role: "admin", NoCommonName: true}}
+	_, err = pki.Issue(t.Context(), dir, p, start())
+	wantError(t, err, pki.KindRefused, "has a common name")
+}

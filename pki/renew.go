@@ -225,6 +225,7 @@ func leafLike(c *x509.Certificate, o subject, cluster, path string) (leaf, error
 		return leaf{}, badFile(path, "put each certificate back into its own folder", "is the certificate of %s, and this is the folder of %s of cluster %s", id, o, cluster)
 	}
 	l := leaf{id: id}
+	l.noCommonName = !l.isNode() && c.Subject.CommonName == ""
 	for _, d := range c.DNSNames {
 		l.names = append(l.names, Name{DNS: d})
 	}

@@ -11,8 +11,9 @@ import (
 
 // issueOptions holds the flags of `certs issue node` and `certs issue client`.
 type issueOptions struct {
-	overwrite bool
-	names     cli.StringSlice
+	overwrite    bool
+	noCommonName bool
+	names        cli.StringSlice
 }
 
 func (a *app) issueCommand() *cli.Command {
@@ -33,6 +34,11 @@ func (a *app) issueCommand() *cli.Command {
 		Usage:       "add `NAME-OR-IP`, such as a load balancer's, to each certificate (may be repeated)",
 		Destination: &opts.names,
 	}
+	noCommonName := &cli.BoolFlag{
+		Name:        "no-common-name",
+		Usage:       "leave the common name out, as etcd's JSON gateway demands; renewals keep it out",
+		Destination: &opts.noCommonName,
+	}
 	return &cli.Command{
 		Name:  "issue",
 		Usage: "create keys and certificates with an existing authority",
@@ -48,7 +54,7 @@ func (a *app) issueCommand() *cli.Command {
 				Name:      "client",
 				Usage:     "issue client certificates, each for a name with the role reader, writer or admin",
 				UsageText: "tidal certs issue client NAME=ROLE … [--dir DIR]",
-				Flags:     flags(),
+				Flags:     append(flags(), noCommonName),
 				Action:    a.inAuthority(func(c *cli.Context, dir string) error { return a.issueClient(c, opts, dir) }),
 			},
 		},
@@ -70,6 +76,9 @@ func (a *app) issueClient(c *cli.Context, opts *issueOptions, dir string) error 
 	clients, err := parseClients(c.Args().Slice())
 	if err != nil {
 		return err
+	}
+	for i := range clients {
+		clients[i].NoCommonName = opts.noCommonName
 	}
 	return a.issue(c, opts, dir, pki.Plan{Clients: clients})
 }
