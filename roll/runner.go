@@ -173,9 +173,15 @@ type Runner struct {
 	// The caller must have started or taken over a roll for each of them, and Run runs those rolls
 	// too. A plan with shared hosts must stop one node at a time.
 	Neighbours map[string]*Runner
+	// Watched holds all clusters that share the hosts, by their names, even if the roll stops none of their
+	// nodes. The roll pauses if one of them loses its leader.
+	Watched map[string]Cluster
 	// Change is applied to each node, if it is set. The roll then restarts only the nodes that
 	// cannot apply it while they run.
 	Change Change
+
+	// neighbourLeaders has the leaders that the clusters in Watched had when this run began.
+	neighbourLeaders map[string]leadersByGroup
 
 	main        *Runner   // The runner that has this one among its Neighbours, or nil.
 	began       time.Time // the start of this run
@@ -457,10 +463,14 @@ func untoldHint(s api.RollStatus) string {
 // rollAll rolls the remaining nodes. If it has to stop early, it undrains the nodes that it has
 // drained.
 func (r *Runner) rollAll(ctx context.Context) error {
+	r.rememberNeighbourLeaders(ctx)
 	if err := r.acceptKnownRestarts(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
 	if err := r.rollBatches(ctx); err != nil {
+		return r.giveUp(ctx, err)
+	}
+	if err := r.checkNeighboursStillLead(ctx, true); err != nil {
 		return r.giveUp(ctx, err)
 	}
 	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now
@@ -513,6 +523,9 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 			}
 		}
 		if err := g.Wait(); err != nil {
+			return err
+		}
+		if err := r.checkNeighboursAfterBatch(ctx, batch); err != nil {
 			return err
 		}
 		notSkipped := slices.DeleteFunc(batch, func(id string) bool { return r.entryOf(id).wasSkipped() })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -71,6 +72,14 @@ func neighboursOf(p *roll.Plan) []string {
 	return slices.DeleteFunc(slices.Clone(p.Options.SharesHosts), func(name string) bool { return len(sharedNodes(p, name)) == 0 })
 }
 
+// clustersOnSameHosts returns all neighbours. A plan names them only if it reboots, so this adds those of the
+// operator's file.
+func (w *Session) clustersOnSameHosts(p *roll.Plan) []string {
+	names := slices.Concat(p.Options.SharesHosts, w.target.Roll.SharesHosts)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // optionsAsNeighbour returns the options for this cluster's part of another cluster's roll. The
 // cluster keeps its own hooks and its limit of refusals. It gets no settle time, because the main
 // roll waits for its own node to settle afterwards.
@@ -103,12 +112,25 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 		return nil, pauseUnstarted(ctx, main, err)
 	}
 	main.Neighbours = map[string]*roll.Runner{}
-	for _, name := range neighboursOf(main.Plan) {
+	main.Watched = map[string]roll.Cluster{}
+	for _, name := range w.clustersOnSameHosts(main.Plan) {
+		hasPart := slices.Contains(neighboursOf(main.Plan), name)
 		n, err := w.openNeighbour(name)
-		if err != nil {
+		if err != nil && hasPart {
 			return nil, pauseUnstarted(ctx, main, err)
 		}
+		if err != nil {
+			warning := fmt.Sprintf("warning: cluster %s is not watched: %v", name, err)
+			main.Say(roll.Event{Event: "note", Roll: main.Roll.ID, Time: time.Now().UTC(), Note: warning})
+			continue
+		}
 		defer n.journal.Close()
+
+		main.Watched[name] = n.cluster
+		if !hasPart {
+			continue
+		}
+
 		part, p, err := n.lockAsNeighbour(ctx, main, w.target.ShortName())
 		if err != nil {
 			return nil, pauseUnstarted(ctx, main, fmt.Errorf("take the lock of cluster %s: %w", name, err))

@@ -17,6 +17,7 @@ type memberStatus struct {
 	StartTime     string `json:"postmaster_start_time"`
 	ServerVersion int    `json:"server_version"`
 	SystemID      string `json:"database_system_identifier"`
+	StoreLastSeen int64  `json:"dcs_last_seen"` // in Unix seconds, by the member's clock
 	Log           struct {
 		Written  uint64 `json:"location"` // only on a primary
 		Received uint64 `json:"received_location"`
@@ -142,6 +143,7 @@ func forbids(prohibition, priority setting) bool {
 // dynamicConfig is the page /config.
 type dynamicConfig struct {
 	LoopWait              setting `json:"loop_wait"` // the seconds between two cycles of a member
+	TTL                   setting `json:"ttl"`       // the seconds for which the leader lock lasts
 	SynchronousMode       setting `json:"synchronous_mode"`
 	SynchronousModeStrict setting `json:"synchronous_mode_strict"`
 	StandbyCluster        struct {

@@ -1,0 +1,139 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"tidal/node/unstable/sleep"
+)
+
+// A roll can harm a neighbour without stopping any of its nodes. For example, Patroni loses its leader if it
+// cannot connect to etcd again. So every roll watches the leaders of its neighbours.
+
+const (
+	// electionPatience is the time for which a neighbour may be without a leader, or silent, when it is asked.
+	electionPatience = 15 * time.Second
+	// neighbourViewLimit limits one look at a neighbour.
+	neighbourViewLimit = 30 * time.Second
+)
+
+// storeClient is a Cluster whose leader may hold its lock in another system.
+type storeClient interface {
+	AwaitStoreContact(ctx context.Context, leader string) (hasStore bool, _ error)
+}
+
+// leadersByGroup has a ready leader for each group of a cluster. Without groups, its only key is "".
+type leadersByGroup map[string]Node
+
+func leadersOf(ctx context.Context, cluster Cluster) (leadersByGroup, error) {
+	ctx, cancel := context.WithTimeout(withoutLinkProbes(ctx), neighbourViewLimit)
+	defer cancel()
+	view, err := cluster.View(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("it cannot be asked: %w", err)
+	}
+
+	leaders := leadersByGroup{}
+	for i := range view.Nodes {
+		n := &view.Nodes[i]
+		isReadyLeader := n.Role == RoleLeader && n.Ready()
+		if isReadyLeader || n.ID == view.MetaLeader {
+			leaders[n.Group] = *n
+		}
+	}
+	if len(leaders) == 0 {
+		return nil, errors.New("it shows no leader that is ready")
+	}
+	return leaders, nil
+}
+
+// rememberNeighbourLeaders notes which neighbours have a leader when a run begins. The others get only a
+// warning, because this roll may be their repair.
+func (r *Runner) rememberNeighbourLeaders(ctx context.Context) {
+	r.neighbourLeaders = map[string]leadersByGroup{}
+	for _, name := range slices.Sorted(maps.Keys(r.Watched)) {
+		leaders, err := leadersOf(ctx, r.Watched[name])
+		if err != nil {
+			r.emit(Event{Event: "note", Note: fmt.Sprintf("warning: cluster %s shares the hosts, and is not watched, because %v", name, err)})
+			continue
+		}
+		r.neighbourLeaders[name] = leaders
+	}
+}
+
+// checkNeighboursAfterBatch is checkNeighboursStillLead between two batches.
+func (r *Runner) checkNeighboursAfterBatch(ctx context.Context, batch []string) error {
+	if len(r.remaining()) == 0 {
+		return nil // The end of the roll has a check of its own.
+	}
+	hasCutConnections := slices.ContainsFunc(batch, func(id string) bool { return !r.entryOf(id).data.LeftRunning })
+	return r.checkNeighboursStillLead(ctx, hasCutConnections)
+}
+
+// checkNeighboursStillLead pauses the roll unless each neighbour that had a leader is known to have one now.
+// With awaitsStore, a leader must also show that it still reaches the store that has its lock.
+func (r *Runner) checkNeighboursStillLead(ctx context.Context, awaitsStore bool) error {
+	for _, name := range slices.Sorted(maps.Keys(r.neighbourLeaders)) {
+		r.emit(Event{Event: "note", Note: "checking that cluster " + name + " keeps its leader"})
+		leaders, err := r.awaitLeaders(ctx, name)
+		if err == nil && awaitsStore {
+			err = r.checkLeadersKeepTheirLocks(ctx, name, leaders)
+		}
+
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			return &TroubleError{
+				Why: fmt.Sprintf("cluster %s shares the hosts and had a leader, but now %v", name, err),
+				Hint: fmt.Sprintf("see `tidal status --cluster %s` and that cluster's logs; an expired client certificate is a common cause. "+
+					"Mend it first, because `tidal roll resume` goes on even if it has no leader", name),
+			}
+		}
+	}
+	return nil
+}
+
+// awaitLeaders returns the leaders of a neighbour, once it has as many as when the run began.
+func (r *Runner) awaitLeaders(ctx context.Context, name string) (leadersByGroup, error) {
+	wanted := len(r.neighbourLeaders[name])
+	deadline := time.Now().Add(electionPatience)
+
+	for {
+		leaders, err := leadersOf(ctx, r.Watched[name])
+		if err == nil && len(leaders) < wanted {
+			err = fmt.Errorf("only %d of its %d groups have one", len(leaders), wanted)
+		}
+		if err == nil || time.Now().After(deadline) || !sleep.For(ctx, settleInterval) {
+			return leaders, err
+		}
+	}
+}
+
+// checkLeadersKeepTheirLocks exists because a leader that has lost its store goes on leading for a while.
+func (r *Runner) checkLeadersKeepTheirLocks(ctx context.Context, name string, leaders leadersByGroup) error {
+	client, mayHaveStore := r.Watched[name].(storeClient)
+	if !mayHaveStore {
+		return nil
+	}
+
+	for _, group := range slices.Sorted(maps.Keys(leaders)) {
+		leader := leaders[group]
+		hasStore, err := client.AwaitStoreContact(ctx, leader.ID)
+		if err != nil {
+			return fmt.Errorf("its node %s %w", leader.ID, err)
+		}
+
+		// The outage may be over already, and the next stop would repeat it. Only a reboot moves this leader on purpose.
+		former := r.neighbourLeaders[name][group]
+		wasInterrupted := leader.ID != former.ID || leader.Incarnation != former.Incarnation
+		if hasStore && wasInterrupted && r.Neighbours[name] == nil {
+			return fmt.Errorf("its node %s leads after a failover or a restart that this roll has not asked for", leader.ID)
+		}
+	}
+	return nil
+}

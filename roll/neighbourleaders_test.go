@@ -1,0 +1,82 @@
+package roll_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"tidal/roll"
+)
+
+// dependentCluster is a neighbour of one node, whose lock is in the rolled cluster.
+type dependentCluster struct {
+	roll.Cluster // A watch calls only the methods below.
+
+	node              roll.Node
+	viewErr, storeErr error
+}
+
+func newDependentCluster() *dependentCluster {
+	return &dependentCluster{node: roll.Node{ID: "x", Role: roll.RoleLeader, Incarnation: "1"}}
+}
+
+func (d *dependentCluster) View(context.Context) (*roll.View, error) {
+	return &roll.View{Nodes: []roll.Node{d.node}}, d.viewErr
+}
+
+func (d *dependentCluster) AwaitStoreContact(context.Context, string) (bool, error) {
+	return true, d.storeErr
+}
+
+func TestRollPausesWhenANeighbourLosesItsLeader(t *testing.T) {
+	for why, fault := range map[string]func(*dependentCluster){
+		"it shows no leader":      func(d *dependentCluster) { d.node.Role = roll.RoleFollower },
+		"no leader that is ready": func(d *dependentCluster) { d.node.Wrong = []string{"it is no primary"} },
+		"it cannot be asked":      func(d *dependentCluster) { d.viewErr = errors.New("refused") },
+		"its node x is cut off":   func(d *dependentCluster) { d.storeErr = errors.New("is cut off") },
+		"a failover or a restart": func(d *dependentCluster) { d.node.Incarnation = "2" },
+	} {
+		for _, restarted := range [][]string{{"b"}, {"b", "c", "a"}} {
+			synctest.Test(t, func(t *testing.T) {
+				rolled := newFakeCluster()
+				neighbour := newDependentCluster()
+				_, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) {
+					r.Watched = map[string]roll.Cluster{"pg": neighbour}
+					r.After = func(_ context.Context, node string) error {
+						if node == restarted[len(restarted)-1] {
+							fault(neighbour)
+						}
+						return nil
+					}
+				})
+
+				wantPause(t, err, why, "tidal status --cluster pg")
+				rolled.wantTouched(t, restarted...)
+			})
+		}
+	}
+}
+
+func TestNeighbourThatHadNoLeaderOnlyGetsAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rolled := newFakeCluster()
+		watched := map[string]roll.Cluster{
+			"healthy":    newDependentCluster(),
+			"leaderless": &dependentCluster{node: roll.Node{ID: "x"}},
+			"silent":     &dependentCluster{viewErr: errors.New("refused")},
+		}
+		if _, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) { r.Watched = watched }); err != nil {
+			t.Fatal(err)
+		}
+
+		for name := range watched {
+			hasWarning := slices.ContainsFunc(rolled.events, func(e roll.Event) bool { return strings.HasPrefix(e.Note, "warning: cluster "+name) })
+			if hasWarning == (name == "healthy") {
+				t.Errorf("cluster %s has a warning: %t", name, hasWarning)
+			}
+		}
+	})
+}
