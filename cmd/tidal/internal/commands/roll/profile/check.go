@@ -95,6 +95,7 @@ func (c Cluster) checkValues(d defaults) error {
 	knownKeys := slices.Collect(maps.Keys(d.values))
 	knownKeys = append(knownKeys, d.optionalValues...)
 	knownKeys = append(knownKeys, valueCheckMemberPorts)
+	knownKeys = append(knownKeys, d.fileSettingKeys()...)
 	slices.Sort(knownKeys)
 
 	for _, key := range slices.Sorted(maps.Keys(c.Values)) {

@@ -86,7 +86,7 @@ func (f *Flags) Definitions() []cli.Flag {
 		&cli.StringSliceFlag{
 			Name:        "shares-hosts",
 			Destination: &f.sharesHosts,
-			Usage:       "`NAME` of another cluster on the same machines, which reboots must respect (may be repeated)",
+			Usage:       "`NAME` of another cluster on the same machines, which rolls must respect (may be repeated)",
 		},
 		&cli.StringFlag{
 			Name:        "ca",

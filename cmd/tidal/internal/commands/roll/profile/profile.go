@@ -20,6 +20,8 @@ var templates embed.FS
 type defaults struct {
 	unit     string
 	minNodes int
+	// peerPort is the usual port between members, if that can have a certificate of its own.
+	peerPort string
 
 	// values are in every recipe of the profile.
 	values map[string]string
@@ -31,19 +33,21 @@ func profiles() map[string]defaults {
 	return map[string]defaults{
 		"etcd": {
 			unit:           "etcd",
+			peerPort:       "2380",
 			minNodes:       3,
 			values:         map[string]string{"port": "2379"},
-			optionalValues: []string{valueScheme, "http_port", "http_scheme"},
+			optionalValues: []string{valueScheme, "http_port", "http_scheme", valuePeerPort},
 		},
 		"nats": {
 			unit:     "nats-server",
+			peerPort: "6222",
 			minNodes: 3,
 			values: map[string]string{
 				"port":           "4222",
 				"monitor_port":   "8222",
 				"monitor_scheme": "http",
 			},
-			optionalValues: []string{valueHandshakeFirst, "canary_stream", "canary_subject"},
+			optionalValues: []string{valueHandshakeFirst, "canary_stream", "canary_subject", valuePeerPort},
 		},
 		"valkey": {
 			unit:           "valkey-server",
@@ -60,7 +64,7 @@ func profiles() map[string]defaults {
 				"pg_user":     "postgres",
 				"pg_database": "postgres",
 			},
-			optionalValues: []string{valueScheme, valueSSLMode, valueCatchUpLimit},
+			optionalValues: []string{valueScheme, valueSSLMode, valueCatchUpLimit, valuePgBouncerPort, valuePgBouncerUnit},
 		},
 	}
 }
@@ -71,6 +75,9 @@ const (
 	valueHandshakeFirst = "handshake_first"
 	valueSSLMode        = "pg_sslmode"
 	valueCatchUpLimit   = "catch_up_limit"
+	valuePeerPort       = "peer_port"
+	valuePgBouncerPort  = "pgbouncer_port"
+	valuePgBouncerUnit  = "pgbouncer_unit"
 )
 
 // valueCheckMemberPorts is an optional value of every profile.
@@ -122,25 +129,26 @@ func Render(c Cluster) (string, error) {
 	if c.Command == "" && c.StatefulSet == "" {
 		c.Unit = cmp.Or(c.Unit, d.unit)
 	}
-	files, err := takeFileSettings(&c)
+	files, err := takeFileSettings(&c, d)
 	if err != nil {
 		return "", err
 	}
 
-	c.Values = c.allValues(d)
-	if err = c.check(d); err != nil {
+	c.Values = c.allValues(d, &files)
+	if err = cmp.Or(c.check(d), c.checkFurtherPorts(&files)); err != nil {
 		return "", err
 	}
 
 	const layout = "recipe.tmpl"
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
-			"quote":        quote,
-			"quoteAll":     quoteAll,
-			"quoteList":    quoteList,
-			"tlsAddresses": c.tlsAddresses,
-			"sshOptions":   func() string { return sshopts.Unattended },
-			"file":         func(key string) string { return files[key] },
+			"quote":         quote,
+			"quoteAll":      quoteAll,
+			"quoteList":     quoteList,
+			"tlsAddresses":  c.tlsAddresses,
+			"sshOptions":    func() string { return sshopts.Unattended },
+			"files":         func() fileSettings { return files },
+			"peerAddresses": c.peerAddresses,
 		}).
 		ParseFS(templates, layout, c.Profile+".tmpl")
 	if err != nil {
@@ -153,10 +161,16 @@ func Render(c Cluster) (string, error) {
 }
 
 // allValues returns the values of the recipe: those of the profile, overridden by those of the user.
-func (c Cluster) allValues(d defaults) map[string]string {
+func (c Cluster) allValues(d defaults, files *fileSettings) map[string]string {
 	values := maps.Clone(d.values)
 	if slices.Contains(d.optionalValues, valueScheme) && c.CA != "" {
 		values[valueScheme] = "https"
+	}
+	if files.PeerCert != "" {
+		values[valuePeerPort] = d.peerPort
+	}
+	if c.Values[valuePgBouncerPort] != "" && c.Unit != "" {
+		values[valuePgBouncerUnit] = "pgbouncer"
 	}
 	maps.Copy(values, c.Values)
 	return values
@@ -175,7 +189,18 @@ func (c Cluster) tlsAddresses() []string {
 	if c.Profile == "patroni" && c.Values[valueSSLMode] != "disable" {
 		addresses = append(addresses, "postgres://{host}:{pg_port}")
 	}
+	if c.Values[valuePgBouncerPort] != "" {
+		addresses = append(addresses, "postgres://{host}:{pgbouncer_port}")
+	}
 	return addresses
+}
+
+// peerAddresses returns the addresses at which tidal can see a node's certificate for its peers.
+func (c Cluster) peerAddresses() []string {
+	if c.Values[valueCheckMemberPorts] == "false" {
+		return nil
+	}
+	return []string{"{host}:{peer_port}"}
 }
 
 // quote returns a text as a TOML string.
