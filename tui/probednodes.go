@@ -71,7 +71,7 @@ func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
 func (rd renderer) probedCells(r *nodeRow) []cell {
 	n := r.probed
 	value := func(probe probed.Probe, text string, st style) cell {
-		if n.Unknown[probe] != "" {
+		if n.IsUnknown(probe) {
 			st = moving
 		} else if r.style == unsure || r.style == bad {
 			st = faint

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 
 	"tidal/node/api"
 	"tidal/node/unstable/clip"
@@ -69,6 +70,8 @@ type Cluster struct {
 	// may be nil.
 	StopsWith func(node string) []string
 
+	memberLooks singleflight.Group // joins the concurrent looks at one node's ports between members
+
 	mu struct {
 		sync.Mutex
 		nodes  map[string]*nodeState
@@ -83,6 +86,8 @@ type observed struct {
 	follows     bool // it does not lead
 	ready       bool
 	group       string
+
+	memberCertificate memberCertificate
 }
 
 // nodeState records the steps taken on a node.

@@ -92,9 +92,10 @@ func (c *Cluster) judge(p *roll.Plan, answers []stopAnswer) roll.Check {
 // questionFor returns the question that the profile must answer before a node of a plan stops.
 func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
 	q := system.Question{
-		Nodes:   append([]string{n.ID}, p.StopsWith(n.ID)...),
-		Excused: p.Excused(),
-		Reboots: p.Options.Reboots(),
+		Nodes:                append([]string{n.ID}, p.StopsWith(n.ID)...),
+		Excused:              p.Excused(),
+		Reboots:              p.Options.Reboots(),
+		DeliversCertificates: p.Options.Certificates != "",
 	}
 
 	// A roll drains no node that is silent, and drains the others only once. So if such a node leads all
@@ -111,7 +112,7 @@ func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
 // the profile foresees. The error is a noAnswerError if it is unknown whether the node may stop.
 func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nodeAnswers bool) (effects system.Effects, err error) {
 	if c.Config.profile != nil {
-		effects, err = c.builtIn().MayStop(ctx, q)
+		effects, err = c.askProfile(ctx, q, nodeAnswers)
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
 		return effects, system.Refuse(c.profileError(refusal).Error(), refusal.Hint)
@@ -123,6 +124,23 @@ func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nod
 	if nodeAnswers && !c.Config.safe.empty() {
 		err = c.probeWithPeer(ctx, c.Config.safe, m)
 	}
+	return effects, err
+}
+
+// askProfile checks the certificates between members, and then the rules of the profile. The handshakes come
+// first because they may be slow, and the answer of the rules must be recent.
+func (c *Cluster) askProfile(ctx context.Context, q system.Question, nodeAnswers bool) (system.Effects, error) {
+	if !nodeAnswers { // A node that is down has no connections to lose.
+		return c.builtIn().MayStop(ctx, q)
+	}
+
+	warnings, err := c.checkCanRejoin(ctx, &q)
+	if err != nil {
+		return system.Effects{}, err
+	}
+
+	effects, err := c.builtIn().MayStop(ctx, q)
+	effects.Warnings = slices.Concat(effects.Warnings, warnings)
 	return effects, err
 }
 

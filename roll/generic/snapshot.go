@@ -1,6 +1,7 @@
 package generic
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -169,6 +170,7 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	out.State, out.Why = n.condition(out.Unknown, interval)
 	n.addLag(&out, interval)
 	n.addCertificate(&out)
+	n.addMemberCertificate(&out)
 	n.addOutdated(&out)
 	return out
 }
@@ -217,10 +219,35 @@ func (n *surveyedNode) addCertificate(out *probed.Node) {
 	switch certificate := n.certificate.value; {
 	case n.certificate.answered.IsZero():
 	case certificate != nil:
-		lifetime := certificate.NotAfter.Sub(certificate.NotBefore)
 		out.Expires = &certificate.NotAfter
-		out.ExpiresSoon = time.Until(certificate.NotAfter) < min(certificateMargin, lifetime/5)
+		out.ExpiresSoon = expiresWithin(certificate, certificateMargin)
 	case out.Reachable:
 		out.Unknown[probed.Certificate] = n.certificate.err.Error()
 	}
+}
+
+// addMemberCertificate completes what addCertificate has found with the ports between members.
+func (n *surveyedNode) addMemberCertificate(out *probed.Node) {
+	if !out.Reachable || n.memberPorts.answered.IsZero() {
+		return
+	}
+	look := &n.memberPorts.value
+	if look.unknown != nil {
+		out.Unknown[probed.MemberPorts] = look.unknown.Error()
+	}
+	if look.firstToExpire == nil {
+		return
+	}
+
+	out.ExpiresSoon = out.ExpiresSoon || look.expiresWithin(certificateMargin)
+	if out.Expires == nil || !look.firstToExpire.NotAfter.After(*out.Expires) {
+		out.Expires = &look.firstToExpire.NotAfter
+		out.ExpiringMemberPort = look.address
+	}
+}
+
+// expiresWithin reports whether a certificate ends within margin, and is also in the last fifth of its life.
+func expiresWithin(certificate *x509.Certificate, margin time.Duration) bool {
+	lifetime := certificate.NotAfter.Sub(certificate.NotBefore)
+	return time.Until(certificate.NotAfter) < min(margin, lifetime/5)
 }

@@ -44,6 +44,7 @@ type surveyedNode struct {
 	state       reading[nodeAnswers]
 	lag         reading[float64]
 	certificate reading[*x509.Certificate]
+	memberPorts reading[memberCertificate]
 	safe        reading[system.Effects]
 	outdated    reading[roll.Outdated]
 }
@@ -141,6 +142,7 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 		n.lag.answered = time.Time{}
 		n.outdated.answered = time.Time{}
 		n.certificate.answered = time.Time{}
+		n.memberPorts.answered = time.Time{}
 	}
 	if hasRestarted || now.Ready() != before.Ready() || now.Role != before.Role {
 		s.mu.changed = time.Now()
@@ -165,6 +167,9 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 		}
 		if !n.state.value.node.Live() {
 			continue
+		}
+		if n.memberPorts.isDue(safeInterval) {
+			n.memberPorts.refreshLocked(tasks, &s.mu, func() (memberCertificate, error) { return c.memberCertificateOf(ctx, n.member), nil })
 		}
 		if !c.Config.lag.empty() && n.lag.isDue(s.interval) {
 			n.lag.refreshLocked(tasks, &s.mu, func() (float64, error) { return c.probeLag(ctx, n.member) })

@@ -34,6 +34,7 @@ const (
 	Safe        Probe = "safe"
 	Outdated    Probe = "outdated"
 	Certificate Probe = "tls.served"
+	MemberPorts Probe = "check_member_ports"
 )
 
 // Cluster is the state of all nodes at one moment.
@@ -82,6 +83,9 @@ type Node struct {
 	// Unsupported says why the profile cannot judge the node at all.
 	Unsupported string `json:"-"`
 
+	// ExpiringMemberPort is the address between members that serves the certificate of Expires, if one does.
+	ExpiringMemberPort string `json:"-"`
+
 	ExpiresSoon bool          `json:"-"`
 	Unsafe      bool          `json:"-"` // The probe safe is the one that forbids the stop.
 	Age         time.Duration `json:"-"` // It is the time since the answer that State comes from.
@@ -98,10 +102,16 @@ func (c *Cluster) Serving() int {
 	return count
 }
 
+// IsUnknown reports whether a probe's value is unknown. The first expiry is known only if that of every port is.
+func (n *Node) IsUnknown(probe Probe) bool {
+	lacksMemberPort := probe == Certificate && n.Unknown[MemberPorts] != ""
+	return n.Unknown[probe] != "" || lacksMemberPort
+}
+
 // Cell returns the text of a probe's value for a table: the value, "?" or "-".
 func (n *Node) Cell(probe Probe, value string) string {
 	switch {
-	case n.Unknown[probe] != "" || (value == "" && n.State == Unknown):
+	case n.IsUnknown(probe) || (value == "" && n.State == Unknown):
 		return "?"
 	case value == "":
 		return "-"

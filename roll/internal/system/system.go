@@ -138,6 +138,8 @@ type Question struct {
 	Excused []string
 	// Reboots is set if the machines of the nodes would restart too.
 	Reboots bool
+	// DeliversCertificates is set if the nodes would stop in order to read new TLS files.
+	DeliversCertificates bool
 }
 
 // Stops reports whether the node is one of those that would stop.

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -31,5 +32,14 @@ func TestRollExcusesOnlyANodeThatItHasDrained(t *testing.T) {
 		if got := report.Nodes[0].State; got != want {
 			t.Errorf("at the step %s the node is %s, want %s", step, got, want)
 		}
+	}
+}
+
+func TestUnknownMemberPortIsAWarningThatNamesItsValue(t *testing.T) {
+	var report Report
+	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving, Unknown: map[probed.Probe]string{probed.MemberPorts: "refused"}}}
+	report.addFindings()
+	if report.Degraded || len(report.Findings) != 1 || !strings.Contains(report.Findings[0].Text, "check_member_ports") {
+		t.Errorf("the findings are %+v", report.Findings)
 	}
 }

@@ -113,7 +113,7 @@ func (r *Report) excuseRestarts() {
 func (r *Report) addFindings() {
 	r.Findings = append([]api.Finding{}, r.clusterFindings()...)
 	for i := range r.Nodes {
-		r.Findings = append(r.Findings, nodeFindings(&r.Nodes[i], r.Time)...)
+		r.Findings = append(r.Findings, r.nodeFindings(&r.Nodes[i])...)
 	}
 	r.Findings = append(r.Findings, r.probeFindings()...)
 	r.Findings = append(r.Findings, r.outdatedFindings()...)
@@ -170,7 +170,7 @@ func (r *Report) clusterFindings() []api.Finding {
 	return out
 }
 
-func nodeFindings(n *probed.Node, now time.Time) []api.Finding {
+func (r *Report) nodeFindings(n *probed.Node) []api.Finding {
 	var out []api.Finding
 	add := func(f api.Finding, text string) {
 		f.Node = n.Node
@@ -190,39 +190,58 @@ func nodeFindings(n *probed.Node, now time.Time) []api.Finding {
 	}
 	switch {
 	case n.Expires == nil:
-	case now.After(*n.Expires):
-		add(api.Finding{Kind: finding.NodeCert, Severe: true}, "serves a certificate that expired at "+n.Expires.Format(time.RFC3339))
+	case r.Time.After(*n.Expires):
+		add(api.Finding{Kind: finding.NodeCert, Severe: true}, "serves a certificate that expired at "+r.expiryText(n))
 	case n.ExpiresSoon:
-		add(api.Finding{Kind: finding.NodeCert, Planned: true}, "serves a certificate that expires at "+n.Expires.Format(time.RFC3339))
+		add(api.Finding{Kind: finding.NodeCert, Planned: true}, "serves a certificate that expires at "+r.expiryText(n))
 	}
 	return out
+}
+
+// expiryText returns the time at which a node's first certificate ends. For a port between members, which
+// the recipe may not mention, it adds that port and the way on.
+func (r *Report) expiryText(n *probed.Node) string {
+	text := n.Expires.Format(time.RFC3339)
+	if n.ExpiringMemberPort == "" {
+		return text
+	}
+	return fmt.Sprintf("%s, to the other members at %s; `tidal certs renew --cluster %s` renews it, with tls.sign under your own authority",
+		text, n.ExpiringMemberPort, shell.Quote(r.Name))
 }
 
 // probeFindings reports the probes that give no answer, and the refusals of the probe safe. Nodes
 // with the same cause share a finding, because a missing program affects them all.
 func (r *Report) probeFindings() []api.Finding {
-	type cause struct{ kind, before, after string }
+	type cause struct {
+		kind, before, after string
+		isWarning           bool
+	}
 	nodesByCause := map[cause][]string{}
 	for _, n := range r.Nodes {
 		if n.State == probed.Restarting {
 			continue
 		}
 		for probe, why := range n.Unknown {
-			key := cause{kindUnknown, "the probe " + string(probe) + " of ", " fails: " + why}
+			key := cause{kind: kindUnknown, before: "the probe " + string(probe) + " of ", after: " fails: " + why}
+			if probe == probed.MemberPorts {
+				key.before = "the certificate between members of "
+				key.after = " is unknown: " + why + `; if this machine cannot reach that port, set the value check_member_ports to "false"`
+				key.isWarning = true
+			}
 			nodesByCause[key] = append(nodesByCause[key], n.Node)
 		}
 		if n.Unsafe {
-			key := cause{finding.AtRisk, "", " may not stop: " + n.WhyNotStop}
+			key := cause{kind: finding.AtRisk, after: " may not stop: " + n.WhyNotStop}
 			nodesByCause[key] = append(nodesByCause[key], n.Node)
 		}
 		if n.NeedsConsent {
-			key := cause{kindLayout, "", " may stop only if you accept that " + n.WhyNotStop}
+			key := cause{kind: kindLayout, isWarning: true, after: " may stop only if you accept that " + n.WhyNotStop}
 			nodesByCause[key] = append(nodesByCause[key], n.Node)
 		}
 	}
 	var out []api.Finding
 	for key, nodes := range nodesByCause {
-		f := api.Finding{Kind: key.kind, Planned: key.kind == kindLayout, Text: key.before + plural.Count(len(nodes), "node") + key.after}
+		f := api.Finding{Kind: key.kind, Planned: key.isWarning, Text: key.before + plural.Count(len(nodes), "node") + key.after}
 		if len(nodes) == 1 {
 			f.Node = nodes[0]
 			f.Text = key.before + "node " + f.Node + key.after

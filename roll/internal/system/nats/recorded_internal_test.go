@@ -63,7 +63,8 @@ func prune(tree any) {
 	kept := strings.Fields(`server_id server_name version connections max_connections cluster gateway name status error
 		routes remote_id remote_name $SYS _meta_ committed applied disabled config store_dir meta_cluster streams
 		account_details id stream_detail storage num_replicas state messages last_seq consumer_detail delivered consumer_seq
-		durable_name ack_policy mem_storage inactive_threshold leader replicas cluster_size current offline active`)
+		durable_name ack_policy mem_storage inactive_threshold leader replicas cluster_size current offline active
+		addr cluster_port tls_required`)
 
 	switch branch := tree.(type) {
 	case []any:

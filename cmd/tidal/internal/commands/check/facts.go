@@ -82,7 +82,7 @@ func (a *app) gatherByProbes(ctx context.Context, t shell.Target) (*facts, error
 			id:    n.Node,
 			ready: n.State == probed.Serving,
 			// A recipe that names no address does not prove that the node has no certificate.
-			certificateUnknown: n.Expires == nil,
+			certificateUnknown: n.Expires == nil || n.IsUnknown(probed.Certificate),
 			certificateEnd:     n.Expires,
 		})
 	}
