@@ -57,21 +57,28 @@ postgresql:
   parameters: {unix_socket_directories: %[3]s, ssl: "on", ssl_ca_file: %[3]s/bundle.crt, ssl_cert_file: %[3]s/tls.crt, ssl_key_file: %[3]s/tls.key}
 `
 
+// postgresPrograms returns the folder of the machine's own PostgreSQL.
+func postgresPrograms(t *testing.T) string {
+	t.Helper()
+	folders, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
+	if len(folders) == 0 {
+		t.Skip("needs PostgreSQL, which is not installed")
+	}
+	return folders[len(folders)-1]
+}
+
 // startPatroni starts three nodes with mutual TLS for the API and for PostgreSQL.
 func startPatroni(t *testing.T) *foreignSystem {
 	t.Helper()
 	etcd := rig.Foreign(t, "etcd")
-	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
-	if len(programs) == 0 {
-		t.Skip("needs PostgreSQL, which is not installed")
-	}
+	programs := postgresPrograms(t)
 	store := rig.FreePorts(t, 2)
 	rig.LaunchForeign(t, etcd, harness.EtcdMember{Name: "a", Data: t.TempDir(), ClientURL: "http://" + store[0], PeerURL: "http://" + store[1]}.Args()...)
 	c, ports := newServices(t, "patroni", 3), portsOf(t, 2)
 	for _, s := range c.all {
 		dir := patroniHome(t, c, s)
 		conf := filepath.Join(dir, "patroni.yml")
-		file(t, conf, fmt.Sprintf(patroniConfig, s.id, s.host, dir, ports[0], ports[1], store[0], programs[len(programs)-1]), 0o644)
+		file(t, conf, fmt.Sprintf(patroniConfig, s.id, s.host, dir, ports[0], ports[1], store[0], programs), 0o644)
 		c.launch(t, s, tool(t, "env"), "HOME="+dir, tool(t, "patroni"), conf)
 	}
 	c.tlsDir = filepath.Join(c.dir, "{node}")

@@ -29,6 +29,7 @@ type service struct {
 	argv     []string
 	user     *syscall.Credential // nil: ours
 	log      string
+	pooler   *service // It is the PgBouncer on the same host, or nil.
 
 	mu     sync.Mutex
 	last   *harness.Process
@@ -132,6 +133,8 @@ func (c *services) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = s.process().Signal(syscall.SIGUSR2)
 	case "kill --kill-who=main --signal=SIGHUP":
 		_ = s.process().Signal(syscall.SIGHUP)
+	case "kill --kill-who=main --signal=SIGHUP pgbouncer":
+		_ = s.pooler.process().Signal(syscall.SIGHUP)
 	case "show --property=MainPID --value":
 		fmt.Fprintln(w, s.pid())
 	case "show --property=LoadState --property=ActiveState":

@@ -52,6 +52,12 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 		return errors.Join(append(failures, err)...)
 	}
 
+	if len(work.nodes) > 0 && len(work.silences) > 0 { // The roll may have ended a silence, by giving the cluster its quorum back.
+		if work, err = s.listWork(ctx, allowed); err != nil {
+			return err
+		}
+	}
+
 	if failures = append(failures, work.silences...); len(failures) > 0 {
 		err = fmt.Errorf("not all certificates are known to be up to date: %w", errors.Join(failures...))
 		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), silenceHint)

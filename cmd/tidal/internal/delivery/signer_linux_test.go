@@ -122,7 +122,7 @@ func TestEverybodyWhoTrustsThePresentCertificateMustTrustTheNewOne(t *testing.T)
 	s.editRecipe(s.ca.signLine(), s.newAuthority("next", nil, 365*day).signLine())
 
 	for _, store := range []string{"a/tls/bundle.crt", "b/tls/bundle.crt", "ca.crt"} {
-		s.tidal(renew+" node/a --force", shell.ExitRefused, store+" would refuse it")
+		s.tidal(renew+" --force node/a", shell.ExitRefused, store+" would refuse it")
 		s.sh("cat next.crt >>" + store)
 	}
 	s.tidal(renew, shell.ExitRefused, "under another root")

@@ -1,0 +1,188 @@
+package interop_test
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// teamLifetimeSeconds leaves a renewal the last 30 s of each certificate.
+const teamLifetimeSeconds = 90
+
+func (a teamAuthority) shortLivedSigner() string {
+	return a.validBetween(0, teamLifetimeSeconds).signer
+}
+
+// runTimerForThreeLifetimes repeats the command of the systemd unit, which must never fail.
+func (c *certifiedSystem) runTimerForThreeLifetimes() {
+	timer := time.NewTicker(3 * time.Second)
+	defer timer.Stop()
+
+	signings := 0
+	for end := time.Now().Add(3 * teamLifetimeSeconds * time.Second); time.Now().Before(end); <-timer.C {
+		code, out, talk := c.tidal(c.t, "certs", "renew", "--cluster", c.profile)
+		if code != 0 {
+			c.t.Errorf("the renewal of %s: exit %d\n%s%s", c.profile, code, out, talk)
+			return
+		}
+		signings += strings.Count(string(talk), "has signed for")
+	}
+
+	c.t.Logf("%s: %d certificates were signed", c.profile, signings)
+	if starts := c.starts(); slices.Max(starts) != 1 {
+		c.t.Errorf("the renewals of %s have restarted nodes: %v", c.profile, starts)
+	}
+}
+
+// reconnectingClient connects anew every two seconds, because an open connection outlives any certificate.
+type reconnectingClient struct {
+	foreignClient
+
+	connect   func() foreignClient
+	connected time.Time
+}
+
+func (r *reconnectingClient) write() error {
+	if time.Since(r.connected) > 2*time.Second {
+		r.close()
+		r.foreignClient = r.connect()
+		r.connected = time.Now()
+	}
+	return r.foreignClient.write()
+}
+
+// wantNoFailedRequest runs a procedure beside one client that stays connected, and two that reconnect.
+func (c *certifiedSystem) wantNoFailedRequest(procedure func()) {
+	loaded := *c.foreignSystem
+	loaded.client = func(n int) foreignClient {
+		if n == 0 {
+			return c.client(n)
+		}
+		return &reconnectingClient{foreignClient: c.client(n), connect: func() foreignClient { return c.client(n) }}
+	}
+
+	cost := loaded.underLoad(c.t, procedure)
+	c.t.Logf("the clients of %s: %s", c.profile, cost)
+	if cost.failed > 0 {
+		c.t.Error("requests have failed")
+	}
+}
+
+func TestEtcdWithTwoAuthoritiesOutlivesItsCertificates(t *testing.T) {
+	tier.SkipBelow(t, tier.Release)
+	t.Parallel()
+	ofClients := newOpenSSLAuthority(t, "clients")
+	ofPeers := newOpenSSLAuthority(t, "peers")
+	etcd := startTeamEtcd(t, ofClients, ofClients.forOneDay(), ofPeers, "--peer-cert-allowed-cn=member")
+
+	etcd.describeWithSigners(ofClients.shortLivedSigner(), ofClients.shortLivedSigner())
+	etcd.wantMessage(7, "peer-ca.crt would refuse it", "renew")
+
+	etcd.describeWithSigners(ofClients.shortLivedSigner(), ofPeers.shortLivedSigner())
+	etcd.wantNoFailedRequest(etcd.runTimerForThreeLifetimes)
+	etcd.checkJournal()
+
+	// A restarted member must be admitted by its peers, and a client must not.
+	etcd.loop(t, etcd.all[:1])
+	if etcd.https(http.MethodGet, etcd.all[0].host+":"+etcd.peerPort+"/version", "") == nil {
+		t.Error("the port for peers admits a client")
+	}
+}
+
+func TestPatroniWithPgBouncerOutlivesItsCertificatesAndThatForEtcd(t *testing.T) {
+	tier.SkipBelow(t, tier.Release)
+	t.Parallel()
+	ofEtcd := newOpenSSLAuthority(t, "etcd")
+	etcd := startTeamEtcd(t, ofEtcd.forOneDay(), ofEtcd.forOneDay(), ofEtcd.forOneDay())
+	patroni := startTeamPatroni(t, etcd, ofEtcd)
+
+	etcd.describeWithSigners(ofEtcd.shortLivedSigner(), ofEtcd.shortLivedSigner())
+	clientTable := exampleOnRenewalPage(t, "(\\[clusters.etcd.tls.clients.patroni][^`]*)")
+	etcd.editRecipe(`\z`, strings.ReplaceAll(clientTable, "/etc/patroni/tls", patroni.tlsDir))
+
+	patroni.wantNoFailedRequest(func() {
+		var timers sync.WaitGroup
+		timers.Go(etcd.runTimerForThreeLifetimes)
+		timers.Go(patroni.runTimerForThreeLifetimes)
+		timers.Wait()
+	})
+	patroni.checkJournal()
+
+	// Patroni must connect to etcd anew, long after its first certificate has expired. A change of its
+	// settings shows that it can, because that is a write to etcd.
+	etcd.certsCommand(0, "renew", "patroni")
+	patroni.certsCommand(0, "renew", "--all")
+	etcd.loop(t, etcd.all)
+	for _, s := range patroni.all {
+		rig.Eventually(t, 30*time.Second, func() error {
+			return patroni.https(http.MethodPatch, patroniAuth+"@"+s.host+":"+patroni.apiPort+"/config", `{"written_by": "`+s.id+`"}`)
+		})
+	}
+}
+
+// poolerConfig has the node's folder, its host, the port of PostgreSQL and that of PgBouncer.
+const poolerConfig = `[databases]
+postgres = host=%[1]s port=%[3]s user=postgres
+[pgbouncer]
+listen_addr = %[2]s
+listen_port = %[4]s
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+client_tls_sslmode = require
+client_tls_cert_file = %[1]s/tls.crt
+client_tls_key_file = %[1]s/tls.key
+`
+
+type teamPatroni struct {
+	*certifiedSystem
+
+	apiPort string
+}
+
+// startTeamPatroni starts three nodes, whose clients connect through PgBouncer, and writes their recipe.
+func startTeamPatroni(t *testing.T, etcd teamEtcd, ofEtcd teamAuthority) teamPatroni {
+	t.Helper()
+	pgbouncer := rig.Foreign(t, "pgbouncer")
+	programs := postgresPrograms(t)
+	authority := newOpenSSLAuthority(t, "postgres")
+	c := newServices(t, "patroni", 3)
+	c.useAuthority(t, authority, authority.forOneDay())
+	ports := portsOf(t, 3)
+
+	for _, s := range c.all {
+		dir := patroniHome(t, c, s)
+		ofEtcd.validBetween(-3600, 2*teamLifetimeSeconds).issue(t, dir+"/etcd-client.pem", dir+"/etcd-client-key.pem", "patroni", s.host)
+		runScript(t, dir, "cp "+ofEtcd.root+" etcd-ca.pem; chown --reference=. etcd-*")
+
+		config := fmt.Sprintf(patroniConfig, s.id, s.host, dir, ports[0], ports[1], s.host+":"+etcd.clientPort, programs)
+		storeTLS := fmt.Sprintf("etcd3: {protocol: https, cacert: %[1]s/etcd-ca.pem, cert: %[1]s/etcd-client.pem, key: %[1]s/etcd-client-key.pem, ", dir)
+		file(t, dir+"/patroni.yml", strings.Replace(config, "etcd3: {", storeTLS, 1), 0o644)
+		c.launch(t, s, tool(t, "env"), "HOME="+dir, tool(t, "patroni"), dir+"/patroni.yml")
+
+		// The user postgres may have no access to the folder of the installed programs.
+		runScript(t, dir, "cp "+pgbouncer+" .")
+		file(t, dir+"/pgbouncer.ini", fmt.Sprintf(poolerConfig, dir, s.host, ports[1], ports[2]), 0o644)
+		s.pooler = &service{id: s.id + "-pgbouncer", user: s.user, log: s.log + ".pgbouncer"}
+		c.launch(t, s.pooler, dir+"/pgbouncer", dir+"/pgbouncer.ini")
+	}
+	c.tlsDir = filepath.Join(c.dir, "{node}")
+
+	system := &foreignSystem{
+		services: c, secrets: []string{"PATRONI_AUTH=" + patroniAuth},
+		client: func(n int) foreignClient { return &postgresWriter{services: c, port: ports[2], at: n} },
+	}
+	patroni := teamPatroni{certifiedSystem: &certifiedSystem{foreignSystem: system, t: t, profile: "patroni"}, apiPort: ports[0]}
+	patroni.shareSSHConnections()
+	patroni.describe("port="+ports[0], "pg_port="+ports[1], "pgbouncer_port="+ports[2], "tls_dir="+c.tlsDir, "tls_sign="+authority.shortLivedSigner())
+	patroni.awaitPlan(t)
+	return patroni
+}
