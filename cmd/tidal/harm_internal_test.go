@@ -292,7 +292,7 @@ const leavesClustersAlone = `serve, proxy, dev, dev status, dev stop, status, cl
 	tables list, tables show, tables usage, tables check, rows get, rows show, rows list, rows watch, rows log, leases list, leases show, leases locks,
 	access list, node list, cluster level, backup keygen, backup run, backup status, backup create, backup list, backup verify,
 	roll init, roll status, roll watch, roll history, roll show, certs enrolled, certs issuer list, certs names list, certs gen, certs ca init,
-	certs issue node, certs issue client, certs csr, certs sign, certs check, certs bundle show, certs bundle add, certs bundle remove,
+	certs issue node, certs issue client, certs csr, certs sign, certs check, certs confirm, certs bundle show, certs bundle add, certs bundle remove,
 	certs export k8s, certs export pem, certs export pkcs12, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
 	config example, config check, config explain, debug bundle, debug identity, debug state, debug log, completion bash, completion zsh, completion fish`
 

@@ -138,6 +138,7 @@ unix_socket_dir =
 auth_type = any
 pool_mode = transaction
 client_tls_sslmode = require
+client_tls_ca_file = %[1]s/bundle.crt
 client_tls_cert_file = %[1]s/tls.crt
 client_tls_key_file = %[1]s/tls.key
 `

@@ -58,7 +58,8 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 		}
 	}
 
-	if failures = append(failures, work.silences...); len(failures) > 0 {
+	failures = append(failures, work.silences...)
+	if len(failures) > 0 {
 		err = fmt.Errorf("not all certificates are known to be up to date: %w", errors.Join(failures...))
 		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), silenceHint)
 	}

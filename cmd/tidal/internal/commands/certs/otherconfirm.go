@@ -30,7 +30,8 @@ func (a *app) confirmCopyCommand() *cli.Command {
 		UsageText: "tidal certs confirm CLIENT [--file FILE | --retired] [--cluster NAME]",
 		Description: "tidal cannot see the clients of a system such as etcd. So certs check and certs renew go by the certificate\n" +
 			"that each client was last known to have. Run this once a client uses its new one.",
-		Flags: append(shell.ConnectFlags(),
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: flagCluster, Usage: "`NAME` of the cluster's context", DefaultText: "TIDAL_CLUSTER, or the current context"},
 			authorityFlag(),
 			&cli.StringFlag{
 				Name:        "file",
@@ -39,21 +40,23 @@ func (a *app) confirmCopyCommand() *cli.Command {
 				Destination: &opts.file,
 			},
 			&cli.BoolFlag{Name: "retired", Usage: "the client no longer exists, so stop watching it", Destination: &opts.retired},
-		),
-		Action: a.bySystem(forTidal, forOther),
+		},
+		Action: func(c *cli.Context) error {
+			if _, err := shell.Args(c, "CLIENT"); err != nil {
+				return err
+			}
+			if opts.retired && opts.file != "" {
+				return shell.Usagef("certs confirm: --file and --retired exclude each other")
+			}
+			return a.bySystem(forTidal, forOther)(c)
+		},
 	}
 }
 
 func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) error {
-	args, err := shell.Args(c, "CLIENT")
+	client := c.Args().First()
+	err := o.checkHasAuthority()
 	if err != nil {
-		return err
-	}
-	client := args[0]
-	if opts.retired && opts.file != "" {
-		return shell.Usagef("certs confirm: --file and --retired exclude each other")
-	}
-	if err = o.checkHasAuthority(); err != nil {
 		return err
 	}
 
