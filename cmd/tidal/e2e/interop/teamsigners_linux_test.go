@@ -20,6 +20,7 @@ func TestSignersOfTheManualRenewARealEtcd(t *testing.T) {
 		"openssl": prepareOpenSSL, "cfssl": prepareCfssl, "vault": prepareVault, "step": prepareStepCA,
 	} {
 		t.Run(program, func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
 			example := strings.ReplaceAll(exampleOnRenewalPage(t, `(?m)^sign = "(`+program+` .*)"$`), "/srv/ca", dir)
 			authority := teamAuthority{root: filepath.Join(dir, "ca.pem"), signer: prepare(t, dir) + example}

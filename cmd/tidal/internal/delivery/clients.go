@@ -81,7 +81,7 @@ func (c *comparison) installAndReload(ctx context.Context) error {
 		return c.confirm(ctx)
 	}
 
-	if c.hasExpired() || c.installed.isUnconfirmed {
+	if c.hasNoWayBack() {
 		return fmt.Errorf("%w; it keeps its new files, and the next renewal repeats the reload", failure)
 	}
 	if err := c.restore(ctx); err != nil {

@@ -47,7 +47,7 @@ func (c *comparison) trustChanges() bool {
 	if c.want.bundle == nil {
 		return false
 	}
-	hasBundle := c.folder.equalsBundle(c.installed.bundles) && c.folder.equalsBundle(c.installed.previous)
+	hasBundle := c.folder.equalsBundle(c.installed.bundles) && c.folder.equalsBundle(c.installed.previousBundles)
 	return !hasBundle || slices.ContainsFunc(c.endpoints, func(e endpoint) bool { return e.checkTrust() != nil })
 }
 

@@ -61,6 +61,11 @@ func (i *inspection) hasExpired() bool {
 	return slices.ContainsFunc(i.endpoints, endpoint.hasExpired)
 }
 
+// hasNoWayBack reports whether an undo would return to an expired certificate.
+func (i *inspection) hasNoWayBack() bool {
+	return i.hasExpired() || slices.ContainsFunc(i.installed.previousChains, hasExpired)
+}
+
 // isStranded reports whether a node makes no handshake, and may make none until it has a new certificate. For
 // example, a restarted member of etcd serves no client while its peers refuse its expired certificate.
 func (i *inspection) isStranded() bool { return i.silence != nil && i.installed.hasExpired() }

@@ -19,8 +19,8 @@ type installedFiles struct {
 	keyBlocks []string
 
 	isUnconfirmed bool
-	// previous has the bundles from before an unconfirmed installation. The node may still use them.
-	previous [][]*x509.Certificate
+	// These are from before an unconfirmed installation. The node may still use them.
+	previousChains, previousBundles [][]*x509.Certificate
 
 	// clockLag is the most by which the machine's clock can be behind ours.
 	clockLag time.Duration
@@ -48,13 +48,13 @@ func (f installedFiles) hasExpired() bool { return slices.ContainsFunc(f.chains,
 func (h holder) readFiles(ctx context.Context) (installedFiles, error) {
 	commands := []string{"check_files"}
 	for _, name := range h.CertFiles {
-		commands = append(commands, command("show", "leaf", name))
+		commands = append(commands, command("show", "leaf", name), command("show_previous", "leaf", name))
 	}
 	for _, name := range h.KeyFiles {
 		commands = append(commands, command("show_key", name))
 	}
 	for _, name := range h.CAFiles {
-		commands = append(commands, command("show", "bundle", name), command("show_previous", name))
+		commands = append(commands, command("show", "bundle", name), command("show_previous", "bundle", name))
 	}
 	output, err := h.run(ctx, append(commands, "show_state")...)
 	if err != nil {
@@ -75,14 +75,19 @@ func (h holder) readFiles(ctx context.Context) (installedFiles, error) {
 // parseInstalled reads the output of the functions in node.sh whose names begin with show.
 func parseInstalled(output string, now time.Time) (installedFiles, error) {
 	var installed installedFiles
-	lists := map[string]*[][]*x509.Certificate{"leaf": &installed.chains, "bundle": &installed.bundles, "previous": &installed.previous}
+	lists := map[string]*[][]*x509.Certificate{
+		"leaf":            &installed.chains,
+		"bundle":          &installed.bundles,
+		"previous-leaf":   &installed.previousChains,
+		"previous-bundle": &installed.previousBundles,
+	}
 
 	for _, section := range strings.Split(output, "\ntidal:")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")
 		kind, argument, _ := strings.Cut(heading, " ")
 
 		switch kind {
-		case "leaf", "bundle", "previous":
+		case "leaf", "bundle", "previous-leaf", "previous-bundle":
 			certificates, err := parseCertificates([]byte(text))
 			if err != nil {
 				return installedFiles{}, fmt.Errorf("%s: %w", argument, err)

@@ -117,6 +117,9 @@ keep_in() {
 begin() {
 	lock
 	check_files
+	find_previous
+	if [ -z "$former" ] && [ -L .tidal/previous ]; then forget_previous; fi
+
 	make_links
 	keep_in original
 	keep_in previous
@@ -144,11 +147,17 @@ forget_previous() {
 	sync .tidal
 }
 
-# Lists the former versions of the files in $former.
+# Lists the former versions of the files in $former. They no longer count once somebody has replaced one
+# of the files, because a former key would not fit that person's certificate.
 find_previous() {
 	former=
 	for name in $names; do
-		if [ -e ".tidal/previous/$name" ]; then former="$former .tidal/previous/$name"; fi
+		[ -e ".tidal/previous/$name" ] || continue
+		if [ ! -L "$name" ]; then
+			former=
+			return
+		fi
+		former="$former .tidal/previous/$name"
 	done
 }
 
@@ -181,8 +190,10 @@ show() {
 	sed -n '/-----BEGIN CERTIFICATE-----/,/-----END /p' "$2"
 }
 
+# show_previous KIND FILE
 show_previous() {
-	if [ -e ".tidal/previous/$1" ]; then show previous ".tidal/previous/$1"; fi
+	find_previous
+	if [ -n "$former" ] && [ -e ".tidal/previous/$2" ]; then show "previous-$1" ".tidal/previous/$2"; fi
 }
 
 # show_key FILE prints only the lines that say how the key is encoded.

@@ -267,3 +267,33 @@ func TestInvalidTablesOfCertificatesAreNamed(t *testing.T) {
 		s.editRecipe(line, reloadLine)
 	}
 }
+
+// leaveUnconfirmed installs and loads new files at node a, and then loses the connection to it.
+func (s *teamSite) leaveUnconfirmed() {
+	const cutOff = `install = 'cat >{home}/script; ! grep -qx -e confirm -e restore {home}/script && sh <{home}/script'`
+	s.editRecipe(`install = "sh"`, cutOff)
+	s.tidal(renew+" node/a", shell.ExitPaused, "tls.install failed")
+	s.editRecipe(cutOff, `install = "sh"`)
+}
+
+func TestLateUndoPutsNoExpiredCertificateBack(t *testing.T) {
+	t.Parallel()
+	s := newTeamSite(t, 100*day)
+	s.leaveUnconfirmed()
+
+	s.editRecipe(reloadLine, `reload = "false"`)
+	s.tidal(renew, shell.ExitPaused, "has expired, and does not return")
+	s.wantFresh("a/tls/tls.crt")
+}
+
+func TestUndoReturnsToFilesThatWereReplacedByHandSinceAKill(t *testing.T) {
+	t.Parallel()
+	s := newTeamSite(t, day)
+	s.leaveUnconfirmed()
+	s.ca.issue("a/tls/tls", "a", day)
+	s.loadAll()
+
+	s.editRecipe(reloadLine, `reload = "false"`)
+	s.tidal(renew+" node/a", shell.ExitPaused, "former files are back")
+	s.sh("diff -x .tidal a/tls a/loaded")
+}

@@ -12,7 +12,7 @@ func (c *change) Undo(ctx context.Context, id string, wasStopped bool) string {
 	switch {
 	case before == nil && !wasStopped, c.cluster.Holds(ctx, c.hold) != nil:
 		return ""
-	case slices.ContainsFunc(before, (*comparison).hasExpired):
+	case slices.ContainsFunc(before, (*comparison).hasNoWayBack):
 		return "its former certificate has expired, and does not return: restart the node yourself once it has the new files"
 	case wasStopped && c.worksWithItsFiles(ctx, id): // The pause has another cause, such as the canary.
 		return ""
