@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"tidal/node/unstable/sleep"
@@ -53,13 +54,6 @@ func (l *writeLedger) write() error {
 	return nil
 }
 
-// forgetWrites makes later checks ignore the writes so far.
-func (l *writeLedger) forgetWrites() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.acknowledged = nil
-}
-
 // awaitWrite tries new writes until one is acknowledged.
 func (l *writeLedger) awaitWrite(limit time.Duration) error {
 	return pollSlowly(limit, l.write)
@@ -88,6 +82,39 @@ func (l *writeLedger) checkWritableAndComplete() error {
 		return fmt.Errorf("the cluster takes no write: %w", err)
 	}
 
+	lost, err := l.lostWrites()
+	if err != nil {
+		return err
+	}
+
+	if len(lost) > 0 {
+		return fmt.Errorf("%d acknowledged writes are lost: %v", len(lost), lost)
+	}
+
+	return nil
+}
+
+// excuseLostWrites makes later checks ignore the writes that are lost already. It is for losses that tidal cannot have
+// caused. For example, NATS 2.9.10 can lose acknowledged writes when the test kills a leader.
+func (l *writeLedger) excuseLostWrites(t *testing.T) {
+	t.Helper()
+
+	lost, err := l.lostWrites()
+	if err != nil {
+		t.Fatalf("the set-up has failed: %v", err)
+	}
+
+	if len(lost) > 0 {
+		t.Logf("the damage itself has lost the writes %v", lost)
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.acknowledged = slices.DeleteFunc(l.acknowledged, func(number int) bool { return slices.Contains(lost, number) })
+}
+
+// lostWrites returns the acknowledged writes that the cluster lacks.
+func (l *writeLedger) lostWrites() ([]int, error) {
 	// The copy precedes the read, so that it has no write that is newer than the answer.
 	l.mu.Lock()
 	acknowledged := slices.Clone(l.acknowledged)
@@ -100,19 +127,8 @@ func (l *writeLedger) checkWritableAndComplete() error {
 		return readErr
 	})
 	if err != nil {
-		return fmt.Errorf("the cluster answers no read: %w", err)
+		return nil, fmt.Errorf("the cluster answers no read: %w", err)
 	}
 
-	var lost []int
-	for _, number := range acknowledged {
-		if !slices.Contains(stored, number) {
-			lost = append(lost, number)
-		}
-	}
-
-	if len(lost) > 0 {
-		return fmt.Errorf("%d of %d acknowledged writes are lost: %v", len(lost), len(acknowledged), lost)
-	}
-
-	return nil
+	return slices.DeleteFunc(acknowledged, func(number int) bool { return slices.Contains(stored, number) }), nil
 }

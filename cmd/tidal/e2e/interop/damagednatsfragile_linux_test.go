@@ -51,7 +51,7 @@ func (j *fragileJudge) checkFragileCase(t *testing.T, drawn fragileCase) error {
 		j.streams = append(j.streams, j.nats.createFragileStream(t, kind, random))
 	}
 
-	if err := j.checkAmongWriters(t, drawn, random); err != nil {
+	if err := j.checkAmongWriters(t, drawn, random); err != nil || drawn.killsServer {
 		return err
 	}
 

@@ -17,6 +17,10 @@ type fragileCase struct {
 	check         func(judge *fragileJudge, t *testing.T, random *rand.Rand) error
 	isUnderWrites bool
 
+	// killsServer gives the case a cluster of its own. After a kill, NATS 2.9.10 may lose writes and consumers, or
+	// never catch up with the metadata, although tidal has stopped nothing.
+	killsServer bool
+
 	// detailSeed decides the rest, such as the streams' accounts and servers.
 	detailSeed uint64
 }
@@ -29,7 +33,7 @@ type fragileStream struct {
 	ledger  *writeLedger
 }
 
-// checkDrawnFragileStreams runs all cases of a seed on one cluster.
+// checkDrawnFragileStreams runs all cases of a seed. Those that kill no server share one cluster.
 func checkDrawnFragileStreams(t *testing.T, version natsVersion, seed uint64) {
 	t.Helper()
 
@@ -37,10 +41,15 @@ func checkDrawnFragileStreams(t *testing.T, version natsVersion, seed uint64) {
 	layout := drawNATSLayout(random)
 	t.Logf("layout: %+v", layout)
 
-	judge := newFragileJudge(t, version.start(t, layout), rig.Binary(t))
+	sharedJudge := newFragileJudge(t, version.start(t, layout), rig.Binary(t))
 
 	for _, drawn := range drawFragileCases(random) {
 		hasPassed := t.Run(drawn.name, func(t *testing.T) {
+			judge := sharedJudge
+			if drawn.killsServer {
+				judge = newFragileJudge(t, version.start(t, layout), rig.Binary(t))
+			}
+
 			if err := judge.checkFragileCase(t, drawn); err != nil {
 				t.Fatal(err)
 			}
@@ -56,9 +65,9 @@ func checkDrawnFragileStreams(t *testing.T, version natsVersion, seed uint64) {
 func drawFragileCases(random *rand.Rand) []fragileCase {
 	cases := []fragileCase{
 		{name: "all-kinds", kinds: fragileStreamKinds, check: (*fragileJudge).checkRollOfAllServers},
-		{name: "peer-killed", kinds: fragileStreamKinds, check: (*fragileJudge).checkConsentTakesNoQuorum},
-		{name: "during-election", check: (*fragileJudge).checkElectionPermitsNoNeededServer},
-		{name: "one-of-two-killed", kinds: []natsStreamKind{twoCopiesInMemory}, check: (*fragileJudge).checkLastCopyIsKept},
+		{name: "peer-killed", kinds: fragileStreamKinds, check: (*fragileJudge).checkConsentTakesNoQuorum, killsServer: true},
+		{name: "during-election", check: (*fragileJudge).checkElectionPermitsNoNeededServer, killsServer: true},
+		{name: "one-of-two-killed", kinds: []natsStreamKind{twoCopiesInMemory}, check: (*fragileJudge).checkLastCopyIsKept, killsServer: true},
 		{name: "holder-frozen", kinds: []natsStreamKind{onlyCopyInMemory}, check: (*fragileJudge).checkFrozenHolderIsRefused},
 		{name: "holder-hidden", kinds: []natsStreamKind{onlyCopyInMemory}, check: (*fragileJudge).checkHiddenHolderIsRefused},
 	}

@@ -75,6 +75,9 @@ type ruleJudge struct {
 	setup    *operatorSetup
 	operator *recipeOperator
 	ledger   *writeLedger
+
+	// restartCount is the number of restarts that all rolls have made so far.
+	restartCount int
 }
 
 // newRuleJudge returns a judge whose recipes come from `roll init` of recipeBinary.
@@ -109,6 +112,9 @@ func (j *ruleJudge) checkCase(t *testing.T, drawn drawnCase, damage boundDamage)
 
 	// If the damage itself blocks writes, then no roll is to blame for that. They are demanded after the repair.
 	takesWrites := j.writeAfterDamage(t)
+	if takesWrites {
+		j.ledger.excuseLostWrites(t)
+	}
 
 	var whileStopped func() error
 	if (drawn.isUnderWrites || j.setup.probesIdleStops) && takesWrites {
@@ -116,6 +122,7 @@ func (j *ruleJudge) checkCase(t *testing.T, drawn drawnCase, damage boundDamage)
 	}
 	j.setup.supervisor.checkWhileStopped(whileStopped)
 
+	restartsBeforeRoll := j.restartCount
 	if err := j.rollAsExpected(t, drawn, damage.expectedRoll, random); err != nil {
 		return err
 	}
@@ -129,6 +136,12 @@ func (j *ruleJudge) checkCase(t *testing.T, drawn drawnCase, damage boundDamage)
 	j.setup.supervisor.reviveAll(t)
 	j.setup.mistakes = operatorMistakes{}
 	repair()
+
+	// If the rolls have stopped nothing and lost nothing, then only the damage and its repair can lose a write now.
+	if takesWrites && j.restartCount == restartsBeforeRoll {
+		awaitServers(t, j.cluster.checkHealth)
+		j.ledger.excuseLostWrites(t)
+	}
 
 	if err := j.ledger.checkWritableAndComplete(); err != nil {
 		return fmt.Errorf("%w: after the repair, %w", errUnsafeStop, err)
@@ -308,6 +321,7 @@ func (j *ruleJudge) awaitRestarts(t *testing.T) ([]*service, error) {
 		}
 
 		restarted = append(restarted, restart.node)
+		j.restartCount++
 	}
 
 	return restarted, nil
