@@ -74,6 +74,7 @@ func (c *Cluster) runTLSCommand(ctx context.Context, certificate Certificate, ke
 	cause := failed.Exit()
 	if key == "sign" { // Signers such as openssl name the cause first, and end with a trace of their library.
 		cause = strings.TrimSuffix(failed.Err.Error()+": "+strings.TrimSpace(failed.Output), ": ")
+		cause = regexp.MustCompile(`(?s)-----BEGIN .*?(-----END [^-]*-----|$)`).ReplaceAllString(cause, "…")
 	}
 	return "", fmt.Errorf("tls.%s failed for %s: %s", key, certificate, shortened(withoutPEM(cause, command.input)))
 }

@@ -92,19 +92,10 @@ func (a answer) checkDates() error {
 
 // checkTrusted requires that whoever trusts the present certificate accepts the new one, in each of its roles.
 func (a answer) checkTrusted() error {
-	isTrustedSomewhere := false
 	for _, store := range a.stores {
-		err := a.verify(store)
-		if err != nil && leadsTo(a.present, store.authorities) {
+		if err := a.verify(store); err != nil && leadsTo(a.present, store.authorities) {
 			return fmt.Errorf("it comes from %q, and those who trust %s would refuse it: %w", a.renewed[0].Issuer, store.place, err)
 		}
-		if err == nil {
-			isTrustedSomewhere = true
-		}
-	}
-
-	if !isTrustedSomewhere {
-		return fmt.Errorf("it comes from %q, which neither the recipe's ca nor any of tls.ca_files trusts", a.renewed[0].Issuer)
 	}
 	return nil
 }

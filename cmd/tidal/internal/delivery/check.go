@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/roll/generic"
 )
 
 // Check judges every certificate that can stop the cluster or a known client. Those for clients must also be
@@ -64,9 +65,15 @@ func (c checker) checkHolder(ctx context.Context, h holder) []*Checked {
 		}
 	}
 
+	var served []*Checked
 	for _, address := range h.Served {
-		all = append(all, c.checkAddress(ctx, h, address, installed))
+		served = append(served, c.checkAddress(ctx, h, address, installed))
 	}
+	if h.Name == "" {
+		c.checkAdmitsRecipe(h, served)
+	}
+	all = append(all, served...)
+
 	for i, chain := range installed.chains {
 		isServed := slices.ContainsFunc(all, func(checked *Checked) bool { return chain[0].Equal(checked.certificate) })
 		if !isServed {
@@ -76,7 +83,32 @@ func (c checker) checkHolder(ctx context.Context, h holder) []*Checked {
 			all = append(all, c.checkAuthorities(h, installed, i)...)
 		}
 	}
+	if h.cluster.Config.HasSigner() {
+		all = append(all, c.checkLoadedTrust(ctx, h, installed)...)
+	}
 	return all
+}
+
+// checkAdmitsRecipe marks the addresses of a node that all refuse the recipe's certificate, because they may refuse
+// other clients too. A single one proves nothing: PostgreSQL, for example, may have an authority of its own for clients.
+func (c checker) checkAdmitsRecipe(h holder, served []*Checked) {
+	isAdmitted := slices.ContainsFunc(served, func(checked *Checked) bool { return checked.refusal == nil })
+	ownIsValid := len(c.folder.client) > 0 && time.Now().Before(c.folder.client[0].Leaf.NotAfter)
+	if isAdmitted || !ownIsValid { // An expired one has an entry of its own.
+		return
+	}
+
+	for _, checked := range served {
+		if checked.stopsClients() {
+			continue
+		}
+		checked.State = pki.StateBroken
+		checked.Problem = fmt.Sprintf("%s refuses the recipe's client certificate: %v", checked.Path, checked.refusal)
+		checked.Hint = "the node's log may show the cause; if you have replaced its trusted authorities, it must read them again"
+		if h.RestartForTrust {
+			checked.Hint += ", which takes a restart"
+		}
+	}
 }
 
 func (h holder) label() string {
@@ -99,6 +131,7 @@ func (c checker) checkAddress(ctx context.Context, h holder, address *url.URL, i
 		return unknown(KindServed, h.Node, address.Host, fmt.Errorf("%s makes no handshake: %w", address.Host, err))
 	}
 	checked := describe(KindServed, h.Node, address.Host, found.chain[0])
+	checked.refusal = found.refusal
 
 	issued := installed.leaves()
 	if c.folder.hasAuthority() {
@@ -115,6 +148,9 @@ func (c checker) checkAddress(ctx context.Context, h holder, address *url.URL, i
 	if err = c.verifyAsClient(h, found, installed); err != nil && !checked.stopsClients() {
 		checked.State = pki.StateBroken
 		checked.Problem = fmt.Sprintf("clients refuse the certificate at %s: %v", address.Host, err)
+		if h.Name != "" && !leadsTo(found.chain, slices.Concat(installed.bundles...)) {
+			checked.Hint = unnamedAuthorityHint
+		}
 	}
 	return checked
 }
@@ -188,16 +224,22 @@ func (c checker) checkAuthorities(h holder, installed installedFiles, at int) []
 		intermediates := slices.DeleteFunc(slices.Clone(chain[1:]), func(ca *x509.Certificate) bool { return ca.CheckSignatureFrom(ca) == nil })
 		for _, ca := range authoritiesAbove(chain[0], slices.Concat(store.authorities, intermediates)) {
 			if slices.ContainsFunc(store.authorities, ca.Equal) {
-				all = append(all, describeAuthority(ca, store.place, renewCommand(h.cluster)))
+				all = append(all, describeAuthority(ca, store.place, h.cluster))
 			}
 		}
 	}
 	return all
 }
 
-func describeAuthority(ca *x509.Certificate, place, renew string) *Checked {
+func describeAuthority(ca *x509.Certificate, place string, cluster *generic.Cluster) *Checked {
+	reading := "have the nodes and clients read it"
+	if cluster.Config.TLS()[0].RestartForTrust {
+		reading = "restart the nodes with `" + restartCommand(cluster) + "` before it expires, because they read it only when they start"
+	}
+
 	checked := describe(kindAuthority, ca.Subject.CommonName, place, ca)
-	checked.Hint = fmt.Sprintf("have the authority %q renewed, and replace it wherever it is trusted; then this renews the chains: %s --all", checked.Name, renew)
+	checked.Hint = fmt.Sprintf("have the authority %q renewed, replace it wherever it is trusted, and %s; then this renews the chains: %s --all",
+		checked.Name, reading, renewCommand(cluster))
 	if checked.State == pki.StateDue && !checked.IsAboutToExpire(time.Now()) { // The last third of an authority's life takes years.
 		checked.State = pki.StateOK
 	}
@@ -208,7 +250,7 @@ func describeAuthority(ca *x509.Certificate, place, renew string) *Checked {
 func withAuthoritiesLast(all []*Checked) []*Checked {
 	var others, authorities []*Checked
 	for _, checked := range all {
-		if checked.Kind != kindAuthority {
+		if checked.Kind != kindAuthority || checked.Silent {
 			others = append(others, checked)
 			continue
 		}

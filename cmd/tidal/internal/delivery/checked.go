@@ -34,6 +34,7 @@ type Checked struct {
 	IsInFolder bool `json:"-"`
 
 	certificate *x509.Certificate
+	refusal     error // The address has refused the recipe's client certificate with it.
 }
 
 func describe(kind, name, path string, certificate *x509.Certificate) *Checked {

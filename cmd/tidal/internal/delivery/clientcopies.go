@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -91,7 +92,21 @@ func (s *System) ConfirmCopy(client, path string) (pki.Entry, error) {
 	if err != nil {
 		return pki.Entry{}, err
 	}
+	if certificate.IsCA || !slices.Contains(rolesOf(certificate), x509.ExtKeyUsageClientAuth) {
+		return pki.Entry{}, refusef("name the file with the client's own certificate",
+			"%s has the certificate of %q, which is an authority or a server, and no client", path, certificate.Subject)
+	}
+	s.warnOfAnotherIdentity(client, certificate)
 	return describe(kindClient, client, path, certificate).Entry, writePrivateFile(s.copyPath(client), certrules.EncodePEM(certificate))
+}
+
+// warnOfAnotherIdentity notices a wrong file, which would hide the client's expiry. The operator may also intend the change.
+func (s *System) warnOfAnotherIdentity(client string, confirmed *x509.Certificate) {
+	former, err := pki.ReadCert(s.copyPath(client))
+	if err == nil && !isSameIdentity(former, confirmed) {
+		s.Notef("warning: client %s had a certificate for %q from %q, and this one is for %q from %q; check that the file is the right one",
+			client, former.Subject, former.Issuer, confirmed.Subject, confirmed.Issuer)
+	}
 }
 
 // RemoveCopy ends the watch over a client that no longer exists.

@@ -31,6 +31,7 @@ func TestClientWhoseReloadFailsKeepsItsFilesOnAllMachines(t *testing.T) {
 
 	s.tidal(renew, shell.ExitDegraded, "tls.reload failed for client app on a.*former files are back")
 	s.sh("cat ?/tls/app.* | cmp - before; rm a/app-fails")
+	s.sh("test -z \"$(grep -rl PRIVATE renewals)\"")
 	s.tidal(check, shell.ExitDegraded, `client +app +due.*: 2 due`)
 
 	s.tidal(renew, shell.ExitOK, "client app on b has its new files")
@@ -94,7 +95,11 @@ func TestClientOfATeamsAuthorityIsWatchedOnceItIsConfirmed(t *testing.T) {
 	s.tidal(confirm+"web", shell.ExitUsage, "--file")
 	s.tidal(confirm+"--file "+s.path("web.crt")+" ../web", shell.ExitUsage, "no name of a client")
 
-	s.tidal(confirm+"--file "+s.path("web.crt")+" web", shell.ExitOK, "")
+	s.tidal(confirm+"--file "+s.path("ca.crt")+" web", shell.ExitRefused, "no client")
+	s.tidal(confirm+"--file "+s.path("a/tls/tls.crt")+" web", shell.ExitRefused, "no client")
+	s.tidal(confirm+"--file "+s.path("operator.crt")+" web", shell.ExitOK, "")
+
+	s.tidal(confirm+"--file "+s.path("web.crt")+" web", shell.ExitOK, `had a certificate for "CN=operator.*is expired`)
 	s.tidal(check, shell.ExitFailed, `client +web +expired`)
 	s.tidal(renew, shell.ExitDegraded, "give client web a new certificate")
 

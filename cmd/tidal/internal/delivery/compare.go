@@ -70,6 +70,9 @@ func (c *comparison) checkDeliverable() error {
 	if !f.hasAuthority() {
 		return nil
 	}
+	if err := c.checkLosesNoKey(); err != nil {
+		return err
+	}
 	if c.want.chain == nil {
 		return c.checkNotExpiredForMove()
 	}

@@ -11,7 +11,7 @@ import (
 	"tidal/pki"
 )
 
-const silenceHint = "each node must run, and each machine have the files that the table tls of the recipe names; then run the command again"
+const silenceHint = "mend that cause, and run the command again; it needs running nodes, and on each machine the files that the recipe names"
 
 // rules holds the points in which a renewal is more lenient than a rotation.
 type rules struct {

@@ -147,6 +147,10 @@ func renewCommand(cluster *generic.Cluster) string {
 	return command("tidal", "certs", "renew", "--cluster", cluster.Config.Name)
 }
 
+func restartCommand(cluster *generic.Cluster) string {
+	return command("tidal", "roll", "--cluster", cluster.Config.Name)
+}
+
 // equalsBundle reports whether each of the bundles has exactly the folder's authorities.
 func (f *folder) equalsBundle(bundles [][]*x509.Certificate) bool {
 	return !slices.ContainsFunc(bundles, func(bundle []*x509.Certificate) bool { return !isSameSet(bundle, f.bundle) })

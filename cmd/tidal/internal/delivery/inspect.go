@@ -70,6 +70,17 @@ func (i *inspection) hasNoWayBack() bool {
 // example, a restarted member of etcd serves no client while its peers refuse its expired certificate.
 func (i *inspection) isStranded() bool { return i.silence != nil && i.installed.hasExpired() }
 
+// checkLosesNoKey refuses a file that has a certificate together with its key, as HAProxy's often do.
+func (i *inspection) checkLosesNoKey() error {
+	for _, name := range i.installed.filesWithKeys {
+		if slices.Contains(i.replacedFiles(), name) {
+			hint := "name separate files for the certificate and the key, and let the command reload write that file from both"
+			return refusef(hint, "%s has a private key beside its certificate, and a delivery would lose that key", i.placeOf(name))
+		}
+	}
+	return nil
+}
+
 // checkFilesApart refuses holders that would overwrite each other's files.
 func checkFilesApart(holders []holder) error {
 	owners := map[string]holder{}

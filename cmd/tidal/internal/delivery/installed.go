@@ -17,6 +17,8 @@ type installedFiles struct {
 	bundles [][]*x509.Certificate // There is one for each of tls.ca_files.
 	// keyBlocks has the types of the PEM blocks in all of tls.key_files, such as "RSA PRIVATE KEY".
 	keyBlocks []string
+	// filesWithKeys names those of tls.cert_files and tls.ca_files that have a private key too.
+	filesWithKeys []string
 
 	isUnconfirmed bool
 	// These are from before an unconfirmed installation. The node may still use them.
@@ -95,6 +97,8 @@ func parseInstalled(output string, now time.Time) (installedFiles, error) {
 			*lists[kind] = append(*lists[kind], certificates)
 		case "key":
 			installed.keyBlocks = append(installed.keyBlocks, strings.Split(strings.TrimSpace(text), "\n")...)
+		case "with-key":
+			installed.filesWithKeys = append(installed.filesWithKeys, argument)
 		case "clock":
 			seconds, err := strconv.ParseInt(argument, 10, 64)
 			if err != nil {

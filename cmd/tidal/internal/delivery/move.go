@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"slices"
-	"strings"
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/node/unstable/certrules"
@@ -113,7 +112,7 @@ func (c *comparison) checkNotExpiredForMove() error {
 }
 
 func (c *comparison) checkPortIsMovable(e endpoint) error {
-	if e.refusesRecipe && len(c.folder.client) > 0 {
+	if e.refusal != nil && len(c.folder.client) > 0 {
 		return refusef(signerInstead, "%s refuses the recipe's client certificate, so it has an authority of its own or admits only certain names, "+
 			"as with etcd's --peer-cert-allowed-cn. The move would either lock out the peers or admit every client", e.address.Host)
 	}
@@ -135,12 +134,11 @@ func (c *comparison) checkMoveCovers(ctx context.Context, port endpoint) error {
 	const lineLength = 64
 	encoded := base64.StdEncoding.EncodeToString(port.chain[0].Raw)
 	end := len(encoded) / lineLength * lineLength
-	output, err := c.run(ctx, command("list_files_with", encoded[end-lineLength:end]))
+	names, err := c.filesWith(ctx, encoded[end-lineLength:end])
 	if err != nil {
 		return err
 	}
 
-	names := strings.FieldsFunc(output, func(r rune) bool { return r == '\n' })
 	if copies := missingFrom(c.replacedFiles(), names); len(copies) > 0 {
 		hint := "add that file and its key to tls.cert_files and tls.key_files, or move it away if nothing reads it; or " + signerInstead
 		return refusef(hint, "%s may serve its certificate from %q in %s, which the recipe does not name", port.address.Host, copies[0], c.Dir)
@@ -165,7 +163,8 @@ func (c *comparison) otherAuthorities() ([]string, error) {
 			}
 		}
 		if len(found) == known {
-			hint := "add that authority's root first: " + command("tidal", "certs", "bundle", "add", "FILE", "--dir", f.dir)
+			hint := "if peers and clients share that authority, add its root first: `" +
+				command("tidal", "certs", "bundle", "add", "FILE", "--dir", f.dir) + "`; otherwise " + signerInstead
 			return nil, refusef(hint, "%s has a certificate of %q, which %s lacks", c, chain[0].Issuer.CommonName, authority.BundleFile(f.dir))
 		}
 	}

@@ -171,6 +171,7 @@ restore() {
 	[ -d .tidal ] || return 0
 	lock
 	find_previous
+	if [ -z "$former" ] && [ ! -w .tidal ]; then return 0; fi # A read-only disk has kept its files.
 	if [ -n "$former" ]; then
 		copy_set current
 		cp -pP --remove-destination $former "$copy"
@@ -188,6 +189,7 @@ show() {
 	[ -f "$2" ] || fail "there is no file $2 in $PWD"
 	heading "$1 $2"
 	sed -n '/-----BEGIN CERTIFICATE-----/,/-----END /p' "$2"
+	if grep -q -e 'PRIVATE KEY-----' -- "$2"; then heading "with-key $2"; fi
 }
 
 # show_previous KIND FILE

@@ -177,7 +177,7 @@ func TestMoveFromAnotherAuthorityNeedsItsRootAndAllPresentNames(t *testing.T) {
 	s.copyByHand("other", "b")
 	s.editRecipe("certs/clients", "other/clients")
 
-	s.tidal(rotate, shell.ExitRefused, "add that authority's root first")
+	s.tidal(rotate, shell.ExitRefused, "add its root first.*tls.sign")
 	s.sh("cat other/bundle.crt >>certs/bundle.crt")
 	s.tidal(rotate, shell.ExitRefused, `valid for "10.1.2.3", and its new one is not`)
 	s.wantUntouched()

@@ -26,8 +26,8 @@ const handshakeLimit = 10 * time.Second
 type endpoint struct {
 	address *url.URL
 	chain   []*x509.Certificate
-	// The server refuses the recipe's client certificate, or demands one that the recipe lacks.
-	refusesRecipe bool
+	// With this alert the server refuses the recipe's client certificate, or demands one that the recipe lacks.
+	refusal error
 	// The server refuses clients of these roots, although they are in the folder's bundle.
 	wronglyRefused []*x509.Certificate
 	// The server accepts clients of these roots, although they have left the bundle.
@@ -77,7 +77,7 @@ func (f *folder) endpointsOf(ctx context.Context, h holder) ([]endpoint, error) 
 // from each authority whose key is in the folder.
 func (f *folder) examine(ctx context.Context, address *url.URL) (endpoint, error) {
 	first, err := shakeHands(ctx, address, f.client...)
-	found := endpoint{address: address, chain: first.Chain, refusesRecipe: first.Refusal != nil}
+	found := endpoint{address: address, chain: first.Chain, refusal: first.Refusal}
 	if err != nil || !first.AsksForCertificate || !f.hasAuthority() {
 		return found, err
 	}

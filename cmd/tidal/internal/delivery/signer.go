@@ -17,6 +17,9 @@ import (
 // longestWaitForClocks limits the wait until every machine takes a new certificate for valid.
 const longestWaitForClocks = time.Minute
 
+const unnamedAuthorityHint = "name the file of its authority in ca_files of its table in the recipe; " +
+	"for peers with an authority of their own, a profile takes --set peer_ca=FILE and --set peer_sign=COMMAND"
+
 // renewWithSigner has tls.sign renew the selected certificates, and delivers them. All are signed and
 // checked before the first is copied, so a failure of the signer leaves every machine unchanged.
 func (s *System) renewWithSigner(ctx context.Context, renewal pki.Renewal, acceptsChanges bool) error {
@@ -30,6 +33,12 @@ func (s *System) renewWithSigner(ctx context.Context, renewal pki.Renewal, accep
 	}
 
 	all := f.inspectAll(ctx, holders)
+	for _, found := range all {
+		if err = f.rememberLoadedTrust(ctx, found); err != nil {
+			return err
+		}
+	}
+
 	selected, err := f.selectForRenewal(all, renewal)
 	if err != nil {
 		return err
@@ -109,6 +118,9 @@ func (i *inspection) checkRecipeFits() error {
 	const ownTable = "give each certificate a table of its own, such as tls.certificates.peer"
 	installed := i.installed.leaf()
 
+	if err := i.checkLosesNoKey(); err != nil {
+		return err
+	}
 	for at, leaf := range i.installed.leaves() {
 		if !isSameIdentity(leaf, installed) {
 			return refusef(ownTable, "%s has different certificates in %s and %s", i, i.CertFiles[0], i.CertFiles[at])
@@ -181,6 +193,13 @@ func (s *System) sign(ctx context.Context, found *inspection, stores []trustStor
 	const signerHint = "nothing was copied; tls.sign must read a signing request from stdin, keep its subject, names and usages, " +
 		"and print the certificate and its chain without a prompt"
 
+	present := found.installed.chains[0]
+	if !slices.ContainsFunc(stores, func(store trustStore) bool { return leadsTo(present, store.authorities) }) {
+		return wantedFiles{}, refusef("nothing was copied; "+unnamedAuthorityHint,
+			"the certificate of %s comes from %q, which neither the recipe's ca nor any of its ca_files trusts, "+
+				"so tidal cannot tell who would refuse a new one", found, present[0].Issuer)
+	}
+
 	request, err := newSigningRequest(found.installed)
 	if err != nil {
 		return wantedFiles{}, refusef("nothing was copied; check tls.key_files", "the certificate of %s cannot be renewed: %v", found, err)
@@ -190,7 +209,7 @@ func (s *System) sign(ctx context.Context, found *inspection, stores []trustStor
 		return wantedFiles{}, refusef(signerHint, "%v", err)
 	}
 
-	signed := answer{present: found.installed.chains[0], stores: stores, now: time.Now()}
+	signed := answer{present: present, stores: stores, now: time.Now()}
 	signed.renewed, err = chainInAnswer(output, request.publicKey, signed.present)
 	if err == nil {
 		err = signed.checkUsable()

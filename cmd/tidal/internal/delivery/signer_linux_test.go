@@ -2,6 +2,7 @@ package delivery_test
 
 import (
 	"crypto/x509"
+	"os"
 	"reflect"
 	"testing"
 	"time"
@@ -107,7 +108,8 @@ func TestSignerThatFailsLeavesEveryNodeUnchanged(t *testing.T) {
 	for line, reason := range map[string]string{
 		"sign = 'sleep 600'\nsign_limit = '50ms'":          "did not end within 50ms",
 		"sign = 'echo sealed >&2; echo trace >&2; exit 2'": "exit status 2: sealed",
-		"sign = 'cat'": "holds no certificate",
+		"sign = 'cat; echo sealed; exit 2'":                "exit status 2: … sealed",
+		"sign = 'cat'":                                     "holds no certificate",
 	} {
 		s.editRecipe(s.ca.signLine(), line)
 		s.tidal(renew, shell.ExitRefused, reason)
@@ -134,6 +136,51 @@ func TestEverybodyWhoTrustsThePresentCertificateMustTrustTheNewOne(t *testing.T)
 	s.sh("tee ca.crt a/tls/bundle.crt b/tls/bundle.crt <unrelated.crt")
 	s.tidal(renew+" --force", shell.ExitRefused, "neither the recipe's ca nor")
 	s.wantUntouched()
+}
+
+func TestPeersWhoseAuthorityTheRecipeLacksGetNoCertificateOfAnother(t *testing.T) {
+	t.Parallel()
+	s := newTeamSite(t, day)
+	s.servePeers(s.newAuthority("peers", nil, 365*day), day)
+	s.addToRecipe(peerTable)
+	s.editRecipe(`ca_files = ["peer-ca.crt"]`, "")
+
+	s.tidal(check, shell.ExitFailed, "broken.*peer_ca")
+	s.tidal(renew+" --all --force", shell.ExitRefused, `node a \(peer\) comes from "CN=peers".*peer_ca`)
+	s.wantUntouched()
+}
+
+func TestFileWithACertificateAndItsKeyIsNotReplaced(t *testing.T) {
+	t.Parallel()
+	for _, s := range []*site{newSite(t, 70*day), newTeamSite(t, 70*day).site} {
+		s.sh("for n in a b; do cat $n/tls/tls.crt $n/tls/tls.key >$n/tls/both.pem; done")
+		s.editRecipe(reloadLine, reloadLine+"\ncert_files = ['tls.crt', 'both.pem']")
+
+		s.tidal(renew, shell.ExitRefused, "both.pem has a private key")
+		s.wantUntouched()
+	}
+}
+
+func TestRenewedFilesKeepTheirOwner(t *testing.T) {
+	t.Parallel()
+	if os.Getuid() != 0 {
+		t.Skip("only root can give a file to another user")
+	}
+	s := newTeamSite(t, 70*day)
+	s.sh("chown 4711:4712 a/tls/tls.key")
+
+	s.tidal(renew, shell.ExitOK, "")
+	s.sh("test $(stat -Lc %u:%g a/tls/tls.key) = 4711:4712")
+}
+
+func TestYoungCertificateWithAnExpiredIntermediateIsRenewed(t *testing.T) {
+	t.Parallel()
+	s := newTeamSite(t, day)
+	s.newAuthority("expired", s.ca, -day).issue("a/tls/tls", "a", day, x509.ExtKeyUsageServerAuth)
+	s.sh("cat expired.crt >>a/tls/tls.crt")
+	s.loadAll()
+
+	s.tidal(renew, shell.ExitOK, "has signed for node a")
 }
 
 func TestIntermediateIsKeptAndWatched(t *testing.T) {

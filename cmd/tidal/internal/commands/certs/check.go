@@ -294,7 +294,12 @@ func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files
 	}
 }
 
-func shortSerial(serial string) string { return serial[:min(shownSerial, len(serial))] }
+func shortSerial(serial string) string {
+	if strings.HasPrefix(serial, strings.Repeat("0", shownSerial)) { // Other authorities may count from 1.
+		return serial[len(serial)-shownSerial:]
+	}
+	return serial[:min(shownSerial, len(serial))]
+}
 
 func (a *app) printChecked(report *checkReport, format string) error {
 	if format == shell.FormatJSON {

@@ -50,6 +50,10 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 		return err
 	}
 
+	if o.hasSigner() {
+		o.system.NoteUnnamedFiles(c.Context)
+	}
+
 	var progress delivery.Progress
 	if o.system.Dir != "" && !o.hasSigner() {
 		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)

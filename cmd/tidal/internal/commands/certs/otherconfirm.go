@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
 )
 
 // confirmCopyOptions holds the flags of `certs confirm`.
@@ -72,6 +73,10 @@ func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) erro
 	if err != nil {
 		return err
 	}
-	o.Notef("client %s has the certificate %s, which expires on %s", client, shortSerial(entry.Serial), entry.NotAfter.Format(time.DateOnly))
+	o.Notef("client %s has the certificate %s from %q, which expires on %s",
+		client, shortSerial(entry.Serial), entry.Issuer, entry.NotAfter.Format(time.DateOnly))
+	if entry.State != pki.StateOK {
+		o.Notef("warning: that certificate is %s", entry.State)
+	}
 	return nil
 }
