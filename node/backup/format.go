@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"sync"
 	"time"
 
 	"tidal/node/api"
@@ -145,6 +146,16 @@ func (c *Contents) record(r remark) {
 
 // Progress periodically receives the number of completed rows of a table. It may be nil.
 type Progress func(table string, rows int64)
+
+// oneAtATime returns a Progress that is safe for concurrent use.
+func (p Progress) oneAtATime() Progress {
+	var mu sync.Mutex
+	return func(table string, rows int64) {
+		mu.Lock()
+		defer mu.Unlock()
+		p.report(table, rows)
+	}
+}
 
 func (p Progress) report(table string, rows int64) {
 	if p != nil {

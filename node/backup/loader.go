@@ -16,8 +16,8 @@ import (
 // unnamedRestore is the id in the marks of a Restoration without an ID.
 const unnamedRestore = "unnamed"
 
-// loader restores one table, in three steps: check, closeTable and fillAndOpen. A restore takes each
-// step for all of its tables before the next. It can be interrupted anywhere, because check finds
+// loader restores one table, in four steps: it checks, closes, fills and opens it. A restore checks and
+// closes all of its tables before it fills the first. It can be interrupted anywhere, because check finds
 // out from the table's rows and its mark how far an earlier run has come.
 //
 // Two things can close a table. The restore mark in the metadata closes a table of either kind from
@@ -87,21 +87,8 @@ func (l *loader) checkContent(ctx context.Context) error {
 	return err
 }
 
-// closeTable creates and closes a table that lacks something, as far as the cluster can do that.
-func (l *loader) closeTable(ctx context.Context) (err error) {
-	switch {
-	case l.kept, l.loaded:
-		return nil
-	case l.cluster.closesTables():
-		err = l.markClosed(ctx)
-	case l.History != "":
-		err = l.createOpen(ctx)
-	}
-	if err != nil || l.History == "" {
-		return err
-	}
-	return l.beginLoad(ctx)
-}
+// lacksRows reports whether this run has to fill the table. An empty history table counts, for the sake of its revision.
+func (l *loader) lacksRows() bool { return !l.kept && !l.loaded }
 
 func (l *loader) createOpen(ctx context.Context) (err error) {
 	if !l.exists() {
@@ -110,19 +97,22 @@ func (l *loader) createOpen(ctx context.Context) (err error) {
 	return err
 }
 
-// markClosed creates the table closed, or closes the existing one.
-func (l *loader) markClosed(ctx context.Context) (err error) {
-	if !l.exists() {
-		settings := api.TableSettings{Replicas: l.Replicas, History: l.History, Restore: l.id}
-		l.target, _, err = l.cl.PutTable(ctx, l.Name, settings)
-		if api.CodeOf(err) != api.CodeTableExists {
-			return err
-		}
-		// An application has created it since the check.
-		if l.target, err = l.cl.Table(ctx, l.Name); err != nil {
-			return err
-		}
+// createClosed creates the table closed, unless it exists.
+func (l *loader) createClosed(ctx context.Context) (err error) {
+	if l.exists() {
+		return nil
 	}
+
+	settings := api.TableSettings{Replicas: l.Replicas, History: l.History, Restore: l.id}
+	l.target, _, err = l.cl.PutTable(ctx, l.Name, settings)
+	if api.CodeOf(err) == api.CodeTableExists { // An application has created it since the check.
+		l.target, err = l.cl.Table(ctx, l.Name)
+	}
+	return err
+}
+
+// markClosed closes an existing table, unless this restore has done so.
+func (l *loader) markClosed(ctx context.Context) (err error) {
 	before := l.target.Restore
 	l.target.Restore = api.RestoreMark{ID: l.id, Closed: true}
 	if before == l.target.Restore {
@@ -139,19 +129,29 @@ func (l *loader) markClosed(ctx context.Context) (err error) {
 	return nil
 }
 
-// fillAndOpen gives the table the rows and the settings that it lacks, and opens it.
-func (l *loader) fillAndOpen(ctx context.Context) (err error) {
-	switch {
-	case l.kept, l.completedEarlier():
-		return nil
-	case l.loaded:
-	case l.History != "":
-		err = l.loadHistory(ctx)
-	default:
-		err = l.loadRows(ctx)
+// fill writes the batches, which have the rows that the table lacks.
+func (l *loader) fill(ctx context.Context, batches <-chan batch) error {
+	if l.History != "" {
+		return l.loadHistory(ctx, batches)
 	}
-	if err != nil {
+	if err := l.loadRows(ctx, batches); err != nil || !l.target.Restore.Closed {
 		return err
+	}
+
+	// markOpen needs the position, and no import has told that of an empty table. Here it delays no other table.
+	return l.learnPosition(ctx)
+}
+
+// open gives a filled table the settings that it lacks, and opens it.
+func (l *loader) open(ctx context.Context) (err error) {
+	if l.kept || l.completedEarlier() {
+		return nil
+	}
+
+	if l.History != "" && !l.loaded && !l.Closed {
+		if err = l.endLoad(ctx); err != nil {
+			return err
+		}
 	}
 	for _, setting := range tableSettings() {
 		if err = setting.restore(ctx, l); err != nil {

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"compress/flate"
-	"compress/gzip"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -14,6 +12,9 @@ import (
 	"hash"
 	"io"
 	"slices"
+
+	"github.com/klauspost/compress/flate"
+	"github.com/klauspost/compress/gzip"
 
 	"tidal/node/api"
 )
@@ -48,42 +49,52 @@ type parser struct {
 
 	raw     *bufio.Reader // the file
 	in      *bufio.Reader // its lines
-	sum     hash.Hash     // of the lines before line
+	sum     hash.Hash     // of the lines before line; nil unless the parser verifies the backup
 	line    []byte
 	number  int    // line number
 	pending bool   // line is read, and not yet parsed
 	key     string // of the current table's last row
 }
 
-// newParser reads the header of a backup, which may have been decompressed.
+// newParser reads the header of a backup that was verified before. So it does not compute the checksum again.
 func newParser(r io.Reader) (*parser, error) {
-	p := &parser{raw: bufio.NewReaderSize(r, bufferSize), sum: sha256.New(), discarded: map[string]int{}}
-	p.in = p.raw
-	if start, _ := p.raw.Peek(len(gzipMagic)); string(start) == gzipMagic { // the next Peek reports an error
-		p.in = bufio.NewReaderSize(&members{raw: p.raw}, bufferSize)
+	raw := bufio.NewReaderSize(r, bufferSize)
+	p := &parser{raw: raw, in: raw, discarded: map[string]int{}}
+	if isCompressed(raw) {
+		p.in = bufio.NewReaderSize(&members{raw: raw}, bufferSize)
 	}
+	return p, p.readHeader()
+}
+
+// isCompressed is false for a backup that somebody has decompressed.
+func isCompressed(raw *bufio.Reader) bool {
+	start, _ := raw.Peek(len(gzipMagic)) // the next Peek reports an error
+	return string(start) == gzipMagic
+}
+
+func (p *parser) readHeader() error {
 	switch start, err := p.in.Peek(len(magic)); {
 	case err != nil && !errors.Is(err, io.EOF):
-		return nil, p.readError(err)
+		return p.readError(err)
 	case len(start) == 0:
-		return nil, fmt.Errorf("%w: it is empty", ErrNotBackup)
+		return fmt.Errorf("%w: it is empty", ErrNotBackup)
 	case string(start) != magic:
-		return nil, fmt.Errorf("%w: it begins with %q", ErrNotBackup, start)
+		return fmt.Errorf("%w: it begins with %q", ErrNotBackup, start)
 	}
 	if err := p.readLine(); err != nil {
-		return nil, err
+		return err
 	}
 	switch err := json.Unmarshal(p.line, &p.header); {
 	case p.header.Format > Format:
-		return nil, fmt.Errorf("%w: it has format %d, and this release reads up to format %d", ErrNewer, p.header.Format, Format)
+		return fmt.Errorf("%w: it has format %d, and this release reads up to format %d", ErrNewer, p.header.Format, Format)
 	case err != nil:
-		return nil, p.damaged("%v", err)
+		return p.damaged("%v", err)
 	case p.header.Format < 1:
-		return nil, p.damaged("there is no format %d", p.header.Format)
+		return p.damaged("there is no format %d", p.header.Format)
 	case bytes.HasSuffix(p.line, []byte("\r\n")):
-		return nil, p.damaged("its line endings were converted to CRLF")
+		return p.damaged("its line endings were converted to CRLF")
 	}
-	return p, nil
+	return nil
 }
 
 // nextTable skips the rest of the current table. It returns false after the trailer.
@@ -105,6 +116,8 @@ func (p *parser) nextTable() (bool, error) {
 		switch {
 		case err != nil:
 			return false, p.damaged("%v", err)
+		case record.SHA256 != "" && p.sum == nil:
+			return false, nil
 		case record.SHA256 != "":
 			return false, p.finish(record.SHA256)
 		case record.Access != nil:
@@ -252,7 +265,9 @@ func (p *parser) finish(want string) error {
 }
 
 func (p *parser) readLine() error {
-	p.sum.Write(p.line)
+	if p.sum != nil {
+		p.sum.Write(p.line)
+	}
 	p.line = p.line[:0]
 	p.number++
 	for {
@@ -286,10 +301,17 @@ func (p *parser) damaged(format string, args ...any) error {
 
 // verify reads a whole backup and returns its contents, without the size.
 func verify(r io.Reader) (Contents, error) {
-	p, err := newParser(r)
-	if err != nil {
+	raw := bufio.NewReaderSize(r, bufferSize)
+	p := &parser{raw: raw, in: raw, sum: sha256.New(), discarded: map[string]int{}}
+	if isCompressed(raw) {
+		lines := startReadAhead(&members{raw: raw})
+		defer lines.stop()
+		p.in = bufio.NewReaderSize(lines, bufferSize)
+	}
+	if err := p.readHeader(); err != nil {
 		return Contents{}, err
 	}
+
 	c := Contents{Header: p.header.Header, Excluded: p.header.Excluded, Tables: []Table{}}
 	for {
 		more, err := p.nextTable()

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -87,7 +89,7 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 	if err != nil {
 		return nil, granted, err
 	}
-	loaders, err := c.checkTables(ctx, cl, cluster, progress)
+	loaders, err := c.checkTables(ctx, cl, cluster, progress.oneAtATime())
 	if err != nil {
 		return nil, granted, fmt.Errorf("nothing was written: %w", err)
 	}
@@ -166,28 +168,73 @@ func (r *Restoration) checkTables(ctx context.Context, cl *client.Client, cluste
 	return loaders, nil
 }
 
-// restoreTables closes all tables, and then fills and opens one after the other.
+// restoreTables closes all tables, and then fills and opens them.
 func (r *Restoration) restoreTables(ctx context.Context, cl *client.Client, cluster *targetCluster, loaders []*loader) ([]Restored, error) {
-	for _, l := range loaders {
-		if err := l.closeTable(ctx); err != nil {
-			return nil, fmt.Errorf("close table %s: %w", l.Name, err)
+	if !cluster.closesTables() {
+		return r.restoreOpenTables(ctx, cl, loaders)
+	}
+
+	incomplete := slices.DeleteFunc(slices.Clone(loaders), func(l *loader) bool { return !l.lacksRows() })
+	if err := closeEach(ctx, incomplete, concurrentTables, (*loader).createClosed); err != nil {
+		return nil, err
+	}
+	if err := closeEach(ctx, incomplete, 1, (*loader).markClosed); err != nil { // It may read the sources again.
+		return nil, err
+	}
+	if err := closeEach(ctx, withHistory(incomplete), concurrentTables, (*loader).beginLoad); err != nil {
+		return nil, err
+	}
+
+	// A table should open under the default limits.
+	if err := r.restoreDefaults(ctx, cl); err != nil {
+		return nil, err
+	}
+	return fillAndOpenTables(ctx, loaders, concurrentTables)
+}
+
+// restoreOpenTables is for a cluster that can close only history tables. Clients see the others grow, so it fills one
+// after the other.
+func (r *Restoration) restoreOpenTables(ctx context.Context, cl *client.Client, loaders []*loader) ([]Restored, error) {
+	incomplete := slices.DeleteFunc(withHistory(loaders), func(l *loader) bool { return !l.lacksRows() })
+	err := closeEach(ctx, incomplete, 1, func(l *loader, ctx context.Context) error {
+		if err := l.createOpen(ctx); err != nil {
+			return err
 		}
+		return l.beginLoad(ctx)
+	})
+	if err != nil {
+		return nil, err
 	}
-	// A table should open under the default limits. They would hinder the filling of an open table, though.
-	if cluster.closesTables() {
-		if err := r.restoreDefaults(ctx, cl); err != nil {
-			return nil, err
-		}
+
+	results, err := fillAndOpenTables(ctx, loaders, 1)
+	if err != nil {
+		return results, err
 	}
-	results := []Restored{}
-	for _, l := range loaders {
-		if err := l.fillAndOpen(ctx); err != nil {
-			return results, fmt.Errorf("table %s is incomplete after %d rows: %w", l.Name, l.present+l.written, err)
-		}
-		results = append(results, l.result())
-	}
-	if cluster.closesTables() {
-		return results, nil
-	}
+
+	// The default limits come last, because they would hinder the filling of an open table.
 	return results, r.restoreDefaults(ctx, cl)
+}
+
+func withHistory(loaders []*loader) []*loader {
+	return slices.DeleteFunc(slices.Clone(loaders), func(l *loader) bool { return l.History == "" })
+}
+
+// closeEach takes one step of closing for each table, up to sideBySide at a time. It begins no step after a failure.
+func closeEach(ctx context.Context, loaders []*loader, sideBySide int, step func(*loader, context.Context) error) error {
+	steps, unfailed := errgroup.WithContext(ctx)
+	steps.SetLimit(sideBySide)
+
+	for _, l := range loaders {
+		steps.Go(func() error {
+			err := unfailed.Err()
+			if err == nil {
+				err = step(l, ctx)
+			}
+			if err != nil {
+				return fmt.Errorf("close table %s: %w", l.Name, err)
+			}
+			return nil
+		})
+	}
+	return steps.Wait()
 }

@@ -84,8 +84,8 @@ func (l *loader) headRows(yield func(api.Change, error) bool) {
 	}
 }
 
-// loadHistory writes what a history table lacks, and ends its load.
-func (l *loader) loadHistory(ctx context.Context) error {
+// loadHistory writes the leases and the rows that a history table lacks.
+func (l *loader) loadHistory(ctx context.Context, batches <-chan batch) error {
 	for terms := range slices.Chunk(l.Leases, api.MaxChanges) {
 		var lines []byte
 		for _, term := range terms {
@@ -95,10 +95,11 @@ func (l *loader) loadHistory(ctx context.Context) error {
 			return err
 		}
 	}
-	err := l.inBatches(l.headRows, func(b batch) error { return l.cl.Load(ctx, l.Name, b.lines) })
-	if err != nil || l.Closed {
-		return err
-	}
+	return l.writeBatches(ctx, batches, func(b batch) error { return l.cl.Load(ctx, l.Name, b.lines) })
+}
+
+// endLoad gives a history table a revision that it never had.
+func (l *loader) endLoad(ctx context.Context) error {
 	// A node tells the time, as one did for the source. The table, or an earlier one of its name, may have come further.
 	e, err := l.exportTarget(ctx)
 	if err != nil {

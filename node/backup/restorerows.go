@@ -11,9 +11,6 @@ import (
 	"tidal/node/client"
 )
 
-// batchBytes is the size at which a restore sends a batch. Even with one more line it is below api.MaxBatch.
-const batchBytes = 512 << 10
-
 // concurrentPuts is the number of puts in flight when rows are written one by one. client.Options.Streams
 // makes them cheaper.
 const concurrentPuts = 256
@@ -76,16 +73,16 @@ func (l *loader) matchPrefix(have Rows, want *cursor) error {
 }
 
 // loadRows writes the rows that a table without history lacks.
-func (l *loader) loadRows(ctx context.Context) error {
+func (l *loader) loadRows(ctx context.Context, batches <-chan batch) error {
 	if l.target.Restore.Closed { // neither clients nor limits are in the way
-		return l.inBatches(l.Rows, func(b batch) error { return l.writeClosed(ctx, b) })
+		return l.writeBatches(ctx, batches, func(b batch) error { return l.writeClosed(ctx, b) })
 	}
 	err := l.createOpen(ctx)
 	if err == nil {
 		err = l.liftLimits(ctx)
 	}
 	if err == nil {
-		err = l.inBatches(l.Rows, func(b batch) error { return l.write(ctx, b) })
+		err = l.writeBatches(ctx, batches, func(b batch) error { return l.write(ctx, b) })
 	}
 	if err != nil && l.lifted { // the next run would take the lifted limits for the table's own
 		_, _ = l.cl.SetLimits(context.WithoutCancel(ctx), l.Name, l.target.Limits.Change()) // the first error says more
@@ -103,45 +100,6 @@ func (l *loader) liftLimits(ctx context.Context) error {
 	none := new(api.NoLimit)
 	_, err = l.cl.SetLimits(ctx, l.Name, api.LimitsChange{Size: none, Writes: none, Reads: none})
 	return err
-}
-
-// inBatches passes the rows that the table lacks to write, and counts them.
-func (l *loader) inBatches(rows Rows, write func(batch) error) error {
-	var b batch
-	flush := func() error {
-		if err := write(b); err != nil {
-			return err
-		}
-		l.last = b.last
-		l.written += b.rows
-		b = batch{}
-		l.progress.report(l.Name, l.present+l.written)
-		return nil
-	}
-	for row, err := range rows {
-		if err != nil {
-			return err
-		}
-		if row.Key <= l.last {
-			continue
-		}
-		b = batch{api.AppendChange(b.lines, &row), b.rows + 1, row.Key}
-		if b.rows == api.MaxChanges || len(b.lines) >= batchBytes {
-			if err := flush(); err != nil {
-				return err
-			}
-		}
-	}
-	if b.rows == 0 {
-		return nil
-	}
-	return flush()
-}
-
-type batch struct {
-	lines []byte
-	rows  int64
-	last  string // key
 }
 
 // write appends a batch to the table, unless another client has written to the keys that remain.

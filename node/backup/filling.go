@@ -1,0 +1,161 @@
+package backup
+
+// This file fills the tables of a restore, and opens them. Three kinds of work overlap:
+//
+//   - One goroutine reads the sources, one after the other, because they may share a file. It cuts them into batches.
+//   - Each table that is being filled has a goroutine that writes its batches, one at a time. So an interrupted
+//     table always holds the first rows of its source.
+//   - The caller's goroutine opens the filled tables, in the order of the sources.
+//
+// A large table keeps the reader busy, so only small tables are filled side by side.
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"tidal/node/api"
+)
+
+const (
+	// batchBytes is the size at which a restore sends a batch. Even with one more line it is below api.MaxBatch.
+	batchBytes = 512 << 10
+
+	// concurrentTables is the number of tables on which a restore works at a time. It bounds the memory, because each
+	// of them holds one batch.
+	concurrentTables = 16
+)
+
+// batch holds consecutive rows as the lines of an import, or else the error that has ended their source.
+type batch struct {
+	lines []byte
+	rows  int64
+	last  string // key
+	err   error
+}
+
+// filling is a table whose rows are being written.
+type filling struct {
+	*loader
+
+	outcome chan error // It gets one value, when the table has all rows or has failed.
+}
+
+// fillAndOpenTables returns the results of the tables that it has opened. sideBySide limits the tables that are being
+// filled or wait for their turn to open.
+func fillAndOpenTables(ctx context.Context, loaders []*loader, sideBySide int) ([]Restored, error) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+
+	fillings := make(chan filling, sideBySide-1)
+	workers.Go(func() { beginFillings(working, loaders, fillings, &workers) })
+
+	results := []Restored{}
+	for f := range fillings {
+		err := <-f.outcome
+		if err == nil {
+			err = f.open(ctx)
+		}
+		if err != nil {
+			return results, f.incomplete(err)
+		}
+		results = append(results, f.result())
+	}
+
+	if len(results) < len(loaders) {
+		return results, loaders[len(results)].incomplete(ctx.Err())
+	}
+	return results, nil
+}
+
+func (l *loader) incomplete(cause error) error {
+	return fmt.Errorf("table %s is incomplete after %d rows: %w", l.Name, l.present+l.written, cause)
+}
+
+// beginFillings starts the writer of each table once fillings has room for it, and then reads that table's source.
+func beginFillings(ctx context.Context, loaders []*loader, fillings chan<- filling, workers *sync.WaitGroup) {
+	defer close(fillings)
+
+	for _, l := range loaders {
+		f := filling{loader: l, outcome: make(chan error, 1)}
+		if !send(ctx, fillings, f) {
+			return
+		}
+		if !l.lacksRows() {
+			f.outcome <- nil
+			continue
+		}
+
+		rows := l.Rows
+		if l.History != "" {
+			rows = l.headRows
+		}
+		lastPresentKey := l.last
+
+		batches := make(chan batch)
+		workers.Go(func() { f.outcome <- l.fill(ctx, batches) })
+		readBatches(ctx, rows, lastPresentKey, batches)
+		close(batches)
+	}
+}
+
+// readBatches sends the rows whose keys are above after. It returns early if ctx ends.
+func readBatches(ctx context.Context, rows Rows, after string, batches chan<- batch) {
+	var next batch
+	for row, err := range rows {
+		if err != nil {
+			send(ctx, batches, batch{err: err})
+			return
+		}
+		if row.Key <= after {
+			continue
+		}
+
+		next.lines = api.AppendChange(next.lines, &row)
+		next.rows++
+		next.last = row.Key
+		if next.rows < api.MaxChanges && len(next.lines) < batchBytes {
+			continue
+		}
+
+		if !send(ctx, batches, next) {
+			return
+		}
+		next = batch{lines: make([]byte, 0, cap(next.lines))}
+	}
+
+	if next.rows > 0 {
+		send(ctx, batches, next)
+	}
+}
+
+// writeBatches passes each batch to write, and counts its rows.
+func (l *loader) writeBatches(ctx context.Context, batches <-chan batch, write func(batch) error) error {
+	for b := range batches {
+		if b.err != nil {
+			return b.err
+		}
+		if err := write(b); err != nil {
+			return err
+		}
+
+		l.last = b.last
+		l.written += b.rows
+		l.progress.report(l.Name, l.present+l.written)
+	}
+
+	// The batches also end when the reader is interrupted, and the table must not open then.
+	return ctx.Err()
+}
+
+// send reports whether it has sent the value before ctx ended.
+func send[Value batch | filling](ctx context.Context, to chan<- Value, value Value) bool {
+	select {
+	case to <- value:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

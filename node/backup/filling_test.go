@@ -1,0 +1,111 @@
+package backup_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"tidal/node/api"
+	"tidal/node/backup"
+)
+
+// manyTables is more than a restore fills at a time.
+const manyTables = 40
+
+// newTargetOfMany returns an empty cluster that takes the returned sources. They are named t00, t01 and so on.
+func newTargetOfMany(t *testing.T) (*cluster, []backup.Source) {
+	t.Helper()
+	c := newTarget(t, 5)
+
+	var sources []backup.Source
+	for number := range manyTables {
+		source := tableOf(backup.Source{}, api.Change{Key: "1"})[0]
+		source.Name = fmt.Sprintf("t%02d", number)
+		sources = append(sources, source)
+
+		path := "/v1/tables/" + source.Name
+		c.routes[path] = answerWith(api.Table{Name: source.Name, Restore: api.RestoreMark{ID: "unnamed", Closed: true}})
+		c.routes[path+"/export"] = exportOf(api.Export{Position: api.Position{Table: 2, Index: 1}})
+		c.routes[path+"/import"] = answerWith(struct{}{})
+		c.routes[path+"/restore"] = answerWith(api.Table{})
+	}
+	return c, sources
+}
+
+// tablesWrittenAt returns the tables that have got a request at a route, in the order of those requests.
+func (c *cluster) tablesWrittenAt(route string) []string {
+	var tables []string
+	for _, write := range c.written() {
+		path := strings.Fields(write)[1]
+		if table, isRoute := strings.CutSuffix(strings.TrimPrefix(path, "/v1/tables/"), "/"+route); isRoute {
+			tables = append(tables, table)
+		}
+	}
+	return tables
+}
+
+func TestSmallTablesAreFilledSideBySideAndOpenInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, sources := newTargetOfMany(t)
+		firstMayCommit := make(chan struct{})
+		c.routes["/v1/tables/t00/import"] = func(http.ResponseWriter, *http.Request) { <-firstMayCommit }
+
+		outcome := make(chan error)
+		go func() { outcome <- c.restore(backup.Restoration{Sources: sources}) }()
+		synctest.Wait()
+
+		if filled := len(c.tablesWrittenAt("import")); filled < 2 || filled == manyTables {
+			t.Errorf("%d tables are filled beside the first, want some but not all", filled-1)
+		}
+		if opened := c.tablesWrittenAt("restore"); len(opened) > 0 {
+			t.Errorf("the tables %q have opened before the first", opened)
+		}
+
+		close(firstMayCommit)
+		mustSucceed(t, <-outcome)
+		if opened := c.tablesWrittenAt("restore"); len(opened) != manyTables || !slices.IsSorted(opened) {
+			t.Errorf("the tables have opened in the order %q", opened)
+		}
+	})
+}
+
+func TestNoTableOpensFromTheFirstIncompleteOneOn(t *testing.T) {
+	for name, breakThirdTable := range map[string]func(c *cluster, source *backup.Source, interrupt func()){
+		"the cluster refuses a batch": func(c *cluster, _ *backup.Source, _ func()) {
+			c.routes["/v1/tables/t02/import"] = refuseWith(api.CodeForbidden)
+		},
+		"the source breaks off": func(_ *cluster, source *backup.Source, _ func()) {
+			source.Rows = func(yield func(api.Change, error) bool) {
+				_ = yield(api.Change{Key: "1"}, nil) && yield(api.Change{}, errors.New("unreadable"))
+			}
+		},
+		"the operator interrupts": func(_ *cluster, source *backup.Source, interrupt func()) {
+			source.Rows = func(yield func(api.Change, error) bool) {
+				synctest.Wait() // The earlier tables open meanwhile.
+				interrupt()
+				yield(api.Change{Key: "1"}, nil)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, sources := newTargetOfMany(t)
+				ctx, interrupt := context.WithCancel(t.Context())
+				defer interrupt()
+				breakThirdTable(c, &sources[2], interrupt)
+
+				complete, err := backup.Restore(ctx, c.client(), sources, nil)
+
+				wantError(t, err, "table t02 is incomplete after 0 rows")
+				if opened := c.tablesWrittenAt("restore"); !slices.Equal(opened, []string{"t00", "t01"}) || len(complete) != 2 {
+					t.Errorf("the tables %q have opened, and the result is %+v", opened, complete)
+				}
+			})
+		})
+	}
+}
