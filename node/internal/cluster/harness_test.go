@@ -64,6 +64,7 @@ type node struct {
 	sluggish     atomic.Bool // its heartbeats report overload and a slow pass
 	lenient      bool        // it lets older disks in
 	frozen       atomic.Bool // it reaches nobody, and measures no silence
+	noFrontier   bool        // it ignores the commit indexes that leaders announce
 	predecessor  api.ClusterID
 	firstRelease bool // like 0.1.0, it supports only feature level 1 and does not announce the metadata in heartbeats
 	starts       uint32
@@ -179,7 +180,7 @@ func (n *node) start() {
 			}
 			return fenced
 		},
-		Log: log, NoAddressProof: n.unproven, PartVoters: n.part, AdmitOlder: n.lenient, Events: r.event,
+		Log: log, NoAddressProof: n.unproven, PartVoters: n.part, AdmitOlder: n.lenient, NoFrontier: n.noFrontier, Events: r.event,
 	})
 	r.admin = admin.New(n.id, r.cluster, r.host, r.db)
 	r.overview = overview.New(overview.Options{
