@@ -16,11 +16,13 @@ import (
 	"tidal/node/client"
 )
 
+const randomRowsPerMegabyte = 250
+
 // loadRandomRows writes rows of 4,000 bytes that do not compress.
 func loadRandomRows(t *testing.T, cl *client.Client, prefix string, megabytes int) {
 	t.Helper()
 	for mb := range megabytes {
-		changes := make([]api.Change, 250)
+		changes := make([]api.Change, randomRowsPerMegabyte)
 		for i := range changes {
 			changes[i] = api.Change{Key: fmt.Sprintf("%s%05d/%03d", prefix, mb, i), Value: make([]byte, 4000)}
 			_, _ = rand.Read(changes[i].Value)
@@ -51,7 +53,7 @@ func archiveMemory(t *testing.T, megabytes int, history api.History) (archiving,
 	c.StartAll(t)
 	var report restoreReport
 	restore := costOf(t, site.restore(t), &report)
-	if report.Tables[0].Written != int64(megabytes)*250 {
+	if report.Tables[0].Written != int64(megabytes)*randomRowsPerMegabyte {
 		t.Errorf("%+v", report)
 	}
 	tier.Figuref(t, "%d MB, history %q: the archiver has %d MiB resident; the restore takes %s", megabytes, history, peak>>20, restore)

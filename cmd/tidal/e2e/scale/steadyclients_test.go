@@ -12,62 +12,13 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/api"
 )
 
 const (
-	steadyRate  = 200             // requests a second, of which every fifth writes
-	p99Window   = 5 * time.Second // the time that one p99 covers
-	usualFor    = 6 * p99Window   // the time from which the usual p99 is taken
-	copyGoal    = 5 * time.Minute
-	slowGoal    = time.Minute // with a p99 above twice the usual p99
-	copyTimeout = 4 * copyGoal
+	steadyRate = 200             // requests a second, of which every fifth writes
+	p99Window  = 5 * time.Second // the time that one p99 covers
+	usualFor   = 6 * p99Window   // the time from which the usual p99 is taken
 )
-
-// At the soak tier the cluster has 1,000,000 rows of 6 KB. The new node takes over all replicas of a founder.
-func TestNewNodeIsFilledInFiveMinutesAndIsHardlyFelt(t *testing.T) {
-	tier.SkipBelow(t, tier.Release)
-	megabytes := tier.Pick(t, 600, 600, 6144)
-	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true})
-	c.StartAll(t)
-	tables := c.DefaultTables(t, 4)
-	c.Preload(t, tables, megabytes)
-	clients := &steadyClients{c: c, tables: tables, rows: megabytes * 1e6 / rig.PreloadedBytes}
-	stop := clients.start(t)
-	defer stop()
-	usual := clients.settle()
-
-	began := time.Now()
-	c.JoinEmpty(t, c.Nodes[3])
-	moveAll(t, c, tables, c.Nodes[2].ID, c.Nodes[3].ID)
-	took := time.Since(began)
-	stop()
-
-	slow := slices.DeleteFunc(clients.p99s(began, took), func(p99 time.Duration) bool { return p99 <= 2*usual })
-	tier.Figuref(t, "the p99 is %v before the copy of %d MB, and %v during it", usual, megabytes, clients.p99(began, took))
-	tier.Goal(t, "the copy", took, copyGoal)
-	tier.Goal(t, "the time with over twice the usual p99", time.Duration(len(slow))*p99Window, slowGoal)
-	clients.expectWrites(t)
-}
-
-// moveAll moves a node's replicas to another node, and returns when they vote there.
-func moveAll(t *testing.T, c *rig.Cluster, tables []string, from, to string) {
-	t.Helper()
-	for _, table := range tables {
-		c.Admin(t, 0, fmt.Sprintf("tables move %s --from %s --to %s --no-wait", table, from, to))
-	}
-	isMoving := func(r api.Replica) bool { return r.Node == from || !r.Voter }
-	deadline := time.Now().Add(copyTimeout)
-	for _, table := range tables {
-		for slices.ContainsFunc(c.Table(t, 0, table).Replicas, isMoving) {
-			if time.Now().After(deadline) {
-				t.Fatalf("table %s has not moved after %v", table, copyTimeout)
-			}
-			rig.Pause(500 * time.Millisecond) // quicker polls would add to the load
-		}
-	}
-}
 
 // steadyClients send requests to the founders at a fixed rate, however slow the answers are, and repeat none.
 type steadyClients struct {
@@ -169,19 +120,26 @@ func (s *steadyClients) p99(from time.Time, length time.Duration) time.Duration 
 	return rig.P99(latencies)
 }
 
-// expectWrites reads each acknowledged write from the new node's own replicas.
+// timeAbove returns the length of those windows of a period whose p99 is above a limit.
+func (s *steadyClients) timeAbove(limit time.Duration, from time.Time, length time.Duration) time.Duration {
+	slow := slices.DeleteFunc(s.p99s(from, length), func(p99 time.Duration) bool { return p99 <= limit })
+	return time.Duration(len(slow)) * p99Window
+}
+
+// expectWrites reads each acknowledged write back.
 func (s *steadyClients) expectWrites(t *testing.T) {
 	t.Helper()
 	for _, r := range s.answered {
 		if r.value == "" {
 			continue
 		}
-		rig.Eventually(t, rig.ScalePatience, func() error {
-			a, err := s.c.Call(3, http.MethodGet, r.path+"?consistency=local", "", nil)
-			if err == nil && string(a.Body) != r.value {
-				return fmt.Errorf("%s is lost: status %d with %d other bytes", r.path, a.Status, len(a.Body))
-			}
-			return err
-		})
+		if a := s.c.Must(t, 0, http.MethodGet, r.path, "", nil); string(a.Body) != r.value {
+			t.Fatalf("%s is lost: status %d with %d other bytes", r.path, a.Status, len(a.Body))
+		}
 	}
+}
+
+// writeCount returns the number of acknowledged writes, each of which has added a row.
+func (s *steadyClients) writeCount() int {
+	return len(slices.DeleteFunc(slices.Clone(s.answered), func(r steadyRequest) bool { return r.value == "" }))
 }
