@@ -218,11 +218,16 @@ func (c *foreignSystem) awaitReady(t *testing.T, nodes ...*service) {
 // roll runs a roll, which must restart each node once.
 func (c *foreignSystem) roll(t *testing.T, flags ...string) {
 	t.Helper()
+	c.rollWith(t, rig.Binary(t), flags...)
+}
+
+func (c *foreignSystem) rollWith(t *testing.T, binary string, flags ...string) {
+	t.Helper()
 	want := c.starts()
 	for i := range want {
 		want[i]++
 	}
-	code, out, talk := c.tidal(t, append([]string{"roll", "--yes"}, flags...)...)
+	code, out, talk := c.run(t, binary, append([]string{"roll", "--yes"}, flags...)...)
 	if got := c.starts(); code != 0 || !slices.Equal(got, want) {
 		t.Fatalf("roll: exit %d; the nodes were started %v times, want %v\n%s%s", code, got, want, out, talk)
 	}

@@ -14,8 +14,17 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 )
 
-// teamLifetimeSeconds leaves a renewal the last 30 s of each certificate.
-const teamLifetimeSeconds = 90
+// teamLifetimeSeconds leaves the renewals the last 40 s of each certificate. Two rolls must fit into that time, because
+// certificates that were signed a moment apart also become due a moment apart.
+const teamLifetimeSeconds = 120
+
+// The two systems run beside each other, but beside no other test. On a saturated machine, one roll takes over 40 s.
+func TestClustersOutliveTheCertificatesOfTheirTeam(t *testing.T) {
+	tier.SkipBelow(t, tier.Release)
+
+	t.Run("etcd with two authorities", outliveWithEtcd)
+	t.Run("Patroni with PgBouncer and a certificate for etcd", outliveWithPatroni)
+}
 
 func (a teamAuthority) shortLivedSigner() string {
 	return a.validBetween(0, teamLifetimeSeconds).signer
@@ -76,8 +85,7 @@ func (c *certifiedSystem) wantNoFailedRequest(procedure func()) {
 	}
 }
 
-func TestEtcdWithTwoAuthoritiesOutlivesItsCertificates(t *testing.T) {
-	tier.SkipBelow(t, tier.Release)
+func outliveWithEtcd(t *testing.T) {
 	t.Parallel()
 	ofClients := newOpenSSLAuthority(t, "clients")
 	ofPeers := newOpenSSLAuthority(t, "peers")
@@ -97,8 +105,7 @@ func TestEtcdWithTwoAuthoritiesOutlivesItsCertificates(t *testing.T) {
 	}
 }
 
-func TestPatroniWithPgBouncerOutlivesItsCertificatesAndThatForEtcd(t *testing.T) {
-	tier.SkipBelow(t, tier.Release)
+func outliveWithPatroni(t *testing.T) {
 	t.Parallel()
 	ofEtcd := newOpenSSLAuthority(t, "etcd")
 	etcd := startTeamEtcd(t, ofEtcd.forOneDay(), ofEtcd.forOneDay(), ofEtcd.forOneDay())

@@ -1,0 +1,64 @@
+package interop_test
+
+import (
+	"math"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// Release 0.6.0 and this build roll the same cluster in turns, each with its own recipe. The systems run side by side,
+// because a roll mostly waits. Valkey is left to TestProfileRollsValkey, which allows no failed request at all.
+func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) {
+	tier.SkipBelow(t, tier.Soak)
+
+	for profile, system := range map[string]struct {
+		start  func(t *testing.T) *foreignSystem
+		rounds int
+	}{
+		"etcd":    {startEtcd, 12},
+		"nats":    {startNATS, 6},
+		"patroni": {startPatroni, 4},
+	} {
+		t.Run(profile, func(t *testing.T) {
+			t.Parallel()
+			c := system.start(t)
+
+			var ofRelease, ofBuild []int
+			for range system.rounds {
+				ofRelease = append(ofRelease, c.failuresInRollOf(t, rig.Foreign(t, "tidal-0.6.0"), profile))
+				ofBuild = append(ofBuild, c.failuresInRollOf(t, rig.Binary(t), profile))
+			}
+
+			tier.Figuref(t, "%s: the failed requests are %v with release 0.6.0, and %v with this build", profile, ofRelease, ofBuild)
+			if isClearlyHigher(ofBuild, ofRelease) {
+				t.Error("this build fails more requests than chance explains")
+			}
+		})
+	}
+}
+
+func (c *foreignSystem) failuresInRollOf(t *testing.T, binary, profile string) int {
+	t.Helper()
+	c.printFile(t, binary, profile)
+	c.awaitPlan(t)
+
+	return c.underLoad(t, func() { c.rollWith(t, binary, "--settle", "2s") }).failed
+}
+
+// isClearlyHigher reports whether the mean of the paired differences exceeds three times its standard error.
+func isClearlyHigher(counts, baseline []int) bool {
+	rounds := float64(len(counts))
+
+	var sum, sumOfSquares float64
+	for round := range counts {
+		difference := float64(counts[round] - baseline[round])
+		sum += difference
+		sumOfSquares += difference * difference
+	}
+
+	mean := sum / rounds
+	variance := (sumOfSquares - sum*mean) / (rounds - 1)
+	return mean > 3*math.Sqrt(variance/rounds)
+}
