@@ -14,11 +14,10 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 )
 
-// teamLifetimeSeconds leaves the renewals the last 40 s of each certificate. Two rolls must fit into that time, because
-// certificates that were signed a moment apart also become due a moment apart.
-const teamLifetimeSeconds = 120
+// teamLifetimeSeconds leaves a renewal the last 50 s of each certificate.
+const teamLifetimeSeconds = 150
 
-// The two systems run beside each other, but beside no other test. On a saturated machine, one roll takes over 40 s.
+// The two systems run beside each other, but beside no other test. On a saturated machine, a renewal takes about that long.
 func TestClustersOutliveTheCertificatesOfTheirTeam(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 
@@ -37,12 +36,17 @@ func (c *certifiedSystem) runTimerForThreeLifetimes() {
 
 	signings := 0
 	for end := time.Now().Add(3 * teamLifetimeSeconds * time.Second); time.Now().Before(end); <-timer.C {
+		began := time.Now()
 		code, out, talk := c.tidal(c.t, "certs", "renew", "--cluster", c.profile)
 		if code != 0 {
 			c.t.Errorf("the renewal of %s: exit %d\n%s%s", c.profile, code, out, talk)
 			return
 		}
-		signings += strings.Count(string(talk), "has signed for")
+
+		if signed := strings.Count(string(talk), "has signed for"); signed > 0 {
+			signings += signed
+			c.t.Logf("the renewal of %s at %s took %s:\n%s", c.profile, began.Format(time.TimeOnly), time.Since(began).Round(time.Second), talk)
+		}
 	}
 
 	c.t.Logf("%s: %d certificates were signed", c.profile, signings)

@@ -92,6 +92,9 @@ func checkSelection(renewal pki.Renewal, holders []holder) error {
 // selectForRenewal also selects what an earlier command has signed and not delivered. That is signed
 // anew, because the operator may have mended the signer in between.
 func (f *folder) selectForRenewal(all []*inspection, renewal pki.Renewal) ([]*inspection, error) {
+	now := time.Now()
+	isAnyDue := slices.ContainsFunc(all, func(found *inspection) bool { return found.hasFiles() && found.isDue(now) })
+
 	var selected []*inspection
 	for _, found := range all {
 		if !found.hasFiles() {
@@ -102,7 +105,7 @@ func (f *folder) selectForRenewal(all []*inspection, renewal pki.Renewal) ([]*in
 		}
 
 		isNamed := renewal.All || slices.Contains(renewal.What, found.renewalName())
-		isDue := pki.Due(found.installed.leaf(), time.Now()) || found.installed.hasExpired()
+		isDue := isAnyDue && found.isDue(now.Add(found.signingSpread()))
 		isWanted := isNamed || (isDue && len(renewal.What) == 0)
 		canTakeFiles := found.silence == nil || found.isStranded()
 		if (isWanted && canTakeFiles) || f.hasStaged(found) {
@@ -110,6 +113,17 @@ func (f *folder) selectForRenewal(all []*inspection, renewal pki.Renewal) ([]*in
 		}
 	}
 	return selected, nil
+}
+
+func (i *inspection) isDue(at time.Time) bool {
+	return pki.Due(i.installed.leaf(), at) || i.installed.hasExpired()
+}
+
+// signingSpread is the time by which a certificate is renewed early if another is due. Those of one renewal are signed
+// moments apart, and become due moments apart. Without this, the later ones would need a second roll.
+func (i *inspection) signingSpread() time.Duration {
+	const longestSpread = 10 * time.Minute
+	return min(longestSpread, pki.Lifetime(i.installed.leaf())/10)
 }
 
 // checkRecipeFits refuses a table of the recipe that covers different certificates, because a renewal

@@ -161,6 +161,16 @@ func TestFileWithACertificateAndItsKeyIsNotReplaced(t *testing.T) {
 	}
 }
 
+func TestCertificatesThatWereSignedTogetherAreRenewedTogether(t *testing.T) {
+	t.Parallel()
+	s := newTeamSite(t, 60*day-9*time.Minute)
+	s.tidal(renew, shell.ExitOK, "no certificate is due")
+
+	s.ca.issue("a/tls/tls", "a", 60*day+time.Minute, x509.ExtKeyUsageServerAuth)
+	s.loadAll()
+	s.tidal(renew, shell.ExitOK, "has signed for node a.*has signed for node b")
+}
+
 func TestRenewedFilesKeepTheirOwner(t *testing.T) {
 	t.Parallel()
 	if os.Getuid() != 0 {
