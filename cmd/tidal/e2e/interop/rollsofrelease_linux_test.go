@@ -10,7 +10,7 @@ import (
 
 // Release 0.6.0 and this build roll the same cluster in turns, each with its own recipe. The systems run side by side,
 // because a roll mostly waits. Valkey is left to TestProfileRollsValkey, which allows no failed request at all.
-func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) {
+func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) { //nolint:tparallel // Other tests would disturb the figures.
 	tier.SkipBelow(t, tier.Soak)
 
 	for profile, system := range map[string]struct {

@@ -18,7 +18,7 @@ import (
 const teamLifetimeSeconds = 150
 
 // The two systems run beside each other, but beside no other test. On a saturated machine, a renewal takes about that long.
-func TestClustersOutliveTheCertificatesOfTheirTeam(t *testing.T) {
+func TestClustersOutliveTheCertificatesOfTheirTeam(t *testing.T) { //nolint:tparallel // It needs the machine to itself.
 	tier.SkipBelow(t, tier.Release)
 
 	t.Run("etcd with two authorities", outliveWithEtcd)
