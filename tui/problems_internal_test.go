@@ -45,6 +45,18 @@ func TestProblemsAreShownWithCompletedAdvice(t *testing.T) {
 	m.matches(t, `roll +\S advised: roll 7`)
 }
 
+func TestAdviceOfAnotherSystemIsCompletedOnlyOnce(t *testing.T) {
+	m := probedScreen(t, 140, 24)
+	m.o.Adviser = prefixingAdviser{}
+
+	firstFrame := m.View()
+	secondFrame := m.View()
+
+	if !strings.Contains(firstFrame, "advised: ") || secondFrame != firstFrame {
+		t.Errorf("the first frame is\n%s\nand the second is\n%s", firstFrame, secondFrame)
+	}
+}
+
 func TestEnterOpensAProblem(t *testing.T) {
 	for subject, want := range map[string]string{
 		"node e": "nodes > e", "table users": "tables > users", "tables": "filter state=no-owner", "roll": "roll 7: 1 of 3 nodes done",

@@ -107,6 +107,7 @@ func TestServerThatIsBehindOnlyForAnInstantIsReady(t *testing.T) {
 		{behind, maxLooks - 1, true},
 		{behind, maxLooks, false},
 		{"failed to be ready for connections", 1, false},
+		{"JetStream stream 'LOGS > FILE3' could not be recovered", 1, false},
 	} {
 		complaintsLeft := c.complaintCount
 		fetch := func(_ context.Context, address string) ([]byte, error) {
@@ -217,6 +218,23 @@ func TestServerThatHasJustDiedIsNotCountedOn(t *testing.T) {
 		s := justDied.observe(t.Context())
 		systemtest.Match(t, version, fmt.Sprint(s.checkGroups(&question)), ".*stream .* would keep 1 of 3 replicas .*")
 		systemtest.Match(t, version, fmt.Sprint(s.warnings(&question)), `\[server n-c may be a node that does not answer; .*`)
+	}
+}
+
+// tidal cannot ask a server that the recipe lacks, so it has only the word of each stream's leader about that replica.
+func TestUnlistedReplicaCountsOnlyIfItsLeaderCallsItCurrent(t *testing.T) {
+	for _, version := range recordedVersions {
+		recording := systemtest.Load(t, version+"/c-unlisted")
+		s := replay(recording).(*cluster).observe(t.Context())
+		for _, g := range s.groups {
+			peers := g.leader().view.Peers
+			for i := range peers {
+				peers[i].IsCurrent = peers[i].Name != "n-c"
+			}
+		}
+
+		question := stopOf("b")
+		systemtest.Match(t, version, fmt.Sprint(s.checkGroups(&question)), ".*stream .* would keep 1 of 3 replicas .*: server n-c.*")
 	}
 }
 

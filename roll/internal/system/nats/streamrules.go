@@ -95,5 +95,6 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	if len(behind) > 0 {
 		reason += "; offline or behind: " + strings.Join(behind, ", ")
 	}
-	return system.Refuse(reason, "wait until they have caught up, or restart them first with --only; `nats stream report` shows the replicas")
+	return system.Refuse(reason, "start those that are down, and wait until all have caught up, or restart them first with --only; "+
+		"`nats stream report` shows the replicas")
 }
