@@ -45,7 +45,8 @@ func (scan *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Fi
 	for i, m := range scan.members {
 		peers := slices.DeleteFunc(strings.Fields(reports[m.Node].unreached), func(peer string) bool {
 			number, known := scan.numbers[peer]
-			return !known || !scan.now[number].heard // its state shows the fault
+			stateShowsFault := !known || !scan.now[number].heard
+			return stateShowsFault || scan.hasStartedSinceSample(peer)
 		})
 		if len(peers) > 0 {
 			text := fmt.Sprintf("a link is broken: node %s cannot reach %s", m.Node, strings.Join(peers, ", "))
@@ -57,6 +58,14 @@ func (scan *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Fi
 		}
 	}
 	return out
+}
+
+// hasStartedSinceSample reports whether a node's lease belongs to a process that had none in the newest sample. If
+// a peer could not reach the node then, that was because the node was down, and says nothing about the link.
+func (scan *tableScan) hasStartedSinceSample(node string) bool {
+	sampledLease, _ := scan.sampledView.Lease(node)
+	currentLease, _ := scan.view.Lease(node)
+	return sampledLease.Incarnation != currentLease.Incarnation
 }
 
 // vitalZone returns a zone whose loss would cost a group its quorum, or "". It ignores a group that survives the loss of no node.

@@ -121,6 +121,30 @@ func TestWindowShowsOwnersRevisionAndTheWatchesOfAllNodes(t *testing.T) {
 	}
 }
 
+// A sample can be older than a node's start, because it is taken only twice in a second.
+func TestLinkIsNotBrokenIfTheSampleIsOlderThanThePeer(t *testing.T) {
+	for _, hasRestarted := range []bool{false, true} {
+		c := manyTables(2)
+		newest := c.samples.last[len(c.samples.last)-1]
+		newest.nodes["b"] = nodeReport{unreached: "c"}
+
+		sampledView := &meta.View{Leases: slices.Clone(c.view.Leases)}
+		if hasRestarted {
+			sampledView.Leases[2].Incarnation.Start--
+		}
+		newest.view = sampledView
+
+		s, err := c.Window(t.Context(), api.TableQuery{}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reportsLink := strings.Contains(fmt.Sprint(s.Window.Findings), "node b cannot reach c")
+		if reportsLink == hasRestarted {
+			t.Errorf("c has restarted: %t; the findings are %v", hasRestarted, s.Window.Findings)
+		}
+	}
+}
+
 func FuzzActivities(f *testing.F) {
 	f.Add(appendActivities(nil, activities{2: {Revision: 7, Closed: true}, 9: {Watches: 1}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
