@@ -177,7 +177,7 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	watchUntil("REPORT")
-	m.Update(tea.WindowSizeMsg{Width: 80, Height: 18}) // the README has room for the report, not for the events
+	m.Update(tea.WindowSizeMsg{Width: 80, Height: 19}) // the README has room for the report, not for the events
 	watchUntil("all well", "3 of 3 nodes done", "all nodes")
 	shoot("top-roll-report")
 	m.Update(tea.WindowSizeMsg{Width: 120, Height: 26})

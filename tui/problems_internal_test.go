@@ -118,3 +118,20 @@ func TestRollViewShowsProgressThenReport(t *testing.T) {
 	m.settled()
 	m.matches(t, `all nodes +990 +3 +81\.0ms`, `a +400 .*not counted: its end`)
 }
+
+func TestReportThatDoesNotFitSaysWhereTheRestIs(t *testing.T) {
+	const pointer = "tidal roll show prints the whole report"
+	f := troubledCluster(6)
+	f.p.Roll.Status = api.RollDone
+	f.p.Roll.Report = json.RawMessage(`{"status":"done","requests":990,"caveats":["first","second","third","fourth","the last note"]}`)
+
+	for height := 16; height <= 30; height++ {
+		m := screenOf(t, f, "none", true, 80, height)
+		m.press("4")
+
+		isWhole := strings.Contains(m.View(), "the last note")
+		if isWhole == strings.Contains(m.View(), pointer) {
+			t.Errorf("want either the whole report or the way to it in %d lines:\n%s", height, m.View())
+		}
+	}
+}

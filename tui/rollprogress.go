@@ -180,6 +180,9 @@ func (rd renderer) rollSoFar(r *api.Roll) []line {
 
 // rollReport shows the report of a roll that is paused or over.
 func (rd renderer) rollReport(r *api.Roll, w int) []line {
+	if r == nil || r.Status == api.RollRunning {
+		return nil
+	}
 	if rd.p.probed != nil {
 		return canaryReport(r)
 	}

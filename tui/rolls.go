@@ -77,6 +77,14 @@ func (rd renderer) rollList(w, h int) []string {
 	for _, l := range append(nodes, rd.latest(h-len(out)-len(nodes))...) {
 		out = append(out, rd.th.draw(l, w, false))
 	}
+
+	// A report that ends in the middle of a note could be misread, so the screen says that there is more.
+	hiddenLines := len(out) - h
+	if hiddenLines > 0 && hiddenLines < len(rd.rollReport(rd.p.Roll, w)) {
+		var more line
+		more.add(faint, "  %s tidal roll show prints the whole report", rd.th.ellipsis())
+		out = append(out[:h-1], rd.th.draw(more, w, false))
+	}
 	return out
 }
 
