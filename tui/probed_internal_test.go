@@ -71,6 +71,23 @@ func TestProbedScreenShowsDatabasesAndSpareNodes(t *testing.T) {
 	}
 }
 
+func TestProbedScreenShowsTheShardOfEachNode(t *testing.T) {
+	cluster := probed.Cluster{Name: "cache", Nodes: []probed.Node{
+		{Node: "a", State: probed.Serving, MayStop: new(true), Zone: "east", Group: "first"},
+		{Node: "b", State: probed.Serving, MayStop: new(true), Zone: "east", Group: "second"},
+	}}
+	f := newFeed(nil, "cache", DefaultInterval)
+	f.mu.picture.setProbed(&cluster, nil, at)
+	m := screenOf(t, f, "none", true, 100, 24)
+	m.o.Prober = troubledProbes{}
+
+	for _, want := range []string{"SHARD MAY STOP", "first yes", "second yes"} {
+		if !strings.Contains(strings.Join(strings.Fields(m.View()), " "), want) {
+			t.Errorf("the screen lacks %q:\n%s", want, m.View())
+		}
+	}
+}
+
 func TestProbedScreensFitAndStayTextAfterEveryKey(t *testing.T) {
 	for _, size := range [][2]int{{10, 3}, {40, 10}, {80, 24}, {200, 50}} {
 		for key := range strings.FieldsSeq("1 2 3 4 5 6 ? d u o b F c s y R j tab enter") {

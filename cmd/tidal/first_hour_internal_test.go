@@ -85,6 +85,30 @@ func TestOneSettingOfAContextForTidalChangesAndItsEndpointsStay(t *testing.T) {
 	expectAllParts(t, file.text(""), `"http://one:8433"`, `kube_context = "east"`)
 }
 
+func TestNewAuthorityOfAContextForTidalReplacesTheFormerOne(t *testing.T) {
+	file := newRecipeFile(t, "")
+	newAuthority := func() string {
+		certificates := filepath.Join(t.TempDir(), "certs")
+		file.runLine(shell.ExitOK, "certs gen --cluster prod --wildcard *.example.com --dir "+certificates)
+		return filepath.Join(certificates, "bundle.crt")
+	}
+	file.runLine(shell.ExitOK, "context add prod --endpoint https://one:8433 --ca "+newAuthority())
+
+	next := newAuthority()
+	file.runLine(shell.ExitOK, "context add prod --force --ca "+next)
+
+	expectAllParts(t, file.text(""), fmt.Sprintf("ca = %q", next), `"https://one:8433"`)
+}
+
+func TestFurtherSecretOfARecipeJoinsTheFormerOnes(t *testing.T) {
+	file := newRecipeFile(t, "")
+	file.runLine(shell.ExitOK, "context add etcd --profile etcd --node a=one --secret FIRST --secret SECOND")
+
+	file.runLine(shell.ExitOK, "context add etcd --force --secret SECOND --secret THIRD")
+
+	expectAllParts(t, file.text(""), `secrets = ["FIRST", "SECOND", "THIRD"]`)
+}
+
 func TestChangeOfOneSettingKeepsRelativePaths(t *testing.T) {
 	file := newRecipeFile(t, "version = 1\n\n[clusters.prod]\nendpoints = [\"https://one:8433\"]\nca = \"certs/bundle.crt\"\n")
 	file.runLine(shell.ExitOK, "certs gen --cluster prod --wildcard *.example.com --dir "+filepath.Join(filepath.Dir(file.path), "certs"))

@@ -1,8 +1,12 @@
 package generic
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"time"
+
+	"tidal/roll/internal/system"
 )
 
 func TestClusterCanLoseAsManyNodesAsItsWeakestGroup(t *testing.T) {
@@ -25,6 +29,34 @@ func TestClusterCanLoseAsManyNodesAsItsWeakestGroup(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+// systemWithLearner is a fakeSystem whose node d does not vote.
+type systemWithLearner struct{ *fakeSystem }
+
+func (s systemWithLearner) State(ctx context.Context, node string) system.State {
+	state := s.fakeSystem.State(ctx, node)
+	state.IsOutsideQuorum = node == "d"
+	return state
+}
+
+func TestLearnerDoesNotAddToTheNodesThatAClusterCanLose(t *testing.T) {
+	settings := patroniSettings()
+	settings.Profile = "etcd"
+	settings.Nodes["d"] = map[string]any{"host": "d"}
+	cluster, fake := withFakeSystem(t, settings)
+	cluster.mu.system = systemWithLearner{fake}
+
+	survey := cluster.Survey(time.Second, 1)
+	survey.AskAll(t.Context())
+
+	spare := survey.Snapshot().CanLose
+	if spare == nil {
+		t.Fatal("it is unknown how many nodes the cluster can lose")
+	}
+	if *spare != 1 {
+		t.Errorf("three voters and a learner can lose %d nodes, want 1", *spare)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node/unstable/probed"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
@@ -163,6 +164,16 @@ func TestLearnerIsOutsideTheQuorumEvenIfItIsDown(t *testing.T) {
 				t.Errorf("%s (down: %t) is outside the quorum: %t", node.ID, isDown, isOutside)
 			}
 		}
+	}
+}
+
+func TestStateHasTheSizeOfTheWholeDatabaseFileAndItsQuota(t *testing.T) {
+	recording := systemtest.Load(t, "3.7.3/with-users")
+	recording.Edit(t, "^status", `"dbSize": "\d+"`, `"dbSize": "2000000000"`)
+
+	want := probed.Database{Bytes: 2_000_000_000, QuotaBytes: 2 << 30}
+	if got := replay(recording).State(t.Context(), "a").Database; got == nil || *got != want {
+		t.Errorf("the database is %+v, want %+v", got, want)
 	}
 }
 

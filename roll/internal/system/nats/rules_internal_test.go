@@ -94,6 +94,17 @@ func TestStateOfRecordedServers(t *testing.T) {
 	}
 }
 
+func TestNumberOfNeededServersDependsOnJetStreamAndTheSizeOfTheCluster(t *testing.T) {
+	const unknown = 0
+
+	for name, want := range map[string]int{"healthy": 2, "c-down": 2, "without-jetstream": 1, "e-of-five-down": unknown} {
+		recorded := replay(systemtest.Load(t, "2.15.2/"+name))
+		if got := recorded.State(t.Context(), "a").NodesNeeded; got != want {
+			t.Errorf("%s: %d servers are needed, want %d", name, got, want)
+		}
+	}
+}
+
 func TestServerThatIsBehindOnlyForAnInstantIsReady(t *testing.T) {
 	const behind = "JetStream stream 'LOGS > FILE3' is not current"
 	recording := systemtest.Load(t, "2.9.10/healthy")
