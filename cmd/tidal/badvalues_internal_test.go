@@ -203,7 +203,7 @@ func badValues() map[string][]wrong {
 		"roll init --ca": text, "roll init --cert": each("needs --ca", "text"), "roll init --key": each("needs --ca", "text"),
 
 		"context add --profile":      each("--endpoint and --profile exclude each other", "etcd"),
-		"context add --node":         each("--node goes with --profile", "a=h"),
+		"context add --node":         each("a node such as a=h goes with --profile", "a=h"),
 		"context add --set":          each("--set goes with --profile", "port=1"),
 		"context add --unit":         each("--unit goes with --profile", "etcd"),
 		"context add --statefulset":  each("--statefulset goes with --profile", "s"),

@@ -77,6 +77,14 @@ func TestOneSettingOfARecipeChangesAndTheRestStays(t *testing.T) {
 		`stall = "9m" # by hand`, `unit = "mine"`, `c = { host = "three" }`)
 }
 
+func TestChangeOfARecipeThatCannotWorkNamesTheWayOn(t *testing.T) {
+	file := newRecipeFile(t, "")
+	file.runLine(shell.ExitOK, "context add etcd --profile etcd a=one:1 b=two:2")
+
+	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force --set port=3"), "each node has its own port")
+	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force c=three"), "c=three", "--profile etcd, --force and every node")
+}
+
 func TestOneSettingOfAContextForTidalChangesAndItsEndpointsStay(t *testing.T) {
 	file := newRecipeFile(t, "")
 	file.runLine(shell.ExitOK, "context add prod --endpoint http://one:8433")

@@ -90,10 +90,18 @@ func takeNodeArguments(c *cli.Context) ([]string, error) {
 
 // addEndpoints is `tidal context add` for a tidal cluster.
 func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
-	if flag := firstRecipeFlag(c, "ca", "cert", "key", "kube-context"); flag != "" {
-		return shell.WithHint(shell.Usagef("context add: --%s goes with --profile", flag),
-			"add --profile with one of "+strings.Join(systems.Names(), ", ")+", or name a node of tidal with --endpoint")
+	hint := "add --profile with one of " + strings.Join(systems.Names(), ", ") + ", or name a node of tidal with --endpoint"
+	if former := f.Clusters[name]; former.Profile != "" {
+		hint = "to replace the whole recipe, give --profile " + former.Profile + ", --force and every node; " +
+			"to change one node, edit it in " + f.path
 	}
+	if c.IsSet("node") {
+		return shell.WithHint(shell.Usagef("context add: a node such as %s goes with --profile", c.StringSlice("node")[0]), hint)
+	}
+	if flag := firstRecipeFlag(c, "ca", "cert", "key", "kube-context"); flag != "" {
+		return shell.WithHint(shell.Usagef("context add: --%s goes with --profile", flag), hint)
+	}
+
 	next, err := contextOf(c)
 	if err != nil {
 		return err

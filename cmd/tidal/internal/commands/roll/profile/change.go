@@ -85,6 +85,17 @@ func (c Cluster) checkChanges(former *shell.ClusterContext) error {
 		return errors.New("the recipe restarts no systemd unit: " + replaceWholeRecipe)
 	}
 
+	changedKeys := slices.Sorted(maps.Keys(c.Values))
+	if c.Unit != "" {
+		changedKeys = append(changedKeys, "unit")
+	}
+	for _, key := range changedKeys {
+		if isSetByEveryNode(former, key) {
+			return fmt.Errorf("each node has its own %s, so a shared one would change nothing: "+
+				"edit the nodes in the operator's file, or %s", key, replaceWholeRecipe)
+		}
+	}
+
 	hasCert := cmp.Or(c.Cert, former.Cert) != ""
 	hasKey := cmp.Or(c.Key, former.Key) != ""
 	if hasCert != hasKey || (hasCert && cmp.Or(c.CA, former.CA) == "") {
@@ -92,6 +103,17 @@ func (c Cluster) checkChanges(former *shell.ClusterContext) error {
 	}
 
 	return cmp.Or(c.checkValues(d, c.Values), c.checkRestart())
+}
+
+// isSetByEveryNode reports whether all nodes of a recipe override a shared value.
+func isSetByEveryNode(recipe *shell.ClusterContext, key string) bool {
+	for _, node := range recipe.Nodes {
+		if _, isSet := node[key]; !isSet {
+			return false
+		}
+	}
+
+	return len(recipe.Nodes) > 0
 }
 
 // settingsThatTurnTLSOn returns what a new recipe with --ca would have, unless the operator has chosen otherwise.
