@@ -224,6 +224,23 @@ func TestDeadPrimaryWithoutAMajorityHasAWayOn(t *testing.T) {
 	systemtest.Match(t, "no replica has keys", systemtest.Verdict(t, replay(recording), stopOf("a")), "yes")
 }
 
+func TestAlarmNamesAShardWithoutAPrimaryAndALostMajority(t *testing.T) {
+	alarmOfC := func(recording *systemtest.Recording) string { return replay(recording).State(t.Context(), "c").Alarm }
+	systemtest.Match(t, "one has failed", alarmOfC(systemtest.Load(t, "9.1.0/a-failed-and-not-replaced")), "shard 0-5460 is unavailable.*")
+	systemtest.Match(t, "a replica has failed", alarmOfC(systemtest.Load(t, "9.1.0/d-down")), "")
+
+	returned := systemtest.Load(t, "9.1.0/healthy")
+	returned.Edit(t, "NODES", `(\.1:\S+ )master `, "${1}master,fail ")
+	systemtest.Match(t, "one has just returned", alarmOfC(returned), "")
+
+	recording := systemtest.Load(t, "9.1.0/healthy")
+	recording.Edit(t, "NODES", `(\.1:\S+ )master `, "${1}master,fail? ")
+	systemtest.Match(t, "one is suspected", alarmOfC(recording), "")
+
+	recording.Edit(t, "NODES", `(\.2:\S+ )master `, "${1}master,fail? ")
+	systemtest.Match(t, "two are suspected", alarmOfC(recording), "c cannot reach 2 of the 3 primaries.*")
+}
+
 func TestMembersThatTheRecipeLacks(t *testing.T) {
 	for name, want := range map[string]string{"healthy": `\[\]`, "d-down": `\[\]`, "d-unlisted": `\[{ 127\.[.\d]+\.4 \d+}\]`} {
 		members, err := replay(systemtest.Load(t, "9.1.0/"+name)).UnlistedMembers(t.Context())

@@ -3,6 +3,7 @@ package valkey
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -150,7 +151,30 @@ func (n *node) state() system.State {
 	if n.info["rdb_last_bgsave_status"] == "err" {
 		state.Alarm = "the last snapshot of " + n.ID + " has failed, and by default a primary then refuses writes; " + failedSnapshotHint
 	}
+	state.Alarm = cmp.Or(n.alarmAboutPrimaries(), state.Alarm)
 	return state
+}
+
+// alarmAboutPrimaries says which shards have no primary in the view of a node, or returns "". The node itself may be
+// the one that is cut off, so the text does not advise a takeover without a check.
+func (n *node) alarmAboutPrimaries() string {
+	primaries := slices.DeleteFunc(slices.Clone(n.entries), func(e entry) bool { return !e.holdsSlots() })
+	missing := slices.DeleteFunc(slices.Clone(primaries), func(e entry) bool { return !e.has("fail") && !e.has("fail?") })
+
+	lacksMajority := len(missing) > 0 && len(primaries)-len(missing) <= len(primaries)/2
+	if lacksMajority {
+		return fmt.Sprintf("%s cannot reach %d of the %d primaries, and without most of them no replica takes over by itself; "+
+			"see docs/operate/valkey.md#a-primary-has-failed before you start one", n.ID, len(missing), len(primaries))
+	}
+
+	// The flag fail needs the agreement of most primaries, and a mere suspicion often passes. That flag stays for some
+	// time after a primary has returned, so the link must be down too.
+	for _, primary := range missing {
+		if primary.has("fail") && !primary.isLinked {
+			return "shard " + primary.shardName() + " is unavailable, because its primary has failed and no replica has taken over yet"
+		}
+	}
+	return ""
 }
 
 // witnesses returns the nodes that answer, except those that the operator has left out.
