@@ -31,7 +31,7 @@ const (
 )
 
 const lossHint = "give the node back what it has lost, and mend the cause on the other nodes too; then `tidal roll resume` compares it again. " +
-	"If the loss is intended, `tidal roll resume --accept-loss` accepts it for all nodes of this roll"
+	"If the loss is intended, `tidal roll resume --accept-loss` accepts it, also on further nodes that lose the same"
 
 // clusterWithFacts is a Cluster whose profile names the facts of its nodes.
 type clusterWithFacts interface {

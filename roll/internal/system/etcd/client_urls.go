@@ -30,8 +30,20 @@ func (c *cluster) addClientURLs(ctx context.Context, set *facts.Set, s *snapshot
 	dialing.Wait()
 
 	for i, url := range urls {
-		set.AddIf(failures[i] == nil, kindClientURLs, "its address for clients "+parseURL(url).Redacted())
+		set.AddIf(failures[i] == nil, kindClientURLs, nameOfClientURL(url, entry.GetPeerURLs()))
 	}
+}
+
+// nameOfClientURL leaves out the member's own host. If a port is removed from all members, the operator then has to accept
+// that only once.
+func nameOfClientURL(url string, peerURLs []string) string {
+	address := parseURL(url)
+	isOnOwnHost := len(peerURLs) > 0 && address.Hostname() == parseURL(peerURLs[0]).Hostname()
+	if isOnOwnHost {
+		return "its address for clients with " + address.Scheme + " on port " + address.Port()
+	}
+
+	return "its address for clients " + address.Redacted()
 }
 
 func (*client) dial(ctx context.Context, url string) error {

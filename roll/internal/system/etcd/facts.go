@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -169,7 +170,7 @@ func (c *cluster) hasKeysOf(ctx context.Context, ownURL, otherURL string) (bool,
 func (c *cluster) addSharedFacts(ctx context.Context, set *facts.Set, url string) {
 	status, err := c.queries.authStatus(ctx, url)
 	if err != nil {
-		set.AddUnread(kindAuthentication, fmt.Errorf("they need etcd 3.5 and the role root: %w", err))
+		set.AddUnread(kindAuthentication, explainUnreadAuthentication(err))
 	}
 	if status.GetEnabled() {
 		set.Add(kindAuthentication, "its demand for a login")
@@ -183,6 +184,15 @@ func (c *cluster) addSharedFacts(ctx context.Context, set *facts.Set, url string
 	for _, name := range names {
 		set.Add(kindAccessRights, name)
 	}
+}
+
+// explainUnreadAuthentication leaves out the error of an etcd 3.4, which only says that the method is unknown.
+func explainUnreadAuthentication(err error) error {
+	if strings.Contains(err.Error(), "unknown method") {
+		return errors.New("they need etcd 3.5")
+	}
+
+	return fmt.Errorf("they need the role root: %w", err)
 }
 
 // Unexplained implements facts.Source.

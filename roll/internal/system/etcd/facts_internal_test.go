@@ -81,6 +81,14 @@ func TestAdvertisedAddressThatAnsweredMustAnswerAgain(t *testing.T) {
 	}
 }
 
+func TestSamePortForClientsHasOneNameOnAllMembers(t *testing.T) {
+	onFirst := nameOfClientURL("http://10.0.0.1:4001", []string{"https://10.0.0.1:2380"})
+	onSecond := nameOfClientURL("http://10.0.0.2:4001", []string{"https://10.0.0.2:2380"})
+
+	systemtest.Match(t, "the first member", onFirst, "its address for clients with http on port 4001")
+	systemtest.Match(t, "the second member", onSecond, onFirst)
+}
+
 func TestLinkToAMemberThatIsDownIsNoLoss(t *testing.T) {
 	recording := systemtest.Load(t, "3.7.3/with-users")
 	urlOfC := recording.Nodes[2].Values["url"]
