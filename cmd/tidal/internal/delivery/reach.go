@@ -37,8 +37,7 @@ func (s chainSources) complete(leaf *x509.Certificate, now time.Time) ([]*x509.C
 			above := authoritiesAbove(leaf, authorities)
 			reaching = slices.Concat([]*x509.Certificate{leaf}, withoutRoots(above))
 			if len(intermediates) > 0 && !slices.ContainsFunc(above, isRoot) {
-				return nil, fmt.Errorf("its chain ends below %q, and the present one reaches %q: the signer must print the chain",
-					lastOf(reaching).Issuer, lastOf(intermediates).Issuer)
+				return nil, shortChainError(lastOf(reaching), intermediates)
 			}
 		}
 		if len(reaching) > len(chain) {
@@ -53,6 +52,19 @@ func (s chainSources) complete(leaf *x509.Certificate, now time.Time) ([]*x509.C
 		})
 	})
 	return append(chain, authoritiesAbove(lastOf(chain), wanted)...), nil
+}
+
+// shortChainError explains why a new chain that ends with top does not reach as far as the present intermediates do.
+func shortChainError(top *x509.Certificate, intermediates []*x509.Certificate) error {
+	advice := "the signer must print the chain"
+
+	hasNameOfIssuer := func(intermediate *x509.Certificate) bool { return bytes.Equal(intermediate.RawSubject, top.RawIssuer) }
+	if slices.ContainsFunc(intermediates, hasNameOfIssuer) {
+		advice = "the present chain has an authority of that name, but it has expired or has another key; " +
+			"check that tls.sign uses the right authority, and if that is new, " + advice
+	}
+
+	return fmt.Errorf("its chain ends below %q, and the present one reaches %q: %s", top.Issuer, lastOf(intermediates).Issuer, advice)
 }
 
 // pathToIssuerOf returns the chain from a certificate up to one that has the same issuer as top, or nil. It tries the

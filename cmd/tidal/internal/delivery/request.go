@@ -25,6 +25,7 @@ const (
 const (
 	extensionKeyUsage         = "2.5.29.15"
 	extensionNames            = "2.5.29.17"
+	extensionBasicConstraints = "2.5.29.19"
 	extensionExtendedKeyUsage = "2.5.29.37"
 )
 
@@ -59,9 +60,15 @@ func requestForKey(present *x509.Certificate, key crypto.Signer) (signingRequest
 		return signingRequest{}, err
 	}
 
+	repeated := []string{extensionKeyUsage, extensionNames, extensionExtendedKeyUsage}
+	// Some policies demand CA:FALSE. A request never asks for the rights of an authority.
+	if !present.IsCA {
+		repeated = append(repeated, extensionBasicConstraints)
+	}
+
 	template := &x509.CertificateRequest{RawSubject: present.RawSubject}
 	for _, extension := range present.Extensions {
-		if slices.Contains([]string{extensionKeyUsage, extensionNames, extensionExtendedKeyUsage}, extension.Id.String()) {
+		if slices.Contains(repeated, extension.Id.String()) {
 			template.ExtraExtensions = append(template.ExtraExtensions, extension)
 		}
 	}

@@ -7,9 +7,12 @@ import (
 	"crypto/elliptic"
 	"crypto/rsa"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
 	"math/big"
+	"strings"
 	"testing"
 )
 
@@ -58,6 +61,40 @@ func TestFileWithMoreThanAPlainKeyIsNotReplaced(t *testing.T) {
 	for _, blocks := range [][]string{{"ENCRYPTED PRIVATE KEY"}, {blockRSA, "ENCRYPTED"}, {blockPKCS8, "CERTIFICATE"}, {""}} {
 		if _, err := requestFor(ed25519.PublicKey{}, blocks...); err == nil {
 			t.Errorf("a file with %q would be replaced", blocks)
+		}
+	}
+}
+
+func TestRequestRepeatsThatACertificateIsNoAuthority(t *testing.T) {
+	t.Parallel()
+	constraints := pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 19}, Value: []byte{0x30, 0}}
+
+	for isAuthority, want := range map[bool]int{false: 1, true: 0} {
+		present := &x509.Certificate{PublicKey: ed25519.PublicKey{}, IsCA: isAuthority, Extensions: []pkix.Extension{constraints}}
+		request, err := newSigningRequest(installedFiles{chains: [][]*x509.Certificate{{present}}, keyBlocks: []string{blockPKCS8}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		block, _ := pem.Decode([]byte(request.text))
+		parsed, err := x509.ParseCertificateRequest(block.Bytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(parsed.Extensions) != want {
+			t.Errorf("with IsCA %v, the request has %d extensions, want %d", isAuthority, len(parsed.Extensions), want)
+		}
+	}
+}
+
+func TestIssuerWithTheNameOfThePresentOneIsPointedOut(t *testing.T) {
+	t.Parallel()
+	present := []*x509.Certificate{{RawSubject: []byte("issuing")}}
+
+	for issuer, want := range map[string]bool{"issuing": true, "another": false} {
+		err := shortChainError(&x509.Certificate{RawIssuer: []byte(issuer)}, present)
+		if strings.Contains(err.Error(), "another key") != want {
+			t.Errorf("the issuer %s gets the error: %v", issuer, err)
 		}
 	}
 }

@@ -125,7 +125,8 @@ func checkSelection(renewal pki.Renewal, holders []holder) error {
 	}
 	slices.Sort(known)
 	if unknown := missingFrom(known, renewal.What); len(unknown) > 0 {
-		return shell.Usagef("certs renew: the recipe has no certificate %q: want one of %s", unknown[0], strings.Join(slices.Compact(known), ", "))
+		err := shell.Usagef("certs renew: the recipe has no certificate %q: want one of %s", unknown[0], strings.Join(slices.Compact(known), ", "))
+		return shell.WithHint(err, "a client's certificate, also tidal's own, needs a table tls.clients.NAME; see docs/reference/certificates.md#clients")
 	}
 	return nil
 }
