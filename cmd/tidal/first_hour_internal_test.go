@@ -83,6 +83,7 @@ func TestChangeOfARecipeThatCannotWorkNamesTheWayOn(t *testing.T) {
 
 	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force --set port=3"), "each node has its own port")
 	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force c=three"), "c=three", "--profile etcd, --force and every node")
+	expectAllParts(t, file.runLine(shell.ExitUsage, "context add ectd --force --set port=3"), "there is no context ectd")
 }
 
 func TestOneSettingOfAContextForTidalChangesAndItsEndpointsStay(t *testing.T) {
@@ -180,6 +181,11 @@ func TestEtcdBehindAnEndpointIsRecognised(t *testing.T) {
 			for _, command := range []string{"status", "top --once"} {
 				expectAllParts(t, newRecipeFile(t, "").runLine(shell.ExitFailed, command+" --endpoint "+server.URL), c.want)
 			}
+
+			withContext := newRecipeFile(t, "")
+			withContext.runLine(shell.ExitOK, "context add etcd --profile etcd a=one")
+			withFreeName := strings.Replace(c.want, "add etcd ", "add etcd-2 ", 1)
+			expectAllParts(t, withContext.runLine(shell.ExitFailed, "status --endpoint "+server.URL), withFreeName)
 		})
 	}
 }

@@ -19,7 +19,7 @@ const (
 const PresetLogin = "ssh " + sshopts.Unattended + " -- {host}"
 
 var (
-	errNoLogin = errors.New("the recipe restarts its nodes without ssh")
+	errNoLogin = errors.New("tidal knows no ssh login to the nodes, because the recipe restarts them in a way of its own")
 	errNoUnit  = errors.New("the recipe restarts no systemd unit")
 )
 

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/client"
 )
 
 const (
@@ -30,9 +32,9 @@ type etcdMember struct {
 
 // ExplainIfEtcd returns the error of a command that has asked a tidal cluster. If the target's first endpoint is a member
 // of etcd instead, the error says so, and its hint is the command that adds a context for that cluster.
-func ExplainIfEtcd(ctx context.Context, t shell.Target, failure error) error {
+func ExplainIfEtcd(ctx context.Context, app *shell.App, t shell.Target, failure error) error {
 	code := shell.CodeOf(failure)
-	mayBeForeign := code == shell.ExitFailed || code == shell.ExitAuth || code == shell.ExitConfig
+	mayBeForeign := code == shell.ExitFailed || code == shell.ExitAuth || code == shell.ExitConfig || errors.Is(failure, client.ErrTLS)
 	if !mayBeForeign || len(t.Endpoints) == 0 {
 		return failure
 	}
@@ -43,13 +45,29 @@ func ExplainIfEtcd(ctx context.Context, t shell.Target, failure error) error {
 	}
 
 	explained := shell.WithCode(code, fmt.Errorf("%s is a member of etcd, and not a node of tidal", t.Endpoints[0]))
-	return shell.WithHint(explained, "add a context for it, and repeat the command without --endpoint: "+commandThatAddsEtcd(t, members))
+	command := commandThatAddsEtcd(unusedContextName(app), t, members)
+	return shell.WithHint(explained, "add a context for it, and repeat the command without --endpoint: "+command)
+}
+
+// unusedContextName returns etcd, or a name such as etcd-2 if the operator's file has that context already.
+func unusedContextName(app *shell.App) string {
+	// Without a readable file, no name is taken, and `tidal context add` reports the cause.
+	path, _ := app.ContextsPath()
+	file, _ := shell.ReadContexts(path)
+
+	name := "etcd"
+	for number := 2; ; number++ {
+		if _, isTaken := file.Clusters[name]; !isTaken {
+			return name
+		}
+		name = fmt.Sprint("etcd-", number)
+	}
 }
 
 // askEtcd returns the members of the etcd at a target's first endpoint. If etcd does not list them, as without a login,
 // it returns the endpoint itself.
 func askEtcd(ctx context.Context, t shell.Target) (members []etcdMember, isEtcd bool) {
-	client, err := ProbeClient(t.Files())
+	web, err := ProbeClient(t.Files())
 	if err != nil {
 		return nil, false
 	}
@@ -63,7 +81,7 @@ func askEtcd(ctx context.Context, t shell.Target) (members []etcdMember, isEtcd 
 			return nil
 		}
 
-		response, err := client.Do(request)
+		response, err := web.Do(request)
 		if err != nil {
 			return nil
 		}
@@ -93,8 +111,8 @@ func askEtcd(ctx context.Context, t shell.Target) (members []etcdMember, isEtcd 
 	return []etcdMember{{ClientURLs: t.Endpoints[:1]}}, true
 }
 
-func commandThatAddsEtcd(t shell.Target, members []etcdMember) string {
-	words := []string{"tidal context add etcd --profile etcd"}
+func commandThatAddsEtcd(name string, t shell.Target, members []etcdMember) string {
+	words := []string{"tidal context add " + name + " --profile etcd"}
 
 	for i, member := range members {
 		if len(member.ClientURLs) == 0 { // It has never started.

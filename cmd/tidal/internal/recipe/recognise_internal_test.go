@@ -14,7 +14,7 @@ func TestCommandThatAddsEtcdRepeatsTheCertificateFilesThatWereGiven(t *testing.T
 		"--ca ca.crt --cert client.crt --key 'my client.key'": {CA: "ca.crt", Cert: "client.crt", Key: "my client.key"},
 	} {
 		want := "tidal context add etcd --profile etcd --node a=one:2379 " + flags + " --use"
-		if got := commandThatAddsEtcd(shell.Target{ClusterContext: given}, members); got != want {
+		if got := commandThatAddsEtcd("etcd", shell.Target{ClusterContext: given}, members); got != want {
 			t.Errorf("the command is %q, want %q", got, want)
 		}
 	}

@@ -214,10 +214,14 @@ func silentNodesHint(silent *generic.SilentError) string {
 }
 
 func unreachableHint(err error) string {
+	const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context with `tidal context add NAME --profile SYSTEM` instead"
+
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return "give the cluster's bundle.crt as --ca, with an admin's --cert and --key; `tidal context add NAME --force` stores them"
+		return "give the cluster's bundle.crt as --ca, with an admin's --cert and --key; `tidal context add NAME --force` stores them; " + forOtherSystems
 	}
 	switch {
+	case strings.Contains(err.Error(), "names no tidal identity"):
+		return "that server is no node of tidal; " + forOtherSystems
 	case errors.Is(err, client.ErrTLS):
 		return ""
 	case errors.Is(err, context.DeadlineExceeded):

@@ -61,7 +61,7 @@ func (a *app) status(c *cli.Context) error {
 		return view.ShowProbed(c.Context, a.App, t, shell.Format(c))
 	}
 
-	return recipe.ExplainIfEtcd(c.Context, t, a.statusOfTidal(c, t))
+	return recipe.ExplainIfEtcd(c.Context, &a.App, t, a.statusOfTidal(c, t))
 }
 
 func (a *app) statusOfTidal(c *cli.Context, t shell.Target) error {

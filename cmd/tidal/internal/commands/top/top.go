@@ -136,7 +136,7 @@ func (a *topApp) top(c *cli.Context, flags *topFlags) error {
 		return a.topOfProbes(c, t, o, screen)
 	}
 
-	return recipe.ExplainIfEtcd(c.Context, t, a.topOfTidal(c, t, o, screen))
+	return recipe.ExplainIfEtcd(c.Context, &a.App, t, a.topOfTidal(c, t, o, screen))
 }
 
 func (a *topApp) topOfTidal(c *cli.Context, t shell.Target, o tui.Options, screen bool) error {
