@@ -63,6 +63,7 @@ func ReportOf(r *api.Roll) (*Report, error) {
 	e := earlierOf(r)
 	out.Status = string(r.Status)
 	out.Why = r.Why
+	out.Hint = ""
 	out.Epoch = r.Epoch
 	for i := range out.Nodes {
 		out.Nodes[i].Unknown = joinGaps(out.Nodes[i].Unknown, e.gap)

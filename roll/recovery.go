@@ -204,7 +204,7 @@ func (r *Runner) recordLosses(ctx context.Context, id string, err error) error {
 	}
 
 	entry := r.records.entryOf(id)
-	return errors.Join(err, r.record(ctx, id, entry.state, entry.data, "it is not back yet"))
+	return errors.Join(err, r.record(ctx, id, entry.state, entry.data, "it has not passed the comparison"))
 }
 
 // awaitSettled takes a node that has come back as d.After through the states from StateJoined to

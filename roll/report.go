@@ -56,6 +56,8 @@ type Report struct {
 	// Failed is set if a problem has paused the roll. It is not set for a pause that the operator
 	// asked for, directly or with Options.PauseAfter.
 	Failed bool `json:"failed,omitempty"`
+	// Hint says how to go on with a paused roll, for an operator who has not seen the output of its last run.
+	Hint string `json:"hint,omitempty"`
 	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
 	// GoesBack is set for a finished rollback, and for a roll that was aborted so that a rollback

@@ -381,6 +381,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		end.Status = api.RollPaused
 		end.Why = trouble.Why
 		r.explainPause(trouble, report)
+		report.Hint = journalText(trouble.Hint, api.MaxRollText)
 		err = trouble
 	}
 

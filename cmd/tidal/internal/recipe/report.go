@@ -185,6 +185,10 @@ func (r *Report) clusterFindings() []api.Finding {
 	var out []api.Finding
 	if r.HasLostQuorum() {
 		text := fmt.Sprintf("the quorum is lost: %d of %d nodes are ready, and the quorum is %d", r.Serving(), len(r.Nodes), r.Quorum)
+		// A quorum of one is the recipe's rule for a stop, and not the system's own, which may need more nodes.
+		if r.Quorum == 1 {
+			text = "the quorum is lost: no node is ready"
+		}
 		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: text})
 	}
 	if r.failedCount() > 0 && r.CanLose != nil && *r.CanLose == 0 {
@@ -290,7 +294,7 @@ func (r *Report) rollFindings() []api.Finding {
 		return nil
 	}
 	if r.Roll.Status == api.RollPaused {
-		text := fmt.Sprintf("roll %d is paused: %s; %s", r.Roll.ID, r.Roll.Why, r.resumeCommand())
+		text := fmt.Sprintf("roll %d is paused: %s; %s", r.Roll.ID, r.Roll.Why, r.wayOnAfterPause())
 		return []api.Finding{{Kind: finding.RollPaused, Planned: true, Text: text}}
 	}
 	if _, isAbandoned := r.Roll.Alone(); isAbandoned {
@@ -339,6 +343,16 @@ func (r *Report) outdatedFindings() []api.Finding {
 		out = append(out, f)
 	}
 	return out
+}
+
+// wayOnAfterPause names the next commands. After a failure, a resume alone would only pause again.
+func (r *Report) wayOnAfterPause() string {
+	lastRun, _ := roll.ReportOf(r.Roll) // Without a report, the cause of the pause is unknown.
+	if lastRun == nil || !lastRun.Failed {
+		return r.resumeCommand()
+	}
+
+	return "follow the hint of `tidal roll status --cluster " + shell.Quote(r.Name) + "`, and then run " + r.resumeCommand()
 }
 
 func (r *Report) resumeCommand() string {

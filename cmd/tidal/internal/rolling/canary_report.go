@@ -54,8 +54,21 @@ func (g genericCluster) printReport(r *roll.Report) error {
 	if lost := r.Canary.LostWrites; lost > 0 {
 		g.app.Notef("the cluster has lost %s of the canary", plural.Count(int(lost), "acknowledged write"))
 	}
-	g.app.Notef("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, r.Canary.During.Attempts+r.Canary.After.Attempts)
+	g.app.Notef("%s", lastLineOfReport(r))
 	return err
+}
+
+// lastLineOfReport also has the result on the applications' route. The canary bypasses a hold of the poolers, so its
+// failures alone would suggest that queries have failed.
+func lastLineOfReport(r *roll.Report) string {
+	attempts := r.Canary.During.Attempts + r.Canary.After.Attempts
+	line := fmt.Sprintf("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, attempts)
+	if r.Route == nil || r.Route.SinceFirstStep().Attempts == 0 {
+		return line
+	}
+
+	route := r.Route.SinceFirstStep()
+	return fmt.Sprintf("%s; through %s, %d of %d attempts failed", line, r.Route.Address, route.Failed, route.Attempts)
 }
 
 // printRoute says what the applications have felt, or that this is unknown.

@@ -22,3 +22,16 @@ func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 		t.Errorf("the report ends with\n%swant\n%s", &notes, want)
 	}
 }
+
+func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
+	report := roll.Report{Roll: 1, Status: "done", Refused: 1, Canary: &roll.CanaryReport{During: roll.CanaryPhase{Attempts: 168, Failed: 1}}}
+	const ofCanary = "roll 1 is done: 1 of 168 attempts of the canary failed"
+	if got := lastLineOfReport(&report); got != ofCanary {
+		t.Errorf("without a route, the line is %q", got)
+	}
+
+	report.Route = &roll.CanaryReport{Address: "pooler:6432", During: roll.CanaryPhase{Attempts: 336}}
+	if got := lastLineOfReport(&report); got != ofCanary+"; through pooler:6432, 0 of 336 attempts failed" {
+		t.Errorf("with a route, the line is %q", got)
+	}
+}

@@ -124,6 +124,10 @@ func (h *hostPlanner) adopt(name string, part *roll.Plan) {
 	}
 	for _, check := range part.Checks {
 		check.Name = name + "/" + check.Name
+		// A flag in the hint, such as --only, would not help in the roll of the main cluster.
+		if check.Hint != "" {
+			check.Hint = "in cluster " + name + ", " + check.Hint
+		}
 		h.plan.Checks = append(h.plan.Checks, check)
 	}
 }

@@ -241,7 +241,27 @@ func (w *Session) Show(ctx context.Context, id uint64) error {
 	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
 		return err
 	}
-	return w.printReport(report)
+	if err = w.printReport(report); err != nil {
+		return err
+	}
+
+	if r.Status == api.RollPaused {
+		w.app.Notef("hint: %s", hintOfPause(&r))
+	}
+	return nil
+}
+
+// hintOfPause says how to go on with a paused roll. The journal lacks that advice if an earlier release has paused it.
+func hintOfPause(r *api.Roll) string {
+	report := lastReport(r)
+
+	switch {
+	case report.FailedNode != "" && len(nodesOnTrial(r)) > 0:
+		return "`tidal status` shows how to go on"
+	case report.Hint != "":
+		return report.Hint
+	}
+	return "continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
 }
 
 // rollNotFound adds a hint to the error for an unknown roll id.
@@ -354,11 +374,7 @@ func (w *Session) reportEnd(r *api.Roll) error {
 	}
 	switch r.Status {
 	case api.RollPaused:
-		hint := "continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
-		if lastReport(r).FailedNode != "" && len(nodesOnTrial(r)) > 0 {
-			hint = "`tidal status` shows how to go on"
-		}
-		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: hint})
+		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: hintOfPause(r)})
 	case api.RollAborted:
 		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d was aborted: %s", r.ID, r.Why))
 	case api.RollDone:
