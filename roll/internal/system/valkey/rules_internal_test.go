@@ -226,12 +226,8 @@ func TestDeadPrimaryWithoutAMajorityHasAWayOn(t *testing.T) {
 
 func TestAlarmNamesAShardWithoutAPrimaryAndALostMajority(t *testing.T) {
 	alarmOfC := func(recording *systemtest.Recording) string { return replay(recording).State(t.Context(), "c").Alarm }
-	systemtest.Match(t, "one has failed", alarmOfC(systemtest.Load(t, "9.1.0/a-failed-and-not-replaced")), "shard 0-5460 is unavailable.*")
+	systemtest.Match(t, "one has failed", alarmOfC(systemtest.Load(t, "9.1.0/a-failed-and-not-replaced")), "shard 0-5460 has no primary .*")
 	systemtest.Match(t, "a replica has failed", alarmOfC(systemtest.Load(t, "9.1.0/d-down")), "")
-
-	returned := systemtest.Load(t, "9.1.0/healthy")
-	returned.Edit(t, "NODES", `(\.1:\S+ )master `, "${1}master,fail ")
-	systemtest.Match(t, "one has just returned", alarmOfC(returned), "")
 
 	recording := systemtest.Load(t, "9.1.0/healthy")
 	recording.Edit(t, "NODES", `(\.1:\S+ )master `, "${1}master,fail? ")

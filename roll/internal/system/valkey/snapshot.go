@@ -167,11 +167,10 @@ func (n *node) alarmAboutPrimaries() string {
 			"see docs/operate/valkey.md#a-primary-has-failed before you start one", n.ID, len(missing), len(primaries))
 	}
 
-	// The flag fail needs the agreement of most primaries, and a mere suspicion often passes. That flag stays for some
-	// time after a primary has returned, so the link must be down too.
+	// The flag fail needs the agreement of most primaries. A mere suspicion often passes.
 	for _, primary := range missing {
-		if primary.has("fail") && !primary.isLinked {
-			return "shard " + primary.shardName() + " is unavailable, because its primary has failed and no replica has taken over yet"
+		if primary.has("fail") {
+			return "shard " + primary.shardName() + " has no primary that the cluster accepts: it is marked as failed, and no replica has taken over"
 		}
 	}
 	return ""
