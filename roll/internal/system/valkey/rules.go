@@ -147,10 +147,22 @@ func (s *snapshot) checkOtherNodes(q *system.Question) error {
 
 	for _, n := range s.nodes {
 		if !n.isReady() && !q.Stops(n.ID) && !q.Excuses(n.ID) {
-			return system.Refuse(fmt.Sprintf("%s is not ready: %v", n.ID, n.fault()), system.SkipHint(n.ID))
+			return system.Refuse(fmt.Sprintf("%s is not ready: %v", n.ID, n.fault()), s.hintAboutUnreadyNode(q, n))
 		}
 	}
 	return s.checkMembersAreInTouch(q)
+}
+
+// hintAboutUnreadyNode does not advise to bring a silent primary back, because its replicas would copy it even if it
+// came back empty.
+func (s *snapshot) hintAboutUnreadyNode(q *system.Question, n *node) string {
+	own := s.entryOf(n)
+	isSilentPrimary := !n.answers() && own != nil && own.holdsSlots()
+	if isSilentPrimary && s.replicaWithKeys(own) != nil {
+		return s.silentPrimaryHint(q, n)
+	}
+
+	return system.SkipHint(n.ID)
 }
 
 func (s *snapshot) checkMembersAreInTouch(q *system.Question) error {

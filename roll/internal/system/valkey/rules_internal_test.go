@@ -224,6 +224,19 @@ func TestDeadPrimaryWithoutAMajorityHasAWayOn(t *testing.T) {
 	systemtest.Match(t, "no replica has keys", systemtest.Verdict(t, replay(recording), stopOf("a")), "yes")
 }
 
+func TestStopOfAnotherNodeNeverAdvisesToStartADeadPrimaryFirst(t *testing.T) {
+	recording := systemtest.Load(t, "9.1.0/healthy")
+	recording.Answers["a INFO"] = systemtest.Answer{Error: "connection refused"}
+	recording.Edit(t, "NODES", `(\.1:\S+ )master `, "${1}master,fail? ")
+
+	_, err := replay(recording).MayStop(t.Context(), stopOf("e"))
+	refusal, isRefusal := errors.AsType[*system.RefusalError](err)
+	if !isRefusal {
+		t.Fatalf("e may stop although a is dead: %v", err)
+	}
+	systemtest.Match(t, "the hint", refusal.Hint, ".*let d take over .*")
+}
+
 func TestAlarmNamesAShardWithoutAPrimaryAndALostMajority(t *testing.T) {
 	alarmOfC := func(recording *systemtest.Recording) string { return replay(recording).State(t.Context(), "c").Alarm }
 	systemtest.Match(t, "one has failed", alarmOfC(systemtest.Load(t, "9.1.0/a-failed-and-not-replaced")), "shard 0-5460 has no primary .*")

@@ -146,7 +146,7 @@ func planFlags(flags *rollFlags) []cli.Flag {
 		&cli.BoolFlag{
 			Name:        flagAllowDataLoss,
 			Destination: &flags.allowDataLoss,
-			Usage:       "also restart nodes of NATS or Valkey although that erases the data which the plan lists",
+			Usage:       "also restart nodes of another system although that erases the data which the plan lists",
 		},
 		&cli.BoolFlag{
 			Name:        flagAllowConfigChange,
