@@ -105,6 +105,10 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 		CheckStop: p.checkStop,
 		BeforeInstall: func(ctx context.Context) error {
 			refusal = recheck(ctx)
+			if refusal == nil {
+				// A refusal repeats the whole step, so this note shows which attempt has changed the machine.
+				p.emit(Event{Event: "note", Node: n.ID, Note: "the downloads are complete, and the installation begins"})
+			}
 			return refusal
 		},
 	})

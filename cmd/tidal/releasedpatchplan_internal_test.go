@@ -39,7 +39,7 @@ func TestReleasedPatchPlansAreStillTreatedAsThePreset(t *testing.T) {
 			s.check(os.WriteFile(filepath.Join(programs, "ssh"), []byte(recordingSSH), 0o700))
 			s.adoptRecordedPlan(path)
 
-			const signsOfPreset = `(?s)kill-time +ok.*hosts +ok.*is being patched.*was not restarted`
+			const signsOfPreset = `(?s)kill-time +ok.*hosts +ok.*is being patched.*the installation begins.*was not restarted`
 			s.expect("roll --plan DIR/plan.json --yes --verbose", int(shell.ExitPaused), signsOfPreset)
 			calls, err := os.ReadFile(filepath.Join(programs, "ssh.calls"))
 			if string(calls) != "patch\nreboot\n" {

@@ -135,6 +135,15 @@ func TestProfileAnswersYesNoOrUnknown(t *testing.T) {
 	}
 }
 
+func TestNodeThatIsDownIsDescribedInPlainWords(t *testing.T) {
+	cluster, fake := withFakeSystem(t, patroniSettings())
+	fake.down = map[string]error{"c": errors.New("connection refused")}
+
+	if got := cluster.Probe(t.Context(), "c").Silent; got != "tidal cannot ask it: connection refused" {
+		t.Errorf("the node is described as %q", got)
+	}
+}
+
 func TestStatusHasTheSystemsWordsBesideTheReleasedRoles(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.alarm = "it is full"

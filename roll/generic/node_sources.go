@@ -47,7 +47,10 @@ func (s *nodeSources) incarnation() (string, error) {
 	}
 
 	state := s.state()
-	return label("incarnation", state.Incarnation.Value, cmp.Or(state.Down, state.Incarnation.Err))
+	if state.Down != nil {
+		return "", fmt.Errorf("tidal cannot ask it: %w", state.Down)
+	}
+	return label("incarnation", state.Incarnation.Value, state.Incarnation.Err)
 }
 
 // checkReady fails unless the node does its job.
