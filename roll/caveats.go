@@ -64,7 +64,7 @@ func (r *Report) noteClosings() {
 
 	if len(unused) > 0 {
 		r.Caveats = append(r.Caveats, strings.Join(unused, ", and ")+
-			". Clients often keep such spare connections. A first request that was sent just then is not counted")
+			". Clients often keep such spare connections. A first request that was sent just then has failed, and is not counted")
 	}
 	if len(stalled) > 0 {
 		r.Caveats = append(r.Caveats, strings.Join(stalled, ", and ")+

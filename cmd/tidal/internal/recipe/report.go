@@ -352,7 +352,7 @@ func (r *Report) wayOnAfterPause() string {
 		return r.resumeCommand()
 	}
 
-	return "follow the hint of `tidal roll status --cluster " + shell.Quote(r.Name) + "`, and then run " + r.resumeCommand()
+	return "follow the hint of `tidal roll status --cluster " + shell.Quote(r.Name) + "`; if that lets the roll go on, run " + r.resumeCommand()
 }
 
 func (r *Report) resumeCommand() string {

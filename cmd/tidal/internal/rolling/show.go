@@ -241,14 +241,12 @@ func (w *Session) Show(ctx context.Context, id uint64) error {
 	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
 		return err
 	}
-	if err = w.printReport(report); err != nil {
-		return err
-	}
 
+	// Scripts read the last line of a report, so the hint comes before it.
 	if r.Status == api.RollPaused {
 		w.app.Notef("hint: %s", hintOfPause(&r))
 	}
-	return nil
+	return w.printReport(report)
 }
 
 // hintOfPause says how to go on with a paused roll. The journal lacks that advice if an earlier release has paused it.

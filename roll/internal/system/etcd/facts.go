@@ -192,7 +192,7 @@ func explainUnreadAuthentication(err error) error {
 		return errors.New("they need etcd 3.5")
 	}
 
-	return fmt.Errorf("they need the role root: %w", err)
+	return fmt.Errorf("the query, which needs the role root, has failed: %w", err)
 }
 
 // Unexplained implements facts.Source.

@@ -64,7 +64,8 @@ func (a *app) add(c *cli.Context, recipeFlags *profile.Flags) error {
 	if exists && changesSingleSettings(c) {
 		return a.changeSettings(c, &f, name, recipeFlags)
 	}
-	if c.Bool("force") && changesSingleSettings(c) && recipeFlags.Profile == "" {
+	meansAnExistingContext := c.Bool("force") && changesSingleSettings(c) && recipeFlags.Profile == ""
+	if meansAnExistingContext {
 		return shell.WithHint(shell.Usagef("context add: there is no context %s to change in %s", name, f.path),
 			"`tidal context list` lists the contexts; a new one needs --endpoint, or --profile and its nodes")
 	}
