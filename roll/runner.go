@@ -47,6 +47,18 @@ func States() []State {
 	}
 }
 
+// Label names the state for a person who follows a roll. The journal records some states only when their step is over,
+// so their labels name the step that follows. For example, the roll still compares a node that has settled.
+func (s State) Label() string {
+	if s == StateOwnersBack {
+		return "settling"
+	}
+	if s == StateSettled {
+		return "last checks"
+	}
+	return string(s)
+}
+
 // stopped reports whether the state is StateStop or later.
 func (s State) stopped() bool {
 	return slices.Index(States(), s) >= slices.Index(States(), StateStop)

@@ -94,15 +94,8 @@ func rollHeadline(r *api.Roll) string {
 	return fmt.Sprintf("%s %d/%d%s", text, done, len(rolled), at)
 }
 
-// stepText names a node's step for people. The journal records a step when it is over, and after owners-back the roll
-// watches the node for the settle time.
-func stepText(state string) string {
-	if state == "owners-back" {
-		return "settling"
-	}
-
-	return clean(state)
-}
+// stepText names a node's step for people.
+func stepText(state string) string { return clean(roll.State(state).Label()) }
 
 // plannedNodes returns the nodes of a roll in the order of its plan. If the roll has no readable
 // plan, it returns the nodes in the journal.

@@ -3,9 +3,12 @@ package main
 // These tests follow a newcomer who describes a cluster of another system, and makes the usual mistakes.
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -188,4 +191,35 @@ func TestEtcdBehindAnEndpointIsRecognised(t *testing.T) {
 			expectAllParts(t, withContext.runLine(shell.ExitFailed, "status --endpoint "+server.URL), withFreeName)
 		})
 	}
+}
+
+// writeCertificateOf stores the self-signed certificate of a server and its key, and returns their paths.
+func writeCertificateOf(t *testing.T, server *httptest.Server) (certificatePath, keyPath string) {
+	t.Helper()
+
+	write := func(kind string, content []byte) string {
+		path := filepath.Join(t.TempDir(), "file.pem")
+		if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content}), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+
+	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return write("CERTIFICATE", server.Certificate().Raw), write("PRIVATE KEY", key)
+}
+
+func TestEndpointDoesNotBlameTheCertificateOfAnotherSystem(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	certificate, key := writeCertificateOf(t, server)
+	file := newRecipeFile(t, "")
+	file.runLine(shell.ExitOK, fmt.Sprintf("context add mine --profile etcd a=one --use --ca %s --cert %s --key %s", certificate, certificate, key))
+
+	refusal := file.runLine(shell.ExitConfig, "status --endpoint "+server.URL)
+
+	expectAllParts(t, refusal, "the current context mine, which is no tidal cluster", "--profile SYSTEM --node ID=HOST", "under TLS it also needs --ca")
 }

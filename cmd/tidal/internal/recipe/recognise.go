@@ -46,7 +46,7 @@ func ExplainIfEtcd(ctx context.Context, app *shell.App, t shell.Target, failure 
 
 	explained := shell.WithCode(code, fmt.Errorf("%s is a member of etcd, and not a node of tidal", t.Endpoints[0]))
 	command := commandThatAddsEtcd(unusedContextName(app), t, members)
-	return shell.WithHint(explained, "add a context for it, and repeat the command without --endpoint: "+command)
+	return shell.WithHint(explained, "add a context for it, and repeat the command without --endpoint, --ca, --cert and --key: "+command)
 }
 
 // unusedContextName returns etcd, or a name such as etcd-2 if the operator's file has that context already.

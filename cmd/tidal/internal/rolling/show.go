@@ -53,7 +53,7 @@ func (s *display) event(e roll.Event) {
 	text := e.Time.Local().Format(time.TimeOnly) + "  "
 	switch {
 	case e.Event == "state":
-		text += fmt.Sprintf("%-10s %-12s %s", e.Node, e.State, e.Note)
+		text += fmt.Sprintf("%-10s %-12s %s", e.Node, stateText(e.State, s.terminal), e.Note)
 	case e.Node != "":
 		text += fmt.Sprintf("%-10s %s", e.Node, e.Note)
 	default:
@@ -74,6 +74,14 @@ func (s *display) event(e roll.Event) {
 	}
 	s.mu.printed = e.Time
 	s.app.Notef("%s", text)
+}
+
+// stateText returns a state's label for a terminal. A pipe gets its name, which scripts rely on.
+func stateText(state roll.State, isForTerminal bool) string {
+	if isForTerminal {
+		return state.Label()
+	}
+	return string(state)
 }
 
 // routineLocked reports whether e is a routine event, which is printed only with --verbose.
@@ -230,7 +238,8 @@ func (w *Session) Show(ctx context.Context, id uint64) error {
 	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
 		return err
 	}
-	if err = w.app.WriteTable([]string{"NODE", "STATE", "SINCE", "NOTE"}, journalRows(&r, p)); err != nil {
+	rows := journalRows(&r, p, shell.IsTerminal(w.app.Stdout))
+	if err = w.app.WriteTable([]string{"NODE", "STATE", "SINCE", "NOTE"}, rows); err != nil {
 		return err
 	}
 
@@ -270,7 +279,7 @@ func rollNotFound(id uint64, err error) error {
 	return err
 }
 
-func journalRows(r *api.Roll, p *roll.Plan) [][]string {
+func journalRows(r *api.Roll, p *roll.Plan, isForTerminal bool) [][]string {
 	var rows [][]string
 	for _, n := range p.Nodes {
 		row := []string{n.Node, "waits", "-", "-"}
@@ -280,7 +289,9 @@ func journalRows(r *api.Roll, p *roll.Plan) [][]string {
 		}
 		for _, x := range r.Nodes {
 			if x.Node == n.Node && len(x.Steps) > 0 {
-				row = []string{n.Node, x.State, x.Steps[len(x.Steps)-1].At.Local().Format(time.TimeOnly), shell.OrDash(x.Note)}
+				state := stateText(roll.State(x.State), isForTerminal)
+				since := x.Steps[len(x.Steps)-1].At.Local().Format(time.TimeOnly)
+				row = []string{n.Node, state, since, shell.OrDash(x.Note)}
 			}
 		}
 		rows = append(rows, row)
@@ -295,7 +306,7 @@ func (w *Session) Watch(ctx context.Context) error {
 		return fmt.Errorf("read the roll: %w", err)
 	}
 
-	shown := &display{Session: w}
+	shown := &display{Session: w, terminal: shell.IsTerminal(w.app.Stderr)}
 	seen := map[string]api.RollStep{}
 	operatorWasGone := false
 	journalUnreachable := false

@@ -133,3 +133,33 @@ func TestAbortDoesNotWaitForANodeThatIsDown(t *testing.T) {
 		}
 	})
 }
+
+// A node that is still compared must not look finished to a person, and scripts get the names that releases have printed.
+func TestTerminalGetsTheLabelOfAStateAndAPipeItsName(t *testing.T) {
+	plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}}
+
+	for _, c := range []struct {
+		state         roll.State
+		isForTerminal bool
+		want          string
+	}{
+		{roll.StateOwnersBack, true, "settling"},
+		{roll.StateOwnersBack, false, "owners-back"},
+		{roll.StateSettled, true, "last checks"},
+		{roll.StateSettled, false, "settled"},
+		{roll.StateStop, true, "stop"},
+	} {
+		record := api.RollNode{Node: "a", State: string(c.state), Steps: []api.RollStep{{State: string(c.state)}}}
+		rows := journalRows(&api.Roll{Nodes: []api.RollNode{record}}, plan, c.isForTerminal)
+		if got := rows[0][1]; got != c.want {
+			t.Errorf("%+v: the table says %q", c, got)
+		}
+
+		var screen bytes.Buffer
+		shown := &display{Session: &Session{app: &shell.App{Stderr: &screen}}, terminal: c.isForTerminal}
+		shown.event(roll.Event{Event: "state", Node: "a", State: c.state})
+		if !strings.HasSuffix(screen.String(), " "+c.want+"\n") {
+			t.Errorf("%+v: the event is %q", c, &screen)
+		}
+	}
+}

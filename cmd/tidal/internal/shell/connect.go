@@ -132,6 +132,10 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 			return nil, WithHint(fmt.Errorf("context %s: %w", t.Name, err),
 				"if that cluster is gone, `tidal context remove "+t.Name+"`; `tidal context list` shows the others")
 		}
+		if err != nil && t.lendingRecipe != "" {
+			err = fmt.Errorf("--endpoint uses the certificates of the current context %s, which is no tidal cluster: %w", t.lendingRecipe, err)
+			return nil, WithHint(err, "for a node of tidal, give --ca, --cert and --key; "+forOtherSystems)
+		}
 		if err != nil {
 			return nil, err
 		}

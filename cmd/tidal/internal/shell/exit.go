@@ -209,13 +209,19 @@ func silentNodesHint(silent *generic.SilentError) string {
 		return "the nodes want a client certificate that they trust: `tidal context add NAME --force --cert FILE --key FILE`"
 	case says("error reading server preface"), says("HTTP request to an HTTPS server"):
 		return "if the nodes use TLS, run `tidal context add NAME --force --ca FILE`, if needed with --cert and --key"
+	case says("broken pipe"), says("connection reset by peer"):
+		// Under TLS 1.3, a client writes before it learns that its certificate is refused, so it often misses that answer.
+		return "the nodes accept a connection and then close it, as they do if they want TLS or a client certificate: " +
+			"`tidal context add NAME --force --ca FILE --cert FILE --key FILE`"
 	}
 	return "do the nodes answer this machine? their addresses are in the operator's file, which `tidal context show` names"
 }
 
-func unreachableHint(err error) string {
-	const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context with `tidal context add NAME --profile SYSTEM` instead"
+// forOtherSystems advises an operator who may have named a server of another system as a node of tidal.
+const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context instead: `tidal context add NAME --profile SYSTEM --node ID=HOST`; " +
+	"under TLS it also needs --ca, and --cert and --key if the servers want a client certificate"
 
+func unreachableHint(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return "give the cluster's bundle.crt as --ca, with an admin's --cert and --key; `tidal context add NAME --force` stores them; " + forOtherSystems
 	}

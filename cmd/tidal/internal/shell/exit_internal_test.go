@@ -18,6 +18,8 @@ func TestSilentNodesThatWantTLSGetAHintWithItsFlags(t *testing.T) {
 	for why, flag := range map[string]string{
 		"gRPC: error reading server preface: EOF":                                "--ca",
 		"gRPC: error reading server preface: remote error: tls: bad certificate": "client certificate",
+		"gRPC: write tcp 10.0.0.1:2379: write: broken pipe":                      "--cert",
+		"gRPC: write tcp 10.0.0.1:2379: write: connection reset by peer":         "--cert",
 		"remote error: tls: certificate required":                                "--cert",
 	} {
 		if hint := HintOf(&generic.SilentError{Nodes: 3, Why: why}); !strings.Contains(hint, flag) {

@@ -22,6 +22,10 @@ type Target struct {
 	hints *contextHints                    // nil without a context
 	notef func(format string, args ...any) // may be nil
 	dial  DialFunc                         // may be nil
+
+	// lendingRecipe names the context of another system whose certificates --endpoint uses, because it is the current one.
+	lendingRecipe string
+
 	ClusterContext
 }
 
@@ -78,7 +82,8 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 		return a.directTarget(c.Context, direct)
 	}
 	if c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key") {
-		return Target{}, WithHint(Usagef("--ca, --cert and --key go with --endpoint"), "name a node with --endpoint https://HOST:8433")
+		return Target{}, WithHint(Usagef("--ca, --cert and --key go with --endpoint"),
+			"leave them out, because a context has its own certificates, or name a node with --endpoint https://HOST:8433")
 	}
 	path, err := a.ContextsPath()
 	if err != nil {
@@ -140,12 +145,19 @@ func (a *App) directTarget(ctx context.Context, direct ClusterContext) (Target, 
 	if err != nil {
 		return Target{}, err
 	}
-	name, _ := a.Env("TIDAL_CLUSTER")
-	now := file.Clusters[cmp.Or(name, file.Current)]
-	direct.CA = now.CA
-	direct.Cert = now.Cert
-	direct.Key = now.Key
-	return a.TargetAt(direct), nil
+
+	fromEnv, _ := a.Env("TIDAL_CLUSTER")
+	currentName := cmp.Or(fromEnv, file.Current)
+	current := file.Clusters[currentName]
+	direct.CA = current.CA
+	direct.Cert = current.Cert
+	direct.Key = current.Key
+
+	target := a.TargetAt(direct)
+	if current.Kind == roll.KindGeneric {
+		target.lendingRecipe = currentName
+	}
+	return target, nil
 }
 
 func knownClusters(name string, file Contexts) string {

@@ -10,6 +10,7 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/probed"
+	"tidal/roll"
 	"tidal/roll/generic"
 )
 
@@ -59,7 +60,7 @@ func writeProbed(a shell.App, r *recipe.Report) error {
 	}
 	parts := []string{summary}
 	for _, record := range r.NodesInHand() {
-		parts = append(parts, fmt.Sprintf("node %s: %s", record.Node, record.State))
+		parts = append(parts, fmt.Sprintf("node %s: %s", record.Node, roll.State(record.State).Label()))
 	}
 	if err := a.WriteTextf("%s\n\n", strings.Join(parts, "; ")); err != nil {
 		return err
