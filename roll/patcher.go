@@ -91,6 +91,12 @@ func (p *patcher) completesPatches() bool { return p.patches() && p.service != n
 // Not every package can be kept from restarting its service, so the installation counts as a stop, and recheck must
 // permit it.
 func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck func(context.Context) error) error {
+	// A refusal repeats the whole step, so this note shows which attempt has changed the machine. It appears only once,
+	// because an installation that waits for a lock is tried every few seconds, and each note would hide that wait.
+	announceInstallation := sync.OnceFunc(func() {
+		p.emit(Event{Event: "note", Node: n.ID, Note: "the downloads are complete, and the installation begins"})
+	})
+
 	var refusal error
 	err := machineOf(n).Patch(ctx, machine.PatchOptions{
 		Limit:          p.driver.Limit,
@@ -106,8 +112,7 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 		BeforeInstall: func(ctx context.Context) error {
 			refusal = recheck(ctx)
 			if refusal == nil {
-				// A refusal repeats the whole step, so this note shows which attempt has changed the machine.
-				p.emit(Event{Event: "note", Node: n.ID, Note: "the downloads are complete, and the installation begins"})
+				announceInstallation()
 			}
 			return refusal
 		},

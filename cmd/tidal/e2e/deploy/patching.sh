@@ -25,7 +25,8 @@ roll_in_background() {
 	roll=$!
 }
 
-await_report() { await "$1" grep -qE -- "$2" "$work/report"; }
+# await_report SECONDS PATTERN: a failure shows what the roll has printed.
+await_report() { await "$1" prints "$2" cat "$work/report"; }
 
 # With apt
 
