@@ -4,6 +4,7 @@ package roll
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,13 +23,37 @@ for attempt in first second; do
 done
 `
 
-// A note at each attempt would hide the wait, because a log gets a line about a wait only when nothing else is printed.
-func TestInstallationThatWaitsForALockIsAnnouncedOnce(t *testing.T) {
-	programs := t.TempDir()
-	t.Setenv("PATH", programs)
-	if err := os.WriteFile(filepath.Join(programs, "ssh"), []byte(sshToLockedMachine), 0o700); err != nil {
+// installSSHToLockedMachine returns the path of that stand-in, which is then the only program in the PATH.
+func installSSHToLockedMachine(t *testing.T) string {
+	t.Helper()
+
+	path := filepath.Join(t.TempDir(), "ssh")
+	t.Setenv("PATH", filepath.Dir(path))
+	if err := os.WriteFile(path, []byte(sshToLockedMachine), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	return path
+}
+
+func TestPatchInstallsNothingIfTheChecksRefuseAfterTheDownload(t *testing.T) {
+	ssh := installSSHToLockedMachine(t)
+	refusal := errors.New("another node is down")
+	refuse := func(context.Context) error { return refusal }
+	patching := &patcher{driver: &Exec{}, checkStop: refuse, emit: func(Event) {}}
+
+	err := patching.patch(t.Context(), Node{ID: "a", Address: "a.example.com:2379"}, nil, refuse)
+
+	if !errors.Is(err, refusal) {
+		t.Errorf("the patch has ended with %v, want the refusal", err)
+	}
+	if _, err = os.Stat(ssh + ".first"); err == nil {
+		t.Error("the patch has tried to install")
+	}
+}
+
+// A note at each attempt would hide the wait, because a log gets a line about a wait only when nothing else is printed.
+func TestInstallationThatWaitsForALockIsAnnouncedOnce(t *testing.T) {
+	installSSHToLockedMachine(t)
 
 	synctest.Test(t, func(t *testing.T) {
 		var notes []string

@@ -60,7 +60,11 @@ func writeProbed(a shell.App, r *recipe.Report) error {
 	}
 	parts := []string{summary}
 	for _, record := range r.NodesInHand() {
-		parts = append(parts, fmt.Sprintf("node %s: %s", record.Node, roll.State(record.State).Label()))
+		state := record.State
+		if shell.IsTerminal(a.Stdout) { // A pipe gets the name that scripts may wait for.
+			state = roll.State(state).Label()
+		}
+		parts = append(parts, fmt.Sprintf("node %s: %s", record.Node, state))
 	}
 	if err := a.WriteTextf("%s\n\n", strings.Join(parts, "; ")); err != nil {
 		return err

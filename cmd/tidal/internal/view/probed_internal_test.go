@@ -11,7 +11,7 @@ import (
 	"tidal/roll"
 )
 
-func TestNodeThatIsStillComparedDoesNotLookFinished(t *testing.T) {
+func TestStatusInAPipeKeepsTheReleasedNameOfARollsStep(t *testing.T) {
 	var report recipe.Report
 	report.Roll = &api.Roll{ID: 1, Status: api.RollRunning, Nodes: []api.RollNode{{Node: "b", State: string(roll.StateSettled)}}}
 
@@ -20,7 +20,7 @@ func TestNodeThatIsStillComparedDoesNotLookFinished(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if !strings.Contains(printed.String(), "is running; node b: last checks\n") {
+	if !strings.Contains(printed.String(), "is running; node b: settled\n") {
 		t.Errorf("the status is:\n%s", &printed)
 	}
 }
