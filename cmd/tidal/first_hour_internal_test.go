@@ -3,7 +3,10 @@ package main
 // These tests follow a newcomer who describes a cluster of another system, and makes the usual mistakes.
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
 	"net/http"
@@ -12,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 )
@@ -197,19 +201,21 @@ func TestEtcdBehindAnEndpointIsRecognised(t *testing.T) {
 func writeCertificateOf(t *testing.T, server *httptest.Server) (certificatePath, keyPath string) {
 	t.Helper()
 
-	write := func(kind string, content []byte) string {
-		path := filepath.Join(t.TempDir(), "file.pem")
-		if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content}), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-
 	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return write("CERTIFICATE", server.Certificate().Raw), write("PRIVATE KEY", key)
+	return writePEMFile(t, "CERTIFICATE", server.Certificate().Raw), writePEMFile(t, "PRIVATE KEY", key)
+}
+
+func writePEMFile(t *testing.T, kind string, content []byte) string {
+	t.Helper()
+
+	path := filepath.Join(t.TempDir(), "file.pem")
+	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 func TestEndpointDoesNotBlameTheCertificateOfAnotherSystem(t *testing.T) {
@@ -222,4 +228,51 @@ func TestEndpointDoesNotBlameTheCertificateOfAnotherSystem(t *testing.T) {
 	refusal := file.runLine(shell.ExitConfig, "status --endpoint "+server.URL)
 
 	expectAllParts(t, refusal, "the current context mine, which is no tidal cluster", "--profile SYSTEM --node ID=HOST", "under TLS it also needs --ca")
+}
+
+// writeUnrelatedAuthority stores the certificate of an authority that has signed nothing, and returns its path.
+func writeUnrelatedAuthority(t *testing.T) string {
+	t.Helper()
+
+	publicKey, privateKey, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "kubernetes"}, NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, publicKey, privateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return writePEMFile(t, "CERTIFICATE", certificate)
+}
+
+func TestMistakesWithTLSBehindAnEndpointGetHintsThatFitAnySystem(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	certificate, key := writeCertificateOf(t, server)
+	clientFlags := fmt.Sprintf(" --cert %s --key %s", certificate, key)
+	status := "status --endpoint " + server.URL
+	file := newRecipeFile(t, "")
+
+	withoutFlags := file.runLine(shell.ExitAuth, status)
+	expectAllParts(t, withoutFlags, "hint: for a node of tidal, ", "--profile SYSTEM")
+
+	withoutAuthority := file.runLine(shell.ExitConfig, status+clientFlags)
+	expectAllParts(t, withoutAuthority, "hint: add --ca")
+
+	withWrongAuthority := file.runLine(shell.ExitConfig, status+clientFlags+" --ca "+writeUnrelatedAuthority(t))
+	expectAllParts(t, withWrongAuthority, "hint: --ca and --cert must be of the same authority")
+}
+
+func TestServerThatClosesTheConnectionGetsAHintAboutTheScheme(t *testing.T) {
+	// A handler that aborts closes the connection without an answer, as etcd does after a request with the wrong scheme.
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer server.Close()
+
+	refusal := newRecipeFile(t, "").runLine(shell.ExitUnreachable, "status --endpoint "+server.URL)
+
+	expectAllParts(t, refusal, "https:// for http://")
 }

@@ -128,16 +128,8 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	} else if t.Files() != (pki.Files{}) {
 		t.renewOwn()
 		pair, err := pki.LoadClient(t.Files(), time.Now())
-		if t.Name != "" && errors.Is(err, fs.ErrNotExist) {
-			return nil, WithHint(fmt.Errorf("context %s: %w", t.Name, err),
-				"if that cluster is gone, `tidal context remove "+t.Name+"`; `tidal context list` shows the others")
-		}
-		if err != nil && t.lendingRecipe != "" {
-			err = fmt.Errorf("--endpoint uses the certificates of the current context %s, which is no tidal cluster: %w", t.lendingRecipe, err)
-			return nil, WithHint(err, "for a node of tidal, give --ca, --cert and --key; "+forOtherSystems)
-		}
 		if err != nil {
-			return nil, err
+			return nil, t.explainUnusableCertificates(err)
 		}
 		o.TLS = pair.ClientTLS(certsInterval)
 		o.Renewed = func() uint64 { return pair.Renewed(certsInterval) }
@@ -155,6 +147,29 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		return nil, WithHint(WithCode(ExitConfig, fmt.Errorf("cluster %s: %w", t.Name, err)), "its endpoints are in the operator's file: "+ContextsHint)
 	}
 	return cl, WithCode(ExitUsage, err)
+}
+
+// explainUnusableCertificates says where the files of a target come from. Without a context, the files may be those of
+// another system, so the hints name the flags and not the files of `tidal certs gen`.
+func (t Target) explainUnusableCertificates(err error) error {
+	hasContext := t.Name != ""
+	_, isOfOtherAuthority := errors.AsType[x509.UnknownAuthorityError](err)
+
+	switch {
+	case hasContext && errors.Is(err, fs.ErrNotExist):
+		return WithHint(fmt.Errorf("context %s: %w", t.Name, err),
+			"if that cluster is gone, `tidal context remove "+t.Name+"`; `tidal context list` shows the others")
+	case hasContext:
+		return err
+	case t.lendingRecipe != "":
+		err = fmt.Errorf("--endpoint uses the certificates of the current context %s, which is no tidal cluster: %w", t.lendingRecipe, err)
+		return WithHint(err, "for a node of tidal, give --ca, --cert and --key; "+forOtherSystems)
+	case t.CA == "":
+		return WithHint(err, "add --ca with the authority that has signed the servers' certificates, such as the bundle.crt of a tidal cluster")
+	case isOfOtherAuthority:
+		return WithHint(err, "--ca and --cert must be of the same authority, and --cert holds the certificate and then its intermediate, if it has one")
+	}
+	return err
 }
 
 // Expired reports whether an error comes from a certificate that has expired, or is not valid yet.

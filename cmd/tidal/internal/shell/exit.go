@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 
@@ -199,20 +200,23 @@ func HintOf(err error) string {
 func silentNodesHint(silent *generic.SilentError) string {
 	says := func(text string) bool { return strings.Contains(silent.Why, text) }
 
+	// A node refuses a certificate of another authority in the same ways as a missing one.
+	const ifAlreadySet = "; if these are set already, the nodes may not trust the authority that has signed the client certificate"
+
 	switch {
 	case says("the recipe's client certificate has expired"):
 		return "replace that file and its key; `tidal certs renew` does so once tls.clients names it, see docs/reference/certificates.md#clients"
 	case says("certificate signed by unknown authority"):
 		return "in the operator's file, set the cluster's ca to the authority that signed the nodes' certificates; " +
 			"with a built-in profile, `tidal context add NAME --force --ca FILE` does that"
-	case says("tls: bad certificate"), says("tls: certificate required"):
+	case says("tls: bad certificate"), says("tls: certificate required"), says("tls: unknown certificate authority"):
 		return "the nodes want a client certificate that they trust: `tidal context add NAME --force --cert FILE --key FILE`"
 	case says("error reading server preface"), says("HTTP request to an HTTPS server"):
-		return "if the nodes use TLS, run `tidal context add NAME --force --ca FILE`, if needed with --cert and --key"
+		return "if the nodes use TLS, run `tidal context add NAME --force --ca FILE`, if needed with --cert and --key" + ifAlreadySet
 	case says("broken pipe"), says("connection reset by peer"):
 		// Under TLS 1.3, a client writes before it learns that its certificate is refused, so it often misses that answer.
 		return "the nodes accept a connection and then close it, as they do if they want TLS or a client certificate: " +
-			"`tidal context add NAME --force --ca FILE --cert FILE --key FILE`"
+			"`tidal context add NAME --force --ca FILE --cert FILE --key FILE`" + ifAlreadySet
 	}
 	return "do the nodes answer this machine? their addresses are in the operator's file, which `tidal context show` names"
 }
@@ -223,7 +227,8 @@ const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context instea
 
 func unreachableHint(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return "give the cluster's bundle.crt as --ca, with an admin's --cert and --key; `tidal context add NAME --force` stores them; " + forOtherSystems
+		return "for a node of tidal, give its bundle.crt as --ca, with an admin's --cert and --key, " +
+			"which `tidal context add NAME --endpoint URL --force` stores; " + forOtherSystems
 	}
 	switch {
 	case strings.Contains(err.Error(), "names no tidal identity"):
@@ -232,6 +237,8 @@ func unreachableHint(err error) string {
 		return ""
 	case errors.Is(err, context.DeadlineExceeded):
 		return "is a node running there, and is that its address? a large answer on a slow link needs a longer --timeout"
+	case errors.Is(err, io.EOF):
+		return "is a node running there, and is the scheme right? a server closes the connection if it gets https:// for http://, or the reverse"
 	}
 	return "is a node running there, and is that its address? --endpoint and --cluster name others"
 }

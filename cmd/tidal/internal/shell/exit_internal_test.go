@@ -28,6 +28,19 @@ func TestSilentNodesThatWantTLSGetAHintWithItsFlags(t *testing.T) {
 	}
 }
 
+func TestEachSignOfARefusedClientCertificateGetsAHintAboutTrust(t *testing.T) {
+	for _, why := range []string{
+		"gRPC: error reading server preface: remote error: tls: unknown certificate authority",
+		"remote error: tls: unknown certificate authority",
+		"gRPC: error reading server preface: EOF",
+		"gRPC: write tcp 10.0.0.1:2379: write: broken pipe",
+	} {
+		if hint := HintOf(&generic.SilentError{Nodes: 1, Why: why}); !strings.Contains(hint, "trust") {
+			t.Errorf("%s: the hint is %q", why, hint)
+		}
+	}
+}
+
 func TestErrorsMapToExitCodesAndHints(t *testing.T) {
 	base := errors.New("x")
 	tests := []struct {
