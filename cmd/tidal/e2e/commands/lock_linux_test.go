@@ -45,6 +45,12 @@ func lockUses() map[string]func(*lockShell) {
 	const asks = `sh -c 'echo $$ >pid; echo asks-$((1)); read x; echo got-$x; exit 7'`
 	// The shell reports a job as stopped before all of its processes are, and one that still reads takes the next key.
 	const awaitsStop = `until grep -q ') T ' /proc/$(<pid)/stat; do sleep 0.05; done; echo stops-$((1))`
+	// A signal can arrive twice until the guard has left the job. Under flock there is neither a guard nor a witness.
+	const countsInterrupts = `trap "echo >>count" INT; read _ _ _ _ job _ </proc/$$/stat; ` +
+		`while grep -q "(lock-guard) . [0-9]* $job " /proc/$PPID/stat; do sleep 0.05; done; `
+	const findsWitness = `witness=$(grep -ls "(lock-witness) . [0-9]* $job " /proc/[0-9]*/stat | cut -d/ -f3); `
+	const awaitsInterrupt = `(echo runs-$((1)); exec sleep 60); `
+	const awaitsSecondInterrupt = `sleep 0.5 & wait; echo ends-$((1))`
 	return map[string]func(*lockShell){
 		"prompt": func(s *lockShell) {
 			s.press("$L "+asks+"; echo code-$?\n", "asks-1")
@@ -70,7 +76,16 @@ func lockUses() map[string]func(*lockShell) {
 			s.press("echo code-$?-$(ls)\n", "code-130-fifo\r")
 		},
 		"Ctrl-C arrives once": func(s *lockShell) {
-			s.press(`$L sh -c 'trap "echo >>count" INT; (echo runs-$((1)); exec sleep 60); sleep 0.5 & wait; echo ends-$((1))'`+"\n", "runs-1")
+			s.press("$L sh -c '"+countsInterrupts+awaitsInterrupt+awaitsSecondInterrupt+"'\n", "runs-1")
+			s.press("\x03", "ends-1")
+			s.press("echo count-$(wc -l <count)\n", "count-1")
+		},
+		"Ctrl-C arrives once if a busy machine delays the witness": func(s *lockShell) {
+			const stopsWitness = `for pid in $witness; do kill -STOP $pid; done; `
+			const resumesWitnessLate = `sleep 0.4; for pid in $witness; do kill -CONT $pid; done; `
+			script := countsInterrupts + findsWitness + stopsWitness + awaitsInterrupt + resumesWitnessLate + awaitsSecondInterrupt
+
+			s.press("$L sh -c '"+script+"'\n", "runs-1")
 			s.press("\x03", "ends-1")
 			s.press("echo count-$(wc -l <count)\n", "count-1")
 		},
