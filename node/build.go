@@ -339,6 +339,7 @@ func (n *node) buildFront() {
 		OnTrial:        n.trials.OnTrial,
 		Crashes:        n.crashes,
 		RecentRefusals: n.requests.RecentRefusals,
+		SnapshotBytes:  n.receiver.ReceivedBytes,
 	})
 	n.notReady = status.Reasons
 	survey := &overview.Survey{Overview: n.overview, Local: status.Local, Roll: n.admin.Roll, Balance: n.scale.Balance}

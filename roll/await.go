@@ -21,6 +21,8 @@ type waitOptions struct {
 	// judgesStop is set if the wait decides whether nodes may stop. Only such a wait needs views
 	// that include the state of the links between the nodes.
 	judgesStop bool
+	// catchUps is set if the wait depends on replicas being level. A replica that catches up is then progress.
+	catchUps *catchUpWatcher
 
 	// interval is the time between two polls. It is at least pollInterval, and Runner.Look
 	// overrides it.
@@ -28,7 +30,7 @@ type waitOptions struct {
 }
 
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
-// if that text shows no progress for the plan's stall time.
+// if neither that text nor w.catchUps shows progress for the plan's stall time.
 func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error {
 	if !w.judgesStop {
 		ctx = withoutLinkProbes(ctx)
@@ -41,6 +43,7 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 	}
 	p := stallDetector{
 		lastProgress: time.Now(),
+		catchUps:     w.catchUps,
 		minima:       map[string][]float64{},
 		publishAt:    time.Now().Add(publishAfter),
 	}
@@ -88,7 +91,8 @@ type stallDetector struct {
 	status       string // the last status text
 	lastProgress time.Time
 	// minima maps each template from splitNumbers to the lowest value seen for each of its numbers.
-	minima map[string][]float64
+	minima   map[string][]float64
+	catchUps *catchUpWatcher // It is nil if the wait does not depend on replicas.
 
 	// publishAt is the time at which the status is next written to the roll's journal. If it is
 	// zero, the status is not written again.
@@ -158,6 +162,10 @@ func (r *Runner) poll(ctx context.Context, p *stallDetector, f func(v *View) (do
 	r.mu.Lock()
 	r.mu.closedTables = v.closedTables()
 	r.mu.Unlock()
+
+	if p.catchUps != nil && p.catchUps.observe(v) {
+		p.lastProgress = time.Now()
+	}
 
 	done, status, err := f(v)
 	if failed, ok := errors.AsType[*unobservedError](err); ok {

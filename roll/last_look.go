@@ -26,7 +26,7 @@ func (r *Runner) lookAtWholeCluster(ctx context.Context) error {
 	}
 
 	var blocked []Check
-	wait := waitOptions{what: "the cluster to be as healthy as before", judgesStop: true}
+	wait := waitOptions{what: "the cluster to be as healthy as before", judgesStop: true, catchUps: newCatchUpWatcher(anyNode)}
 	err := r.await(ctx, wait, func(v *View) (bool, string, error) {
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err

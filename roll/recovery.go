@@ -228,7 +228,8 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause. If nothing starts the node, first start it yourself; when it answers: `tidal roll resume`"},
 		{StateLevel, "to be level and ready", caughtUpAndReady, r.Plan.traits().notLevelHint},
 	} {
-		err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
+		wait := waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id, catchUps: newCatchUpWatcher(id)}
+		err := r.await(ctx, wait, func(v *View) (bool, string, error) {
 			return rejoining.check(v, s.is)
 		})
 		if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" {

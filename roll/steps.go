@@ -353,6 +353,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		node:          id,
 		interruptible: true,
 		judgesStop:    true,
+		catchUps:      newCatchUpWatcher(anyNode),
 	}, func(v *View) (bool, string, error) {
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err

@@ -350,6 +350,10 @@ func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.Table
 		// A node that has lost its disk holds a replica with another id, which does not count.
 		present := ok && l.Replica == r.ID
 		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && present && l.Applied >= target})
+
+		if known && present && l.Applied < target {
+			out.lagging = append(out.lagging, laggingReplica{node: r.Node, missingEntries: target - l.Applied, snapshotBytes: l.SnapshotBytes})
+		}
 	}
 	return out
 }

@@ -119,7 +119,8 @@ type Table struct {
 	Moving   bool   // a replica is being added or removed
 	Replicas []Replica
 
-	closed bool // an unfinished restore has closed it to clients
+	closed  bool             // an unfinished restore has closed it to clients
+	lagging []laggingReplica // the replicas that are not level, as far as their lag is known
 }
 
 // Replica is a copy of a table that counts for its quorum.

@@ -135,6 +135,8 @@ type LocalTable struct {
 	Term    uint64  `json:"term"`
 	Commit  uint64  `json:"commit"`
 	Applied uint64  `json:"applied"`
+	// SnapshotBytes is what has arrived of an incoming snapshot. It is absent without one, and up to release 0.7.0.
+	SnapshotBytes uint64 `json:"snapshot_bytes,omitempty"`
 }
 
 // Health is the body of the health endpoints.

@@ -49,6 +49,8 @@ type Options struct {
 	NextStart func(configProblem string) api.NextStart
 	// OnTrial reports whether the running binary waits for a confirmation.
 	OnTrial func() bool
+	// SnapshotBytes returns what has arrived of a group's snapshot, or 0 without one.
+	SnapshotBytes func(group uint64) uint64
 }
 
 // State reports the node's status and health. It is safe for concurrent use.
@@ -103,7 +105,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 	for _, l := range s.o.Tables.All() {
 		out.Tables = append(out.Tables, api.LocalTable{
 			Name: l.Name, ID: l.ID, Replica: strconv.FormatUint(l.State.Replica, 16), Leads: l.State.Leads,
-			Owns: l.State.Owns, Term: l.State.Term, Commit: l.Commit, Applied: l.Applied,
+			Owns: l.State.Owns, Term: l.State.Term, Commit: l.Commit, Applied: l.Applied, SnapshotBytes: s.o.SnapshotBytes(uint64(l.ID)),
 		})
 	}
 	return out

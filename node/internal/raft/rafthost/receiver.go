@@ -72,6 +72,14 @@ func (r *Receiver) Progress(group uint64) (float64, bool) {
 	return min(float64(p.received)/float64(p.total), 1), true
 }
 
+// ReceivedBytes returns what has arrived of a group's snapshot, or 0 without one. Unlike Progress, it keeps rising if
+// the snapshot is larger than its sender has estimated.
+func (r *Receiver) ReceivedBytes(group uint64) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.receiving[group].received
+}
+
 func (r *Receiver) setProgress(group uint64, p progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
