@@ -44,7 +44,8 @@ func assignments() []assignment {
 		{"docs/start docs/develop docs/deploy docs/operate docs/repair", "random backup commands deploy"},
 		{"docs/reference/backups.md docs/reference/upgrades.md", "random backup deploy"},
 		{"docs/reference/certificates.md docs/reference/configuration.md docs/reference/rolls.md", "random interop deploy"},
-		{"docs/operate/certificates.md", "random interop deploy"},
+		{"docs/operate/certificates.md docs/operate/poolers.md", "random interop deploy"},
+		{"docs/operate/etcd.md docs/operate/nats.md docs/operate/patroni.md docs/operate/valkey.md", "random interop deploy"},
 		{"docs/reference/limits.md docs/deploy/plan.md", "random load deploy"},
 
 		// A subject's own folder repeats that subject.

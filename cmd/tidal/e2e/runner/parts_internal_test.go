@@ -99,6 +99,7 @@ func TestChangeRepeatsThePartsOfItsFolder(t *testing.T) {
 		"node/node_test.go":                   "random",
 		"pki/directory.go":                    "random certs interop",
 		"docs/deploy/servers.md":              "random backup commands deploy",
+		"docs/operate/valkey.md":              "random interop deploy",
 		"README.md":                           "random",
 		"node/DESIGN.md":                      "",
 		"CHANGELOG.md":                        "",
