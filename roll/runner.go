@@ -733,7 +733,13 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 }
 
 // journalText makes a text fit for the journal: it replaces invalid UTF-8, and clips the text to
-// the given number of bytes.
+// the given number of bytes, including an ellipsis at its end.
 func journalText(text string, most int) string {
-	return clip.To(strings.ToValidUTF8(text, "\ufffd"), most)
+	valid := strings.ToValidUTF8(text, "\ufffd")
+	if len(valid) <= most {
+		return valid
+	}
+
+	// Without the ellipsis, a text that ends in "connection re" would look like a defect.
+	return clip.Marked(valid, most-len("…"))
 }

@@ -41,6 +41,9 @@ type SilentError struct {
 
 // Error implements error.
 func (e *SilentError) Error() string {
+	if e.Nodes == 1 {
+		return "the only node does not answer: " + e.Why
+	}
 	return fmt.Sprintf("none of the %d nodes answers: %s", e.Nodes, e.Why)
 }
 
