@@ -5,10 +5,12 @@ package main
 import (
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -197,6 +199,54 @@ func TestEtcdBehindAnEndpointIsRecognised(t *testing.T) {
 	}
 }
 
+// answerAsEtcdWithoutALogin tells only the version, as an etcd does that has users.
+func answerAsEtcdWithoutALogin(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path != "/version" {
+		http.NotFound(w, r)
+		return
+	}
+	_, _ = w.Write([]byte(`{"etcdserver":"3.7.3","etcdcluster":"3.7.0"}`))
+}
+
+func TestContextForTidalThatNamesAnEtcdIsReplacedByTheHint(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(answerAsEtcdWithoutALogin))
+	defer server.Close()
+	file := newRecipeFile(t, "")
+	file.runLine(shell.ExitOK, "context add mine --endpoint "+server.URL)
+
+	refusal := file.runLine(shell.ExitFailed, "status --cluster mine")
+
+	_, commands, _ := strings.Cut(refusal, "replace it with one for etcd: ")
+	for command := range strings.SplitSeq(commands, " && ") {
+		file.runLine(shell.ExitOK, strings.TrimPrefix(command, "tidal "))
+	}
+	expectAllParts(t, file.text(""), "[clusters.mine]", `profile = "etcd"`)
+}
+
+func TestNewContextWithTheCertificatesOfAnEtcdIsSentToItsProfile(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(answerAsEtcdWithoutALogin))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{newCertificateOfAnEtcd(t)}, MinVersion: tls.VersionTLS12}
+	server.StartTLS()
+	defer server.Close()
+	certificate, key := writeCertificateOf(t, server)
+	tlsFlags := fmt.Sprintf("--ca %s --cert %s --key %s", certificate, certificate, key)
+
+	refusal := newRecipeFile(t, "").runLine(shell.ExitConfig, "context add mine --endpoint "+server.URL+" "+tlsFlags)
+
+	expectAllParts(t, refusal, "is a member of etcd", "tidal context add mine --profile etcd --node member-1=127.0.0.1:", tlsFlags)
+}
+
+func TestHintsForANewContextFitOtherSystems(t *testing.T) {
+	file := newRecipeFile(t, "")
+	file.runLine(shell.ExitOK, "context add prod --endpoint http://one:8433")
+
+	unknownContext := file.runLine(shell.ExitUsage, "status --cluster kubernetes")
+	expectAllParts(t, unknownContext, "tidal context add kubernetes --profile SYSTEM")
+
+	nodeAsURL := file.runLine(shell.ExitUsage, "context add etcd --profile etcd a=https://one:2379")
+	expectAllParts(t, nodeAsURL, "without a scheme")
+}
+
 // writeCertificateOf stores the self-signed certificate of a server and its key, and returns their paths.
 func writeCertificateOf(t *testing.T, server *httptest.Server) (certificatePath, keyPath string) {
 	t.Helper()
@@ -230,8 +280,8 @@ func TestEndpointDoesNotBlameTheCertificateOfAnotherSystem(t *testing.T) {
 	expectAllParts(t, refusal, "the current context mine, which is no tidal cluster", "--profile SYSTEM --node ID=HOST", "under TLS it also needs --ca")
 }
 
-// writeUnrelatedAuthority stores the certificate of an authority that has signed nothing, and returns its path.
-func writeUnrelatedAuthority(t *testing.T) string {
+// newCertificateOfAnEtcd returns a self-signed certificate for servers on loopback and for clients, without a tidal identity.
+func newCertificateOfAnEtcd(t *testing.T) tls.Certificate {
 	t.Helper()
 
 	publicKey, privateKey, err := ed25519.GenerateKey(rand.Reader)
@@ -241,12 +291,21 @@ func writeUnrelatedAuthority(t *testing.T) string {
 
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "kubernetes"}, NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, publicKey, privateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return writePEMFile(t, "CERTIFICATE", certificate)
+	return tls.Certificate{Certificate: [][]byte{certificate}, PrivateKey: privateKey}
+}
+
+// writeUnrelatedAuthority stores the certificate of an authority that has signed nothing, and returns its path.
+func writeUnrelatedAuthority(t *testing.T) string {
+	t.Helper()
+
+	return writePEMFile(t, "CERTIFICATE", newCertificateOfAnEtcd(t).Certificate[0])
 }
 
 func TestMistakesWithTLSBehindAnEndpointGetHintsThatFitAnySystem(t *testing.T) {

@@ -33,6 +33,32 @@ type etcdMember struct {
 // ExplainIfEtcd returns the error of a command that has asked a tidal cluster. If the target's first endpoint is a member
 // of etcd instead, the error says so, and its hint is the command that adds a context for that cluster.
 func ExplainIfEtcd(ctx context.Context, app *shell.App, t shell.Target, failure error) error {
+	return explainIfEtcd(ctx, t, failure, func(members []etcdMember) string {
+		if t.Name == "" {
+			addition := commandThatAddsEtcd(unusedContextName(app), t, members)
+			return "add a context for it, and repeat the command without --endpoint, --ca, --cert and --key: " + addition
+		}
+
+		removal := "tidal context remove " + shell.Quote(t.Name)
+		addition := commandThatAddsEtcd(t.Name, t, members)
+		return "context " + t.Name + " is for tidal, so replace it with one for etcd: " + removal + " && " + addition
+	})
+}
+
+// ExplainIfNewContextIsEtcd is like ExplainIfEtcd, for a context that `tidal context add NAME --endpoint URL` has refused.
+// That command otherwise contacts no server, so this asks only if the client certificate is not one of tidal.
+func ExplainIfNewContextIsEtcd(ctx context.Context, name string, refused shell.ClusterContext, failure error) error {
+	if !shell.LacksTidalIdentity(failure) {
+		return failure
+	}
+
+	t := shell.Target{ClusterContext: refused}
+	return explainIfEtcd(ctx, t, failure, func(members []etcdMember) string {
+		return "--endpoint is for tidal, and etcd needs --profile: " + commandThatAddsEtcd(name, t, members)
+	})
+}
+
+func explainIfEtcd(ctx context.Context, t shell.Target, failure error, hintFor func([]etcdMember) string) error {
 	code := shell.CodeOf(failure)
 	mayBeForeign := code == shell.ExitFailed || code == shell.ExitAuth || code == shell.ExitConfig || errors.Is(failure, client.ErrTLS)
 	if !mayBeForeign || len(t.Endpoints) == 0 {
@@ -45,8 +71,7 @@ func ExplainIfEtcd(ctx context.Context, app *shell.App, t shell.Target, failure 
 	}
 
 	explained := shell.WithCode(code, fmt.Errorf("%s is a member of etcd, and not a node of tidal", t.Endpoints[0]))
-	command := commandThatAddsEtcd(unusedContextName(app), t, members)
-	return shell.WithHint(explained, "add a context for it, and repeat the command without --endpoint, --ca, --cert and --key: "+command)
+	return shell.WithHint(explained, hintFor(members))
 }
 
 // unusedContextName returns etcd, or a name such as etcd-2 if the operator's file has that context already.
@@ -112,7 +137,7 @@ func askEtcd(ctx context.Context, t shell.Target) (members []etcdMember, isEtcd 
 }
 
 func commandThatAddsEtcd(name string, t shell.Target, members []etcdMember) string {
-	words := []string{"tidal context add " + name + " --profile etcd"}
+	words := []string{"tidal context add " + shell.Quote(name) + " --profile etcd"}
 
 	for i, member := range members {
 		if len(member.ClientURLs) == 0 { // It has never started.

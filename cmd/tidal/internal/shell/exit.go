@@ -213,17 +213,25 @@ func silentNodesHint(silent *generic.SilentError) string {
 		return "the nodes want a client certificate that they trust: `tidal context add NAME --force --cert FILE --key FILE`"
 	case says("error reading server preface"), says("HTTP request to an HTTPS server"):
 		return "if the nodes use TLS, run `tidal context add NAME --force --ca FILE`, if needed with --cert and --key" + ifAlreadySet
+	case says("handshake failed: EOF"), says("does not look like a TLS handshake"), says("HTTP response to HTTPS client"):
+		return "the recipe uses TLS, and the nodes may not; if they do not, write it again without --ca, --cert and --key: " +
+			"`tidal context add NAME --force --profile SYSTEM --node ID=HOST`, with --node for each node"
 	case says("broken pipe"), says("connection reset by peer"):
 		// Under TLS 1.3, a client writes before it learns that its certificate is refused, so it often misses that answer.
 		return "the nodes accept a connection and then close it, as they do if they want TLS or a client certificate: " +
 			"`tidal context add NAME --force --ca FILE --cert FILE --key FILE`" + ifAlreadySet
 	}
-	return "do the nodes answer this machine? their addresses are in the operator's file, which `tidal context show` names"
+	return "do the nodes answer this machine? their addresses are in the operator's file, which `tidal context show NAME` names"
 }
 
 // forOtherSystems advises an operator who may have named a server of another system as a node of tidal.
 const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context instead: `tidal context add NAME --profile SYSTEM --node ID=HOST`; " +
 	"under TLS it also needs --ca, and --cert and --key if the servers want a client certificate"
+
+// LacksTidalIdentity reports whether an error is about a certificate that was not made for tidal.
+func LacksTidalIdentity(err error) bool {
+	return strings.Contains(err.Error(), "names no tidal identity")
+}
 
 func unreachableHint(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
@@ -231,7 +239,7 @@ func unreachableHint(err error) string {
 			"which `tidal context add NAME --endpoint URL --force` stores; " + forOtherSystems
 	}
 	switch {
-	case strings.Contains(err.Error(), "names no tidal identity"):
+	case LacksTidalIdentity(err):
 		return "that server is no node of tidal; " + forOtherSystems
 	case errors.Is(err, client.ErrTLS):
 		return ""
@@ -252,7 +260,8 @@ func commandFor(code api.Code) string {
 	case api.CodeNodeNotFound:
 		return "`tidal node list` lists the nodes"
 	case api.CodeRollNotFound:
-		return "`tidal roll history` lists the last rolls"
+		return "`tidal roll history` lists the last rolls of this cluster, and --cluster NAME selects another of `tidal context list`; " +
+			"on another system than tidal, you see the rolls of other operators only in a shared journal: docs/reference/recipes.md#several-operators"
 	default:
 		return ""
 	}

@@ -41,6 +41,18 @@ func TestEachSignOfARefusedClientCertificateGetsAHintAboutTrust(t *testing.T) {
 	}
 }
 
+func TestSilentNodesWithoutTLSGetAHintThatRemovesIt(t *testing.T) {
+	for _, why := range []string{
+		"gRPC: authentication handshake failed: EOF",
+		"tls: first record does not look like a TLS handshake",
+		"http: server gave HTTP response to HTTPS client",
+	} {
+		if hint := HintOf(&generic.SilentError{Nodes: 1, Why: why}); !strings.Contains(hint, "without --ca") {
+			t.Errorf("%s: the hint is %q", why, hint)
+		}
+	}
+}
+
 func TestErrorsMapToExitCodesAndHints(t *testing.T) {
 	base := errors.New("x")
 	tests := []struct {

@@ -165,9 +165,10 @@ func knownClusters(name string, file Contexts) string {
 	if near := config.Nearest(name, known); near != "" {
 		return "did you mean " + near + "?"
 	}
-	add := "`tidal context add " + name + " --endpoint URL --ca FILE --cert FILE --key FILE` adds a running cluster"
+	add := "`tidal context add " + name + " --endpoint URL --ca FILE --cert FILE --key FILE` adds a running cluster of tidal, and " +
+		"`tidal context add " + name + " --profile SYSTEM --node ID=HOST` one of etcd, NATS, Patroni or Valkey"
 	if len(known) == 0 {
-		return add + ", and `tidal dev` starts a cluster to try"
+		return add + "; `tidal dev` starts a cluster to try"
 	}
 	return "it has " + strings.ReplaceAll(FirstFew(known), ";", ",") + "; " + add
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/systems"
 )
@@ -109,7 +110,7 @@ func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
 
 	next, err := contextOf(c)
 	if err != nil {
-		return err
+		return recipe.ExplainIfNewContextIsEtcd(c.Context, name, next, err)
 	}
 	switch old, exists := f.Clusters[name]; {
 	case exists && old.Kind != "" && old.Kind != "tidal":

@@ -40,7 +40,7 @@ func (c Cluster) checkNodes(d defaults) error {
 		}
 		isName := regexp.MustCompile(`^\w[\w.-]{0,252}$`).MatchString(n.Host)
 		if !isName && net.ParseIP(n.Host) == nil {
-			return fmt.Errorf("the host of node %s is %q: want a host name or an IP address", n.ID, n.Host)
+			return fmt.Errorf("the host of node %s is %q: want a host name or an IP address without a scheme, as in db-a or 192.0.2.1:2379", n.ID, n.Host)
 		}
 		if n.Port != "" && !validPort(n.Port) {
 			return fmt.Errorf("the port of node %s is %q: want 1 to 65535", n.ID, n.Port)
