@@ -104,9 +104,7 @@ func (p *damageablePatroni) addPermanentSlot(t *testing.T) {
 	t.Helper()
 
 	for _, replica := range p.All[1:] {
-		awaitServers(t, func() error {
-			return p.checkCondition(replica, "exists (select from pg_stat_wal_receiver where status = 'streaming')")
-		})
+		p.awaitStreaming(t, replica)
 	}
 
 	const slots = `{"slots": {"` + subscriberSlot + `": {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}`

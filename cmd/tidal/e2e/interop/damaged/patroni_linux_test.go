@@ -196,6 +196,12 @@ func (v patroniVersion) start(t *testing.T, layout patroniLayout) *damageablePat
 	cluster.awaitStatement(t, patroniTables)
 
 	for _, node := range cluster.All[1:] {
+		// Every replica copies the primary. If a cascading one did so before its source, it could need a part of the log that
+		// the source never gets, and would wait for ever.
+		if cluster.isCascading(node) {
+			cluster.awaitStreaming(t, cluster.All[1])
+		}
+
 		cluster.launchNode(t, node)
 	}
 	if layout.hasDependants {
@@ -225,6 +231,14 @@ func (p *damageablePatroni) launchNode(t *testing.T, node *foreign.Service) {
 
 	// A graceful stop would take long, and a paused Patroni would leave its PostgreSQL running.
 	t.Cleanup(func() { p.crash(node) })
+}
+
+func (p *damageablePatroni) awaitStreaming(t *testing.T, replica *foreign.Service) {
+	t.Helper()
+
+	awaitServers(t, func() error {
+		return p.checkCondition(replica, "exists (select from pg_stat_wal_receiver where status = 'streaming')")
+	})
 }
 
 // needReadablePrograms skips the test if PostgreSQL's user cannot enter the checkout, as in the home of root.
@@ -283,7 +297,7 @@ func (p *damageablePatroni) nodeSettings(node *foreign.Service, home string) pat
 		postgres["recovery_conf"] = patroniSection{"recovery_min_apply_delay": "1h"}
 	}
 
-	if p.layout.thirdNode == cascadingThirdNode && node == p.All[2] {
+	if p.isCascading(node) {
 		tags = patroniSection{"replicatefrom": p.All[1].ID}
 	}
 
@@ -375,6 +389,10 @@ func (p *damageablePatroni) sharedSettings() patroniSection {
 
 func (p *damageablePatroni) isDelayed(node *foreign.Service) bool {
 	return p.layout.thirdNode == delayedThirdNode && node == p.All[2]
+}
+
+func (p *damageablePatroni) isCascading(node *foreign.Service) bool {
+	return p.layout.thirdNode == cascadingThirdNode && node == p.All[2]
 }
 
 func (p *damageablePatroni) describeForOperator(t *testing.T) *operatorSetup {
