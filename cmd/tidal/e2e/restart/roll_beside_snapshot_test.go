@@ -16,8 +16,9 @@ import (
 func TestRollWaitsForASnapshotThatOutlastsItsStallTime(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	const megabytes = 30
+	const logLimit = 8_000_000 // bytes
 
-	c := rig.NewCluster(t, rig.Options{Faults: "log-bytes=8000000,snapshot-rate=1000000"})
+	c := rig.NewCluster(t, rig.Options{Faults: fmt.Sprintf("log-bytes=%d,snapshot-rate=1000000", logLimit)})
 	c.StartAll(t)
 	table := c.CreateTables(t, 1)[0]
 	follower := c.Nodes[2]
@@ -25,16 +26,33 @@ func TestRollWaitsForASnapshotThatOutlastsItsStallTime(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for i := range megabytes {
+	putMegabyte := func(row int) error {
 		incompressible := make([]byte, 1_000_000)
 		_, _ = rand.Read(incompressible) // It never fails.
 
+		answer := c.Must(t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/%d", table, row), string(incompressible), nil)
+		if answer.Status/100 != 2 {
+			return fmt.Errorf("row %d: %s", row, answer)
+		}
+		return nil
+	}
+	for row := range megabytes {
+		rig.Eventually(t, time.Minute, func() error { return putMegabyte(row) })
+	}
+
+	// A quick machine writes all rows between two scans of the log, and the follower could then catch up without a snapshot.
+	// The metric has the size at the last scan, and a scan that finds the log above its limit truncates it.
+	for runningNode := range 2 {
 		rig.Eventually(t, time.Minute, func() error {
-			answer := c.Must(t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/%d", table, i), string(incompressible), nil)
-			if answer.Status/100 != 2 {
-				return fmt.Errorf("row %d: %s", i, answer)
+			if err := putMegabyte(0); err != nil {
+				return err
 			}
-			return nil
+
+			scannedBytes, err := c.Metric(runningNode, "tidal_raft_log_bytes")
+			if err == nil && scannedBytes <= logLimit {
+				return fmt.Errorf("the log of %s had only %v bytes at its last scan", c.Nodes[runningNode].ID, scannedBytes)
+			}
+			return err
 		})
 	}
 
