@@ -214,8 +214,9 @@ func silentNodesHint(silent *generic.SilentError) string {
 	case says("error reading server preface"), says("HTTP request to an HTTPS server"):
 		return "if the nodes use TLS, run `tidal context add NAME --force --ca FILE`, if needed with --cert and --key" + ifAlreadySet
 	case says("handshake failed: EOF"), says("does not look like a TLS handshake"), says("HTTP response to HTTPS client"):
-		return "the recipe uses TLS, and the nodes may not; if they do not, write it again without --ca, --cert and --key: " +
-			"`tidal context add NAME --force --profile SYSTEM --node ID=HOST`, with --node for each node"
+		return "the recipe uses TLS, but the nodes do not answer with TLS; if they run without it, add the context again " +
+			"without --ca, --cert and --key: `tidal context add NAME --force --profile SYSTEM --node ID=HOST`; " +
+			"that replaces the whole recipe, so name every node, and repeat your other settings"
 	case says("broken pipe"), says("connection reset by peer"):
 		// Under TLS 1.3, a client writes before it learns that its certificate is refused, so it often misses that answer.
 		return "the nodes accept a connection and then close it, as they do if they want TLS or a client certificate: " +

@@ -47,7 +47,8 @@ func TestSilentNodesWithoutTLSGetAHintThatRemovesIt(t *testing.T) {
 		"tls: first record does not look like a TLS handshake",
 		"http: server gave HTTP response to HTTPS client",
 	} {
-		if hint := HintOf(&generic.SilentError{Nodes: 1, Why: why}); !strings.Contains(hint, "without --ca") {
+		hint := HintOf(&generic.SilentError{Nodes: 1, Why: why})
+		if !strings.Contains(hint, "without --ca") || !strings.Contains(hint, "replaces the whole recipe") {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}
 	}
