@@ -4,17 +4,20 @@ package main
 // writes a hint often does not know how the cluster was selected.
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
+	"tidal/roll/generic"
 )
 
 const noContextHint = "there is no context, so this was the address of `tidal serve --single`. " +
@@ -29,10 +32,43 @@ func (a *app) withClusterInHint(err error, l *commandLine) error {
 	if l.valueOf("cluster") == "" && isWrongAddress(err) && a.lacksContexts() {
 		return shell.WithHint(err, noContextHint)
 	}
-	if hint := shell.HintOf(err); hint != "" {
-		return shell.WithHint(err, hintCompleter{a, l}.CompleteAdvice(hint))
+
+	hint := shell.HintOf(err)
+	if hint == "" {
+		return err
 	}
-	return err
+	if _, areAllNodesSilent := errors.AsType[*generic.SilentError](err); areAllNodesSilent {
+		hint = fillInContextName(hint, cmp.Or(l.valueOf("cluster"), a.defaultCluster()))
+	}
+	return shell.WithHint(err, hintCompleter{a, l}.CompleteAdvice(hint))
+}
+
+// fillInContextName replaces the placeholder in commands such as `tidal context show NAME`, so that they can be pasted.
+// It is only for hints about the selected context. In other hints, NAME stands for a new or another context.
+func fillInContextName(hint, name string) string {
+	if name == "" {
+		return hint
+	}
+
+	quotedName := shell.Quote(name)
+	replacer := strings.NewReplacer(
+		"tidal context add NAME", "tidal context add "+quotedName,
+		"tidal context show NAME", "tidal context show "+quotedName,
+	)
+	return replacer.Replace(hint)
+}
+
+// usageHint returns the hint for a mistake in a command line, whose error has no hint of its own.
+func usageHint(err error, l *commandLine, program string) string {
+	endpoint := l.valueOf("endpoint")
+	isAboutEndpoint := strings.Contains(err.Error(), "endpoint "+strconv.Quote(endpoint))
+	lacksScheme := endpoint != "" && !strings.Contains(endpoint, "://")
+
+	// etcdctl takes HOST:PORT, so its users leave the scheme out. tidal does not guess it, because http:// turns TLS off.
+	if isAboutEndpoint && lacksScheme {
+		return "begin the address with https:// if the server uses TLS, and with http:// if it does not"
+	}
+	return "`" + l.called(program) + " --help` shows the usage"
 }
 
 // hintCompleter is the shell.Completer of a command line.

@@ -85,7 +85,7 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 	}
 	err = root.RunContext(ctx, l.words(root))
 	if _, file := errors.AsType[*fs.PathError](err); !file && shell.CodeOf(err) == shell.ExitUsage && shell.HintOf(err) == "" {
-		err = shell.WithHint(err, "`"+l.called(root.Name)+" --help` shows the usage")
+		err = shell.WithHint(err, usageHint(err, &l, root.Name))
 	}
 	return a.withClusterInHint(err, &l) //nolint:contextcheck,nolintlint // It runs no command.
 }
