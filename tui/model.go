@@ -64,6 +64,8 @@ func newModel(o Options, th theme, w pictureSource) *model {
 
 // Init implements tea.Model.
 func (m *model) Init() tea.Cmd {
+	injectCrashOutsideEventLoop(m.o.Fault)
+
 	if m.o.Fault == "command" {
 		return func() tea.Msg {
 			fail()

@@ -90,7 +90,6 @@ func Run(ctx context.Context, o Options) error {
 	if o.Journal != nil {
 		f.tasks.Go(func() { f.pollRolls(ctx, o.Journal) })
 	}
-	f.fault(o.Fault)
 
 	_, err = program.Run()
 	cause := context.Cause(ctx)
@@ -145,15 +144,16 @@ func (t *terminal) writeSequence(s string) error {
 	return err
 }
 
-// fault injects a crash outside the event loop, for tests.
-func (f *feed) fault(what string) {
+// injectCrashOutsideEventLoop is for tests. It must be called after bubbletea has taken over the terminal, because an
+// earlier crash leaves nothing to restore.
+func injectCrashOutsideEventLoop(what string) {
 	switch what {
 	case "goroutine":
-		f.tasks.Go(fail)
+		go fail()
 	case "timer": // panics in a goroutine started by the runtime
 		time.AfterFunc(frameEvery, fail)
 	case "fatal": // a fatal error, which recover cannot catch
-		f.tasks.Go(func() { new(sync.Mutex).Unlock() })
+		go func() { new(sync.Mutex).Unlock() }()
 	}
 }
 
