@@ -87,11 +87,21 @@ func (gt *Gate) Admit(remote wire.Hello) error {
 }
 
 // checkDiskAge refuses a disk that is behind its recorded progress: a restored backup, or an outdated copy.
-// It compares the start counter and pass from the beginning of the remote's run, because progress
-// made during that run proves nothing.
 func (gt *Gate) checkDiskAge(remote wire.Hello) error {
+	highestKnown := gt.roster.diskProgress(remote.Incarnation.Node, remote.Disk)
+	if err := checkDiskAgainstRecord(remote, highestKnown); err != nil {
+		return err
+	}
+
+	// The metadata names an incarnation as soon as its leader has admitted it. That leader may have missed the last
+	// acknowledgements of the run before, so this node's own record still counts.
+	return checkDiskAgainstRecord(remote, gt.roster.progress.Disk(remote.Disk))
+}
+
+// checkDiskAgainstRecord compares the start counter and pass from the beginning of the remote's run, because progress
+// made during that run proves nothing.
+func checkDiskAgainstRecord(remote wire.Hello, was wire.Sighting) error {
 	now := remote.Incarnation
-	was := gt.roster.diskProgress(now.Node, remote.Disk)
 	last := was.Incarnation
 	if last.IsZero() || now == last {
 		return nil

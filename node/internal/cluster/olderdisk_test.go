@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -149,6 +150,40 @@ func TestPeersRecordPassOfLastAcknowledgement(t *testing.T) {
 		b.nodes["b"].start()
 		// One that knows it is enough.
 		b.refuses("b", "is older than the one that r", "a", "c")
+	})
+}
+
+// An older disk can get its lease from a member that has missed its last passes. The metadata then names the new
+// incarnation, which must not overrule the record of a member that knows better.
+func TestOlderDiskIsRefusedAfterTheMetadataNamesItsIncarnation(t *testing.T) {
+	inBubble(t, func(b *harness) {
+		b.up()
+		leader := b.metaLeader()
+		others := slices.DeleteFunc(slices.Clone(b.ids), func(id string) bool { return id == leader })
+		restored := others[0]
+		witness := others[1]
+
+		// Only the witness has heard of a pass that the disk lacks.
+		former := b.at(restored).who.Incarnation
+		b.within(5*time.Second, "the witness hears "+restored, func() bool {
+			heard, _ := network{b.at(witness)}.Heard(restored)
+			return heard == former
+		})
+		b.block(func(from, to string, _ wire.Method) bool { return from != leader && to != leader && from != to })
+		b.at(witness).cluster.Roster.NotePass(former, b.at(restored).host.Synced()+100)
+		b.nodes[restored].kill()
+		b.nodes[restored].start()
+
+		b.within(20*time.Second, "the witness reads of the new incarnation", func() bool {
+			member, _ := b.at(witness).cluster.View().Member(restored)
+			return member.Last == b.at(restored).who.Incarnation
+		})
+		b.block(nil)
+
+		b.within(10*time.Second, "the witness refuses "+restored, func() bool {
+			return strings.Contains(b.refused(restored, witness), "is older than the one that r")
+		})
+		b.within(time.Second, restored+" takes no part", func() bool { return b.at(restored).cluster.Gate.Fence() != nil })
 	})
 }
 
