@@ -493,6 +493,10 @@ func (s *Stepper) writeGroup(b *store.Batch, w work) error {
 // sync commits b durably with the next pass number. Peers remember the highest number they received, which
 // exposes a disk that was rolled back.
 func (s *Stepper) sync(b *store.Batch) error {
+	// A batch of messages names the last sync before its first message. If one stayed open, for example with the answer
+	// to a follower's read, the acknowledgements of this sync would join it and carry the former number.
+	s.out.flush()
+
 	b.SetPass(s.pass + 1)
 	if err := s.commit(b, true); err != nil {
 		return err
