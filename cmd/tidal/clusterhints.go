@@ -10,7 +10,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -60,12 +59,12 @@ func fillInContextName(hint, name string) string {
 
 // usageHint returns the hint for a mistake in a command line, whose error has no hint of its own.
 func usageHint(err error, l *commandLine, program string) string {
-	endpoint := l.valueOf("endpoint")
-	isAboutEndpoint := strings.Contains(err.Error(), "endpoint "+strconv.Quote(endpoint))
-	lacksScheme := endpoint != "" && !strings.Contains(endpoint, "://")
+	// The error quotes the endpoint that was refused, which can be any of several. For example:
+	// endpoint "localhost:2379": want https://HOST:PORT
+	quotesEndpointWithoutScheme := regexp.MustCompile(`\bendpoint "[^"/]+"( is not a URL)?: want`).MatchString(err.Error())
 
 	// etcdctl takes HOST:PORT, so its users leave the scheme out. tidal does not guess it, because http:// turns TLS off.
-	if isAboutEndpoint && lacksScheme {
+	if quotesEndpointWithoutScheme {
 		return "begin the address with https:// if the server uses TLS, and with http:// if it does not"
 	}
 	return "`" + l.called(program) + " --help` shows the usage"
