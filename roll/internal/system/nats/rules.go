@@ -117,10 +117,22 @@ func (s *snapshot) checkOtherServers(q *system.Question) error {
 	}
 	for _, each := range s.servers {
 		if !each.isHealthy() && !q.Stops(each.node) && !q.Excuses(each.node) {
-			return system.Refuse(fmt.Sprintf("%s is unhealthy: %v", each.node, each.fault()), system.SkipHint(each.node))
+			return system.Refuse(fmt.Sprintf("%s is unhealthy: %v", each.node, each.fault()), s.hintAboutUnhealthyServer(q, each))
 		}
 	}
 	return nil
+}
+
+// hintAboutUnhealthyServer offers --skip only if JetStream's metadata can spare that server during the stop. Of three
+// servers, for example, it cannot spare two.
+func (s *snapshot) hintAboutUnhealthyServer(q *system.Question, unhealthy *server) string {
+	withSkip := *q
+	withSkip.Excused = append(slices.Clone(q.Excused), unhealthy.node)
+
+	if s.checkMetadata(&withSkip) != nil {
+		return system.RepairHint(unhealthy.node)
+	}
+	return system.SkipHint(unhealthy.node)
 }
 
 // checkRoutes requires a route between any two healthy servers of a cluster that stay up. A server passes

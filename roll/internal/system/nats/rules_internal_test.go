@@ -2,6 +2,7 @@ package nats
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -388,3 +389,17 @@ func TestOnlyRecentServersAreAskedToStepDown(t *testing.T) {
 }
 
 func FuzzAnswersOfNATS(f *testing.F) { systemtest.FuzzAnswers(f, "2.15.2/few-replicas", replay) }
+
+func TestSkipIsOfferedOnlyIfTheMetadataCanSpareTheServer(t *testing.T) {
+	for recording, wantHint := range map[string]string{
+		"c-down":         system.RepairHint("c"),
+		"e-of-five-down": system.SkipHint("e"),
+	} {
+		_, err := replay(systemtest.Load(t, "2.15.2/"+recording)).MayStop(t.Context(), stopOf("b"))
+
+		refusal, isRefusal := errors.AsType[*system.RefusalError](err)
+		if !isRefusal || refusal.Hint != wantHint {
+			t.Errorf("%s: the answer is %#v, want the hint %q", recording, err, wantHint)
+		}
+	}
+}

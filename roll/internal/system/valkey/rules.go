@@ -162,7 +162,28 @@ func (s *snapshot) hintAboutUnreadyNode(q *system.Question, n *node) string {
 		return s.silentPrimaryHint(q, n)
 	}
 
-	return system.SkipHint(n.ID)
+	if own != nil && s.isEveryShardReplicatedWithout(own) {
+		return system.SkipHint(n.ID)
+	}
+	return system.RepairHint(n.ID)
+}
+
+// isEveryShardReplicatedWithout reports whether each shard has a primary and a replica beside an absent member. If one
+// does not, a roll that skips the member would be refused at that shard, because no failover is possible there.
+func (s *snapshot) isEveryShardReplicatedWithout(absent *entry) bool {
+	isAnotherMember := func(member *entry) bool { return member.id != absent.id }
+
+	for _, member := range s.entries() {
+		if !member.holdsSlots() {
+			continue
+		}
+
+		hasAnotherReplica := slices.ContainsFunc(s.replicasOf(&member), isAnotherMember)
+		if !isAnotherMember(&member) || !hasAnotherReplica {
+			return false
+		}
+	}
+	return true
 }
 
 func (s *snapshot) checkMembersAreInTouch(q *system.Question) error {

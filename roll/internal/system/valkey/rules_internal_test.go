@@ -303,3 +303,23 @@ func TestKeysOfTheCanaryLieInTheirShards(t *testing.T) {
 }
 
 func FuzzAnswersOfValkey(f *testing.F) { systemtest.FuzzAnswers(f, "9.1.0/d-down", replay) }
+
+func TestSkipIsOfferedOnlyIfTheShardHasAnotherReplica(t *testing.T) {
+	recording := systemtest.Load(t, "9.1.0/d-down")
+	checkHint := func(want string) {
+		t.Helper()
+		_, err := replay(recording).MayStop(t.Context(), stopOf("b"))
+
+		refusal, isRefusal := errors.AsType[*system.RefusalError](err)
+		if !isRefusal || refusal.Hint != want {
+			t.Errorf("the answer is %#v, want the hint %q", err, want)
+		}
+	}
+
+	checkHint(system.RepairHint("d"))
+
+	const lineOfD = `"\w+ \S+\.4:\S+ slave\S* (\w+) [^"]*"`
+	const secondReplicaOfA = `"1 ::1:7@8 slave $1 0 0 0 connected"`
+	recording.Edit(t, "NODES", lineOfD, "$0, "+secondReplicaOfA)
+	checkHint(system.SkipHint("d"))
+}
