@@ -75,7 +75,7 @@ func (c Cluster) checkChanges(former *shell.ClusterContext) error {
 
 	for _, key := range d.fileSettingKeys() {
 		if _, isGiven := c.Values[key]; isGiven {
-			return fmt.Errorf("%s changes several keys: %s", key, replaceWholeRecipe)
+			return fmt.Errorf("%s cannot be changed alone: edit the recipe's settings for tls in the operator's file, or %s", key, replaceWholeRecipe)
 		}
 	}
 	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Port != "" || n.Values != nil }) {
