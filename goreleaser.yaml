@@ -84,7 +84,7 @@ checksum:
 
 snapshot:
   # The version of cmd/tidal/version.go. With the time, a later build is an upgrade for apt and dnf.
-  version_template: "0.8.0-devel.{{ .Timestamp }}"
+  version_template: "0.9.0-devel.{{ .Timestamp }}"
 
 changelog:
   disable: true # CHANGELOG.md is written by hand

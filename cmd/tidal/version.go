@@ -15,7 +15,7 @@ import (
 
 // release is the version of this source tree. It does not come from a git tag, which a checkout may
 // lack. goreleaser.yaml repeats it.
-const release = "0.8.0-devel"
+const release = "0.9.0-devel"
 
 // The linker may set these, as in -ldflags "-X main.stamped=v0.1.0".
 //
