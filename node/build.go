@@ -34,6 +34,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/unstable/faults"
 )
 
 // build creates and connects the node's parts without starting them.
@@ -63,7 +64,7 @@ func (n *node) build() error {
 		Prefer:       func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
 		LogBytes:     limits.LogBytes,
 		NodeLogBytes: limits.NodeLogBytes,
-		NeverQuiesce: f.NeverQuiet,
+		NeverQuiesce: faults.On(f.NeverQuiet),
 		Defect:       defect,
 	})
 	if err != nil {
@@ -197,7 +198,7 @@ func (n *node) buildServices() {
 		Clients:     n.server,
 		Peers:       n.net,
 		Log:         n.log,
-		CutOnChange: f.CertsCut,
+		CutOnChange: faults.On(f.CertsCut),
 		Handshakes:  &n.seenHandshakes,
 		Events:      n.events.Emit,
 	})

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 )
@@ -17,6 +18,7 @@ import (
 // quarantines only that replica, the quarantine survives a restart, and no client reads the corrupt
 // values.
 func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.limits.CompareEvery = time.Second

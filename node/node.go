@@ -46,6 +46,7 @@ import (
 	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/watchdog"
+	"tidal/node/unstable/faults"
 	"tidal/node/unstable/sleep"
 	"tidal/pki"
 )
@@ -353,13 +354,15 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		return fmt.Errorf("%w: %w", ErrSetup, err)
 	}
 
-	early := n.o.Faults.LeaseBeforeListen && n.cluster.Formed() // a new node must listen to form the cluster
+	early := faults.On(n.o.Faults.LeaseBeforeListen) && n.cluster.Formed() // a new node must listen to form the cluster
 	if early {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
 	n.certs.RefuseRevoked(run) // uses the revocations in the stored metadata
-	sleep.For(run, n.o.Faults.ListenDelay)
+	if faults.On(n.o.Faults.ListenDelay > 0) {
+		sleep.For(run, n.o.Faults.ListenDelay)
+	}
 
 	n.enter(ready.Listen)
 	start, cancelStart := until(ctx, run.Done())

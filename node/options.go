@@ -116,10 +116,8 @@ const (
 	NoticeReloading                    // the node reloads its certificates; NoticeReady follows
 )
 
-// Faults are ways to break a node on purpose. Each reproduces a defect that its
-// test must catch; a released binary has no way to set them.
-//
-// Deprecated: internal to tidal.
+// Faults are ways to break a node on purpose. Each reproduces a defect that its test must catch. The defects exist only
+// in a build with the tag faults.
 type Faults struct {
 	ListenDelay       time.Duration // pause between opening storage and serving requests
 	LeaseBeforeListen bool          // publish the lease before anything listens

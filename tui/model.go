@@ -11,6 +11,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/unstable/faults"
 )
 
 // Intervals and timeouts of the model.
@@ -64,9 +65,11 @@ func newModel(o Options, th theme, w pictureSource) *model {
 
 // Init implements tea.Model.
 func (m *model) Init() tea.Cmd {
-	injectCrashOutsideEventLoop(m.o.Fault)
+	if faults.On(m.o.Fault != "") {
+		injectCrashOutsideEventLoop(m.o.Fault)
+	}
 
-	if m.o.Fault == "command" {
+	if faults.On(m.o.Fault == "command") {
 		return func() tea.Msg {
 			fail()
 			return nil
@@ -82,7 +85,7 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	var cmd tea.Cmd
 	switch msg := msg.(type) {
 	case tickMsg:
-		if m.o.Fault == "update" {
+		if faults.On(m.o.Fault == "update") {
 			fail()
 		}
 		m.refresh()

@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/faults"
 	"tidal/node/unstable/sleep"
 )
 
@@ -24,7 +25,7 @@ const followCheck = time.Second
 
 // noteFrontier records the commit index that the metadata leader announced.
 func (md *Metadata) noteFrontier(f ready.Frontier) {
-	if md.o.NoFrontier {
+	if faults.On(md.o.NoFrontier) {
 		return
 	}
 	md.mu.Lock()

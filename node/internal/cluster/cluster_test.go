@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/disk/store"
@@ -144,6 +145,7 @@ func TestFormingCompletesAfterProposerCrash(t *testing.T) {
 }
 
 func TestLeaseNeedsAnAddressThatAnswers(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	for _, test := range []struct {
 		name, at string // the node that listens at c's advertised address
 		want     string

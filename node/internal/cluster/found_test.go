@@ -191,6 +191,7 @@ func TestConcurrentFoundingYieldsOneCluster(t *testing.T) {
 // This test founds a cluster on each side of a partition. One side lacks a majority; with the
 // PartVoters defect both get a leader.
 func TestFoundingAcrossPartitionElectsOneLeader(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	for _, part := range []bool{false, true} {
 		want := map[bool]int{false: 1, true: 2}[part]
 		inBubbleOf(t, []string{"a", "b", "c", "d", "e"}, func(b *harness) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -12,6 +13,7 @@ import (
 // hears no leader any more, and an idle cluster has no write that would help. This test forces that order with a joiner
 // that ignores all announcements.
 func TestJoinerThatWinsElectionsBecomesReadyInIdleCluster(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/disk/store"
@@ -253,6 +254,7 @@ func TestPeerProgressSurvivesCrashOfAllNodes(t *testing.T) {
 }
 
 func TestAdmitOlderDefectLetsOutdatedDiskIn(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	inBubble(t, func(b *harness) {
 		for _, n := range b.nodes {
 			n.lenient = true

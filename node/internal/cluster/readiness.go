@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/faults"
 )
 
 // updateLatches advances the readiness latches, and reports whether all are set. Only maintain calls
@@ -26,7 +27,7 @@ func (rp *Replicas) updateLatches() bool {
 		latch := rp.mu.latches[id]
 		frontier := rp.frontierLocked(&l)
 		latch.Heard(frontier)
-		if l.State.Owns || (rp.o.UnsetFrontier && frontier == (ready.Frontier{})) {
+		if l.State.Owns || (faults.On(rp.o.UnsetFrontier) && frontier == (ready.Frontier{})) {
 			latch.Lead()
 		}
 		if latch.Applied(l.Applied) && !rp.unpromoted(id) {
@@ -56,7 +57,7 @@ func (rp *Replicas) unpromoted(id api.TableID) bool {
 // has its lease, because an earlier frontier may be stale by then.
 func (rp *Replicas) frontierLocked(l *owner.Local) ready.Frontier {
 	f := rp.directory.Announcement(l.ID).Frontier
-	if !rp.lease.granted() || rp.o.NoFrontier || f.Index == 0 {
+	if !rp.lease.granted() || faults.On(rp.o.NoFrontier) || f.Index == 0 {
 		return ready.Frontier{}
 	}
 	f.Index = max(f.Index, l.Frontier) // raft heartbeats update it, the directory gets it only once

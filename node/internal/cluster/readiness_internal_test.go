@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
@@ -107,6 +108,7 @@ func TestReadinessWaitsForPeerThatMayLead(t *testing.T) {
 
 // A replica without a known frontier is not caught up, however much it has applied.
 func TestReplicaWithoutFrontierIsNotCaughtUp(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	caughtUp := func(unset bool) bool {
 		w := newMetaFixture(t)
 		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})

@@ -17,6 +17,7 @@ func TestGuaranteesHoldWhileNodesJoinAndLeave(t *testing.T) {
 
 // This test is TestInjectedDefectsAreDetected for the balancer and the metadata.
 func TestElasticDefectsAreDetected(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	tier.SkipBelow(t, tier.Smoke)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {

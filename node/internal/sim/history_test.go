@@ -23,6 +23,7 @@ func TestHistorySeedReproducesItsRun(t *testing.T) {
 
 // Changes to the engine change the runs, so each defect has up to 40 seeds. Most are found by the first.
 func TestInjectedHistoryDefectsAreDetected(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	tier.SkipBelow(t, tier.Smoke)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {

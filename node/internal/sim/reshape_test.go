@@ -16,6 +16,7 @@ func TestGuaranteesHoldWhileReplicasMove(t *testing.T) {
 
 // This test is TestInjectedDefectsAreDetected with replicas that come and go.
 func TestReshapingDefectsAreDetected(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

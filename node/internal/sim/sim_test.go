@@ -49,7 +49,7 @@ func replay(o sim.Options) string {
 	if o.HistoryTable {
 		how += " TIDAL_SIM_HISTORY=1"
 	}
-	return "to replay it with a trace: " + how + " go test ./node/internal/sim -run 'TestGuaranteesHoldForChosenSeed$' -v"
+	return "to replay it with a trace: " + how + " go test -tags faults ./node/internal/sim -run 'TestGuaranteesHoldForChosenSeed$' -v"
 }
 
 func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
@@ -147,6 +147,7 @@ func TestSeedReproducesItsRun(t *testing.T) {
 // change the runs: if no recorded seed detects a defect any more, TIDAL_SIM_SEARCH=1-200 lists seeds that
 // do.
 func TestInjectedDefectsAreDetected(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	tier.SkipBelow(t, tier.Smoke)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {

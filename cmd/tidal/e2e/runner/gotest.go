@@ -50,6 +50,7 @@ type goTest struct {
 // run passes each result to report as soon as it is known.
 func (g goTest) run(ctx context.Context, report func(result)) error {
 	args := []string{"test", "-json", "-vet=off", "-run=", "-skip="} // whatever GOFLAGS says
+	args = append(args, "-tags="+faultsTag)
 	env := []string{tier.Variable + "=" + string(g.tier), "CGO_ENABLED=0"}
 	if g.seeds != "" {
 		env = append(env, tier.SeedsVariable+"="+g.seeds)

@@ -16,6 +16,8 @@ import (
 const (
 	module    = "tidal/"
 	e2eFolder = "cmd/tidal/e2e"
+	// faultsTag is the build tag of the deliberate defects, which control tests need.
+	faultsTag = "faults"
 )
 
 // testFunction matches the first line of a test, a fuzz target or an example.

@@ -105,9 +105,9 @@ func subjectOf(dir string) string {
 
 // tests returns the tests of a part, sorted by their folder.
 func (p part) tests(ctx context.Context, repo repository) ([]check, error) {
-	var tags []string
+	tags := []string{faultsTag}
 	if p.race {
-		tags = []string{"race"}
+		tags = append(tags, "race")
 	}
 	all, err := listTests(ctx, repo, tags...)
 	return slices.DeleteFunc(all, func(k check) bool { return !p.hasFolder(k.Dir) }), err

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"tidal/node/unstable/faults"
 )
 
 // Tier is an amount of testing.
@@ -59,6 +61,14 @@ func SkipBelow(tb testing.TB, lowest Tier) {
 	tb.Helper()
 	if current(tb).IsBelow(lowest) {
 		tb.Skipf("%s: set %s=%s", TooLong, Variable, lowest)
+	}
+}
+
+// SkipWithoutFaults skips a control test in a build that lacks the deliberate defects. The targets of make have them.
+func SkipWithoutFaults(tb testing.TB) {
+	tb.Helper()
+	if !faults.Enabled {
+		tb.Skip("this test needs a deliberate defect: pass -tags faults")
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 )
 
@@ -120,6 +121,7 @@ func TestSideFilesAreReusedAndDeleted(t *testing.T) {
 
 // TestSideloadSurvivesPowerLoss cuts the power after a commit, and after a file is overwritten. Each defect must lose a payload.
 func TestSideloadSurvivesPowerLoss(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	for _, defect := range []store.Defect{store.NoDefect, store.SideloadNotSynced, store.SideloadNotLinked, store.SideloadFreedEarly} {
 		fs := vfs.NewCrashableMem()
 		db := openSideloading(t, fs, defect)

@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/faults"
 )
 
 // headroom is the room that a replica needs, by its size: it grows while it is copied.
@@ -115,7 +116,7 @@ func (l *layout) add(t *table, byName map[string]*node) {
 		if counts && !r.Voter && copying {
 			l.countCopy(t, n, t.Reason)
 		}
-		if l.in.Defect == MovesNotCounted {
+		if faults.On(l.in.Defect == MovesNotCounted) {
 			counts = r.Voter
 		}
 		if counts {

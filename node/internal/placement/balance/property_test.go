@@ -144,6 +144,7 @@ func TestRemovalThatCouldNeverFinishIsRefused(t *testing.T) {
 }
 
 func TestPropertiesFindDefects(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	for name, defect := range map[string]balance.Defect{"no margin": balance.NoMargin, "moves not counted": balance.MovesNotCounted} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(propertySeeds) {

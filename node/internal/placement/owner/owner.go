@@ -18,6 +18,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/unstable/faults"
 	"tidal/node/unstable/sleep"
 )
 
@@ -446,7 +447,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 		return err
 	}
 	t.saveClock(ctx, r)
-	if t.o.Hold > 0 {
+	if faults.On(t.o.Hold > 0) {
 		r.held.Store(true)
 		defer r.held.Store(false)
 		sleep.For(ctx, t.o.Hold)
@@ -456,7 +457,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 
 // target returns the id of node's replica, or ErrBehind if it cannot take the table over.
 func (t *Tables) target(ctx context.Context, r *replica, node string) (uint64, error) {
-	if t.o.AnyTarget {
+	if faults.On(t.o.AnyTarget) {
 		for id, n := range r.placement.Load().nodes {
 			if n == node {
 				return id, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
@@ -470,6 +471,7 @@ func TestHandOverSucceedsOnlyToCaughtUpReplica(t *testing.T) {
 // A hand-over to a lagging replica is refused without affecting the table. Without
 // that check, writes would wait until the hand-over failed.
 func TestHandOverToLaggingReplicaIsRefused(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	waited := func(anyTarget bool) (wait time.Duration, err error) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newClusterWith(t, owner.Options{AnyTarget: anyTarget})
@@ -498,6 +500,7 @@ func TestHandOverToLaggingReplicaIsRefused(t *testing.T) {
 }
 
 func TestHoldFaultLeavesTableWithoutOwner(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	c := newCluster(t, time.Hour)
 	a := c.open("a")
 	ctx, cancel := context.WithCancel(t.Context())

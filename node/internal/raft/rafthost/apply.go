@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/internal/disk/store"
+	"tidal/node/unstable/faults"
 )
 
 // committed is the entries of one Ready that are not applied yet.
@@ -145,10 +146,10 @@ func (s *Stepper) finish(g *group, a *application) error {
 		g.confApplied(e, applied.Conf, &answers)
 	}
 	record := g.log.Apply
-	switch g.defect { //nolint:exhaustive // the others break other things
-	case CommitNotWithRows:
+	switch {
+	case faults.On(g.defect == CommitNotWithRows):
 		record = g.log.ApplyWithoutCommit
-	case ConfNotWithRows:
+	case faults.On(g.defect == ConfNotWithRows):
 		record = g.log.ApplyWithoutConf
 	}
 	a.batch.SetMeter(nil)

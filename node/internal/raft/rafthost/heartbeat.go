@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
+	"tidal/node/unstable/faults"
 )
 
 // heartbeatState is a replica's state for coalesced heartbeats. Once a tick, a node sends each peer one
@@ -139,7 +140,7 @@ func (s *Stepper) coalesce(g *group, m *pb.Message) bool {
 		}
 		s.sendHeartbeat(g, m)
 		// A lagging follower also gets raft's heartbeat: the immediate response triggers a probe.
-		return g.progressOf(m.GetTo()).State == tracker.StateReplicate || s.o.Defect == CommitNotCapped
+		return g.progressOf(m.GetTo()).State == tracker.StateReplicate || faults.On(s.o.Defect == CommitNotCapped)
 	case pb.MsgHeartbeatResp:
 		return len(m.GetContext()) == 0 && g.dropResponse
 	case pb.MsgApp:
@@ -181,7 +182,7 @@ func (s *Stepper) sendHeartbeat(g *group, m *pb.Message) {
 	if g.state.Owns {
 		w.Frontier = g.rn.BasicStatus().GetCommit()
 	}
-	if s.o.Defect == CommitNotCapped {
+	if faults.On(s.o.Defect == CommitNotCapped) {
 		commit := g.rn.BasicStatus().GetCommit()
 		m.Commit = &commit
 	}

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/internal/raft/raftlog"
+	"tidal/node/unstable/faults"
 )
 
 // ErrUnwanted reports that raft rejected a snapshot: the replica already has its contents, or the sender
@@ -75,7 +76,7 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 	}
 	h.Commit = max(h.Commit, a.Index)
 	stored := h
-	if s.o.Defect == VoteNotInIngest {
+	if faults.On(s.o.Defect == VoteNotInIngest) {
 		stored.Vote = raft.None
 	}
 	s.activity.begin(Writing, 0, s.o.Clock())

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/raft/rafthost"
@@ -163,6 +164,10 @@ func newRestless(t *testing.T, groups ...uint64) *testCluster {
 
 func (f *testCluster) start() *testCluster {
 	f.Helper()
+	if f.defect != rafthost.NoDefect {
+		tier.SkipWithoutFaults(f)
+	}
+
 	for at := 1; at <= 3; at++ {
 		n := &node{f: f, id: fmt.Sprint("n", at), at: at, fs: vfs.NewCrashableMem()}
 		f.nodes = append(f.nodes, n)

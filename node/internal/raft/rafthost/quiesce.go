@@ -7,6 +7,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
+
+	"tidal/node/unstable/faults"
 )
 
 // quiesceState is a replica's quiescence state. A quiesced replica is not ticked and sends no heartbeats.
@@ -209,5 +211,5 @@ func (g *group) follows(m *pb.Message) bool {
 
 // quiescesLeaderless implements the defect QuietWithoutLeader.
 func (s *Stepper) quiescesLeaderless(g *group, rd *raft.Ready) bool {
-	return s.o.Defect == QuietWithoutLeader && g.ticked && g.state.Lead == raft.None && s.isIdle(g, rd)
+	return faults.On(s.o.Defect == QuietWithoutLeader) && g.ticked && g.state.Lead == raft.None && s.isIdle(g, rd)
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/rows/router"
 )
@@ -474,6 +475,7 @@ func TestServeNeverForwardsAndHintsAtOwner(t *testing.T) {
 }
 
 func TestNoPatienceDefectAnswersFirstError(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	synctest.Test(t, func(t *testing.T) {
 		for _, owner := range []string{"", "b"} {
 			g := newFixture(t, func(o *router.Options) { o.NoPatience = true })

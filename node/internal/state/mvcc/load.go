@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/faults"
 )
 
 // load applies a step of a restore or an import.
@@ -45,7 +46,7 @@ func (w *Writer) endLoad(revision int64) error {
 		return refusalError(NotClosed)
 	case !s.Closed:
 		return nil
-	case w.defect != OpenKeepsRevision:
+	case !faults.On(w.defect == OpenKeepsRevision):
 		s.Revision = max(s.Revision, revision)
 	}
 	s.Closed = false

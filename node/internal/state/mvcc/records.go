@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidal/node/internal/disk/store"
+	"tidal/node/unstable/faults"
 )
 
 const (
@@ -174,10 +175,10 @@ func (r *records) fillCache() {
 	}
 	for _, u := range r.used {
 		hash := r.hash(xxhash.Sum64String(u.key))
-		if u.value != nil || r.defect != CacheMissesDelete {
+		if u.value != nil || !faults.On(r.defect == CacheMissesDelete) {
 			r.cache.put(hash, u.key, u.value)
 		}
-		if u.value != nil && u.key[store.GroupPrefix] == SubRow && r.defect != FilterMissesPut {
+		if u.value != nil && u.key[store.GroupPrefix] == SubRow && !faults.On(r.defect == FilterMissesPut) {
 			r.cache.addRow(hash)
 		}
 	}

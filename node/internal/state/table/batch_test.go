@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
@@ -58,6 +59,7 @@ func (r *replica) crashed(part, of int) *replica {
 // This test crashes a replica at many log offsets after batches that rewrite the same rows.
 // All rows must come from one batch. An injected defect must be detected.
 func TestBatchIsAtomicAcrossCrashes(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	const crashes = 24
 	for _, defect := range []table.Defect{table.NoDefect, table.BatchInParts} {
 		r := &replica{tb: t, fs: vfs.NewCrashableMem(), defect: defect}

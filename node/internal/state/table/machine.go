@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
+	"tidal/node/unstable/faults"
 )
 
 // Keyspaces of a table inside its group's. Those of package mvcc follow. The numbers are on disk: append only.
@@ -123,7 +124,7 @@ const (
 // InjectDefect gives the machine a defect, before its first entry.
 func (m *Machine) InjectDefect(d Defect) {
 	m.defect = d
-	if d == ForgottenEarly {
+	if faults.On(d == ForgottenEarly) {
 		m.generated.early = GeneratedTTL - GeneratedTTL/100
 		m.keyed.early = KeyedTTL - KeyedTTL/100
 	}
@@ -305,19 +306,19 @@ func (m *Machine) Knows(id api.RequestID) bool {
 
 func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Answer, error) {
 	at, known := m.ids.find(c.ID)
-	if c.Op == api.OpRenew || (known && m.defect == TxnAgain && c.Op == api.OpTxn) { // a repeated renewal does no harm
+	if c.Op == api.OpRenew || (known && faults.On(m.defect == TxnAgain) && c.Op == api.OpTxn) { // a repeated renewal does no harm
 		r, err := m.execute(b, index, c)
 		return m.answer(r, index), err
 	}
 	if known {
-		if m.defect == BatchAgain && c.Op == api.OpBatch {
+		if faults.On(m.defect == BatchAgain) && c.Op == api.OpBatch {
 			if err := m.batch(b, index, c.Value); err != nil {
 				return nil, err
 			}
 		}
 		return m.replay(c, at)
 	}
-	if !c.ID.IsZero() && c.Born < m.class(c.Keyed).evicted && m.defect != BornNotCompared {
+	if !c.ID.IsZero() && c.Born < m.class(c.Keyed).evicted && !faults.On(m.defect == BornNotCompared) {
 		// This entry has no effect. Only the sending router knows whether an earlier attempt may have been
 		// applied. Born = 0 (no known position) precedes every record.
 		return &Answer{
@@ -329,7 +330,7 @@ func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Ans
 	if err != nil {
 		return nil, err
 	}
-	if !c.ID.IsZero() && (r.outcome != outcomeFailed || m.defect != AnswerNotKept) {
+	if !c.ID.IsZero() && (r.outcome != outcomeFailed || !faults.On(m.defect == AnswerNotKept)) {
 		m.storeRecord(b, dedupRecord{id: c.ID, keyed: c.Keyed, hash: c.Hash, at: m.clock, index: index, result: r})
 	}
 	return m.answer(r, index), nil
@@ -341,7 +342,7 @@ func (m *Machine) replay(c *wire.Command, at uint64) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if before.hash != c.Hash && m.defect != HashNotCompared {
+	if before.hash != c.Hash && !faults.On(m.defect == HashNotCompared) {
 		return &Answer{
 			Code: api.CodeIDReused, Index: at,
 			Message: "this request id was already used for a different request",
@@ -421,15 +422,15 @@ func (m *Machine) checkVersions(b *store.Batch, c *wire.Command) (result, error)
 func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
 	each := wire.ReadChanges(changes)
 	for first := true; each.Next(); first = false {
-		if m.defect == BatchShort && each.Len() == 0 && !first {
+		if faults.On(m.defect == BatchShort) && each.Len() == 0 && !first {
 			break
 		}
 		key := string(each.Key)
 		m.write(b, Change{Change: api.Change{Key: key, Value: each.Value, Delete: each.Delete}, Version: index})
-		if m.defect == BatchUnseen {
+		if faults.On(m.defect == BatchUnseen) {
 			delete(m.pending, key)
 		}
-		if m.defect == BatchInParts && each.Len() == 1 {
+		if faults.On(m.defect == BatchInParts) && each.Len() == 1 {
 			if err := b.Cut(); err != nil {
 				return err
 			}
@@ -446,7 +447,7 @@ func (m *Machine) write(b *store.Batch, c Change) {
 		m.pending[c.Key] = 0
 	} else {
 		m.row = mvcc.AppendPlain(slices.Grow(m.row[:0], 1+binary.MaxVarintLen64+len(c.Value)), c.Version, c.Value)
-		if m.defect == ValueFlipped {
+		if faults.On(m.defect == ValueFlipped) {
 			m.row[len(m.row)-1] ^= 1
 		}
 		b.Set(m.key, m.row)

@@ -120,6 +120,7 @@ func TestMachineFollowsScripts(t *testing.T) {
 // This test runs the scripts with a machine that is broken on purpose: one of
 // them must see it.
 func TestScriptsDetectInjectedDefects(t *testing.T) {
+	tier.SkipWithoutFaults(t)
 	for name, defect := range map[string]table.Defect{
 		"born not compared": table.BornNotCompared, "hash not compared": table.HashNotCompared,
 		"forgotten early": table.ForgottenEarly, "answer of a failed condition not kept": table.AnswerNotKept,
