@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node"
 	"tidal/node/config"
 )
 
@@ -29,7 +30,7 @@ type releasedStatus struct {
 // This test starts nodes on data that each release has left, of nodes that were
 // stopped and of some that were killed, which all had other addresses. They have every row, past revision, lease,
 // time stamp, limit, preferred zone, default, grant, table, roll and revoked certificate, know which writes were done, and take others.
-// Removed nodes stay out.
+// Removed nodes stay out. The rows are compared again after the cluster has been finalized.
 func TestReleasedDataStillOpens(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
@@ -64,6 +65,12 @@ func TestReleasedDataStillOpens(t *testing.T) {
 			}
 			c.remembersRevisions(members, &left)
 			c.remembers(members, &left)
+
+			c.finalize(members)
+			left.keepOnlyRows()
+			c.remembersRevisions(members, &left)
+			c.remembers(members, &left)
+			c.takesWrites(members)
 		})
 	}
 }
@@ -121,6 +128,35 @@ func (c *testCluster) remembers(members []string, left *releasedStatus) {
 			}
 		}
 	}
+}
+
+// finalize raises the cluster to the highest feature level, whichever level its data has.
+func (c *testCluster) finalize(members []string) {
+	c.t.Helper()
+	highest := fmt.Sprintf(`"level":%d`, node.Levels().Max)
+	c.await("the cluster is finalized", func() (bool, string) {
+		code, body, _ := c.do(http.MethodPut, members[0], "/v1/cluster/level", []byte("{"+highest+"}"))
+		return code == http.StatusOK, string(body)
+	})
+
+	for _, id := range members {
+		c.await(id+" has the highest level", func() (bool, string) {
+			_, body, _ := c.do(http.MethodGet, id, "/v1/cluster/level", nil)
+			return strings.Contains(string(body), highest), string(body)
+		})
+	}
+}
+
+// keepOnlyRows drops the recorded answers that a higher level may change, such as the places of the replicas.
+func (l *releasedStatus) keepOnlyRows() {
+	maps.DeleteFunc(l.Answers, func(path string, _ any) bool {
+		return !strings.HasPrefix(path, "/v1/tables/")
+	})
+}
+
+// takesWrites checks that every member writes to the recorded tables.
+func (c *testCluster) takesWrites(members []string) {
+	c.t.Helper()
 	for _, id := range members {
 		for _, table := range []string{"rows", "moved", "again"} {
 			path := "/v1/tables/" + table + "/rows/of-today-" + id

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	goversion "go/version"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,7 +17,7 @@ import (
 
 var record = flag.String("record", "", "write the record of this release into testdata/released")
 
-// releasedDir has a folder for each release, with a record of what that offered.
+// releasedDir has a folder for each release, with what that has stored. Only the newest also has its interfaces.
 const releasedDir = "testdata/released"
 
 // releasedFacts maps each name in a part of a release's interface to the facts that users rely on.
@@ -41,30 +42,51 @@ func subjects() []subject {
 		{"error-codes", "clients take the wrong branch", errorCodesToday},
 		{"metrics", "dashboards and alerts go silent", metricsToday},
 		{"events", "whoever waits for this event waits for ever", eventsToday},
+		{"go", "Go programs with it do not compile", goNamesToday},
 	}
 }
 
-// This test compares each release's record with the current program. To record a new
-// release, run `go test ./cmd/tidal -run TestReleased -record VERSION`.
+// This test compares the current program with what the manual of the previous release shows. CONTRIBUTING.md says how
+// to record a release, and how to break something on purpose.
 func TestReleasedInterfacesAreKept(t *testing.T) {
+	var reports []string
 	for _, s := range subjects() {
-		t.Run(s.name, func(t *testing.T) {
-			today := s.today(t)
-			if len(today) == 0 {
-				t.Fatal("nothing was found: the test looks in the wrong place")
-			}
-			if *record != "" {
-				writeRecord(t, filepath.Join(*record, s.name+".txt"), today.String())
-			}
-			for _, version := range releases(t) {
-				text, err := os.ReadFile(filepath.Join(releasedDir, version, s.name+".txt"))
-				if err != nil {
-					t.Fatal(err)
-				}
-				reportBreaks(t, version, s.breaks, breaks(parseOffer(string(text)), today))
-			}
-		})
+		today := s.today(t)
+		if len(today) == 0 {
+			t.Fatalf("no %s were found: the test looks in the wrong place", s.name)
+		}
+
+		recorded := recordOfPreviousRelease(t, s.name+".txt", today.String())
+		for _, report := range breaks(parseOffer(recorded), today) {
+			reports = append(reports, report+" ("+s.breaks+")")
+		}
 	}
+	reports = append(reports, brokenColumns(t)...)
+
+	steps := upgradeSteps(readDoc(t, "CHANGELOG.md"), previousRelease(t))
+	for _, fault := range faultsOfBreaks(reports, readIntendedBreaks(t), steps) {
+		t.Errorf("release %s: %s", previousRelease(t), fault)
+	}
+}
+
+// recordOfPreviousRelease returns a file of that record. With -record, it first writes today's text into that file.
+func recordOfPreviousRelease(t *testing.T, name, today string) string {
+	t.Helper()
+	if *record != "" {
+		writeRecord(t, filepath.Join(*record, name), today)
+	}
+
+	text, err := os.ReadFile(filepath.Join(releasedDir, previousRelease(t), name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// previousRelease returns the newest release that has a record.
+func previousRelease(t *testing.T) string {
+	t.Helper()
+	return slices.MaxFunc(releases(t), func(a, b string) int { return goversion.Compare("go"+a, "go"+b) })
 }
 
 // releases returns the versions that have a record.
@@ -102,14 +124,6 @@ func writeRecord(t *testing.T, name, text string) {
 	}
 	if err = f.Close(); err != nil {
 		t.Error(err)
-	}
-}
-
-// reportBreaks fails the test with the incompatible changes since a release.
-func reportBreaks(t *testing.T, version, consequence string, all []string) {
-	t.Helper()
-	for _, b := range all {
-		t.Errorf("release %s: %s: %s", version, b, consequence)
 	}
 }
 

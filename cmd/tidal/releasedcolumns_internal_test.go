@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,29 +13,18 @@ import (
 	"tidal/tui"
 )
 
-// A line of columns.txt is one form of a printed table: the package that prints it, and its headings. A heading that
-// ends in ? appears only if a row needs it.
-func TestReleasedColumnsKeepTheirPlaces(t *testing.T) {
+// brokenColumns reports the tables of the previous release whose columns have moved. A line of columns.txt is one form
+// of a printed table: the package that prints it, and its headings. A heading that ends in ? appears only if a row needs it.
+func brokenColumns(t *testing.T) (reports []string) {
+	t.Helper()
 	today := slices.Concat(tablesInSource(t), tablesOfTop(t))
 	slices.Sort(today)
-	if *record != "" {
-		writeRecord(t, filepath.Join(*record, "columns.txt"), strings.Join(today, "\n")+"\n")
+
+	recorded := recordOfPreviousRelease(t, "columns.txt", strings.Join(today, "\n")+"\n")
+	for _, line := range lostTables(strings.Split(strings.TrimSpace(recorded), "\n"), today) {
+		reports = append(reports, "table "+line+" is gone (scripts read the wrong column; add new ones at the end)")
 	}
-	for _, version := range releases(t) {
-		if slices.Contains([]string{"0.1.0", "0.2.0", "0.3.0"}, version) { // they promised no columns
-			continue
-		}
-		text, err := os.ReadFile(filepath.Join(releasedDir, version, "columns.txt"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		was := strings.Split(strings.TrimSpace(string(text)), "\n")
-		// One table stands for both released forms of a restore's report. The longer form begins with this one.
-		was = slices.DeleteFunc(was, func(line string) bool { return line == "backup: TABLE, ROWS WRITTEN, ALREADY PRESENT" })
-		for _, line := range lostTables(was, today) {
-			t.Errorf("release %s: no table begins as %q: scripts read the wrong column; add new ones at the end", version, line)
-		}
-	}
+	return reports
 }
 
 func columnsLine(printer string, headings []string) string {

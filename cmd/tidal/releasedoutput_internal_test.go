@@ -94,7 +94,7 @@ func outputToday(t *testing.T) releasedFacts {
 	p, o := readProgram(t), releasedFacts{}
 	actions := p.actions()
 	closures := p.closures()
-	eachCommandName(func(called string, c *cli.Command) {
+	eachDocumentedCommand(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "output") {
 			return
 		}

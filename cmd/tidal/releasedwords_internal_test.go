@@ -16,26 +16,22 @@ import (
 	"tidal/node/config"
 )
 
-// commandsToday has every command and flag with its other names, the hidden ones too:
-// installed scripts for completion call them.
-// eachCommandName is eachCommand, also under the superseded names.
-func eachCommandName(f func(called string, c *cli.Command)) {
+// eachDocumentedCommand is eachCommand without the hidden commands, which the manual does not show.
+func eachDocumentedCommand(f func(called string, c *cli.Command)) {
 	eachCommand(func(called string, c *cli.Command) {
-		for _, name := range c.Names() {
-			f(strings.TrimSuffix(called, c.Name)+name, c)
+		if !c.Hidden {
+			f(called, c)
 		}
 	})
 }
 
+// commandsToday has the commands and flags of the command reference.
 func commandsToday(*testing.T) releasedFacts {
 	o := releasedFacts{}
-	eachCommandName(func(called string, c *cli.Command) {
+	eachDocumentedCommand(func(called string, c *cli.Command) {
 		path := "tidal " + called
 		o[path] = []string{"command"}
-		for _, alias := range c.Aliases {
-			o[path] = append(o[path], "also "+alias)
-		}
-		for _, f := range c.Flags {
+		for _, f := range c.VisibleFlags() {
 			for _, name := range f.Names() {
 				o[path+" "+dashed(name)] = []string{flagForm(f)}
 			}
@@ -55,7 +51,7 @@ func flagForm(f cli.Flag) string {
 }
 
 // configurationToday has the keys of a node's file and of the operator's, and the
-// variables of the environment.
+// variables of the environment that the manual names.
 func configurationToday(t *testing.T) releasedFacts {
 	t.Helper()
 	o := releasedFacts{}
@@ -66,6 +62,7 @@ func configurationToday(t *testing.T) releasedFacts {
 		o["environment "+k.Env()] = []string{k.Name}
 	}
 	tomlKeys(o, "operator's file ", reflect.TypeFor[shell.Contexts]())
+	manual := readDoc(t, "docs/reference/commands.md") + readDoc(t, "docs/reference/configuration.md")
 	asked := regexp.MustCompile(`\b(?:env|Env|LookupEnv)\("([A-Z_]+)"\)`)
 	for _, path := range slices.Concat(commandSources(t)...) {
 		text, err := os.ReadFile(path)
@@ -73,7 +70,9 @@ func configurationToday(t *testing.T) releasedFacts {
 			t.Fatal(err)
 		}
 		for _, m := range asked.FindAllStringSubmatch(string(text), -1) {
-			o["environment "+m[1]] = []string{"read"}
+			if strings.Contains(manual, m[1]) {
+				o["environment "+m[1]] = []string{"read"}
+			}
 		}
 	}
 	return o

@@ -152,6 +152,7 @@ func checkPausedRollResumes(t *testing.T, c *foreignSystem, record pausedRollRec
 	record.unpackRecipe(t, c.Dir, values)
 	values.addValuesOfPlan(c.awaitPlanOf(t, binaryOfRelease))
 	record.unpackJournal(t, c.Dir, values)
+	forgetWritesOfCanary(t, journalPath(c.Dir, record.profile))
 
 	recorded := readProgressOfRoll(t, journalPath(c.Dir, record.profile))
 	wantedStarts := c.starts()
@@ -173,6 +174,38 @@ func checkPausedRollResumes(t *testing.T, c *foreignSystem, record pausedRollRec
 	if finished.status != api.RollDone || len(finished.doneNodes) != len(c.All) {
 		t.Errorf("the roll is %s with the nodes %v done, want all of them", finished.status, finished.doneNodes)
 	}
+}
+
+// forgetWritesOfCanary removes from a journal what the canary has written to the recorded servers. New servers never had
+// those writes, so a resumed roll would rightly report them as lost.
+func forgetWritesOfCanary(t *testing.T, path string) {
+	t.Helper()
+	var journal struct {
+		Format int        `json:"format"`
+		Rolls  []api.Roll `json:"rolls"`
+	}
+	if err := json.Unmarshal([]byte(readText(t, path)), &journal); err != nil {
+		t.Fatal(err)
+	}
+
+	for i, node := range journal.Rolls[0].Nodes {
+		var data map[string]json.RawMessage
+		if err := json.Unmarshal(node.Data, &data); err != nil {
+			t.Fatal(err)
+		}
+		delete(data, "canary")
+		journal.Rolls[0].Nodes[i].Data = encodeJSON(t, data)
+	}
+	foreign.WriteFile(t, path, string(encodeJSON(t, journal)), 0o600)
+}
+
+func encodeJSON[T any](t *testing.T, value T) []byte {
+	t.Helper()
+	text, err := json.Marshal(value)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
 }
 
 // awaitPlanOf returns a binary's plan, once none of its checks blocks or warns.

@@ -55,7 +55,6 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 	t.Run("automatic", func(t *testing.T) { recordAutomatic(t, into) })
 	t.Run("wildcard", func(t *testing.T) { recordWildcard(t, into) })
 	t.Run("recipes", func(t *testing.T) { recordRecipes(t, into) })
-	t.Run("patch plan", func(t *testing.T) { recordPatchPlan(t, into) })
 	t.Run("archive", func(t *testing.T) {
 		recordArchive(t, into)
 		checkArchive(t, filepath.Join(into, "archive.zip"))
@@ -257,7 +256,7 @@ func useHistory(t *testing.T, c *rig.Cluster) {
 	for _, line := range []string{
 		"rows put etcd replaced after", "rows remove etcd deleted", "rows put etcd large " + strings.Repeat("apart", 100),
 		"rows put etcd expiring value --ttl 48h", "rows put etcd leased value --lease " + releasedLease.String(),
-		"access grant billing --table etcd --role writer --etcd", "access grant billing --table rows --role reader",
+		"access grant billing=writer --table etcd --etcd", "access grant billing=reader --table rows",
 		"access revoke shut-out --all",
 	} {
 		c.Admin(t, 0, line)
@@ -506,7 +505,7 @@ func operatorsFiles(t *testing.T, into string) {
 	}
 	run(8, "roll", "--cluster", "paused", "--yes", "--settle", "0s", "--pause-after", "1")
 	run(0, "roll", "--cluster", "planned", "--yes", "--settle", "0s")
-	run(0, "roll", "plan", "--cluster", "planned", "--settle", "0s", "--out", "plan.json")
+	run(0, "roll", "--dry-run", "--cluster", "planned", "--settle", "0s", "--out", "plan.json")
 
 	t.Cleanup(func() { run(0, "dev", "stop", "--dir", "dev") })
 	run(0, "dev", "--dir", "dev", "--nodes", "1", "--detach")

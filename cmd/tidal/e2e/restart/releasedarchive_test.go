@@ -34,7 +34,7 @@ func recordArchive(t *testing.T, into string) {
 		"tables create app --history 1h", "rows put app kept base", "rows put app replaced base", "rows put app deleted base",
 		"rows put app expiring base --ttl 48h", "tables history app --keep 30d", "tables prefer app --zone east",
 		"tables limit app --size 1GiB --writes 5000", "tables limit --default --reads 9000",
-		"access grant billing --table app --role writer", "access default none --yes",
+		"access grant billing=writer --table app", "access default none --yes",
 	)
 	dir := t.TempDir()
 	location := filepath.Join(dir, "archive")
@@ -59,7 +59,7 @@ func recordArchive(t *testing.T, into string) {
 	awaitArchived(t, c, location, "later")
 	administer(t, c,
 		"rows put app deleted again", "rows put app €/binary \xfe\x02", "tables limit app --writes 6000", "cluster prefer --zone east",
-		"access grant reports --table later --role reader",
+		"access grant reports=reader --table later",
 		"rows put scanned replaced end", "rows remove scanned added", "rows put scanned €/binary \xfe\x02",
 	)
 	want.End = chainOf(t, c)

@@ -21,7 +21,7 @@ func recordAutomatic(t *testing.T, into string) {
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)
 	c.CreateTables(t, 1)
-	c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs(), "signed by n1, n2, n3")
+	c.Admin(t, 0, "certs auto on --cert-ttl 20s --dir "+c.Certs(), "signed by n1, n2, n3")
 	c.MustWriteAs(t, c.Enrol(t, "app"), c.Nodes...)
 	stopAll(t, c)
 	c.DropFiles(t)

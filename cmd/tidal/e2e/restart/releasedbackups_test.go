@@ -135,7 +135,7 @@ func recordBackups(t *testing.T, c *rig.Cluster, into string) {
 		"tables create renewed", "rows put renewed new value", "tables create later", "rows put later key value",
 		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows remove etcd large",
 		"tables limit kept --reads 6500", "tables limit --default --reads 9500", "tables prefer later --zone north",
-		"access grant reports --table later --role reader", "backup create " + incremental + " --since " + full,
+		"access grant reports=reader --table later", "backup create " + incremental + " --since " + full,
 	} {
 		c.Admin(t, 0, line)
 	}

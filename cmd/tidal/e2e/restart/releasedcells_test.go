@@ -10,39 +10,29 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-// The record of a release has the headings of its tables. This test checks their meaning: a release and this build
+// The record of a release has the headings of its tables. This test checks their meaning: the previous release and this
+// build
 // describe one cluster, and each line must begin with the same cells.
 func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
-	releases := []comparedRelease{
-		{program: rig.Foreign(t, "tidal-0.5.0"), missingChecks: []string{"links", "crashes"}},
-		{program: rig.Foreign(t, "tidal-0.6.0")},
-		{program: rig.Foreign(t, "tidal-0.7.0")},
-	}
+	release := rig.Foreign(t, "tidal-0.8.0")
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true, Zones: []string{"east", "west", "north"}})
 	c.StartAll(t)
 	administer(t, c,
 		"tables create app --history 1h", "rows put app a/first 1", "rows put app a/second 22 --ttl 1h", "rows put app a/first 333",
-		"tables limit app --size 1GiB", "access grant billing --table app --role writer", "roll --only n1 --yes --settle 0s",
+		"tables limit app --size 1GiB", "access grant billing=writer --table app", "roll --only n1 --yes --settle 0s",
 	)
 	for _, line := range []string{
-		"status", "node list", "cluster level", "cluster balance", "access list", "roll plan", "roll show", "roll history",
+		"status", "node list", "cluster level", "cluster balance", "access list", "roll --dry-run", "roll show", "roll history",
 		"tables list", "tables show app", "tables limit app", "leases list app",
 		"rows list app", "rows show app a/first", "rows log app",
 	} {
-		for _, release := range releases {
-			release.wantSameCells(t, c, line)
-		}
+		wantSameCells(t, c, release, line)
 	}
 }
 
-type comparedRelease struct {
-	program       string
-	missingChecks []string // These checks of a roll are newer than the release.
-}
-
 // wantSameCells repeats the command until both outputs agree, because a time may pass a second between the two calls.
-func (r comparedRelease) wantSameCells(t *testing.T, c *rig.Cluster, line string) {
+func wantSameCells(t *testing.T, c *rig.Cluster, release, line string) {
 	t.Helper()
 	cellsOf := func(program string) [][]string {
 		cmd := c.Command(t, c.AsAdminAt(c.Nodes[:1], strings.Fields(line)...)...)
@@ -53,13 +43,12 @@ func (r comparedRelease) wantSameCells(t *testing.T, c *rig.Cluster, line string
 		}
 		return splitCells(string(out))
 	}
-	isNewCheck := func(cells []string) bool { return slices.Contains(r.missingChecks, cells[0]) }
 
 	rig.Eventually(t, rig.Patience, func() error {
-		before := cellsOf(r.program)
-		today := slices.DeleteFunc(cellsOf(rig.Binary(t)), isNewCheck)
+		before := cellsOf(release)
+		today := cellsOf(rig.Binary(t))
 		if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
-			return fmt.Errorf("tidal %s prints\n%q\nand %s\n%q", line, today, r.program, before)
+			return fmt.Errorf("tidal %s prints\n%q\nand %s\n%q", line, today, release, before)
 		}
 		return nil
 	})

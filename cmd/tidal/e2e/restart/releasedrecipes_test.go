@@ -1,24 +1,17 @@
 package restart_test
 
 import (
-	"bytes"
-	"crypto/tls"
 	"encoding/json"
-	"io"
 	"maps"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
@@ -38,23 +31,6 @@ const tlsRecipeSuffix = "-tls.toml"
 
 // addedRecipeMark follows the profile in the name of a recipe that `tidal context add` has written.
 const addedRecipeMark = "-added"
-
-// needsClientFiles makes a stand-in fail unless it gets the files of the recipe's client.
-const needsClientFiles = `cat "$TIDAL_ROLL_CA" "$TIDAL_ROLL_CERT" "$TIDAL_ROLL_KEY" >/dev/null || exit 2
-`
-
-// jsonAnswer and probeAnswer have what the probes of the recipes look for, in JSON and in other
-// texts. The tests of e2e/interop roll the real systems.
-const jsonAnswer = `{"etcdserver":"3.6.0", "server_id": "NATSSERVERID", "version": "2.11.0",
-"postmaster_start_time": "2026-01-01", "server_version": 170002, "members": [{"role": "leader", "state": "running"}]}`
-
-const probeAnswer = `process_start_time_seconds 1700000000
-cluster_state:ok
-role:slave
-master_link_status:up
-run_id:0123456789ab
-valkey_version:9.0.0
-`
 
 // recipePlan is the part of a plan that shows how a release has understood a recipe.
 type recipePlan struct {
@@ -76,7 +52,6 @@ type recipePlan struct {
 func recordRecipes(t *testing.T, into string) {
 	t.Helper()
 	dir := t.TempDir()
-	certs := recipeCertificates(t)
 	tlsFlags := harness.Certs(recordedFolder).Client("admin").Flags()
 
 	for _, name := range systems.Names() {
@@ -86,11 +61,11 @@ func recordRecipes(t *testing.T, into string) {
 		} {
 			plain := filepath.Join(dir, stem+".toml")
 			writeRecipe(t, plain, recipeFlags(name))
-			writeJSON(t, plain+".plan", planFromRecipe(t, plain, certs))
+			writeJSON(t, plain+".plan", planFromBuiltInProfile(t, plain))
 
 			withTLS := filepath.Join(dir, stem+tlsRecipeSuffix)
 			writeRecipe(t, withTLS, append(recipeFlags(name), tlsFlags...))
-			writeJSON(t, withTLS+".plan", planFromRecipe(t, withTLS, certs))
+			writeJSON(t, withTLS+".plan", planFromBuiltInProfile(t, withTLS))
 			writeJSON(t, withTLS+".delivery", deliverySettingsOf(t, withTLS))
 		}
 	}
@@ -124,15 +99,6 @@ func writeRecipeWithContextAdd(t *testing.T, path string, flags []string) {
 	must(t, os.Rename(operatorFile, path))
 }
 
-// recipeCertificates makes a folder in which the certificate of node a is valid for all recipeHosts. Each run has a new
-// folder, so nothing in the record expires.
-func recipeCertificates(t *testing.T) harness.Certs {
-	t.Helper()
-	dir := filepath.Join(t.TempDir(), "certs")
-	rig.GenerateCerts(t, dir, "db", "a="+strings.Join(recipeHosts, ","))
-	return harness.Certs(dir)
-}
-
 // deliverySettingsOf returns the places to which a recipe delivers certificates, which no plan shows.
 func deliverySettingsOf(t *testing.T, path string) []generic.NodeTLS {
 	t.Helper()
@@ -145,13 +111,13 @@ func deliverySettingsOf(t *testing.T, path string) []generic.NodeTLS {
 }
 
 // Operators keep the files that `tidal roll init` and `tidal context add` have written. With such a file, today's command
-// must read the same from the nodes, pass its checks, and plan the same commands as the release did.
+// must plan the same commands, and deliver to the same places, as the release did.
 func TestReleasedRecipesGiveTheSamePlans(t *testing.T) {
 	t.Parallel()
 	forEachRecord(t, "recipes.zip", checkRecipes)
 }
 
-// The next release records its recipes with the same stand-ins.
+// The next release records its recipes in the same way.
 func TestTodaysRecipesCanBeRecorded(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	dir := t.TempDir()
@@ -168,30 +134,33 @@ func checkRecipes(t *testing.T, path string) {
 		t.Fatalf("the record has no recipe: %v", err)
 	}
 
-	// The plans of 0.6.0 and earlier do not name the hosts, which hooks now get.
-	var exceptions cmp.Options
-	release := filepath.Base(filepath.Dir(path))
-	if release == "0.5.0" || release == "0.6.0" {
-		exceptions = append(exceptions, cmpopts.IgnoreFields(roll.Planned{}, "Host"))
-	}
-
-	certs := recipeCertificates(t)
 	for _, recipe := range recipes {
+		if strings.HasSuffix(recipe, tlsRecipeSuffix) {
+			checkDeliverySettings(t, recipe)
+		}
+		if !hasBuiltInProfile(t, recipe) { // TestCopiedRulesOfReleasesAreReportedAndConverted opens the others.
+			continue
+		}
+
 		var recorded, today recipePlan
 		readJSON(t, recipe+".plan", &recorded)
-		if err = json.Unmarshal(planFromRecipe(t, recipe, certs), &today); err != nil {
+		if err = json.Unmarshal(planFromBuiltInProfile(t, recipe), &today); err != nil {
 			t.Fatal(err)
 		}
 		if len(recorded.Commands) == 0 {
 			t.Errorf("the recorded plan of %s has no command to compare", filepath.Base(recipe))
 		}
-		if diff := cmp.Diff(recorded, today, exceptions); diff != "" {
+		if diff := cmp.Diff(recorded, today); diff != "" {
 			t.Errorf("the plan of %s differs (-recorded +today):\n%s", filepath.Base(recipe), diff)
 		}
-		if strings.HasSuffix(recipe, tlsRecipeSuffix) {
-			checkDeliverySettings(t, recipe)
-		}
 	}
+}
+
+func hasBuiltInProfile(t *testing.T, recipe string) bool {
+	t.Helper()
+	file, err := shell.ReadContexts(recipe)
+	must(t, err)
+	return file.Clusters[file.Current].Profile != ""
 }
 
 func checkDeliverySettings(t *testing.T, recipe string) {
@@ -201,59 +170,6 @@ func checkDeliverySettings(t *testing.T, recipe string) {
 	if diff := cmp.Diff(recorded, deliverySettingsOf(t, recipe)); diff != "" {
 		t.Errorf("%s delivers certificates differently (-recorded +today):\n%s", filepath.Base(recipe), diff)
 	}
-}
-
-// planFromRecipe plans a roll of stand-ins for a recipe's system. Their port differs in each run, so
-// the returned plan has PORT in its place.
-func planFromRecipe(t *testing.T, path string, certs harness.Certs) json.RawMessage {
-	t.Helper()
-	recipe, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if bytes.Contains(recipe, []byte("\nprofile = ")) {
-		return planFromBuiltInProfile(t, path)
-	}
-
-	// The recipe of NATS probes a monitoring port without TLS, even if its clients use TLS.
-	var serverTLS *tls.Config
-	if bytes.Contains(recipe, []byte("https://")) {
-		serverTLS = mutualTLS(certs.Node("a"))
-	}
-	port := serveProbeAnswer(t, serverTLS)
-
-	recipe = bytes.ReplaceAll(recipe, []byte(recordedFolder), []byte(certs))
-	recipe = regexp.MustCompile(`port = "\d+"`).ReplaceAll(recipe, []byte(`port = "`+port+`"`))
-	config := filepath.Join(t.TempDir(), "config.toml")
-	if err = os.WriteFile(config, recipe, 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	scripts := map[string]string{
-		"valkey-cli": "case $* in *--json*) echo [] ;; *) echo '" + probeAnswer + "' ;; esac",
-		"curl":       "case $* in */leader) echo 503 ;; *) echo '" + jsonAnswer + "' ;; esac", // a replica of Patroni answers /leader with this status
-		"etcdctl":    `case $* in *json*) echo '[{"health": false}]'; exit 1 ;; esac`,
-		"nats":       "exit 0",
-		"psql":       "exit 0",
-		"ssh":        "exit 0",
-	}
-	if strings.HasSuffix(path, tlsRecipeSuffix) {
-		for name, script := range scripts {
-			scripts[name] = needsClientFiles + script
-		}
-	}
-	programs := writeStandIns(t, scripts)
-
-	var messages strings.Builder
-	cmd := exec.Command(rig.Binary(t), "roll", "--dry-run", "-o", "json")
-	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config, "PATH="+programs+":"+os.Getenv("PATH"))
-	cmd.Stderr = &messages
-	plan, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("plan a roll with %s: %v\n%s", filepath.Base(path), err, &messages)
-	}
-	return regexp.MustCompile(`([ :=])`+port+`\b`).ReplaceAll(plan, []byte("${1}PORT"))
 }
 
 // planFromBuiltInProfile describes a roll without a cluster, because no stand-in can convince a built-in profile. The
@@ -288,41 +204,4 @@ func planFromBuiltInProfile(t *testing.T, path string) json.RawMessage {
 	text, err := json.Marshal(plan)
 	must(t, err)
 	return text
-}
-
-// serveProbeAnswer answers every HTTP request at recipeHosts, and returns the port. serverTLS may be nil.
-func serveProbeAnswer(t *testing.T, serverTLS *tls.Config) (port string) {
-	t.Helper()
-	port = strings.TrimPrefix(rig.FreePorts(t, 1)[0], "127.0.0.1:")
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/metrics" {
-			io.WriteString(w, probeAnswer)
-		} else {
-			io.WriteString(w, jsonAnswer)
-		}
-	})}
-	t.Cleanup(func() { server.Close() })
-	for _, host := range recipeHosts {
-		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if serverTLS != nil {
-			listener = tls.NewListener(listener, serverTLS)
-		}
-		go server.Serve(listener)
-	}
-	return port
-}
-
-// writeStandIns writes shell scripts into a new folder, for use in PATH.
-func writeStandIns(t *testing.T, scriptsByName map[string]string) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	for name, script := range scriptsByName {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
 }
