@@ -101,15 +101,11 @@ func (s Secret) nodeFields(d directory, all []subject) ([][2]string, error) {
 		if o.kind != "node" {
 			continue
 		}
-		names := []string{o.name}
-		if o.name == Shared {
-			// Export the shared files under both names, _shared and tls, because release 0.1.0 used
-			// one name in `certs export` and the other in `certs gen`.
-			names = append(names, "tls")
+		name := o.name
+		if name == Shared {
+			name = "tls" // All pods read the same two fields.
 		}
-		for _, name := range names {
-			data = append(data, [2]string{name + ".crt", o.folder() + "/tls.crt"}, [2]string{name + ".key", o.folder() + "/tls.key"})
-		}
+		data = append(data, [2]string{name + ".crt", o.folder() + "/tls.crt"}, [2]string{name + ".key", o.folder() + "/tls.key"})
 	}
 	if len(data) == 1 {
 		return nil, badFile(d.path, "tidal certs gen makes them", "holds no node's certificate")

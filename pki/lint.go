@@ -45,22 +45,6 @@ func (f *findings) warn(fix, format string, args ...any) {
 	f.all = append(f.all, Finding{"warning", f.where, fmt.Sprintf(format, args...), fix})
 }
 
-// LintNames checks whether names are suitable for a certificate.
-func LintNames(names []string) []Finding {
-	var f findings
-	for _, s := range names {
-		f.where = s
-		n, err := ParseName(s)
-		switch e, ok := err.(*Error); { //nolint:errorlint // ParseName returns it bare
-		case ok:
-			f.fail(e.Hint, "%s", e.Message)
-		case n.Note != "":
-			f.warn("", "%s", n.Note)
-		}
-	}
-	return f.all
-}
-
 // Lint checks the certificates at path, which is a file or a certificate directory. A file may hold
 // a leaf with its chain, or a CA bundle. The certificates need not have been issued by tidal.
 func Lint(path string, now time.Time) ([]Finding, error) {

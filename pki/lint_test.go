@@ -184,13 +184,6 @@ func TestLintReportsBrokenChains(t *testing.T) {
 	}
 }
 
-func TestLintReportsUnusableNames(t *testing.T) {
-	found := pki.LintNames([]string{"node-a.example.com", "10.0.0.1:5000", "fe80::1%eth0", "a.b."})
-	if len(found) != 3 || found[0].Severity != "error" || found[1].Fix == "" || found[2].Severity != "warning" {
-		t.Errorf("%+v", found)
-	}
-}
-
 func TestCoversAgreesWithGo(t *testing.T) {
 	pods, err := pki.StatefulSet{Name: "tidal", Service: "tidal-peers", Namespace: "ns", Nodes: 1}.Expand()
 	if err != nil {

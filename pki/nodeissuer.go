@@ -183,17 +183,3 @@ func permits(root *x509.Certificate, n Name) bool {
 	}
 	return len(root.PermittedIPRanges) == 0 || slices.ContainsFunc(root.PermittedIPRanges, func(r *net.IPNet) bool { return r.Contains(n.IP.AsSlice()) })
 }
-
-// Switch validates the files f, and makes later reloads read them instead of the current files.
-//
-// Deprecated: internal to tidal.
-func (k *Keypair) Switch(f Files, now time.Time) error {
-	k.loads.Lock()
-	defer k.loads.Unlock()
-	if _, err := k.read(f, now); err != nil {
-		return err
-	}
-	k.files = f
-	k.held = nil
-	return nil
-}

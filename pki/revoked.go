@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/certrules"
+	"tidal/node/usertext"
 )
 
 // KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo,
@@ -135,7 +136,7 @@ func readLog[T serialRecord | revokedRecord](path string) ([]T, error) {
 		return nil, err
 	}
 	var all []T
-	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+	for line := range bytes.Lines(usertext.Decode(text)) {
 		var record T
 		if json.Unmarshal(line, &record) == nil {
 			all = append(all, record)

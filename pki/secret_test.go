@@ -65,9 +65,7 @@ func TestExportSecretContainsFilesOfEachLeaf(t *testing.T) {
 	wantError(t, err, pki.KindFiles, "nodes/b/tls.key: is not here", "--node")
 }
 
-// All pods read a shared certificate by one name. The names of both commands of release 0.1.0
-// stay, for pods that mount them.
-func TestSharedSecretKeepsReleasedNames(t *testing.T) {
+func TestSharedSecretHasOneNameForAllPods(t *testing.T) {
 	dir := t.TempDir()
 	p := abc()
 	p.SharedLeaf = true
@@ -77,12 +75,10 @@ func TestSharedSecretKeepsReleasedNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, files := fields(t, text), tree(t, dir)
-	for _, name := range []string{"tls", "_shared"} {
-		if got[name+".crt"] != files["nodes/_shared/tls.crt"] || got[name+".key"] != files["nodes/_shared/tls.key"] {
-			t.Errorf("%s.crt and %s.key are not those of the directory", name, name)
-		}
+	if got["tls.crt"] != files["nodes/_shared/tls.crt"] || got["tls.key"] != files["nodes/_shared/tls.key"] {
+		t.Error("tls.crt and tls.key are not those of the directory")
 	}
-	if len(got) != 6 || !strings.HasSuffix(got[""], "  name: \"null\"\n  namespace: \"2026\"\ntype: Opaque") {
+	if len(got) != 4 || !strings.HasSuffix(got[""], "  name: \"null\"\n  namespace: \"2026\"\ntype: Opaque") {
 		t.Errorf("%d fields under\n%s", len(got), got[""])
 	}
 }

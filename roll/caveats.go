@@ -29,9 +29,9 @@ func (r *Report) noteCaveats(o *Options) {
 	const uncounted = "The nodes cannot count refused connections, so check your clients' errors too"
 	switch {
 	case o.Driver == DriverInPlace || o.Driver == "":
-	case o.PresetName() == PresetSystemd:
+	case o.Preset == PresetSystemd:
 		r.Caveats = append(r.Caveats, "this driver closes a node's port, unless tidal.socket holds it open. "+uncounted)
-	case o.Driver == DriverKubernetes || o.PresetName() != "":
+	case o.Driver == DriverKubernetes || o.Preset != "":
 		r.Caveats = append(r.Caveats, "this driver closes a node's port. "+uncounted)
 	default:
 		r.Caveats = append(r.Caveats, "this driver may close a node's port. "+uncounted)

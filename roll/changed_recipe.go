@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 )
 
 // The rest of the runner takes a different incarnation for a restart. That is wrong if the operator has edited
@@ -26,9 +25,8 @@ type journalTranslator struct {
 
 // recipeChange says what has changed in the source of a node's incarnation since its journal entry.
 type recipeChange struct {
-	mayConcernNode bool // This is set with each of the other fields, and also if the change is unknown.
-	hasNewProbe    bool
-	hasNewAddress  bool
+	hasNewProbe   bool
+	hasNewAddress bool
 }
 
 // adoptChangedRecipe translates the journal entries of all nodes that earlier runs have stopped or finished.
@@ -38,41 +36,61 @@ func (t *journalTranslator) adoptChangedRecipe(ctx context.Context) error {
 		if t.records.sources.current(id) == nil || !entry.state.stopped() {
 			continue
 		}
-		if entry.data.Source != nil && !t.changeSinceEntry(id, entry).mayConcernNode {
+		if entry.data.Source == nil {
+			return t.checkRecipeIsUnchanged(ctx)
+		}
+
+		change := t.changeSinceEntry(id, entry)
+		if !change.hasNewProbe && !change.hasNewAddress {
 			continue
 		}
-		if err := t.adoptChangeOfNode(ctx, id, entry); err != nil {
+		if err := t.adoptChangeOfNode(ctx, id, entry, change); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *journalTranslator) adoptChangeOfNode(ctx context.Context, id string, entry journalEntry) error {
-	var change recipeChange
+// checkRecipeIsUnchanged is for a stored journal that does not say how its incarnations were read. It cannot be
+// translated, so the roll goes on only with the recipe of its plan.
+func (t *journalTranslator) checkRecipeIsUnchanged(ctx context.Context) error {
+	isUnchanged := false
+	wait := waitOptions{what: "the nodes to answer the probe of the current recipe", interruptible: true}
+	err := t.await(ctx, wait, func(v *View) (bool, string, error) {
+		isUnchanged = v.ClusterID == t.plan.ClusterID // The id of such a cluster is a hash of its recipe.
+		return true, "", nil
+	})
+	if err != nil || isUnchanged {
+		return err
+	}
+
+	return &TroubleError{
+		Why:  "the recipe has changed since an earlier release began this roll, so it is unknown which nodes have restarted",
+		Hint: newRollHint,
+	}
+}
+
+func (t *journalTranslator) adoptChangeOfNode(ctx context.Context, id string, entry journalEntry, change recipeChange) error {
+	isMember := false
 	var incarnation string
 	wait := waitOptions{what: "node " + id + " to answer the probe of the current recipe", node: id, interruptible: true}
 	err := t.await(ctx, wait, func(v *View) (bool, string, error) {
-		node, isMember := v.Node(id)
+		var node *Node
+		node, isMember = v.Node(id)
 		if !isMember { // The check "members" reports a missing node.
 			return true, "", nil
 		}
 
 		incarnation = node.Incarnation
-		if entry.data.Source == nil {
-			change = t.changeSincePlan(v, node)
-		} else {
-			change = t.changeSinceEntry(id, entry)
-		}
 
 		// A node at its stop may be down until the roll starts it, and a skipped one may stay down.
 		mayStayDown := entry.state == StateStop || (entry.wasSkipped() && !change.hasNewAddress)
-		if change.mayConcernNode && !node.Live() && !mayStayDown {
+		if !node.Live() && !mayStayDown {
 			return false, "", &unobservedError{node.why()}
 		}
 		return true, "", nil
 	})
-	if err != nil || !change.mayConcernNode {
+	if err != nil || !isMember {
 		return err
 	}
 
@@ -85,31 +103,9 @@ func (t *journalTranslator) adoptChangeOfNode(ctx context.Context, id string, en
 // changeSinceEntry compares the current source of a node's incarnation with the one in its journal entry.
 func (t *journalTranslator) changeSinceEntry(id string, entry journalEntry) recipeChange {
 	now := t.records.sources.current(id)
-	change := recipeChange{
+	return recipeChange{
 		hasNewProbe:   entry.data.Source.Probe != now.Probe,
 		hasNewAddress: entry.data.Source.hasOtherAddress(now),
-	}
-	change.mayConcernNode = change.hasNewProbe || change.hasNewAddress
-	return change
-}
-
-// changeSincePlan stands in for changeSinceEntry in a journal of release 0.7.0 or earlier, which has no sources.
-// Its plan has a hash of the whole recipe and each node's host, but no ports. A changed port therefore shows only
-// if the node now answers as another node of the plan did.
-func (t *journalTranslator) changeSincePlan(v *View, node *Node) recipeChange {
-	if v.ClusterID == t.plan.ClusterID {
-		return recipeChange{}
-	}
-
-	plannedHost := t.plan.plannedNode(node.ID).Host
-	hasNewHost := plannedHost != "" && node.host() != "" && plannedHost != node.host()
-	answersAsOtherNode := node.Live() && slices.ContainsFunc(t.plan.Nodes, func(other Planned) bool {
-		return other.Node != node.ID && isSameIncarnation(other.Incarnation, node.Incarnation)
-	})
-	return recipeChange{
-		mayConcernNode: true,
-		hasNewProbe:    t.records.sources.probeDiffersFromPlan(node.ID),
-		hasNewAddress:  hasNewHost || answersAsOtherNode,
 	}
 }
 
@@ -122,7 +118,7 @@ func (t *journalTranslator) adoptNodeInHand(ctx context.Context, id, incarnation
 	switch {
 	case entry.state == StateStop && incarnation != "" && isSameIncarnation(data.Before, incarnation):
 		data.Before = incarnation
-	case data.After != "" && isSameIncarnation(data.After, incarnation) && !data.recordsFalseRestart():
+	case data.After != "" && isSameIncarnation(data.After, incarnation):
 		data.After = incarnation
 	default:
 		return t.recordUnprovenRestart(ctx, id, "the recipe has changed, so it is unknown whether the node has restarted")
@@ -147,11 +143,6 @@ func (t *journalTranslator) adoptFinishedNode(ctx context.Context, id, incarnati
 	isSameProcess := isSameIncarnation(lastKnown, incarnation)
 
 	switch {
-	case data.recordsFalseRestart():
-		return &TroubleError{
-			Why:  fmt.Sprintf("node %s counts as done, but has not restarted: only the spelling of its incarnation has changed", id),
-			Hint: newRollHint,
-		}
 	case change.hasNewAddress && !isSameProcess:
 		return &TroubleError{
 			Why:  fmt.Sprintf("node %s has another address than when the roll finished it, and the process there is not known to have restarted", id),
@@ -169,9 +160,4 @@ func (t *journalTranslator) adoptFinishedNode(ctx context.Context, id, incarnati
 	}
 	data.After = incarnation
 	return t.record(ctx, id, StateDone, data, note)
-}
-
-// recordsFalseRestart reports whether release 0.7.0 has taken another spelling of the old incarnation for a restart.
-func (d nodeData) recordsFalseRestart() bool {
-	return d.Before != d.After && isSameIncarnation(d.Before, d.After)
 }

@@ -302,7 +302,7 @@ func TestServiceThatDoesNotReturnFromARebootPausesTheRoll(t *testing.T) {
 
 		options := roll.Options{Only: []string{"b"}, Driver: roll.DriverExec, Preset: roll.PresetReboot, Stall: 5 * time.Second}
 		_, err := s.run(t, options, func(r *roll.Runner) {
-			r.Driver = &roll.Exec{Command: roll.Preset(roll.PresetReboot), Cluster: s, Limit: time.Minute}
+			r.Driver = &roll.Exec{Preset: roll.PresetReboot, Command: roll.Preset(roll.PresetReboot), Cluster: s, Limit: time.Minute}
 		})
 		wantPause(t, err, "has lost the network port 6432 of pgbouncer.service", "--accept-loss")
 	})

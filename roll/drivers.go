@@ -33,9 +33,7 @@ type Exec struct {
 	Preset string
 }
 
-func (d *Exec) isPreset(preset string) bool { return presetName(d.Preset, d.Command) == preset }
-
-func (d *Exec) reboots() bool { return d.isPreset(PresetReboot) || d.isPreset(PresetPatch) }
+func (d *Exec) reboots() bool { return d.Preset == PresetReboot || d.Preset == PresetPatch }
 
 // rebootsOverSSH reports whether a roll may log in to the machines. With a driver of a program's own it must not,
 // whatever the plan says.
@@ -44,7 +42,7 @@ func rebootsOverSSH(driver Driver) bool {
 	return isCommand && command.reboots()
 }
 
-func (d *Exec) usesSystemd() bool { return d.isPreset(PresetSystemd) || d.reboots() }
+func (d *Exec) usesSystemd() bool { return d.Preset == PresetSystemd || d.reboots() }
 
 // Restart implements Driver. The command runs outside the cluster, so the cluster could not stop it
 // if another operator had taken the roll over. Restart therefore first renews the claim on the
@@ -52,7 +50,7 @@ func (d *Exec) usesSystemd() bool { return d.isPreset(PresetSystemd) || d.reboot
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	command := d.Command
 	// The Runner has already patched the machine, so only the reboot is left.
-	if d.isPreset(PresetPatch) {
+	if d.Preset == PresetPatch {
 		command = machine.RebootCommand
 	}
 	line, err := expandCommand(command, n)

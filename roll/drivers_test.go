@@ -146,7 +146,7 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	t.Setenv("FLY_API_HOSTNAME", srv.URL)
 	t.Setenv("FLY_API_TOKEN", "t k")
 	t.Setenv("FLY_APP_NAME", "app")
-	d := &roll.Exec{Command: roll.Preset("fly-machines"), Cluster: newFakeCluster(), Limit: 30 * time.Second}
+	d := &roll.Exec{Preset: "fly-machines", Command: roll.Preset("fly-machines"), Cluster: newFakeCluster(), Limit: 30 * time.Second}
 	n := roll.Node{ID: "a", Address: "https://148e.vm.app.internal:8433"}
 	if err := d.Restart(t.Context(), n, roll.Hold{}); err != nil {
 		t.Fatal(err)

@@ -44,7 +44,7 @@ func readReport(r *api.Roll) (*Report, error) {
 	if err := json.Unmarshal(r.Report, out); err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
-	// Releases before 0.3.0 did not store the note that clients were not measured, so add it here.
+	// Reports that releases before 0.3.0 have stored lack the note that clients were not measured.
 	out.noteUnmeasured()
 	return out, nil
 }

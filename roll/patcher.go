@@ -64,7 +64,7 @@ type patcher struct {
 // patchingDriver returns the driver if it uses PresetPatch, and otherwise nil.
 func patchingDriver(driver Driver) *Exec {
 	command, isCommand := driver.(*Exec)
-	if !isCommand || !command.isPreset(PresetPatch) {
+	if !isCommand || command.Preset != PresetPatch {
 		return nil
 	}
 	return command

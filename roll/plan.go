@@ -13,13 +13,8 @@ import (
 	"tidal/node/unstable/checkname"
 )
 
-// These are the versions of a plan's format. Releases up to 0.5.0 would silently ignore a
-// condition, shared hosts and the preset of a generic cluster. A plan that uses one of those gets
-// guardedPlanVersion, which those releases refuse.
-const (
-	planVersion        = 1
-	guardedPlanVersion = 2
-)
+// planVersion is the format of a new plan. Stored plans may also have format 1, which has the same fields.
+const planVersion = 2
 
 // Options are the operator's settings of a roll. The plan stores them for a resume.
 type Options struct {
@@ -51,7 +46,7 @@ type Options struct {
 	Targets map[string]Target `json:"targets,omitempty"`
 	// Back is set if the roll is a rollback to Binary.
 	Back bool `json:"back,omitempty"`
-	// Preset is the name of the preset that Command comes from. Read it with PresetName.
+	// Preset is the name of the preset that Command comes from.
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
@@ -89,9 +84,8 @@ func (o *Options) TargetOf(node string) Target {
 
 // Reboots reports whether the roll reboots the machines of its nodes.
 func (o *Options) Reboots() bool {
-	preset := o.PresetName()
 	runsCommands := o.Driver == DriverExec || o.Driver == KindGeneric
-	return runsCommands && (preset == PresetReboot || preset == PresetPatch)
+	return runsCommands && (o.Preset == PresetReboot || o.Preset == PresetPatch)
 }
 
 // Limit returns the timeout for a command that the operator has supplied, such as a restart command
@@ -199,10 +193,6 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		Canary:    v.Canary,
 		Tables:    fingerprint(v),
 		Checks:    []Check{},
-	}
-	hasGenericPreset := v.Kind == KindGeneric && o.Preset != ""
-	if o.If != "" || len(o.SharesHosts) > 0 || hasGenericPreset {
-		p.Format = guardedPlanVersion
 	}
 
 	var rolled []string
@@ -420,8 +410,8 @@ func fingerprint(v *View) string {
 
 // Changes lists how the cluster has changed since the plan was made. v is its current state.
 func (p *Plan) Changes(v *View) []string {
-	if p.Format != planVersion && p.Format != guardedPlanVersion {
-		return []string{fmt.Sprintf("the plan has format %d, and this program knows %d and %d", p.Format, planVersion, guardedPlanVersion)}
+	if p.Format < 1 || p.Format > planVersion {
+		return []string{fmt.Sprintf("the plan has format %d, and this program knows 1 and %d", p.Format, planVersion)}
 	}
 	if p.ClusterID != v.ClusterID {
 		return []string{fmt.Sprintf("the plan is for cluster %s (%s), and this is %s (%s)", p.Cluster, p.ClusterID, v.Cluster, v.ClusterID)}

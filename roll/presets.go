@@ -1,11 +1,6 @@
 package roll
 
-import (
-	"crypto/sha256"
-	"encoding/hex"
-
-	"tidal/roll/internal/machine"
-)
+import "tidal/roll/internal/machine"
 
 // These are the names of the presets. A preset is a ready-made command for DriverExec. The names
 // are stored in plans.
@@ -36,30 +31,4 @@ func Preset(command string) string {
 		return text
 	}
 	return command
-}
-
-// PresetName returns the name of the roll's preset, or "" if it uses none. Unlike the field Preset,
-// it also knows the preset of a plan that an earlier release has saved.
-func (o *Options) PresetName() string { return presetName(o.Preset, o.Command) }
-
-// presetName returns storedName if that is set, and otherwise the name of the preset that a command
-// comes from.
-//
-// Releases up to 0.5.0 stored only the command in a plan, and Go programs may still set Command
-// without Preset. Such a command is recognised by the start of its SHA-256, so an old plan keeps
-// its meaning when a preset gets a new command. Never remove an entry from presetsByHash.
-func presetName(storedName, command string) string {
-	if storedName != "" {
-		return storedName
-	}
-	presetsByHash := map[string]string{
-		"917ed3771d363dff": PresetSystemd, // up to 0.3.0
-		"2cbe99cac5659f2a": PresetSystemd, // up to 0.7.0
-		"688fbe0642af7011": PresetSystemd,
-		"9263badab9ca48dd": PresetReboot,
-		"1dc6d39849c6d065": PresetPatch,
-		"1d3b167d0025547d": PresetFly,
-	}
-	hash := sha256.Sum256([]byte(command))
-	return presetsByHash[hex.EncodeToString(hash[:8])]
 }

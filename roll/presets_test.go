@@ -9,26 +9,6 @@ import (
 	"tidal/roll"
 )
 
-func TestPresetIsKnownByItsNameOrByAReleasedCommand(t *testing.T) {
-	presetsByCommand := map[string]string{
-		"ssh -o BatchMode=yes -o ConnectTimeout=10 -- {host} sudo systemctl restart tidal": roll.PresetSystemd,
-		"ssh {host} sudo systemctl reboot":                                                 "",
-	}
-	for _, name := range []string{roll.PresetSystemd, roll.PresetReboot, roll.PresetPatch, roll.PresetFly} {
-		presetsByCommand[roll.Preset(name)] = name
-	}
-	for command, want := range presetsByCommand {
-		options := roll.Options{Command: command}
-		if got := options.PresetName(); got != want {
-			t.Errorf("the command %q counts as the preset %q, want %q", command, got, want)
-		}
-	}
-	later := roll.Options{Preset: roll.PresetPatch, Command: "the command of a later release"}
-	if got := later.PresetName(); got != roll.PresetPatch {
-		t.Errorf("a plan that names its preset counts as %q", got)
-	}
-}
-
 func TestUnitMustExistAndBeEnabledForAReboot(t *testing.T) {
 	for _, tc := range []struct {
 		preset    string

@@ -93,7 +93,7 @@ func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
 					return nil
 				}
 				_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-					r.Driver = &roll.Exec{Command: roll.Preset("patch-ssh"), Cluster: s, Limit: time.Minute}
+					r.Driver = &roll.Exec{Preset: "patch-ssh", Command: roll.Preset("patch-ssh"), Cluster: s, Limit: time.Minute}
 				})
 				if err == nil || !strings.Contains(err.Error(), tc.why) || calls() != tc.calls {
 					t.Errorf("ran %q: %v", calls(), err)
@@ -119,7 +119,7 @@ func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("b").Address = "https://b.invalid:8433"
 		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-			r.Driver = &roll.Exec{Command: roll.Preset("patch-ssh"), Cluster: s, Limit: 0} // expires at once
+			r.Driver = &roll.Exec{Preset: "patch-ssh", Command: roll.Preset("patch-ssh"), Cluster: s, Limit: 0} // expires at once
 		})
 		if err == nil || !strings.Contains(err.Error(), "the patch: exit status 100") {
 			t.Error(err)
@@ -129,7 +129,7 @@ func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
 
 func TestSessionThatARebootBreaksOffIsNoFailure(t *testing.T) {
 	onlySSH(t, "echo Connection to b closed by remote host. >&2; exit 255")
-	d := roll.Exec{Command: roll.Preset("reboot-ssh"), Limit: time.Minute}
+	d := roll.Exec{Preset: "reboot-ssh", Command: roll.Preset("reboot-ssh"), Limit: time.Minute}
 	if err := d.Restart(t.Context(), roll.Node{ID: "b", Address: "https://b.invalid:8433"}, roll.Hold{}); err != nil {
 		t.Error(err)
 	}
@@ -138,7 +138,7 @@ func TestSessionThatARebootBreaksOffIsNoFailure(t *testing.T) {
 func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
 	onlySSH(t, "echo 5s")
 	for _, preset := range []string{"systemd-ssh", "reboot-ssh", "patch-ssh"} {
-		d := roll.Exec{Command: roll.Preset(preset)}
+		d := roll.Exec{Preset: preset, Command: roll.Preset(preset)}
 		c := d.CheckKillTime(t.Context(), []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
 		if c.Level != roll.Block || !strings.Contains(c.Detail, "b after 5s") {
 			t.Errorf("%s: %+v", preset, c)

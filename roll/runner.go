@@ -251,7 +251,7 @@ type nodeData struct {
 	// AwaitsUndo is set from the start of the hook Before until the hook After or Undo has succeeded.
 	AwaitsUndo bool      `json:"awaits_undo,omitempty"`
 	Patch      patchData `json:"patch,omitzero"`
-	// Source says how Before and After were read. It is nil without a recipe, and in journals up to release 0.7.0.
+	// Source says how Before and After were read. It is nil without a recipe.
 	Source *incarnationSource `json:"source,omitempty"`
 	// RestartIsUnproven is set in StateStop if the probe may have changed, so that no incarnation can prove the restart.
 	RestartIsUnproven bool `json:"restart_is_unproven,omitempty"`

@@ -52,8 +52,7 @@ func (p *Plan) sets(v *View, order []string) [][]string {
 }
 
 // StopsWith returns the other nodes that may be down at the same time as the given node, according
-// to the plan. Plans from releases before 0.3.0 have no sets, so for them it returns all other
-// nodes that are rolled.
+// to the plan.
 func (p *Plan) StopsWith(id string) []string {
 	at := slices.IndexFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Skip == "" })
 	if at < 0 {

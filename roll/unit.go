@@ -42,8 +42,8 @@ func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
 		check.Detail = "systemd would not start every node again: " + names(problems)
 		check.Hint = "install tidal's units on that machine, and run `sudo systemctl enable tidal` there"
 	case len(unanswered) > 0:
-		// This is only a warning, because the ssh key may be restricted to the commands that an
-		// earlier release ran, and so may not permit this query. If ssh does not work at all, the
+		// This is only a warning, because the ssh key may be restricted to the commands that
+		// restart a node, and so may not permit this query. If ssh does not work at all, the
 		// check "kill-time" blocks the roll.
 		check.Level = Warn
 		check.Detail = "the state of the unit tidal cannot be read on " + names(unanswered)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/charmbracelet/x/ansi"
+
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
 )
@@ -212,24 +214,11 @@ func secondsText(n float64) string {
 
 // wrap breaks text into lines of at most w cells, between words if possible.
 func wrap(text string, w int) []string {
-	w = max(w, 10)
-	var out []string
-	for word := range strings.FieldsSeq(text) {
-		if n := len(out) - 1; n >= 0 && width(out[n])+1+width(word) <= w {
-			out[n] += " " + word
-			continue
-		}
-		for width(word) > w {
-			head := cut(word, w)
-			if head == "" {
-				break
-			}
-			out = append(out, head)
-			word = word[len(head):]
-		}
-		out = append(out, word)
+	words := strings.Fields(text)
+	if len(words) == 0 {
+		return nil
 	}
-	return out
+	return strings.Split(ansi.Wrap(strings.Join(words, " "), max(w, 10), ""), "\n")
 }
 
 // tableDetail renders the detail view of a table.

@@ -14,14 +14,14 @@ func TestKeyOfAnotherClusterKindIsAnError(t *testing.T) {
 	const whole = "kind = \"generic\"\njournal = \"rolls.json\"\nready = [\"true\"]\nincarnation = [\"true\"]\nrestart = [\"true\"]\nnodes = { a = { host = \"x\" } }\n"
 	for _, x := range []struct {
 		name, text, says string
-		line             string // "": roll plan
+		line             string // "": roll --dry-run
 		code             shell.ExitCode
 	}{
 		{name: "a driver", text: whole + "roll = { driver = \"exec\" }", says: "roll.driver and roll.command are only for tidal clusters"},
 		{name: "a command", text: whole + "roll = { command = \"reboot {node}\" }", says: "roll.driver and roll.command are only for tidal clusters"},
 		{name: "endpoints", text: whole + "endpoints = [\"http://x:1\"]", says: "has endpoints, which are only for tidal clusters"},
 		{name: "refusals that nobody counts", text: whole + "roll = { max_refusals = 3 }", says: "has roll.max_refusals, but no canary"},
-		{name: "such a flag", text: whole, line: "roll plan --max-refusals=0", says: "--max-refusals: cluster x has no canary", code: shell.ExitUsage},
+		{name: "such a flag", text: whole, line: "roll --dry-run --max-refusals=0", says: "--max-refusals: cluster x has no canary", code: shell.ExitUsage},
 		{name: "the same before a roll", text: whole, line: "roll --yes --max-refusals=3", says: "--max-refusals: cluster x has no canary", code: shell.ExitUsage},
 		{name: "an empty URL", text: whole + "leader = { url = \"\" }", says: "leader is empty: it needs a url or a command"},
 		{name: "an empty probe", text: whole + "version = {}", says: "version is empty: it needs a url or a command"},
@@ -36,7 +36,7 @@ func TestKeyOfAnotherClusterKindIsAnError(t *testing.T) {
 			}
 			g.env["TIDAL_CONFIG"], g.tree = "x.toml", g.look()
 			if x.line == "" {
-				x.line = "roll plan"
+				x.line = "roll --dry-run"
 			}
 			if x.code == shell.ExitOK {
 				x.code = shell.ExitConfig

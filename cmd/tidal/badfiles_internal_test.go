@@ -33,11 +33,9 @@ func badFiles() []badFile {
 		{line: "backup restore FILE", code: shell.ExitConfig},
 		{line: "roll --plan=FILE --yes", code: shell.ExitConfig},
 		{line: "roll stage --binary=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"text": shell.ExitOK, "cut": shell.ExitOK}}, // the nodes say whether it runs
-		{line: "roll plan --binary=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"text": shell.ExitOK, "cut": shell.ExitOK}},
+		{line: "roll --dry-run --binary=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"text": shell.ExitOK, "cut": shell.ExitOK}},
 		{line: "certs sign FILE --dir=certs --node=b", code: shell.ExitConfig},
 		{line: "certs check FILE", code: shell.ExitConfig, but: judged},
-		{line: "certs lint FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"certs": shell.ExitOK}},
-		{line: "certs covers FILE localhost", code: shell.ExitConfig},
 		{line: "certs bundle add FILE --dir=certs", code: shell.ExitConfig},
 		{line: "certs revoke FILE", code: shell.ExitConfig},
 	}
@@ -118,7 +116,7 @@ func TestTOMLErrorsNameLineAndColumn(t *testing.T) {
 			"a value cut off":      {good + "[x]\ny =", ""},
 			"no equals sign":       {swap(key + " \"x\""), ""},
 			"not UTF-8":            {swap(key + " = \"\xe9\""), "UTF-8"},
-			"UTF-16":               {"\xff\xfe[\x00n\x00]\x00", "UTF-8"},
+			"UTF-16":               {"\xff\xfe[\x00n\x00]\x00", "unknown key n"},
 			"a byte of zero":       {swap(key + " = \"a\x00b\""), ""},
 			"a mark in the middle": {swap("\xef\xbb\xbf" + f.key), ""},
 			"old ends of lines":    {strings.ReplaceAll(good, "\n", "\r"), ""},

@@ -244,7 +244,7 @@ func (u *partialLine) flagNames() []candidate {
 		if d, ok := f.(cli.DocGenerationFlag); ok {
 			about = strings.ReplaceAll(d.GetUsage(), "`", "")
 		}
-		for _, n := range shownNames(f) {
+		for _, n := range f.Names() {
 			all = append(all, candidate{dashed(n), about})
 		}
 	}

@@ -35,7 +35,7 @@ func TestFlagsHaveOneNameForEachMeaning(t *testing.T) {
 	eachCommand(func(called string, c *cli.Command) {
 		var names []string
 		for _, f := range c.VisibleFlags() {
-			names = append(names, shownNames(f)...)
+			names = append(names, f.Names()...)
 			if name := f.Names()[0]; regexp.MustCompile(`(ttl|timeout|duration|every)$`).MatchString(name) && !strings.HasSuffix(flagHelp(f).name, name+" DURATION") {
 				t.Errorf("tidal %s: --%s takes no DURATION", called, name)
 			}
@@ -48,32 +48,6 @@ func TestFlagsHaveOneNameForEachMeaning(t *testing.T) {
 		// The --no-wait of a lock is that of flock: it gives up.
 		if slices.Contains(names, "wait") != slices.Contains(names, "no-wait") && called != "lock" {
 			t.Errorf("tidal %s needs both --wait and --no-wait", called)
-		}
-	})
-}
-
-func TestSupersededNamesWorkAndStayOutOfHelpAndCompletion(t *testing.T) {
-	eachCommand(func(called string, c *cli.Command) {
-		for _, f := range c.Flags {
-			for _, old := range f.Names()[1:] {
-				shown := said(t, "tidal "+called+" --help", nil) + said(t, "tidal __complete -- "+called+" --", nil)
-				if len(old) > 1 && slices.Contains(strings.Fields(shown), "--"+old) {
-					t.Errorf("tidal %s shows --%s", called, old)
-				}
-			}
-		}
-		parent := strings.TrimSuffix(called, c.Name)
-		for _, alias := range c.Aliases {
-			if got, want := said(t, "tidal "+parent+alias+" --help", nil), said(t, "tidal "+called+" --help", nil); got != want {
-				t.Errorf("%s%s is not %s:\n%s", parent, alias, called, got)
-			}
-			help := said(t, "tidal "+parent+"--help", nil)
-			if strings.Contains(help, "\n   "+alias+" ") || strings.Contains(help, c.Name+", "+alias+"  ") || strings.Contains(help, parent+alias+" ") {
-				t.Errorf("the help of %s shows %s", parent, alias)
-			}
-			if got := said(t, "tidal __complete -- "+parent+alias, nil); slices.Contains(strings.Fields(got), alias) {
-				t.Errorf("%s%s is completed", parent, alias)
-			}
 		}
 	})
 }
@@ -124,11 +98,20 @@ func TestHelpUsesOneFormForEachKindOfValue(t *testing.T) {
 	})
 }
 
-func TestCertsCheckIsTheOnlyVisibleDiagnosis(t *testing.T) {
-	help := said(t, "tidal certs --help", nil)
-	for _, name := range []string{"lint", "covers", "verify"} {
-		if strings.Contains(help, "\n   "+name+" ") || !strings.Contains(said(t, "tidal certs "+name+" --help", nil), "USAGE") {
-			t.Errorf("tidal certs %s must work, and stay out of the help", name)
+// A second name would have to be kept, tested and explained. Only the helpers of completion and of the man pages are hidden.
+func TestCommandsAndFlagsHaveOneName(t *testing.T) {
+	eachCommand(func(called string, c *cli.Command) {
+		if len(c.Aliases) > 0 || (c.Hidden && !strings.HasPrefix(c.Name, "__")) {
+			t.Errorf("tidal %s is hidden, or has an alias", called)
 		}
-	}
+		if len(c.VisibleFlags()) < len(c.Flags) {
+			t.Errorf("tidal %s has a hidden flag", called)
+		}
+
+		for _, flag := range c.Flags {
+			if names := flag.Names(); len(names) > 1 && names[0] != "output" {
+				t.Errorf("a flag of tidal %s has the names %q", called, names)
+			}
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -107,7 +108,7 @@ func TestCopiedRulesOfReleasesAreReportedAndConverted(t *testing.T) {
 		t.Run(recorded.release+"/"+fileName, func(t *testing.T) { checkConversion(t, text, recorded.profile) })
 
 		edited := strings.NewReplacer("\n", "\r\n", "127.0.0.", "db", "2379", "2479", "8008", "8009").Replace(text)
-		t.Run(recorded.release+"/edited-"+fileName, func(t *testing.T) { checkConversion(t, shell.ByteOrderMark+edited, recorded.profile) })
+		t.Run(recorded.release+"/edited-"+fileName, func(t *testing.T) { checkConversion(t, "\ufeff"+edited, recorded.profile) })
 	}
 }
 
@@ -118,8 +119,16 @@ func checkConversion(t *testing.T, text, profile string) {
 	before := file.context(profile)
 
 	command := "context add " + profile + " --profile " + profile + " --force"
-	if warning := file.check(); !strings.Contains(warning, "known to be unsafe") || !strings.Contains(warning, "`tidal "+command+"`") {
+	if warning := file.check(); !strings.Contains(warning, "A roll is refused") || !strings.Contains(warning, "`tidal "+command+"`") {
 		t.Fatalf("config check says: %s", warning)
+	}
+	for _, flag := range []string{"--dry-run", "--yes"} {
+		if before.CA != "" { // The recorded paths lead nowhere, which a roll reports first.
+			break
+		}
+		if refusal := file.run(shell.ExitRefused, "roll", flag); !strings.Contains(refusal, "`tidal "+command+"`") {
+			t.Fatalf("roll %s says: %s", flag, refusal)
+		}
 	}
 
 	report := file.run(shell.ExitOK, strings.Fields(command)...)
@@ -170,6 +179,25 @@ func TestConversionKeepsWhatTheOperatorHasChosen(t *testing.T) {
 	}
 	if after.Values["leads"] == nil || after.Values["curl"] == nil {
 		t.Errorf("the values that undrain needs are gone:\n%s", file.text(""))
+	}
+}
+
+// An earlier conversion has left the name of a preset in the key restart, so a recipe with a profile can have it too.
+func TestConversionMovesAPresetOutOfTheRestartCommand(t *testing.T) {
+	copied := regexp.MustCompile(`(?m)^restart = .*$`).ReplaceAllString(releasedRecipe(t, "0.5.0", "etcd.toml"), `restart = "patch-ssh"`)
+	withProfile := "version = 1\ncurrent = 'etcd'\n[clusters.etcd]\nkind = 'generic'\nprofile = 'etcd'\nrestart = 'patch-ssh'\n" +
+		"values.port = '2379'\nnodes.a.host = 'a'\n"
+
+	for _, text := range []string{copied, withProfile} {
+		file := newRecipeFile(t, text)
+		file.run(shell.ExitRefused, "roll", "--dry-run")
+
+		file.run(shell.ExitOK, "context", "add", "etcd", "--profile", "etcd", "--force")
+
+		after := file.context("etcd")
+		if after.Profile != "etcd" || after.Restart != "false" || after.Roll.Command != "patch-ssh" || file.check() != "" {
+			t.Errorf("the converted recipe is:\n%s", file.text(""))
+		}
 	}
 }
 

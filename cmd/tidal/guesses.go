@@ -42,7 +42,7 @@ func guessed(line string) string {
 		{"start|run|server|agent", "`tidal serve` runs a node, and `tidal dev` a cluster to try things out"},
 		{"dev start|dev up", "`tidal dev --dir DIR` starts the cluster"},
 		{"ctx|login|config use-context|config get-contexts|config current-context|config set-context", "`tidal context` lists, adds and selects clusters"},
-		{"certs list|certs ls|certs show|certs status", "`tidal certs check DIR` lists the certificates with their expiry"},
+		{"certs list|certs ls|certs show|certs status|certs lint", "`tidal certs check DIR` lists the certificates with their expiry"},
 		{"roll list|roll ls", "`tidal roll history` lists the rolls"},
 		{"undo|revert", "`tidal rows revert TABLE --to MOMENT` undoes writes, and `tidal backup restore` brings a table back"},
 		{"archive", "`tidal backup run ARCHIVE` keeps an archive of all tables"},
@@ -51,7 +51,7 @@ func guessed(line string) string {
 		{"certs gen --san", "--name adds a name to every node's certificate, and --wildcard '*.DOMAIN' covers all hosts of a domain"},
 		{"patroni|nats|valkey|postgres|redis|etcd status|etcd roll|etcd top", otherSystemsHint},
 		{"--context", "--cluster selects a context, as in `tidal status --cluster NAME`"},
-		{"roll --check", "`tidal roll --dry-run` shows the steps and checks, and changes nothing"},
+		{"roll --check|roll plan", "`tidal roll --dry-run` shows the steps and checks, and changes nothing"},
 	} {
 		if slices.Contains(strings.Split(g.lines, "|"), strings.TrimPrefix(line, "tidal ")) {
 			return g.hint

@@ -36,7 +36,7 @@ func groupsOf(called string) []commandGroup {
 	return nil
 }
 
-// helpOf returns the help page of a command. It shows no alias: those are superseded names.
+// helpOf returns the help page of a command.
 func helpOf(called string, c *cli.Command) string {
 	var sections []string
 	addSection := func(title string, lines []string) {
@@ -98,27 +98,18 @@ func rootCommand(root *cli.App) *cli.Command {
 	return &cli.Command{Name: root.Name, Usage: root.Usage, UsageText: root.UsageText, Description: root.Description, Subcommands: root.Commands}
 }
 
-// shownNames returns the names of a flag without the superseded ones, which are its aliases of more than one letter.
-func shownNames(f cli.Flag) []string {
-	names := f.Names()
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name != names[0] && len(name) > 1 })
-}
-
 // shownFlagNames returns the names that the help shows for some flags.
 func shownFlagNames(flags []cli.Flag) []string {
 	var names []string
 	for _, f := range (&cli.Command{Flags: flags}).VisibleFlags() {
-		names = append(names, shownNames(f)...)
+		names = append(names, f.Names()...)
 	}
 	return names
 }
 
-// flagHelp returns the shown names of a flag with their values, and its description.
+// flagHelp returns the names of a flag with their values, and its description.
 func flagHelp(f cli.Flag) helpEntry {
 	names, usage, _ := strings.Cut(f.String(), "\t")
-	if len(shownNames(f)) < len(f.Names()) {
-		names, _, _ = strings.Cut(names, ", --")
-	}
 	names, _, _ = strings.Cut(names, " [ ") // the library prints a repeatable flag twice
 	return helpEntry{name: names, description: strings.TrimSuffix(usage, " (default: false)")}
 }

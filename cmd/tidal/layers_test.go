@@ -32,7 +32,7 @@ func layers() []layer {
 	for name := range strings.FieldsSeq("observe ops certs front rows cluster placement state raft disk format sys") {
 		all = append(all, layer{name, []string{"node/internal/" + name}})
 	}
-	base := []string{"pki", "node/config", "node/api", "node/limited", "node/unstable/finalize"}
+	base := []string{"pki", "node/config", "node/api", "node/limited", "node/usertext", "node/unstable/finalize"}
 	return append(all, layer{"base", base}, layer{"unstable", []string{"node/unstable"}})
 }
 

@@ -26,7 +26,6 @@ groups:
           description: "docs/reference/http-api.md explains the code; `tidal top` shows the recent events."
 
       - alert: TidalReplicaLag
-        # Nodes up to release 0.4.0 report no findings.
         expr: max by (job) (tidal_cluster_lag_entries) > 1000 unless max by (job) (tidal_cluster_findings{kind="lag"}) == 0
         for: 10m
         labels: {severity: warning}
@@ -202,7 +201,7 @@ groups:
           summary: "The raft loop of {{ $labels.instance }} stalled for more than a second"
           description: "The node's log has the cause. If it is the disk, check the kernel log and the disk's load."
 
-      # Short lifetimes have shorter margins. Nodes of release 0.2.0 report no lifetime.
+      # Short lifetimes have shorter margins.
       - alert: TidalCertificateExpiring
         expr: |
           min by (job, instance, kind) (

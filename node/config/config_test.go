@@ -194,9 +194,9 @@ func TestFileErrorsNamePlaceAndCause(t *testing.T) {
 		{"section in other letters", "[Node]\nid = 'a'\n", ":1:2: the key Node is written node"},
 		{"inline, in other letters", "node = {Id = 'a'}\n", ":1:9: the key Id is written id"},
 		{"dotted, in other letters", "node.ID = 'a'\n", ":1:6: the key ID is written id"},
-		{"typographic quotes", "[node]\nid = “a”\n", ":2:6: “ (U+201C) is no quotation mark of TOML: write \""},
-		{"no-break space", "[node]\nid =\u00a0'a'\n", ":2:5: a no-break space (U+00A0) stands here: write a plain one"},
-		{"bare word", "[node]\nid = é\n", ":2:6: 'é' (U+00E9) must be inside quotation marks"},
+		{"typographic quotes", "[node]\nid = “a”\n", "plain quotation marks"},
+		{"no-break space", "[node]\nid =\u00a0'a'\n", "spaces must be plain too"},
+		{"bare word", "[node]\nid = é\n", ":2:6: unexpected character"},
 		{"tilde", "[node]\ndata = '~/data'\n", "node.data: ~/data begins with ~, which only a shell replaces"},
 		{"not utf-8", "[node]\nid = '\xff'\n", "the file is not UTF-8"},
 	}

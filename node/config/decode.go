@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"reflect"
@@ -19,7 +18,6 @@ const MaxFile = 4 << 20
 // Decode decodes a TOML text into the struct that to points to. It returns the problems, at most eleven, with
 // "LINE:COLUMN" as their Key. suggest returns the known key that is nearest to an unknown one, or "".
 func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError {
-	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
 	if !utf8.Valid(text) {
 		return []*KeyError{{Key: "1:1", Text: "the file is not UTF-8"}}
 	}
@@ -29,7 +27,7 @@ func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError 
 		return []*KeyError{problem}
 	}
 	if err := toml.Unmarshal(text, to); err != nil {
-		return []*KeyError{explain(text, reflect.TypeOf(to), err)}
+		return []*KeyError{explain(reflect.TypeOf(to), err)}
 	}
 	var problems []*KeyError
 	for i, u := range w.unknown {
@@ -50,22 +48,21 @@ func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError 
 	return problems
 }
 
-const (
-	byteOrderMark = "\xef\xbb\xbf"
-	maxUnknown    = 10 // keys that are named
-)
+// maxUnknown is the number of unknown keys that are named.
+const maxUnknown = 10
+
+// syntaxHint names the usual causes of an error in a file that was copied from a page or a word processor.
+const syntaxHint = `a text needs plain quotation marks, as in key = "text"; spaces must be plain too, and lines end with LF or CRLF`
 
 // explain rewrites a TOML decoding error without library or Go terms.
-func explain(file []byte, t reflect.Type, err error) *KeyError {
+func explain(t reflect.Type, err error) *KeyError {
 	at, ok := errors.AsType[*toml.DecodeError](err)
 	if !ok {
 		return &KeyError{Key: "1:1", Text: clip.Marked(strings.TrimPrefix(err.Error(), "toml: "), maxProblem)}
 	}
 	line, column := at.Position()
-	if where, odd, found := strings.Cut(OddCharacter(file, line), ": "); found {
-		return &KeyError{Key: where, Text: odd}
-	}
 	text := strings.TrimPrefix(at.Error(), "toml: ")
+	hint := syntaxHint
 	if what, _, ok := strings.Cut(text, " into "); ok && strings.HasPrefix(what, "cannot decode TOML ") {
 		for _, name := range at.Key() {
 			if next, _ := field(t, name); next != nil {
@@ -73,15 +70,17 @@ func explain(file []byte, t reflect.Type, err error) *KeyError {
 			}
 		}
 		text = fmt.Sprintf("%s where %s belongs", withArticle(strings.TrimPrefix(what, "cannot decode TOML ")), expectedType(t))
+		hint = ""
 	}
 	// TOML calls a section a table, which is something else in tidal.
 	if strings.HasPrefix(text, "table ") && strings.HasSuffix(text, " already exists") {
 		text = "this section is in the file twice: delete one of the two, together with the sections that belong to it"
+		hint = ""
 	}
 	if key := strings.Join(at.Key(), "."); key != "" {
 		text = clip.Marked(key, maxProblem) + ": " + text
 	}
-	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: clip.Marked(text, maxProblem)}
+	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: clip.Marked(text, maxProblem), Hint: hint}
 }
 
 // expectedType describes the TOML value that decodes into t.

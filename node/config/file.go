@@ -9,12 +9,12 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"tidal/node/limited"
+	"tidal/node/usertext"
 )
 
 // readFile loads the values of a tidal.toml.
 func (e *Effective) readFile(path string) error {
-	text, err := limited.ReadFile(path, MaxFile)
+	text, err := usertext.ReadFile(path, MaxFile)
 	if err != nil {
 		return fmt.Errorf("read the configuration: %w", err)
 	}
@@ -34,7 +34,7 @@ func (e *Effective) readFile(path string) error {
 	}
 	// Decode again into a map, to find the keys that the file sets.
 	var present map[string]map[string]any
-	if err := toml.Unmarshal(bytes.TrimPrefix(text, []byte(byteOrderMark)), &present); err != nil {
+	if err := toml.Unmarshal(text, &present); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	for _, k := range Keys() {

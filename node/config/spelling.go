@@ -6,24 +6,12 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
 // maxEntries limits the keys and list elements of a file. The TOML library compares each key with all earlier ones.
 const maxEntries = 20_000
-
-// CheckSpelling returns an error for the first TOML key that matches a field of t only if case is ignored. The TOML
-// library accepts such keys, so ID would silently override id. It also refuses more than 20,000 keys and list elements.
-// The error begins with line and column. Syntax errors are not reported.
-func CheckSpelling(text []byte, t reflect.Type) error {
-	w := walker{text: text}
-	if problem := w.walk(t); problem != nil {
-		return problem
-	}
-	return nil
-}
 
 // walker compares the keys of a TOML text with a type, in one pass.
 type walker struct {
@@ -168,40 +156,4 @@ func field(t reflect.Type, name string) (next reflect.Type, right string) {
 func position(text []byte, offset int) (line, column int) {
 	before := text[:offset]
 	return bytes.Count(before, []byte{'\n'}) + 1, offset - bytes.LastIndexByte(before, '\n')
-}
-
-// OddCharacter describes the first character in a line that TOML allows only in strings and comments, such as a
-// typographic quote. It returns "" if there is none.
-func OddCharacter(text []byte, line int) string {
-	for range line - 1 {
-		_, text, _ = bytes.Cut(text, []byte{'\n'})
-	}
-	text, _, _ = bytes.Cut(text, []byte{'\n'})
-	if bytes.HasPrefix(text, []byte("```")) {
-		return fmt.Sprintf("%d:1: the line is a Markdown code fence: delete it", line)
-	}
-	if i := bytes.IndexByte(text, '\r'); i >= 0 && i < len(text)-1 {
-		return fmt.Sprintf("%d:%d: the line ends with a carriage return alone: save the file with LF or CRLF", line, i+1)
-	}
-	quote := rune(0)
-	for i, r := range string(text) {
-		switch {
-		case quote != 0:
-			if r == quote {
-				quote = 0
-			}
-		case r == '"' || r == '\'':
-			quote = r
-		case r == '#':
-			return ""
-		case r < utf8.RuneSelf:
-		case strings.ContainsRune("“”„‟«»‘’‚‛′″", r):
-			return fmt.Sprintf("%d:%d: %c (U+%04X) is no quotation mark of TOML: write \"", line, i+1, r, r)
-		case r == '\u00a0' || r == '\u202f' || r == '\u2007':
-			return fmt.Sprintf("%d:%d: a no-break space (U+%04X) stands here: write a plain one", line, i+1, r)
-		default:
-			return fmt.Sprintf("%d:%d: %q (U+%04X) must be inside quotation marks", line, i+1, r, r)
-		}
-	}
-	return ""
 }

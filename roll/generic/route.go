@@ -34,21 +34,14 @@ func (p *problems) route(c *Config, s *Settings) {
 		return
 	}
 
-	// A recipe of an earlier release may use these names for placeholders of its own, which mean something else.
-	allTexts := fmt.Sprint(*s, s.Canary, s.TLS)
-	isPlaceholder := func(name string) bool { return strings.Contains(allTexts, name+"}") }
-
 	if text := c.rawValues[systems.ValueClientAddress]; text != "" {
 		var err error
 		c.route, err = systems.ParseAddress(fill(text, c.values), "")
-		if !isPlaceholder(systems.ValueClientAddress) {
-			p.add("values."+systems.ValueClientAddress, err)
-		}
+		p.add("values."+systems.ValueClientAddress, err)
 	}
 
 	text := c.rawValues[systems.ValuePoolers]
-	hasRoute := c.route.Host != ""
-	if c.profileName != systems.Patroni || text == "" || (isPlaceholder(systems.ValuePoolers) && !hasRoute) {
+	if c.profileName != systems.Patroni || text == "" {
 		return
 	}
 

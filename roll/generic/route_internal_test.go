@@ -24,9 +24,6 @@ func TestValuesOfTheRouteAreChecked(t *testing.T) {
 		{map[string]any{"client_address": "db:1", "poolers": "one"}, "true", "and the command drain exclude each other"},
 		{map[string]any{"hold_limit": "2m"}, nil, `hold_limit is "2m"`},
 		{map[string]any{"hold_drain_limit": "10s"}, nil, "less than half of hold_limit"},
-
-		// Recipes of earlier releases may have their own placeholders of these names.
-		{map[string]any{"client_address": "{host}/x", "poolers": "one two"}, "pause {poolers} {client_address}", ": [] <nil>"},
 	} {
 		settings := patroniSettings()
 		settings.Values = c.values

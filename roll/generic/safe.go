@@ -103,7 +103,7 @@ func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
 		Nodes:                append([]string{n.ID}, p.StopsWith(n.ID)...),
 		Excused:              p.Excused(),
 		Reboots:              p.Options.Reboots(),
-		Patches:              p.Options.Reboots() && p.Options.PresetName() == roll.PresetPatch,
+		Patches:              p.Options.Reboots() && p.Options.Preset == roll.PresetPatch,
 		UpgradesTo:           p.Options.Version,
 		DeliversCertificates: p.Options.Certificates != "",
 		LogsIn:               true,

@@ -32,7 +32,7 @@ func (c *Config) CheckRestart() roll.Check {
 // checkRestartInPlan returns a check only if it blocks or warns. A patch runs the restart command on a machine that needs
 // no reboot, and a plain reboot does not run it.
 func (c *Config) checkRestartInPlan(p *roll.Plan) []roll.Check {
-	if p.Options.PresetName() == roll.PresetReboot {
+	if p.Options.Preset == roll.PresetReboot {
 		return nil
 	}
 	check := c.checkRestartOf(func(node string) bool { return slices.Contains(p.Rolled(), node) })
@@ -93,9 +93,9 @@ func (c *Config) stoppingCommands() []Template {
 }
 
 // stopsNothing reports whether a command only fills the key. A recipe that serves only `tidal status` may have true or
-// false there, and one of release 0.5.0 the name of a preset, which is never run as a command.
+// false there.
 func stopsNothing(command string) bool {
-	return slices.Contains([]string{"true", "false", roll.PresetPatch, roll.PresetReboot}, command)
+	return command == "true" || command == "false"
 }
 
 // readsNodeVariable reports whether a command mentions the variable, or names a local script that does.

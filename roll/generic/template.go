@@ -72,8 +72,7 @@ func validName(key string) bool {
 // from placeholder. It returns false for a {name} that has no value in vars.
 //
 // The shell's ${name} always stays as it is. If name has no value, {{name}} becomes a literal
-// {name}, and %{name} stays as it is. If name has a value, it is filled in even in those two forms,
-// because releases before 0.3.0 did so.
+// {name}, and %{name} stays as it is. If name has a value, it is filled in even in those two forms.
 func substitute(match string, vars map[string]string) (string, bool) {
 	name := strings.Trim(match, "$%{}")
 	value, known := vars[name]

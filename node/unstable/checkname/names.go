@@ -31,7 +31,6 @@ const (
 	Leader    = "leader"
 	Login     = "login"
 	Quorum    = "quorum"
-	Recipe    = "recipe"
 	Restart   = "restart"
 	Safe      = "safe"
 	Unchecked = "unchecked"

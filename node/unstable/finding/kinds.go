@@ -53,7 +53,7 @@ func Kinds() []string {
 }
 
 // IsProblem reports whether a finding also belongs in the field "problems" of a command's JSON.
-// Scripts require that field to be empty, so it gains no advice beyond that of release 0.5.0.
+// The manual lets scripts require that field to be empty, so it has no mere advice.
 func IsProblem(kind string, planned bool) bool {
 	switch kind {
 	case Drain, Limit, TwoZones, Finalize, Rotation:

@@ -6,28 +6,18 @@ import (
 	"encoding/asn1"
 	"fmt"
 	"slices"
-	"strings"
 )
 
-// diagnose returns an error that explains why data has no PEM block. For example, it may use another encoding, or an editor, a shell or a mail program may have mangled it.
+// diagnose returns an error that explains why data has no PEM block.
 func diagnose(data []byte) *Error {
-	text := strings.TrimSpace(string(data))
-	switch {
-	case text == "":
+	if len(bytes.TrimSpace(data)) == 0 {
 		return &Error{"is empty", "was it written completely? a full disk leaves an empty file"}
-	case bytes.HasPrefix(data, []byte("\xff\xfe")), bytes.HasPrefix(data, []byte("\xfe\xff")), bytes.Contains(data, []byte("-\x00-\x00")):
-		return &Error{"is UTF-16 text, and PEM is ASCII", "save it as ASCII or UTF-8; in PowerShell, Out-File -Encoding ascii instead of >"}
-	case strings.HasPrefix(text, "LS0tLS1CRUdJTi"): // -----BEGIN in base64
-		return &Error{"is PEM once more in base64, as in the data of a Kubernetes secret", "decode it: base64 -d FILE > NEWFILE"}
-	case strings.HasPrefix(text, "MII"):
-		return &Error{"is base64 without the line -----BEGIN CERTIFICATE----- before it and its END behind it", "add these lines, or have it exported as PEM"}
-	case strings.Contains(text, "BEGIN ") && strings.ContainsAny(text, "–—−‐‑"):
-		return &Error{"has other dashes than ----- around BEGIN, as word processors write them", "copy it again, through a plain text editor"}
 	}
 	if form := diagnoseBinary(data); form != nil {
 		return form
 	}
-	return &Error{"holds no PEM block", "a certificate begins with the line -----BEGIN CERTIFICATE-----, a key with -----BEGIN PRIVATE KEY-----"}
+	return &Error{"holds no PEM block", "a certificate begins with the line -----BEGIN CERTIFICATE-----, a key with -----BEGIN PRIVATE KEY-----, " +
+		"in ASCII and with plain hyphens; UTF-16 must be converted, and the value of a Kubernetes secret needs base64 -d first"}
 }
 
 // diagnoseBinary recognises DER and PKCS #12, and returns nil for other data.

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"tidal/node/usertext"
 )
 
 // Error describes unusable content. All errors of this package have this type.
@@ -133,14 +135,15 @@ func parseKeyBlock(kind string, der []byte) (crypto.Signer, error) {
 
 // decode returns the PEM blocks in data. pem.Decode silently skips a block that is truncated, indented or not at the start of a line. For such a block, decode returns an error that gives the line number.
 func decode(data []byte) ([]*pem.Block, error) {
-	data = bytes.TrimPrefix(data, []byte("\xef\xbb\xbf")) // a byte order mark would hide the first block
-	if !bytes.Contains(data, []byte("\n")) {
-		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n")) // CR line endings
-	}
-
+	// This comes before the text is decoded. Other programs read the same files, and none of them takes UTF-16.
 	const begin = "-----BEGIN "
 	if !bytes.Contains(data, []byte(begin)) {
 		return nil, diagnose(data)
+	}
+
+	data = usertext.Decode(data)
+	if !bytes.Contains(data, []byte("\n")) {
+		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n")) // CR line endings
 	}
 
 	var blocks []*pem.Block

@@ -108,7 +108,7 @@ func TestFullAndIncrementalBackupsRestoreTheirMoments(t *testing.T) {
 		{slices.Concat(restore, []string{"--replicas", "4"}), nil, 1, "need 4 nodes"},
 		{slices.Concat(restore, []string{"--as", "x"}), nil, 2, "--as renames one table"},
 		{slices.Concat(restore, []string{"--table", "x"}), nil, 1, "has no table x"},
-		{[]string{"tables", "describe", table}, nil, 1, "there is no table"},
+		{[]string{"tables", "show", table}, nil, 1, "there is no table"},
 		{[]string{"backup", "create", file}, nil, 7, "already exists"},
 		{slices.Concat(restore, []string{"-"}), piped, 0, "restored 2 tables"},
 		{slices.Concat(restore, []string{"--table", table, "--as", "earlier"}), nil, 0, "restored 1 table"},

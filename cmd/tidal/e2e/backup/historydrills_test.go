@@ -110,7 +110,7 @@ func TestHistoryTableAndGrantsSurviveRestoreAndRecovery(t *testing.T) {
 	}
 	run(0, "1h", "tables", "create", "kube", "--history", "1h")
 	run(0, "other", "tables", "create", "other")
-	run(0, "reaches only", "access", "grant", "app", "--table", "kube", "--role", "writer", "--etcd")
+	run(0, "reaches only", "access", "grant", "app=writer", "--table", "kube", "--etcd")
 	k := keyspaceOf(t, c, app, c.Nodes[0])
 	lease, err := pb.NewLeaseClient(k.conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3600})
 	k.check(err)
@@ -137,7 +137,7 @@ func TestHistoryTableAndGrantsSurviveRestoreAndRecovery(t *testing.T) {
 	run(0, "same", "tables", "check", "kube")
 
 	c.DestroyDisks(t, c.Nodes[2]) // from here on the survivor is in every quorum
-	run(6, "did not confirm it: "+c.Nodes[2].ID, "access", "grant", "app", "--table", "new", "--role", "reader")
+	run(6, "did not confirm it: "+c.Nodes[2].ID, "access", "grant", "app=reader", "--table", "new")
 	seen = k.put("last", nil, 0)
 	state = k.all()
 	c.DestroyDisks(t, c.Nodes[1])

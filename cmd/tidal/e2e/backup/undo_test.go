@@ -79,7 +79,7 @@ func TestRevertUndoesAMistakeAndSparesLocksAndUnseenChanges(t *testing.T) {
 	c.ExpectOutput(t, 0, `put +a/changed +old\n.* delete +a/changed +-\n$`, "rows", "log", "app", "a/changed", "--until", "3")
 	c.ExpectOutput(t, 0, `"lease": "`+alive.String()+`",\s+"ttl_seconds": 3600`, "rows", "get", "app", "a/session", "--at", good, "--expiry", "-o", "json")
 	c.ExpectOutput(t, 0, `ended +old`, "rows", "get", "app", "a/dead", "--at", "2", "--expiry")
-	c.ExpectOutput(t, 1, "no row with this key at version", "rows", "head", "app", "a/added", "--at", good)
+	c.ExpectOutput(t, 1, "no row with this key at version", "rows", "show", "app", "a/added", "--at", good)
 	c.ExpectOutput(t, 0, `at version \S+, of `+regexp.QuoteMeta(then), "rows", "list", "app", "--count", "--at", then)
 
 	wrong := rig.ScanTable(t, cl, "app", client.ScanOptions{})

@@ -184,7 +184,7 @@ func TestAutomaticRenewalsAndRotationRefuseNothing(t *testing.T) {
 	c.StartAll(t)
 	tables := c.CreateTables(t, 1)
 	admins := rig.Launch(t, c.Targets()[:3], rig.FleetOptions{Tables: tables, PerTable: 2, Rate: 10})
-	c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs())
+	c.Admin(t, 0, "certs auto on --cert-ttl 20s --dir "+c.Certs())
 	c.JoinByToken(t, c.Nodes[3])
 	l := c.StartAutoLoad(t, c.Nodes...)
 	dirs := []string{l.GoDir, l.FilesDir}
@@ -244,7 +244,7 @@ func TestAutomaticIssuerWithAWrongClockOrRetiredRefusesNothing(t *testing.T) {
 	}
 	c.Healthy(t, rig.AutoPatience)
 	c.CreateTables(t, 1)
-	c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs())
+	c.Admin(t, 0, "certs auto on --cert-ttl 20s --dir "+c.Certs())
 	l := c.StartAutoLoad(t, c.Nodes...)
 	dirs := []string{l.GoDir, l.FilesDir, c.TLSDir(c.Nodes[0]), c.TLSDir(c.Nodes[1]), c.TLSDir(c.Nodes[2])}
 	notBy := func(nodes ...string) func(string, *x509.Certificate) {

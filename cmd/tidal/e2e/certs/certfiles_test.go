@@ -38,7 +38,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	if out, err := exec.Command("cp", "-a", c.Certs(), elsewhere).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	c.Exits(t, 0, []string{"certs", "renew", "twice", "--life", "400d", "--dir", elsewhere})
+	c.Exits(t, 0, []string{"certs", "renew", "twice", "--cert-ttl", "400d", "--dir", elsewhere})
 	if err := c.AskOnce(pki.ClientFiles(elsewhere, "twice")); err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestSoakSeesClientWithShortConnections(t *testing.T) {
 func TestShortLifetimeIsHealthyAndDueClientIsAWarning(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
-	c.Exits(t, 0, []string{"certs", "renew", "node/n1", "--life", "12h", "--dir", c.Certs()})
+	c.Exits(t, 0, []string{"certs", "renew", "node/n1", "--cert-ttl", "12h", "--dir", c.Certs()})
 	c.StartAll(t)
 	app := pki.Plan{Clients: []pki.Client{{Name: "app", Role: "reader"}}, Life: 12 * time.Hour}
 	if _, err := pki.Issue(t.Context(), c.Certs(), app, time.Now().Add(-9*time.Hour)); err != nil {

@@ -97,7 +97,7 @@ func certsRun(t *testing.T, faults string) *rig.Report {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 	node := filepath.Join(c.Certs(), "nodes", "n2")
-	if code, out := c.Tidal(t, "certs", "verify", c.Nodes[0].Listen, "--node", "n1", "--ca", filepath.Join(c.Certs(), "bundle.crt"),
+	if code, out := c.Tidal(t, "certs", "check", "--server", c.Nodes[0].Listen, "--node", "n1", "--ca", filepath.Join(c.Certs(), "bundle.crt"),
 		"--cert", filepath.Join(node, "tls.crt"), "--key", filepath.Join(node, "tls.key")); code != 0 || !strings.Contains(out, "accepts our certificate spiffe://test/node/n2") {
 		t.Errorf("exit %d\n%s", code, out)
 	}

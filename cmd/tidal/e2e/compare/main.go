@@ -19,7 +19,7 @@ const (
 	tidal   = "tidal"
 	etcd    = "etcd"
 	natsJS  = "NATS"
-	release = "0.7.0"
+	release = "0.8.0"
 )
 
 // scenario is a measurement on a new cluster of each of its stores.

@@ -98,7 +98,7 @@ func (f *facts) compare(t *testing.T) error {
 	checks := map[string]func(printed) error{
 		"status -o json": f.status, "top -o json": f.top, "node list -o json": f.nodeList,
 		"tables list -o json": f.tableList, "tables show t0 -o json": f.describe,
-		"roll plan":               f.plan,
+		"roll --dry-run":          f.plan,
 		"check":                   func(p printed) error { return f.blames(p, 10) },
 		"check --min-ready 3":     func(p printed) error { return f.blames(p, 10) },
 		"wait ready --timeout 5s": func(p printed) error { return f.blames(p, 6) },

@@ -19,7 +19,6 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
 )
 
@@ -70,6 +69,7 @@ func TestProfileRollsPatroni(t *testing.T) { checkProfile(t, "patroni", startPat
 func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	t.Helper()
 	c.printFile(t, rig.Foreign(t, "tidal-0.5.0"), profile)
+	c.convertRecipe(t, profile)
 	c.withLeaderAt(t, 0)
 	drainsBefore := c.countDrains(t)
 	c.checkPlanOfRelease(t)
@@ -97,8 +97,6 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 		t.Errorf("the roll failed %d requests, and the loop %d", byRoll.failed, byLoop.failed)
 	}
 	c.checkRefusals(t)
-	c.printFile(t, rig.Foreign(t, "tidal-0.5.0"), profile)
-	c.awaitUnsafe(t)
 	journal, err := os.ReadFile(filepath.Join(c.Dir, "rolls", profile+".json"))
 	for _, secret := range c.secrets {
 		if name, value, _ := strings.Cut(secret, "="); err != nil || bytes.Contains(journal, []byte(value)) {
@@ -161,7 +159,7 @@ func (c *foreignSystem) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *
 	t.Helper()
 	var p *roll.Plan
 	rig.Eventually(t, 2*time.Minute, func() error {
-		_, out, talk := c.tidal(t, "roll", "plan", "-o", "json")
+		_, out, talk := c.tidal(t, "roll", "--dry-run", "-o", "json")
 		p = new(roll.Plan)
 		if json.Unmarshal(out, p) != nil || !accept(p) {
 			<-time.After(time.Second)
@@ -172,14 +170,11 @@ func (c *foreignSystem) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *
 	return p
 }
 
-// awaitPlan waits until no check blocks, or warns of anything but the recipe of an earlier release.
+// awaitPlan waits until no check blocks or warns.
 func (c *foreignSystem) awaitPlan(t *testing.T) *roll.Plan {
 	t.Helper()
 	return c.planWhen(t, func(p *roll.Plan) bool {
-		return !slices.ContainsFunc(p.Checks, func(c roll.Check) bool {
-			warnsOfCluster := c.Level == roll.Warn && c.Name != checkname.Recipe
-			return c.Level == roll.Block || warnsOfCluster
-		})
+		return !slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Level == roll.Block || c.Level == roll.Warn })
 	})
 }
 
@@ -235,13 +230,23 @@ func (c *foreignSystem) rollWith(t *testing.T, binary string, flags ...string) {
 	t.Logf("%s", talk)
 }
 
-// checkPlanOfRelease looks at the cluster through the recipe of release 0.5.0, and carries out a
-// plan that the release has saved. That plan is refused unless the recipe's fingerprint is the same.
+// convertRecipe requires that a roll refuses a recipe with copied rules, and runs the command that the refusal prints.
+func (c *foreignSystem) convertRecipe(t *testing.T, profile string) {
+	t.Helper()
+	command := "context add " + profile + " --profile " + profile + " --force"
+	if code, _, messages := c.tidal(t, "roll", "--yes"); code != 7 || !strings.Contains(messages, command) {
+		t.Fatalf("roll: exit %d, want a refusal with the command that converts\n%s", code, messages)
+	}
+	c.awaitSuccess(t, rig.Binary(t), strings.Fields(command)...)
+}
+
+// checkPlanOfRelease carries out a plan that the previous release has saved. That plan is refused unless the recipe's
+// fingerprint is the same.
 func (c *foreignSystem) checkPlanOfRelease(t *testing.T) {
 	t.Helper()
 	c.awaitSuccess(t, rig.Binary(t), "status")
 	plan := filepath.Join(c.Dir, "plan.json")
-	c.awaitSuccess(t, rig.Foreign(t, "tidal-0.5.0"), "roll", "--dry-run", "--settle", "2s", "--out", plan)
+	c.awaitSuccess(t, rig.Foreign(t, "tidal-0.8.0"), "roll", "--dry-run", "--settle", "2s", "--out", plan)
 	c.roll(t, "--plan", plan)
 }
 

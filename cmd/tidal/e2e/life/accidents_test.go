@@ -236,7 +236,7 @@ func (w *world) repeatRevocations(keys []*revokedKey) {
 func (w *world) awaitNewKeys() {
 	w.t.Helper()
 	w.await("a node keeps a revoked key", func() error {
-		if o := w.tidal("certs", "revoke", "--list"); o.err != nil || strings.Contains(o.stdout, "deferred") {
+		if o := w.tidal("certs", "revoked"); o.err != nil || strings.Contains(o.stdout, "deferred") {
 			return errors.Join(o.err, errors.New(o.stdout))
 		}
 		return nil

@@ -53,7 +53,7 @@ func (a *application) enrol() {
 	a.w.t.Helper()
 	args := []string{"certs", "token", "client"}
 	if a.renewal == atStartOnly {
-		args = append(args, "--life", "397d")
+		args = append(args, "--cert-ttl", "397d")
 	}
 	a.w.do("certs", "enrol", "--dir", a.dir, a.w.do(append(args, a.name+"=writer")...).stdout)
 	a.restart()

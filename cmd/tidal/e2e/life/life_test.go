@@ -57,7 +57,7 @@ func (w *world) found() {
 		w.newMachine()
 	}
 	w.create()
-	w.do("certs", "auto", "on", "--dir", w.dir(), "--life", life.String())
+	w.do("certs", "auto", "on", "--dir", w.dir(), "--cert-ttl", life.String())
 	cl, _ := w.admin()
 	defer cl.Close()
 	_, _, err := cl.PutTable(w.t.Context(), table, api.TableSettings{})

@@ -57,7 +57,7 @@ func (h *neighbourhood) prepare(t *testing.T, d dataset) api.Version {
 		}
 		h.loaded[d.table] = !d.consumed
 	}
-	h.c.Admin(t, 0, "access grant "+h.noisyName()+" --role writer --etcd --table "+d.table)
+	h.c.Admin(t, 0, "access grant "+h.noisyName()+"=writer --etcd --table "+d.table)
 	return api.Version{Table: h.c.Table(t, 0, d.table).ID, Index: loadedRevision}
 }
 

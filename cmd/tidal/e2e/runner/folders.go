@@ -42,7 +42,7 @@ func assignments() []assignment {
 		{"examples", "commands faults interop deploy"},
 		{"README.md docs", "random"},
 		{"docs/start docs/develop docs/deploy docs/operate docs/repair", "random backup commands deploy"},
-		{"docs/reference/backups.md docs/reference/upgrades.md", "random backup deploy"},
+		{"docs/reference/backups.md", "random backup deploy"},
 		{"docs/reference/certificates.md docs/reference/configuration.md docs/reference/rolls.md", "random interop deploy"},
 		{"docs/operate/certificates.md docs/operate/poolers.md", "random interop deploy"},
 		{"docs/operate/etcd.md docs/operate/nats.md docs/operate/patroni.md docs/operate/valkey.md", "random interop deploy"},

@@ -77,7 +77,7 @@ func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	c.Admin(t, 7, "node remove n2", "--dead")
 	c.Admin(t, 0, "node remove n2 --dead --timeout 2m")
 	c.Admin(t, 0, "status", "3 of 3 nodes serve")
-	c.Admin(t, 0, "roll plan")
+	c.Admin(t, 0, "roll --dry-run")
 
 	refused := watchLog(t, c.Nodes[1], "node n2 was removed from cluster test")
 	c.Nodes[1].Start(t, c.Options.Faults)
@@ -147,7 +147,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	for _, line := range []string{"node remove n4", "tables replicas t0 1", "cluster balance off"} {
 		c.Admin(t, 7, line, "needs feature level 2", "tidal cluster finalize")
 	}
-	c.Admin(t, 0, "cluster balance plan", "paused: the cluster is at feature level 1", "uneven load")
+	c.Admin(t, 0, "cluster balance --dry-run", "paused: the cluster is at feature level 1", "uneven load")
 	c.Admin(t, 0, "tables move t1 --from n2 --to n4")
 	switchTo(old, 0, 1, 2, 3)
 	c.Admin(t, 0, "tables move t1 --from n4 --to n2")

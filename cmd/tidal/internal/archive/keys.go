@@ -2,7 +2,6 @@ package archive
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"filippo.io/age"
 
 	"tidal/node/unstable/files"
+	"tidal/node/usertext"
 )
 
 // AgeMagic begins every file that age has encrypted.
@@ -79,11 +79,8 @@ func ReadIdentities(paths []string) (all Identities, _ error) {
 // parseIdentities extracts the private keys from a text. It tolerates the changes that editors and
 // password managers make, such as a byte order mark, extra white space or lower case.
 func parseIdentities(text []byte) (Identities, error) {
-	if bytes.IndexByte(text, 0) >= 0 {
-		return nil, errors.New("it is binary or UTF-16: save the key as UTF-8")
-	}
 	var keys []string
-	for word := range strings.FieldsSeq(strings.ToUpper(strings.TrimPrefix(string(text), "\ufeff"))) {
+	for word := range strings.FieldsSeq(strings.ToUpper(string(usertext.Decode(text)))) {
 		if strings.HasPrefix(word, "AGE-SECRET-KEY-") {
 			keys = append(keys, word)
 		}

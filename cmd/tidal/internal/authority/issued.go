@@ -14,7 +14,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 	"tidal/pki"
 )
 
@@ -74,12 +74,12 @@ type logLine struct {
 
 // readLog returns the lines of a log. A missing log is empty.
 func readLog(path string) ([]logLine, error) {
-	text, err := limited.ReadFile(path, maxLogSize)
+	text, err := usertext.ReadFile(path, maxLogSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the log of certificates: %w", err))
 	}
 	var lines []logLine
-	for encoded := range bytes.Lines(bytes.TrimPrefix(text, []byte(shell.ByteOrderMark))) {
+	for encoded := range bytes.Lines(text) {
 		var line logLine
 		if json.Unmarshal(encoded, &line) == nil { // A killed command may have left half a line.
 			lines = append(lines, line)

@@ -31,7 +31,7 @@ func TestRecipeWithTheWrongAuthorityGetsAHintAboutItsCA(t *testing.T) {
 	s := newSite(t, day)
 	s.generate("other", day)
 	s.editRecipe(`"certs/`, `"other/`)
-	s.tidal("roll plan --cluster db", shell.ExitUnreachable, "hint: in the operator's file, set the cluster's ca")
+	s.tidal("roll --dry-run --cluster db", shell.ExitUnreachable, "hint: in the operator's file, set the cluster's ca")
 }
 
 func TestExpiredCertificatesAreRenewedAlthoughProbesAndCanaryFail(t *testing.T) {

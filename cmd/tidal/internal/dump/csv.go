@@ -13,6 +13,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding"
+
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/plural"
 )
@@ -28,6 +30,7 @@ type layout struct {
 	separator  byte
 	quoting    Quoting
 	trim       bool
+	isDecoded  bool   // The user has named an encoding, whose decoder turns invalid bytes into U+FFFD.
 	header     record // zero: there is none
 	above      int    // records above the header
 	width      int    // columns
@@ -35,13 +38,13 @@ type layout struct {
 }
 
 func convertCSV(out *output, in *bufio.Reader, o Options) error {
-	in = bufio.NewReaderSize(o.Encoding.decode(in), sampleBytes)
+	in = bufio.NewReaderSize(in, sampleBytes)
 	head, err := peek(in, sampleBytes)
 	if err != nil {
 		return err
 	}
-	if err = checkText(head); err != nil {
-		return err
+	if bytes.IndexByte(head, 0) >= 0 { // Without a header, the cells of such a file could pass for rows.
+		return shell.WithHint(errors.New("it is binary, such as a workbook, or UTF-16 without a byte order mark"), "save it as CSV in UTF-8")
 	}
 	r := &recordReader{in: in, quoting: o.Quoting}
 	if m := regexp.MustCompile(`^"?sep=([^"\r\n])"?(\r\n?|\n)`).FindSubmatch(head); m != nil && len(m[1]) == 1 { // as Excel reads it
@@ -54,6 +57,7 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 	if err != nil {
 		return err
 	}
+	l.isDecoded = o.Encoding != nil && o.Encoding != encoding.Nop
 	l.describe(out)
 	r.separator = l.separator
 	r.trim = l.trim
@@ -104,17 +108,6 @@ func (l layout) add(out *output, rec record) error {
 	return out.add(rec.line, key, value)
 }
 
-// checkText refuses a file that is not text.
-func checkText(head []byte) error {
-	switch {
-	case bytes.HasPrefix(head, []byte("PK\x03\x04")), bytes.HasPrefix(head, []byte("\xd0\xcf\x11\xe0")):
-		return shell.WithHint(errors.New("it is a workbook or a ZIP archive"), "save the sheet as CSV in UTF-8")
-	case bytes.IndexByte(head, 0) >= 0:
-		return shell.WithHint(errors.New("it is binary, or UTF-16 without a byte order mark"), "a file of rows is JSON or CSV, in UTF-8")
-	}
-	return nil
-}
-
 // sample returns the first records of head, up to the first error.
 func sample(head []byte, ended int, separator byte, quoting Quoting, trim bool) (all []record, err error) {
 	r := &recordReader{in: bufio.NewReader(bytes.NewReader(head)), separator: separator, quoting: quoting, trim: trim, ended: ended}
@@ -162,45 +155,17 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 	if len(even) > 0 {
 		fits = even
 	}
-	switch other := otherFormat(head); {
+	switch {
 	case len(fits) > 1:
 		return layout{}, shell.WithHint(fmt.Errorf("both %q and %q could separate its columns", fits[0].separator, fits[1].separator), "choose one with --separator")
 	case len(fits) == 1:
 		return fits[0].settle(head, ended, o)
-	case other != nil && !o.NoHeader:
-		return layout{}, other
 	case widest.cells != nil:
 		return layout{}, noColumns(widest, o)
 	case errors.Is(broken, io.EOF):
 		return layout{}, errors.New("it has no rows")
 	}
 	return layout{}, broken
-}
-
-// otherFormat names what a file without the columns seems to be. It returns nil if it knows nothing better than CSV.
-func otherFormat(head []byte) error {
-	for _, f := range []struct{ pattern, cause, hint string }{
-		{`\AKEY( +(ETAG|VERSION|SIZE|VALUE))*\r?\n`, "it is the table that `tidal rows list` prints for people, which shortens, quotes or omits values", listHint},
-		{
-			`\A(\s*#.*\n)*\s*(export +)?[A-Za-z_][\w.-]* *=`, "it has lines of NAME=VALUE as in a .env file, whose quotes and variables each program reads differently",
-			`write it as {"NAME":"VALUE"}; without quotes, comments and export, it loads with --no-header --separator =`,
-		},
-		{
-			"\\A\\s*(#|//|/\\*|(?s:.*)```)(?s:.*)\\n\\s*[\\[{]\\s*[\"{]", "it has a comment or a Markdown fence before its JSON",
-			"remove the lines that are not JSON",
-		},
-		{`\A(\s*#.*\n)*\s*(---|(- )?[\w.-]+:)\s`, "it is YAML", `convert it to JSON of the form {"KEY":"VALUE"}`},
-		{
-			`\A(/[^\s,;|]*\r?\n|[^\s,;|]+\r?\n.*\n([^\s,;|]+\r?\n|\z))`,
-			"it has only one column, or is the default output of etcdctl get, which does not show where a value ends",
-			"use etcdctl get -w json; CSV needs a header with the columns key and value",
-		},
-	} {
-		if regexp.MustCompile(f.pattern).Match(head) {
-			return shell.WithHint(errors.New(f.cause), f.hint)
-		}
-	}
-	return nil
 }
 
 // names returns the names of the key's and the value's column.
@@ -260,7 +225,8 @@ func noColumns(first record, o Options) error {
 	}
 	return shell.WithHint(
 		fmt.Errorf("it is not JSON, and as CSV it has no header with the columns %q and %q: line %d has %s", key, value, first.line, listCells(first.cells)),
-		"name the columns with --key-column and --value-column, or use --no-header")
+		"name the columns with --key-column and --value-column, or use --no-header. Convert another format to JSON, "+
+			"without comments; `tidal rows list TABLE -o ndjson` and `etcdctl get -w json` print rows that load")
 }
 
 func listCells(cells []cell) string {
@@ -323,6 +289,8 @@ func (l layout) check(rec record) error {
 		return bad("remove text that is not a row; an empty value still has its separator", "it has %s, and the first row has %d", plural.Count(len(rec.cells), "cell"), l.width)
 	}
 	switch key, value := rec.cells[l.key], rec.cells[l.value]; {
+	case l.isDecoded && (bytes.ContainsRune(key.text, utf8.RuneError) || bytes.ContainsRune(value.text, utf8.RuneError)):
+		return shell.WithHint(fmt.Errorf("line %d has bytes that its --encoding does not know", rec.line), "name the encoding in which the file was saved")
 	case !utf8.Valid(key.text) || !utf8.Valid(value.text):
 		return bad("save it as CSV in UTF-8, or name its encoding, as in --encoding windows-1252", "it is not UTF-8")
 	case key.padded() && !l.quoting.keepsQuotes():

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding"
+
 	"tidal/node/api"
 )
 
@@ -85,7 +87,7 @@ type Options struct {
 	KeyColumn, ValueColumn string // names, or with NoHeader numbers from 1; "": key and value, or 1 and 2
 	Separator              byte   // 0: the only one that fits
 	NoHeader               bool
-	Encoding               Encoding
+	Encoding               encoding.Encoding // for Text; encoding.Nop is UTF-8
 	Quoting                Quoting
 }
 

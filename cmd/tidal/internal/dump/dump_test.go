@@ -3,20 +3,23 @@ package dump_test
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/csv"
 	"io"
 	"strings"
 	"testing"
 	"unicode/utf16"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
+
 	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 
 // convert returns the rows of a file as KEY=VALUE| each, and its notes.
 func convert(file io.Reader, o dump.Options) (rows, notes string, err error) {
-	in, _, err := dump.Unmarked(bufio.NewReader(file))
+	in, err := dump.Text(file, cmp.Or(o.Encoding, encoding.Nop))
 	o.Stated = o.Format != ""
 	if err == nil && !o.Stated {
 		o.Format, err = dump.Detect(in)
@@ -70,7 +73,7 @@ func TestEveryWayToSaveTheRowsGivesTheSameRows(t *testing.T) {
 		{text: etcdHeader + etcdRows + `],"more":true,"count":9}`, note: "etcd has more keys"},
 		{text: strings.Replace(etcdDump, `"version":1`, `"version":"1","lease":"7587"`, 1), note: "leases of 1 row"},
 		{text: "key,value\na,\"é, 1\"\nb,"},
-		{text: shell.ByteOrderMark + "Key;VALUE;\r\n;;\r\na;é, 1;\r\n\r\nb;;\r\n;;\r\n"},
+		{text: "\ufeff" + "Key;VALUE;\r\n;;\r\na;é, 1;\r\n\r\nb;;\r\n;;\r\n"},
 		{text: utf16LE("key\tvalue\r\na\té, 1\r\nb\t\r\n")},
 		{text: "key|value\ra|é, 1\rb|\r"},
 		{text: "sep=:\nkey:value\na:é, 1\nb:\n"},
@@ -80,7 +83,7 @@ func TestEveryWayToSaveTheRowsGivesTheSameRows(t *testing.T) {
 		{text: "id;name;text\n1;a;é, 1\n2;b;\n", o: dump.Options{KeyColumn: "Name", ValueColumn: "text"}, note: `not loaded: "id"`},
 		{text: "a\t\"é, 1\"\nb\t\n", o: dump.Options{NoHeader: true}, note: "line 1: the quotes around cells are removed"},
 		{text: "{\n \"a\": \"\\u00e9, 1\",\n \"b\": \"\"\n}\n", note: "each field"},
-		{text: shell.ByteOrderMark + "a;é, 1\n" + shell.ByteOrderMark + "b;\n", o: dump.Options{NoHeader: true, Separator: ';'}},
+		{text: "\ufeff" + "a;é, 1\n" + "\ufeff" + "b;\n", o: dump.Options{NoHeader: true, Separator: ';'}},
 		{text: "é, 1;x;a\n;y;b\n", o: dump.Options{NoHeader: true, KeyColumn: "3", ValueColumn: "1"}},
 	} {
 		rows, notes, err := convert(strings.NewReader(c.text), c.o)
@@ -129,6 +132,7 @@ func TestAmbiguousAndBrokenFilesAreRefusedWithTheCause(t *testing.T) {
 		text, cause string
 		o           dump.Options
 	}{
+		{text: "key;value\na;\x81\n", o: dump.Options{Encoding: charmap.Windows1252}, cause: "line 2 has bytes that its --encoding does not know"},
 		{text: "name;text\na;1\n", cause: `line 1 has "name"; "text"`},
 		{text: "a,b;c\n", o: dump.Options{NoHeader: true}, cause: `both ',' and ';'`},
 		{text: "a,b,c\n", o: dump.Options{NoHeader: true}, cause: "3 columns and no header"},
@@ -154,19 +158,19 @@ func TestAmbiguousAndBrokenFilesAreRefusedWithTheCause(t *testing.T) {
 		{text: "key\tvalue\na\tC:\\Users\n", o: dump.Options{Quoting: dump.Backslashes}, cause: `precedes "U"`},
 		{text: "key,value,note\nb, \"x, y\"\n", cause: "line 2: a space precedes a quote"},
 		{text: "key,value\n# comment, text\n", cause: "line 2 looks like a comment"},
-		{text: "KEY  VALUE\na    1,2\n", cause: "tidal rows list"},
-		{text: "KEY  ETAG  SIZE  VALUE\n", cause: "tidal rows list"},
-		{text: "# db\n\nexport HOST=\"x\"\n", cause: ".env"},
-		{text: "// rows\n{\"key\":\"a\",\"value\":\"1\"}\n", cause: "comment or a Markdown fence"},
-		{text: "Here:\n```json\n[\n {\"key\":\"a\"}]\n```\n", cause: "comment or a Markdown fence"},
-		{text: "db/host\nx, y\ndb/port\n1\n", cause: "etcdctl"},
+		{text: "KEY  VALUE\na    1,2\n", cause: `line 1 has "KEY `},
+		{text: "KEY  ETAG  SIZE  VALUE\n", cause: `line 1 has "KEY `},
+		{text: "# db\n\nexport HOST=\"x\"\n", cause: `line 1 has "# db"`},
+		{text: "// rows\n{\"key\":\"a\",\"value\":\"1\"}\n", cause: "it is not JSON"},
+		{text: "Here:\n```json\n[\n {\"key\":\"a\"}]\n```\n", cause: "it is not JSON"},
+		{text: "db/host\nx, y\ndb/port\n1\n", cause: `line 1 has "db/host"`},
 		{text: `{"a":{"b":1}}`, cause: `the field "a": value is not a string, but an object`},
 		{text: `{"a":"\ud800"}`, cause: "broken escape"},
 		{text: "{\"\xe9\":1}", cause: "the key is not UTF-8"},
 		{text: `{"a":1,"a":2}`, cause: "another value"},
 		{text: `{"id":"a"}` + "\n" + `{"id":"b"}`, cause: "more text follows"},
 		{text: `{"a":"` + strings.Repeat("x", 5000) + `","key":1}`, cause: "as a row has"},
-		{text: "PK\x03\x04", cause: "workbook"},
+		{text: "PK\x03\x04\x14\x00", cause: "workbook"},
 		{text: strings.Replace(consulDump, "w6ksIDE=", "on air", 1), cause: "row 1: the value is not base64"},
 		{text: strings.Replace(consulDump, `"b"`, `"b","namespace":"x"`, 1), cause: "row 2 is of another namespace"},
 		{text: strings.Replace(consulDump, `"b"`, `"b","delete":true`, 1), cause: `row 2: unknown field "delete"`},

@@ -7,6 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"golang.org/x/text/encoding"
+
+	"tidal/node/usertext"
 )
 
 const inputBuffer = 1 << 20
@@ -23,23 +27,24 @@ type Input struct {
 // Partial reports, after the last row, whether the input is a page of a scan that more rows follow.
 func (in Input) Partial() bool { return in.array != nil && in.array.partial }
 
-// Text returns the input of a load decompressed, and as UTF-8 if it begins with a byte order mark.
-func Text(r io.Reader) (text *bufio.Reader, marked bool, err error) {
+// Text returns the input of a load decompressed, and as UTF-8. unmarked is the encoding of a text without a byte order mark.
+func Text(r io.Reader, unmarked encoding.Encoding) (*bufio.Reader, error) {
 	in := bufio.NewReaderSize(r, inputBuffer)
+	var plain io.Reader = in
 	if magic, _ := in.Peek(2); string(magic) == "\x1f\x8b" {
-		plain, bad := gzip.NewReader(in)
-		if bad != nil {
-			return nil, false, gzipError(bad)
+		decompressed, err := gzip.NewReader(in)
+		if err != nil {
+			return nil, gzipError(err)
 		}
-		in = bufio.NewReaderSize(gzipReader{plain}, inputBuffer)
+		plain = gzipReader{decompressed}
 	}
-	return Unmarked(in)
+	return bufio.NewReaderSize(usertext.NewReader(plain, unmarked), inputBuffer), nil
 }
 
 // Lines returns the lines of a load in JSON. An array of rows, or a page of a scan with such an array in "rows", is
 // read as one line for each row.
 func Lines(r io.Reader) (Input, error) {
-	in, _, err := Text(r)
+	in, err := Text(r, encoding.Nop)
 	if err != nil {
 		return Input{}, err
 	}

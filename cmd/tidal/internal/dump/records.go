@@ -61,13 +61,16 @@ type recordReader struct {
 	size      int  // of the current record
 }
 
+// markOfJoinedFile is the byte order mark that `cat a.csv b.csv` leaves in the middle of a text. It would become part of a key.
+const markOfJoinedFile = "\ufeff"
+
 // next returns the next record that is not empty, or io.EOF.
 func (r *recordReader) next() (record, error) {
 	for {
 		if _, err := r.in.Peek(1); err != nil {
 			return record{}, err
 		}
-		if mark, _ := r.in.Peek(len(shell.ByteOrderMark)); string(mark) == shell.ByteOrderMark { // where files were joined
+		if mark, _ := r.in.Peek(len(markOfJoinedFile)); string(mark) == markOfJoinedFile {
 			_, _ = r.in.Discard(len(mark)) // it was peeked
 		}
 		rec := record{line: r.ended + 1}

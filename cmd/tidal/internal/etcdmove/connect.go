@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 )
 
 // maxPEM is the size of the largest file of certificates.
@@ -98,11 +98,11 @@ func loadTLS(ca, cert, key string) (*tls.Config, error) {
 		if path == "" {
 			continue
 		}
-		b, err := limited.ReadFile(path, maxPEM)
+		b, err := usertext.ReadFile(path, maxPEM)
 		if err != nil {
 			return nil, unusable(err)
 		}
-		text[path] = []byte(strings.TrimPrefix(string(b), shell.ByteOrderMark))
+		text[path] = b
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {

@@ -125,7 +125,7 @@ func (f startFailure) blocks(o roll.Options) bool {
 // operatorMayChangeFiles reports whether the operator's own command, hook or hand acts before the
 // node starts again. For example, a command may move the data to the path that the new file names.
 func operatorMayChangeFiles(o roll.Options) bool {
-	hasOwnCommand := o.Driver == roll.DriverExec && o.PresetName() == ""
+	hasOwnCommand := o.Driver == roll.DriverExec && o.Preset == ""
 	return hasOwnCommand || o.Driver == roll.DriverManual || o.HookBefore != ""
 }
 

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode"
 
 	"tidal/node/config"
 )
@@ -20,13 +19,12 @@ func KeepTuning(c, prepared *config.Config) {
 	c.Etcd = prepared.Etcd
 }
 
-// Text returns a node's file. It leaves out the keys that are empty, and those of KeepTuning if they have their defaults,
-// so that every release reads it.
+// Text returns a node's file. It leaves out the keys that are empty, and those of KeepTuning if they have their defaults.
 func Text(c *config.Config) string {
 	var b strings.Builder
 	key := func(name, value string) {
 		if value != "" {
-			fmt.Fprintf(&b, "%s = %s\n", name, quote(value))
+			fmt.Fprintf(&b, "%s = %s\n", name, config.Quote(value))
 		}
 	}
 	b.WriteString("# `tidal config example` prints all keys.\n\n[node]\n")
@@ -49,7 +47,7 @@ func Text(c *config.Config) string {
 	if len(c.Cluster.Join) > 0 {
 		var urls []string
 		for _, url := range c.Cluster.Join {
-			urls = append(urls, quote(url))
+			urls = append(urls, config.Quote(url))
 		}
 		fmt.Fprintf(&b, "join = [%s]\n", strings.Join(urls, ", "))
 	} else {
@@ -72,20 +70,4 @@ func Text(c *config.Config) string {
 		key("progress_interval", c.Etcd.ProgressInterval)
 	}
 	return b.String()
-}
-
-// quote returns a basic string of TOML, which lacks some of Go's escapes.
-func quote(s string) string {
-	var b strings.Builder
-	for _, r := range s {
-		switch {
-		case r == '"' || r == '\\':
-			b.WriteString(`\` + string(r))
-		case unicode.IsControl(r):
-			fmt.Fprintf(&b, `\u%04X`, r)
-		default:
-			b.WriteRune(r)
-		}
-	}
-	return `"` + b.String() + `"`
 }

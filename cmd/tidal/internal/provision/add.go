@@ -238,7 +238,7 @@ func (ad *addition) enrol(ctx context.Context, h *host) error {
 	if err != nil {
 		return fmt.Errorf("%s: create its token: %w", h, err)
 	}
-	if _, err = h.run(ctx, "get its certificate", "printf %s "+quote(token.Token)+" | tidal join - --config "+configFile); err != nil {
+	if _, err = h.run(ctx, "get its certificate", "printf %s "+shell.Quote(token.Token)+" | tidal join - --config "+configFile); err != nil {
 		return err
 	}
 	ad.progress(h, "has its key and certificate")

@@ -15,6 +15,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/usertext"
 )
 
 // The paths of the package, on a host.
@@ -64,7 +65,7 @@ func inspectScript(data string) string {
 if command -v tidal >/dev/null && id tidal >/dev/null 2>&1 && systemctl cat tidal.service >/dev/null 2>&1; then
 	fact release; tidal version -o json
 	case $(systemctl show --property=ActiveState --value tidal.service) in inactive | failed) ;; *) fact running ;; esac
-	if [ -e ` + quote(data+"/db") + ` ]; then fact data; fi
+	if [ -e ` + shell.Quote(data+"/db") + ` ]; then fact data; fi
 	if [ -n "$(ls ` + tlsFolder + ` 2>/dev/null)" ]; then fact automatic; fi
 	if [ -e ` + bundleFile + ` ]; then fact bundle; sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' ` + bundleFile + `; fi
 	if [ -e ` + configFile + ` ] && [ "$(tidal config example 2>/dev/null)" != "$(cat ` + configFile + `)" ]; then fact config; cat ` + configFile + `; fi # the example counts as no configuration
@@ -106,7 +107,7 @@ func parseFacts(output string) (f facts, _ error) {
 	if err := json.Unmarshal([]byte(found["release"]), &f.release); err != nil {
 		return f, fmt.Errorf("read the output of tidal version: %w", err)
 	}
-	if err := toml.Unmarshal([]byte(strings.TrimPrefix(found["config"], "\ufeff")), &f.config); err != nil {
+	if err := toml.Unmarshal(usertext.Decode([]byte(found["config"])), &f.config); err != nil {
 		return f, shell.WithHint(fmt.Errorf("%s: %w", configFile, err), "correct or delete that file")
 	}
 	f.bundle = found["bundle"]

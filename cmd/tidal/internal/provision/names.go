@@ -20,7 +20,7 @@ func resolveScript(names []string) string {
 	var script strings.Builder
 	script.WriteString("command -v getent >/dev/null || exit 0\n")
 	for _, name := range names {
-		fmt.Fprintf(&script, "getent ahosts %[1]s >/dev/null || getent hosts %[1]s >/dev/null || echo %[1]s\n", quote(name))
+		fmt.Fprintf(&script, "getent ahosts %[1]s >/dev/null || getent hosts %[1]s >/dev/null || echo %[1]s\n", shell.Quote(name))
 	}
 	return script.String()
 }

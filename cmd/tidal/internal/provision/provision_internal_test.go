@@ -39,7 +39,7 @@ func logsInHere(t *testing.T, login string) (arguments string) {
 	dir := t.TempDir()
 	arguments = filepath.Join(dir, "arguments")
 	for name, body := range map[string]string{"ssh": login + "\nexec sh", "sudo": `shift; exec "$@"`} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\necho \"$@\" >>"+quote(arguments)+"\n"+body+"\n"), 0o700); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\necho \"$@\" >>"+shell.Quote(arguments)+"\n"+body+"\n"), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -52,7 +52,7 @@ func TestFileReachesHostAsTextAndIsInNoArgument(t *testing.T) {
 	h, path := &host{id: "a", login: "here", ssh: SSH}, filepath.Join(t.TempDir(), "a file")
 	const text = "secret ' \" $(echo ran) `echo ran` \\n %s\n}\n"
 	for _, content := range []string{"former", text, text} {
-		if out, err := h.run(t.Context(), "write", "cat\n"+putScript(path, content)+"cat "+quote(path)); err != nil || out != content {
+		if out, err := h.run(t.Context(), "write", "cat\n"+putScript(path, content)+"cat "+shell.Quote(path)); err != nil || out != content {
 			t.Fatalf("%q, %v", out, err)
 		}
 	}

@@ -61,7 +61,7 @@ func (cr *creation) readRoots(ctx context.Context) (roots []*x509.Certificate, _
 		if c.Node.ID != h.id || c.Cluster.Name != cr.name {
 			return shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: %s is not for this node of cluster %s", h, configFile, cr.name))
 		}
-		bundle := quote(path.Join(absolute(c.TLSDir()), certrules.BundleFile))
+		bundle := shell.Quote(path.Join(absolute(c.TLSDir()), certrules.BundleFile))
 		text, err := h.run(ctx, "read its roots", "[ ! -e "+bundle+" ] || cat "+bundle)
 		if err != nil {
 			return err
@@ -117,7 +117,7 @@ func (cr *creation) makeSuccessor(ctx context.Context, roots []*x509.Certificate
 func (cr *creation) addRoot(ctx context.Context, h *host, root *x509.Certificate) error {
 	c := &h.found.config
 	file := absolute(cmp.Or(c.TLS.CA, path.Join(c.TLSDir(), certrules.AddedFile)))
-	text, err := h.run(ctx, "read its added roots", "[ ! -e "+quote(file)+" ] || sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "+quote(file))
+	text, err := h.run(ctx, "read its added roots", "[ ! -e "+shell.Quote(file)+" ] || sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "+shell.Quote(file))
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func appendScript(file, text string) string {
 	return fmt.Sprintf(`file=%s
 [ -e "$file" ] || install -m 644 /dev/null "$file"
 printf '\n%%s' %s >>"$file"
-sync "$file"`, quote(file), quote(text))
+sync "$file"`, shell.Quote(file), shell.Quote(text))
 }
 
 // awaitTrust waits until every live member trusts a root, and warns of the members that were left out.

@@ -56,7 +56,7 @@ if [ -e "$file" ] && [ "$(cat "$file")" != "$(cat "$file.new$$")" ]; then
 fi
 sync "$file.new$$"
 mv "$file.new$$" "$file"
-`, quote(path), quote(text))
+`, shell.Quote(path), shell.Quote(text))
 }
 
 // configure writes the node's file. One that agrees with it stays, with the keys that the operator has added.
@@ -89,7 +89,7 @@ install -m 640 -g tidal "$leaf/tls.key" %[2]s.new
 sync %[2]s.new
 [ ! -e %[2]s ] || install -m 600 %[2]s %[2]s.old
 mv %[2]s.new %[2]s
-cat "$leaf/tls.csr"`, quote(h.id), keyFile, quote(cluster), quote(h.id+"="+strings.Join(h.names, ",")))
+cat "$leaf/tls.csr"`, shell.Quote(h.id), keyFile, shell.Quote(cluster), shell.Quote(h.id+"="+strings.Join(h.names, ",")))
 }
 
 // certify has the host create its key, and gives it a certificate from the authority in dir.

@@ -97,7 +97,7 @@ func (s *site) run(_ context.Context, script provision.Script) (string, error) {
 	return output, err
 }
 
-var putFile = regexp.MustCompile(`(?s)file='/etc/tidal/([^']+)'\nprintf %s '(.*?)' >`)
+var putFile = regexp.MustCompile(`(?s)file=/etc/tidal/(\S+)\nprintf %s '(.*?)' >`)
 
 func (s *site) perform(m *machine, task, script string) (string, error) {
 	switch task {

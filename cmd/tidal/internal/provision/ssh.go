@@ -23,15 +23,12 @@ const (
 	endMark    = "tidal-output-ends\n"
 )
 
-// quote returns a word for sh that stands for exactly s.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
-
 // asRoot returns a script that runs another as root, and stops at its first failure. printf is built into sh, so the
 // script, which may hold a token, is in no process's arguments.
 func asRoot(script string) string {
 	// The braces make sh read the whole script before a command in it can read stdin.
-	inner := "PATH=$PATH:/usr/sbin:/sbin\ncd /\nprintf %s " + quote(outputMark) + "\n{\n" + script + "\n} </dev/null\n"
-	return `root='sudo -n'; [ "$(id -u)" != 0 ] || root=` + "\nprintf %s " + quote(inner) + " | $root sh -eu && printf %s " + quote(endMark) + "\n"
+	inner := "PATH=$PATH:/usr/sbin:/sbin\ncd /\nprintf %s " + shell.Quote(outputMark) + "\n{\n" + script + "\n} </dev/null\n"
+	return `root='sudo -n'; [ "$(id -u)" != 0 ] || root=` + "\nprintf %s " + shell.Quote(inner) + " | $root sh -eu && printf %s " + shell.Quote(endMark) + "\n"
 }
 
 // Script is work for a machine.

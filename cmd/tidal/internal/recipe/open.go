@@ -12,7 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/generic"
@@ -94,7 +94,7 @@ func ProbeClient(files pki.Files) (*http.Client, error) {
 func ClientTLS(files pki.Files) (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if files.CA != "" {
-		text, err := limited.ReadFile(files.CA, maxPEM)
+		text, err := usertext.ReadFile(files.CA, maxPEM)
 		if err != nil {
 			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
 		}
@@ -127,11 +127,11 @@ const maxPEM = 4 << 20
 
 // readPair reads a certificate of any system, to which pki's rules for tidal's do not apply.
 func readPair(certPath, keyPath string) (tls.Certificate, error) {
-	cert, err := limited.ReadFile(certPath, maxPEM)
+	cert, err := usertext.ReadFile(certPath, maxPEM)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := limited.ReadFile(keyPath, maxPEM)
+	key, err := usertext.ReadFile(keyPath, maxPEM)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

@@ -1,11 +1,13 @@
 package recipe
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/systems"
+	"tidal/roll"
 	"tidal/roll/generic"
 )
 
@@ -50,15 +52,43 @@ func CopiedProfile(settings *generic.Settings) string {
 	return ""
 }
 
-// UnsafeCopyWarning returns a warning if an earlier release copied its rules into the target's
-// recipe. The warning ends with the command that replaces them. For every other target it returns "".
-func UnsafeCopyWarning(t shell.Target) string {
-	profile := CopiedProfile(&t.Settings)
-	if profile == "" {
-		return ""
+// PresetInRestart returns the name of a preset that stands in the place of a recipe's restart command, or "". Release
+// 0.5.0 wrote that for --command patch-ssh.
+func PresetInRestart(settings *generic.Settings) string {
+	if restart, _ := settings.Restart.(string); restart == roll.PresetPatch || restart == roll.PresetReboot {
+		return restart
+	}
+	return ""
+}
+
+// CheckConverted refuses a recipe that an earlier release has written, and that must be converted before a roll. Its
+// hint has the command that does so.
+func CheckConverted(t shell.Target) error {
+	copiedProfile := CopiedProfile(&t.Settings)
+	preset := PresetInRestart(&t.Settings)
+
+	var reason error
+	switch {
+	case copiedProfile != "":
+		reason = fmt.Errorf("the rules of cluster %s were copied from an earlier release, and can approve a stop that loses data or the quorum", t.Name)
+	case preset != "":
+		reason = fmt.Errorf("the restart of cluster %s is %s, which is a preset and no command", t.Name, preset)
+	default:
+		return nil
 	}
 
-	return fmt.Sprintf("the rules of cluster %s were copied from an earlier release and are known to be unsafe: "+
-		"they can approve a stop that loses data or the quorum. Replace them with `tidal context add %s --profile %s --force`",
-		t.Name, shell.Quote(t.Name), profile)
+	hint := fmt.Sprintf("give restart a command, and write command = %q into [clusters.%s.roll]", preset, t.Name)
+	if profile := cmp.Or(copiedProfile, t.Profile); profile != "" {
+		hint = fmt.Sprintf("`tidal context add %s --profile %s --force` converts the recipe", shell.Quote(t.Name), profile)
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, reason), hint)
+}
+
+// ConversionWarning returns the refusal of CheckConverted as a warning for the commands that only look, or "".
+func ConversionWarning(t shell.Target) string {
+	err := CheckConverted(t)
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%v. A roll is refused: %s", err, shell.HintOf(err))
 }

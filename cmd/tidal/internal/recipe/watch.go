@@ -53,7 +53,7 @@ func NewWatch(a *shell.App, t shell.Target, interval time.Duration) (*Watch, err
 		return nil, err
 	}
 	survey := cluster.Survey(interval, t.Roll.MaxUnavailable)
-	return &Watch{Journal: journal, cluster: cluster, survey: survey, target: t, recipeWarning: UnsafeCopyWarning(t)}, nil
+	return &Watch{Journal: journal, cluster: cluster, survey: survey, target: t, recipeWarning: ConversionWarning(t)}, nil
 }
 
 // Run keeps the watch current until ctx ends.

@@ -9,7 +9,6 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -34,6 +33,11 @@ func openGeneric(app *shell.App, t shell.Target, invocation Invocation) (*Sessio
 }
 
 func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
+	// This comes before the first probe, so that the refusal does not depend on the tools of such a recipe.
+	if err := recipe.CheckConverted(g.target); err != nil {
+		return o, err
+	}
+
 	onlyForTidal := func(flag string) error {
 		return shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", request.Origin, flag), "the commands of "+g.Config.Name+" are in the operator's file")
 	}
@@ -100,7 +104,7 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	if o := r.Plan.Options; o.Reboots() {
 		r.Driver = &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: g.Cluster, Limit: o.Limit()}
 		r.AroundReboot = g.AroundReboot
-		r.Service = recipeService{Cluster: g.Cluster, target: g.target}
+		r.Service = recipeService{g.Cluster}
 	}
 	if g.KnowsOutdated() {
 		r.Outdated = g.outdatedIn(r.Plan)
@@ -155,6 +159,10 @@ func canaryChange(was, now string) string {
 }
 
 func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
+	if err := recipe.CheckConverted(g.target); err != nil {
+		return nil, err
+	}
+
 	g.markSharedMachines(ctx, v, o)
 	p, err := g.Plan(ctx, v, o)
 	if err != nil {
@@ -170,9 +178,6 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
 	} else {
 		p.Checks = append(p.Checks, g.checkUnlisted(ctx, nil)...)
-	}
-	if warning := recipe.UnsafeCopyWarning(g.target); warning != "" {
-		p.Checks = append(p.Checks, roll.Check{Name: checkname.Recipe, Level: roll.Warn, Detail: warning})
 	}
 	return p, nil
 }
@@ -192,6 +197,9 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
 	}
 	if err := g.checkHasPlannedNodes(id, p); err != nil {
+		return err
+	}
+	if err := recipe.CheckConverted(g.target); err != nil {
 		return err
 	}
 	return recipe.CheckSecrets(g.Config)

@@ -88,18 +88,6 @@ func (g genericCluster) checkLogins(ctx context.Context, o roll.Options, nodes [
 	return []roll.Check{{Name: checkname.Login, Level: roll.OK, Detail: "every machine accepts the login that the roll needs"}}
 }
 
-// onlyWarnOfFailedLogin lets the dry run of a recipe without a profile pass on a machine that cannot log in to the
-// nodes. Such a recipe may be older than the check, and a job may save its plan here for a roll elsewhere.
-func onlyWarnOfFailedLogin(p *roll.Plan) {
-	for i := range p.Checks {
-		check := &p.Checks[i]
-		if p.Profile == "" && check.Name == checkname.Login && check.Hint == sshLoginHint {
-			check.Level = roll.Warn
-			check.Detail += "; a roll from this machine would be refused"
-		}
-	}
-}
-
 func (g genericCluster) checkLogin(ctx context.Context, way login, n *roll.Node) roll.Check {
 	// RunForNode returns the output only with a failure. So the command that shows the unit fails with a
 	// code of its own after it has worked.

@@ -113,7 +113,7 @@ func conditionNote(o *roll.Options) string {
 		condition = "the machine says over ssh that it needs a reboot."
 	}
 
-	if o.PresetName() == roll.PresetPatch {
+	if o.Preset == roll.PresetPatch {
 		return "After its patch, a node restarts if it runs replaced files. Its machine reboots only if " + condition
 	}
 	return "A node stops only if " + condition

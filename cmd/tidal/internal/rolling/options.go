@@ -99,7 +99,7 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		o.Driver = givenOr(request.Driver, file.Driver, roll.DriverExec) // Only that driver runs a preset.
 	}
 	if t.IsGeneric() {
-		useRecipe(&o, t)
+		useRecipe(&o)
 	}
 
 	// Nobody has chosen the stall of a generated recipe. It is meant for a restart, and a machine may need longer to boot.
@@ -147,17 +147,10 @@ func parseDuration(origin, name, text string, minimum time.Duration) (time.Durat
 
 // useRecipe adapts o to a generic cluster. It sets the driver, and selects what restarts a node:
 // either a preset, or the recipe's restart command if o.Command ends up empty.
-func useRecipe(o *roll.Options, t shell.Target) {
+func useRecipe(o *roll.Options) {
 	o.Driver = roll.KindGeneric
 	if o.Command == "restart" {
 		o.Command = ""
-	}
-	// Up to release 0.5.0, `roll init --command patch-ssh` wrote the preset's name as the recipe's
-	// restart command. Treat such a command as the preset.
-	restart, _ := t.Restart.(string)
-	if o.Command == "" && (restart == roll.PresetPatch || restart == roll.PresetReboot) {
-		o.Preset = restart
-		o.Command = roll.Preset(restart)
 	}
 }
 

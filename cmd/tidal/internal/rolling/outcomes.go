@@ -16,19 +16,9 @@ type tidalService struct{ *roll.Exec }
 func (tidalService) Unit(string) string { return "tidal" }
 
 // recipeService implements roll.Service with the command restart of a recipe.
-type recipeService struct {
-	*generic.Cluster
+type recipeService struct{ *generic.Cluster }
 
-	target shell.Target
-}
-
-// Unit returns "" for a recipe of release 0.5.0 whose restart is the name of a preset, and so no command.
-func (s recipeService) Unit(node string) string {
-	if restart, _ := s.target.Restart.(string); restart == roll.PresetPatch || restart == roll.PresetReboot {
-		return ""
-	}
-	return s.Config.Value(node, "unit")
-}
+func (s recipeService) Unit(node string) string { return s.Config.Value(node, "unit") }
 
 // printOutcomes says what a roll with reboots has done to each node, and which packages it has upgraded.
 func (w *Session) printOutcomes(report *roll.Report) {

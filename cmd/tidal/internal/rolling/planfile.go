@@ -8,17 +8,17 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/usertext"
 	"tidal/roll"
 )
 
 // maxPlan is the size limit of a saved plan, in bytes.
 const maxPlan = 16 << 20
 
-// parsePlan decodes a saved plan, with or without a byte order mark. If the JSON decoder reports
+// parsePlan decodes a saved plan. If the JSON decoder reports
 // the position of an error, the message includes the line number.
 func parsePlan(text []byte) (*roll.Plan, error) {
-	text = bytes.TrimPrefix(text, []byte(shell.ByteOrderMark))
+	text = usertext.Decode(text)
 	switch {
 	case !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0:
 		return nil, errors.New("the file is not UTF-8")

@@ -3,16 +3,13 @@ package rolling
 import (
 	"strings"
 	"testing"
-
-	"tidal/cmd/tidal/internal/shell"
 )
 
 func TestSavedPlansLoadOrNameTheirDefect(t *testing.T) {
-	if p, err := parsePlan([]byte(shell.ByteOrderMark + "{\r\n\"cluster\": \"dev\"}\r\n")); err != nil || p.Cluster != "dev" {
+	if p, err := parsePlan([]byte("\ufeff" + "{\r\n\"cluster\": \"dev\"}\r\n")); err != nil || p.Cluster != "dev" {
 		t.Errorf("with a byte order mark: %+v, %v", p, err)
 	}
 	for text, cause := range map[string]string{
-		"\xff\xfe{\x00}\x00":             "not UTF-8",
 		"\n":                             "empty",
 		"{\n\"format\": 1,\n}":           "line 3: invalid character '}'",
 		"{\n“format”: 1}":                "line 2: U+201C",

@@ -143,11 +143,3 @@ func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
 		}
 	}
 }
-
-func TestReversalOfAnOlderCommandsRollbackRunsOnTrial(t *testing.T) {
-	last := upgrade{Plan: &roll.Plan{Options: roll.Options{Binary: "old", Back: true}}, id: 2}
-	way := wayBack{targets: map[string]roll.Target{"a": {Binary: "new"}}}
-	if o := optionsToUndo(last, way, roll.Options{}); o.Undoes != 0 {
-		t.Errorf("the nodes would install the newer binary at once: %+v", o)
-	}
-}

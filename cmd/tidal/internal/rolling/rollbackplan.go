@@ -276,11 +276,9 @@ func optionsToUndo(last upgrade, way wayBack, o roll.Options) roll.Options {
 	o.Back = true
 	o.Undoes = last.id
 	o.Trial = 0
-	// Releases up to 0.5.0 marked a rollback only with Back, without Undoes. A roll that reverses a
-	// rollback looks the same, except that it has a trial period.
-	isOldRollback := last.Options.Back && last.Options.Trial == 0
+
 	// Reversing a rollback is as risky as the upgrade was, so it gets a trial too.
-	if last.Options.Undoes != 0 || isOldRollback {
+	if last.Options.Undoes != 0 {
 		o.Undoes = 0
 		o.Trial = defaultTrial(o.Settle)
 	}

@@ -127,7 +127,7 @@ func actionText(o roll.Options) string {
 	switch {
 	case !o.Reboots():
 		return "restarted"
-	case o.PresetName() == roll.PresetPatch:
+	case o.Preset == roll.PresetPatch:
 		return "patched and rebooted"
 	}
 	return "rebooted"

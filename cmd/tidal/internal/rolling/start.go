@@ -47,7 +47,7 @@ func (w *Session) defaultOptions() (roll.Options, error) {
 }
 
 // Preview prints the plan of a roll, and saves it to outFile unless that is empty. It fails wherever
-// the roll itself would be refused, except as onlyWarnOfFailedLogin says.
+// the roll itself would be refused.
 func (w *Session) Preview(ctx context.Context, request Request, outFile string) error {
 	o, b, err := w.options(ctx, request)
 	if err != nil {
@@ -58,7 +58,6 @@ func (w *Session) Preview(ctx context.Context, request Request, outFile string) 
 		return err
 	}
 
-	onlyWarnOfFailedLogin(p)
 	lockErr := w.checkNoOpenRoll(ctx)
 	wouldBegin := lockErr == nil && blocked(p) == nil && len(p.Rolled()) > 0
 	if wouldBegin {

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"tidal/node/config"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -21,7 +21,7 @@ import (
 type Contexts struct {
 	Version  int                       `toml:"version"`
 	Current  string                    `toml:"current"`
-	Theme    string                    `toml:"theme"` // Release 0.7.0 saved that of `tidal top` here.
+	Theme    string                    `toml:"theme"` // Release 0.7.0 has stored that of `tidal top` here.
 	Clusters map[string]ClusterContext `toml:"clusters"`
 
 	exists bool
@@ -63,7 +63,7 @@ func (a *App) ContextsPath() (string, error) {
 
 // ReadContexts reads the operator's file. A missing file counts as empty.
 func ReadContexts(path string) (Contexts, error) {
-	text, err := limited.ReadFile(path, config.MaxFile)
+	text, err := usertext.ReadFile(path, config.MaxFile)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && strings.TrimSpace(string(text)) == "") {
 		return Contexts{Version: contextsVersion, exists: err == nil}, nil
 	}
@@ -95,9 +95,9 @@ func IsContexts(path string) bool {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}
-	text, _ := limited.ReadFile(path, config.MaxFile)
+	text, _ := usertext.ReadFile(path, config.MaxFile)
 	top := map[string]bool{}
-	for _, e := range expressions(strings.TrimPrefix(string(text), ByteOrderMark)) {
+	for _, e := range expressions(string(text)) {
 		top[e.path[0]] = true
 	}
 	section := regexp.MustCompile(`(?m)^\s*\[clusters\.`).Match(text) // the expressions end at a syntax error

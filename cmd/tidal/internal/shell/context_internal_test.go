@@ -35,8 +35,8 @@ func TestEditContextsKeepsTheRestOfTheFile(t *testing.T) {
 			"version = 1\ncurrent = 'prod'\n[clusters.dev]\n# where\nendpoints = [\"https://127.0.0.1:1\", \"https://127.0.0.1:2\"] # three\nca = '/d/bundle.crt' # mine\n\n# me\ncert=\"/d/tls.crt\" # soon\nkey = \"/d/tls.key\"\n\n[clusters.prod]\nkey = 'k'\n",
 		},
 		{
-			"no newline at the end, CRLF and a mark", "\xef\xbb\xbfversion = 1\r\ncurrent = 'dev'\r\n[clusters.dev]\r\nca = '/d/bundle.crt'",
-			"\xef\xbb\xbfversion = 1\r\ncurrent = 'dev'\r\n[clusters.dev]\r\nca = '/d/bundle.crt'\nendpoints = [\"https://127.0.0.1:1\", \"https://127.0.0.1:2\"]\ncert = \"/d/tls.crt\"\nkey = \"/d/tls.key\"\n",
+			"no newline at the end, and CRLF", "version = 1\r\ncurrent = 'dev'\r\n[clusters.dev]\r\nca = '/d/bundle.crt'",
+			"version = 1\r\ncurrent = 'dev'\r\n[clusters.dev]\r\nca = '/d/bundle.crt'\nendpoints = [\"https://127.0.0.1:1\", \"https://127.0.0.1:2\"]\ncert = \"/d/tls.crt\"\nkey = \"/d/tls.key\"\n",
 		},
 		{
 			"old one first, comment kept",

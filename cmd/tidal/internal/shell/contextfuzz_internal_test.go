@@ -21,7 +21,7 @@ import (
 func FuzzContexts(f *testing.F) {
 	for _, text := range []string{
 		"", "version = 1\ncurrent = \"prod\" # mine\n\n# about prod\n[clusters.prod]\nendpoints = ['https://p:8433']\n",
-		"\xef\xbb\xbfversion = 1\r\n[clusters.dev]\r\n# where\r\nca = 'x' # this one\r\n[clusters.dev.roll]\r\nsettle = '30s'",
+		"version = 1\r\n[clusters.dev]\r\n# where\r\nca = 'x' # this one\r\n[clusters.dev.roll]\r\nsettle = '30s'",
 		"version = 1\n[clusters]\ndev.ca = 'x'\n", "version = 1\nclusters = {dev = {ca = 'x'}}", "version = 1\n[clusters.\"a b\"]\nkind = 'generic'\n",
 		"version = 2", "version = 'x'", "[[clusters]]\n", "version = 1\n[clusters.dev]\nendpoints = [ # all\n 'x',\n]\n#\x00",
 	} {
@@ -92,7 +92,7 @@ func wrote(t *testing.T, before, after, name string, c ClusterContext) {
 // comments returns the comments of a text, except those inside values.
 func comments(text string) (all []string) {
 	p := unstable.Parser{KeepComments: true}
-	p.Reset([]byte(strings.TrimPrefix(text, ByteOrderMark)))
+	p.Reset([]byte(text))
 	for p.NextExpression() {
 		for e := p.Expression(); e != nil; e = e.Next() {
 			if e.Kind == unstable.Comment {

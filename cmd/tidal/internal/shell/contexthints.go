@@ -7,8 +7,8 @@ import (
 
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/limited"
 	"tidal/node/unstable/files"
+	"tidal/node/usertext"
 )
 
 // hintsSuffix is appended to the path of the operator's file to name its cache.
@@ -41,7 +41,7 @@ func (s contextHints) read() hintsFile {
 	var file hintsFile
 	var text []byte
 	if info, err := os.Stat(s.path); err == nil && info.Mode().IsRegular() { // a pipe would block
-		text, _ = limited.ReadFile(s.path, config.MaxFile)
+		text, _ = usertext.ReadFile(s.path, config.MaxFile)
 	}
 	if json.Unmarshal(text, &file) != nil || file.Version != hintsVersion || file.Contexts == nil {
 		return hintsFile{Version: hintsVersion, Contexts: map[string]hintsEntry{}}

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/config"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 )
 
 // PlaceOfSetting returns PATH:LINE for a key of the operator's file, or only the path if the key
@@ -16,8 +16,8 @@ func PlaceOfSetting(path string, key []string, linesBefore int) string {
 	if !IsContexts(path) { // A pipe cannot be read again.
 		return path
 	}
-	content, _ := limited.ReadFile(path, config.MaxFile) // Without content, no key is found.
-	text := strings.TrimPrefix(string(content), ByteOrderMark)
+	content, _ := usertext.ReadFile(path, config.MaxFile) // Without content, no key is found.
+	text := string(content)
 	for _, e := range expressions(text) {
 		if e.heading || len(e.path) > len(key) || !slices.Equal(e.path, key[:len(e.path)]) {
 			continue

@@ -3,9 +3,9 @@ package shell
 import (
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 
+	"tidal/node/config"
 	"tidal/roll/generic"
 )
 
@@ -64,12 +64,11 @@ type RecipeSetting struct {
 // check accepts the resulting recipe.
 func SetInRecipe(path, name string, settings []RecipeSetting, check func(ClusterContext) error) error {
 	edit := func(old []byte) ([]byte, error) {
-		body := strings.TrimPrefix(string(old), ByteOrderMark)
-		text := body
+		text := string(old)
 		for _, setting := range settings {
 			text = withSetting(text, append([]string{"clusters", name}, setting.Path...), setting.Value)
 		}
-		edited := append(slices.Clone(old[:len(old)-len(body)]), text...)
+		edited := []byte(text)
 
 		// A table that is written inline, or with dotted keys, is now defined twice.
 		file, err := ParseContexts(edited)
@@ -157,7 +156,7 @@ func (r *RecipeEdit) applyTo(text, name string) string {
 	}
 
 	for _, added := range r.AddedKeys {
-		line := added.Name + " = " + strconv.Quote(added.Value) + "\n"
+		line := added.Name + " = " + config.Quote(added.Value) + "\n"
 		text = withLineAfter(text, pathOf(added.After), line)
 	}
 	return text

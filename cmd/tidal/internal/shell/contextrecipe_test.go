@@ -34,7 +34,7 @@ func expectFile(t *testing.T, path, want string) {
 
 func TestWriteRecipeKeepsAllOtherBytes(t *testing.T) {
 	const recipe = "[clusters.db]\nkind = 'generic'\n"
-	const windowsFile = shell.ByteOrderMark + "version = 1\r\n# mine\r\n[clusters.prod]\r\nca = 'x'"
+	const windowsFile = "version = 1\r\n# mine\r\n[clusters.prod]\r\nca = 'x'"
 	const other = "\n# about prod\n[clusters.prod]\nca = 'x'\n"
 	const formerRecipe = "[clusters.db]\n# old\nready = '''\n# text\n\n'''\n\n# detached\n\n[clusters.db.roll]\nstall = '1m' # old\n"
 

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
+
+	"tidal/node/config"
 )
 
 // UseContext makes a context of the operator's file the current one.
@@ -48,8 +49,7 @@ func verifiedEdit(old []byte, edit func(text string) string, change func(*Contex
 	}
 	change(&want)
 
-	body := strings.TrimPrefix(string(old), ByteOrderMark)
-	text := append(slices.Clone(old[:len(old)-len(body)]), edit(body)...)
+	text := []byte(edit(string(old)))
 
 	got, err := ParseContexts(text)
 	if len(got.Clusters)+len(want.Clusters) == 0 {
@@ -65,10 +65,10 @@ func verifiedEdit(old []byte, edit func(text string) string, change func(*Contex
 func withTopLevelKey(text, key, value string) string {
 	for _, e := range expressions(text) {
 		if slices.Equal(e.path, []string{key}) {
-			return text[:e.value.from] + strconv.Quote(value) + text[e.value.to:]
+			return text[:e.value.from] + config.Quote(value) + text[e.value.to:]
 		}
 	}
-	return key + " = " + strconv.Quote(value) + "\n" + text // Such keys must precede the sections.
+	return key + " = " + config.Quote(value) + "\n" + text // Such keys must precede the sections.
 }
 
 // without returns the text without the lines of the headings and settings at or below path. Comments on lines of their

@@ -10,15 +10,14 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pelletier/go-toml/v2/unstable"
 
 	"tidal/node/config"
-	"tidal/node/limited"
 	"tidal/node/unstable/files"
+	"tidal/node/usertext"
 )
 
 // WriteContext stores a cluster in the operator's file, and makes it current if no cluster is.
@@ -94,7 +93,7 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error), be
 }
 
 func editedContexts(path, what string, edit func(old []byte) ([]byte, error)) (text []byte, changed bool, _ error) {
-	old, err := limited.ReadFile(path, config.MaxFile)
+	old, err := usertext.ReadFile(path, config.MaxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, false, WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err))
 	}
@@ -126,8 +125,6 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 		return nil, err
 	}
 	text := string(old)
-	bom := strings.HasPrefix(text, ByteOrderMark)
-	text = strings.TrimPrefix(text, ByteOrderMark)
 	c.KubeContext = cmp.Or(c.KubeContext, before.Clusters[name].KubeContext)
 	c.ClusterID = cmp.Or(c.ClusterID, before.Clusters[name].ClusterID)
 	if s, found := findSection(text, name); found {
@@ -137,9 +134,6 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 	}
 	if before.Current == "" {
 		text = withTopLevelKey(text, "current", name)
-	}
-	if bom {
-		text = ByteOrderMark + text
 	}
 	return []byte(text), verifyEdit([]byte(text), old, name, c)
 }
@@ -167,7 +161,7 @@ type setting struct{ key, value string }
 func settings(c ClusterContext) []setting {
 	quoted := make([]string, len(c.Endpoints))
 	for i, e := range c.Endpoints {
-		quoted[i] = strconv.Quote(e)
+		quoted[i] = config.Quote(e)
 	}
 	all := []setting{
 		{"endpoints", "[" + strings.Join(quoted, ", ") + "]"},
@@ -179,7 +173,7 @@ func settings(c ClusterContext) []setting {
 	}
 	for i, s := range all[1:] {
 		if s.value != "" {
-			all[i+1].value = strconv.Quote(s.value)
+			all[i+1].value = config.Quote(s.value)
 		}
 	}
 	return all

@@ -4,9 +4,6 @@ import (
 	"context"
 )
 
-// ByteOrderMark is the UTF-8 BOM, which some editors write.
-const ByteOrderMark = "\xef\xbb\xbf"
-
 // Interruptible returns the result of read, or the error of ctx once that ends. A read of a pipe or a terminal cannot
 // be cancelled, so it runs in a goroutine, which may last until the process exits.
 func Interruptible[T any](ctx context.Context, read func() (T, error)) (T, error) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
 )
 
 // OrDash returns s, or "-" for an empty table cell.
@@ -20,17 +22,7 @@ func OrDash(s string) string {
 func Number(n uint64) string { return strconv.FormatUint(n, 10) }
 
 // ByteSize returns a number of bytes in a binary unit.
-func ByteSize(n int64) string {
-	text := fmt.Sprintf("%d B", n)
-	size := float64(n)
-	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		size /= 1024
-		if size >= 1 {
-			text = fmt.Sprintf("%.1f %s", size, unit)
-		}
-	}
-	return text
-}
+func ByteSize(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
 
 // FirstFew joins the first maxListed entries, and counts the rest.
 func FirstFew(list []string) string {

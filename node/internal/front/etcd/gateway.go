@@ -23,6 +23,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/usertext"
 )
 
 const (
@@ -112,7 +113,7 @@ func (x *exchange) receive(ctx context.Context, m proto.Message, _ *kv.Body) err
 		if bytes.Count(body, []byte("{")) > 2*history.MaxParts { // as in takeParts
 			return rpctypes.ErrGRPCTooManyOps
 		}
-		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
+		body = bytes.TrimSpace(usertext.Decode(body))
 		x.requests = json.NewDecoder(bytes.NewReader(body))
 		x.held = held
 		if len(body) == 0 {

@@ -2,11 +2,12 @@ package owner
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"tidal/node/api"
 )
@@ -92,12 +93,7 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	return strings.Join(names, ", "), remedy + ", drop a table, enlarge the disks or add nodes"
 }
 
-func sizeText(bytes int64) string {
-	if bytes < 1<<20 {
-		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
-	}
-	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
-}
+func sizeText(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }
 
 // explainFull adds the largest tables that a client may know of to the refusal of a full disk.
 func (t *Tables) explainFull(client api.Principal, err error) error {

@@ -110,7 +110,7 @@ func (c *Tidal) StartFileProxy(flags ...string) string {
 // Enrol turns automatic certificates with a lifetime on, and returns the folder of a new client.
 func (c *Tidal) Enrol(life time.Duration) string {
 	c.t.Helper()
-	c.Run("certs", "auto", "on", "--life", life.String(), "--dir", string(c.certs()))
+	c.Run("certs", "auto", "on", "--cert-ttl", life.String(), "--dir", string(c.certs()))
 	token := regexp.MustCompile(`\S{100,}`).FindString(c.Run("certs", "token", "client", "enrolled=writer"))
 	dir := filepath.Join(c.Dir, "enrolled")
 	Run(c.t, Binary(c.t), "certs", "enrol", token, "--dir", dir)
@@ -133,7 +133,7 @@ func (c *Tidal) KillEach() {
 func (c *Tidal) Owner() string {
 	c.t.Helper()
 	var table struct{ Owner string }
-	Must(c.t, json.Unmarshal([]byte(c.Run("tables", "describe", "etcd", "-o", "json")), &table))
+	Must(c.t, json.Unmarshal([]byte(c.Run("tables", "show", "etcd", "-o", "json")), &table))
 	return table.Owner
 }
 

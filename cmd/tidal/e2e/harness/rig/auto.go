@@ -32,7 +32,7 @@ func NewAutomatic(t *testing.T, life string) *Cluster {
 	c := NewCluster(t, Options{Nodes: 4, Joiners: 1, Direct: true, LiveTLS: true})
 	c.StartAll(t)
 	c.CreateTables(t, 1)
-	c.Admin(t, 0, "certs auto on --life "+life+" --dir "+c.Certs(), "signed by n1, n2, n3")
+	c.Admin(t, 0, "certs auto on --cert-ttl "+life+" --dir "+c.Certs(), "signed by n1, n2, n3")
 	return c
 }
 
@@ -227,7 +227,7 @@ type AutoLoad struct {
 func (c *Cluster) StartAutoLoad(t *testing.T, nodes ...*Node) *AutoLoad {
 	t.Helper()
 	l := &AutoLoad{GoDir: c.Enrol(t, "go-app"), FilesDir: c.Enrol(t, "curl-app"), Reloads: filepath.Join(c.Dir, "reloads")}
-	daemon := c.Command(t, "certs", "enroll", "--dir", l.FilesDir, "--daemon", "--exec", "echo >>"+l.Reloads)
+	daemon := c.Command(t, "certs", "enrol", "--dir", l.FilesDir, "--daemon", "--exec", "echo >>"+l.Reloads)
 	var endpoints []string
 	for _, n := range nodes {
 		endpoints = append(endpoints, "https://"+n.Listen)

@@ -44,7 +44,6 @@ func Command(sh shell.App) *cli.Command {
 					"from the client. A grant belongs to the table's name: it may precede the table, and outlives it.\n\n" + unconfirmedHelp,
 				Flags: flags(
 					&cli.StringSliceFlag{Name: "table", Usage: "grant the table `NAME` (may be repeated), or '*' for all tables"},
-					&cli.StringFlag{Name: "role", Hidden: true, Usage: "the `ROLE`, in place of CLIENT=ROLE"},
 					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to this table"}),
 				Action: a.accessGrant,
 			},
@@ -97,15 +96,11 @@ func (a *app) accessGrant(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name := args[0]
-	role := c.String("role")
-	if !c.IsSet("role") {
-		name, role, _ = strings.Cut(name, "=")
-	}
+	name, role, _ := strings.Cut(args[0], "=")
 	if err = checkClient(name); err != nil {
 		return err
 	}
-	if !c.IsSet("table") || (role == "" && !c.IsSet("role")) {
+	if !c.IsSet("table") || role == "" {
 		return shell.WithHint(shell.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"="+cmp.Or(role, "writer")+" --table invoices`")
 	}
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: role, Etcd: c.Bool("etcd")}

@@ -52,7 +52,7 @@ func Command(sh shell.App) *cli.Command {
 			&cli.IntFlag{Name: "keys", Usage: "use `N` rows in total; each request picks one at random", Value: 10_000},
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of a value, such as 128 or 4KiB", Value: "128"},
 			&cli.Float64Flag{Name: "rate", Usage: "send `N` requests a second in total", DefaultText: "unlimited"},
-			&cli.StringFlag{Name: "duration", Aliases: []string{"for"}, Usage: "`DURATION` of the measurement", Value: "10s"},
+			&cli.StringFlag{Name: "duration", Usage: "`DURATION` of the measurement", Value: "10s"},
 			&cli.StringFlag{Name: "warmup", Usage: "`DURATION` of the load before the measurement", Value: "2s"},
 			&cli.BoolFlag{Name: "direct", Usage: "send each HTTP request to its table's owner, instead of to the nodes in turn"},
 			&cli.BoolFlag{Name: "native", Usage: "use one stream per node, routed to the owners, instead of one HTTP connection per client and node"},

@@ -33,7 +33,6 @@ func (a *app) bundleCommand() *cli.Command {
 			},
 			{
 				Name:      "remove",
-				Aliases:   []string{"rm"},
 				Usage:     "remove an authority from the trust bundle, unless certificates in DIR need it",
 				UsageText: "tidal certs bundle remove FINGERPRINT [--dir DIR]",
 				Flags:     flags,

@@ -39,9 +39,6 @@ func Command(sh shell.App) *cli.Command {
 			a.renewCommand(),
 			a.checkCommand(),
 			a.confirmCopyCommand(),
-			a.lintCommand(),
-			a.coversCommand(),
-			a.verifyCommand(),
 			a.bundleCommand(),
 			a.exportCommand(),
 			a.reloadCommand(),
@@ -118,7 +115,6 @@ func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.Act
 func lifeFlag(preset string) cli.Flag {
 	return &cli.StringFlag{
 		Name:        flagCertTTL,
-		Aliases:     []string{"life"},
 		Usage:       "lifetime of the new certificates, a `DURATION` such as 90d or 12h",
 		DefaultText: preset,
 	}

@@ -22,8 +22,7 @@ import (
 // shownSerial is the number of digits to which serial numbers are shortened in the output.
 const shownSerial = 8
 
-// checkOptions holds the flags of `certs check`. The older `certs verify` uses it too, but sets
-// only node.
+// checkOptions holds the flags of `certs check`.
 type checkOptions struct {
 	names  cli.StringSlice
 	server string

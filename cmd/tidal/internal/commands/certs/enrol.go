@@ -13,6 +13,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/usertext"
 )
 
 const maxTokenInput = 16 << 10
@@ -28,7 +29,6 @@ func (a *app) enrolCommand() *cli.Command {
 	opts := &enrolOptions{}
 	return &cli.Command{
 		Name:      "enrol",
-		Aliases:   []string{"enroll"},
 		Usage:     "get an application's certificate with a token, or renew it",
 		UsageText: "tidal certs enrol [TOKEN|-] --dir DIR [--daemon] [--exec COMMAND] [--via URL]",
 		Description: "With a token it creates a key, and writes tls.key, tls.crt and bundle.crt. - reads the token from stdin, which keeps it\n" +
@@ -78,7 +78,7 @@ func (a *app) readToken() (string, error) {
 	in := io.LimitReader(a.Stdin, maxTokenInput)
 	if !shell.IsTerminal(a.Stdin) {
 		text, err := io.ReadAll(in)
-		return string(text), err
+		return string(usertext.Decode(text)), err
 	}
 	a.Notef("paste the token, and press Enter")
 	line, err := bufio.NewReader(in).ReadString('\n')

@@ -83,7 +83,6 @@ func (a *app) enrolled(c *cli.Context) error {
 func (a *app) forgetCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
-		Aliases:   []string{"forget"},
 		Usage:     "revoke enrolled keys and withdraw tokens",
 		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +

@@ -48,7 +48,6 @@ func (a *app) namesCommand() *cli.Command {
 			},
 			{
 				Name:        "remove",
-				Aliases:     []string{"rm"},
 				Usage:       "take a name out of the nodes' certificates",
 				UsageText:   "tidal certs names remove NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "A node keeps the host of its own address.",

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/term"
 
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/limited"
+	"tidal/node/usertext"
 )
 
 const maxPasswordFile = 4 << 10
@@ -46,11 +46,11 @@ func (a *app) exportPassword(c *cli.Context, opts *exportFileOptions) (string, e
 
 func readPasswordFile(ctx context.Context, path string) (string, error) {
 	return shell.Interruptible(ctx, func() (string, error) {
-		text, err := limited.ReadFile(path, maxPasswordFile)
+		text, err := usertext.ReadFile(path, maxPasswordFile)
 		if err != nil {
 			return "", shell.WithCode(shell.ExitConfig, fmt.Errorf("read the password: %w", err))
 		}
-		line, _, _ := strings.Cut(strings.TrimPrefix(string(text), shell.ByteOrderMark), "\n")
+		line, _, _ := strings.Cut(string(text), "\n")
 		return strings.TrimSuffix(line, "\r"), nil
 	})
 }

@@ -30,7 +30,6 @@ type revokeOptions struct {
 	reason     string
 	serialOnly bool
 	dir        string
-	list       bool
 	force      bool
 	replaced   bool
 }
@@ -63,12 +62,6 @@ func (a *app) revokeCommand() *cli.Command {
 				Destination: &opts.dir,
 			},
 			&cli.BoolFlag{
-				Name:        "list",
-				Hidden:      true,
-				Usage:       "the same as tidal certs revoked",
-				Destination: &opts.list,
-			},
-			&cli.BoolFlag{
 				Name:        flagForce,
 				Usage:       "revoke even a certificate of a live node, of this client or of another cluster",
 				Destination: &opts.force,
@@ -85,12 +78,6 @@ func (a *app) revokeCommand() *cli.Command {
 }
 
 func (a *app) revoke(c *cli.Context, opts *revokeOptions) error {
-	if opts.list {
-		if c.IsSet(flagReason) || c.IsSet(flagForce) || c.IsSet(flagSerialOnly) || c.IsSet(flagDir) {
-			return shell.Usagef("certs revoke: --list takes neither --reason nor --force, --serial-only or --dir")
-		}
-		return a.listRevoked(c)
-	}
 	args, err := shell.Args(c, "FILE-OR-SERIAL")
 	if err != nil {
 		return err

@@ -318,29 +318,12 @@ func membersPort(s *api.Status) string {
 	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
 }
 
-// OfferToken tells the user how a member gets a new key, if certificates are automatic. If stdout
-// is not a terminal, it also creates and prints a token, because scripts for earlier releases
-// expect one.
+// OfferToken tells the user how a member gets a new key, if certificates are automatic.
 func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
 	r, err := cl.Registry(ctx)
 	if err != nil || r.Trust == nil {
 		return
 	}
 	sh.Notef("if node %[1]s has lost its folder of certificates too, `tidal node add %[1]s=HOST` sets it up again over ssh", node)
-	if shell.IsTerminal(sh.Stdout) {
-		sh.Notef("without ssh, first give the output of `tidal certs token node %s` to `tidal join -` there", node)
-		return
-	}
-	t, err := createToken(ctx, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) { return nodeOrder(node, s, r) })
-	if err != nil {
-		sh.Notef("without ssh, it needs `tidal certs token node %s`, which has failed: %v", node, err)
-		return
-	}
-	sh.Notef("without ssh, first give this token to `tidal join -` there, before %s", shell.TimeText(t.Expires))
-	if authority.IsIssuer(&r, node) {
-		sh.Notef("%s", reinstateAdvice(node))
-	}
-	// The error is ignored, because `node replace` has already succeeded and the user can create
-	// another token.
-	_, _ = fmt.Fprintln(sh.Stdout, t.Token)
+	sh.Notef("without ssh, first give the output of `tidal certs token node %s` to `tidal join -` there", node)
 }

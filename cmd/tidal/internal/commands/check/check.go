@@ -31,7 +31,6 @@ func Command(sh shell.App) *cli.Command {
 			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries, or units of a recipe's probe lag", Value: -1, DefaultText: "not checked"},
 			&cli.IntFlag{Name: "min-ready", Usage: "at least `N` nodes must be ready", Value: -1, DefaultText: "not checked"},
 			&cli.StringFlag{Name: "min-cert-ttl", Usage: "every node's certificate must stay valid for this `DURATION`", DefaultText: "not checked"},
-			&cli.IntFlag{Name: "cert-days", Hidden: true, Usage: "the same as --min-cert-ttl, in days", Value: -1},
 		),
 		Action: a.check,
 	}
@@ -54,7 +53,7 @@ func (a *app) check(c *cli.Context) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	for name, n := range map[string]int64{"max-lag": c.Int64("max-lag"), "min-ready": int64(c.Int("min-ready")), "cert-days": int64(c.Int("cert-days"))} {
+	for name, n := range map[string]int64{"max-lag": c.Int64("max-lag"), "min-ready": int64(c.Int("min-ready"))} {
 		if c.IsSet(name) && n < 0 { // a negative value would switch the check off
 			return shell.Usagef("check: --%s is %d: want 0 or more", name, n)
 		}
@@ -105,9 +104,6 @@ func conditions(c *cli.Context, r *facts) []condition {
 	}
 	if n := c.Int("min-ready"); n >= 0 {
 		out = append(out, minReady(r, n))
-	}
-	if n := c.Int("cert-days"); n >= 0 {
-		out = append(out, certsLast(r, fmt.Sprintf("cert-days %d", n), float64(n)))
 	}
 	if c.IsSet("min-cert-ttl") {
 		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), shell.Duration(c, "min-cert-ttl").Hours()/24))

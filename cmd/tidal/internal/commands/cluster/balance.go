@@ -51,17 +51,14 @@ func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
 	case len(args) == 0:
 	case args[0] == "on" || args[0] == "off":
 		s.Enabled = new(args[0] == "on")
-	case args[0] != "plan":
+	default:
 		return s, shell.Usagef("cluster balance: unexpected argument %q: want on or off", args[0])
 	}
-	if previews(c) && s != (api.BalanceSettings{}) {
+	if c.Bool("dry-run") && s != (api.BalanceSettings{}) {
 		return s, shell.Usagef("cluster balance: --dry-run changes nothing, and takes no --repair-after, on or off")
 	}
 	return s, nil
 }
-
-// previews reports whether the command lists the planned moves. The argument plan is the released form of --dry-run.
-func previews(c *cli.Context) bool { return c.Bool("dry-run") || c.Args().First() == "plan" }
 
 func (a *app) clusterBalance(c *cli.Context) error {
 	settings, err := balanceSettings(c)
@@ -95,7 +92,7 @@ func (a *app) clusterBalance(c *cli.Context) error {
 		return err
 	case shell.Format(c) == shell.FormatJSON:
 		return a.WriteJSON(b)
-	case !previews(c):
+	case !c.Bool("dry-run"):
 		b.Plan = nil
 	}
 	return a.printBalance(&b)
@@ -104,7 +101,7 @@ func (a *app) clusterBalance(c *cli.Context) error {
 // awaitBalance updates b until the balancer has nothing left to do. The settling time waits for further new nodes. An
 // operator who waits for the balance has started them all, so the command skips that time.
 func (a *app) awaitBalance(c *cli.Context, cl *client.Client, b *api.Balance) error {
-	maySkipSettling := !previews(c)
+	maySkipSettling := !c.Bool("dry-run")
 
 	return await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) {
 		if maySkipSettling && b.Enabled && b.Settling {

@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
 )
 
 // addRecipe is `tidal context add --profile`.
@@ -91,16 +92,21 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 	if !exists {
 		return shell.WithHint(shell.Usagef("context add: --node is missing"), "name each node with --node ID=HOST")
 	}
-	if former.Profile == profileName {
+	hasBuiltInRules := former.Profile == profileName
+	if hasBuiltInRules && recipe.PresetInRestart(&former.Settings) == "" {
 		a.Notef("context %s has the built-in rules for %s already", name, profileName)
 		return nil
 	}
-	if err := checkIsCopyOf(profileName, name, &former); err != nil {
+	if err := checkIsCopyOf(profileName, name, &former); err != nil && !hasBuiltInRules {
 		return err
 	}
 	if !c.Bool("force") {
 		return refusal(fmt.Errorf("context %s exists in %s", name, f.path),
 			"--force replaces its copied rules with the built-in ones, and saves the former file")
+	}
+
+	if err := a.movePresetOutOfRestart(f, name, &former); err != nil || hasBuiltInRules {
+		return err
 	}
 
 	edit := recipe.Conversion(former, profileName)
@@ -117,6 +123,30 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 	a.Notef("context %s now has the built-in rules for %s", name, profileName)
 	a.Notef("removed these keys: %s", strings.Join(edit.RemovedKeys, ", "))
 	a.Notef("if you had edited one of them, it is in the former file, which is saved as %s", copyPath)
+	return nil
+}
+
+// movePresetOutOfRestart makes a preset the default of the recipe's rolls, if its name stands in the place of the restart
+// command. Such a recipe has no command that restarts a node without its machine, so that key gets one which fails.
+func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *shell.ClusterContext) error {
+	preset := recipe.PresetInRestart(&cluster.Settings)
+	if preset == "" {
+		return nil
+	}
+
+	settings := []shell.RecipeSetting{
+		{Path: []string{"restart"}, Value: config.Quote("false")},
+		{Path: []string{"roll", "command"}, Value: config.Quote(preset)},
+	}
+	err := shell.SetInRecipe(f.path, name, settings, func(edited shell.ClusterContext) error {
+		*cluster = edited
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	a.Notef("context %s now rolls with --command %s by default, and has no restart command of its own", name, preset)
 	return nil
 }
 

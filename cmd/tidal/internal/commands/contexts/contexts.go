@@ -30,9 +30,9 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{Name: "use", Usage: "make a context the current one", UsageText: "tidal context use CONTEXT", Action: a.use},
 			a.addCommand(),
-			{Name: "remove", Aliases: []string{"delete"}, Usage: "delete a context; its cluster and its certificates stay", UsageText: "tidal context remove CONTEXT", Action: a.delete},
+			{Name: "remove", Usage: "delete a context; its cluster and its certificates stay", UsageText: "tidal context remove CONTEXT", Action: a.delete},
 			{
-				Name: "reset", Aliases: []string{"forget"}, Usage: "forget the cluster id and the members that a context has seen", UsageText: "tidal context reset [CONTEXT]",
+				Name: "reset", Usage: "forget the cluster id and the members that a context has seen", UsageText: "tidal context reset [CONTEXT]",
 				Description: "The next command accepts the cluster that answers at the endpoints.", Action: a.forget,
 			},
 		},

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -197,15 +196,7 @@ func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterCont
 		return fmt.Sprintf("table %s serves etcd's clients after `tidal tables history %[1]s 1h`, which cannot be undone", etcdTable), nil
 	}
 	return fmt.Sprintf("table %s serves etcd's clients:\n  etcdctl --endpoints %s --cacert %s --cert %s --key %s put hello world",
-		etcdTable, strings.Join(c.Endpoints, ","), shellWord(c.CA), shellWord(c.Cert), shellWord(c.Key)), nil
-}
-
-// shellWord quotes a path if a shell would change it.
-func shellWord(path string) string {
-	if regexp.MustCompile(`^[\w./-]+$`).MatchString(path) {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		etcdTable, strings.Join(c.Endpoints, ","), shell.Quote(c.CA), shell.Quote(c.Cert), shell.Quote(c.Key)), nil
 }
 
 // fillSample creates and fills the sample table. An existing table is left alone, since it may

@@ -35,7 +35,7 @@ func Command(sh shell.App) *cli.Command {
 				Flags: flags(), Action: a.leasesList,
 			},
 			{
-				Name: "show", Aliases: []string{"describe"}, Usage: "print a lease with the keys of its rows", UsageText: "tidal leases show TABLE LEASE",
+				Name: "show", Usage: "print a lease with the keys of its rows", UsageText: "tidal leases show TABLE LEASE",
 				Flags: flags(), Action: a.leaseAction(a.Connect, a.describeLease),
 			},
 			{
@@ -43,7 +43,7 @@ func Command(sh shell.App) *cli.Command {
 				Flags: flags(), Action: a.leaseAction(a.ConnectToChange, a.renewLease),
 			},
 			{
-				Name: "remove", Aliases: []string{"revoke"}, Usage: "end a lease and delete its rows; a missing lease is no error", UsageText: "tidal leases remove TABLE LEASE",
+				Name: "remove", Usage: "end a lease and delete its rows; a missing lease is no error", UsageText: "tidal leases remove TABLE LEASE",
 				Description: "Revoking the lease of a lock's holder passes the lock on at once, while that holder may still be working.",
 				Flags:       shell.RowFlags(),
 				Action:      a.leaseAction(a.ConnectToChange, a.removeLease),

@@ -36,7 +36,6 @@ func Command(sh shell.App) *cli.Command {
 			}),
 		Action: func(c *cli.Context) error { return a.start(c, flags) },
 		Subcommands: []*cli.Command{
-			a.planCommand(),
 			a.initCommand(),
 			{Name: "status", Usage: "show the progress of the newest roll", Flags: commonFlags(), Action: a.status},
 			{
@@ -71,18 +70,6 @@ func Command(sh shell.App) *cli.Command {
 			},
 			a.unlockCommand(),
 		},
-	}
-}
-
-func (a *app) planCommand() *cli.Command {
-	flags := &rollFlags{}
-	return &cli.Command{
-		Name:   "plan",
-		Hidden: true,
-		Usage:  "the same as tidal roll --dry-run",
-		Flags: append(slices.Concat(commonFlags(), planFlags(flags), upgradeFlags(flags)),
-			&cli.StringFlag{Name: flagOut, Destination: &flags.outFile, Usage: "write the plan to `FILE` too"}),
-		Action: func(c *cli.Context) error { return a.plan(c, flags) },
 	}
 }
 

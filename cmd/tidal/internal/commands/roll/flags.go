@@ -38,7 +38,7 @@ const (
 	flagVerbose            = "verbose"
 )
 
-// rollFlags holds the values of the flags of `tidal roll`, `roll plan` and `roll rollback`. Each of
+// rollFlags holds the values of the flags of `tidal roll` and `roll rollback`. Each of
 // these commands has its own rollFlags, in which the flags that it does not take stay zero.
 type rollFlags struct {
 	// These values become the options of a plan.

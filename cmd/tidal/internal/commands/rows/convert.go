@@ -71,10 +71,7 @@ func dumpOptions(c *cli.Context) (o dump.Options, err error) {
 
 // recognise returns the text of a load's input, and sets its format unless the flags have.
 func (l *load) recognise(r io.Reader) (*bufio.Reader, error) {
-	in, marked, err := dump.Text(r)
-	if marked {
-		l.dump.Encoding = dump.Encoding{} // the mark is the better evidence
-	}
+	in, err := dump.Text(r, l.dump.Encoding)
 	if err == nil && l.dump.Format == "" {
 		l.dump.Format, err = dump.Detect(in)
 	}

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 
@@ -21,9 +20,9 @@ func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
 	const want = `{"key":"a","value":"[1, 2]"}` + "\n" + `{"key":"b","delete":true}` + "\n"
 	for _, text := range []string{
 		want,
-		shell.ByteOrderMark + want,
+		"\ufeff" + want,
 		`[{"key":"a","value":"[1, 2]"},{"key":"b","delete":true}]`,
-		shell.ByteOrderMark + "\n[\r\n  {\"key\": \"a\",\r\n \"value\": \"[1, 2]\"},\n {\"key\":\"b\",\"delete\":true}\n]\n",
+		"\ufeff" + "\n[\r\n  {\"key\": \"a\",\r\n \"value\": \"[1, 2]\"},\n {\"key\":\"b\",\"delete\":true}\n]\n",
 		`{"rows":[{"key":"a","value":"[1, 2]"},{"key":"b","delete":true}],"next":"b"}`,
 	} {
 		in, err := dump.Lines(strings.NewReader(text))

@@ -52,7 +52,6 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name:        "show",
-				Aliases:     []string{"head"},
 				Usage:       "print a row's version and size",
 				UsageText:   "tidal rows show TABLE KEY [--at MOMENT] [--expiry] [--consistency local]",
 				Description: shell.MomentsText,
@@ -61,7 +60,6 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name:      "remove",
-				Aliases:   []string{"delete"},
 				Usage:     "delete a row; a missing row is no error",
 				UsageText: "tidal rows remove TABLE KEY\ntidal rows remove TABLE --prefix P",
 				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +

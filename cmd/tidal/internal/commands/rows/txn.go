@@ -1,7 +1,6 @@
 package rows
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/usertext"
 )
 
 // maxTxnText is the most JSON that a table with the highest limits takes.
@@ -87,8 +87,6 @@ func (a *app) readTxn(c *cli.Context, path string) ([]byte, error) {
 		return nil, err
 	case len(body) > maxTxnText:
 		return nil, fmt.Errorf("it is too large: the limit is %d bytes", maxTxnText)
-	case bytes.HasPrefix(body, []byte("\xff\xfe")), bytes.HasPrefix(body, []byte("\xfe\xff")):
-		return nil, shell.WithHint(errors.New("it is UTF-16"), "save the file as UTF-8")
 	}
-	return bytes.TrimPrefix(body, []byte(shell.ByteOrderMark)), nil
+	return usertext.Decode(body), nil
 }

@@ -39,7 +39,7 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 		if err != nil {
 			return shell.WithCode(shell.ExitConfig, err)
 		}
-		a.warnOfUnsafeCopy(path, t)
+		a.warnOfUnconvertedRecipe(path, t)
 		for _, warning := range recipe.MisspeltKeyWarnings(t, profile.ValueKeys(t.Profile)) {
 			a.Notef("warning: %s", warning)
 		}
@@ -49,10 +49,10 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 	return err
 }
 
-// warnOfUnsafeCopy warns if the context t has the unsafe rules of an earlier release. t comes from the operator's
+// warnOfUnconvertedRecipe warns if the context t needs a conversion. t comes from the operator's
 // file at path.
-func (a *app) warnOfUnsafeCopy(path string, t shell.Target) {
-	warning := recipe.UnsafeCopyWarning(t)
+func (a *app) warnOfUnconvertedRecipe(path string, t shell.Target) {
+	warning := recipe.ConversionWarning(t)
 	if warning == "" {
 		return
 	}

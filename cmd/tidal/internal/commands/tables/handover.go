@@ -18,7 +18,7 @@ func (a *app) tablesHandoverCommand() *cli.Command {
 			"until --ttl has passed, or the new owner drains or stops.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "to", Usage: "the new owner, a `NODE`", DefaultText: "any other eligible node"},
-			&cli.StringFlag{Name: "ttl", Aliases: []string{"for"}, Usage: "`DURATION` for which the table stays on the new owner", Value: api.DefaultStay.String()}),
+			&cli.StringFlag{Name: "ttl", Usage: "`DURATION` for which the table stays on the new owner", Value: api.DefaultStay.String()}),
 		Action: a.tablesHandover,
 	}
 }

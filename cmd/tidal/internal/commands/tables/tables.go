@@ -47,7 +47,6 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name:      "show",
-				Aliases:   []string{"describe"},
 				Usage:     "show a table's owner, size and replicas",
 				UsageText: "tidal tables show NAME",
 				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
@@ -65,7 +64,6 @@ func Command(sh shell.App) *cli.Command {
 			a.tablesCheckCommand(),
 			{
 				Name:      "remove",
-				Aliases:   []string{"drop"},
 				Usage:     "remove a table with all of its rows",
 				UsageText: "tidal tables remove NAME [--yes]",
 				Flags:     append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/limited"
 	"tidal/node/unstable/files"
+	"tidal/node/usertext"
 	"tidal/tui"
 )
 
@@ -46,8 +46,8 @@ func (a *app) chooseTheme(given string) string {
 
 // savedTheme returns the saved theme with the path of its file. Release 0.7.0 saved it in the operator's file.
 func savedTheme(themePath, contextsPath string) (theme, source string) {
-	if text, err := limited.ReadFile(themePath, maxThemeFile); err == nil {
-		name := strings.TrimSpace(strings.TrimPrefix(string(text), shell.ByteOrderMark))
+	if text, err := usertext.ReadFile(themePath, maxThemeFile); err == nil {
+		name := strings.TrimSpace(string(text))
 		return strings.ToLower(name), themePath
 	}
 

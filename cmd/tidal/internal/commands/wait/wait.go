@@ -38,10 +38,9 @@ func Command(sh shell.App) *cli.Command {
 				},
 			},
 			{
-				Name:    "caught-up",
-				Aliases: []string{"level"},
-				Usage:   "wait until all voting replicas on the nodes have caught up, even on draining nodes",
-				Flags:   flags(),
+				Name:  "caught-up",
+				Usage: "wait until all voting replicas on the nodes have caught up, even on draining nodes",
+				Flags: flags(),
 				Action: func(c *cli.Context) error {
 					return a.wait(c, await.Condition{Name: "level", Missing: await.NotCaughtUp, Replicas: true})
 				},

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
 )
 
 // ChangeableFlags returns the names of the flags that Changes accepts.
@@ -45,7 +46,7 @@ func (f *Flags) changes(c *cli.Context, name string, former *shell.ClusterContex
 	var settings []shell.RecipeSetting
 	set := func(value string, path ...string) {
 		if value != "" {
-			settings = append(settings, shell.RecipeSetting{Path: path, Value: quote(value)})
+			settings = append(settings, shell.RecipeSetting{Path: path, Value: config.Quote(value)})
 		}
 	}
 
@@ -127,7 +128,7 @@ func (c Cluster) settingsThatTurnTLSOn(former *shell.ClusterContext) []shell.Rec
 
 	var settings []shell.RecipeSetting
 	if slices.Contains(ValueKeys(c.Profile), valueScheme) && values[valueScheme] == "" {
-		settings = append(settings, shell.RecipeSetting{Path: []string{"values", valueScheme}, Value: quote("https")})
+		settings = append(settings, shell.RecipeSetting{Path: []string{"values", valueScheme}, Value: config.Quote("https")})
 	}
 	if former.TLS == nil {
 		settings = append(settings, shell.RecipeSetting{Path: []string{"tls", "served"}, Value: "[" + quoteAll(c.tlsAddresses()) + "]"})

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 	"text/template"
-	"unicode"
 
+	"tidal/node/config"
 	"tidal/node/unstable/sshopts"
 	"tidal/node/unstable/systems"
 )
@@ -148,12 +148,10 @@ func Render(c Cluster) (string, error) {
 		return "", err
 	}
 
-	c.addToolValues(c.Values)
-
 	const layout = "recipe.tmpl"
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
-			"quote":         quote,
+			"quote":         config.Quote,
 			"quoteAll":      quoteAll,
 			"quoteList":     quoteList,
 			"tlsAddresses":  c.tlsAddresses,
@@ -214,30 +212,11 @@ func (c Cluster) peerAddresses() []string {
 	return []string{"{host}:{peer_port}"}
 }
 
-// quote returns a text as a TOML string.
-func quote(text string) string {
-	var out strings.Builder
-	out.WriteByte('"')
-	for _, r := range text {
-		switch {
-		case r == '"' || r == '\\':
-			out.WriteString(`\` + string(r))
-		case r == '\n':
-			out.WriteString(`\n`)
-		case !unicode.IsPrint(r):
-			fmt.Fprintf(&out, `\U%08X`, r)
-		default:
-			out.WriteRune(r)
-		}
-	}
-	return out.String() + `"`
-}
-
 // quoteAll returns texts as the content of a TOML array.
 func quoteAll(texts []string) string {
 	var quoted []string
 	for _, text := range texts {
-		quoted = append(quoted, quote(text))
+		quoted = append(quoted, config.Quote(text))
 	}
 	return strings.Join(quoted, ", ")
 }

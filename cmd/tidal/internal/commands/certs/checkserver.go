@@ -26,40 +26,7 @@ const (
 	verifyTimeout = 10 * time.Second // for one server
 )
 
-func (a *app) verifyCommand() *cli.Command {
-	opts := &checkOptions{}
-	return &cli.Command{
-		Name:      "verify",
-		Hidden:    true, // tidal certs check supersedes it
-		Usage:     "connect to a server and check the certificates of both sides",
-		UsageText: "tidal certs verify HOST[:PORT] [--ca FILE --cert FILE --key FILE | --cluster NAME] [--node ID]",
-		Description: "Names the side that is at fault, and the fix. The exit code is 4 if the server does not answer, and 5 if\n" +
-			"a check fails. To test a connection between nodes, pass a node's certificate.",
-		Flags: []cli.Flag{
-			&cli.StringFlag{
-				Name:        flagCluster,
-				Usage:       "use the certificates of the context `NAME`",
-				DefaultText: "TIDAL_CLUSTER, or the current context",
-			},
-			&cli.StringFlag{Name: flagCA, Usage: "`FILE` of trusted authorities, instead of a context"},
-			&cli.StringFlag{Name: flagCert, Usage: "`FILE` of the client certificate, with --ca"},
-			&cli.StringFlag{Name: flagKey, Usage: "`FILE` of the client's private key, with --ca"},
-			&cli.StringFlag{Name: flagNode, Usage: "`ID` of the node that should answer", Destination: &opts.node},
-			shell.OutputFlag(),
-		},
-		Action: func(c *cli.Context) error { return a.verify(c, opts) },
-	}
-}
-
-func (a *app) verify(c *cli.Context, opts *checkOptions) error {
-	args, err := shell.Args(c, "HOST[:PORT]")
-	if err != nil {
-		return err
-	}
-	return a.examineServer(c, opts, args[0])
-}
-
-// checkServer is certs check with --server.
+// checkServer is certs check with --server. It prints each step of a connection to that server.
 func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	if !c.IsSet(flagServer) {
 		return shell.Usagef("certs check: --node goes with --server")
@@ -67,16 +34,12 @@ func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	if c.NArg() > 0 || c.IsSet(flagName) || c.IsSet(flagEndpoint) {
 		return shell.Usagef("certs check: --server takes neither files nor --name or --endpoint")
 	}
-	return a.examineServer(c, opts, opts.server)
-}
 
-// examineServer prints each step of a connection to a server.
-func (a *app) examineServer(c *cli.Context, opts *checkOptions, server string) error {
-	address, err := serverAddress(server)
+	address, err := serverAddress(opts.server)
 	if err != nil {
 		return err
 	}
-	if err = checkVerify(c, opts); err != nil {
+	if err = checkServerFlags(c, opts); err != nil {
 		return err
 	}
 
@@ -116,16 +79,16 @@ func (a *app) examineServer(c *cli.Context, opts *checkOptions, server string) e
 	return nil
 }
 
-// checkVerify refuses conflicting flags.
-func checkVerify(c *cli.Context, opts *checkOptions) error {
+// checkServerFlags refuses conflicting flags.
+func checkServerFlags(c *cli.Context, opts *checkOptions) error {
 	own := c.IsSet(flagCert) || c.IsSet(flagKey)
 	switch {
 	case c.IsSet(flagCluster) && (own || c.IsSet(flagCA)):
-		return shell.Usagef("certs %s: --cluster cannot be combined with --ca, --cert or --key", c.Command.Name)
+		return shell.Usagef("certs check: --cluster cannot be combined with --ca, --cert or --key")
 	case c.IsSet(flagDir) && (own || c.IsSet(flagCA) || c.IsSet(flagCluster)):
-		return shell.Usagef("certs %s: --dir cannot be combined with --cluster, --ca, --cert or --key", c.Command.Name)
+		return shell.Usagef("certs check: --dir cannot be combined with --cluster, --ca, --cert or --key")
 	case own && !c.IsSet(flagCA):
-		return shell.Usagef("certs %s: --cert and --key go with --ca", c.Command.Name)
+		return shell.Usagef("certs check: --cert and --key go with --ca")
 	}
 	if node := opts.node; node != "" {
 		return shell.WithCode(shell.ExitUsage, api.CheckNode(node))
