@@ -124,10 +124,15 @@ type accountDetail struct {
 	Mappings map[string][]struct{} `json:"mappings"`
 }
 
-// raftGroups is the page /raftz, which has the group of JetStream's metadata under its account and its name.
-type raftGroups map[string]map[string]struct {
+// raftGroups is the page /raftz, which has groups under their account and their name. Without an account in the query,
+// it has the group of JetStream's metadata.
+type raftGroups map[string]map[string]raftGroup
+
+type raftGroup struct {
 	Committed uint64 `json:"committed"`
 	Applied   uint64 `json:"applied"`
+	// Log is kept as a stream, whose sequences are the indexes of the entries.
+	Log streamState `json:"wal"`
 }
 
 // unapplied returns the number of entries that are committed, and that the server has not applied yet.
@@ -152,6 +157,9 @@ type jetStreamInfo struct {
 		MaxMemory   int64  `json:"max_memory"`
 		MaxStorage  int64  `json:"max_storage"`
 	} `json:"config"`
+	API struct {
+		Level int64 `json:"level"`
+	} `json:"api"`
 	Now         time.Time     `json:"now"`
 	UsedMemory  int64         `json:"memory"`
 	UsedStorage int64         `json:"storage"`
@@ -182,6 +190,7 @@ type streamState struct {
 	FirstSequence uint64    `json:"first_seq"`
 	FirstTime     time.Time `json:"first_ts"`
 	LastSequence  uint64    `json:"last_seq"`
+	LastTime      time.Time `json:"last_ts"`
 }
 
 type streamConfig struct {
@@ -194,12 +203,24 @@ type streamConfig struct {
 	MaxBytes              int64         `json:"max_bytes"`
 	MaxAge                time.Duration `json:"max_age"`
 	AllowsMessageTTL      bool          `json:"allow_msg_ttl"`
+	AllowsRollups         bool          `json:"allow_rollup_hdrs"`
+	Metadata              assetMetadata `json:"metadata"`
 }
 
 // removesMessages reports whether a message may leave the stream without a client's request.
 func (c *streamConfig) removesMessages() bool {
 	hasLimit := c.MaxMessages > 0 || c.MaxMessagesPerSubject > 0 || c.MaxBytes > 0 || c.MaxAge > 0
 	return hasLimit || c.Retention != "limits"
+}
+
+// dropsMessages also counts the features with which a publisher removes earlier messages, as a store of objects does.
+func (c *streamConfig) dropsMessages() bool {
+	return c.removesMessages() || c.AllowsMessageTTL || c.AllowsRollups
+}
+
+// assetMetadata is what the server itself notes in the settings of a stream or a consumer, since NATS 2.11.
+type assetMetadata struct {
+	NeededAPILevel string `json:"_nats.req.level"`
 }
 
 type consumerInfo struct {
@@ -223,6 +244,7 @@ type consumerConfig struct {
 	IsInMemory        bool          `json:"mem_storage"`
 	Replicas          int           `json:"num_replicas"` // It is 0 if the consumer follows its stream.
 	InactiveThreshold time.Duration `json:"inactive_threshold"`
+	Metadata          assetMetadata `json:"metadata"`
 }
 
 // longestEphemeralLife is the idle time up to which a consumer is not expected to outlast its client. It

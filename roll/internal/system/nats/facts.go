@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"tidal/roll/internal/facts"
@@ -29,6 +30,7 @@ const (
 	factOutboundGateway  = "the gateway to the cluster "
 	factInboundGateway   = "the gateway from the cluster "
 	factAcceptedLeaf     = "the leaf node "
+	factAPILevel         = "the level of JetStream's API that its streams and consumers need"
 	factJetStreamAccount = "JetStream for the account "
 )
 
@@ -181,4 +183,19 @@ func (g *group) fact() facts.Fact {
 		fact.Level = facts.LevelOf(g.replicas[0].position)
 	}
 	return fact
+}
+
+// addNeededAPILevel prepares for a return to an older version. That keeps the streams which it does not understand
+// offline, and calls itself healthy all the same, so they would seem to be deleted.
+func addNeededAPILevel(set *facts.Set, groups []*group) {
+	var highest int64
+	for _, g := range groups {
+		text := cmp.Or(g.consumerConfig.Metadata.NeededAPILevel, g.streamConfig.Metadata.NeededAPILevel)
+		level, _ := strconv.ParseInt(text, 10, 64) // A group without a level needs none.
+		highest = max(highest, level)
+	}
+
+	if highest > 0 {
+		set.AddLevel(kindStreams, factAPILevel, highest)
+	}
 }

@@ -121,6 +121,7 @@ func TestUsersAreReportedAsNotComparedIfClientsLogIn(t *testing.T) {
 	systemtest.Match(t, "with a login", set.WhyUnread("users"), "NATS does not list them.*")
 
 	recording.Edit(t, varzOfA, `"auth_required": true`, `"x": 0`)
+	setRaftLogs(recording, "{}", "S-R3F-abc", "{}")
 	if unread := replay(recording).Facts(t.Context(), "a").Unread; len(unread) > 0 {
 		t.Errorf("without a login, something is not compared: %v", unread)
 	}

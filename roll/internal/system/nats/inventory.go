@@ -46,8 +46,13 @@ func (c *cluster) Facts(ctx context.Context, id string) facts.Set {
 		set.AddUnread(kindStreams, err)
 		return set
 	}
-	for _, g := range own.lastingGroups() {
+	c.addStore(ctx, &set, own)
+
+	groups := own.lastingGroups()
+	addNeededAPILevel(&set, groups)
+	for _, g := range groups {
 		set.Facts = append(set.Facts, g.fact())
+		c.addMessages(&set, g)
 		c.creations.first(id, g)
 	}
 	return set

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -35,14 +36,25 @@ func (c *cluster) Unexplained(ctx context.Context, id string, missing []facts.Mi
 	trustsRemovals := own.canVouchForRemovals()
 
 	isExplained := func(lost facts.Missing) bool {
-		if lost.Kind != kindStreams {
+		switch {
+		case lost.Kind == kindStore:
+			return false
+		case lost.Kind != kindStreams:
 			return c.history.WasRemovedEverywhere(lost.Fact, others) || c.hasMovedOrLeft(lost.Fact, all, others) || own.mayLoadLater(lost.Fact)
+		case lost.Name == factAPILevel:
+			return own.jetStream.Value.API.Level >= lost.Level
 		}
 
-		present := groups[lost.Name]
+		stream, isAboutMessages := streamOfMessages(lost.Fact)
+		present := groups[cmp.Or(stream, lost.Name)]
 		if present == nil || c.wasCreatedAnew(id, present) {
-			return trustsRemovals
+			return trustsRemovals || isAboutMessages // The stream's own fact names that loss.
 		}
+		if isAboutMessages {
+			isLost := !present.hasKeptMessages(lost.Fact, own.info.Value.Start)
+			return !c.losses.hasEverShown(own.info.Value.ID, lost.Name, isLost)
+		}
+
 		hasNoLevelAnyMore := !present.isStream() && present.memberCount() > 1
 		return present.fact().Level >= lost.Level || hasNoLevelAnyMore
 	}

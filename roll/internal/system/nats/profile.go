@@ -74,6 +74,8 @@ type cluster struct {
 
 	history   system.FactHistory
 	creations creationTimes
+	losses    lossMemory
+	stores    storeHistory
 }
 
 func open(recipe system.Recipe) system.Cluster {

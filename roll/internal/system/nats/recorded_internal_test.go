@@ -31,7 +31,12 @@ func replay(recording *systemtest.Recording) system.Cluster {
 		}
 	}
 
-	fetch := func(_ context.Context, address string) ([]byte, error) { return recording.Ask(address, nil) }
+	fetch := func(_ context.Context, address string) ([]byte, error) {
+		if _, isRecorded := recording.Answers[address]; !isRecorded && strings.Contains(address, "/raftz?acc=") {
+			return []byte("{}"), nil // Most recordings leave out the logs of the streams.
+		}
+		return recording.Ask(address, nil)
+	}
 	return &cluster{recipe: system.Recipe{Nodes: recording.Nodes, Timeout: time.Minute}, fetch: fetch, logIn: acceptLogin}
 }
 
@@ -78,7 +83,8 @@ func prune(tree any) {
 		addr cluster_port tls_required start created errors auth_required connect_urls system_account ip
 		port leaf remotes mqtt websocket no_tls sync_always outbound_gateways inbound_gateways west leafs account is_spoke
 		accounts account_detail account_name imports invalid mappings old
-		max_payload max_memory max_storage memory now bytes first_seq first_ts ack_floor stream_seq retention max_age allow_msg_ttl`)
+		max_payload max_memory max_storage memory now bytes first_seq first_ts ack_floor stream_seq retention max_age allow_msg_ttl
+		wal last_ts allow_rollup_hdrs metadata _nats.req.level api level`)
 
 	switch branch := tree.(type) {
 	case []any:

@@ -1,6 +1,8 @@
 package valkey
 
 import (
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -13,23 +15,63 @@ type aclUser struct {
 	isEnabled       bool
 	needsNoPassword bool
 	passwordHashes  []string
-	// selectors has the user's own rules first, and then each group of rules in parentheses. A command may run if one
-	// selector allows it.
+	// selectors has the user's own rules first, and then each group of rules in parentheses, and then those of its roles. A
+	// command may run if one selector allows it.
 	selectors []selector
+	// unknownWords may restrict the user in a way that tidal cannot compare.
+	unknownWords []string
 }
 
 // selector is a list of rules such as "~orders:*", "&news", "-@all" and "+get".
 type selector []string
 
 // parseUsers reads lines such as "user app on #5e88… ~orders:* resetchannels -@all +get (~log:* -@all +xadd)".
-func parseUsers(text string) []aclUser {
-	var users []aclUser
+// Since Valkey 9.2, a line may also describe a role, and that of a user may end with "role=reader,writer".
+func parseUsers(text string) (users []aclUser, unknownWords []string) {
+	roles := map[string]aclUser{}
+	var rolesOfUsers [][]string
 	for line := range strings.Lines(text) {
-		if words := strings.Fields(line); len(words) >= 2 && words[0] == "user" {
-			users = append(users, parseUser(words[1], words[2:]))
+		words := strings.Fields(line)
+		switch {
+		case len(words) == 0:
+		case len(words) > 1 && words[0] == "role":
+			roles[words[1]] = parseUser(words[1], words[2:])
+		case len(words) > 1 && words[0] == "user":
+			rules, roleNames := cutRoles(words[2:])
+			users = append(users, parseUser(words[1], rules))
+			rolesOfUsers = append(rolesOfUsers, roleNames)
+		default:
+			unknownWords = append(unknownWords, words[0])
 		}
 	}
-	return users
+
+	for i := range users {
+		for _, name := range rolesOfUsers[i] {
+			users[i].selectors = append(users[i].selectors, roles[name].selectors...)
+			unknownWords = append(unknownWords, roles[name].unknownWords...)
+		}
+		unknownWords = append(unknownWords, users[i].unknownWords...)
+	}
+	return users, unknownWords
+}
+
+// cutRoles separates the rules of a user from the names of its roles.
+func cutRoles(words []string) (rules, roleNames []string) {
+	last := len(words) - 1
+	if last < 0 || !strings.HasPrefix(words[last], "role=") {
+		return words, nil
+	}
+	return words[:last], strings.Split(strings.TrimPrefix(words[last], "role="), ",")
+}
+
+// errUnknownWords names only the letters with which each word begins, because the rest could be a secret.
+func errUnknownWords(words []string) error {
+	var beginnings []string
+	for _, word := range words {
+		beginnings = append(beginnings, fmt.Sprintf("%q", regexp.MustCompile(`^(?:[a-z-]{1,30}|.?)`).FindString(word)))
+	}
+	slices.Sort(beginnings)
+	return fmt.Errorf("ACL LIST has words that tidal does not know: %s", strings.Join(slices.Compact(beginnings), ", "))
 }
 
 func parseUser(name string, words []string) aclUser {
@@ -56,6 +98,8 @@ func parseUser(name string, words []string) aclUser {
 			user.passwordHashes = append(user.passwordHashes, word)
 		case isCommandRule(word), isPatternRule(word), strings.HasPrefix(word, "db="), word == "resetdbs":
 			user.selectors[current] = append(user.selectors[current], word)
+		case !slices.Contains([]string{"off", "resetchannels", "alldbs", "sanitize-payload", "skip-sanitize-payload"}, word):
+			user.unknownWords = append(user.unknownWords, word)
 		}
 	}
 	return user

@@ -57,6 +57,8 @@ type canaryKey struct {
 	mu struct {
 		sync.Mutex
 		lastServer system.Node // the node that has last served the key
+		// checkedServer is the id of the server that clients were last found to reach, or "".
+		checkedServer string
 		// writtenAt is a time by which this roll had written the key. It is zero before the first write.
 		writtenAt time.Time
 	}
@@ -76,8 +78,13 @@ func (c *canary) Attempt(ctx context.Context, _ uint64) error {
 	var writing sync.WaitGroup
 	for i, key := range keys {
 		writing.Go(func() {
-			if writeErr := c.raise(ctx, key); writeErr != nil {
-				failures[i] = fmt.Errorf("shard %s: %w", key.shard, explain(ctx, writeErr))
+			failure := explain(ctx, c.raise(ctx, key))
+			if failure == nil {
+				failure = c.checkClientsReachServer(ctx, key)
+			}
+			if failure != nil {
+				key.setCheckedServer("")
+				failures[i] = fmt.Errorf("shard %s: %w", key.shard, failure)
 			}
 		})
 	}
@@ -91,6 +98,22 @@ func (c *canary) Attempt(ctx context.Context, _ uint64) error {
 		c.mu.progress.RenewedAt = time.Now()
 	}
 	return err
+}
+
+// checkClientsReachServer fails if the server of a key has answered only because the canary knows its address from the
+// recipe. It looks once after each change of the server and each failure, so that it adds no load in between.
+func (c *canary) checkClientsReachServer(ctx context.Context, key *canaryKey) error {
+	server := key.lastServer()
+	isListed := slices.ContainsFunc(c.cluster.recipe.Nodes, func(listed system.Node) bool { return listed.ID == server.ID })
+	if !isListed || key.checkedServer() == server.ID {
+		return nil
+	}
+
+	if err := c.cluster.checkAddressOf(ctx, c.cluster.observeNode(ctx, server)); err != nil {
+		return fmt.Errorf("%s serves it, but %w", server.ID, err)
+	}
+	key.setCheckedServer(server.ID)
+	return nil
 }
 
 // keys returns one key for each shard. It chooses them at its first success.
@@ -308,4 +331,16 @@ func (k *canaryKey) setLastServer(server system.Node) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mu.lastServer = server
+}
+
+func (k *canaryKey) checkedServer() string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.mu.checkedServer
+}
+
+func (k *canaryKey) setCheckedServer(id string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mu.checkedServer = id
 }

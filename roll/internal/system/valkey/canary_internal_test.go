@@ -1,6 +1,7 @@
 package valkey
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ type fakeNode struct {
 	mu          sync.Mutex
 	counter     int
 	evictedKeys int
+	address     string // the one that it announces, or ""
 	refusal     string // the error with which it answers INCR, or ""
 }
 
@@ -45,7 +47,7 @@ func (n *fakeNode) answer(words []string) string {
 	case command == commandInfo:
 		text = fmt.Sprintf("server_mode:cluster\r\nrun_id:1\r\nevicted_keys:%d\r\n", n.evictedKeys)
 	case command == commandNodes:
-		text = "1 :0@0 myself,master - 0 0 1 connected 0-16383\n"
+		text = "1 " + cmp.Or(n.address, ":0") + "@0 myself,master - 0 0 1 connected 0-16383\n"
 	}
 	return fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)
 }

@@ -26,6 +26,7 @@ const (
 	commandInfo        = "INFO"
 	commandClusterInfo = "CLUSTER INFO"
 	commandNodes       = "CLUSTER NODES"
+	commandSlots       = "CLUSTER SLOTS"
 	commandBusTLS      = "CONFIG GET tls-cluster"
 	commandSettings    = "CONFIG GET save shutdown-on-sigterm dir min-replicas-to-write"
 )
@@ -34,6 +35,8 @@ const (
 type queries interface {
 	// ask sends some commands over one connection, and returns one reading for each.
 	ask(ctx context.Context, node system.Node, commands ...string) []system.Reading[string]
+	// askAt sends a command to another address of a node than that in the recipe.
+	askAt(ctx context.Context, node system.Node, address, command string) system.Reading[string]
 	// resolve returns the IP addresses of a host.
 	resolve(ctx context.Context, host string) ([]string, error)
 }
@@ -59,6 +62,19 @@ func (c *client) ask(ctx context.Context, node system.Node, commands ...string) 
 		}
 	}
 	return answers
+}
+
+// askAt does not log in, because the address may lead to a stranger, who must not get the password.
+func (c *client) askAt(ctx context.Context, node system.Node, address, command string) system.Reading[string] {
+	stream, err := c.dial(ctx, address, node)
+	if err != nil {
+		return system.Read("", system.PlainCause(ctx, err))
+	}
+	connection := redis.NewConn(stream, 0, 0)
+	defer func() { _ = connection.Close() }() // The command has had its answer by then.
+
+	text, err := send(ctx, connection, strings.Fields(command)...)
+	return system.Read(text, explain(ctx, err))
 }
 
 func (c *client) resolve(ctx context.Context, host string) ([]string, error) {
@@ -106,6 +122,7 @@ func (c *client) dial(ctx context.Context, address string, node system.Node) (ne
 		config = transport.TLSClientConfig.Clone()
 	}
 	config.NextProtos = nil
+	config.ServerName = cmp.Or(config.ServerName, node.Values["host"]) // The node has the same certificate at each address.
 
 	// Valkey and valkey-cli compare no names, so many clusters have one certificate for all nodes.
 	if node.Values[valueVerifyHost] == "false" {
@@ -139,6 +156,9 @@ func send(ctx context.Context, connection redis.Conn, words ...string) (string, 
 	case []byte:
 		return string(value), nil
 	case []any:
+		if strings.Join(words, " ") == commandSlots {
+			return endpointsOfPrimaries(value)
+		}
 		if words[0] != "CONFIG" {
 			lines, linesErr := redis.Strings(value, nil)
 			return strings.Join(lines, "\r\n"), linesErr
@@ -152,6 +172,29 @@ func send(ctx context.Context, connection redis.Conn, words ...string) (string, 
 		return text.String(), pairsErr
 	}
 	return fmt.Sprint(reply), nil
+}
+
+// endpointsOfPrimaries returns a line for each range in an answer to CLUSTER SLOTS, with the host of its primary.
+func endpointsOfPrimaries(ranges []any) (string, error) {
+	var hosts []string
+	for _, slots := range ranges {
+		var first, last int
+		var primary []any
+		var host string
+
+		parts, err := redis.Values(slots, nil)
+		if err == nil {
+			_, err = redis.Scan(parts, &first, &last, &primary)
+		}
+		if err == nil {
+			_, err = redis.Scan(primary, &host)
+		}
+		if err != nil {
+			return "", err
+		}
+		hosts = append(hosts, host)
+	}
+	return strings.Join(hosts, "\r\n"), nil
 }
 
 // isRefusal reports whether Valkey has answered with an error that begins with prefix.

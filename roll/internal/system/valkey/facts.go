@@ -23,11 +23,12 @@ const (
 
 // The features are the settings that INFO shows, so they are compared even where CONFIG is forbidden.
 const (
-	kindData     = "keys and functions"
-	kindFeatures = "features"
-	kindUsers    = "users"
-	kindSettings = "settings"
-	kindLinks    = "links to peers"
+	kindData         = "keys and functions"
+	kindFeatures     = "features"
+	kindUsers        = "users"
+	kindUnknownRules = "further rules of users"
+	kindSettings     = "settings"
+	kindLinks        = "links to peers"
 	// The id is in the Secret of its fact. In the name, it would keep --accept-loss from covering the other nodes.
 	kindID = "node ids"
 )
@@ -49,7 +50,9 @@ const (
 type inventory struct {
 	*node
 
-	users        system.Reading[[]aclUser]
+	users system.Reading[[]aclUser]
+	// unknownWords are those in the list of users that tidal cannot compare.
+	unknownWords []string
 	keptSettings system.Reading[fields]
 }
 
@@ -112,7 +115,8 @@ func (c *cluster) completeInventory(ctx context.Context, n *node) *inventory {
 
 	answers := c.queries.ask(ctx, n.Node, commandUsers, commandKeptSettings)
 	users, settings := answers[0], answers[1]
-	found.users = system.Read(parseUsers(users.Value), explainUnread(users.Err, "ACL LIST", "+acl|list"))
+	found.users.Value, found.unknownWords = parseUsers(users.Value)
+	found.users.Err = explainUnread(users.Err, "ACL LIST", "+acl|list")
 	found.keptSettings = system.Read(parseFields(settings.Value), explainUnread(settings.Err, "CONFIG GET", "+config|get"))
 	return found
 }
@@ -229,6 +233,10 @@ func (v *inventory) addUsers(set *facts.Set) {
 	if v.users.Err != nil {
 		set.AddUnread(kindUsers, v.users.Err)
 		return
+	}
+
+	if len(v.unknownWords) > 0 {
+		set.AddUnread(kindUnknownRules, errUnknownWords(v.unknownWords))
 	}
 
 	enabled := slices.DeleteFunc(slices.Clone(v.users.Value), func(user aclUser) bool { return !user.isEnabled })

@@ -66,6 +66,53 @@ func TestLossesAfterARestart(t *testing.T) {
 	}
 }
 
+// The lines are in the form of Valkey 9.2.
+func TestRightsFromRolesAreCompared(t *testing.T) {
+	withRoles := func() *systemtest.Recording {
+		recording := systemtest.Load(t, "9.1.0/with-users")
+		recording.Edit(t, "ACL LIST", `"user former`, `"role reader ~* resetchannels -@all +get", `+
+			`"role writer ~cart:* resetchannels -@all +set (~audit resetchannels -@all +xadd)", `+
+			`"user shop on nopass resetchannels -@all (~own resetchannels -@all +get) role=reader,writer", $0`)
+		return recording
+	}
+
+	for name, c := range map[string]struct{ pattern, replacement, want string }{
+		"a role is weaker":           {` \+set`, "", `rights of the user shop: ~cart:\* -@all \+set`},
+		"a role has lost a selector": {` \(~audit[^)]*\)`, "", `rights of the user shop: ~audit -@all \+xadd`},
+		"the user has lost a role":   {"role=reader,", "role=", `rights of the user shop: ~\* -@all \+get`},
+		"a role is wider":            {`\+set`, "+set +del", ""},
+		"a role has another name":    {"writer", "author", ""},
+	} {
+		restarted := withRoles()
+		edit := func(recording *systemtest.Recording) { recording.Edit(t, "^d ACL LIST", c.pattern, c.replacement) }
+		systemtest.Match(t, name, systemtest.Losses(t, replay(restarted), "d", func() { edit(restarted) }), c.want)
+
+		unequal := withRoles()
+		edit(unequal)
+		want := "yes"
+		if c.want != "" {
+			want = "no: no replica can take over from a: d lacks " + c.want
+		}
+		systemtest.Match(t, name, systemtest.Verdict(t, replay(unequal), stopOf("a")), want)
+	}
+}
+
+func TestUnknownWordInTheListOfUsersIsNotCompared(t *testing.T) {
+	for _, version := range recordedVersions {
+		recording := systemtest.Load(t, version+"/with-users")
+		if unread := replay(recording).Facts(t.Context(), "d").Unread; len(unread) > 0 {
+			t.Errorf("%s: %v", version, unread)
+		}
+
+		recording.Edit(t, "ACL LIST", `"user app on`, `"group ops ~*", $0 token=secret`)
+		set := replay(recording).Facts(t.Context(), "d")
+		systemtest.Match(t, version, set.WhyUnread(kindUnknownRules), `ACL LIST has words that tidal does not know: "group", "token"`)
+
+		effects, err := replay(recording).MayStop(t.Context(), stopOf("a"))
+		systemtest.Match(t, version, fmt.Sprint(effects.Unchecked, err), `.*all rules of its primary's users ACL LIST has words .*<nil>`)
+	}
+}
+
 func TestCanaryTellsDeletedKeysFromLostOnes(t *testing.T) {
 	const lostKeys = "keys of shard 0-5460 .*"
 	for name, c := range map[string]struct {
@@ -140,8 +187,10 @@ func TestNoNameOfAFactHasAPassword(t *testing.T) {
 
 func FuzzUsersOfValkey(f *testing.F) {
 	f.Add("user app on #1 ~a:* %W~b) &c db=0,1 -@all +@read +config|get (%R~log:* -@all +xrange)")
+	f.Add("role r ~a:* -@all +get (~b +set)\nuser app on -@all (~c +get) role=r,missing")
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, user := range parseUsers(text) {
+		users, _ := parseUsers(text)
+		for _, user := range users {
 			for _, rules := range user.selectors {
 				if !rules.covers(rules, func(category string) []string { return []string{category} }) {
 					t.Errorf("%q does not cover itself", rules)

@@ -32,6 +32,7 @@ func TestFailoverThatDoesNotHappenIsNoHandover(t *testing.T) {
 
 	successor := replayed.recipe.Node("d")
 	successor.Values["host"], successor.Values["port"], _ = net.SplitHostPort(listener.Addr().String())
+	successor.Values[valueVerifyAddress] = "false" // The recording announces its former address.
 
 	// The second attempt must wait, and so does not miss the listener.
 	for range 2 {

@@ -14,6 +14,7 @@ import (
 func (c *cluster) observe(ctx context.Context, q *system.Question) *snapshot {
 	s := c.observeNodes(ctx, c.recipe.Nodes)
 	c.identifySilentNodes(ctx, s)
+	c.checkAddresses(ctx, s)
 
 	var asking sync.WaitGroup
 	for _, n := range s.nodes {

@@ -18,8 +18,9 @@ import (
 
 // These are the keys of a recipe's values that have more than one reader.
 const (
-	valueUser       = "user"
-	valueVerifyHost = "verify_host"
+	valueUser          = "user"
+	valueVerifyHost    = "verify_host"
+	valueVerifyAddress = "verify_address"
 )
 
 // Under load, a healthy replica is a little behind at most moments. So tidal looks several times, until
@@ -32,7 +33,7 @@ const (
 // Profile returns the profile for Valkey Cluster.
 func Profile() system.Profile {
 	return system.Profile{
-		Values:      map[string]string{"port": systems.ValkeyClientPort, valueUser: "", valueVerifyHost: "true"},
+		Values:      map[string]string{"port": systems.ValkeyClientPort, valueUser: "", valueVerifyHost: "true", valueVerifyAddress: "true"},
 		CheckValues: checkValues,
 		// The shards decide what may stop, and no count of all nodes says anything about them.
 		Quorum:   1,
@@ -56,7 +57,7 @@ func checkValues(values map[string]string) error {
 	if port, err := strconv.ParseUint(values["port"], 10, 16); err != nil || port == 0 {
 		return fmt.Errorf("port is %q: want 1 to 65535", values["port"])
 	}
-	return system.CheckBoolean(valueVerifyHost, values)
+	return cmp.Or(system.CheckBoolean(valueVerifyHost, values), system.CheckBoolean(valueVerifyAddress, values))
 }
 
 // cluster implements system.Cluster.
@@ -83,6 +84,7 @@ type cluster struct {
 		nodesByID map[string]system.Node
 		// formerPrimaries has the id of the primary from which each successor has taken over, by the successor's id.
 		formerPrimaries map[string]string
+		vantage         vantage
 	}
 
 	// runningCanary is nil unless a canary has begun.
@@ -104,6 +106,8 @@ func open(recipe system.Recipe) system.Cluster {
 // State implements system.Cluster.
 func (c *cluster) State(ctx context.Context, id string) system.State {
 	n := c.observeNode(ctx, c.recipe.Node(id))
+	n.wrongAddress = c.checkAddressOf(ctx, n)
+
 	state := n.state()
 	if state.Down != nil || !n.isReplica() {
 		return state

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"flag"
+	"net"
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -61,6 +63,16 @@ func (q recordedQueries) ask(ctx context.Context, node system.Node, commands ...
 	return answers
 }
 
+// askAt answers as the node does that has the address in the recording.
+func (q recordedQueries) askAt(ctx context.Context, _ system.Node, address, command string) system.Reading[string] {
+	for _, listed := range q.recording.Nodes {
+		if net.JoinHostPort(listed.Values["host"], listed.Values["port"]) == address {
+			return q.ask(ctx, listed, command)[0]
+		}
+	}
+	return system.Read("", error(syscall.ECONNREFUSED))
+}
+
 // resolve needs no recording, because the recorded nodes have IP addresses.
 func (recordedQueries) resolve(_ context.Context, host string) ([]string, error) {
 	return []string{host}, nil
@@ -73,6 +85,7 @@ func withoutUnreadLines(command, text string) []string {
 	}
 	const kept = `\w+_mode|\w+_version|run_id|listener\d|\w*loading|\w+_repl_offset|master_replid|master_link_status|min_slaves\w+|aof_enabled|` +
 		`\w+_status|paused_actions|maxmemory|used_memory|mem_not_counted_for_evict|mem_cluster_slot_\w+|blocked_clients|db\d+|cluster_state|` +
+		`cluster_slot_migration_active_tasks|` +
 		`maxmemory_policy|evicted_keys|master_replid2|number_of_functions|module|sync_full|sync_partial_ok|` +
 		`rdb_last_load_keys_loaded|uptime_in_seconds|master_link_down_since_seconds`
 	return regexp.MustCompile(`(?m)^(`+kept+`):[^\r\n]*`).FindAllString(text, -1)

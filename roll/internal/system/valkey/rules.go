@@ -156,6 +156,10 @@ func (s *snapshot) checkOtherNodes(q *system.Question) error {
 // hintAboutUnreadyNode does not advise to bring a silent primary back, because its replicas would copy it even if it
 // came back empty.
 func (s *snapshot) hintAboutUnreadyNode(q *system.Question, n *node) string {
+	if n.wrongAddress != nil {
+		return wrongAddressHint
+	}
+
 	own := s.entryOf(n)
 	isSilentPrimary := !n.answers() && own != nil && own.holdsSlots()
 	if isSilentPrimary && s.replicaWithKeys(own) != nil {

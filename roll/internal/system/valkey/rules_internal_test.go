@@ -63,6 +63,14 @@ func TestRulesOnRecordedClusters(t *testing.T) {
 	}
 }
 
+func TestMigrationOfRedisBlocksTheFailover(t *testing.T) {
+	recording := systemtest.Load(t, "9.1.0/healthy")
+	recording.Edit(t, "^a CLUSTER INFO", `"cluster_state:ok"`, `$0, "cluster_slot_migration_active_tasks:1"`)
+
+	systemtest.Match(t, "a", systemtest.Verdict(t, replay(recording), stopOf("a")), "no: a slot is moving to or from a")
+	systemtest.Match(t, "b", systemtest.Verdict(t, replay(recording), stopOf("b")), "yes")
+}
+
 func TestStateOfRecordedNodes(t *testing.T) {
 	const unsupported = "down: only Valkey Cluster is supported.*"
 	for _, version := range recordedVersions {

@@ -101,7 +101,9 @@ func (s *snapshot) checkNoSlotMoves(primary *node) error {
 
 	// An atomic migration of Valkey 9 shows in no list of nodes. But its connection takes memory on both sides.
 	migratesAtomically := primary.info.number("mem_cluster_slot_import")+primary.info.number("mem_cluster_slot_export") > 0
-	if migratesAtomically || slices.ContainsFunc(s.nodes, movesSlots) {
+	// Redis counts its own kind since 8.4, and a failover would cancel them.
+	hasMigrationTasks := primary.clusterInfo.number("cluster_slot_migration_active_tasks") > 0
+	if migratesAtomically || hasMigrationTasks || slices.ContainsFunc(s.nodes, movesSlots) {
 		return system.Refuse("a slot is moving to or from "+primary.ID,
 			"wait until the resharding has finished; `valkey-cli --cluster fix` closes one that was interrupted")
 	}

@@ -42,6 +42,8 @@ type node struct {
 	modules     []string
 	clusterInfo fields
 	entries     []entry
+	// wrongAddress is a *wrongAddressError, or nil.
+	wrongAddress error
 	// settings is empty unless snapshot.needsSettingsOf asks for it.
 	settings system.Reading[fields]
 	// folder is nil unless the node is a primary that stops without a successor.
@@ -117,7 +119,7 @@ func (n *node) fault() error {
 	case n.myself().holdsSlots() && n.info["min_slaves_good_slaves"] == "0":
 		return errors.New("it takes no writes, because min-replicas-to-write finds no replica")
 	}
-	return nil
+	return n.wrongAddress
 }
 
 func (n *node) isReady() bool { return n.fault() == nil }

@@ -86,6 +86,13 @@ func (c *cluster) fitnessOf(ctx context.Context, q *system.Question, s *snapshot
 	found.noteUnread("whether the successor has the users of its primary", cmp.Or(ofPrimary.users.Err, ofReplica.users.Err))
 	found.noteUnread("whether the successor has the settings of its primary, and room on its disk", cmp.Or(ofPrimary.keptSettings.Err, ofReplica.keptSettings.Err))
 
+	if words := slices.Concat(ofPrimary.unknownWords, ofReplica.unknownWords); len(words) > 0 {
+		found.unread = append(found.unread, system.Unchecked{Question: "whether the successor has all rules of its primary's users", Why: errUnknownWords(words)})
+	}
+	if c.currentVantage() == vantageOutside {
+		found.unread = append(found.unread, system.Unchecked{Question: "whether clients can reach the successor", Why: errOutsideNetwork})
+	}
+
 	found.lacksFunctions = replica.info.number("number_of_functions") < primary.info.number("number_of_functions")
 
 	// A roll that gives a shard back to its former primary restores what clients had before.
@@ -140,6 +147,9 @@ func (c *cluster) lackedFacts(ctx context.Context, replica, primary *inventory) 
 func hintAboutSuccessor(replica *node, obstacle error) string {
 	if older, isAboutVersions := errors.AsType[*olderFollowerError](obstacle); isAboutVersions {
 		return older.hint()
+	}
+	if _, isWrongAddress := errors.AsType[*wrongAddressError](obstacle); isWrongAddress {
+		return wrongAddressHint
 	}
 	if errors.Is(obstacle, errFullDisk) {
 		return "make room on the disk of " + replica.ID

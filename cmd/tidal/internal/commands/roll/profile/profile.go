@@ -51,7 +51,7 @@ func profiles() map[string]defaults {
 		systems.Valkey: {
 			unit:           "valkey-server",
 			values:         map[string]string{"port": systems.ValkeyClientPort},
-			optionalValues: []string{"user", "verify_host"},
+			optionalValues: []string{"user", "verify_address", "verify_host"},
 		},
 		systems.Patroni: {
 			unit: "patroni",
