@@ -109,6 +109,9 @@ type Cluster interface {
 	HandOver(ctx context.Context, node string, preferred []string) error
 	// Canary returns a new canary, which has written nothing yet.
 	Canary() Canary
+	// RollLock returns a new handle on the lock that keeps other operators out. Unlike the other methods, that may keep
+	// connections open.
+	RollLock(operator string) RollLock
 }
 
 // Observer is the part of a Cluster that describes its nodes.

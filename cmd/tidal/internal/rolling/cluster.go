@@ -13,6 +13,16 @@ type cluster interface {
 	roll.Cluster
 	planner
 	executor
+	sharedLock
+}
+
+// sharedLock keeps out the rolls of operators who have another journal. A tidal cluster holds its journal itself, and needs
+// no such lock.
+type sharedLock interface {
+	// CheckNoOtherRoll fails if such a roll goes on. tell prints a message for the operator.
+	CheckNoOtherRoll(ctx context.Context, tell func(string)) error
+	// HoldLock keeps the lock for a prepared runner until release is called.
+	HoldLock(ctx context.Context, r *roll.Runner, tell func(string)) (release func())
 }
 
 // planner has the methods of a cluster that are needed before a roll takes the lock.

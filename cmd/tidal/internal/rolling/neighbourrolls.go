@@ -114,6 +114,12 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 	if err := w.attachDelivery(ctx, main); err != nil {
 		return nil, pauseUnstarted(ctx, main, err)
 	}
+	tell := func(text string) {
+		main.Say(roll.Event{Event: "note", Roll: main.Roll.ID, Time: time.Now().UTC(), Note: text})
+	}
+	release := w.cluster.HoldLock(ctx, main, tell)
+	defer release()
+
 	main.Neighbours = map[string]*roll.Runner{}
 	main.Watched = map[string]roll.Cluster{}
 	for _, name := range w.clustersOnSameHosts(main.Plan) {
@@ -123,8 +129,7 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 			return nil, pauseUnstarted(ctx, main, err)
 		}
 		if err != nil {
-			warning := fmt.Sprintf("warning: cluster %s is not watched: %v", name, err)
-			main.Say(roll.Event{Event: "note", Roll: main.Roll.ID, Time: time.Now().UTC(), Note: warning})
+			tell(fmt.Sprintf("warning: cluster %s is not watched: %v", name, err))
 			continue
 		}
 		defer n.journal.Close()
@@ -141,6 +146,9 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 		// Discard the messages about changed commands. A part's plan lists no commands, so there is
 		// nothing to compare with.
 		main.Neighbours[name] = n.runner(part, p, func(string) {})
+
+		releaseNeighbour := n.cluster.HoldLock(ctx, main.Neighbours[name], tell)
+		defer releaseNeighbour()
 	}
 	w.checkBystandersBeforeEachReboot(main)
 	return main.Run(ctx)

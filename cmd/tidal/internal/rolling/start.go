@@ -17,6 +17,7 @@ import (
 	"tidal/node/unstable/files"
 	"tidal/node/unstable/plural"
 	"tidal/roll"
+	"tidal/roll/generic"
 )
 
 // options returns the options of a new plan, and the binary to upload or nil.
@@ -96,7 +97,12 @@ func (w *Session) checkNoOpenRoll(ctx context.Context) error {
 			Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
 		})
 	}
-	return nil
+
+	err := w.cluster.CheckNoOtherRoll(ctx, func(text string) { w.app.Notef("%s", text) })
+	if _, isLocked := errors.AsType[*generic.LockedError](err); isLocked {
+		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), generic.LockedHint)
+	}
+	return err
 }
 
 // preview prints the plan of a dry run, and saves it to outFile unless that is empty. It fails if a

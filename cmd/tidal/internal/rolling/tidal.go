@@ -264,3 +264,11 @@ func p99(v float64) string {
 	}
 	return ms(v)
 }
+
+// CheckNoOtherRoll implements sharedLock.
+func (tidalCluster) CheckNoOtherRoll(context.Context, func(string)) error { return nil }
+
+// HoldLock implements sharedLock.
+func (tidalCluster) HoldLock(context.Context, *roll.Runner, func(string)) (release func()) {
+	return func() {}
+}

@@ -1,6 +1,7 @@
 package healthy_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -161,8 +162,13 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 			`--hook-after-handover=echo "after $TIDAL_HANDED_OVER" >>`+hookLog)
 		ended <- err
 	}()
+	colleague := copyOperatorsFile(t, c)
+	checkRollIsLockedOut(t, c, colleague)
 	if err := restartOnRequest(c, ended); err != nil {
 		t.Fatal(err)
+	}
+	if output, _ := runTidalWith(t, colleague, "roll", "--dry-run"); strings.Contains(output, "has locked the cluster") {
+		t.Errorf("the lock outlives its roll:\n%s", output)
 	}
 
 	for _, s := range c.All {
@@ -184,10 +190,47 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 	}
 }
 
+// copyOperatorsFile returns the operator's file of a colleague, whose journal is another one.
+func copyOperatorsFile(t *testing.T, c *foreign.Services) string {
+	t.Helper()
+	recipe, err := os.ReadFile(filepath.Join(c.Dir, "config.toml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	copied := filepath.Join(t.TempDir(), "config.toml")
+	if err = os.WriteFile(copied, recipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return copied
+}
+
+// checkRollIsLockedOut tries a second roll while the first one waits for its first restart.
+func checkRollIsLockedOut(t *testing.T, c *foreign.Services, operatorsFile string) {
+	t.Helper()
+	rig.Eventually(t, patience, func() error {
+		if requests, _ := filepath.Glob(filepath.Join(c.Dir, "*.restart")); len(requests) == 0 {
+			return errors.New("the first roll has not asked for a restart")
+		}
+		return nil
+	})
+
+	const exitLocked = 9
+	output, err := runTidalWith(t, operatorsFile, "roll", "--yes", "--command", "false")
+	if exit, hasExited := errors.AsType[*exec.ExitError](err); !hasExited || exit.ExitCode() != exitLocked {
+		t.Errorf("the roll of a second operator ended with %v:\n%s", err, output)
+	}
+}
+
 func runTidal(t *testing.T, c *foreign.Services, args ...string) (string, error) {
 	t.Helper()
+	return runTidalWith(t, filepath.Join(c.Dir, "config.toml"), args...)
+}
+
+func runTidalWith(t *testing.T, operatorsFile string, args ...string) (string, error) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), rig.Binary(t), args...)
-	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+filepath.Join(c.Dir, "config.toml"))
+	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+operatorsFile)
 	output, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("tidal %s: %w\n%s", args[0], err, output)

@@ -1,0 +1,118 @@
+package system
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// A journal excludes only the rolls that share it. So a roll also holds a lock in the cluster itself, which every operator
+// sees. Each profile builds it from what the canary may do anyway, so that it needs no further right.
+
+// RollLockLife is the time after which a lock is free if its holder has not renewed it.
+const RollLockLife = 15 * time.Second
+
+// ErrLockTaken is the result of a claim that another operator has won.
+var ErrLockTaken = errors.New("another operator has the lock")
+
+// RollLock is one operator's handle on the lock of a cluster. Its methods are not safe for concurrent use.
+type RollLock interface {
+	// Others returns the claims of other operators. It changes nothing.
+	Others(ctx context.Context) ([]Claim, error)
+	// Claim makes or renews this operator's claim. It may succeed beside another one, so the first is followed by Others.
+	Claim(ctx context.Context) error
+	// Release ends the claim. After a failure, that ends by itself.
+	Release(ctx context.Context)
+}
+
+// Claim is another operator's claim of a lock. Its fields are empty if the system cannot store them, and the system then
+// ends the claim by itself.
+type Claim struct {
+	Operator string
+	// ID tells apart two operators of one name.
+	ID string
+	// Renewal changes as long as the operator is alive.
+	Renewal string
+}
+
+// Text returns the claim as a single word without quotes, which ParseClaim reads. The operator comes last, because a
+// system may cut the word off.
+func (c Claim) Text() string {
+	operator := regexp.MustCompile(`[^\w.@\[\]-]`).ReplaceAllString(c.Operator, "_")
+	return fmt.Sprintf("%s/%s/%s", c.ID, c.Renewal, operator)
+}
+
+// ParseClaim is the inverse of Claim.Text.
+func ParseClaim(text string) (_ Claim, isClaim bool) {
+	parts := strings.SplitN(text, "/", 3)
+	if len(parts) < 3 {
+		return Claim{}, false
+	}
+	return Claim{ID: parts[0], Renewal: parts[1], Operator: parts[2]}, true
+}
+
+// ExpiringEntry is something in a cluster that only one client can create, and that vanishes after RollLockLife.
+type ExpiringEntry interface {
+	Exists(ctx context.Context) (bool, error)
+	// Create returns ErrLockTaken if the entry exists.
+	Create(ctx context.Context) error
+	Renew(ctx context.Context) (exists bool, _ error)
+	Remove(ctx context.Context) error
+}
+
+// EntryLock is a RollLock that consists of an entry without an owner's name.
+type EntryLock struct {
+	Entry ExpiringEntry
+
+	// ownedUntil is the time before which the entry cannot have expired. After it, the entry may be another operator's.
+	ownedUntil time.Time
+}
+
+// ownsEntry reads the wall clock, which also runs while this machine sleeps.
+func (l *EntryLock) ownsEntry() bool { return time.Now().Round(0).Before(l.ownedUntil) }
+
+// Others implements RollLock.
+func (l *EntryLock) Others(ctx context.Context) ([]Claim, error) {
+	if l.ownsEntry() {
+		return nil, nil
+	}
+
+	exists, err := l.Entry.Exists(ctx)
+	if !exists {
+		return nil, err
+	}
+	return []Claim{{}}, nil
+}
+
+// Claim implements RollLock.
+func (l *EntryLock) Claim(ctx context.Context) error {
+	until := time.Now().Round(0).Add(RollLockLife)
+
+	isRenewed := false
+	if l.ownsEntry() {
+		var err error
+		if isRenewed, err = l.Entry.Renew(ctx); err != nil {
+			return err
+		}
+	}
+
+	if !isRenewed {
+		l.ownedUntil = time.Time{}
+		if err := l.Entry.Create(ctx); err != nil {
+			return err
+		}
+	}
+	l.ownedUntil = until
+	return nil
+}
+
+// Release implements RollLock.
+func (l *EntryLock) Release(ctx context.Context) {
+	if l.ownsEntry() {
+		_ = l.Entry.Remove(ctx) // Otherwise the entry expires.
+	}
+	l.ownedUntil = time.Time{}
+}
