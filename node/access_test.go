@@ -76,7 +76,7 @@ func TestConfinedClientReachesOnlyItsTablesOnEveryNode(t *testing.T) {
 		}
 	}
 
-	export, err := apps["c"].Export(ctx, c.url("c"), "mine", api.MinExportRate) // it would take 20 s
+	export, err := apps["c"].ExportWith(ctx, c.url("c"), "mine", client.ExportOptions{Rate: api.MinExportRate}) // it would take 20 s
 	d.check(err)
 	defer export.Close()
 	confirmed(d.cl.RevokeGrants(ctx, "app", api.AccessRevocation{Tables: []string{"mine"}}))

@@ -135,7 +135,7 @@ func TestBackupFormat1StillRestores(t *testing.T) {
 		for i := range sources {
 			sources[i].Name = name + "-" + sources[i].Name
 		}
-		_, err = backup.Restore(t.Context(), d.cl, sources, nil)
+		_, err = restoreSources(t.Context(), d.cl, sources, nil)
 		d.check(err)
 	}
 	d.expect("full-empty", nil)
@@ -158,7 +158,7 @@ func TestBackupReadsCurrentFollower(t *testing.T) {
 	for i := range 5 {
 		d.await("an export of the lagging follower", func() (bool, string) {
 			version := d.put("t", fmt.Sprint(i), "")
-			export, err := d.cl.Export(t.Context(), d.url(follower), "t", 0)
+			export, err := d.cl.ExportWith(t.Context(), d.url(follower), "t", client.ExportOptions{})
 			if err != nil {
 				return false, err.Error()
 			}
@@ -171,7 +171,7 @@ func TestBackupReadsCurrentFollower(t *testing.T) {
 	}
 	d.kill("b")
 	d.kill("c")
-	if export, err := d.cl.Export(t.Context(), d.url("a"), "t", 0); err == nil {
+	if export, err := d.cl.ExportWith(t.Context(), d.url("a"), "t", client.ExportOptions{}); err == nil {
 		export.Close()
 		t.Error("a replica without a quorum exports rows that may be stale")
 	}
@@ -189,7 +189,7 @@ func TestBackupSurvivesLossOfItsNode(t *testing.T) {
 	first, _ := d.backUp(backup.CreateOptions{})
 	_, source := d.backUp(backup.CreateOptions{Rate: api.MinExportRate, Progress: func(string, int64) { d.kill(first.Node) }})
 	source.Name = "copy"
-	_, err := backup.Restore(t.Context(), d.cl, []backup.Source{source}, nil)
+	_, err := restoreSources(t.Context(), d.cl, []backup.Source{source}, nil)
 	d.check(err)
 	d.expect("copy", want)
 }
@@ -201,7 +201,7 @@ func TestStopEndsUnreadExport(t *testing.T) {
 	for i := range 3 { // more than the sockets buffer
 		d.put("t", fmt.Sprint(i), strings.Repeat("\x00", api.MaxValue))
 	}
-	export, err := d.cl.Export(t.Context(), d.url("a"), "t", 1<<30)
+	export, err := d.cl.ExportWith(t.Context(), d.url("a"), "t", client.ExportOptions{Rate: 1 << 30})
 	d.check(err)
 	defer export.Close()
 	d.leave("a") // fails if the snapshot outlives the database
@@ -215,7 +215,7 @@ func TestStopEndsUnreadExport(t *testing.T) {
 
 func TestRestoreResumesAndOverwritesNothing(t *testing.T) {
 	t.Parallel()
-	d := newDatasetAtLevel(t, 4, "a") // whose tables are open during a restore
+	d := newDataset(t, "a")
 	d.create("t", 0)
 	const first = "a" // It fills a batch, because JSON takes six bytes for each of its bytes.
 	want := map[string]string{first: strings.Repeat("\x00", 400<<10), "b": "2", "c": "3"}
@@ -228,7 +228,7 @@ func TestRestoreResumesAndOverwritesNothing(t *testing.T) {
 		for _, name := range names {
 			sources = append(sources, backup.Source{Name: name, Rows: source.Rows})
 		}
-		return backup.Restore(ctx, d.cl, sources, progress)
+		return restoreSources(ctx, d.cl, sources, progress)
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -240,17 +240,13 @@ func TestRestoreResumesAndOverwritesNothing(t *testing.T) {
 	}
 	d.expect("copy", want)
 
-	if _, err := restore(t.Context(), func(table string, _ int64) { d.put(table, "c", "mine") }, "raced"); !errors.Is(err, backup.ErrOccupied) {
-		t.Errorf("a restore beside a writer: %v", err)
-	}
 	d.put("copy", "c", "changed")
 	d.put("t", "d", "added")
-	for _, occupied := range []string{"raced", "copy", "t"} {
+	for _, occupied := range []string{"copy", "t"} {
 		if _, err := restore(t.Context(), nil, "new", occupied); !errors.Is(err, backup.ErrOccupied) {
 			t.Errorf("a restore into table %s: %v", occupied, err)
 		}
 	}
-	d.expect("raced", map[string]string{first: want[first], "c": "mine"})
 	if _, err := d.cl.Table(t.Context(), "new"); api.CodeOf(err) != api.CodeTableNotFound {
 		t.Errorf("a refused restore created a table: %v", err)
 	}
@@ -294,7 +290,7 @@ func TestBackupWorksThroughNodeWithoutReplica(t *testing.T) {
 		t.Errorf("the table was not exported by node %s: %+v", holder, table)
 	}
 	source.Name = "copy"
-	_, err := backup.Restore(t.Context(), d.cl, []backup.Source{source}, nil)
+	_, err := restoreSources(t.Context(), d.cl, []backup.Source{source}, nil)
 	d.check(err)
 	d.expect("copy", want)
 }
@@ -323,36 +319,35 @@ func TestStaleBackupNeedsNoQuorum(t *testing.T) {
 // TestRestoreKeepsRowWrittenAtTheLastMoment writes a row between the restore's check and its write.
 func TestRestoreKeepsRowWrittenAtTheLastMoment(t *testing.T) {
 	t.Parallel()
-	checkLastMomentWrite(t, newDatasetAtLevel(t, 4, "a", "b", "c"), "imported", "older-release")
-	checkLastMomentWrite(t, newDataset(t, "a", "b", "c"), "about-to-be-closed")
-}
-
-func checkLastMomentWrite(t *testing.T, d dataset, tables ...string) {
-	t.Helper()
+	const table = "about-to-be-closed"
+	d := newDataset(t, "a", "b", "c")
 	rows := func(yield func(api.Change, error) bool) {
 		_ = yield(api.Change{Key: "j", Value: []byte("backup")}, nil) && yield(api.Change{Key: "k", Value: []byte("backup")}, nil)
 	}
-	for _, table := range tables {
-		entry, err := url.Parse(d.url(nodeOtherThan(d.create(table, 0).Owner)))
-		d.check(err)
-		var intrude sync.Once
-		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method != http.MethodGet {
-				intrude.Do(func() { _, _ = d.cl.Put(r.Context(), table, "k", []byte("mine"), client.WriteOptions{}) })
-			}
-			if table == "older-release" {
-				r.URL.Path = strings.Replace(r.URL.Path, "/import", "/unknown", 1)
-			}
-			httputil.NewSingleHostReverseProxy(entry).ServeHTTP(w, r)
-		}))
-		defer proxy.Close()
-		cl := d.through(proxy.URL)
-		_, err = backup.Restore(t.Context(), cl, []backup.Source{{Name: table, Rows: rows}}, nil)
-		if row, failed := d.cl.Get(t.Context(), table, "k", client.ReadOptions{}); !errors.Is(err, backup.ErrOccupied) || string(row.Value) != "mine" {
-			t.Errorf("table %s: the restore ended with %v, and the row is %q, %v", table, err, row.Value, failed)
+	entry, err := url.Parse(d.url(nodeOtherThan(d.create(table, 0).Owner)))
+	d.check(err)
+	var intrude sync.Once
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			intrude.Do(func() { _, _ = d.cl.Put(r.Context(), table, "k", []byte("mine"), client.WriteOptions{}) })
 		}
-		_, err = backup.Restore(t.Context(), cl, []backup.Source{{Name: table + "-alone", Rows: rows}}, nil)
-		d.check(err)
-		d.expect(table+"-alone", map[string]string{"j": "backup", "k": "backup"})
+		httputil.NewSingleHostReverseProxy(entry).ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	cl := d.through(proxy.URL)
+	_, err = restoreSources(t.Context(), cl, []backup.Source{{Name: table, Rows: rows}}, nil)
+	if row, failed := d.cl.Get(t.Context(), table, "k", client.ReadOptions{}); !errors.Is(err, backup.ErrOccupied) || string(row.Value) != "mine" {
+		t.Errorf("table %s: the restore ended with %v, and the row is %q, %v", table, err, row.Value, failed)
 	}
+	_, err = restoreSources(t.Context(), cl, []backup.Source{{Name: table + "-alone", Rows: rows}}, nil)
+	d.check(err)
+	d.expect(table+"-alone", map[string]string{"j": "backup", "k": "backup"})
 }
+
+// restoreSources restores tables without grants or certificates.
+func restoreSources(ctx context.Context, cl *client.Client, sources []backup.Source, progress backup.Progress) ([]backup.Restored, error) {
+	tables, _, err := backup.Restore(ctx, cl, backup.Restoration{Sources: sources}, progress, noFirstStep)
+	return tables, err
+}
+
+func noFirstStep(context.Context) error { return nil }

@@ -45,7 +45,7 @@ func TestInterruptedRestoreOfHistoryTableStaysClosedAndContinues(t *testing.T) {
 	d, ctx := newDataset(t, "a", "b"), t.Context()
 	source, interrupted := historySource(), errors.New("interrupted")
 	restore := func(s backup.Source) (backup.Restored, error) {
-		results, err := backup.Restore(ctx, d.cl, []backup.Source{s}, nil)
+		results, err := restoreSources(ctx, d.cl, []backup.Source{s}, nil)
 		return append(results, backup.Restored{})[0], err
 	}
 	broken := source
@@ -62,7 +62,7 @@ func TestInterruptedRestoreOfHistoryTableStaysClosedAndContinues(t *testing.T) {
 		if _, err := d.cl.PageAt(ctx, d.url(id), "h", client.ScanOptions{}); api.CodeOf(err) != api.CodeNotReady {
 			t.Errorf("a scan of the partial table at node %s: %v", id, err)
 		}
-		if _, err := d.cl.Export(ctx, d.url(id), "h", 0); err == nil {
+		if _, err := d.cl.ExportWith(ctx, d.url(id), "h", client.ExportOptions{}); err == nil {
 			t.Errorf("node %s exports the partial table as if it were whole", id)
 		}
 	}
@@ -111,7 +111,8 @@ func TestRestoreConfinesClientsAndUndoesNoRevocation(t *testing.T) {
 	access := []api.Access{{Client: "app", Grants: grants, Etcd: "x"}, {Client: "local", Grants: grants}, {Client: "revoked", Grants: grants}}
 	rows := func(yield func(api.Change, error) bool) { yield(api.Change{Key: "k"}, nil) }
 	// The client local restores a table that its own grants exclude.
-	_, result, err := backup.RestoreWith(ctx, d.cl, []backup.Source{{Name: "t", Rows: rows}}, access, nil)
+	restoration := backup.Restoration{Sources: []backup.Source{{Name: "t", Rows: rows}}, Access: access}
+	_, result, err := backup.Restore(ctx, d.cl, restoration, nil, noFirstStep)
 	d.check(err)
 	list, err := d.cl.Access(ctx)
 	d.check(err)

@@ -22,7 +22,7 @@ func TestAbandonedRestoreStaysClosedThroughARecoveryAndContinues(t *testing.T) {
 		{Name: "empty", Rows: func(func(api.Change, error) bool) {}, History: "1h", Revision: 1, ReadOnly: true},
 	}}
 	restore := func(ctx context.Context, progress backup.Progress) error {
-		_, _, err := backup.RestoreAfter(ctx, d.cl, all, progress, func(context.Context) error { return nil })
+		_, _, err := backup.Restore(ctx, d.cl, all, progress, func(context.Context) error { return nil })
 		return err
 	}
 	interrupted, interrupt := context.WithCancel(ctx)

@@ -60,7 +60,7 @@ func (d dataset) copyTo(other dataset) {
 	if f.Marks != nil {
 		all.Reached, all.Defaults = f.Marks.Reached, f.Marks.Defaults
 	}
-	_, _, err = backup.RestoreAfter(ctx, other.cl, all, nil, func(context.Context) error { return nil })
+	_, _, err = backup.Restore(ctx, other.cl, all, nil, func(context.Context) error { return nil })
 	d.check(err)
 }
 
@@ -74,7 +74,7 @@ func TestRevisionsOfANameNeverGoBack(t *testing.T) {
 	drop := func() { d.check(d.cl.DropTable(ctx, "h")) }
 	create := func() { d.createHistory("h") }
 	restore := func() {
-		_, err := backup.Restore(ctx, d.cl, []backup.Source{source}, nil)
+		_, err := restoreSources(ctx, d.cl, []backup.Source{source}, nil)
 		d.check(err)
 	}
 	wrongClock := func() { source.Time = time.Now().Add(time.Hour) }
@@ -162,11 +162,11 @@ func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()
 	source := historySource()
-	_, err := backup.Restore(ctx, d.cl, []backup.Source{source}, nil)
+	_, err := restoreSources(ctx, d.cl, []backup.Source{source}, nil)
 	d.check(err)
 	d.check(d.cl.RevokeLease(ctx, "h", 1<<63))
 	later := backup.Source{Name: "later", Rows: func(yield func(api.Change, error) bool) { yield(api.Change{Key: "k", Value: []byte("v")}, nil) }}
-	_, err = backup.Restore(ctx, d.cl, []backup.Source{source, later}, nil)
+	_, err = restoreSources(ctx, d.cl, []backup.Source{source, later}, nil)
 	d.check(err)
 	d.expect("later", map[string]string{"k": "v"})
 	if _, err = d.cl.Get(ctx, "h", "\xfe", client.ReadOptions{}); api.CodeOf(err) != api.CodeRowNotFound {
@@ -175,12 +175,11 @@ func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
 }
 
 // Releases 0.2.0 and 0.3.0 ask for a rate, with Go's user agent and without compression.
-func TestBackupOfAnEarlierReleaseIsRefusedIfItWouldLoseAnything(t *testing.T) {
+func TestBackupJobThatIsTooOldIsRefusedAndOtherExportsAreNot(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")
 	d.web = &http.Client{Transport: &http.Transport{DisableCompression: true, DisableKeepAlives: true}}
 	d.create("plain", 1)
-	d.createHistory("h")
 	expect := func(path string, want int, says string) {
 		t.Helper()
 		status, body, _ := d.do(http.MethodGet, "a", "/v1/tables/"+path, nil)
@@ -188,16 +187,11 @@ func TestBackupOfAnEarlierReleaseIsRefusedIfItWouldLoseAnything(t *testing.T) {
 			t.Errorf("%s: %d %.200q", path, status, body)
 		}
 	}
+	expect("plain/export?rate=33554432", http.StatusConflict, "upgrade it to 0.8.0")
+	expect("plain/export?rate=33554432&revisions=true", http.StatusConflict, "upgrade it to 0.8.0")
+	expect("plain/export", http.StatusOK, "")
+	expect("plain/export?rate=33554432&revisions=false", http.StatusOK, "")
+
+	d.web = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // as any other program in Go
 	expect("plain/export?rate=33554432", http.StatusOK, "")
-	expect("h/export?rate=33554432", http.StatusConflict, "leases of table h")
-	expect("h/export", http.StatusOK, "") // Client.Export of those releases
-	expect("h/export?rate=33554432&revisions=false", http.StatusOK, "")
-	d.createHistory("sealed")
-	_, err := d.cl.SetReadOnly(t.Context(), "sealed", true)
-	d.check(err)
-	expect("sealed/export?rate=33554432&revisions=true", http.StatusConflict, "read-only")
-	expect("h/export?rate=33554432&revisions=true", http.StatusOK, "")
-	_, err = d.cl.RevokeGrants(t.Context(), "app", api.AccessRevocation{All: true})
-	d.check(err)
-	expect("plain/export?rate=33554432", http.StatusConflict, "grants")
 }

@@ -119,12 +119,7 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	if err != nil {
 		return orders.CheckFailed("the binary for the restart fails its check: ", err)
 	}
-	next := restartTarget{binary: binary, checked: p.SHA256}
-	// A binary of an earlier release cannot run on trial. It would neither report to the guard
-	// process that supervises the trial, nor install itself afterwards.
-	if p.Trials {
-		next.trial = terms
-	}
+	next := restartTarget{binary: binary, checked: p.SHA256, trial: terms}
 	if err = n.o.Program.Prepare(next.binary, next.checked); err != nil {
 		return orders.CheckFailed("the binary for the restart cannot be installed: ", err)
 	}

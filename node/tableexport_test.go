@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"tidal/node/client"
 )
 
 // exportThrough exports the table t through some nodes, over and over, until the returned function is called. No export
@@ -17,7 +18,7 @@ func (d dataset) exportThrough(ids ...string) (stop func()) {
 	for _, id := range ids {
 		exporters.Go(func() {
 			for ctx.Err() == nil {
-				export, err := d.cl.Export(d.t.Context(), d.url(id), "t", 0)
+				export, err := d.cl.ExportWith(d.t.Context(), d.url(id), "t", client.ExportOptions{})
 				if err != nil {
 					d.t.Errorf("export through node %s: %v", id, err)
 					return

@@ -29,11 +29,15 @@ type waitOptions struct {
 	interval time.Duration
 }
 
+// viewFunc takes a view of the cluster.
+type viewFunc func(ctx context.Context) (*View, error)
+
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
 // if neither that text nor w.catchUps shows progress for the plan's stall time.
 func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error {
+	view := r.Cluster.View
 	if !w.judgesStop {
-		ctx = withoutLinkProbes(ctx)
+		view = func(ctx context.Context) (*View, error) { return viewWithoutLinks(ctx, r.Cluster) }
 	}
 
 	stall := r.Plan.Options.Stall
@@ -56,7 +60,7 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done
 			return stopErr
 		}
 		began := time.Now()
-		done, err := r.poll(ctx, &p, f)
+		done, err := r.poll(ctx, view, &p, f)
 		if done || err != nil {
 			return err
 		}
@@ -148,10 +152,10 @@ func (e *unobservedError) Error() string { return e.why }
 
 // poll takes a fresh view, calls f with it, and passes f's status text to p. It reports whether the
 // wait is over. A failure to observe the cluster is not returned as an error, so the wait goes on.
-func (r *Runner) poll(ctx context.Context, p *stallDetector, f func(v *View) (done bool, status string, err error)) (bool, error) {
+func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f func(v *View) (done bool, status string, err error)) (bool, error) {
 	call, cancel := context.WithTimeout(ctx, r.Plan.Options.Stall)
 	defer cancel()
-	v, err := r.Cluster.View(call)
+	v, err := view(call)
 	switch {
 	case ctx.Err() != nil:
 		return false, context.Cause(ctx)

@@ -119,6 +119,10 @@ func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, 
 // DriverInPlace, a mismatch is only a warning, because the driver may install the binary itself.
 func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[string]error) Check {
 	c := Check{Name: checkname.Binary, Level: OK}
+	if tooOld, isRefused := errors.AsType[*api.Error](api.CheckBinaryRelease(p.Options.Version)); isRefused {
+		return Check{Name: checkname.Binary, Level: Block, Detail: tooOld.Message, Hint: tooOld.Hint}
+	}
+
 	want := wantedText(p.Options, b)
 	var wrong, unknown []string
 	for _, id := range p.Rolled() {
@@ -291,5 +295,10 @@ func (c *Tidal) stage(ctx context.Context, node, sum string, b *Binary) (Staged,
 		s.Sent = true
 		s.Program, err = c.Client.SendProgram(ctx, a, sum, b.Content)
 	}
-	return s, err
+	if err != nil {
+		return s, err
+	}
+
+	// A node of the release before accepts older binaries than this command can work with.
+	return s, api.CheckBinaryRelease(s.Version)
 }

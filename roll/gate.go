@@ -260,21 +260,9 @@ func checkLinks(v *View, q Question) Check {
 		}
 	}
 
-	var warnings []string
 	others := available.AfterStop(quorum.Group{Voters: v.IDs()}, q.Nodes...)
 	if len(others.Broken) > 0 {
-		warnings = append(warnings, "a link is broken: "+describeLinks(others.Broken))
-	}
-	unprobed := slices.DeleteFunc(others.Remaining, func(id string) bool {
-		n, _ := v.Node(id)
-		return !n.linksUnprobed
-	})
-	if len(unprobed) > 0 {
-		warnings = append(warnings, "nodes of an older release cannot report all broken links, so a new or one-way break may be missed: "+names(unprobed))
-	}
-
-	if len(warnings) > 0 {
-		return Check{Name: checkname.Links, Level: Warn, Detail: strings.Join(warnings, "; ")}
+		return Check{Name: checkname.Links, Level: Warn, Detail: "a link is broken: " + describeLinks(others.Broken)}
 	}
 	return Check{Name: checkname.Links, Level: OK, Detail: "the other nodes reach each other"}
 }

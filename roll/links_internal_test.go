@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -26,8 +25,6 @@ func TestChecksOfLinksCrashesAndUnfitNodes(t *testing.T) {
 		"a link of another group": {"a", Node{ID: "e", unreached: []string{"d"}}, "links warn"},
 		"a link of a batch":       {"ad", Node{ID: "e", unreached: []string{"c"}}, "links block"},
 		"a link to the node":      {"a", Node{ID: "b", unreached: []string{"a"}}, ""},
-		"an old node stays":       {"a", Node{ID: "b", linksUnprobed: true}, "links warn"},
-		"the last old node stops": {"a", Node{ID: "a", linksUnprobed: true}, ""},
 		"a needed node crashes":   {"a", Node{ID: "b", crashing: true}, "crashes warn"},
 		"another node crashes":    {"a", Node{ID: "e", crashing: true}, ""},
 		"the node itself crashes": {"a", Node{ID: "a", crashing: true}, ""},
@@ -56,33 +53,10 @@ func TestChecksOfLinksCrashesAndUnfitNodes(t *testing.T) {
 	}
 }
 
-func TestOldNodeShowsBrokenLinksInItsStatus(t *testing.T) {
-	heard := new(int64(50))
-	status := api.Status{
-		Node:    "a",
-		Members: []api.Member{{Node: "a"}, {Node: "b", Silent: heard}, {Node: "c", Silent: heard}, {Node: "d", Silent: new(int64(900))}, {Node: "down"}},
-		Window: &api.Window{Findings: []api.Finding{
-			{Kind: "link", Node: "a", Text: "a link is broken: node a cannot reach c, down"},
-			{Kind: "link", Node: "c", Text: "a link is broken: node c cannot reach b"},
-		}},
-	}
-	if got := unreachedByOldNode(&status, []string{"a", "b", "c", "d"}); !slices.Equal(got, []string{"c", "d"}) {
-		t.Errorf("got %q", got)
-	}
-}
-
 func TestCrashingNodeIsRolledFirst(t *testing.T) {
 	v := &View{MetaLeader: "b", Nodes: []Node{{ID: "a", Incarnation: "a.1"}, {ID: "b", Incarnation: "b.9", crashing: true}}}
 	if got := Order(v, v.IDs()); got[0] != "b" {
 		t.Errorf("the order is %v", got)
-	}
-}
-
-func TestViewWithoutProbesApprovesNoStop(t *testing.T) {
-	v := &View{Nodes: []Node{{ID: "a", Incarnation: "a.1"}}}
-	new(Tidal).addLinks(withoutLinkProbes(t.Context()), v)
-	if c := checkLinks(v, Question{}); c.Level != Block {
-		t.Errorf("%+v", c)
 	}
 }
 

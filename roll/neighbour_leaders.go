@@ -40,9 +40,9 @@ func leadersOf(ctx context.Context, cluster Cluster) (leadersByGroup, error) {
 }
 
 func viewOfNeighbour(ctx context.Context, cluster Cluster) (*View, error) {
-	ctx, cancel := context.WithTimeout(withoutLinkProbes(ctx), neighbourViewLimit)
+	ctx, cancel := context.WithTimeout(ctx, neighbourViewLimit)
 	defer cancel()
-	return cluster.View(ctx)
+	return viewWithoutLinks(ctx, cluster)
 }
 
 func leadersIn(view *View) (leadersByGroup, error) {

@@ -55,7 +55,14 @@ type Tidal struct {
 
 // View implements Cluster. It queries each node directly. A node that does not answer counts
 // as unhealthy.
-func (c *Tidal) View(ctx context.Context) (*View, error) {
+func (c *Tidal) View(ctx context.Context) (*View, error) { return c.view(ctx, c.addLinks) }
+
+// ViewWithoutLinks is View without the probes of the links between the nodes.
+func (c *Tidal) ViewWithoutLinks(ctx context.Context) (*View, error) {
+	return c.view(ctx, func(_ context.Context, v *View) { v.linksSkipped = true })
+}
+
+func (c *Tidal) view(ctx context.Context, addLinks func(context.Context, *View)) (*View, error) {
 	at := time.Now()
 	s, err := c.freshStatus(ctx)
 	if err != nil {
@@ -64,8 +71,11 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 
 	v := membersOf(&s)
 	v.At = at
+	if err = checkReleases(&s); err != nil {
+		return nil, err
+	}
 	c.remember(v)
-	c.addLinks(ctx, v)
+	addLinks(ctx, v)
 
 	targets := catchUpTargets{}
 	held := c.queryNodes(ctx, v, &s)
@@ -97,6 +107,20 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 		}
 	}
 	return v, nil
+}
+
+// checkReleases refuses a cluster in which a node that is too old runs. The lease of a member that is down may still
+// name the release with which it ran last, which says nothing about its next start.
+func checkReleases(s *api.Status) error {
+	for _, member := range s.Members {
+		if !member.Live || member.Lease == nil {
+			continue
+		}
+		if err := api.CheckNodeRelease(member.Node, member.Lease.Version); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // freshStatus returns the cluster's status, confirmed by a quorum. If that fails because the

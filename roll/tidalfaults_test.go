@@ -21,6 +21,8 @@ type threeNodes struct {
 	refusals map[string]api.Code
 	// changeReport changes the node's report about itself. It may be nil.
 	changeReport func(*api.LocalStatus)
+	// changeMember changes what the cluster's status says of the node. It may be nil.
+	changeMember func(*api.Member)
 }
 
 func (c threeNodes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +35,11 @@ func (c threeNodes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if r.URL.Path == "/cluster/status" {
-		writeJSON(w, statusOfThreeNodes())
+		status := statusOfThreeNodes()
+		if c.changeMember != nil {
+			c.changeMember(&status.Members[1])
+		}
+		writeJSON(w, status)
 		return
 	}
 
@@ -98,15 +104,13 @@ func (c threeNodes) wantNodeBToCount(t *testing.T, counts bool) {
 
 // A node may answer the operator, and still be unable to reach the only peer that would be left.
 func TestNodeWhoseLinksAreUnknownDoesNotCountTowardsAQuorum(t *testing.T) {
-	const links, statusOfOldNode = "links=true", "/cluster/status?"
+	const links = "links=true"
 	for name, tc := range map[string]struct {
 		refusals map[string]api.Code
 		counts   bool
 	}{
 		"it reports its links":            {nil, true},
 		"the request for its links fails": {map[string]api.Code{links: api.CodeInternal}, false},
-		"an old node reports its status":  {map[string]api.Code{links: api.CodeBadRequest}, true},
-		"the status of an old node fails": {map[string]api.Code{links: api.CodeBadRequest, statusOfOldNode: api.CodeInternal}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			threeNodes{refusals: tc.refusals}.wantNodeBToCount(t, tc.counts)
@@ -148,4 +152,40 @@ func TestStagingFailsIfOneNodeRefusesTheBinary(t *testing.T) {
 			t.Errorf("the binary is staged on %v, and the error is %v", staged, err)
 		}
 	})
+}
+
+func TestViewWithoutProbesApprovesNoStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, _ := threeNodes{}.serve(t)
+		view, err := cluster.ViewWithoutLinks(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		checks := roll.Checks(view, roll.Question{Nodes: []string{"c"}, MaxUnavailable: 1})
+		if !slices.ContainsFunc(checks, func(c roll.Check) bool { return c.Name == "links" && c.Level == roll.Block }) {
+			t.Errorf("the checks are %+v", checks)
+		}
+	})
+}
+
+func TestOnlyARunningNodeThatIsTooOldPreventsAView(t *testing.T) {
+	for _, isLive := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := threeNodes{changeMember: func(m *api.Member) {
+				m.Live = isLive
+				m.Lease.Version = "v0.7.0"
+			}}
+			cl, err := client.New(client.Options{Endpoints: []string{"http://a"}, Dial: inmemory.Serve(t, nodes).Dial})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer cl.Close()
+
+			_, err = (&roll.Tidal{Client: cl}).View(t.Context())
+			if isRefused := api.CodeOf(err) == api.CodeConflict; isRefused != isLive {
+				t.Errorf("with a node that is live=%t: %v", isLive, err)
+			}
+		})
+	}
 }

@@ -25,7 +25,7 @@ type View struct {
 	Nodes      []Node // every member, in the order of their ids
 	Tables     []Table
 
-	// linksSkipped is set if the links between the nodes were not probed. See withoutLinkProbes.
+	// linksSkipped is set if the links between the nodes were not probed. See viewWithoutLinks.
 	linksSkipped bool
 }
 
@@ -79,8 +79,7 @@ type Node struct {
 	Claim  string   // who has claimed its drain; empty if nobody has, or if a roll has
 	CutOff bool     // it answers, but its peers cannot reach it or reject it
 
-	unreached     []string // the live peers that it cannot reach
-	linksUnprobed bool     // its release cannot probe links, so unreached may be incomplete
+	unreached []string // the live peers that it cannot reach
 	// unfit is set if the node reports that it acknowledges no writes, or that it is about to stop.
 	unfit    bool
 	crashing bool // it has crashed repeatedly in the last minutes

@@ -51,7 +51,7 @@ func activityCells(a *api.TableActivity, st style) []cell {
 func (vs *viewState) shownTableColumns() []column {
 	cols := tableColumns()
 
-	// The output for scripts keeps the released titles of these columns.
+	// The output for scripts keeps the documented titles of these columns.
 	plainTitles := map[string]string{"place": "PREFERS", "frontier": "COMMITTED"}
 	for i := range cols {
 		cols[i].title = cmp.Or(plainTitles[cols[i].id], cols[i].title)

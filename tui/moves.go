@@ -23,7 +23,7 @@ type balancer interface {
 }
 
 // balanceOf fetches the balancer's report if the status shows moving replicas or leaving nodes. It
-// returns nil otherwise, and also if the request fails, as it does with release 0.1.0 or without a
+// returns nil otherwise, and also if the request fails, as it does without a
 // metadata leader.
 func balanceOf(ctx context.Context, src Source, s *api.Status) *api.Balance {
 	from, ok := src.(balancer)

@@ -42,7 +42,7 @@ func purposeOf(e *api.Event) string {
 	route := strings.Replace(words[1], "/v1/node/", "/v1/nodes/"+e.Node+"/", 1)
 	request := words[0] + strings.TrimPrefix(route, "/v1")
 	if strings.HasPrefix(request, "POST/rolls/") && len(words) > 2 {
-		request += "/" + words[2] // Append the roll's new status. Events from older nodes do not include it.
+		request += "/" + words[2] // Append the roll's new status.
 	}
 	segments := append(strings.Split(request, "/"), "", "", "", "")
 	for _, x := range purposes() {

@@ -1,8 +1,8 @@
 package api
 
-// Cause tells apart errors that share a Code. A released code cannot be split without breaking the
+// Cause tells apart errors that share a Code. A documented code cannot be split without breaking the
 // programs that test for it, and the wording of a message may change, so programs read the cause.
-// Most errors have none, and nodes up to release 0.5.0 never send one.
+// Most errors have none.
 type Cause string
 
 // These are the causes of CodeCheckFailed.

@@ -24,11 +24,11 @@ const MaxRevoked = 10_000
 type Certificates struct {
 	// Condemned means that a deferred revocation covers the node's certificate.
 	Condemned bool `json:"condemned,omitempty"`
-	// Names are the host names and addresses in the certificate. They are absent up to release 0.3.0.
+	// Names are the host names and addresses in the certificate.
 	Names []string `json:"names,omitempty"`
 
 	Serial    string    `json:"serial"`            // in hex
-	Key       string    `json:"key,omitempty"`     // as in Revocation; absent up to release 0.2.0
+	Key       string    `json:"key,omitempty"`     // as in Revocation
 	Identity  string    `json:"identity"`          // URI in the certificate
 	Issuer    string    `json:"issuer,omitempty"`  // fingerprint of the signing certificate
 	Issuers   []string  `json:"issuers,omitempty"` // serials of all issuers, up to the root

@@ -14,7 +14,6 @@ func TestCertificateMarginIsSixthOfLifetimeUpToSevenDays(t *testing.T) {
 	for want, s := range map[time.Duration]api.LocalStatus{
 		4 * time.Hour: {CertificateLifetime: 86400},
 		7 * day:       {CertificateLifetime: 397 * 86400},
-		day:           {Certificates: &api.Certificates{NotBefore: now, NotAfter: now.Add(6 * day)}}, // of release 0.2.0
 	} {
 		for left, degraded := range map[time.Duration]bool{want + time.Minute: false, want - time.Minute: true} {
 			s.Certificate = new(now.Add(left))

@@ -26,7 +26,7 @@ type ClusterLevel struct {
 	Possible uint64         `json:"possible"` // highest level that every member supports
 	Members  []MemberLevels `json:"members"`  // sorted by node id
 	// Initial is the level at which the cluster was created or recovered. A release below that level
-	// has never run in it. The field is absent up to release 0.5.0.
+	// has never run in it.
 	Initial uint64 `json:"initial,omitempty"`
 }
 
@@ -49,6 +49,6 @@ type Release struct {
 	OS      string `json:"os"`
 	Arch    string `json:"arch"`
 	Levels  Levels `json:"levels"` // supported feature levels
-	// Trials is set if the binary can run on trial, and can put another on trial. Releases up to 0.5.0 cannot.
+	// Trials is set if the binary can run on trial, and can put another on trial. It is always set, for the nodes that ask.
 	Trials bool `json:"trials,omitempty"`
 }

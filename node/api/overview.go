@@ -129,9 +129,6 @@ func (s *LocalStatus) hasReason(codes ...string) bool {
 // its lifetime, and at most CertificateSoon.
 func (s *LocalStatus) CertificateMargin() time.Duration {
 	life := time.Duration(s.CertificateLifetime) * time.Second
-	if c := s.Certificates; life == 0 && c != nil { // release 0.2.0 reports only the dates
-		life = c.NotAfter.Sub(c.NotBefore)
-	}
 	if life <= 0 {
 		return CertificateSoon
 	}

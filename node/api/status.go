@@ -104,7 +104,7 @@ type LocalStatus struct {
 	// ConfigProblem is the reason that the node cannot restart with that file.
 	ConfigProblem string `json:"config_problem,omitempty"`
 
-	// NextStart is absent up to release 0.6.0.
+	// NextStart is the result of the last check of the installed binary.
 	NextStart *NextStart `json:"next_start,omitempty"`
 	// OnTrial is set while the running binary is not confirmed, so that the next start would run the old one.
 	OnTrial bool `json:"on_trial,omitempty"`
@@ -122,7 +122,7 @@ type LocalStatus struct {
 
 	Process *ProcessUsage `json:"process,omitempty"`
 	Members []string      `json:"member_addresses,omitempty"` // advertised addresses, including this node's
-	Cluster string        `json:"cluster,omitempty"`          // its name; absent up to release 0.4.0
+	Cluster string        `json:"cluster,omitempty"`          // its name
 }
 
 // LocalTable is a replica that this node holds.
@@ -135,7 +135,7 @@ type LocalTable struct {
 	Term    uint64  `json:"term"`
 	Commit  uint64  `json:"commit"`
 	Applied uint64  `json:"applied"`
-	// SnapshotBytes is what has arrived of an incoming snapshot. It is absent without one, and up to release 0.7.0.
+	// SnapshotBytes is what has arrived of an incoming snapshot. It is absent without one.
 	SnapshotBytes uint64 `json:"snapshot_bytes,omitempty"`
 }
 

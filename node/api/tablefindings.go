@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -31,20 +30,6 @@ func (s *Status) limitFindings() []Finding {
 	return []Finding{{Kind: finding.Limit, Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
 }
 
-// brokenNames returns the names of some tables in a state.
-func (s *Status) brokenNames(state TableState) []string {
-	if s.Window.Broken != nil {
-		return s.Window.Broken[state]
-	}
-	var names []string // release 0.1.0 names only the tables of the window
-	for i := range s.Tables {
-		if s.Tables[i].State == state && len(names) < NamedTables {
-			names = append(names, s.Tables[i].Name)
-		}
-	}
-	return names
-}
-
 // tableFindings returns a finding for each broken table state, with example tables.
 func (s *Status) tableFindings() []Finding {
 	if s.Window == nil {
@@ -68,7 +53,7 @@ func (s *Status) tableFindings() []Finding {
 		if n == 0 {
 			continue
 		}
-		names := s.brokenNames(x.state)
+		names := s.Window.Broken[x.state]
 		text := nameTables(n, names) + " " + x.many
 		if n == 1 {
 			text = nameTables(n, names) + " " + x.one
@@ -106,7 +91,11 @@ func (o *Overview) placementFindings() []Finding {
 			out = append(out, advice(finding.MoveBlocked, "blocked: %s", why))
 		}
 	}
-	misplaced := o.Status.misplaced()
+	if o.Status.Window == nil || o.Status.Window.Misplaced == nil {
+		return out
+	}
+
+	misplaced := o.Status.Window.Misplaced
 	if t := misplaced.OneReplica; t.Count > 0 {
 		out = append(out, advice(finding.OneReplica, "the loss of one disk loses the tables that have one replica: %s", t.list()))
 	}
@@ -114,32 +103,4 @@ func (o *Overview) placementFindings() []Finding {
 		out = append(out, advice(finding.FarOwner, "these tables are owned outside their preferred zones: %s", t.list()))
 	}
 	return out
-}
-
-// misplaced returns the node's count over all tables. Nodes up to release 0.5.0 send none, so the
-// tables of the window must do.
-func (s *Status) misplaced() *Misplaced {
-	if s.Window != nil && s.Window.Misplaced != nil {
-		return s.Window.Misplaced
-	}
-	zoneOf := map[string]string{}
-	for _, m := range s.Members {
-		zoneOf[m.Node] = m.Zone
-	}
-	var out Misplaced
-	for _, t := range s.Tables {
-		voters := 0
-		for _, r := range t.Replicas {
-			if r.Voter {
-				voters++
-			}
-		}
-		if voters == 1 {
-			out.OneReplica.Add(t.Name)
-		}
-		if t.Owner != "" && cmp.Or(t.PreferredZones, t.ZonesInForce).Excludes(zoneOf[t.Owner]) {
-			out.FarOwner.Add(t.Name)
-		}
-	}
-	return &out
 }

@@ -45,8 +45,7 @@ type Table struct {
 	PreferredZones Zones `json:"preferred_zones,omitempty"`
 	// ZonesInForce is PreferredZones under the cluster's list.
 	ZonesInForce Zones `json:"zones_in_force,omitempty"`
-	// WantedReplicas is the table's own replica count, or 0 for the default. Nodes up to release 0.5.0
-	// do not report it.
+	// WantedReplicas is the table's own replica count, or 0 for the default.
 	WantedReplicas *int `json:"wanted_replicas,omitempty"`
 	// Restore is absent unless a restore fills the table, or has filled it.
 	Restore RestoreMark `json:"restore,omitzero"`

@@ -5,8 +5,7 @@ package api
 type TableUsage struct {
 	Rows  uint64 `json:"rows"`
 	Bytes uint64 `json:"bytes"` // keys and stored rows of one replica, before compression
-	// DiskBytes estimates the size of the owner's replica on disk, with its history and without its log; absent if the
-	// owner runs a release before 0.4.0.
+	// DiskBytes estimates the size of the owner's replica on disk, with its history and without its log.
 	DiskBytes *uint64 `json:"disk_bytes,omitempty"`
 	// Used is the size that counts against the table's size limit: the keys and values of its rows and of their history since the
 	// last compaction, and 64 bytes for each of these and for each lease. It is absent without such a limit.

@@ -82,11 +82,11 @@ type Window struct {
 	// Full counts the tables that are at their size limits, and FullTables names up to NamedTables of them.
 	Full       int      `json:"full,omitempty"`
 	FullTables []string `json:"full_tables,omitempty"`
-	// Tolerance is absent without tables, and from nodes of release 0.1.0.
+	// Tolerance is absent without tables.
 	Tolerance *Tolerance `json:"tolerance,omitempty"`
 	// Findings are the faults that the states of nodes and tables do not show. They name no table.
 	Findings []Finding `json:"findings,omitempty"`
-	// Misplaced is absent from nodes up to release 0.5.0.
+	// Misplaced counts over all tables, also those outside the window.
 	Misplaced *Misplaced `json:"misplaced,omitempty"`
 	// LagUndecided means that a voter lacks many entries, and that only a request 2 s later can tell whether it stays behind.
 	LagUndecided bool `json:"lag_undecided,omitempty"`

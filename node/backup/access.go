@@ -2,9 +2,7 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -23,9 +21,6 @@ func (c *creation) readAccess(ctx context.Context) (api.AccessList, error) {
 		limited, cancel := progress.WithTimeout(ctx, api.Patience)
 		list, err := c.cl.AccessAt(limited, s.address)
 		cancel()
-		if api.CodeOf(err) == api.CodeNotFound { // a cluster with a node of an older release has no grants
-			return api.AccessList{}, nil
-		}
 		if err == nil {
 			return list, nil
 		}
@@ -137,17 +132,4 @@ func (r *RestoredAccess) restore(ctx context.Context, cl *client.Client, list []
 		}
 	}
 	return nil
-}
-
-// ErrLevel is wrapped by the error about a cluster whose feature level is too low for history tables and grants.
-var ErrLevel = errors.New("history tables and grants need feature level 3")
-
-// checkLevel returns an error if a cluster at a feature level cannot take the restoration.
-func (r *Restoration) checkLevel(level uint64) error {
-	const needed = 3
-	hasHistory := slices.ContainsFunc(r.Sources, func(s Source) bool { return s.History != "" })
-	if level < needed && (hasHistory || len(r.Access) > 0) {
-		return fmt.Errorf("%w, and the cluster is at level %d", ErrLevel, level)
-	}
-	return r.checkMarks(level)
 }

@@ -16,13 +16,6 @@ import (
 // ErrOtherAuthority is returned by Certificates.Restore for a cluster to which the backup's certificates mean nothing.
 var ErrOtherAuthority = errors.New("the cluster trusts none of the backup's roots")
 
-// ErrCutsOff is wrapped by the error of Certificates.Restore for a cluster below feature level 4, if the backup revokes
-// the certificate of a member.
-var ErrCutsOff = errors.New("the backup revokes a certificate that a node uses")
-
-// mergeLevel is the feature level from which a cluster merges a registry without harm to its members.
-const mergeLevel = 4
-
 // Certificates holds the revocations of a cluster, and its registry if its certificates are automatic. It has public keys
 // only. Without it, no client of a restored cluster could renew.
 type Certificates struct {
@@ -42,9 +35,6 @@ type Certificates struct {
 func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, error) {
 	c := &Certificates{Time: time.Now().UTC().Truncate(time.Second)}
 	r, err := cl.Registry(ctx)
-	if api.CodeOf(err) == api.CodeNotFound {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +60,7 @@ func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, er
 	}
 	c.Issuers = r.Issuers
 	c.PrunedUntil = r.PrunedUntil
-	if r.Stale || !hasMergeLevel(ctx, cl) { // the cluster may return to release 0.3.0, which does not read Issuers
+	if r.Stale {
 		c.Revoked = append(c.Revoked, retiredKeys(r.Issuers)...)
 	}
 	for _, e := range r.Enrolled {
@@ -79,11 +69,6 @@ func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, er
 		}
 	}
 	return c, c.shorten()
-}
-
-func hasMergeLevel(ctx context.Context, cl *client.Client) bool {
-	level, err := cl.Level(ctx)
-	return err == nil && level.Level >= mergeLevel
 }
 
 // retiredKeys returns the revocations of the retired issuers.
@@ -96,7 +81,7 @@ func retiredKeys(issuers []api.Issuer) (revoked []api.Revocation) {
 	return revoked
 }
 
-// shorten makes the registry fit into the first line, where releases that do not know it skip it. It gives up the
+// shorten makes the registry fit into the first line of a backup. It gives up the
 // reasons of revocations if necessary.
 func (c *Certificates) shorten() error {
 	const limit = api.MaxRowLine * 9 / 10
@@ -125,15 +110,9 @@ func (c *Certificates) Restore(ctx context.Context, cl *client.Client) error {
 			return ErrOtherAuthority
 		}
 	}
-	level, err := cl.Level(ctx)
-	if err != nil {
-		return fmt.Errorf("ask for the feature level: %w", err)
-	}
-	if level.Level < mergeLevel {
-		return c.replay(ctx, cl)
-	}
+
 	for _, page := range c.pages() {
-		if err = cl.RestorePast(ctx, page); err != nil {
+		if err := cl.RestorePast(ctx, page); err != nil {
 			return err
 		}
 	}
@@ -152,47 +131,6 @@ func (c *Certificates) pages() (pages []api.PastRegistry) {
 		pages = append(pages, api.PastRegistry{Time: c.Time, Enrolled: enrolled})
 	}
 	return append(pages, api.PastRegistry{PrunedUntil: c.PrunedUntil})
-}
-
-// replay is Restore for a cluster below mergeLevel, which would not know that an issuer is retired.
-func (c *Certificates) replay(ctx context.Context, cl *client.Client) error {
-	revoked := slices.Concat(c.Revoked, retiredKeys(c.Issuers))
-	if err := spareMembers(ctx, cl, revoked); err != nil {
-		return err
-	}
-	for _, r := range revoked {
-		if err := cl.Revoke(ctx, api.Revocation{Serial: r.Serial, Reason: r.Reason, By: r.By, Key: r.Key}); err != nil {
-			return fmt.Errorf("revoke %s%s: %w", r.Serial, r.Key, err)
-		}
-	}
-	for _, e := range c.Enrolled {
-		if err := cl.RestoreKey(ctx, e); err != nil {
-			return fmt.Errorf("enrol the key of %s: %w", e.Identity, err)
-		}
-	}
-	return nil
-}
-
-// spareMembers returns an error if a list covers the certificate of a live member.
-func spareMembers(ctx context.Context, cl *client.Client, revoked []api.Revocation) error {
-	s, err := cl.Status(ctx)
-	if err != nil {
-		return fmt.Errorf("ask for the members: %w", err)
-	}
-	for _, m := range s.Members {
-		if !m.Live || m.Lease == nil {
-			continue
-		}
-		local, err := cl.LocalStatus(ctx, m.Lease.Address)
-		if err != nil {
-			return fmt.Errorf("ask node %s for its certificate: %w", m.Node, err)
-		}
-		own := local.Certificates
-		if own != nil && slices.ContainsFunc(revoked, func(r api.Revocation) bool { return r.Covers(own.Serial, own.Key) }) {
-			return fmt.Errorf("%w: that of node %s", ErrCutsOff, m.Node)
-		}
-	}
-	return nil
 }
 
 // knownRoots returns the fingerprints of the roots that a cluster trusts or has replaced.

@@ -23,7 +23,6 @@ type cluster struct {
 	ended   chan struct{}
 	holders map[string]string // by table: a letter for each node
 	keys    []string          // of every table; the value is the key
-	old     bool              // release 0.1.0: no exports
 	down    string            // nodes that have no lease and accept no connection
 	frozen  string            // nodes that accept connections, and never answer
 	// breaks is called in the middle of each export, and returns whether that breaks off.
@@ -45,11 +44,12 @@ func newCluster(t *testing.T, holders map[string]string) *cluster {
 	mux.HandleFunc("/cluster/status/local", func(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
 	})
-	for _, later := range []string{"/v1/access", "/v1/cluster/defaults", "/v1/certs/registry", "/v1/cluster/revisions"} {
-		mux.HandleFunc(later, func(w http.ResponseWriter, _ *http.Request) { refuse(w, api.CodeNotFound) })
-	}
+	mux.HandleFunc("/v1/access", answerWith(api.AccessList{}))
+	mux.HandleFunc("/v1/cluster/defaults", answerWith(api.Defaults{}))
+	mux.HandleFunc("/v1/certs/registry", answerWith(api.Registry{}))
+	mux.HandleFunc("/v1/certs/revoked", answerWith(api.RevocationList{}))
+	mux.HandleFunc("/v1/cluster/revisions", answerWith(struct{}{}))
 	mux.HandleFunc("/v1/tables/{table}/export", c.export)
-	mux.HandleFunc("/v1/tables/{table}/rows", c.scan)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.hangIfFrozen(r.Host)
 		c.noteWrite(r)
@@ -178,11 +178,7 @@ func (c *cluster) status(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
-	switch {
-	case c.old:
-		refuse(w, api.CodeNotFound)
-		return
-	case strings.Contains(c.down, c.holders[r.PathValue("table")]):
+	if strings.Contains(c.down, c.holders[r.PathValue("table")]) {
 		refuse(w, api.CodeNoOwner)
 		return
 	}
@@ -196,14 +192,4 @@ func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	writeJSON(w, api.ExportEnd{Rows: int64(len(c.keys))})
-}
-
-// scan answers with one row on each page.
-func (c *cluster) scan(w http.ResponseWriter, r *http.Request) {
-	i := slices.Index(c.keys, r.FormValue("after")) + 1
-	page := api.Page{Rows: []api.Row{{Key: c.keys[i], Value: []byte(c.keys[i])}}}
-	if i+1 < len(c.keys) {
-		page.Next = c.keys[i]
-	}
-	writeJSON(w, page)
 }

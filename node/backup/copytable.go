@@ -41,16 +41,6 @@ type sourceError struct {
 func (e *sourceError) Error() string { return e.err.Error() }
 func (e *sourceError) Unwrap() error { return e.err }
 
-// olderRelease reports whether the source cannot export a table because it, or a node that it needs, runs an older release.
-func (e *sourceError) olderRelease() bool {
-	switch api.CodeOf(e.err) {
-	case api.CodeNotFound, api.CodeBadRequest, api.CodeStaleOwner:
-		return true
-	default: // as release 0.2.0 reports an owner of release 0.1.0
-		return strings.Contains(e.err.Error(), "does not know method")
-	}
-}
-
 // reasonOf returns an error's text for a Gap.
 func reasonOf(err error) string {
 	text := err.Error()
@@ -63,10 +53,8 @@ func reasonOf(err error) string {
 // attempt describes one read of a table.
 type attempt struct {
 	table string
-	scan  bool          // by pages instead of an export
 	local bool          // without a quorum
 	wait  time.Duration // for the node's first answer; 0: the node's own limit
-	last  bool          // no other round follows
 }
 
 // copyCurrent copies a table with all acknowledged writes. It tries the sources in rounds, until its patience ends.
@@ -81,7 +69,8 @@ func (c *creation) copyCurrent(ctx context.Context, name string) error {
 		began := time.Now()
 		last := waited >= limit || round == maxRounds
 		var err error
-		if failures, err = c.round(ctx, attempt{table: name, wait: time.Duration(round) * time.Second, last: last}); failures == nil {
+		failures, err = c.tryEach(ctx, c.view.sourcesOf(name), attempt{table: name, wait: time.Duration(round) * time.Second})
+		if failures == nil {
 			return err
 		}
 		if slices.ContainsFunc(failures, func(e *sourceError) bool { return e.brokeOff }) {
@@ -145,27 +134,12 @@ func (c *creation) explain(table string, failures []*sourceError) string {
 	return cmp.Or(strings.Join(reasons, "; "), "no node answered in time")
 }
 
-// round asks each source for an export. If only older releases stand in the way, or there will be no other round, it then
-// scans the table. The failures are nil if there is no need to go on.
-func (c *creation) round(ctx context.Context, a attempt) ([]*sourceError, error) {
-	failures, err := c.tryEach(ctx, c.view.sourcesOf(a.table), a)
-	refusedOtherwise := func(e *sourceError) bool { return !e.olderRelease() && api.CodeOf(e) != "" }
-	if c.hasHistory(a.table) || !slices.ContainsFunc(failures, (*sourceError).olderRelease) || (!a.last && slices.ContainsFunc(failures, refusedOtherwise)) {
-		return failures, err
-	}
-	a.scan = true
-	return c.tryEach(ctx, c.view.sourcesOf(a.table), a)
-}
-
 // copyStale copies the newest replica of a table that can be reached.
 func (c *creation) copyStale(ctx context.Context, name string) error {
 	for range 3 { // an attempt may break off
 		again := false
 		for _, s := range c.view.newestFirst(ctx, name) {
 			failures, err := c.tryEach(ctx, []source{s}, attempt{table: name, local: true})
-			if len(failures) > 0 && failures[0].olderRelease() && !c.hasHistory(name) {
-				failures, err = c.tryEach(ctx, []source{s}, attempt{table: name, local: true, scan: true})
-			}
 			if failures == nil {
 				return err
 			}
@@ -223,16 +197,12 @@ func (c *creation) copyFrom(ctx context.Context, s source, a attempt) error {
 		}
 		return &sourceError{err, count.Load() > 0}
 	}
-	open := c.export
-	if a.scan {
-		open = c.scan
-	}
-	r, err := open(watched, s.address, a)
+	r, err := c.export(watched, s.address, a)
 	if err != nil {
 		return failed(err)
 	}
 	defer r.close()
-	if !a.scan && r.header.Node != s.node && c.view.holds(s.node, a.table) {
+	if r.header.Node != s.node && c.view.holds(s.node, a.table) {
 		c.view.demote(s.address) // it relays because its own replica is behind
 	}
 	rows := c.counting(a.table, r.rows, &count, failed)

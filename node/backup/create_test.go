@@ -68,18 +68,6 @@ func TestBackupLeavesNodeThatFreezesHalfway(t *testing.T) {
 	})
 }
 
-func TestBackupScansReleaseWithoutExports(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, map[string]string{"single": "a", "t": "abc"})
-		c.old = true
-		f := c.backUp(backup.CreateOptions{}, time.Second, nil)
-		c.expect(backup.Chain{f}, map[string]string{"single": "123", "t": "123"})
-		if !f.Tables[1].Scanned || f.Tables[0].Replicas != 1 || f.Tables[1].Replicas != 0 {
-			t.Errorf("the tables are %+v", f.Tables)
-		}
-	})
-}
-
 func TestUnavailableTablesDoNotCostTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, map[string]string{"z": "abc"})

@@ -19,6 +19,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/inflight"
+	"tidal/node/unstable/plural"
 )
 
 const (
@@ -46,15 +47,15 @@ type filling struct {
 	outcome chan error // It gets one value, when the table has all rows or has failed.
 }
 
-// fillAndOpenTables returns the results of the tables that it has opened. sideBySide limits the tables that are being
+// fillAndOpenTables returns the results of the tables that it has opened. Up to concurrentTables are being
 // filled or wait for their turn to open.
-func fillAndOpenTables(ctx context.Context, loaders []*loader, sideBySide int) ([]Restored, error) {
+func fillAndOpenTables(ctx context.Context, loaders []*loader) ([]Restored, error) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 
-	fillings := make(chan filling, sideBySide-1)
+	fillings := make(chan filling, concurrentTables-1)
 	workers.Go(func() { beginFillings(working, loaders, fillings, &workers) })
 
 	results := []Restored{}
@@ -80,7 +81,7 @@ func (l *loader) incomplete(ctx context.Context, cause error) error {
 	if ctx.Err() != nil {
 		cause = fmt.Errorf("the restore was interrupted (%w)", ctx.Err())
 	}
-	return fmt.Errorf("table %s is incomplete after %d rows: %w", l.Name, l.present+l.written, cause)
+	return fmt.Errorf("table %s is incomplete after %s: %w", l.Name, plural.Count(l.present+l.written, "row"), cause)
 }
 
 // beginFillings starts the writer of each table once fillings has room for it, and then reads that table's source.

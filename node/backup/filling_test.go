@@ -75,36 +75,6 @@ func TestSmallTablesAreFilledSideBySideAndOpenInOrder(t *testing.T) {
 	})
 }
 
-// Clients see such tables grow, so only one of them may be incomplete at a time.
-func TestTablesThatCannotBeClosedAreFilledOneAfterTheOther(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, sources := newTargetOfMany(t)
-		c.routes["/v1/cluster/level"] = answerWith(api.ClusterLevel{Level: 4})
-		for _, source := range sources {
-			c.routes["/v1/tables/"+source.Name] = answerWith(api.Table{Name: source.Name})
-			c.routes["/v1/tables/"+source.Name+"/rows"] = answerWith(api.Page{})
-			c.routes["/v1/tables/"+source.Name+"/rows/tidal-position"] = func(w http.ResponseWriter, _ *http.Request) {
-				w.Header().Set(api.HeaderPosition, "2-1")
-			}
-		}
-		firstMayCommit := make(chan struct{})
-		c.routes["/v1/tables/t00/import"] = func(w http.ResponseWriter, _ *http.Request) {
-			<-firstMayCommit
-			writeJSON(w, struct{}{})
-		}
-
-		outcome := make(chan error)
-		go func() { outcome <- c.restore(backup.Restoration{Sources: sources}) }()
-		synctest.Wait()
-
-		if filled := c.tablesWrittenAt("import"); !slices.Equal(filled, []string{"t00"}) {
-			t.Errorf("the tables %q are being filled", filled)
-		}
-		close(firstMayCommit)
-		mustSucceed(t, <-outcome)
-	})
-}
-
 func TestNoFurtherTableIsCreatedAfterARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sources := newTargetOfMany(t)
@@ -144,7 +114,7 @@ func TestNoTableOpensFromTheFirstIncompleteOneOn(t *testing.T) {
 				defer interrupt()
 				breakThirdTable(c, &sources[2], interrupt)
 
-				complete, err := backup.Restore(ctx, c.client(), sources, nil)
+				complete, _, err := backup.Restore(ctx, c.client(), backup.Restoration{Sources: sources}, nil, func(context.Context) error { return nil })
 
 				wantError(t, err, "table t02 is incomplete after 0 rows")
 				if wasInterrupted := ctx.Err() != nil; strings.Contains(err.Error(), "interrupted") != wasInterrupted {

@@ -22,8 +22,8 @@ const unnamedRestore = "unnamed"
 // out from the table's rows and its mark how far an earlier run has come.
 //
 // Two things can close a table. The restore mark in the metadata closes a table of either kind from
-// its creation until it has its rows and settings, and needs feature level 5. The load of a history
-// table closes it at any level, but only from a moment after its creation.
+// its creation until it has its rows and settings. The load of a history
+// table closes it too, but only from a moment after its creation.
 type loader struct {
 	Source
 
@@ -38,8 +38,6 @@ type loader struct {
 	kept       bool // an earlier run has completed the table, and it belongs to its clients now
 	hasAllRows bool // when it was checked
 	loaded     bool // it lacks at most its settings and its mark
-	rowByRow   bool // a node of an older release has refused an import
-	lifted     bool // see liftLimits
 
 	last     string // highest key in the table
 	present  int64
@@ -93,13 +91,6 @@ func (l *loader) checkContent(ctx context.Context) error {
 // lacksRows reports whether this run has to fill the table. An empty history table counts, for the sake of its revision.
 func (l *loader) lacksRows() bool { return !l.kept && !l.loaded }
 
-func (l *loader) createOpen(ctx context.Context) (err error) {
-	if !l.exists() {
-		l.target, _, err = l.cl.PutTable(ctx, l.Name, api.TableSettings{Replicas: l.Replicas})
-	}
-	return err
-}
-
 // createClosed creates the table closed, unless it exists.
 func (l *loader) createClosed(ctx context.Context) (err error) {
 	if l.exists() {
@@ -137,7 +128,7 @@ func (l *loader) fill(ctx context.Context, batches <-chan batch) error {
 	if l.History != "" {
 		return l.loadHistory(ctx, batches)
 	}
-	if err := l.loadRows(ctx, batches); err != nil || !l.target.Restore.Closed {
+	if err := l.writeBatches(ctx, batches, func(b batch) error { return l.writeClosed(ctx, b) }); err != nil {
 		return err
 	}
 
@@ -166,7 +157,7 @@ func (l *loader) open(ctx context.Context) (err error) {
 
 func (l *loader) markOpen(ctx context.Context) error {
 	switch {
-	case !l.cluster.closesTables(), l.Closed && l.History == "":
+	case l.Closed && l.History == "":
 		return nil
 	case l.Closed: // its load keeps it closed, and an import may continue that load too
 		return l.cl.SetRestoreMark(ctx, l.Name, api.RestoreMark{})
@@ -192,7 +183,7 @@ func (l *loader) learnPosition(ctx context.Context) error {
 
 // exportTarget reads the existing table through the first endpoint that can. Only an export reads a closed table.
 func (l *loader) exportTarget(ctx context.Context) (*client.Export, error) {
-	options := client.ExportOptions{Revisions: l.History != "" || l.cluster.closesTables(), Rate: math.MaxInt32}
+	options := client.ExportOptions{Revisions: true, Rate: math.MaxInt32}
 	for end := time.Now().Add(patience); ; {
 		var failed error
 		for _, endpoint := range l.cl.Endpoints() {

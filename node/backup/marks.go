@@ -12,14 +12,7 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// The feature levels on which a restore depends.
-const (
-	replicasLevel = 2 // the replica count of a table can be changed
-	marksLevel    = 4 // the cluster keeps Marks
-	closedLevel   = 5 // the metadata can close a table of either kind
-)
-
-// Marks are the facts that a cluster knows of its tables besides their contents. Earlier releases skip the revisions, the limits and the zones.
+// Marks are the facts that a cluster knows of its tables besides their contents.
 type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables
@@ -50,26 +43,21 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks
 	}
 	slices.Sort(m.ReadOnly)
 	var err error
-	if m.Reached, err = c.cl.Reached(ctx); api.CodeOf(err) == api.CodeNotFound { // an older release has none
-		err = nil
-	}
+	m.Reached, err = c.cl.Reached(ctx)
 	if len(c.view.tables)+len(m.Reached) == 0 && defaults == (api.Defaults{}) {
 		return nil, err
 	}
 	return m, err
 }
 
-// readDefaults returns none for a cluster of an older release, and if no node answers. No table is read then either.
+// readDefaults returns none if no node answers. No table is read then either.
 func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
 	var failed error
 	for _, s := range c.view.answering() {
 		limited, cancel := progress.WithTimeout(ctx, api.Patience)
 		body, err := c.cl.Fetch(limited, s.address, "/v1/cluster/defaults")
 		cancel()
-		switch {
-		case api.CodeOf(err) == api.CodeNotFound:
-			return api.Defaults{}, nil
-		case err == nil:
+		if err == nil {
 			var defaults api.Defaults
 			err = json.Unmarshal(body, &defaults)
 			return defaults, err
@@ -88,32 +76,6 @@ func (m *Marks) ApplyTo(s *Source) {
 	for _, setting := range tableSettings() {
 		setting.apply(m, s)
 	}
-}
-
-// checkMarks refuses a cluster that would lose the marks of a restoration.
-func (r *Restoration) checkMarks(level uint64) error {
-	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.PreferredZones != "" || s.Limits != api.TableLimits{} })
-	shared := r.Defaults != api.Defaults{} || slices.ContainsFunc(r.Access, func(a api.Access) bool { return a.HasAllTables() })
-	if marked < 0 && len(r.Reached) == 0 && !shared {
-		return nil
-	}
-	if level >= marksLevel {
-		return nil
-	}
-	r.Reached = nil // such a cluster promises nothing for a dropped name
-	if marked >= 0 {
-		return &api.Error{
-			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only or has limits or preferred zones, which needs feature level %d", r.Sources[marked].Name, marksLevel),
-			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a copy without those settings with --table and --as",
-		}
-	}
-	if shared {
-		return &api.Error{
-			Code: api.CodeConflict, Message: fmt.Sprintf("the backup has defaults or a grant on all tables, which needs feature level %d", marksLevel),
-			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore single tables with --table",
-		}
-	}
-	return nil
 }
 
 // closeAccess restores the default that closes clients without grants out. A restore never opens a cluster that is closed.

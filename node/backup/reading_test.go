@@ -55,29 +55,6 @@ func TestExportThatDoesNotFitTheListOfTablesIsNotCopied(t *testing.T) {
 	}
 }
 
-func TestScanOfAnOldNodeIsNotKeptIfALaterPageGoesWrong(t *testing.T) {
-	firstPage := api.Page{Rows: []api.Row{{Key: "1", Version: api.Version{Table: 1, Index: 1}}}, Next: "1"}
-	ofNewTable := api.Page{Rows: []api.Row{{Key: "2", Version: api.Version{Table: 2, Index: 1}}}}
-	for reason, secondPage := range map[string]http.HandlerFunc{
-		"the table was dropped and created again": answerWith(ofNewTable),
-		string(api.CodeNoOwner):                   refuseWith(api.CodeNoOwner),
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newCluster(t, map[string]string{"good": "abc", "t": "abc"})
-			c.old = true
-			c.routes["/v1/tables/t/rows"] = func(w http.ResponseWriter, r *http.Request) {
-				if r.FormValue("after") == "" {
-					writeJSON(w, firstPage)
-					return
-				}
-				secondPage(w, r)
-			}
-
-			c.wantMissing(reason)
-		})
-	}
-}
-
 func TestTableWithoutAQuorumIsReadFromItsNewestReplicaAndStaysMarkedAsStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, map[string]string{"other": "abc", "t": "abc"})

@@ -18,6 +18,12 @@ import (
 // ErrOccupied is wrapped by errors about a table that a restore would overwrite.
 var ErrOccupied = errors.New("it holds other data")
 
+// ErrLevel is wrapped by the error about a cluster whose feature level is too low for a restore.
+var ErrLevel = errors.New("a restore needs feature level 5")
+
+// closedLevel is the feature level from which the metadata can close a table of either kind.
+const closedLevel = 5
+
 // Source is a table to restore.
 type Source struct {
 	Name     string // in the target cluster
@@ -49,23 +55,6 @@ type Restored struct {
 	Kept bool `json:"kept,omitempty"`
 }
 
-// Restore is RestoreWith without grants.
-func Restore(ctx context.Context, cl *client.Client, sources []Source, progress Progress) ([]Restored, error) {
-	tables, _, err := RestoreWith(ctx, cl, sources, nil, progress)
-	return tables, err
-}
-
-// RestoreWith creates and fills tables. A table may exist if it is empty or holds exactly the
-// first rows of its source, as an interrupted restore leaves it. All tables are checked
-// before the first write. A row that another client writes meanwhile is never overwritten.
-// From feature level 5, every table is closed to clients until it is complete.
-//
-// A history table keeps the revisions of its rows, and opens at a revision that it never had. The grants in access are
-// restored before the rows, for the clients that have none in the target.
-func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, access []api.Access, progress Progress) ([]Restored, RestoredAccess, error) {
-	return RestoreAfter(ctx, cl, Restoration{Sources: sources, Access: access}, progress, func(context.Context) error { return nil })
-}
-
 // Restoration holds the tables and grants that a restore writes.
 type Restoration struct {
 	Sources  []Source
@@ -73,18 +62,22 @@ type Restoration struct {
 	Reached  []api.Reached // of dropped tables
 	Defaults api.Defaults
 
-	// ID names the restored data in up to 256 bytes, as the checksum of a backup does. From feature
-	// level 5 the tables remember it. While one of them is still closed, a restore with the same ID
+	// ID names the restored data in up to 256 bytes, as the checksum of a backup does. The
+	// tables remember it. While one of them is still closed, a restore with the same ID
 	// leaves the complete tables alone, whatever clients have written to them. It may be empty.
 	ID string
 	// Continue leaves those tables alone even if no table is closed any more.
 	Continue bool
 }
 
-// RestoreAfter is RestoreWith that calls first between its checks and its first write. That is the time for
-// Certificates.Restore: a revoked key must not read a restored row. After an error, the results are
-// those of the tables that are complete.
-func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progress Progress, first func(context.Context) error) ([]Restored, RestoredAccess, error) {
+// Restore creates and fills tables. A table may exist if it is empty or holds exactly the first rows of its source, as
+// an interrupted restore leaves it. All tables are checked before the first write, and each is closed to clients until
+// it is complete. A history table keeps the revisions of its rows, and opens at a revision that it never had. Grants are
+// restored before the rows, for the clients that have none in the target.
+//
+// Restore calls first between its checks and its first write. That is the time for Certificates.Restore: a revoked key
+// must not read a restored row. After an error, the results are those of the tables that are complete.
+func Restore(ctx context.Context, cl *client.Client, c Restoration, progress Progress, first func(context.Context) error) ([]Restored, RestoredAccess, error) {
 	var granted RestoredAccess
 	cluster, err := readTargetCluster(ctx, cl)
 	if err != nil {
@@ -110,7 +103,7 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 	if err != nil {
 		return nil, granted, err
 	}
-	results, err := c.restoreTables(ctx, cl, cluster, loaders)
+	results, err := c.restoreTables(ctx, cl, loaders)
 	if err == nil {
 		err = granted.restore(ctx, cl, own)
 	}
@@ -124,15 +117,13 @@ type targetCluster struct {
 	tables map[string]api.Table
 }
 
-func (c *targetCluster) closesTables() bool { return c.level >= closedLevel }
-
 func readTargetCluster(ctx context.Context, cl *client.Client) (*targetCluster, error) {
 	status, err := cl.FreshStatus(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
 	level, err := cl.Level(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+	if err != nil {
 		return nil, fmt.Errorf("ask for the feature level: %w", err)
 	}
 	cluster := &targetCluster{level: level.Level, nodes: len(status.Members), tables: map[string]api.Table{}}
@@ -144,9 +135,10 @@ func readTargetCluster(ctx context.Context, cl *client.Client) (*targetCluster, 
 
 // checkTables returns a loader for each source, after it has checked all of their targets.
 func (r *Restoration) checkTables(ctx context.Context, cl *client.Client, cluster *targetCluster, progress Progress) ([]*loader, error) {
-	if err := r.checkLevel(cluster.level); err != nil {
-		return nil, err
+	if cluster.level < closedLevel {
+		return nil, fmt.Errorf("%w, and the cluster is at level %d", ErrLevel, cluster.level)
 	}
+
 	unfinished := slices.ContainsFunc(r.Sources, func(s Source) bool {
 		mark := cluster.tables[s.Name].Restore
 		return mark.Closed && mark.ID == r.ID
@@ -175,11 +167,7 @@ func (r *Restoration) checkTables(ctx context.Context, cl *client.Client, cluste
 }
 
 // restoreTables closes all tables, and then fills and opens them.
-func (r *Restoration) restoreTables(ctx context.Context, cl *client.Client, cluster *targetCluster, loaders []*loader) ([]Restored, error) {
-	if !cluster.closesTables() {
-		return r.restoreOpenTables(ctx, cl, loaders)
-	}
-
+func (r *Restoration) restoreTables(ctx context.Context, cl *client.Client, loaders []*loader) ([]Restored, error) {
 	incomplete := slices.DeleteFunc(slices.Clone(loaders), func(l *loader) bool { return !l.lacksRows() })
 	if err := closeEach(ctx, incomplete, concurrentTables, (*loader).createClosed); err != nil {
 		return nil, err
@@ -195,30 +183,7 @@ func (r *Restoration) restoreTables(ctx context.Context, cl *client.Client, clus
 	if err := r.restoreDefaults(ctx, cl); err != nil {
 		return nil, err
 	}
-	return fillAndOpenTables(ctx, loaders, concurrentTables)
-}
-
-// restoreOpenTables is for a cluster that can close only history tables. Clients see the others grow, so it fills one
-// after the other.
-func (r *Restoration) restoreOpenTables(ctx context.Context, cl *client.Client, loaders []*loader) ([]Restored, error) {
-	incomplete := slices.DeleteFunc(withHistory(loaders), func(l *loader) bool { return !l.lacksRows() })
-	err := closeEach(ctx, incomplete, 1, func(l *loader, ctx context.Context) error {
-		if err := l.createOpen(ctx); err != nil {
-			return err
-		}
-		return l.beginLoad(ctx)
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	results, err := fillAndOpenTables(ctx, loaders, 1)
-	if err != nil {
-		return results, err
-	}
-
-	// The default limits come last, because they would hinder the filling of an open table.
-	return results, r.restoreDefaults(ctx, cl)
+	return fillAndOpenTables(ctx, loaders)
 }
 
 func withHistory(loaders []*loader) []*loader {

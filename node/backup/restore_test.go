@@ -21,9 +21,9 @@ func newTarget(t *testing.T, level uint64) *cluster {
 	return c
 }
 
-// restore calls RestoreAfter with a first step that succeeds.
+// restore calls Restore with a first step that succeeds.
 func (c *cluster) restore(r backup.Restoration) error {
-	_, _, err := backup.RestoreAfter(c.t.Context(), c.client(), r, nil, func(context.Context) error { return nil })
+	_, _, err := backup.Restore(c.t.Context(), c.client(), r, nil, func(context.Context) error { return nil })
 	return err
 }
 
@@ -55,11 +55,8 @@ func TestRestoreWritesNothingToAClusterThatCannotHoldAllOfTheBackup(t *testing.T
 		restoration backup.Restoration
 		reason      string
 	}{
-		"a history table":   {2, backup.Restoration{Sources: tableOf(backup.Source{History: "1h"})}, "need feature level 3"},
-		"grants":            {2, backup.Restoration{Access: []api.Access{{Client: "app"}}}, "need feature level 3"},
-		"a read-only table": {3, backup.Restoration{Sources: tableOf(backup.Source{ReadOnly: true})}, "table t is read-only"},
-		"a closed cluster":  {3, backup.Restoration{Defaults: api.Defaults{NoAccess: true}}, "the backup has defaults"},
-		"five replicas":     {5, backup.Restoration{Sources: tableOf(backup.Source{Replicas: 5})}, "need 5 nodes"},
+		"a cluster that closes no tables": {4, backup.Restoration{Sources: tableOf(backup.Source{})}, "needs feature level 5"},
+		"five replicas":                   {5, backup.Restoration{Sources: tableOf(backup.Source{Replicas: 5})}, "need 5 nodes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -102,10 +99,10 @@ func TestNothingIsRestoredIfTheFirstStepFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTarget(t, 5)
 		restoration := backup.Restoration{Sources: tableOf(backup.Source{}, api.Change{Key: "1"})}
-		first := func(context.Context) error { return backup.ErrCutsOff }
+		first := func(context.Context) error { return backup.ErrOtherAuthority }
 
-		_, _, err := backup.RestoreAfter(t.Context(), c.client(), restoration, nil, first)
-		if !errors.Is(err, backup.ErrCutsOff) {
+		_, _, err := backup.Restore(t.Context(), c.client(), restoration, nil, first)
+		if !errors.Is(err, backup.ErrOtherAuthority) {
 			t.Errorf("got %v, want the error of the first step", err)
 		}
 		c.wantNoWrite("/")
@@ -141,20 +138,6 @@ func TestRestoreLeavesAnExistingTableAloneUnlessItCanContinueIt(t *testing.T) {
 	}
 }
 
-// Below feature level 5, a history table is open for a moment after its creation.
-func TestHistoryTableThatAClientHasWrittenToSinceItsCreationIsNotLoaded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newTarget(t, 4)
-		c.routes["/v1/tables/t"] = answerWith(api.Table{Name: "t"})
-		c.routes["/v1/tables/t/load/begin"] = refuseWith(api.CodePreconditionFailed)
-
-		err := c.restore(backup.Restoration{Sources: tableOf(backup.Source{History: "1h", Revision: 1}, historyRow("1"))})
-		if !errors.Is(err, backup.ErrOccupied) {
-			t.Errorf("got %v, want an error about the other client's data", err)
-		}
-	})
-}
-
 func TestRestoreOpensAHistoryTableWhoseLoadAnEarlierRunHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTarget(t, 5)
@@ -182,23 +165,6 @@ func TestRestoreKeepsTheDefaultLimitsOfTheTarget(t *testing.T) {
 
 		mustSucceed(t, c.restore(backup.Restoration{Defaults: api.Defaults{Limits: api.TableLimits{Writes: 1}}}))
 		c.wantNoWrite("/")
-	})
-}
-
-// Below feature level 5, a restore lifts the limits of a table while it writes the rows.
-func TestFailedRestorePutsTheLimitsOfTheTableBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newTarget(t, 4)
-		limits := api.TableLimits{Writes: 777}
-		c.routes["/v1/tables/t"] = answerWith(api.Table{Name: "t", Limits: limits, InForce: limits})
-		c.routes["/v1/tables/t/limits"] = answerWith(api.Table{})
-		c.routes["/v1/tables/t/rows"] = refuseWith(api.CodeForbidden)
-
-		err := c.restore(backup.Restoration{Sources: tableOf(backup.Source{}, api.Change{Key: "1"})})
-		wantError(t, err, "table t is incomplete")
-		if !c.hasGot("PUT /v1/tables/t/limits", "777") {
-			t.Errorf("the cluster has got %q", c.written())
-		}
 	})
 }
 

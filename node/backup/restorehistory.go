@@ -14,7 +14,7 @@ import (
 // above those that followed an earlier restore of the same source, also in another cluster.
 const (
 	revisionStep = 1_000_000_000
-	revisionRate = 2_000_000 // at least that of release 0.3.0, a step in 10 minutes
+	revisionRate = 2_000_000 // never lower it: tables hold the revisions of earlier restores
 )
 
 // raisedRevision returns the revision at which a table opens whose rows are of a revision and a time, which may be zero.
@@ -123,7 +123,7 @@ func (l *loader) endLoad(ctx context.Context) error {
 }
 
 // beginLoad lets the table take rows with revisions, which also closes it to clients. A table that
-// was created open gets its history only then, or an etcd client would find it empty at revision 1.
+// existed before gets its history only then, or an etcd client would find it empty at revision 1.
 func (l *loader) beginLoad(ctx context.Context) error {
 	err := l.cl.BeginLoad(ctx, l.Name)
 	if api.CodeOf(err) == api.CodePreconditionFailed {

@@ -40,7 +40,7 @@ func replicasSetting() tableSetting {
 		},
 		restore: func(ctx context.Context, l *loader) error {
 			hasDefault := l.target.WantedReplicas != nil && *l.target.WantedReplicas == 0
-			canChange := l.cluster.level >= replicasLevel && l.Replicas <= l.cluster.nodes
+			canChange := l.Replicas <= l.cluster.nodes
 			if l.Replicas == 0 || !hasDefault || !canChange {
 				return nil
 			}
@@ -76,7 +76,7 @@ func limitsSetting() tableSetting {
 		},
 		apply: func(m *Marks, s *Source) { s.Limits = m.Limits[s.Name] },
 		restore: func(ctx context.Context, l *loader) (err error) {
-			if limits := l.finalLimits(); l.lifted || limits != l.target.Limits {
+			if limits := l.finalLimits(); limits != l.target.Limits {
 				_, err = l.cl.SetLimits(ctx, l.Name, limits.Change())
 			}
 			return err
@@ -131,13 +131,4 @@ func (l *loader) restoreHistory(ctx context.Context) error {
 }
 
 // finalLimits returns the limits of the restored table.
-func (l *loader) finalLimits() api.TableLimits {
-	own := l.target.Limits
-	looksLifted := own.Size == api.NoLimit && own.Writes == api.NoLimit && own.Reads == api.NoLimit
-	if looksLifted && l.Limits != (api.TableLimits{}) { // by a run that was killed
-		own.Size = 0
-		own.Writes = 0
-		own.Reads = 0
-	}
-	return own.Or(l.Limits)
-}
+func (l *loader) finalLimits() api.TableLimits { return l.target.Limits.Or(l.Limits) }

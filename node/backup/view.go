@@ -217,17 +217,3 @@ func (v *view) newestFirst(ctx context.Context, table string) []source {
 	slices.SortStableFunc(all, func(a, b source) int { return cmp.Compare(v.applied[b.address][table], v.applied[a.address][table]) })
 	return all
 }
-
-// replicasOf estimates the replica setting of a table, which releases without exports do not report.
-func (v *view) replicasOf(table string) int {
-	count := 0
-	for _, r := range v.tables[table].Replicas {
-		if !r.Leaving {
-			count++
-		}
-	}
-	if count == min(api.DefaultReplicas, len(v.status.Members)) {
-		return 0
-	}
-	return min(count, api.MaxReplicas)
-}

@@ -26,7 +26,6 @@ type attempts struct {
 	hasPosition      bool                 // the write carries a log position of its table
 	cluster          *chooser.Identity    // the cluster to which a write is bound, or nil if there is none yet
 	foreignCluster   *ChangedClusterError // the last answer of another cluster
-	unsupported      int                  // the number of answers from nodes that are too old to serve a proxy
 	foreignAddresses []string             // the addresses at which another cluster has answered
 	unknownOutcome   error                // the error of a write that may or may not have been applied
 	refusal          error                // the last error response
@@ -81,9 +80,6 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	}
 	lacksCapacity := e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull
 	switch {
-	case q.proxied && e.Code == api.CodeNotFound: // another node may have a later release
-		t.unsupported++
-		return wait, true
 	case q.proxied && t.unknownOutcome == nil && lacksCapacity:
 		return 0, false
 	case e.Code == api.CodeTableFull && t.unknownOutcome == nil: // a retry is useless until somebody makes room

@@ -35,8 +35,7 @@ func rowsPath(table string) string { return tablePath(table) + "/rows" }
 
 // Import is BatchLines with a condition: the table must have no row from the lowest to the highest
 // key of the changes. Otherwise nothing is written, and the error has code
-// api.CodePreconditionFailed. Releases up to 0.2.0 refuse it with api.CodeNotFound or
-// api.CodeBadRequest.
+// api.CodePreconditionFailed.
 func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Version, error) {
 	a, err := c.doAtOwner(ctx, importCall(table, body))
 	if err != nil {

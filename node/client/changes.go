@@ -139,7 +139,7 @@ func allRefuseTLS(err error) bool {
 // read delivers the revisions of one response. It returns nil only if f has returned false.
 func (w *watch) read(ctx context.Context, endpoint string, f func(api.Revision) bool) error {
 	q := call{path: w.path(), cluster: w.cluster, idempotent: true, headerTimeout: watchSilence}
-	if err := w.c.verify(ctx, endpoint, &q); err != nil {
+	if err := w.c.checkRelease(ctx, endpoint, &q); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

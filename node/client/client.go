@@ -101,9 +101,8 @@ type Client struct {
 	streams         *streams     // nil without Options.Streams
 	positions       positions
 	retries         retryBudget
-	slow            sync.Once   // notifies Options.Slow
-	owners          ownerCache  // for Options.Direct
-	sawHistory      atomic.Bool // checkExpiry has found a history table
+	slow            sync.Once  // notifies Options.Slow
+	owners          ownerCache // for Options.Direct
 	dial            dialFunc
 	names           *dialer.Dialer // caches the addresses of host names; empty if Options.Dial is set
 	firstLookups    sync.Once

@@ -27,11 +27,8 @@ type Credentials struct {
 	// Interval says how often to call Renew in order to keep up with a rotation of the certificate
 	// authority.
 	Interval time.Duration `json:"-"`
-	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster normally
-	// revokes that key. A node of release 0.3.0 does not, and Unrevoked is set if such a node has
-	// redeemed the token.
-	Replaced  string `json:"replaced,omitempty"`
-	Unrevoked bool   `json:"unrevoked,omitempty"`
+	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster revokes that key.
+	Replaced string `json:"replaced,omitempty"`
 	// Unanswered means that Renew has reached no node, so the folder may have missed a rotation.
 	Unanswered bool `json:"unanswered,omitempty"`
 }
@@ -82,7 +79,6 @@ func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	c := describe(h)
 	if former != nil && !bytes.Equal(former.PublicKey(), h.PublicKey()) {
 		c.Replaced = certrules.Fingerprint(former.PublicKey())
-		c.Unrevoked = h.StillEnrolled(ctx, former.PublicKey())
 	}
 	return c, nil
 }

@@ -120,7 +120,7 @@ func outcomeUnknown(cause error) error {
 	}, cause)
 }
 
-// explainOlderRelease rewords the errors with which a node rejects an unknown path, method, setting
+// explainOlderRelease rewords the errors with which a node rejects an unknown path, method
 // or forwarded call. This client sends only requests that its own release knows, so such a node
 // must be older. The error's code is kept, because callers test it.
 func explainOlderRelease(endpoint string, e *api.Error) {
@@ -130,10 +130,6 @@ func explainOlderRelease(endpoint string, e *api.Error) {
 		e.Message = endpoint + ": this node runs an older release, which does not support the request"
 	case e.Code == api.CodeBadRequest && unknownCall && strings.HasPrefix(peer, "node "):
 		e.Message = peer + " runs an older release, which does not support the request"
-	case e.Code == api.CodeBadRequest && strings.HasSuffix(e.Message, `of the table's settings: unknown field "history"`):
-		e.Message = endpoint + ": this node runs an older release, and history needs feature level 3"
-		e.Hint = "upgrade all nodes with `tidal roll --binary FILE`, then run `tidal cluster finalize` (it cannot be undone)"
-		return
 	default:
 		return
 	}

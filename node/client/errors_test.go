@@ -16,7 +16,6 @@ func TestUnknownRequestNamesTheOlderRelease(t *testing.T) {
 	}{
 		{api.CodeNotFound, "there is nothing at this path", "this node runs an older release"},
 		{api.CodeMethodNotAllowed, "PUT is not possible at /v1/tables/{table}/replicas: it takes POST", "this node runs an older release"},
-		{api.CodeBadRequest, `line 1 of the table's settings: unknown field "history"`, "tidal cluster finalize"},
 		{api.CodeBadRequest, "node c does not know method 20", "node c runs an older release"},
 		{api.CodeNotFound, "there is no binary 0123 beside tidal", "there is no binary"},
 	} {

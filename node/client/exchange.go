@@ -22,11 +22,11 @@ import (
 	"tidal/node/unstable/progress"
 )
 
-// sendVerified is like send, but first verifies that the endpoint belongs to the client's cluster.
+// sendVerified is like send, but first verifies that the endpoint's release is not too old.
 // If the attempt fails without an API error, later calls avoid the endpoint.
 func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *answer, err error) {
 	q.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
-	if err = c.verify(ctx, endpoint, &q); err == nil {
+	if err = c.checkRelease(ctx, endpoint, &q); err == nil {
 		a, err = c.send(ctx, endpoint, q)
 	}
 	if err != nil && api.CodeOf(err) == "" && ctx.Err() == nil {

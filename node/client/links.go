@@ -2,15 +2,15 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 )
 
-// Links asks the node at an endpoint to call its peers, and returns those that answered. The result
-// is nil for a node of release 0.5.0 or earlier, which cannot do that.
-func (c *Client) Links(ctx context.Context, endpoint string) (*api.Links, error) {
+// Links asks the node at an endpoint to call its peers, and returns those that answered.
+func (c *Client) Links(ctx context.Context, endpoint string) (api.Links, error) {
 	var s api.LocalStatus
 	request := call{
 		method:     http.MethodGet,
@@ -18,9 +18,11 @@ func (c *Client) Links(ctx context.Context, endpoint string) (*api.Links, error)
 		header:     http.Header{"Prefer": {wire.PreferMinimal}},
 		anyCluster: true,
 	}
-	err := c.callEndpoint(ctx, endpoint, request, &s)
-	if api.CodeOf(err) == api.CodeBadRequest { // the node does not know the parameter
-		return nil, nil
+	if err := c.callEndpoint(ctx, endpoint, request, &s); err != nil {
+		return api.Links{}, err
 	}
-	return s.Links, err
+	if s.Links == nil {
+		return api.Links{}, errors.New("read the answer: it has no links")
+	}
+	return *s.Links, nil
 }

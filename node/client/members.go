@@ -6,7 +6,6 @@ import (
 	"net/url"
 
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
 )
 
 // MoveReplica starts moving a table's replica between nodes. It returns once the move is recorded;
@@ -19,7 +18,6 @@ func (c *Client) MoveReplica(ctx context.Context, table, from, to string) (api.T
 
 // HandTable transfers a table's ownership, and returns the table once it has the new owner.
 func (c *Client) HandTable(ctx context.Context, table string, o api.HandOver) (api.Table, error) {
-	o.TTL = duration.WithoutDays(o.TTL)
 	var t api.Table
 	// Without a target, a retry could move the table a second time.
 	return t, c.doJSON(ctx, call{

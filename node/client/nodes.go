@@ -8,7 +8,6 @@ import (
 	"net/url"
 
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
 )
 
 // Nodes lists the members, with the local status of those that respond.
@@ -104,7 +103,6 @@ func (c *Client) Revoked(ctx context.Context) ([]api.Revocation, error) {
 }
 
 func (c *Client) orderNode(ctx context.Context, node string, action api.NodeAction, o api.NodeOrder) (api.NodeReport, error) {
-	o.TTL = duration.WithoutDays(o.TTL)
 	var r api.NodeReport
 	return r, c.doJSON(ctx, call{
 		method:     http.MethodPost,

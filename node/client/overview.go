@@ -170,7 +170,6 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 		return nil, err
 	}
 	a = leaderStatus(ctx, src, first, a)
-	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return isObsoleteRefusal(&r, &a.status) })
 	// Add the refusals that other nodes have reported, because a node lists only those in which it
 	// is involved.
 	for _, r := range refusals {
@@ -180,16 +179,6 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswe
 		}
 	}
 	return a, moreTables(ctx, src, a, q)
-}
-
-// isObsoleteRefusal reports whether a node that was refused has since become a member, and is no
-// longer being refused. A race during the cluster's formation can cause such a refusal, and release
-// 0.1.0 keeps listing it for ten minutes.
-func isObsoleteRefusal(r *api.Refusal, s *api.Status) bool {
-	const redialed = 3 * time.Second // a refused node tries again every second
-	return s.Time.Sub(r.Last) > redialed && slices.ContainsFunc(s.Members, func(m api.Member) bool {
-		return m.Live && m.Lease != nil && m.Lease.Incarnation == r.Incarnation && m.Disk == r.Disk
-	})
 }
 
 // leaderStatus asks the metadata leader for its status, if best comes from a node that is in

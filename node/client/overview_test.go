@@ -17,11 +17,10 @@ import (
 type fakeCluster struct {
 	endpoints  []string
 	leader     string
-	dead       string        // ids of nodes whose process is gone
-	frozen     string        // ids of nodes that never respond
-	apart      string        // ids of partitioned nodes
-	refusal    api.Refusal   // listed by its two nodes
-	refusedAgo time.Duration // since the last attempt
+	dead       string      // ids of nodes whose process is gone
+	frozen     string      // ids of nodes that never respond
+	apart      string      // ids of partitioned nodes
+	refusal    api.Refusal // listed by its two nodes
 	tables     int
 	lagDecided time.Time
 	slow       time.Duration // added to the time of a status
@@ -57,7 +56,7 @@ func (t *fakeCluster) Window(ctx context.Context, endpoint string, q api.TableQu
 	s := api.Status{Cluster: "prod", ClusterID: api.ClusterID{1}, Node: endpoint, Time: time.Now(), MetaLeader: t.leader, Window: &api.Window{Matched: t.tables}}
 	if endpoint == t.refusal.Node || endpoint == t.refusal.By {
 		s.Refusals = []api.Refusal{t.refusal}
-		s.Refusals[0].Last = s.Time.Add(-t.refusedAgo)
+		s.Refusals[0].Last = s.Time
 	}
 	s.Window.LagUndecided = s.Time.Before(t.lagDecided)
 	gone := t.dead + t.frozen + t.apart
@@ -182,26 +181,6 @@ func TestLookFetchesTablesBeyondFirstWindow(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestRefusalOfAnAdmittedNodeIsNotReported(t *testing.T) {
-	for name, test := range map[string]struct {
-		refused api.Incarnation
-		age     time.Duration
-		listed  int
-	}{
-		"admitted since":     {incarnation("b"), time.Minute, 0},
-		"still refused":      {incarnation("b"), time.Second, 1},
-		"a copy of its disk": {api.Incarnation{Node: "b", Start: 1, Suffix: 7}, time.Minute, 1},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			refusal := api.Refusal{Node: "b", Incarnation: test.refused, By: "a"}
-			o, err := client.Look(t.Context(), &fakeCluster{endpoints: []string{"a"}, leader: "a", refusal: refusal, refusedAgo: test.age}, api.TableQuery{})
-			if err != nil || len(o.Status.Refusals) != test.listed {
-				t.Errorf("%s: %+v, %v", name, o, err)
-			}
-		})
-	}
 }
 
 func TestLookWaitsUntilALagIsDecided(t *testing.T) {

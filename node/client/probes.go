@@ -35,13 +35,13 @@ func (c *Client) probe(ctx context.Context, address string, q call) *chooser.Pro
 	return p
 }
 
-// verify checks with a probe that the node at address belongs to q.cluster, unless the address is
-// already verified. The client has to check this itself, because nodes up to release 0.4.0 ignore
-// the cluster id in a request.
-func (c *Client) verify(ctx context.Context, address string, q *call) error {
-	if q.cluster == nil || c.nodes.IsVerified(address) {
+// checkRelease refuses a node that is too old, before an address gets its first request. Such a node may ignore parts of
+// a request instead of refusing it, and only its status tells its version.
+func (c *Client) checkRelease(ctx context.Context, address string, q *call) error {
+	if c.nodes.IsReleaseChecked(address) {
 		return nil
 	}
+
 	check := probeCall()
 	check.idempotent = true
 	check.headerTimeout = q.headerTimeout
@@ -50,13 +50,19 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 		silent.sent = false // only the probe was sent, not the request
 		return silent
 	}
+	if tooOld := api.CheckNodeRelease(p.Status.Node, p.Status.Version); tooOld != nil {
+		// This is the failure of one endpoint and no answer to the call, so another node may still serve it.
+		return &transportError{err: errors.New(tooOld.Error())}
+	}
+
+	// The node would refuse a request for another cluster, but a write whose refusal gets lost has an unknown outcome.
 	c.nodes.Record(p)
-	if id := p.Status.ClusterID; !id.IsZero() && id != q.cluster.ID {
+	if id := p.Status.ClusterID; q.cluster != nil && !id.IsZero() && id != q.cluster.ID {
 		c.currentPool().http.CloseIdleConnections() // behind a load balancer, a new connection may reach another node
 		return &ChangedClusterError{Endpoint: address, Got: id, Want: q.cluster.ID}
 	}
-	// The probe may have returned no cluster id. The caller then sends its request anyway: if the
-	// node cannot serve it, the response gives the reason.
+
+	// The probe may have been refused. The caller then sends its request anyway, and the response gives the reason.
 	return nil
 }
 

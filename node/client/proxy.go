@@ -61,7 +61,7 @@ func reserveAnswer(ctx context.Context, resp *http.Response) error {
 	if !ok || resp.StatusCode != http.StatusOK {
 		return nil
 	}
-	memory, _ := strconv.Atoi(resp.Header.Get(wire.HeaderAnswerMemory)) // older nodes send none
+	memory, _ := strconv.Atoi(resp.Header.Get(wire.HeaderAnswerMemory)) // 0 without the header
 	return reserve(ctx, max(memory, int(resp.ContentLength)))
 }
 

@@ -8,8 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-// Registry returns the state of automatic certificates. Nodes of release 0.2.0 answer with
-// api.CodeNotFound.
+// Registry returns the state of automatic certificates.
 func (c *Client) Registry(ctx context.Context) (r api.Registry, err error) {
 	err = c.get(ctx, "/v1/certs/registry", &r)
 	return r, err
@@ -43,17 +42,6 @@ func (c *Client) RetireIssuer(ctx context.Context, node string) error {
 func (c *Client) CreateToken(ctx context.Context, o api.TokenOrder) (t api.Token, err error) {
 	err = c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/tokens", writes: true, idempotent: true}, o, &t)
 	return t, err
-}
-
-// RestoreKey enrols a public key without a token. It does nothing if the key is already enrolled or
-// revoked, or if it belongs to a node that has another key by now.
-func (c *Client) RestoreKey(ctx context.Context, e api.Enrolment) error {
-	return c.doJSON(ctx, call{
-		method:     http.MethodPost,
-		path:       "/v1/certs/registry",
-		writes:     true,
-		idempotent: true,
-	}, e, nil)
 }
 
 // ForgetKey takes an entry out of the registry by its id, and revokes its key. It is idempotent.

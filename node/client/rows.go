@@ -122,34 +122,7 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	if req.Op == api.OpPut {
 		expiry = expiryHeader(&o)
 	}
-	if expiry != nil {
-		if err := c.checkExpiry(ctx, req.Table); err != nil {
-			return rowAnswer{}, err
-		}
-	}
 	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key}, expiry)
-}
-
-// checkExpiry makes sure that the expiry of a put is not silently ignored, as it would be by a node
-// of release 0.2.0. It returns an error if the table has no history. Once the client has seen any
-// history table it skips the check, because such a cluster can never have so old a node.
-func (c *Client) checkExpiry(ctx context.Context, table string) error {
-	if c.sawHistory.Load() {
-		return nil
-	}
-	t, err := c.Table(ctx, table)
-	if err != nil {
-		return err
-	}
-	if t.History == "" {
-		return &api.Error{
-			Code:    api.CodeNoHistory,
-			Message: "table " + table + " has no history, so its rows cannot expire",
-			Hint:    "`tidal tables history " + table + " 1h` turns it on, which cannot be undone and needs feature level 3",
-		}
-	}
-	c.sawHistory.Store(true)
-	return nil
 }
 
 // expiryHeader returns the headers of a put whose row expires, or nil.

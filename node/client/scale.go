@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
 )
 
 // Balance returns the load of the nodes, and the moves of replicas that are under way or planned.
@@ -16,7 +15,6 @@ func (c *Client) Balance(ctx context.Context) (b api.Balance, err error) {
 
 // SetBalance changes the settings of the balancer.
 func (c *Client) SetBalance(ctx context.Context, s api.BalanceSettings) error {
-	s.RepairAfter = duration.WithoutDays(s.RepairAfter)
 	return c.rescale(ctx, http.MethodPut, "/v1/cluster/balance", s)
 }
 

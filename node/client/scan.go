@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 
 	"tidal/node/api"
 )
@@ -65,9 +64,9 @@ func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64,
 	o.Limit = 0
 	p, err := fetch[api.Page](ctx, c, scanCall(table, o, url.Values{"count": {"true"}}))
 	code := api.CodeOf(err)
-	older := code == api.CodeNoHistory || (code == api.CodeBadRequest && strings.Contains(err.Error(), `unknown query parameter "count"`))
+	needsPages := code == api.CodeTooLarge || code == api.CodeNoHistory
 	switch {
-	case o.At == (api.Version{}) && (code == api.CodeTooLarge || older): // a large table, or an older release
+	case needsPages && o.At == (api.Version{}):
 		return c.countPages(ctx, table, o)
 	case err != nil:
 		return 0, err

@@ -151,7 +151,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 // deservesAnotherRound reports whether a call that has failed at every address should try them again.
 func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Turn, t *attempts) bool {
 	if len(t.unanswered) < addresses.Tried() { // a node has responded
-		return t.unknownOutcome != nil || t.unsupported < addresses.Tried()
+		return true
 	}
 	addresses.AwaitOthers(ctx)
 	// Read the outlook before comparing the cluster below. In the other order, a change of the

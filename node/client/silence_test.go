@@ -18,7 +18,6 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/internal/format/wire"
 )
 
 func TestCallsAndWatchesLeaveASilentOrCutOffNodeOnEveryPath(t *testing.T) {
@@ -96,7 +95,7 @@ func TestSlowRequestAndIdleWatchAtAHealthyNodeAreNotRepeated(t *testing.T) {
 	})
 }
 
-// A node of release 0.4.0 sends no heartbeats, and neither does a node behind a reverse proxy.
+// A node behind a reverse proxy sends no heartbeats.
 func TestWithoutHeartbeatsProbesTellAFrozenNodeFromSlowWork(t *testing.T) {
 	for frozen, want := range map[bool]string{true: "b", false: "a"} {
 		inBubble(t, func(t *testing.T, w *network) {
@@ -222,20 +221,4 @@ func TestIdleClientLeavesACutOffNodeThatItsBalancerHasDropped(t *testing.T) {
 			s.expectSeen(seen, "k", time.Second)
 		})
 	}
-}
-
-func TestStreamLeavesAnOlderNodeThatFindsNoOwner(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *network) {
-		t.Helper()
-		n := w.streamNode(t, "a", "a")
-		n.row = func(s *served, id uint64, _ *wire.ClientRequest) {
-			if s != n.streams()[0] {
-				s.serve(id, "a")
-				return
-			}
-			s.write(wire.FramePong, nil)
-			s.refuse(id, &api.Error{Code: api.CodeNoOwner, Message: "no quorum"})
-		}
-		put(t, w.streamClient(t, client.Options{}, n), "t")
-	})
 }

@@ -55,7 +55,6 @@ type stream struct {
 	frames         atomic.Uint64 // number of whole frames received
 	uploads        atomic.Int64  // pending calls with a large value
 	cutOff         atomic.Bool   // the last pong says that the node is cut off
-	hidesState     atomic.Bool   // the node's pongs do not say whether it is cut off
 	done           chan struct{} // closed when it has ended
 
 	mu struct {
@@ -93,7 +92,7 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 		return nil, err
 	}
 	q := call{cluster: c.nodes.Cluster()}
-	if err = c.verify(ctx, endpoint, &q); err != nil {
+	if err = c.checkRelease(ctx, endpoint, &q); err != nil {
 		return nil, err
 	}
 	conn, err := c.dial(ctx, "tcp", hostPort(u))

@@ -307,11 +307,6 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 
 func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err error) {
 	e, answered := errors.AsType[*api.Error](err)
-	if mayBeCutOff(err) && s.hidesState.Load() && !ss.c.o.Once {
-		// An older node does not say in its pongs that it is cut off, so behind a load balancer
-		// this error is the only sign of that.
-		s.drain()
-	}
 	switch {
 	case answered && e.Owner != "":
 		ss.setOwner(table, e.Owner)

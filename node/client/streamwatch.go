@@ -98,9 +98,8 @@ func (s *stream) hasCallUpToLocked(last uint64) bool {
 	return false
 }
 
-// notePong takes the node's state from a pong. Nodes up to release 0.5.0 send an empty one.
+// notePong takes the node's state from a pong.
 func (s *stream) notePong(state []byte) {
-	s.hidesState.Store(len(state) == 0)
 	s.cutOff.Store(string(state) == wire.KeepAliveApart)
 }
 
@@ -115,11 +114,11 @@ func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
 		return false
 	}
 	cutOff := s.cutOff.Load()
-	if !cutOff && quiet == 0 && !s.hidesState.Load() {
+	if !cutOff && quiet == 0 {
 		return false
 	}
 	e := s.nodes.Inquire(s.endpoint, since, cutOff || quiet >= missedAfter)
-	failsProbes := e.Failed && (quiet >= missedAfter || s.hidesState.Load())
+	failsProbes := e.Failed && quiet >= missedAfter
 	missed := quiet >= wire.HeartbeatEvery+missedAfter+e.Slack
 	return e.Alternative && (cutOff || failsProbes || missed)
 }

@@ -34,13 +34,8 @@ type ExportOptions struct {
 	Local bool          // read a replica without a quorum; it may be stale
 	Wait  time.Duration // limits the node's wait for a current replica; 0 means api.Patience
 	// Revisions also asks for a history table's revision, its leases and each row's api.RowHead.
-	// Such an export works even while the table is closed. Releases up to 0.2.0 refuse this option.
+	// Such an export works even while the table is closed.
 	Revisions bool
-}
-
-// Export is short for ExportWith with only the option Rate.
-func (c *Client) Export(ctx context.Context, endpoint, table string, rate int64) (*Export, error) {
-	return c.ExportWith(ctx, endpoint, table, ExportOptions{Rate: rate})
 }
 
 // ExportWith starts reading a table through an endpoint. The rows include every write acknowledged
@@ -58,8 +53,7 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 		q.Set("revisions", "true")
 	}
 	ask := call{path: strings.TrimSuffix(tablePath(table)+"/export?"+q.Encode(), "?")}
-	// Replace Go's default User-Agent. Nodes take it as the sign of the backup command of release
-	// 0.2.0, and refuse exports to that command.
+	// Nodes take Go's default User-Agent as the sign of a backup job that is too old.
 	ask.header = http.Header{"User-Agent": {"tidal"}}
 	if o.Wait > 0 {
 		ask.header.Set(api.HeaderTimeout, o.Wait.String())

@@ -11,13 +11,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
 )
 
 // PutTable creates a table. If it exists with the same settings, created is false. It returns once
 // every live node can route to the table.
 func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings) (table api.Table, created bool, err error) {
-	s.History = api.History(duration.WithoutDays(string(s.History)))
 	body, err := json.Marshal(s)
 	if err != nil {
 		return api.Table{}, false, fmt.Errorf("write the table's settings: %w", err)
@@ -32,7 +30,6 @@ func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings)
 
 // SetHistory turns a table's history on, or changes its retention. History cannot be turned off.
 func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
-	h = api.History(duration.WithoutDays(string(h)))
 	var table api.Table
 	err := c.doJSON(ctx, call{
 		method:     http.MethodPut,

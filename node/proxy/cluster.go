@@ -94,7 +94,7 @@ func (k *cluster) logHealth(ctx context.Context, h *api.Health) {
 // It returns a refusal if every node has refused the proxy.
 func (k *cluster) refresh(ctx context.Context) (refusal *api.Error, _ error) {
 	if err := k.c.Choose(ctx); err != nil {
-		return refusalOf(err), err
+		return refusalOfRefresh(err), err
 	}
 	var failures []error
 	for _, endpoint := range k.c.Endpoints() {
@@ -105,8 +105,8 @@ func (k *cluster) refresh(ctx context.Context) (refusal *api.Error, _ error) {
 		failures = append(failures, err)
 	}
 	slices.SortFunc(failures, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) }) // each new text is logged
-	if len(failures) > 0 && !slices.ContainsFunc(failures, func(err error) bool { return refusalOf(err) == nil }) {
-		return refusalOf(failures[0]), failures[0]
+	if len(failures) > 0 && !slices.ContainsFunc(failures, func(err error) bool { return refusalOfRefresh(err) == nil }) {
+		return refusalOfRefresh(failures[0]), failures[0]
 	}
 	return nil, errors.Join(failures...)
 }
@@ -136,8 +136,8 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	if status.ClusterID.IsZero() {
 		return errors.New(endpoint + " has not joined a cluster")
 	}
-	if !servesProxy(status.Version) {
-		return errOldRelease
+	if err = api.CheckNodeRelease(status.Node, status.Version); err != nil {
+		return err
 	}
 	list, err := k.c.AccessAt(ctx, endpoint) // a node of another cluster refuses it
 	if err != nil {

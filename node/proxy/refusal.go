@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"errors"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -11,11 +9,12 @@ import (
 	"tidal/node/client"
 )
 
-// errOldRelease has the code with which such a node answers a proxy's request.
-var errOldRelease = &api.Error{Code: api.CodeNotFound, Message: "the node runs a release that serves no proxy"}
-
-func servesProxy(release string) bool {
-	return !slices.ContainsFunc([]string{"0.1.", "0.2.", "0.3."}, func(old string) bool { return strings.HasPrefix(release, old) })
+// refusalOfRefresh is refusalOf for the proxy's own requests, whose only conflict is a node that is too old.
+func refusalOfRefresh(err error) *api.Error {
+	if api.CodeOf(err) == api.CodeConflict {
+		return api.AsError(err)
+	}
+	return refusalOf(err)
 }
 
 // refusalOf returns the caller's error for a failure that lasts until somebody acts, and otherwise nil. Libraries do not
@@ -29,11 +28,6 @@ func refusalOf(err error) *api.Error {
 	}
 	if mixed, ok := errors.AsType[*client.MixedClustersError](err); ok {
 		return &api.Error{Code: api.CodeConflict, Message: mixed.Error(), Hint: "start the proxy with the endpoints of one cluster"}
-	}
-	if api.CodeOf(err) == api.CodeNotFound { // an application would take a 404 for a missing row
-		return &api.Error{
-			Code: api.CodeConflict, Message: "the nodes run a release that serves no proxy", Hint: "upgrade the cluster, or connect to a node itself",
-		}
 	}
 	if silent, ok := errors.AsType[*client.UnreachableError](err); ok {
 		return tlsRefusal(silent.Causes)

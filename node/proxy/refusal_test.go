@@ -19,6 +19,17 @@ import (
 // expectRefusal waits until /readyz names a cause, and checks that a call gets it without a long wait.
 func (f *fixture) expectRefusal(status, cause string) {
 	f.Helper()
+	f.awaitCause(status, cause)
+	begun := time.Now()
+	_, err := pb.NewKVClient(f.etcd).Range(f.Context(), &pb.RangeRequest{Key: []byte("k")})
+	if took := time.Since(begun); took > time.Second || !strings.Contains(fmt.Sprint(err), cause) {
+		f.Errorf("after %v a call got %v", took, err)
+	}
+}
+
+// awaitCause waits until the proxy's health names a cause.
+func (f *fixture) awaitCause(status, cause string) {
+	f.Helper()
 	for deadline := time.Now().Add(4 * time.Second); ; <-time.After(100 * time.Millisecond) {
 		health, err := f.rows.Health(f.Context(), f.proxyPort.URL())
 		if health.Status == status && strings.Contains(fmt.Sprint(health.Reasons), cause) {
@@ -27,11 +38,6 @@ func (f *fixture) expectRefusal(status, cause string) {
 		if time.Now().After(deadline) {
 			f.Fatalf("the proxy's health is %+v, %v", health, err)
 		}
-	}
-	begun := time.Now()
-	_, err := pb.NewKVClient(f.etcd).Range(f.Context(), &pb.RangeRequest{Key: []byte("k")})
-	if took := time.Since(begun); took > time.Second || !strings.Contains(fmt.Sprint(err), cause) {
-		f.Errorf("after %v a call got %v", took, err)
 	}
 }
 
@@ -65,19 +71,14 @@ func TestMissingEtcdTableIsNamedAndOnlyNoGrantMakesTheProxyUnready(t *testing.T)
 	})
 }
 
-func TestReleaseThatServesNoProxyIsNamed(t *testing.T) {
+func TestReleaseThatIsTooOldIsNamed(t *testing.T) {
 	withProxy(t, func(f *fixture) {
 		status, err := f.direct.Brief(f.Context(), f.nodePort.URL())
 		f.check(err)
 		status.Version = "0.3.0"
-		f.successor.Store(inmemory.Serve(f.T, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			var answer any = status
-			if r.Method == http.MethodPost {
-				w.WriteHeader(http.StatusNotFound)
-				answer = api.Problem{Code: api.CodeNotFound}
-			}
-			_ = json.NewEncoder(w).Encode(answer)
+		f.successor.Store(inmemory.Serve(f.T, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(status)
 		})))
-		f.expectRefusal("unavailable", "serves no proxy")
+		f.awaitCause("unavailable", "runs 0.3.0")
 	})
 }

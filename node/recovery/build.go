@@ -129,7 +129,7 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 		access[i] = a.Access
 	}
 	all := backup.Restoration{Sources: p.sources, Access: access, Reached: p.reached(), Defaults: p.rights.Defaults}
-	_, _, err := backup.RestoreAfter(ctx, cl, all, progress, func(context.Context) error { return nil })
+	_, _, err := backup.Restore(ctx, cl, all, progress, func(context.Context) error { return nil })
 	return err
 }
 

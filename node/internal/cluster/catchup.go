@@ -79,10 +79,7 @@ func (md *Metadata) hearsLeader() bool {
 	}
 	announced := md.directory.Announcement(api.MetaGroup)
 	confirmed := announced.By.Node == leader && announced.Term == term
-	// Release 0.1.0, which runs only at feature level 1, does not announce the metadata in its heartbeats. The
-	// renewals of the lease are the only evidence then.
-	exempt := md.View().Level <= 1 && announced.Term < term
-	return leader != "" && (confirmed || exempt) && md.peers.inContact(leader)
+	return leader != "" && confirmed && md.peers.inContact(leader)
 }
 
 // noteRenewal records the time at which the leader last renewed this node's lease; zero: it holds none.

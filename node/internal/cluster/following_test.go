@@ -86,16 +86,6 @@ func TestLearnersStayReadyWhileNobodyHasALeader(t *testing.T) {
 	})
 }
 
-func TestUpgradedNodeFollowsALeaderOfTheFirstRelease(t *testing.T) {
-	inBubble(t, func(b *harness) {
-		b.nodes["a"].firstRelease = true
-		b.up()
-		b.lead("a")
-		b.soon("b")
-		b.never(15*time.Second, "b is not ready", func() bool { return len(b.at("b").reasons()) > 0 })
-	})
-}
-
 func TestDeadLearnersLeaveTheVotersReady(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()

@@ -37,10 +37,15 @@ func (gt *Gate) Hello(kind wire.ConnKind) wire.Hello {
 	return h
 }
 
-// Admit returns an error if a remote's hello conflicts with the known membership.
+// Admit returns an error if a remote is too old, or its hello conflicts with the known membership.
 func (gt *Gate) Admit(remote wire.Hello) error {
 	own := gt.o.Identity
 	node := remote.Incarnation.Node
+	if err := api.CheckNodeRelease(node, remote.Version); err != nil {
+		tooOld := api.AsError(err)
+		return &api.Error{Code: api.CodeForbidden, Message: tooOld.Message, Hint: tooOld.Hint}
+	}
+
 	f := gt.boot.Formation()
 	switch {
 	case remote.Cluster != gt.o.Name:

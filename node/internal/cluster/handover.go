@@ -325,7 +325,7 @@ func (pl *Placement) transferTo(ctx context.Context, t *wire.Table, w *wire.Hand
 	pinOrder.Owner = nil
 	if _, err := pl.peers.Ask(ctx, node, wire.MethodHandOver, wire.AppendHandOver(nil, &pinOrder)); err != nil {
 		pl.o.Log.DebugContext(ctx, "a table could not be announced", "table", t.Name, "to", node, "error", err)
-		return &api.Error{Code: api.CodeNotReady, Message: "node " + node + " does not answer, or runs a release without hand-over orders", RetryAfter: time.Second}
+		return &api.Error{Code: api.CodeNotReady, Message: "node " + node + " does not answer", RetryAfter: time.Second}
 	}
 	pl.pinTable(&pinOrder) // so that the event names the operator
 	here := pinKey{t.ID, pl.o.Node}

@@ -51,24 +51,24 @@ type harness struct {
 
 // node is one node, running or not.
 type node struct {
-	bed          *harness
-	id           string
-	members      map[string]string
-	advertise    string
-	zone         string
-	join         []string
-	wiped        byte        // number of lost disks
-	unproven     bool        // the proof of the address is switched off
-	part         bool        // a cluster without some members has the others alone as voters
-	mute         atomic.Bool // it sends no heartbeats
-	sluggish     atomic.Bool // its heartbeats report overload and a slow pass
-	lenient      bool        // it lets older disks in
-	frozen       atomic.Bool // it reaches nobody, and measures no silence
-	noFrontier   bool        // it ignores the commit indexes that leaders announce
-	predecessor  api.ClusterID
-	firstRelease bool // like 0.1.0, it supports only feature level 1 and does not announce the metadata in heartbeats
-	starts       uint32
-	fs           *vfs.MemFS
+	bed         *harness
+	id          string
+	members     map[string]string
+	advertise   string
+	zone        string
+	join        []string
+	wiped       byte        // number of lost disks
+	unproven    bool        // the proof of the address is switched off
+	part        bool        // a cluster without some members has the others alone as voters
+	mute        atomic.Bool // it sends no heartbeats
+	sluggish    atomic.Bool // its heartbeats report overload and a slow pass
+	lenient     bool        // it lets older disks in
+	frozen      atomic.Bool // it reaches nobody, and measures no silence
+	noFrontier  bool        // it ignores the commit indexes that leaders announce
+	predecessor api.ClusterID
+	onlyLevel1  bool // it supports only feature level 1
+	starts      uint32
+	fs          *vfs.MemFS
 
 	run *running // nil while it does not run
 }
@@ -169,7 +169,7 @@ func (n *node) start() {
 	r.host = rafthost.NewHost(s, 0)
 	r.tables = owner.New(owner.Options{Node: n.id, DB: r.db, Host: r.host})
 	var levels api.Levels
-	if n.firstRelease {
+	if n.onlyLevel1 {
 		levels = api.Levels{Min: 1, Max: 1}
 	}
 	r.cluster = cluster.New(cluster.Options{
@@ -466,9 +466,6 @@ func (r *running) beat(ctx context.Context) error {
 				to.cluster.Up(r.cluster.Gate.Hello(wire.ConnRaft))
 			}
 			hb := r.cluster.Beat(id, full)
-			if r.n.firstRelease {
-				hb.Owned = slices.DeleteFunc(hb.Owned, func(o wire.Owned) bool { return o.Table == api.MetaGroup })
-			}
 			if r.n.sluggish.Load() {
 				hb.Overloaded, hb.Age = true, 500*time.Millisecond
 			}

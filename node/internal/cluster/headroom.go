@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// unreportedHeadroom is assumed of a full disk whose node runs a release that reports none.
+	// unreportedHeadroom is assumed of a full disk at feature level 1, whose heartbeats report none.
 	unreportedHeadroom = 4 << 20
 	// leastShare lets a delete of the largest row through, however many owners share a disk.
 	leastShare = 2 << 20

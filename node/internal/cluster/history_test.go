@@ -25,7 +25,7 @@ func TestEveryNodeHasAHistorySettingWhenTheCallReturns(t *testing.T) {
 
 func TestHistoryBelowLevel3IsRefusedWithAHint(t *testing.T) {
 	inBubble(t, func(b *harness) {
-		b.nodes["c"].firstRelease = true
+		b.nodes["c"].onlyLevel1 = true
 		b.up()
 		b.create(1)
 		for _, node := range []string{"a", "b"} {

@@ -17,8 +17,6 @@ type leaderless struct {
 	since    time.Time // zero: this node follows the leader
 	reporter string    // member that last reported a leader
 	reported time.Time
-	leader   string // member that last reported itself as leader
-	led      time.Time
 }
 
 // setLeaderless records whether this node is without a metadata leader.
@@ -52,22 +50,6 @@ func (md *Metadata) noteReport(from string, r *wire.Roster) {
 	l := &md.mu.leaderless
 	l.reporter = from
 	l.reported = time.Now()
-	if r.Index != 0 {
-		l.leader = from
-		l.led = time.Now()
-	}
-}
-
-// reportedLeader returns the member that recently reported itself as metadata leader, or "". A node
-// needs it for its first lease: a leader of release 0.1.0 learns the node's address only from the
-// lease, and cannot contact it earlier.
-func (md *Metadata) reportedLeader() string {
-	md.mu.Lock()
-	defer md.mu.Unlock()
-	if time.Since(md.mu.leaderless.led) > reportTTL {
-		return ""
-	}
-	return md.mu.leaderless.leader
 }
 
 // reason returns a readiness failure if this node has lost contact with a leader that others follow, or "".

@@ -135,20 +135,14 @@ func (ls *Lease) renewOnce(ctx context.Context) (wire.Renewal, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	l := ls.request()
-	ask := ls.peers.Ask
 	leader := ls.metadata.leader()
-	if leader == "" && !ls.granted() {
-		// that leader has no connection to this node yet
-		ask = ls.o.Net.Call
-		leader = ls.metadata.reportedLeader()
-	}
 	switch leader {
 	case "":
 		return wire.Renewal{}, errNoMetaLeader
 	case ls.o.Node:
 		return ls.grant(ctx, l)
 	default:
-		b, err := ask(ctx, leader, wire.MethodRenew, wire.AppendLease(nil, &l))
+		b, err := ls.peers.Ask(ctx, leader, wire.MethodRenew, wire.AppendLease(nil, &l))
 		if err != nil {
 			return wire.Renewal{}, err
 		}

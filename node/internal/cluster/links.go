@@ -67,12 +67,11 @@ func (ps *Peers) probe(ctx context.Context, selected func(node string) bool) []s
 //
 // The large call has a connection that only looks, because a link that loses full-size packets blocks that connection
 // for good. The small call tries the connection that carries writes. It asks the node for its link to itself, which
-// every release answers without a further call.
+// it answers without a further call.
 func (ps *Peers) probeLink(ctx context.Context, node string) bool {
 	isAnswered := func(payload []byte) bool {
 		_, err := ps.Ask(ctx, node, wire.MethodLinks, payload)
-		// An older release refuses the method, and that answer proves the link as well.
-		return err == nil || api.CodeOf(err) == api.CodeBadRequest
+		return err == nil
 	}
 
 	smallCall := make(chan bool, 1)
@@ -130,8 +129,7 @@ func (ps *Peers) surveyLinks(ctx context.Context, nodes []string) quorum.Nodes {
 	return answers
 }
 
-// reachedBy returns the peers that a node reaches. A node of release 0.5.0 or earlier cannot probe
-// them, so the peers that it hears must do.
+// reachedBy returns the peers that a node reaches.
 func (ps *Peers) reachedBy(ctx context.Context, node string, peers []string) ([]string, error) {
 	payload := []byte(strings.Join(peers, " "))
 	if node == ps.o.Node {
@@ -139,8 +137,5 @@ func (ps *Peers) reachedBy(ctx context.Context, node string, peers []string) ([]
 		return strings.Fields(string(answer)), err
 	}
 	answer, err := ps.Ask(ctx, node, wire.MethodLinks, payload)
-	if api.CodeOf(err) == api.CodeBadRequest {
-		return ps.detector.HeardBy(node), nil
-	}
 	return strings.Fields(string(answer)), err
 }

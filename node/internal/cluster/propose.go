@@ -55,8 +55,8 @@ func (md *Metadata) propose(ctx context.Context, cmd *wire.MetaCommand) (wire.Me
 	}
 }
 
-// checkAllowed refuses a command above the cluster's feature level. The leader checks that too, but one of
-// an earlier release cannot decode the command.
+// checkAllowed refuses a command above the cluster's feature level. The leader checks that too, but one that
+// lacks the level cannot decode the command.
 func (md *Metadata) checkAllowed(ctx context.Context, kind wire.MetaKind) error {
 	if md.View().Allows(kind) == nil {
 		return nil
@@ -149,11 +149,8 @@ func (md *Metadata) notMetaLeader() *api.Error {
 	}
 }
 
-func (md *Metadata) answerPropose(ctx context.Context, from string, payload []byte) ([]byte, error) {
+func (md *Metadata) answerPropose(ctx context.Context, payload []byte) ([]byte, error) {
 	cmd, err := wire.DecodeMetaCommand(payload)
-	if err == nil {
-		err = md.awaitSettled(ctx, from, &cmd)
-	}
 	if err != nil {
 		return nil, err
 	}

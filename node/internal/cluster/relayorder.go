@@ -14,11 +14,7 @@ import (
 // its target is broken. Otherwise a drain that is safe would succeed or fail depending on the endpoint.
 func (ps *Peers) CallAroundBrokenLink(ctx context.Context, node string, method wire.Method, payload []byte) ([]byte, error) {
 	if via := ps.detour(node); via != "" && method == wire.MethodNode {
-		answer, err := ps.o.Net.Call(ctx, via, wire.MethodRelayOrder, append(wire.AppendString(nil, node), payload...))
-		// An older release does not know the method. Nothing has happened then, so a direct call is safe.
-		if api.CodeOf(err) != api.CodeBadRequest {
-			return answer, err
-		}
+		return ps.o.Net.Call(ctx, via, wire.MethodRelayOrder, append(wire.AppendString(nil, node), payload...))
 	}
 	return ps.o.Net.Call(ctx, node, method, payload)
 }

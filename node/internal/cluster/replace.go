@@ -13,13 +13,11 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
 )
 
 const (
 	confTimeout    = time.Second // for nodes to report their replicas' configurations
 	confirmTimeout = 500 * time.Millisecond
-	commitSpread   = time.Second     // time for an owner's heartbeats to bring a commit to the voters
 	firstLeaseWait = 5 * time.Second // for a node on a newly admitted disk to get its lease
 )
 
@@ -143,10 +141,7 @@ func (md *Metadata) askConfs(ctx context.Context, tables []*wire.Table, except s
 			confs, err := md.askConfsOf(ctx, node, held)
 			mu.Lock()
 			defer mu.Unlock()
-			switch {
-			case api.CodeOf(err) == api.CodeBadRequest:
-				silent[node] = "runs a release that cannot report them"
-			case err != nil:
+			if err != nil {
 				silent[node] = "does not answer"
 			}
 			for _, conf := range confs {
@@ -219,23 +214,4 @@ func (md *Metadata) conf(ctx context.Context, id api.TableID) wire.Conf {
 		return wire.Conf{}
 	}
 	return wire.Conf{Table: id, Index: p.Applied, Current: current && p.Owns, Voters: p.Conf.Voters, Outgoing: p.Conf.Outgoing}
-}
-
-// awaitSettled delays a MetaSettleTable command until a majority of the voters knows that the
-// configuration is committed, because the command makes nodes drop the removed replicas.
-//
-// A node that supports MethodConfs waits for this before it sends the command. Release 0.1.0 sends
-// it immediately, and informs the voters with its next heartbeats.
-func (md *Metadata) awaitSettled(ctx context.Context, from string, cmd *wire.MetaCommand) error {
-	if cmd.Kind != wire.MetaSettleTable {
-		return nil
-	}
-	_, err := md.peers.Ask(ctx, from, wire.MethodConfs, wire.AppendTableIDs(nil, nil))
-	if api.CodeOf(err) != api.CodeBadRequest {
-		return err
-	}
-	if !sleep.For(ctx, commitSpread) || md.peers.silence(from) > md.peers.detector.SilentAfter() {
-		return apierr.NotReady("node %s went silent before the voters of table %s knew of the change", from, cmd.Table.String())
-	}
-	return nil
 }

@@ -23,7 +23,7 @@ func TestNewestAddressWins(t *testing.T) {
 		want    string
 	}{
 		{"a run before that of the lease", 2, 6, "http://b6", true, "http://b"},
-		{"a node of release 0.1.0", 2, 9, "", false, "http://b"},
+		{"a hello without an address", 2, 9, "", false, "http://b"},
 		{"that of the lease", 2, 7, "http://b7", true, "http://b7"},
 		{"a later one", 2, 8, "http://b8", true, "http://b8"},
 		{"again", 2, 8, "http://b8", false, "http://b8"},

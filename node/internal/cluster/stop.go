@@ -99,7 +99,7 @@ func (dr *Drain) releasedBy(ctx context.Context, node string) bool {
 		call, cancel := context.WithTimeout(ctx, time.Second)
 		_, err := dr.peers.Ask(call, node, wire.MethodReleased, payload)
 		cancel()
-		if err == nil || api.CodeOf(err) == api.CodeBadRequest { // an older release lacks the method
+		if err == nil {
 			return true
 		}
 		if !sleep.For(ctx, 50*time.Millisecond) {

@@ -102,7 +102,7 @@ func (c *Cluster) Call(ctx context.Context, from wire.Hello, method wire.Method,
 	}
 	switch method { //nolint:exhaustive // the others are answered above, or by the router
 	case wire.MethodPropose:
-		return c.Metadata.answerPropose(ctx, from.Incarnation.Node, payload)
+		return c.Metadata.answerPropose(ctx, payload)
 	case wire.MethodRenew:
 		return c.Lease.answerRenew(ctx, from, payload)
 	case wire.MethodProve:

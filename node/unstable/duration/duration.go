@@ -26,12 +26,3 @@ func Parse(text string) (time.Duration, error) {
 	}
 	return 24*hours + more, nil
 }
-
-// WithoutDays returns a duration in the units that nodes of every release take, and other text unchanged.
-func WithoutDays(text string) string {
-	d, err := Parse(text)
-	if err != nil || !strings.Contains(text, "d") {
-		return text
-	}
-	return d.String()
-}

@@ -2,7 +2,7 @@ package looking
 
 import "context"
 
-// A client sends Header with HeaderValue if the context of its request is marked. An older node ignores the header.
+// A client sends Header with HeaderValue if the context of its request is marked.
 const (
 	Header      = "Tidal-Only-Looks"
 	HeaderValue = "true"

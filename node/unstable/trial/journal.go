@@ -8,8 +8,7 @@ import (
 // The functions of this file read single members of the JSON that package roll writes to the
 // journal. The cluster stores any JSON there, so a text of another shape asks for nothing.
 
-// Requested returns the terms in a node's record of a roll. The commands of releases up to 0.5.0
-// write none, so their orders install a binary at once.
+// Requested returns the terms in a node's record of a roll. Without any, an order installs its binary at once.
 func Requested(nodeRecord []byte) Terms {
 	var record struct {
 		Trial Terms `json:"trial"`

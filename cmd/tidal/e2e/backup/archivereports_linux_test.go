@@ -95,30 +95,20 @@ func TestStatusFailsForTheNewestRunAndVerifyForAny(t *testing.T) {
 	expectCode(t, 0, site.command(t, "verify", site.location, "--identity", site.key, "--newest"))
 }
 
-func TestArchivesOfEarlierReleasesAreContinued(t *testing.T) {
+func TestArchiveOfTheReleaseBeforeIsContinuedAndStaysReadableForIt(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
-	for _, release := range []string{"0.4.0", "0.5.0", "0.6.0", "0.7.0"} {
-		t.Run(release, func(t *testing.T) { continueArchiveOf(t, release) })
-	}
-}
-
-func continueArchiveOf(t *testing.T, release string) {
-	t.Helper()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site, cl := newArchiveSite(t, c), c.ClientOf(t, c.Nodes...)
 	c.ExpectOutput(t, 0, "", "tables", "create", "plain")
 	c.ExpectOutput(t, 0, "", "tables", "create", "app", "--history", "1h")
-	site.program = rig.Foreign(t, "tidal-"+release)
+	site.program = rig.Foreign(t, "tidal-0.8.0")
 	old := site.startArchiver(t)
 	c.ExpectOutput(t, 0, "", "rows", "put", "app", "k", "old")
 	moment := time.Now().Format(time.RFC3339Nano)
 	c.ExpectOutput(t, 0, "", "rows", "put", "plain", "k", "old")
 	old.stop(t)
 	site.program = ""
-	if release == "0.4.0" {
-		expectText(t, 0, "(?s)table plain is behind: .*0.4.0.*upgrade the archiver", site.command(t, "status", site.location))
-	}
 
 	a := site.startArchiver(t)
 	c.ExpectOutput(t, 0, "", "rows", "put", "plain", "k", "new")
@@ -131,13 +121,9 @@ func continueArchiveOf(t *testing.T, release string) {
 			t.Errorf("table %s has %q: %v", table, row.Value, err)
 		}
 	}
-	site.program = rig.Foreign(t, "tidal-"+release)
+	site.program = rig.Foreign(t, "tidal-0.8.0")
 	expectCode(t, 0, site.command(t, "status", site.location, "--max-age", "1h"))
-	if release != "0.4.0" {
-		site.restoreReport(t, "--table", "plain", "--as", "by-old-release")
-		return
-	}
-	expectText(t, 3, "needs a newer release", site.restore(t, "--table", "plain", "--as", "refused"))
+	site.restoreReport(t, "--table", "plain", "--as", "by-old-release")
 }
 
 func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing.T) {

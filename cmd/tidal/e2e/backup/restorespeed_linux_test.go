@@ -1,6 +1,6 @@
 package backup_test
 
-// These tests restore the same data with this build and with release 0.7.0, in turns. Each restores into three empty
+// These tests restore the same data with this build and with release 0.8.0, in turns. Each restores into three empty
 // nodes of its own release.
 
 import (
@@ -35,7 +35,7 @@ func newRestoreContest(t *testing.T, rounds int) *restoreContest {
 
 	// The release writes the backups, so that it can read them too.
 	for _, node := range c.Nodes {
-		node.Program = rig.Foreign(t, "tidal-0.7.0")
+		node.Program = rig.Foreign(t, "tidal-0.8.0")
 	}
 	c.StartAll(t)
 	site := newArchiveSite(t, c)
@@ -59,7 +59,7 @@ func (r *restoreContest) compare(t *testing.T, restore func(*testing.T, ...strin
 	t.Helper()
 	var timesOfRelease, timesOfBuild []time.Duration
 	for range r.rounds {
-		timesOfRelease = append(timesOfRelease, r.measure(t, rig.Foreign(t, "tidal-0.7.0"), restore, rows))
+		timesOfRelease = append(timesOfRelease, r.measure(t, rig.Foreign(t, "tidal-0.8.0"), restore, rows))
 		timesOfBuild = append(timesOfBuild, r.measure(t, rig.Binary(t), restore, rows))
 	}
 	return slices.Min(timesOfRelease), slices.Min(timesOfBuild)

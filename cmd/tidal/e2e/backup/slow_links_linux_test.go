@@ -79,12 +79,12 @@ func writeRandomRows(t *testing.T, rows int) string {
 	return path
 }
 
-// The tier soak also measures the releases, whose harm is only reported.
+// The tier soak also measures the release before, whose harm is only reported.
 func TestRestoreOnSlowLinksHarmsNoApplication(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	programs := []string{rig.Binary(t)}
 	if tier.Is(t, tier.Soak) {
-		programs = append(programs, rig.Foreign(t, "tidal-0.6.0"), rig.Foreign(t, "tidal-0.7.0"))
+		programs = append(programs, rig.Foreign(t, "tidal-0.8.0"))
 	}
 
 	file := createBackupOfSmallTables(t)

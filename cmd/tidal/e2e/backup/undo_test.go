@@ -160,7 +160,7 @@ func TestRevertToATimeBeforeTheUpgradePointsToVersions(t *testing.T) {
 	n.Kill()
 	n.Program = rig.Binary(t)
 	c.StartAll(t)
-	c.Admin(t, 0, "cluster finalize --yes", "upgrade your backup jobs first")
+	c.Admin(t, 0, "cluster finalize --yes")
 	c.Admin(t, 0, "rows put app k wrong")
 	c.Admin(t, 1, "rows revert app --to 1h --yes", "hint: name a version instead of a time")
 	c.Admin(t, 0, "rows revert app --to 2 --yes", "reverted 1 row")

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
@@ -17,54 +17,41 @@ import (
 	"tidal/node/api"
 )
 
-// cancelledFlush ends release 0.1.0 if a snapshot arrives during a flush. docs/operate/upgrade.md tells operators to start it again.
-const cancelledFlush = "compaction cancelled by a concurrent operation"
-
-// This test upgrades a cluster of each release that has a record, and rolls it back. A node
-// that was rolled back receives replicas from this release and from its own, while large rows keep it flushing.
-func TestUpgradeFromReleaseAndRollbackKeepData(t *testing.T) {
-	tier.SkipBelow(t, tier.Release)
-	records, err := filepath.Glob("../../testdata/released/*.*.*")
-	if err != nil || len(records) == 0 {
-		t.Fatalf("no release has a record: %v", err)
-	}
-	for i, dir := range records {
-		version := filepath.Base(dir)
-		isOldestOrNewest := i == 0 || i == len(records)-1
-		t.Run(version, func(t *testing.T) {
-			if !isOldestOrNewest { // each release has to be built first
-				tier.SkipBelow(t, tier.Soak)
-			}
-			rollbackRun(t, rig.Foreign(t, "tidal-"+version))
-		})
-	}
-}
-
-func rollbackRun(t *testing.T, old string) {
+// runRelease gives each node its own copy of a released binary, which a roll may replace.
+func runRelease(t *testing.T, c *rig.Cluster, release string) {
 	t.Helper()
-	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true})
-	content, err := os.ReadFile(old)
+	content, err := os.ReadFile(rig.Foreign(t, "tidal-"+release))
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	// A process that another test starts meanwhile would inherit the open file, and the copy could then not be run.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	for _, n := range c.Nodes {
 		n.Program = filepath.Join(t.TempDir(), "tidal")
 		if err = os.WriteFile(n.Program, content, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// This test upgrades a cluster of the release before under writers that never retry, and rolls it back. A node
+// that was rolled back receives replicas from this release and from its own, while large rows keep it flushing.
+func TestUpgradeFromReleaseAndRollbackKeepData(t *testing.T) {
+	tier.SkipBelow(t, tier.Release)
+	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true})
+	runRelease(t, c, api.OldestRelease())
 	c.StartAll(t)
 	released := c.Local(t, 0).Version
-	if released != "0.1.0" { // which has no balancer
-		c.Admin(t, 0, "cluster balance off")
-	}
+	c.Admin(t, 0, "cluster balance off")
 	tables := c.DefaultTables(t, 4)
 	c.Preload(t, tables, 16)
 	c.JoinEmpty(t, c.Nodes[3])
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 1, Rate: 10})
 	roll := func(version string, nodes []int, args ...string) {
 		t.Helper()
-		if out := c.Roll(t, append(args, "--yes", "--settle", "0s", "--max-refusals", "1000")...); out.Code != 0 {
+		if out := c.Roll(t, append(args, "--yes", "--settle", "0s")...); out.Code != 0 {
 			t.Fatalf("roll %v: exit %d\n%s", args, out.Code, out)
 		}
 		for _, i := range nodes {
@@ -83,15 +70,15 @@ func rollbackRun(t *testing.T, old string) {
 	roll(released, []int{0, 1, 2, 3}, "rollback", "--skip", "n4")
 	whileFlushing(t, c, []string{"t0", "t3"}, func() { moveReplicas(t, c, "n2", "n4", "t2") })
 	roll(rig.MarkedVersion, []int{0, 1, 2, 3}, "--binary", rig.Binary(t))
-	c.VerifyReplicas(t, f, tables)
+	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 }
 
-// moveReplicas moves a replica of each table, and fails the test if a node exits, except by cancelledFlush.
+// moveReplicas moves a replica of each table, and fails the test if a node exits.
 func moveReplicas(t *testing.T, c *rig.Cluster, from, to string, tables ...string) {
 	t.Helper()
 	for _, name := range tables {
 		rig.Eventually(t, rig.ScalePatience, func() error {
-			restartAfterCancelledFlush(t, c)
+			wantAllRunning(t, c)
 			var table api.Table
 			if err := c.GetAny("/v1/tables/"+name, &table); err != nil {
 				return err
@@ -111,17 +98,12 @@ func moveReplicas(t *testing.T, c *rig.Cluster, from, to string, tables ...strin
 	}
 }
 
-func restartAfterCancelledFlush(t *testing.T, c *rig.Cluster) {
+func wantAllRunning(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		if n.Running() {
-			continue
+		if !n.Running() {
+			t.Fatalf("%s ended: %s\n%s", n.ID, n.Process.State(), n.Tail(5))
 		}
-		if !strings.Contains(n.Tail(5), cancelledFlush) {
-			t.Fatalf("%s ended: %s", n.ID, n.Process.State())
-		}
-		t.Logf("%s ended, and starts again:\n%s", n.ID, n.Tail(2))
-		n.Start(t, c.Options.Faults)
 	}
 }
 
@@ -147,7 +129,7 @@ func whileFlushing(t *testing.T, c *rig.Cluster, tables []string, f func()) {
 	stop()
 	for i := range c.Nodes {
 		rig.Eventually(t, rig.ScalePatience, func() error {
-			restartAfterCancelledFlush(t, c)
+			wantAllRunning(t, c)
 			return c.Health(i)
 		})
 	}

@@ -158,8 +158,8 @@ func TestTrialsOnASharedPathKeepThePreviousBinary(t *testing.T) {
 	c.wantEverywhere(t, versionA)
 }
 
-func TestTrialIsConfirmedWhenAnOlderCommandEndsTheRoll(t *testing.T) {
-	released := rig.Foreign(t, "tidal-0.5.0")
+func TestTrialIsConfirmedWhenTheCommandOfTheReleaseBeforeEndsTheRoll(t *testing.T) {
+	released := rig.Foreign(t, "tidal-0.8.0")
 	t.Parallel()
 	c := newTrialCluster(t, false)
 	c.pauseAfterOneNode(t)

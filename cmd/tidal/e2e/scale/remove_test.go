@@ -3,6 +3,7 @@ package scale_test
 import (
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -115,12 +116,13 @@ func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 }
 
-// This test takes a cluster of release 0.1.0 to this
-// release, back, and forward again, node by node under writers. It scales only once it is finalized.
+// This test takes a cluster at feature level 1 to a
+// binary with all levels, back, and forward again, node by node under writers. It scales only once it is finalized.
 func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	t.Parallel()
-	old := rig.Foreign(t, "tidal-0.1.0")
+	old := filepath.Join(t.TempDir(), "tidal")
+	rig.MarkedBinary(t, old, rig.MarkedVersion, "1-1")
 	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true, Faults: rig.QuickBalancer})
 	for _, n := range c.Nodes {
 		n.Program = old
@@ -160,7 +162,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 
 	c.Nodes[1].Kill()
 	c.Nodes[1].Program = old
-	rig.Ends(t, c.Nodes[1], 3, "the data is of format 2")
+	rig.Ends(t, c.Nodes[1], 3, "the cluster is at level 5")
 }
 
 // This test starts a node after every member that it knows was removed.

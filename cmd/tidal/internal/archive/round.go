@@ -122,5 +122,5 @@ func lacksTable(marks *backup.Marks, t *api.Table) bool {
 		return true
 	}
 	_, found := marks.Replicas[t.Name]
-	return !found && len(marks.Replicas) > 0 // an older node reports no replica counts
+	return !found
 }

@@ -17,7 +17,6 @@ const (
 )
 
 // errCheckTimeout says nothing about the binary: on a busy machine, a child process waits for the node.
-// The commands of release 0.5.0 look for the words "did not finish in time", so keep them.
 var errCheckTimeout = fmt.Errorf("the binary did not finish in time; the machine may be too busy: %w", context.DeadlineExceeded)
 
 // checkProgram runs the program with this process's arguments and --check.

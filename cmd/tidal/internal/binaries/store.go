@@ -215,6 +215,9 @@ func (b *Store) verify(ctx context.Context, path string) (api.Program, error) {
 	if err != nil {
 		return p, err
 	}
+	if err = api.CheckBinaryRelease(p.Version); err != nil {
+		return p, err
+	}
 	return p, checkProgram(ctx, path, b.args, b.environ)
 }
 

@@ -67,7 +67,7 @@ func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
 // seal makes the table read-only, or warns that the cluster or the client's role does not allow that.
 func (x *exporter) seal(ctx context.Context) (sealed bool, _ error) {
 	_, err := x.tidal.SetReadOnly(ctx, x.table, true)
-	if code := api.CodeOf(err); code == api.CodeForbidden || code == api.CodeConflict || code == api.CodeNotFound {
+	if code := api.CodeOf(err); code == api.CodeForbidden || code == api.CodeConflict {
 		x.Notef("warning: table %s goes on taking writes, which etcd will never get: it cannot be made read-only: %v", x.table, err)
 		return false, nil
 	}

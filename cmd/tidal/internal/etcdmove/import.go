@@ -115,18 +115,18 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 	return state, err
 }
 
-// createTable creates the table so that no etcd client that keeps reconnecting finds it empty. A
-// cluster that cannot create it closed leaves its history off until the load has begun.
+// createTable creates the table closed, so that no etcd client that keeps reconnecting finds it empty.
 func (m *Move) createTable(ctx context.Context, history api.History) error {
 	level, err := m.tidal.Level(ctx)
 	if err != nil {
 		return err
 	}
-	var settings api.TableSettings
-	if level.Level >= closedTablesLevel {
-		settings = api.TableSettings{History: history, Restore: importMark}
+	if level.Level < closedTablesLevel {
+		return refusef("run `tidal cluster finalize` first (it cannot be undone)",
+			"an import needs feature level %d, and the cluster is at level %d", closedTablesLevel, level.Level)
 	}
-	_, _, err = m.tidal.PutTable(ctx, m.table, settings)
+
+	_, _, err = m.tidal.PutTable(ctx, m.table, api.TableSettings{History: history, Restore: importMark})
 	return err
 }
 

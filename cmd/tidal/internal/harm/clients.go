@@ -57,9 +57,30 @@ func refusalWarnings(traffic []api.ClientTraffic, refuses func(api.ClientTraffic
 	return []string{"this refuses requests of " + shell.FirstFew(uses)}
 }
 
+// WarnOfConfinement names the backups that stop when a client is confined, unless it is confined already.
+func WarnOfConfinement(ctx context.Context, notes shell.Notes, cl *client.Client, name string) {
+	const patience = 2 * time.Second // The request only decides on a note.
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	list, err := cl.Access(ctx)
+	if err != nil {
+		return
+	}
+
+	confined := list.NoAccess
+	if i := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == name }); i >= 0 {
+		confined = !list.Clients[i].HasAllTables()
+	}
+	if !confined {
+		notes.Notef("note: if client %s runs the archiver or backs up the whole cluster, this stops that", name)
+	}
+}
+
 // WarnOfGrant names the backups that a grant stops, and the tables in use that it takes from its client or from its etcd calls.
 func WarnOfGrant(ctx context.Context, a shell.App, cl *client.Client, name string, g api.AccessGrant) {
-	view.NoteGrant(ctx, a, cl, name, g)
+	if !slices.Contains(g.Tables, api.AllTables) {
+		WarnOfConfinement(ctx, &a, cl, name)
+	}
 	list, _ := cl.Access(ctx) // the grant reports a failure
 	warn(&a, grantWarnings(Traffic(ctx, &a, cl), list.Clients, name, g))
 }

@@ -24,7 +24,7 @@ func WarnOfLimits(ctx context.Context, notes shell.Notes, cl *client.Client, nam
 		notes.Notef("warning: the usage of the tables is unknown: %v", err)
 		return
 	}
-	defaults, _ := cl.Defaults(ctx) // an older release has none
+	defaults, _ := cl.Defaults(ctx) // the change reports a failure
 	warn(notes, limitWarnings(s.Tables, Traffic(ctx, notes, cl), defaults.Limits, name, change))
 }
 

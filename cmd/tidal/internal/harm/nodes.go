@@ -88,7 +88,7 @@ func WarnOfLinks(ctx context.Context, notes shell.Notes, cl *client.Client, leav
 
 // WarnOfLastIssuer warns if only the given nodes are live issuers of certificates.
 func WarnOfLastIssuer(ctx context.Context, notes shell.Notes, cl *client.Client, nodes ...string) {
-	r, _ := cl.Registry(ctx) // an older release has no issuers
+	r, _ := cl.Registry(ctx) // without an answer there is nothing to warn of
 	s, _ := cl.Status(ctx)   // the change reports a cluster that does not answer
 	isIssuer := func(node string) bool { return authority.IsIssuer(&r, node) }
 	warn(notes, issuerWarnings(s.Members, isIssuer, nodes))

@@ -110,7 +110,7 @@ func (f startFailure) blocks(o roll.Options) bool {
 	if o.AllowConfigChange || operatorMayChangeFiles(o) {
 		return false
 	}
-	switch causeOf(refusal) {
+	switch refusal.Cause {
 	case api.CauseCheckTimeout:
 		return false
 	case api.CauseUnknownKey:
@@ -129,20 +129,6 @@ func operatorMayChangeFiles(o roll.Options) bool {
 	return hasOwnCommand || o.Driver == roll.DriverManual || o.HookBefore != ""
 }
 
-// causeOf returns the cause of a failed check. Nodes up to 0.5.0 send none, so their messages are
-// read instead. That is safe, because the wording of a released binary cannot change.
-func causeOf(refusal *api.Error) api.Cause {
-	switch {
-	case refusal.Cause != "":
-		return refusal.Cause
-	case strings.Contains(refusal.Message, "did not finish in time"):
-		return api.CauseCheckTimeout
-	case strings.Contains(refusal.Message, "unknown key"):
-		return api.CauseUnknownKey
-	}
-	return api.CauseCannotStart
-}
-
 // checkInstalled returns an error unless a node's installed binary passes the check.
 func checkInstalled(ctx context.Context, t *roll.Tidal, n roll.Node, list *api.Programs) error {
 	if !n.Live() {
@@ -152,14 +138,5 @@ func checkInstalled(ctx context.Context, t *roll.Tidal, n roll.Node, list *api.P
 		return errors.New("it has no binary at " + list.Running.Path)
 	}
 	_, err := t.Client.CheckProgram(ctx, n.Address, "")
-	if api.CodeOf(err) != api.CodeBadRequest {
-		return err
-	}
-	// Nodes up to 0.4.0 need the binary's hash, and judge only the file itself.
-	if list.Installed != nil {
-		if _, err = t.Client.CheckProgram(ctx, n.Address, list.Installed.SHA256); err != nil {
-			return err
-		}
-	}
-	return errors.New("its release does not compare its file with its data and addresses")
+	return err
 }

@@ -34,7 +34,6 @@ func TestFailedStartBlocksOnlyIfNothingCanMendIt(t *testing.T) {
 		{"a misspelt key", unknownKey, preset, roll.Block},
 		{"a key of the next image", unknownKey, kubernetes, roll.Warn},
 		{"a key of the next package", unknownKey, roll.Options{Driver: roll.DriverExec, Preset: roll.PresetPatch, Version: "2"}, roll.Warn},
-		{"a key of the next image, on an old node", refusal("", "unknown key node.rack"), kubernetes, roll.Warn},
 		{"a path that reads like another cause", refusal(api.CauseCannotStart, "/unknown key is missing"), kubernetes, roll.Block},
 		{"a busy machine", refusal(api.CauseCheckTimeout, "in other words"), inPlace, roll.Warn},
 		{"no answer", errors.New("connection refused"), inPlace, roll.Warn},

@@ -135,8 +135,12 @@ func (h *host) refuseEarlier(what string) error {
 		"if that node is of no use, stop tidal.socket and tidal.service there, and delete "+data+" and "+tlsFolder)
 }
 
-// refuseRelease returns an error unless the host's package supports a feature level.
+// refuseRelease returns an error unless the host's package works with this release, and supports a feature level.
 func (h *host) refuseRelease(level uint64) error {
+	if version := h.found.release.Version; api.IsTooOld(version) {
+		err := fmt.Errorf("%s: its package is release %s, and this release works only with nodes of %s or later", h, version, api.OldestRelease())
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "install the package of this release there")
+	}
 	if r := h.found.release; !r.Levels.Speaks(level) {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: its package is release %s, which does not support feature level %d", h, r.Version, level)),
 			"install the package of this release there")

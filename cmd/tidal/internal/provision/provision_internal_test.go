@@ -86,7 +86,7 @@ func TestFailureOnHostNamesItsCause(t *testing.T) {
 // withFacts returns node a of a new cluster, on a host with a configuration and more facts.
 func withFacts(t *testing.T, conf *config.Config, more string) *host {
 	t.Helper()
-	output := "\n=== release\n" + `{"version":"v0.3.0","levels":{"min":1,"max":3}}` + more
+	output := "\n=== release\n" + `{"version":"v0.8.0","levels":{"min":1,"max":3}}` + more
 	if conf != nil {
 		output += "\n=== config\n" + strings.ReplaceAll(nodefile.Text(conf), "\n", "\r\n")
 	}
@@ -127,7 +127,8 @@ func TestCreationTakesOnlyFreeHostsAndItsOwn(t *testing.T) {
 		{other, trusts + "\n=== data\n", "with another configuration"},
 		{nil, "\n=== running\n", "a node has run"},
 		{nil, "\n=== automatic\n", "has left its certificate"},
-		{nil, "\n=== release\n" + `{"version":"v0.2.0","levels":{"min":1,"max":2}}`, "does not support feature level 3"},
+		{nil, "\n=== release\n" + `{"version":"v0.8.0","levels":{"min":1,"max":2}}`, "does not support feature level 3"},
+		{nil, "\n=== release\n" + `{"version":"v0.7.0","levels":{"min":1,"max":5}}`, "only with nodes of 0.8.0 or later"},
 	} {
 		if got := refusal(cr.admit(withFacts(t, tt.conf, tt.facts))); !strings.Contains(got, tt.say) {
 			t.Errorf("with %.30q: %s, want %q", tt.facts, got, tt.say)

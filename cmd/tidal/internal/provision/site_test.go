@@ -150,7 +150,7 @@ func (m *machine) facts() string {
 	if m.noPackage {
 		return ""
 	}
-	facts := "\n=== release\n" + `{"version":"v0.3.0","levels":{"min":1,"max":3}}`
+	facts := "\n=== release\n" + `{"version":"v0.8.0","levels":{"min":1,"max":3}}`
 	if !m.started.IsZero() {
 		facts += "\n=== running\n\n=== data\n"
 	}

@@ -84,7 +84,8 @@ type Chooser struct {
 type nodeState struct {
 	rank            int
 	node            string
-	verified        bool // it has answered for the cluster since it last failed or closed a connection
+	verified        bool // it has answered for the cluster since it last failed
+	releaseChecked  bool // see IsReleaseChecked
 	former          bool // the address belonged to a member that has left
 	sendsHeartbeats bool // its last answer promised heartbeats
 
@@ -140,11 +141,11 @@ func (ch *Chooser) stateLocked(address string) *nodeState {
 	return ch.nodes[address]
 }
 
-// IsVerified reports whether an address has answered for the client's cluster since it last failed.
-func (ch *Chooser) IsVerified(address string) bool {
+// IsReleaseChecked reports whether an address has answered a probe since it last failed, with no release that is too old.
+func (ch *Chooser) IsReleaseChecked(address string) bool {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	return ch.stateLocked(address).verified
+	return ch.stateLocked(address).releaseChecked
 }
 
 // SendsHeartbeats reports whether the last answer from an address has promised heartbeats.
@@ -239,6 +240,7 @@ func (ch *Chooser) Avoid(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.stateLocked(address).verified = false
+	ch.stateLocked(address).releaseChecked = false
 	if slices.Contains(ch.order, address) {
 		ch.order = append(without(ch.order, address), address)
 		ch.probeAllLocked()
@@ -267,10 +269,6 @@ func (ch *Chooser) Observe(address string, resp *http.Response) {
 	}
 	if own := ch.cluster.Load(); own != nil && named == own.Header[0] {
 		n.verified = true
-	} else if resp.Close {
-		// The next connection may reach a node of another cluster, and a node of an older release
-		// would serve the request without checking the cluster id.
-		n.verified = false
 	}
 	if ch.timer == nil {
 		ch.scheduleLocked(ProbeGap)

@@ -1,7 +1,6 @@
 package chooser
 
 import (
-	"net/http"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -86,38 +85,17 @@ func TestUnreadyNodeCannotTellThatAMemberHasLeft(t *testing.T) {
 	})
 }
 
-// A node of an older release does not check the cluster id of a request. So the client must probe
-// the address again before it trusts a new connection, which may reach another cluster.
-func TestAddressOfAnOldNodeIsVerifiedOnlyUntilItsConnectionCloses(t *testing.T) {
-	own := api.ClusterID{1}
-	fromOldNode := http.Header{api.HeaderNode: {"a"}}
-	fromNewNode := http.Header{api.HeaderNode: {"a"}, api.HeaderCluster: {own.String()}}
-	for name, c := range map[string]struct {
-		response      http.Response
-		staysVerified bool
-	}{
-		"an old node keeps the connection":  {http.Response{Header: fromOldNode}, true},
-		"an old node closes the connection": {http.Response{Header: fromOldNode, Close: true}, false},
-		"a new node closes the connection":  {http.Response{Header: fromNewNode, Close: true}, true},
-	} {
-		withChooser(t, func(t *testing.T, ch *Chooser) {
-			t.Helper()
-			ch.Record(answerOf(own, twoNodes...))
-			ch.Observe(twoNodes[0], &c.response)
-			if verified := ch.IsVerified(twoNodes[0]); verified != c.staysVerified {
-				t.Errorf("%s: the address is verified: %t", name, verified)
-			}
-		})
-	}
-}
-
-func TestAddressIsNotVerifiedAfterItHasFailed(t *testing.T) {
+func TestReleaseIsCheckedAgainAfterAnAddressHasFailed(t *testing.T) {
 	withChooser(t, func(t *testing.T, ch *Chooser) {
 		t.Helper()
 		ch.Record(answerOf(api.ClusterID{1}, twoNodes...))
+		if !ch.IsReleaseChecked(twoNodes[0]) {
+			t.Error("an answer has not checked the release")
+		}
+
 		ch.Avoid(twoNodes[0])
-		if ch.IsVerified(twoNodes[0]) {
-			t.Error("the address is still verified, although any node may answer there now")
+		if ch.IsReleaseChecked(twoNodes[0]) {
+			t.Error("the release still counts as checked, although any node may answer there now")
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 	"weak"
 
+	"tidal/node/api"
 	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
@@ -122,6 +123,9 @@ func (ch *Chooser) recordLocked(p *Probe) {
 	n := ch.stateLocked(p.Address)
 	id := p.Status.ClusterID
 	n.rank = p.rank()
+	if isAnswered := p.Err == nil || api.CodeOf(p.Err) != ""; isAnswered { // A proxy refuses probes.
+		n.releaseChecked = !api.IsTooOld(p.Status.Version)
+	}
 	if n.rank == rankCutOff || errors.Is(p.Err, context.DeadlineExceeded) {
 		n.failedAt = p.Began
 	}

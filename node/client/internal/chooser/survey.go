@@ -21,8 +21,8 @@ const (
 
 // Choose probes the endpoints and orders them, ready nodes first. It has an effect only with
 // Options.Choose, Options.Follow or Options.FromFolder. Once a node has responded to Choose,
-// further runs do nothing. Its error is a *MixedClustersError, a *ChangedClusterError or the error
-// of ctx.
+// further runs do nothing. Its error is a *MixedClustersError, a *ChangedClusterError, the refusal
+// of a node that is too old, or the error of ctx.
 func (ch *Chooser) Choose(ctx context.Context) error {
 	if !ch.ranked || ch.chosen.Load() {
 		return nil
@@ -62,10 +62,11 @@ func (ch *Chooser) Choose(ctx context.Context) error {
 	return nil
 }
 
-// hasChoice reports whether a survey could find another node, or has a cluster id to check.
+// hasChoice reports whether a survey could find another node, or has a cluster id to check. With Options.Choose
+// it always has the node's release to check.
 func (ch *Chooser) hasChoice() bool {
 	knowsOthers := len(ch.o.Endpoints) > 1 || ch.o.Hints != nil || ch.o.StoredEndpoints != nil
-	return knowsOthers || ch.o.HasSeveralNodes || ch.o.Follow || !ch.o.Cluster.IsZero()
+	return knowsOthers || ch.o.Choose || ch.o.HasSeveralNodes || ch.o.Follow || !ch.o.Cluster.IsZero()
 }
 
 // begin takes the result of a survey, and starts the routine probes.
@@ -195,7 +196,7 @@ func (s *survey) fallbacks() []string {
 }
 
 // addAnswer records the answer p, and returns an error if it reveals a conflict between cluster
-// ids. Only an endpoint's answer can set the client's cluster id; a fallback member's answer
+// ids, or a node that is too old. Only an endpoint's answer can set the client's cluster id; a fallback member's answer
 // cannot.
 func (s *survey) addAnswer(p *Probe) error {
 	s.ranks[p.Address] = p.rank()
@@ -216,6 +217,12 @@ func (s *survey) addAnswer(p *Probe) error {
 	case id != s.hints.Cluster:
 		return &MixedClustersError{Endpoints: [2]string{s.first.Address, p.Address}, Clusters: [2]api.ClusterID{s.hints.Cluster, id}}
 	}
+	if id == s.hints.Cluster {
+		if err := api.CheckNodeRelease(p.Status.Node, p.Status.Version); err != nil {
+			return err
+		}
+	}
+
 	listsMembers := id == s.hints.Cluster && len(p.Status.Members) > 0
 	mayReplaceMembers := p.Status.Ready || len(s.hints.Members) == 0
 	if listsMembers && mayReplaceMembers {

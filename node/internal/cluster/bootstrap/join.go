@@ -24,7 +24,7 @@ func (bs *Bootstrap) formOrJoin(ctx context.Context) (string, error) {
 		return strings.Join(refusals, "; "), nil
 	case outgrown == "":
 		return bs.tryForm(ctx)
-	case len(refusals) == 0: // release 0.1.0 does not announce its address
+	case len(refusals) == 0:
 		refusals = []string{"set cluster.join to the address of a member"}
 	}
 	return outgrown + "; " + strings.Join(refusals, "; ") + "; if that cluster is given up, stop all its nodes and restart this one", nil

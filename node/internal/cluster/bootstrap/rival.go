@@ -27,9 +27,6 @@ type handshakeRefusal interface {
 
 // SuspectRival schedules a call back to a node of another cluster with this name. It does not block.
 func (bs *Bootstrap) SuspectRival(remote *wire.Hello) {
-	if remote.Address == "" { // release 0.1.0
-		return
-	}
 	select {
 	case bs.suspects <- *remote:
 	default: // it will call again

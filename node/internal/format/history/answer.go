@@ -109,5 +109,5 @@ type Poll struct {
 	Time int64
 }
 
-// NeedsLevel4 reports whether an owner of an earlier release could not read the poll.
+// NeedsLevel4 reports whether the poll has fields that need feature level 4.
 func (p Poll) NeedsLevel4() bool { return p.Log || p.KeysOnly || p.Time != 0 }

@@ -84,7 +84,7 @@ func EncodeAnswer(a *Answer) []byte {
 	return dst
 }
 
-// appendLog appends the last part of an answer, which earlier releases never ask for. The events tell the number of labels.
+// appendLog appends the last part of an answer, which needs feature level 4. The events tell the number of labels.
 func appendLog(dst []byte, l *Log) []byte {
 	for _, n := range [...]int64{l.Oldest, l.Moment.Revision, l.Moment.Time} {
 		dst = binary.AppendVarint(dst, n)

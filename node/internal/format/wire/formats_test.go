@@ -21,7 +21,7 @@ func someHello() wire.Hello {
 		Disk:        api.DiskID{9, 8, 7},
 		Incarnation: api.Incarnation{Node: "a", Start: 17, Suffix: 0xffffffff},
 		Pass:        1 << 50,
-		Version:     "0.1.0",
+		Version:     "0.8.0",
 		Address:     "https://a:8433",
 	}
 }
@@ -159,8 +159,8 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 				if name == "call" && cut == len(b)-1 {
 					continue // its payload may have any length
 				}
-				if (name == "hello" && cut == len(b)-len(hello.Address)-1) || (name == "heartbeat" && cut == len(b)-2) {
-					continue // release 0.1.0 ends there
+				if name == "heartbeat" && cut == len(b)-2 {
+					continue // a heartbeat without flags ends there
 				}
 				if _, err := s.decode(b[:cut]); !errors.Is(err, wire.ErrMalformed) {
 					t.Errorf("cut after %d of %d bytes: %v", cut, len(b), err)

@@ -51,7 +51,7 @@ type Heartbeat struct {
 	Backlog bool
 	// Overloaded means that the sender's processors are saturated, so that its messages may be late.
 	Overloaded bool
-	// Headroom is the bytes that deletes may write on the sender's disk. Releases up to 0.3.0 send none, and skip it.
+	// Headroom is the bytes that deletes may write on the sender's disk. It is nil below LoadLevel.
 	Headroom *int64
 }
 

@@ -14,7 +14,7 @@ func Levels() api.Levels { return api.Levels{Min: 1, Max: Level5} }
 // Level3 is the feature level of automatic certificates, history tables and access grants.
 const Level3 = 3
 
-// Level4 is the feature level of the formats that release 0.3.0 cannot read.
+// Level4 is the feature level of read-only tables, limits, defaults and preferred zones.
 const Level4 = 4
 
 // Level5 is the feature level of tables that the metadata closes for a restore.
@@ -64,8 +64,8 @@ type Hello struct {
 	Disk        api.DiskID
 	Incarnation api.Incarnation // names the node too
 	Pass        uint64          // last synced pass on the disk when the node started
-	Version     string          // release, for display
-	Address     string          // advertised URL; "" from release 0.1.0
+	Version     string          // release
+	Address     string          // advertised URL
 }
 
 // AppendHello appends h.
@@ -97,7 +97,7 @@ func DecodeHello(b []byte) (Hello, error) {
 		Pass:        r.Uvarint("pass"),
 		Version:     r.String("release", maxName),
 	}
-	if r.Err() == nil && len(r.Rest()) > 0 { // release 0.1.0 ends here
+	if !api.IsTooOld(h.Version) { // Such a node must be refused for its version, whatever fields it lacks.
 		h.Address = r.String("address", maxAddress)
 	}
 	if r.Err() == nil && api.CheckNode(h.Incarnation.Node) != nil {

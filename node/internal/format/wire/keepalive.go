@@ -11,7 +11,6 @@ const (
 	// KeepAliveApart is its value in an interim response of a node that is cut off from its cluster.
 	KeepAliveApart = "tidal-apart"
 	// KeepAliveReceived is its value in the other interim responses once the request's body has arrived.
-	// Older clients treat it as KeepAliveWanted.
 	KeepAliveReceived = "tidal-received"
 
 	HeartbeatEvery      = 500 * time.Millisecond // before a response

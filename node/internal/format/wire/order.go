@@ -80,7 +80,7 @@ func DecodeReport(b []byte) (api.NodeReport, error) {
 		p.Claim = &api.Claim{By: r.String("by", maxText), Epoch: r.Uvarint("epoch"), EndsIn: r.String("ends in", maxText), Roll: r.Uvarint("roll")}
 	}
 	p.Certificates = readCertificates(r)
-	if p.Certificates != nil && len(r.Rest()) > 0 { // release 0.2.0 sends no key
+	if p.Certificates != nil {
 		p.Certificates.Key = r.String("key", maxText)
 	}
 	if len(r.Rest()) > 0 { // only a node on trial sends this field

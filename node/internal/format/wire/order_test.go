@@ -45,8 +45,7 @@ func TestOrdersAndReportsSurviveRoundTrip(t *testing.T) {
 			t.Errorf("%v: %s", err, diff)
 		}
 		for n := range b {
-			released := p.Certificates != nil && n == len(b)-len("\x0278") // release 0.2.0 ends before the key
-			if _, err := wire.DecodeReport(b[:n]); (err == nil) != released {
+			if _, err := wire.DecodeReport(b[:n]); err == nil {
 				t.Errorf("a report cut at %d of %d bytes: %v", n, len(b), err)
 			}
 		}

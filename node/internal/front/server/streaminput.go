@@ -194,7 +194,7 @@ func (p *frameReader) prepareWait() error {
 	return p.st.setReadTimeout(kv.ChunkTimeout)
 }
 
-// pong also says whether the node is cut off. Clients up to release 0.5.0 ignore that payload.
+// pong also says whether the node is cut off.
 func (st *stream) pong() error {
 	return st.push(wire.AppendFrame(nil, wire.FramePong, []byte(st.s.heartbeatState())), nil)
 }

@@ -72,11 +72,6 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 
 // reply queues the reply to a call, and takes over the room of its reservation. It fails only on a closed stream.
 func (st *stream) reply(id uint64, payload []byte, e *api.Error, reservation *answer.Reservation) error {
-	if e != nil && e.Limited { // released clients cannot decode that field
-		plain := *e
-		plain.Limited = false
-		e = &plain
-	}
 	b := make([]byte, wire.FrameHeader, wire.FrameHeader+16+len(payload))
 	b = wire.AppendReply(b, wire.Reply{ID: id, Payload: payload, Err: e})
 	reservation.Rest()

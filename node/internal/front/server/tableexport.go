@@ -59,6 +59,9 @@ func (x *exchange) exportTable() error {
 	if err != nil {
 		return err
 	}
+	if err = checkBackupJob(x.r, q); err != nil {
+		return err
+	}
 	part := x.s.exports.For(quota.Holder{Client: x.principal})
 	if !part.Try(1) {
 		x.s.o.Rows.Meter().Refused(quota.Exports)
@@ -75,9 +78,6 @@ func (x *exchange) exportTable() error {
 		return err
 	}
 	defer snapshot.Close(x.r.Context())
-	if err = x.refuseOldBackup(ctx, q, &head); err != nil {
-		return err
-	}
 	x.record.Detach()
 	x.w.Header().Set("Content-Type", ndjson)
 	x.w.Header().Set("Cache-Control", "no-store")
@@ -92,38 +92,20 @@ func (x *exchange) exportTable() error {
 	return nil
 }
 
-// refuseOldBackup refuses a backup of an earlier release that would lack something, and would not know it. Only the form
-// of its request shows the release: 0.3.0 sends one of the options, and later ones a name of their own.
-func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.Export) error {
-	if !strings.HasPrefix(x.r.UserAgent(), "Go-http-client/") || x.r.Header.Get("Accept-Encoding") != "" || q.Get("revisions") == "false" {
+// checkBackupJob refuses the export of a backup job that is too old, because its backup would silently lack the
+// settings that it does not know. No request names its release. But every job that writes complete backups sets a
+// User-Agent, and the others send Go's default one, a rate, and no Accept-Encoding.
+func checkBackupJob(r *http.Request, q url.Values) error {
+	isFromTidalsClient := strings.HasPrefix(r.UserAgent(), "Go-http-client/") && r.Header.Get("Accept-Encoding") == ""
+	if !isFromTidalsClient || !q.Has("rate") || q.Get("revisions") == "false" {
 		return nil
 	}
-	if !q.Has("rate") { // the command always has a rate
-		return nil
+
+	return &api.Error{
+		Code:    api.CodeConflict,
+		Message: "this backup job is too old, and its backup would be incomplete: upgrade it to " + api.OldestRelease() + " or later",
+		Hint:    "a program that wants only the rows passes no rate, or adds revisions=false",
 	}
-	refuse := func(release, lacks string) error {
-		return &api.Error{
-			Code: api.CodeConflict, Message: "a backup by release " + release + " would lack " + lacks,
-			Hint: "back up with the cluster's release; a program that wants only the rows passes no rate, or adds revisions=false",
-		}
-	}
-	if head.ReadOnly {
-		return refuse("0.3.0 or earlier", "the setting that table "+head.Table+" is read-only")
-	}
-	if x.s.o.Defaults.Defaults().NoAccess {
-		return refuse("0.3.0 or earlier", "the setting that clients without grants reach no table")
-	}
-	if x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
-		return nil
-	}
-	if head.History != "" {
-		return refuse("0.2.0", "the revisions and leases of table "+head.Table)
-	}
-	grants, err := x.s.o.Access.AccessList(ctx, true)
-	if err != nil || len(grants) == 0 {
-		return err
-	}
-	return refuse("0.2.0", "the grants of clients")
 }
 
 func exportRate(q url.Values) (int64, error) {

@@ -37,7 +37,7 @@ func Load(dir string, start uint64, now time.Time) *History {
 	if err != nil || json.Unmarshal(content, &previous) != nil {
 		return h
 	}
-	// An older release may have run in between, and leaves the file as it is.
+	// A run in between may have failed to write the file.
 	if previous.Version == fileVersion && previous.Start+1 == start {
 		h.record.Crashes = append(recent(previous.Crashes, now), now)
 	}

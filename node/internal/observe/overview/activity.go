@@ -18,7 +18,7 @@ func figuresOf(a *api.TableActivity) [7]*int64 {
 	return [...]*int64{&a.Revision, &a.Compacted, &a.Watches, &a.WatchLag, &a.Leases, &a.Locks, &a.Waiters}
 }
 
-// appendActivities appends a section of a node's positions. Releases up to 0.2.0 skip it.
+// appendActivities appends a section of a node's positions.
 func appendActivities(b []byte, all activities) []byte {
 	b = wire.AppendUvarint(b, uint64(len(all)))
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -31,12 +31,9 @@ func appendActivities(b []byte, all activities) []byte {
 	return b
 }
 
-// readActivities reads the section that appendActivities wrote. Releases up to 0.2.0 send none.
+// readActivities reads the section that appendActivities wrote.
 func readActivities(b []byte) (all activities, rest []byte, _ error) {
 	all = activities{}
-	if len(b) == 0 {
-		return all, nil, nil
-	}
 	r := wire.NewReader(b)
 	for range r.Count("history tables", 9) {
 		id := api.TableID(r.Uvarint("table id"))

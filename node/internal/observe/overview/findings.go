@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 )
 
 // farBehind is the number of entries that a voter may lack of those that were committed rateWindow ago. Newer entries do not
@@ -53,7 +54,7 @@ func (scan *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Fi
 			out = append(out, api.Finding{Kind: finding.Link, Node: m.Node, Text: text})
 		}
 		if n := &scan.now[i]; n.behind > 0 {
-			text := fmt.Sprintf("node %s is up to %d entries behind in %s", m.Node, n.lag, countTables(n.behind))
+			text := fmt.Sprintf("node %s is up to %s behind in %s", m.Node, plural.Count(n.lag, "entry"), countTables(n.behind))
 			out = append(out, api.Finding{Kind: finding.Lag, Node: m.Node, Text: text})
 		}
 	}

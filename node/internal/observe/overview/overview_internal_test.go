@@ -333,13 +333,8 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%v: %+v", err, got)
 	}
-	fourth := len(b) - len(wire.AppendString(nil, s.unreached)) // release 0.4.0 ends here
-	last := fourth - len(appendUsedSizes(nil, s.usage))
-	third := last - len(appendDiskSizes(nil, s.usage))       // release 0.3.0 ends here
-	second := third - len(appendActivities(nil, s.activity)) // 0.2.0 here
-	first := second - len(appendUsages(nil, s.usage))        // and 0.1.0 here
 	for n := range b {
-		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third || n == last || n == fourth) {
+		if _, err := readReport(b[:n]); err == nil {
 			t.Errorf("cut at %d of %d bytes: %v", n, len(b), err)
 		}
 	}

@@ -282,7 +282,7 @@ func readReport(b []byte) (nodeReport, error) {
 	if err == nil {
 		b, err = readUsedSizes(b, s.usage)
 	}
-	if err != nil || len(b) == 0 { // release 0.4.0 sends no more
+	if err != nil {
 		return s, err
 	}
 	r = wire.NewReader(b)

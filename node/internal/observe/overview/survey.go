@@ -82,7 +82,7 @@ func (sv *Survey) gather(ctx context.Context, summary *api.Window) *api.Overview
 	return o
 }
 
-// LocalStatusOf returns a member's own report. Nodes up to release 0.5.0 give none to their peers.
+// LocalStatusOf returns a member's own report.
 func (sv *Survey) LocalStatusOf(ctx context.Context, node string) (*api.LocalStatus, error) {
 	cluster := &sv.Overview.o
 	if node == cluster.Node {

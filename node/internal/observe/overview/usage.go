@@ -19,7 +19,7 @@ const (
 	usageHasReads
 )
 
-// appendUsages appends a section of a node's positions. Release 0.1.0 skips it.
+// appendUsages appends a section of a node's positions.
 func appendUsages(b []byte, all usages) []byte {
 	b = wire.AppendUvarint(b, uint64(len(all)))
 	last := api.TableID(0)
@@ -41,12 +41,9 @@ func appendUsages(b []byte, all usages) []byte {
 	return b
 }
 
-// readUsages reads the section that appendUsages wrote. Release 0.1.0 sends none.
+// readUsages reads the section that appendUsages wrote.
 func readUsages(b []byte) (all usages, rest []byte, _ error) {
 	all = usages{}
-	if len(b) == 0 {
-		return all, nil, nil
-	}
 	r := wire.NewReader(b)
 	last := api.TableID(0)
 	for range r.Count("measured tables", 5) {
@@ -64,7 +61,7 @@ func readUsages(b []byte) (all usages, rest []byte, _ error) {
 	return all, r.Rest(), nil
 }
 
-// appendDiskSizes appends a section of a node's positions. Releases up to 0.3.0 skip it.
+// appendDiskSizes appends a section of a node's positions.
 func appendDiskSizes(b []byte, all usages) []byte {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].DiskBytes == nil })
 	b = wire.AppendUvarint(b, uint64(len(ids)))
@@ -74,11 +71,8 @@ func appendDiskSizes(b []byte, all usages) []byte {
 	return b
 }
 
-// readDiskSizes adds the section that appendDiskSizes wrote to the usages. Releases up to 0.3.0 send none.
+// readDiskSizes adds the section that appendDiskSizes wrote to the usages.
 func readDiskSizes(b []byte, all usages) (rest []byte, _ error) {
-	if len(b) == 0 {
-		return nil, nil
-	}
 	r := wire.NewReader(b)
 	for range r.Count("sizes on disk", 2) {
 		u := all[api.TableID(r.Uvarint("table id"))]
@@ -101,11 +95,8 @@ func appendUsedSizes(b []byte, all usages) []byte {
 	return b
 }
 
-// readUsedSizes adds the section that appendUsedSizes wrote to the usages. Releases up to 0.3.0 send none.
+// readUsedSizes adds the section that appendUsedSizes wrote to the usages.
 func readUsedSizes(b []byte, all usages) (rest []byte, _ error) {
-	if len(b) == 0 {
-		return nil, nil
-	}
 	r := wire.NewReader(b)
 	for range r.Count("limited tables", 3) {
 		u := all[api.TableID(r.Uvarint("table id"))]

@@ -35,7 +35,7 @@ func (ad *Admin) Spread(ctx context.Context) {
 // Revocations returns the list in the local view, which must not be changed.
 func (ad *Admin) Revocations() []wire.Revocation { return ad.cluster.View().Revoked }
 
-// MayDeliver returns a conflict below feature level 3: an older release would start with the configured files.
+// MayDeliver returns a conflict below feature level 3: a binary of that level would start with the configured files.
 func (ad *Admin) MayDeliver() error { return ad.cluster.View().AllowsLevel(wire.Level3) }
 
 // Rotate commits one step of a rotation of the certificate authority.

@@ -64,8 +64,7 @@ type moment struct {
 }
 
 // Open returns a snapshot of a table, which outlives ctx. It has every write that was acknowledged before the call,
-// unless the read is local: then it needs no quorum. With revisions, a history table has its heads and leases. The code
-// stale-owner means that a node of an older release is in the way.
+// unless the read is local: then it needs no quorum. With revisions, a history table has its heads and leases.
 //
 // Like a request for a row, it waits for a hand-over or an election until ctx ends. It does not wait if this node hears no
 // majority of the replicas, so that a backup soon reports such a table and goes on to the next.
@@ -107,7 +106,7 @@ func (ex *Exporter) openAtAny(ctx context.Context, read *api.Request, revisions 
 	if err != nil {
 		return api.Export{}, nil, err
 	}
-	refusal := &api.Error{Code: api.CodeStaleOwner, RetryAfter: time.Second}
+	refusal := &api.Error{Code: api.CodeNoOwner, RetryAfter: time.Second}
 	var reasons []string
 	call := wire.ExportCall{Table: info.ID, Local: read.Local, Extended: ex.o.Cluster.View().Level >= wire.Level3, Revisions: revisions, Principal: read.Principal}
 	holders := ex.holders(info)
@@ -125,15 +124,11 @@ func (ex *Exporter) openAtAny(ctx context.Context, read *api.Request, revisions 
 			}, snapshot, nil
 		}
 		awaitsOwner = awaitsOwner || api.CodeOf(err) == api.CodeNoOwner
-		if api.CodeOf(err) != api.CodeStaleOwner {
-			refusal.Code = api.CodeNoOwner
-		}
 		if reason := reasonOf(node, err); !slices.Contains(reasons, reason) {
 			reasons = append(reasons, reason)
 		}
 	}
 	if len(reasons) == 0 {
-		refusal.Code = api.CodeNoOwner
 		reasons = []string{"node " + ex.o.Node + " hears no node that has a replica"}
 	}
 	refusal.Message = "table " + name + " cannot be exported: " + strings.Join(reasons, "; ")
@@ -166,18 +161,9 @@ func (ex *Exporter) openAt(ctx context.Context, node string, call wire.ExportCal
 	if node == ex.o.Node {
 		return ex.openLocal(ctx, call)
 	}
-	r := &relayed{node: node, ask: ex.ask, extended: call.Extended}
+	r := &relayed{node: node, ask: ex.o.Cluster.Peers.Ask, extended: call.Extended}
 	err := r.open(ctx, call)
 	return r, moment{r.part.Index, r.part.Revision, r.part.Closed}, err
-}
-
-// ask calls a peer. A method that the peer does not know gets the code stale-owner.
-func (ex *Exporter) ask(ctx context.Context, node string, m wire.Method, payload []byte) ([]byte, error) {
-	answer, err := ex.o.Cluster.Peers.Ask(ctx, node, m, payload)
-	if api.CodeOf(err) == api.CodeBadRequest {
-		return nil, &api.Error{Code: api.CodeStaleOwner, Message: "node " + node + " runs an older release"}
-	}
-	return answer, err
 }
 
 // reasonOf describes a node's failure to a client.

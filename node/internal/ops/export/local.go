@@ -135,10 +135,7 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 			return local.Applied, nil
 		}
 	default:
-		answer, err := ex.ask(ctx, route.Owner, wire.MethodConfs, wire.AppendTableIDs(nil, []api.TableID{id}))
-		if api.CodeOf(err) == api.CodeStaleOwner {
-			return 0, err
-		}
+		answer, err := ex.o.Cluster.Peers.Ask(ctx, route.Owner, wire.MethodConfs, wire.AppendTableIDs(nil, []api.TableID{id}))
 		if err != nil {
 			return 0, unconfirmed("its owner, node %s, does not answer", route.Owner)
 		}

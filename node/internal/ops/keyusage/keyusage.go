@@ -57,9 +57,8 @@ type call struct {
 	Table     string `json:"table"`
 	Depth     int    `json:"depth"`
 	Separator []byte `json:"separator"`
-	// Release 0.4.0 sends no client.
-	Client string `json:"client"`
-	Role   uint8  `json:"role"`
+	Client    string `json:"client"`
+	Role      uint8  `json:"role"`
 }
 
 const callVersion = 1

@@ -11,7 +11,7 @@ import (
 )
 
 // skipSettlingOnAllNodes tells every live node, because each has its own timer, and any of them may lead next. A node
-// that does not answer, or runs an earlier release, merely waits as usual.
+// that does not answer merely waits as usual.
 func (c *Controller) skipSettlingOnAllNodes(ctx context.Context) error {
 	if _, err := c.AnswerSkipSettling(ctx, nil); err != nil {
 		return err

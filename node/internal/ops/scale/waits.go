@@ -73,7 +73,7 @@ func (c *Controller) AnswerWaits(context.Context, []byte) ([]byte, error) {
 	return wire.AppendMoveWaits(nil, &all), nil
 }
 
-// waitsOf returns a node's reports; none if it does not answer, or runs a release without them.
+// waitsOf returns a node's reports; none if it does not answer.
 func (c *Controller) waitsOf(ctx context.Context, node string) []wire.MoveWait {
 	var b []byte
 	var err error

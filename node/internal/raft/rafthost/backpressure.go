@@ -147,7 +147,7 @@ func (s *Stepper) requiredIndex(g *group) uint64 {
 }
 
 // addRequiredIndex adds the required index to an append for a full disk. It uses the field Context, which raft
-// and older releases ignore in appends.
+// ignores in appends.
 func (s *Stepper) addRequiredIndex(g *group, m *pb.Message) {
 	if m.GetType() == pb.MsgApp && s.pressure.fullPeers[g.nodes[m.GetTo()]] {
 		m.Context = binary.AppendUvarint(nil, s.requiredIndex(g))

@@ -14,7 +14,7 @@ import (
 //
 // Commit hints end that deadlock. Pre-vote messages carry the sender's last applied entry, so
 // both sides reach the same configuration without a leader. The hint uses the fields Commit
-// (index) and RejectHint (term), which raft and older releases ignore in these messages.
+// (index) and RejectHint (term), which raft ignores in these messages.
 
 // addCommitHint adds the hint to a pre-vote request, and to a non-voter's rejection of one.
 func (g *group) addCommitHint(m *pb.Message) {

@@ -38,7 +38,7 @@ func (p Prioritizer) priorityIn(l lane, group, replica uint64) pace.Priority {
 }
 
 // A receiver must choose the lane from the offer, which has nothing but the transfer's id. So the id of an urgent
-// transfer begins with a mark. An earlier release takes that for random bits, and has only one lane.
+// transfer begins with a mark.
 const (
 	urgentMark  = 0xa1e7
 	bitsOfDraws = 48

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/sys/answer"
 )
 
-// Only history tables give answers above partBytes, so nodes of older releases never meet one. Small requests on the
+// Only history tables give answers above partBytes. Small requests on the
 // same connection pass between the parts.
 const partBytes = 4 << 20
 

@@ -6,7 +6,7 @@ import (
 )
 
 // tracksKeys reports whether the metadata knows the members' certificates, defers revocations and prunes them. Below
-// that level every command must have the effect that it has in release 0.3.0, which applies the same log.
+// that level every command must have the effect that it had when it was logged, because stored logs are replayed.
 func (v *View) tracksKeys() bool { return v.Level >= wire.Level4 }
 
 // changeKeys applies a command atomically.

@@ -61,7 +61,7 @@ func (v *View) QuorumLoss(t *wire.Table, voters []uint64, node string) string {
 		}
 		all = append(all, r.Node)
 		newest, _ := t.Replica(r.Node)
-		// At level 1 the verdict must be that of release 0.1.0, which applies the same log.
+		// At level 1 the verdict must be that of release 0.1.0, whose stored log may be replayed.
 		lost := newest.ID != id || (v.Level >= wire.LevelScale && v.Lost(r))
 		if m, _ := v.Member(r.Node); r.Node != node && !m.Disk.IsZero() && !lost {
 			left = append(left, r.Node)

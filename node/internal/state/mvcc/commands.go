@@ -31,8 +31,8 @@ func ConfigureEntry(s Settings) []byte {
 // TickEntry returns the log entry that advances a history table's clock, applies its retention, and trims it.
 func TickEntry() []byte { return wire.AppendCommand(nil, &wire.Command{Op: wire.OpTick}) }
 
-// tickFreesFloor is the value of a tick that also deletes what the floor replaced. It needs feature level 4: release
-// 0.3.0 ignores a tick's value.
+// tickFreesFloor is the value of a tick that also deletes what the floor replaced. It needs feature level 4: below it,
+// a tick's value has no effect.
 const tickFreesFloor = "\x01"
 
 // TickEntryAt returns the tick that trims as much as a feature level allows.

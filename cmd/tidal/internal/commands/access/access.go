@@ -133,7 +133,7 @@ func (a *app) accessRevoke(c *cli.Context) error {
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		all := r.All || slices.Contains(r.Tables, api.AllTables)
 		if all {
-			view.NoteConfinement(c.Context, a.App, cl, name)
+			harm.WarnOfConfinement(c.Context, a, cl, name)
 		}
 		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
 		return cl.RevokeGrants(c.Context, name, r)
@@ -149,7 +149,7 @@ func (a *app) accessReset(c *cli.Context) error {
 		list, failed := cl.Access(c.Context)
 		if list.NoAccess {
 			harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name })
-			view.NoteConfinement(c.Context, a.App, cl, name)
+			harm.WarnOfConfinement(c.Context, a, cl, name)
 		}
 		if failed == nil {
 			failed = a.Confirm(c, "Without grants, client "+name+" "+defaultRights(list.NoAccess)+".", name)

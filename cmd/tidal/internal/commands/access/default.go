@@ -56,7 +56,6 @@ func (a *app) setDefault(c *cli.Context, cl *client.Client, was, noAccess bool) 
 	case was && !noAccess:
 		err = a.Confirm(c, "This gives every client without grants its certificate's role on every table.", "all")
 	case !was && noAccess:
-		view.NoteOldBackups(c.Context, a.App, cl, view.Release030, "the default none")
 		a.Notef("note: an archiver or a backup job that the cluster does not know yet fails until `tidal access grant CLIENT=reader --table '*'`")
 		err = a.keepKnownClients(c, cl)
 	}

@@ -27,7 +27,7 @@ func knownClients(ctx context.Context, cl *client.Client) (known []knownClient, 
 		return nil, nil, fmt.Errorf("ask the nodes for their clients: %w", err)
 	}
 	registry, err := cl.Registry(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
+	if err != nil {
 		return nil, nil, fmt.Errorf("ask for the enrolled clients: %w", err)
 	}
 	roles := map[string][]api.Role{}

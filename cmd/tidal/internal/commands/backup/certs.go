@@ -42,11 +42,8 @@ func (r *registryRestore) restore(ctx context.Context) error {
 		return err
 	}
 	switch err := r.past.Restore(ctx, r.cl); {
-	case errors.Is(err, backup.ErrOtherAuthority), api.CodeOf(err) == api.CodeNotFound:
+	case errors.Is(err, backup.ErrOtherAuthority):
 		r.skipped = err
-	case errors.Is(err, backup.ErrCutsOff):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: %w", err)),
-			"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or give that node a new key")
 	case err != nil:
 		return fmt.Errorf("no row was written: restore the registry of certificates: %w", err)
 	}

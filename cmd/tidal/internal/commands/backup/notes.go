@@ -57,7 +57,7 @@ func (a *app) noteLimits(files backup.Chain, selected selection) {
 			carried = append(carried, backup.Gap{Table: t.Name, Reason: "not read for " + last.Name + "; the rows are those of " + t.Time.Format("2006-01-02T15:04Z07:00")})
 		}
 		if t.Scanned {
-			scanned = append(scanned, backup.Gap{Table: t.Name, Reason: "read page by page, because a node ran an older release"})
+			scanned = append(scanned, backup.Gap{Table: t.Name, Reason: "read page by page when the backup was made"})
 		}
 	}
 	a.noteGaps("possibly stale", selected.gaps(last.Stale))

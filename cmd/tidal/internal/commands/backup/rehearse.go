@@ -34,7 +34,7 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 	if err := a.writeRehearsal(saved, shell.Format(c)); err != nil {
 		return err
 	}
-	_, _, err := backup.RestoreAfter(c.Context, registry.cl, all, nil, func(ctx context.Context) error {
+	_, _, err := backup.Restore(c.Context, registry.cl, all, nil, func(ctx context.Context) error {
 		if err := checkAdmin(ctx, registry.cl); err != nil {
 			return err
 		}

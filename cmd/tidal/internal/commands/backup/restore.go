@@ -63,7 +63,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := target.ConnectWith(client.Options{Slow: a.NoteSlow, Streams: true}) // for the puts that older releases need
+	cl, err := target.ConnectWith(client.Options{Slow: a.NoteSlow})
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	if c.Bool("dry-run") {
 		return a.rehearse(c, saved, all, registry)
 	}
-	restored, granted, err := backup.RestoreAfter(c.Context, registry.cl, all, progress.Show, registry.restore)
+	restored, granted, err := backup.Restore(c.Context, registry.cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
 		return saved.restoreError(c, fmt.Errorf("restore: %w", err), restored)

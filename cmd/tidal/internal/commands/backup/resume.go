@@ -42,7 +42,7 @@ func readRestoreTarget(c *cli.Context, cl *client.Client, selected selection) (r
 		}
 	}
 	level, err := cl.Level(c.Context)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+	if err != nil {
 		return target, fmt.Errorf("ask for the feature level: %w", err)
 	}
 	target.closesTables = level.Level >= closedTablesLevel
@@ -125,7 +125,7 @@ func (s *savedCluster) restoreError(c *cli.Context, err error, complete []backup
 	case errors.Is(err, backup.ErrOccupied):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), s.occupiedHint(c))
 	case errors.Is(err, backup.ErrLevel):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "run `tidal cluster finalize` first (it cannot be undone)")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
 		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
 	case c.Bool("dry-run"), shell.CodeOf(err) == shell.ExitAuth, shell.CodeOf(err) == shell.ExitRefused:

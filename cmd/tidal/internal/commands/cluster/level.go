@@ -8,7 +8,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -76,13 +75,9 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	if l.Possible <= l.Level {
 		return a.nothingToRaise(c.Context, cl, shell.Format(c), l)
 	}
-	a.Notef("note: upgrade your backup jobs first, which a roll does not do: those of an earlier release fail with the settings of the new level, or leave them out")
 	what := fmt.Sprintf("Cluster %s goes from feature level %d to %d, and its nodes cannot go back to an earlier release.", s.Cluster, l.Level, l.Possible)
 	if err = a.Confirm(c, what, s.Cluster); err != nil {
 		return err
-	}
-	if err = harm.CheckFinalize(c.Context, cl, l.Possible); err != nil {
-		return fmt.Errorf("the feature level stays %d: %w", l.Level, err)
 	}
 	if l, err = cl.RaiseLevel(c.Context, l.Possible); err != nil {
 		return fmt.Errorf("raise the feature level: %w", err)

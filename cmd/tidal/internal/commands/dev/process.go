@@ -108,7 +108,7 @@ func (f *fleet) startNode(ctx context.Context, program string, n *devNode) (*pro
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), program, "serve", "--config", f.configPath(*n)) //nolint:gosec // this program itself
 	cmd.Stdout = log
 	cmd.Stderr = log
-	// Set in the environment, since an older release would refuse the key in the file.
+	// Set in the environment, so that it also holds for the files of existing directories.
 	cmd.Env = append(nodeEnviron(os.Environ()), "TIDAL_NODE_DRAIN_DELAY=0s")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"tidal/cmd/tidal/internal/etcdmove"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
@@ -85,7 +84,6 @@ func (a *app) runImport(c *cli.Context) error {
 
 func (a *app) runExport(c *cli.Context) error {
 	return a.move(c, "to", func(m *etcdmove.Move, tidal *client.Client) (etcdmove.Summary, error) {
-		view.NoteOldBackups(c.Context, a.App, tidal, view.Release030, "the read-only table that an export leaves")
 		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision")})
 	})
 }
@@ -118,7 +116,6 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move, *cli
 			return err
 		}
 		defer tidal.Close()
-		view.NoteFirstHistory(c.Context, a.App, tidal)
 	}
 	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")), tidal)
 	if err != nil {

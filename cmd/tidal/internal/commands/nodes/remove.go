@@ -65,7 +65,7 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		harm.WarnOfRemoval(a, s.Members, r.Nodes)
 		harm.WarnOfLinks(c.Context, a, cl, r.Nodes...)
 	}
-	if !r.Cancel && shell.IsTerminal(a.Stdin) { // scripts for release 0.2.0 pass no --yes
+	if !r.Cancel && shell.IsTerminal(a.Stdin) { // The manual promises scripts that they need no --yes.
 		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)
 		if err = a.Confirm(c, what, strings.Join(r.Nodes, " ")); err != nil {
 			return err

@@ -20,7 +20,7 @@ func (a *app) checkZones(ctx context.Context, cl *client.Client, wanted *api.Zon
 		return nil
 	}
 	level, err := cl.Level(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+	if err != nil {
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	if level.Level < neededLevel {

@@ -3,7 +3,6 @@ package rows
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -80,21 +79,11 @@ func (a *app) readAt(c *cli.Context, cl *client.Client, table, key string, at mo
 
 func expiryOf(ctx context.Context, cl *client.Client, table string, id api.LeaseID) (*expiryOut, error) {
 	if id == 0 {
-		return &expiryOut{}, checkLeasesShown(ctx, cl, table)
+		return &expiryOut{}, nil
 	}
 	lease, err := cl.Lease(ctx, table, id)
 	if api.CodeOf(err) == api.CodeLeaseNotFound {
 		return &expiryOut{Lease: id}, nil
 	}
 	return &expiryOut{Lease: id, TTL: &lease.TTL, Remaining: &lease.Remaining}, err
-}
-
-// checkLeasesShown fails at a node whose pages omit the leases of rows. Such a release also lacks the route of moments,
-// which any later one knows at every feature level.
-func checkLeasesShown(ctx context.Context, cl *client.Client, table string) error {
-	_, err := cl.MomentAgo(ctx, table, time.Second)
-	if err == nil || (api.CodeOf(err) != api.CodeNotFound && api.AsError(err).Outcome() == api.OutcomeDone) {
-		return nil
-	}
-	return fmt.Errorf("--expiry: %w", err)
 }

@@ -74,6 +74,9 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 		return err
 	}
 	if flags.check {
+		if err = binaries.CheckCallingNode(c.Context, conf.Node.ID, cleanEnviron(os.Environ())); err != nil {
+			return shell.WithCode(shell.ExitConfig, err)
+		}
 		return shell.WithCode(shell.ExitConfig, node.Check(conf, a.Version, levels))
 	}
 	program, err := installedPath(onTrial)

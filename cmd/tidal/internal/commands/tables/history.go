@@ -10,7 +10,6 @@ import (
 
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/duration"
@@ -62,7 +61,6 @@ func (a *app) tablesHistory(c *cli.Context) error {
 	}
 	defer cl.Close()
 	if history != "" {
-		view.NoteFirstHistory(c.Context, a.App, cl)
 		present, _ := cl.Table(c.Context, args[0]) // the change reports a failure
 		harm.WarnOfRetention(a, args[0], present.History, history)
 	}

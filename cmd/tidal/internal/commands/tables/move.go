@@ -139,7 +139,7 @@ func waitOf(ctx context.Context, cl *client.Client, table string) string {
 	switch {
 	case api.CodeOf(err) == api.CodeNotReady:
 		return "; " + api.AsError(err).Message
-	case err != nil: // release 0.1.0 has no balance, and the next poll of the table reports other errors
+	case err != nil: // the next poll of the table reports other errors
 		return ""
 	}
 	if i := slices.IndexFunc(b.Moves, func(m api.Transfer) bool { return m.Table == table && m.Waiting != "" }); i >= 0 {

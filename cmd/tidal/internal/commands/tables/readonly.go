@@ -7,7 +7,6 @@ import (
 
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 )
 
@@ -40,7 +39,6 @@ func (a *app) tablesReadOnly(c *cli.Context) error {
 	defer cl.Close()
 	if setting == "on" {
 		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name && t.Writes > 0 })
-		view.NoteOldBackups(c.Context, a.App, cl, view.Release030, "read-only tables")
 	}
 	table, err := cl.SetReadOnly(c.Context, name, setting == "on")
 	if err != nil {

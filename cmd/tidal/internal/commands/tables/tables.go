@@ -107,9 +107,6 @@ func (a *app) tablesCreate(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if history != "" {
-		view.NoteFirstHistory(c.Context, a.App, cl)
-	}
 	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", args[0], err)
@@ -208,7 +205,7 @@ func (a *app) printTable(format string, t api.Table) error {
 
 // noteGrants names the clients whose grants outlive a dropped table. It says nothing if it cannot learn them.
 func (a *app) noteGrants(c *cli.Context, cl *client.Client, table string) {
-	list, _ := cl.Access(c.Context) // an older release has no grants
+	list, _ := cl.Access(c.Context) // the table is dropped already
 	var names []string
 	for i := range list.Clients {
 		if !list.Clients[i].HasAllTables() && list.Clients[i].RoleOn(table) != api.RoleNone {
