@@ -17,10 +17,10 @@ import (
 // machine is a fake cluster of node a, which runs version 1.0 and has a binary installed.
 type machine struct {
 	installed *api.Program
-	silent    bool     // it does not say what stands there
-	refuses   string   // what the check of that says; "": it could run the node
-	checked   []string // by hash
-	released  bool     // it needs the hash, as release 0.4.0 does
+	silent    bool      // it does not say what stands there
+	refuses   string    // what the check of that says; "": it could run the node
+	checked   []string  // by hash
+	cause     api.Cause // of that refusal
 }
 
 func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +33,7 @@ func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
 			{Node: "a", Address: address, Voter: true, Lease: &api.Lease{Incarnation: run, Address: address, Version: "1.0"}},
 		}}
 	case "GET /cluster/status/local":
-		answer = api.LocalStatus{Node: "a", Incarnation: run}
+		answer = api.LocalStatus{Node: "a", Incarnation: run, Links: &api.Links{}}
 	case "GET /v1/node/binary":
 		answer = api.Programs{Node: "a", Running: api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}, Installed: m.installed}
 		if m.silent {
@@ -44,12 +44,9 @@ func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
 		var c api.ProgramCheck
 		_ = json.NewDecoder(r.Body).Decode(&c) // an empty hash is seen
 		m.checked, answer = append(m.checked, c.SHA256), m.installed
-		if m.released && c.SHA256 == "" {
-			w.WriteHeader(http.StatusBadRequest)
-			answer = api.Problem{Code: api.CodeBadRequest}
-		} else if m.refuses != "" {
+		if m.refuses != "" {
 			w.WriteHeader(http.StatusConflict)
-			answer = api.Problem{Code: api.CodeCheckFailed, Detail: m.refuses}
+			answer = api.Problem{Code: api.CodeCheckFailed, Detail: m.refuses, Cause: m.cause}
 		}
 	}
 	if err := json.NewEncoder(w).Encode(answer); err != nil {
@@ -92,13 +89,11 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		want    roll.Level
 	}{
 		{"valid", machine{installed: newer}, inPlace, []string{""}, roll.OK},
-		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen"}, inPlace, []string{""}, roll.Block},
-		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{""}, roll.Warn},
+		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen", cause: api.CauseUnknownKey}, inPlace, []string{""}, roll.Block},
+		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack", cause: api.CauseUnknownKey}, manual, []string{""}, roll.Warn},
 		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, inPlace, []string{""}, roll.Block},
 		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"", ""}, roll.Warn},
-		{"busy", machine{installed: newer, refuses: "the binary did not finish in time"}, inPlace, []string{""}, roll.Warn},
-		{"release 0.4.0", machine{installed: newer, released: true}, inPlace, []string{"", "new"}, roll.Warn},
-		{"unknown key at 0.4.0", machine{installed: newer, released: true, refuses: "unknown key"}, inPlace, []string{"", "new"}, roll.Block},
+		{"busy", machine{installed: newer, refuses: "the binary did not finish in time", cause: api.CauseCheckTimeout}, inPlace, []string{""}, roll.Warn},
 		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
 		{"no binary", machine{}, manual, nil, roll.Warn},
 	} {

@@ -148,10 +148,7 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 	}
 
 	held, err := folder.Enrol(c.Context, token)
-	switch {
-	case held.Unrevoked:
-		a.Notef("warning: the folder's former key %.16s still renews: find it with `tidal certs enrolled -o json`, and end it with `tidal certs remove`", held.Replaced)
-	case held.Replaced != "":
+	if held.Replaced != "" {
 		a.Notef("the folder's former key %.16s is revoked: a program that has loaded it must load the new files", held.Replaced)
 	}
 	return held, err
