@@ -39,14 +39,8 @@ type dataset struct {
 
 func newDataset(t *testing.T, ids ...string) dataset {
 	t.Helper()
-	return newDatasetAtLevel(t, node.Levels().Max, ids...)
-}
-
-func newDatasetAtLevel(t *testing.T, level uint64, ids ...string) dataset {
-	t.Helper()
 	d := dataset{testCluster: newTestCluster(t, ids...), slow: new(atomic.Value)}
 	d.options = func(o *node.Options) {
-		o.Levels = api.Levels{Min: 1, Max: level}
 		id := o.Config.Node.ID
 		o.Disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileWrite && d.slow.Load() == id {
