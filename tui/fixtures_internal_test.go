@@ -51,6 +51,12 @@ func (f *fixed) page() {
 	}
 	s := *f.p.Status
 	s.Tables = all[w.Offset:min(len(all), w.Offset+f.query.Limit)]
+	w.Broken = map[api.TableState][]string{}
+	for _, table := range s.Tables {
+		if len(w.Broken[table.State]) < api.NamedTables {
+			w.Broken[table.State] = append(w.Broken[table.State], table.Name)
+		}
+	}
 	s.Window = &w
 	f.p.Status = &s
 }

@@ -74,6 +74,7 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 		n.gets++
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = fmt.Fprintf(w, `{"code":%q}`, api.CodeRowNotFound)
+	case r.URL.Path == "/cluster/status/local": // A probe is no read.
 	default:
 		n.gets++
 	}

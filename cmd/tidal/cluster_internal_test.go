@@ -113,8 +113,17 @@ func newFakeNode(t *testing.T) *fakeNode {
 		case r.URL.Path == "/cluster/status":
 			s := n.status
 			s.Window = &api.Window{Matched: len(s.Tables), Total: len(s.Tables), States: map[api.TableState]int{}}
+			s.Window.Broken = map[api.TableState][]string{}
+			s.Window.Misplaced = &api.Misplaced{}
 			for _, t := range s.Tables {
 				s.Window.States[t.State]++
+				if len(s.Window.Broken[t.State]) < api.NamedTables {
+					s.Window.Broken[t.State] = append(s.Window.Broken[t.State], t.Name)
+				}
+				voters := slices.DeleteFunc(slices.Clone(t.Replicas), func(r api.Replica) bool { return !r.Voter })
+				if len(voters) == 1 {
+					s.Window.Misplaced.OneReplica.Add(t.Name)
+				}
 			}
 			_ = json.NewEncoder(w).Encode(s)
 		default:
