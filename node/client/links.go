@@ -10,7 +10,7 @@ import (
 )
 
 // Links asks the node at an endpoint to call its peers, and returns those that answered.
-func (c *Client) Links(ctx context.Context, endpoint string) (api.Links, error) {
+func (c *Client) Links(ctx context.Context, endpoint string) (*api.Links, error) {
 	var s api.LocalStatus
 	request := call{
 		method:     http.MethodGet,
@@ -19,10 +19,10 @@ func (c *Client) Links(ctx context.Context, endpoint string) (api.Links, error) 
 		anyCluster: true,
 	}
 	if err := c.callEndpoint(ctx, endpoint, request, &s); err != nil {
-		return api.Links{}, err
+		return nil, err
 	}
 	if s.Links == nil {
-		return api.Links{}, errors.New("read the answer: it has no links")
+		return nil, errors.New("read the answer: it has no links")
 	}
-	return *s.Links, nil
+	return s.Links, nil
 }

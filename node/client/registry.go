@@ -44,6 +44,17 @@ func (c *Client) CreateToken(ctx context.Context, o api.TokenOrder) (t api.Token
 	return t, err
 }
 
+// RestoreKey enrols a public key without a token. It does nothing if the key is already enrolled or
+// revoked, or if it belongs to a node that has another key by now.
+func (c *Client) RestoreKey(ctx context.Context, e api.Enrolment) error {
+	return c.doJSON(ctx, call{
+		method:     http.MethodPost,
+		path:       "/v1/certs/registry",
+		writes:     true,
+		idempotent: true,
+	}, e, nil)
+}
+
 // ForgetKey takes an entry out of the registry by its id, and revokes its key. It is idempotent.
 func (c *Client) ForgetKey(ctx context.Context, id string) error {
 	_, err := c.do(ctx, call{
