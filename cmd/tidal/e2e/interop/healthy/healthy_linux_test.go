@@ -216,7 +216,7 @@ func checkRollIsLockedOut(t *testing.T, c *foreign.Services, operatorsFile strin
 	})
 
 	const exitLocked = 9
-	output, err := runTidalWith(t, operatorsFile, "roll", "--yes", "--command", "false")
+	output, err := runTidalWith(t, operatorsFile, "roll", "--yes", "--hook-before", "false")
 	if exit, hasExited := errors.AsType[*exec.ExitError](err); !hasExited || exit.ExitCode() != exitLocked {
 		t.Errorf("the roll of a second operator ended with %v:\n%s", err, output)
 	}
