@@ -39,14 +39,13 @@ func parseCertificates(text []byte) ([]*x509.Certificate, error) {
 
 	var all []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		certificate, err := x509.ParseCertificate(block.Bytes)
+		certificate, isCertificate, err := certificateIn(block)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, certificate)
+		if isCertificate {
+			all = append(all, certificate)
+		}
 	}
 
 	if len(all) == 0 {

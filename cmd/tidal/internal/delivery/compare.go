@@ -117,7 +117,8 @@ func (c *comparison) checkNodeKnowsAuthority() error {
 	return nil
 }
 
-// checkNoTrustIsLost refuses a bundle that lacks an authority on which clients may depend.
+// checkNoTrustIsLost refuses a bundle that lacks an authority on which clients may depend, and the
+// replacement of a file that has more than tidal can read.
 func (c *comparison) checkNoTrustIsLost() error {
 	if c.want.bundle == nil {
 		return nil
@@ -126,8 +127,16 @@ func (c *comparison) checkNoTrustIsLost() error {
 	f := c.folder
 	for _, lost := range without(slices.Concat(c.installed.bundles...), f.bundle) {
 		if time.Now().Before(lost.NotAfter) && !f.progress.drops(lost) {
-			hint := "keep it with `" + command("tidal", "certs", "bundle", "add", "FILE", "--dir", f.dir) + "`; `tidal certs renew --force` drops it"
+			hint := "keep it with `" + command("tidal", "certs", "bundle", "add", "FILE", "--dir", f.dir) + "`, where FILE has it as `openssl x509` prints it; " +
+				"`tidal certs renew --force` drops it"
 			return refusef(hint, "%s trusts the authority %q, which %s lacks", c, lost.Subject.CommonName, authority.BundleFile(f.dir))
+		}
+	}
+
+	for at, name := range c.CAFiles {
+		if blockType, hasMore := c.installed.unreadBlocks[name]; hasMore && c.replacesBundle(at, c.want.bundle) {
+			hint := "move that block into a file of its own, or mend it; `tidal certs renew --force` drops it"
+			return refusef(hint, "%s has a block %q that tidal cannot carry over, and its authorities must change", c.placeOf(name), blockType)
 		}
 	}
 	return nil

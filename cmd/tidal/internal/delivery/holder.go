@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"crypto/x509"
 	_ "embed" // for node.sh
 	"fmt"
 	"slices"
@@ -124,12 +125,24 @@ func (i *inspection) install(ctx context.Context, want wantedFiles) error {
 			put(name, publicMode, certrules.EncodePEM(i.chainForFile(at, want.chain)...))
 		}
 	}
-	for _, name := range i.CAFiles {
-		put(name, publicMode, certrules.EncodePEM(want.bundle...))
+	for at, name := range i.CAFiles {
+		if i.replacesBundle(at, want.bundle) {
+			put(name, publicMode, certrules.EncodePEM(want.bundle...))
+		}
 	}
 
 	_, err := i.run(ctx, slices.Concat([]string{command(begin...)}, puts, []string{"commit"})...)
 	return err
+}
+
+// replacesBundle reports whether a delivery writes the one of tls.ca_files with that index. A file that has the
+// wanted authorities already keeps whatever else it has, such as a revocation list.
+func (i *inspection) replacesBundle(at int, wanted []*x509.Certificate) bool {
+	if wanted == nil {
+		return false
+	}
+	_, hasMore := i.installed.unreadBlocks[i.CAFiles[at]]
+	return !hasMore || !isSameSet(i.installed.bundles[at], wanted)
 }
 
 // finishKilledChange is like tidy, but leaves the links of an earlier release alone.

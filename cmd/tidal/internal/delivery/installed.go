@@ -19,6 +19,8 @@ type installedFiles struct {
 	keyBlocks []string
 	// filesWithKeys names those of tls.cert_files and tls.ca_files that have a private key too.
 	filesWithKeys []string
+	// unreadBlocks has, for each of tls.ca_files with more than its authorities, the type of one further block.
+	unreadBlocks map[string]string
 
 	// isUntidy is set if the folder has the links of a killed change, or of an earlier release.
 	isUntidy bool
@@ -63,7 +65,7 @@ func (h holder) readFiles(ctx context.Context) (installedFiles, error) {
 		commands = append(commands, command("show_key", name))
 	}
 	for _, name := range h.CAFiles {
-		commands = append(commands, command("show", "bundle", name), command("show_previous", "bundle", name))
+		commands = append(commands, command("show", "bundle", name), command("show_blocks", name), command("show_previous", "bundle", name))
 	}
 	output, err := h.run(ctx, append(commands, "show_state")...)
 	if err != nil {
@@ -96,7 +98,7 @@ func sectionsOf(output string) []section {
 
 // parseInstalled reads the output of the functions in node.sh whose names begin with show.
 func parseInstalled(output string, now time.Time) (installedFiles, error) {
-	var installed installedFiles
+	installed := installedFiles{unreadBlocks: map[string]string{}}
 	lists := map[string]*[][]*x509.Certificate{
 		"leaf":            &installed.chains,
 		"bundle":          &installed.bundles,
@@ -112,6 +114,14 @@ func parseInstalled(output string, now time.Time) (installedFiles, error) {
 				return installedFiles{}, fmt.Errorf("%s: %w", part.argument, err)
 			}
 			*lists[part.kind] = append(*lists[part.kind], certificates)
+		case "blocks":
+			if len(installed.bundles) == 0 {
+				return installedFiles{}, fmt.Errorf("%s: its authorities are not in the answer", part.argument)
+			}
+			blockTypes := strings.Split(strings.TrimSpace(part.text), "\n")
+			if blockType := unreadBlock(blockTypes, installed.bundles[len(installed.bundles)-1]); blockType != "" {
+				installed.unreadBlocks[part.argument] = blockType
+			}
 		case "key":
 			installed.keyBlocks = append(installed.keyBlocks, strings.Split(strings.TrimSpace(part.text), "\n")...)
 		case "with-key":

@@ -387,8 +387,14 @@ restore() {
 show() {
 	[ -f "$2" ] || fail "there is no file $(realpath -sm "$2")"
 	heading "$1 $2"
-	sed -n '/-----BEGIN CERTIFICATE-----/,/-----END /p' "$2"
+	sed -n '/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/,/-----END /p' "$2"
 	if grep -q -e 'PRIVATE KEY-----' -- "$2"; then heading "with-key $2"; fi
+}
+
+# show_blocks FILE follows show, and prints the type of each block that begins in the file.
+show_blocks() {
+	heading "blocks $1"
+	grep -aoe '-----BEGIN [^-]*' -- "$1" | sed 's/^-----BEGIN //'
 }
 
 # show_previous KIND FILE follows find_previous.
