@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"tidal/node/internal/certs/certwatch"
-	"tidal/node/internal/front/listener"
+	"tidal/node/internal/front/server"
 )
 
 // recordingServer records each handshake that the listener reports to the server.
 type recordingServer struct {
-	listener.Server
+	*server.Server
 
 	seen *certwatch.Handshakes
 }
@@ -21,6 +21,11 @@ type recordingServer struct {
 func (s recordingServer) HandshakeDone(c *tls.Conn) {
 	s.Server.HandshakeDone(c)
 	s.seen.Record(c.ConnectionState(), time.Now())
+}
+
+// HandshakeFailed implements listener.Server.
+func (s recordingServer) HandshakeFailed(c *tls.Conn, err error) {
+	s.seen.RecordRefusal(c.RemoteAddr(), err, time.Now())
 }
 
 // handshakesSaveInterval is the interval at which the record of TLS handshakes is saved. A crash

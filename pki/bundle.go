@@ -74,7 +74,7 @@ func (d directory) usersOfRoots(roots []*x509.Certificate) (map[string][]string,
 		if revoked[certrules.KeyOf(certs[0])] {
 			continue
 		}
-		chain := chainOf(certs[0], certs)
+		chain := ownChainOf(certs[0], certs)
 		for _, root := range roots {
 			if chain[len(chain)-1].CheckSignatureFrom(root) == nil {
 				fp := Fingerprint(root)
@@ -184,9 +184,19 @@ func changeBundle(ctx context.Context, dir string, now time.Time, change bundleC
 		}
 		roots = listed
 		if len(next) != had {
-			r.writes = append(r.writes, writeCerts(bundleFile, next...))
+			return r.rewriteBundle(next)
 		}
 		return nil
 	})
 	return roots, err
+}
+
+// rewriteBundle queues the replacement of the roots in the existing trust bundle.
+func (r *run) rewriteBundle(roots []*x509.Certificate) error {
+	content, err := withOtherBlocksOf(r.dir.join(bundleFile), roots)
+	if err != nil {
+		return err
+	}
+	r.writes = append(r.writes, write{path: bundleFile, mode: certMode, data: content})
+	return nil
 }

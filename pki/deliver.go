@@ -15,10 +15,16 @@ import (
 	"tidal/pki/internal/pemfile"
 )
 
-// deliveredName returns the name under which a delivered file is stored. kind is "bundle" or "tls",
-// and configured is the content of the configured file that it overrides.
+// These are the kinds of delivered files.
+const (
+	deliveredBundle = "bundle"
+	deliveredChain  = "tls"
+)
+
+// deliveredName returns the name under which a delivered file is stored. configured is the content
+// of the configured file that it overrides.
 //
-// A node usually cannot write its configured files, so it stores deliveries in another folder. The
+// A node often cannot write its configured files, so it stores deliveries in another folder. The
 // name includes a hash of the configured file, so the delivery is ignored once that file changes.
 // An operator can therefore always repair a node by copying files to it.
 func deliveredName(kind string, configured []byte) string {
@@ -32,8 +38,8 @@ func (f Files) inEffect() Files {
 	if f.Delivered == "" {
 		return f
 	}
-	f.CA = f.pathInEffect("bundle", f.CA)
-	f.Cert = f.pathInEffect("tls", f.Cert)
+	f.CA = f.pathInEffect(deliveredBundle, f.CA)
+	f.Cert = f.pathInEffect(deliveredChain, f.Cert)
 	return f
 }
 
@@ -67,13 +73,20 @@ func PublicPEM(path string) ([]byte, error) {
 // together with the other TLS files, so the new chain is checked against the new bundle. The next
 // Reload activates the delivered files. Each overrides its configured file until the content of the
 // configured file changes.
+//
+// Deliver then updates the outdated configured files, also if nothing new was delivered. A failure
+// to do so is no error of the delivery, and Configured reports it.
 func (k *Keypair) Deliver(bundle, chain []byte, now time.Time) error {
 	k.loads.Lock()
 	defer k.loads.Unlock()
-	if err := k.deliver("bundle", bundle, now); err != nil {
+	if err := k.deliver(deliveredBundle, bundle, now); err != nil {
 		return err
 	}
-	return k.deliver("tls", chain, now)
+	if err := k.deliver(deliveredChain, chain, now); err != nil {
+		return err
+	}
+	k.updateConfigured()
+	return nil
 }
 
 func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
@@ -85,7 +98,7 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	what := "the delivered bundle"
 	configuredPath := k.files.CA
 	tried := &trial.CA
-	if kind == "tls" {
+	if kind == deliveredChain {
 		what = "the delivered certificate"
 		configuredPath = k.files.Cert
 		tried = &trial.Cert
@@ -102,7 +115,7 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	if err = k.files.refuseDelivery(configuredPath); err != nil {
 		return err
 	}
-	if kind == "tls" && slices.ContainsFunc(certs, k.refuses) {
+	if kind == deliveredChain && slices.ContainsFunc(certs, k.refuses) {
 		return &Error{Kind: KindRefused, Message: what + " was revoked"}
 	}
 	configured, err := readPEM(configuredPath, anyMode)
@@ -111,8 +124,9 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	}
 
 	d := directory{path: k.files.Delivered}
-	staged := kind + "-new.crt"
-	if err = d.removeAllBut(kind, filepath.Base(*tried)); err != nil {
+	staged := stagedName(kind)
+	overrides, err := d.removeStaleOverrides(kind, *tried)
+	if err != nil {
 		return err
 	}
 	if err = d.commit([]write{writeCerts(staged, certs...)}); err != nil {
@@ -125,7 +139,16 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 		_ = os.Remove(*tried) // if this fails, the next delivery removes the file
 		return &Error{Kind: KindRefused, Message: strings.ReplaceAll(err.Error(), *tried, what), Err: err}
 	}
-	return d.rename(staged, deliveredName(kind, configured))
+	if err = d.rename(staged, deliveredName(kind, configured)); err != nil {
+		return err
+	}
+
+	// The configured file may yet return to the content that it had before tidal wrote it.
+	var writes []write
+	for _, name := range overrides {
+		writes = append(writes, writeCerts(name, certs...))
+	}
+	return d.commit(writes)
 }
 
 // refuseDelivery returns an error if a delivery must not override the given configured file.
@@ -145,18 +168,51 @@ func (f Files) refuseDelivery(configured string) error {
 	return nil
 }
 
-// removeAllBut removes all delivered files of a kind except keep, including temporary files that a
-// killed process left behind.
-func (d directory) removeAllBut(kind, keep string) error {
+// namesOfKind lists the delivered files of a kind, including temporary files that a killed process
+// left behind.
+func (d directory) namesOfKind(kind string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fileError(d.path, err)
+		return nil, fileError(d.path, err)
 	}
-	var stale []string
+	var names []string
 	for _, e := range entries {
-		if e.Name() != keep && strings.HasPrefix(strings.TrimPrefix(e.Name(), "."), kind+"-") {
-			stale = append(stale, d.join(e.Name()))
+		if strings.HasPrefix(strings.TrimPrefix(e.Name(), "."), kind+"-") {
+			names = append(names, e.Name())
 		}
 	}
-	return removeFiles(stale)
+	return names, nil
 }
+
+// removeStaleOverrides removes the delivered files of a kind whose certificates are not in effect,
+// and returns the names of the others.
+func (d directory) removeStaleOverrides(kind, pathInEffect string) (kept []string, _ error) {
+	names, err := d.namesOfKind(kind)
+	if err != nil {
+		return nil, err
+	}
+	var stale []string
+	for _, name := range names {
+		isTemporary := strings.HasPrefix(name, ".") || name == stagedName(kind)
+		if !isTemporary && haveSameCerts(d.join(name), pathInEffect) {
+			kept = append(kept, name)
+		} else {
+			stale = append(stale, d.join(name))
+		}
+	}
+	return kept, removeFiles(stale)
+}
+
+// keepOnlyFirstOverride follows the update of a configured file. It removes the delivered file that
+// stood in for it, unless that is the only one. The one that stays belongs to the operator's own
+// version of the file, which a new container or a tool for configuration management may bring back.
+func (d directory) keepOnlyFirstOverride(kind, latest string) error {
+	names, err := d.namesOfKind(kind)
+	if err != nil || len(names) < 2 {
+		return err
+	}
+	return removeFiles([]string{d.join(latest)})
+}
+
+// stagedName is the name of a delivered file while it is tried.
+func stagedName(kind string) string { return kind + "-new.crt" }

@@ -237,7 +237,7 @@ func (d directory) sweep() error {
 		}
 	}
 
-	names := []string{bundleFile, "root.crt", "root.key", "intermediate.crt", "intermediate.key", certrules.CertFile, certrules.KeyFile, "tls.csr"}
+	names := []string{bundleFile, "root.crt", "root.key", "intermediate.crt", "intermediate.key", bridgeFile, certrules.CertFile, certrules.KeyFile, "tls.csr"}
 	for _, folder := range folders {
 		entries, err := os.ReadDir(d.join(folder))
 		if err != nil {

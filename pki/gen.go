@@ -400,6 +400,9 @@ func (r *run) addSigned(kind, name, path string, chain ...*x509.Certificate) {
 	if former, err := readCerts(r.dir.join(path)); err == nil {
 		r.overwritten[Serial(chain[0])] = former[0]
 	}
+	if kind == "node" {
+		chain = r.dir.appendBridges(chain)
+	}
 	r.signed = append(r.signed, chain[0])
 	r.writes = append(r.writes, writeCerts(path, chain...))
 	r.add(kind, name, "made", path, chain[0])
@@ -531,7 +534,7 @@ func (r *run) keepLeaf(l leaf) error {
 	}
 
 	c := p.leaf
-	chain := chainOf(p.leaf, p.certs)
+	chain := ownChainOf(p.leaf, p.certs)
 	for _, use := range l.id.keyUsages() {
 		if err := verifyLeaf(f, chain, verifyFor{r.roots, r.now, use}); err != nil {
 			return withOverwriteHint(err)

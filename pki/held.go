@@ -2,7 +2,6 @@ package pki
 
 import (
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"slices"
@@ -64,11 +63,7 @@ func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
 	}
 
 	if h.Bridge != nil {
-		m.bridged = &tls.Certificate{
-			Certificate: append(slices.Clone(m.cert.Certificate), h.Bridge.Raw),
-			PrivateKey:  key,
-			Leaf:        m.cert.Leaf,
-		}
+		m.bridged = withBridges(m.cert, h.Bridge)
 	}
 	m.server = k.serverConfig(m)
 

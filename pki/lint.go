@@ -86,7 +86,7 @@ func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, e
 	leaf := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return !c.IsCA })
 	if leaf >= 0 {
 		f.lintChain(certs, leaf)
-		root = rootBeside(path, chainOf(certs[leaf], certs))
+		root = rootBeside(path, ownChainOf(certs[leaf], certs))
 	}
 	for i, c := range certs {
 		f.where = fmt.Sprintf("%s: certificate %d (%s)", path, i+1, clip.Input(c.Subject.CommonName))
@@ -145,7 +145,7 @@ func (f *findings) lintChain(certs []*x509.Certificate, leaf int) {
 	for _, c := range certs {
 		if c.IsCA && c.CheckSignatureFrom(c) == nil {
 			f.warn("take it out: the other side has the root or does not trust it", "the root %s is in it", clip.Input(c.Subject.CommonName))
-		} else if !slices.Contains(chain, c) && c.IsCA {
+		} else if !slices.Contains(chain, c) && c.IsCA && !isBridge(c) {
 			f.warn("take it out", "%s is in it and did not sign the leaf", clip.Input(c.Subject.CommonName))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"syscall"
 
 	"tidal/node/unstable/files"
@@ -26,6 +27,17 @@ func checkMode(path string, info fs.FileInfo) error {
 		return badFile(path, "chmod 600 "+path, "a group can use this private key (mode %04o), and its owner is neither root nor the user of this process", mode)
 	}
 	return nil
+}
+
+// canKeepOwner reports whether this process can give a new file the owner and the group of another.
+func canKeepOwner(info fs.FileInfo) bool {
+	owner, ok := info.Sys().(*syscall.Stat_t)
+	if !ok || os.Geteuid() == 0 {
+		return true
+	}
+	groups, _ := os.Getgroups() // Without the list, only the primary group counts.
+	isOwnGroup := int(owner.Gid) == os.Getegid() || slices.Contains(groups, int(owner.Gid))
+	return int(owner.Uid) == os.Geteuid() && isOwnGroup
 }
 
 // dirLock is the lock of a directory.

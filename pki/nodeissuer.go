@@ -117,18 +117,7 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 // certificate to its chain, clients that trust only the old root also accept certificates under the
 // new root. The cross-signed certificate expires with the old root.
 func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) (*x509.Certificate, error) {
-	return sign(ctx, &x509.Certificate{
-		RawSubject:            next.RawSubject,
-		PublicKey:             next.PublicKey,
-		SubjectKeyId:          next.SubjectKeyId,
-		URIs:                  next.URIs,
-		NotBefore:             next.NotBefore,
-		NotAfter:              k.ca.root.NotAfter,
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		MaxPathLen:            1,
-		KeyUsage:              x509.KeyUsageCertSign,
-	}, k.ca.root, k.ca.rootKey)
+	return k.ca.certifySuccessor(ctx, next, k.ca.root.NotAfter)
 }
 
 // NodeIssuer is the intermediate CA with which a node signs automatic certificates.

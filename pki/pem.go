@@ -22,6 +22,11 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 	return parseFile(path, anyMode, pemfile.Certificates)
 }
 
+// readOtherBlocks returns, in PEM, the blocks of a file that readCerts ignores.
+func readOtherBlocks(path string) ([]byte, error) {
+	return parseFile(path, anyMode, pemfile.OtherBlocks)
+}
+
 // readKey reads a private key. It fails if the file's permissions expose the key to other users.
 func readKey(path string) (crypto.Signer, error) {
 	return parseFile(path, checkMode, pemfile.PrivateKey)

@@ -27,7 +27,8 @@ type Loads struct {
 type loads struct {
 	sync.Mutex
 	Loads
-	checked time.Time
+	checked    time.Time
+	configured Configured
 }
 
 // Loads returns the reload statistics.
@@ -51,6 +52,7 @@ func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 	if k.held != nil {
 		return k.activateHeld(now), nil
 	}
+	k.compareConfigured()
 	if m := k.current.Load(); m != nil && m.sum == k.files.sum() {
 		k.loads.Problem = nil
 		return false, nil

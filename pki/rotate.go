@@ -20,6 +20,8 @@ const (
 	caDir   = "ca"
 	nextDir = "ca-next" // the new authority, before the switch
 	oldDir  = "ca-old"  // the old authority, from the switch until it is retired
+
+	retiredPrefix = "ca-retired-" // followed by the start of the root's fingerprint
 )
 
 // Rotation describes the replacement of one authority by another.
@@ -29,9 +31,11 @@ const (
 // removes the old root. These functions change only the directory. The caller must bring the files
 // to all nodes before it takes the next step.
 type Rotation struct {
-	Old, New  string // fingerprints of the roots
-	OldIssuer string // fingerprints of the intermediates
-	NewIssuer string
+	Old, New string // fingerprints of the roots
+	// NewIssuerSerial is the serial number of the new intermediate.
+	NewIssuerSerial string
+	// HasBridge means that the old root has cross-signed the new one; see CrossSign.
+	HasBridge bool
 	oldKey    []byte // key ids of the intermediates
 	newKey    []byte
 }
@@ -183,7 +187,7 @@ func RetireAuthority(dir string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		to := "ca-retired-" + Fingerprint(certs[0])[:16]
+		to := retiredPrefix + Fingerprint(certs[0])[:16]
 		return d.join(to), d.rename(from, to)
 	}
 	return "", nil
@@ -212,13 +216,22 @@ func rotate(ctx context.Context, d directory, now time.Time, step func(*rotating
 	if err != nil {
 		return Rotation{}, err
 	}
+
+	newFolder := nextDir
+	if r.switched {
+		newFolder = caDir
+	}
+	hasBridge, err := d.exists(newFolder + "/" + bridgeFile)
+	if err != nil {
+		return Rotation{}, err
+	}
 	return Rotation{
-		Old:       Fingerprint(r.old.root),
-		New:       Fingerprint(r.next.root),
-		OldIssuer: Fingerprint(r.old.inter),
-		NewIssuer: Fingerprint(r.next.inter),
-		oldKey:    r.old.inter.SubjectKeyId,
-		newKey:    r.next.inter.SubjectKeyId,
+		Old:             Fingerprint(r.old.root),
+		New:             Fingerprint(r.next.root),
+		NewIssuerSerial: Serial(r.next.inter),
+		HasBridge:       hasBridge,
+		oldKey:          r.old.inter.SubjectKeyId,
+		newKey:          r.next.inter.SubjectKeyId,
 	}, nil
 }
 
@@ -342,7 +355,7 @@ func (r *rotating) trust(roots ...*x509.Certificate) error {
 		}
 	}
 	if !slices.EqualFunc(certs, want, (*x509.Certificate).Equal) {
-		r.writes = append(r.writes, writeCerts(bundleFile, want...))
+		return r.rewriteBundle(want)
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func TestRotationStepsKeepTrustAndAreIdempotent(t *testing.T) {
 		if first.Old == "" {
 			first = r
 		}
-		if r.Old != pki.Fingerprint(root) || r.New != first.New || r.NewIssuer != first.NewIssuer {
+		if r.Old != pki.Fingerprint(root) || r.New != first.New || r.NewIssuerSerial != first.NewIssuerSerial {
 			t.Errorf("step %d: %+v, at first %+v", i, r, first)
 		}
 		wantNew, wantOld := i >= 1, i < 2

@@ -319,7 +319,7 @@ func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) En
 		uses = append(uses, x509.ExtKeyUsageServerAuth)
 	}
 	for _, use := range uses {
-		if err = verifyLeaf(f, chainOf(leaf, certs), verifyFor{roots, now, use}); err != nil {
+		if err = verifyLeaf(f, ownChainOf(leaf, certs), verifyFor{roots, now, use}); err != nil {
 			e.setProblem(err)
 			return e
 		}

@@ -58,7 +58,7 @@ type material struct {
 	files   Files
 	sum     [sha256.Size]byte // a hash of the content, to detect changes
 	cert    *tls.Certificate  // nil for a client without a certificate
-	bridged *tls.Certificate  // cert with Held.Bridge, or nil
+	bridged *tls.Certificate  // cert with its bridges, or nil
 	chain   []*x509.Certificate
 	roots   *x509.CertPool
 	trusted []*x509.Certificate // the certificates in roots
@@ -129,6 +129,12 @@ func (k *Keypair) read(f Files, now time.Time) (*material, error) {
 	if err = k.checkIdentity(f, m.cert.Leaf); err != nil {
 		return nil, err
 	}
+
+	certs, err := readCerts(f.Cert)
+	if err != nil {
+		return nil, err
+	}
+	m.bridged = withBridges(m.cert, bridgesAbove(m.chain, certs)...)
 	return m, checkDialled(f, m.cert.Leaf)
 }
 
@@ -325,7 +331,7 @@ func makePair(f Files, key crypto.Signer, certs []*x509.Certificate, v verifyPai
 	if leaf == nil {
 		return nil, nil, badFile(f.Cert, "take tls.crt and tls.key from the same directory", "no certificate in it fits the private key in %s", f.Key)
 	}
-	chain := chainOf(leaf, certs)
+	chain := ownChainOf(leaf, certs)
 	for _, use := range v.uses {
 		if err := verifyLeaf(f, chain, verifyFor{v.roots, v.now, use}); err != nil {
 			return nil, nil, err

@@ -90,7 +90,7 @@ groups:
 
       # These two rules cover all other kinds of findings. Many of those raise a more specific alert sooner.
       - alert: TidalFaultPersists
-        expr: max by (job, kind) (tidal_cluster_findings{kind=~"node-down|not-ready|node-refused|disk-low|disk-full|requests-refused|no-leader|table-unavailable|table-degraded|at-risk|limit|move-blocked|cert-files|renewal"}) > 0
+        expr: max by (job, kind) (tidal_cluster_findings{kind=~"node-down|not-ready|node-refused|disk-low|disk-full|requests-refused|no-leader|table-unavailable|table-degraded|at-risk|limit|move-blocked|cert-files|client-refused|renewal"}) > 0
         for: 6h
         labels: {severity: warning}
         annotations:

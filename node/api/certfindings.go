@@ -25,7 +25,8 @@ func (o *Overview) certificateFindings() []Finding {
 			out = append(out, concerning(v.Node, c.findings(v.Node)...)...)
 		}
 	}
-	return slices.Concat(out, renewalFindings(answered), clientFindings(answered, o.At), rootFindings(certified, o.At), keyFindings(certified))
+	return slices.Concat(out, renewalFindings(answered), clientFindings(answered, o.At), refusedClientFindings(answered),
+		rootFindings(certified, o.At), keyFindings(certified))
 }
 
 // expiryFindings reports a node's certificate in three stages. It is advice once it is due, degrades
@@ -54,6 +55,14 @@ func (c *Certificates) findings(node string) []Finding {
 	var out []Finding
 	if c.Problem != "" {
 		out = append(out, advice(finding.CertFiles, "node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem))
+	}
+	for _, file := range c.OutdatedFiles() {
+		source := certrules.BundleFile
+		if file.Setting == SettingCert {
+			source = "nodes/" + c.folder() + "/" + certrules.CertFile
+		}
+		out = append(out, advice(finding.CertFiles, "node %s: %s (%s) is outdated, and an empty data directory would bring it back into use: copy %s from the authority's folder over it",
+			node, file.Path, file.Setting, source))
 	}
 	if c.Condemned {
 		out = append(out, advice(finding.NodeCert, "node %s: its key is revoked, and works until the node has another: an automatic certificate gets one by itself, "+

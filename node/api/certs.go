@@ -43,6 +43,30 @@ type Certificates struct {
 	// Problem is the reason that the current files cannot be used; the previous certificates stay in
 	// use. It is "" if the files match the certificates in use.
 	Problem string `json:"problem,omitempty"`
+	// Configured lists the certificate file and the trust bundle that the node's configuration names.
+	// It is absent if the certificate is automatic.
+	Configured []ConfiguredFile `json:"configured,omitempty"`
+}
+
+// The settings that name a ConfiguredFile.
+const (
+	SettingCert = "tls.cert"
+	SettingCA   = "tls.ca"
+)
+
+// ConfiguredFile is a public file with which a node would start on an empty data directory.
+type ConfiguredFile struct {
+	Setting string `json:"setting"` // tls.cert or tls.ca
+	Path    string `json:"path"`
+	// Outdated means that the node uses a delivered file instead, which is only in its data directory.
+	Outdated bool `json:"outdated,omitempty"`
+	// Problem is the reason that the last delivery has not updated the file.
+	Problem string `json:"problem,omitempty"`
+}
+
+// OutdatedFiles returns the configured files that lack the certificates in use.
+func (c *Certificates) OutdatedFiles() []ConfiguredFile {
+	return slices.DeleteFunc(slices.Clone(c.Configured), func(f ConfiguredFile) bool { return !f.Outdated })
 }
 
 // Root is an authority that a node trusts.

@@ -96,6 +96,8 @@ type LocalStatus struct {
 	Renewal *RenewalStatus `json:"renewal,omitempty"`
 	// Handshakes are the last ones with each certificate that the node has accepted, the most recent first.
 	Handshakes []Handshake `json:"handshakes,omitempty"`
+	// RefusedHandshakes are the last ones with each client certificate that the node could not verify.
+	RefusedHandshakes []RefusedHandshake `json:"refused_handshakes,omitempty"`
 	// CertificateLifetime is that of the node's own certificate, from its signing, in seconds.
 	CertificateLifetime int64 `json:"certificate_lifetime_seconds,omitempty"`
 

@@ -33,6 +33,7 @@ const (
 	BinaryUnusable   = "binary-unusable"
 	NodeCert         = "node-cert"
 	ClientCert       = "client-cert"
+	ClientRefused    = "client-refused"
 	CertFiles        = "cert-files"
 	SharedKey        = "shared-key"
 	Roots            = "roots"
@@ -48,7 +49,7 @@ func Kinds() []string {
 		NoLeader, TableUnavailable, TableDegraded, TableClosed, AtRisk, DiskFull, Limit, OneReplica,
 		FarOwner, MoveBlocked, Zone, TwoZones, RollPaused, RollAbandoned, Trial, Finalize,
 		ConfigChanged, ConfigUnusable, NodeCert, ClientCert, CertFiles, SharedKey, Roots, Renewal,
-		Issuers, Rotation, BinaryChanged, BinaryUnusable,
+		Issuers, Rotation, BinaryChanged, BinaryUnusable, ClientRefused,
 	}
 }
 

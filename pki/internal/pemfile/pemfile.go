@@ -52,6 +52,21 @@ func Certificates(data []byte) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
+// OtherBlocks returns, in PEM, the blocks in data that Certificates ignores.
+func OtherBlocks(data []byte) ([]byte, error) {
+	blocks, err := decode(data)
+	if err != nil {
+		return nil, err
+	}
+	var others []byte
+	for _, b := range blocks {
+		if b.Type != "CERTIFICATE" {
+			others = append(others, pem.EncodeToMemory(b)...)
+		}
+	}
+	return others, nil
+}
+
 // Request returns the only certificate request in data, after verifying its signature.
 func Request(data []byte) (*x509.CertificateRequest, error) {
 	blocks, err := decode(data)

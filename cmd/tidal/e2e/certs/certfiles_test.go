@@ -22,8 +22,7 @@ import (
 func startWithCopies(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		f := c.CopyLeaf(t, "nodes/"+n.ID, t.TempDir())
-		n.Enter = []string{"env", "TIDAL_TLS_CA=" + f.CA, "TIDAL_TLS_CERT=" + f.Cert, "TIDAL_TLS_KEY=" + f.Key}
+		giveCopies(t, c, n, "nodes/"+n.ID)
 	}
 	c.StartAll(t)
 }
@@ -84,7 +83,7 @@ func TestRotationNeedsTheClustersDirectory(t *testing.T) {
 	for _, words := range [][]string{{"rotate", "--dry-run"}, {"rotate"}, {"renew", "--all"}} {
 		c.Exits(t, 7, c.AsAdmin(append([]string{"certs"}, append(words, "--dir", other)...)...), "is not the authority of this cluster")
 	}
-	for _, dir := range []string{c.Certs(), other} { // release 0.2.0 began such a rotation
+	for _, dir := range []string{c.Certs(), other} { // a stored rotation may have begun in either
 		r, err := pki.StartRotation(t.Context(), other, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -127,7 +126,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	c.Exits(t, 0, append(rotate, "--timeout", "30s"), "client cron must not use its former certificate for 15s", "done: ",
 		"were not seen with a new certificate, and need their tls.crt and bundle.crt from "+c.Certs()+": unused\n")
 	c.Nodes[0].Kill()
-	c.Nodes[0].Start(t, "") // its configured files are still those of the old authority
+	c.Nodes[0].Start(t, "")
 	rig.Eventually(t, rig.Patience, func() error { return c.AskOnce(cron) })
 }
 

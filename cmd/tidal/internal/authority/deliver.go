@@ -20,12 +20,21 @@ type Courier struct {
 	Dir     string
 }
 
+// send updates m with the node's answer.
 func (c Courier) send(ctx context.Context, m *Member, d api.Delivery) error {
-	_, err := c.Cluster.DeliverCerts(ctx, m.Address, d)
-	if api.CodeOf(err) == api.CodeNotFound {
-		return errors.New("its release takes no deliveries")
+	inUse, err := c.Cluster.DeliverCerts(ctx, m.Address, d)
+	if err == nil {
+		m.Certificates = &inUse
 	}
 	return err
+}
+
+func (c Courier) sendBundle(ctx context.Context, m *Member) error {
+	text, err := pki.PublicPEM(BundleFile(c.Dir))
+	if err != nil {
+		return err
+	}
+	return c.send(ctx, m, api.Delivery{Bundle: string(text)})
 }
 
 // bundleChange compares the directory's bundle with the roots that a node trusts.
@@ -52,11 +61,7 @@ func (c Courier) Bundle(ctx context.Context, m *Member, mayDrop func(root string
 			return false, fmt.Errorf("it trusts the root %q, which %s lacks (tidal certs bundle add keeps it, and tidal certs renew --force drops it)", root.Subject, BundleFile(c.Dir))
 		}
 	}
-	text, err := pki.PublicPEM(BundleFile(c.Dir))
-	if err != nil {
-		return false, err
-	}
-	return true, c.send(ctx, m, api.Delivery{Bundle: string(text)})
+	return true, c.sendBundle(ctx, m)
 }
 
 // Certificate delivers a node's certificate if it differs from the one in use, and reports whether it did.
@@ -66,7 +71,7 @@ func (c Courier) Certificate(ctx context.Context, m *Member) (sent bool, _ error
 	switch has := m.Certificates; {
 	case err != nil || pki.Serial(leaf) == has.Serial:
 		return false, err
-	case has.Key != "" && has.Key != certrules.KeyOf(leaf):
+	case has.Key != certrules.KeyOf(leaf):
 		return false, fmt.Errorf("%s is for another key, and keys are not sent: copy tls.key with it", path)
 	case leaf.NotBefore.Before(has.NotBefore):
 		return false, fmt.Errorf("%s is older than the certificate in use", path)
@@ -79,7 +84,7 @@ func (c Courier) Certificate(ctx context.Context, m *Member) (sent bool, _ error
 }
 
 // DeliverAll gives every member the directory's bundle, and then its certificate: a node must not present a certificate
-// that another does not trust yet.
+// that another does not trust yet. It fails while a member could not start from its configured files.
 func (c Courier) DeliverAll(ctx context.Context, notes shell.Notes, mayDrop func(root string) bool) error {
 	all, err := AskMembers(ctx, c.Cluster)
 	if err != nil {
@@ -94,24 +99,38 @@ func (c Courier) DeliverAll(ctx context.Context, notes shell.Notes, mayDrop func
 		}
 		return !m.Answered()
 	})
-	count := 0
+	hasChanged := map[string]bool{} // by node
 	pass := func(what string, deliver func(*Member) (bool, error)) {
 		for _, m := range all {
 			if sent, sendErr := deliver(m); sendErr != nil {
 				failed = append(failed, fmt.Sprintf("node %s did not get %s: %v", m.Node, what, sendErr))
 			} else if sent {
-				count++
+				hasChanged[m.Node] = true
 				notes.Notef("node %s uses %s", m.Node, what)
 			}
 		}
 	}
 	pass("the new bundle", func(m *Member) (bool, error) { return c.Bundle(ctx, m, mayDrop) })
 	pass("its new certificate", func(m *Member) (bool, error) { return c.Certificate(ctx, m) })
-	if len(failed) > 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(failed, "\n"))),
-			"run the command again when these nodes can take their files, or copy the files from "+c.Dir+" by hand")
+
+	var toCopy []string
+	for _, m := range all {
+		if err = c.UpdateConfigured(ctx, m); err != nil {
+			failed = append(failed, fmt.Sprintf("node %s was not asked to update its configured files: %v", m.Node, err))
+		}
+		if hasChanged[m.Node] || len(m.Certificates.Configured) > 0 {
+			toCopy = append(toCopy, c.FilesToCopy(m)...)
+		}
 	}
-	if count == 0 {
+
+	switch {
+	case len(failed) > 0:
+		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(append(failed, toCopy...), "\n"))),
+			"run the command again when these nodes can take their files, or copy the files from "+c.Dir+" by hand")
+	case len(toCopy) > 0:
+		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(toCopy, "\n"))),
+			"the nodes serve their current certificates, but would lose them with their data directories: copy these files, and run the command again")
+	case len(hasChanged) == 0:
 		notes.Notef("no node needs a delivery from %s", c.Dir)
 	}
 	return nil

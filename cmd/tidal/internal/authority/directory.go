@@ -59,7 +59,7 @@ func IsRevoked(e *pki.Entry, list []api.Revocation) bool {
 }
 
 // LearnRevoked records in a directory the keys of those of its certificates that the cluster refuses. They may have
-// been revoked on another machine, or by release 0.2.0.
+// been revoked on another machine.
 func LearnRevoked(ctx context.Context, cl Cluster, dir string) error {
 	list, err := cl.Revoked(ctx)
 	if err != nil {

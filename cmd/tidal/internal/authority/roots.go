@@ -3,6 +3,7 @@ package authority
 import (
 	"crypto/x509"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -68,4 +69,13 @@ func (d *Draft) refuseUnrecorded() error {
 	}
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster's trust record lacks the root in %s", d.dir)),
 		"name the directory of this cluster's authority; if that is lost, `tidal certs rotate --dir "+d.dir+"` moves the cluster to this one")
+}
+
+// RootKeyFile returns the path of the key of a directory's active root.
+func RootKeyFile(dir string) string { return filepath.Join(dir, "ca", "root.key") }
+
+// HasRootKey reports whether that key is in the directory, which it need not be for a renewal.
+func HasRootKey(dir string) bool {
+	_, err := os.Stat(RootKeyFile(dir))
+	return err == nil
 }

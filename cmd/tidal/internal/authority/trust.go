@@ -40,10 +40,10 @@ type Draft struct {
 	Stolen  []string // fingerprints of keys
 }
 
-// ReadRegistry returns the registry, which is empty for a cluster of an older release.
+// ReadRegistry returns the registry, which is empty unless certificates are automatic.
 func ReadRegistry(ctx context.Context, cl Cluster) (api.Registry, error) {
 	r, err := cl.Registry(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+	if err != nil {
 		return r, fmt.Errorf("read the registry of certificates: %w", err)
 	}
 	return r, nil

@@ -144,17 +144,17 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 	if r.auto.registry, err = authority.ReadRegistry(ctx, r.o.Cluster); err != nil { // clients enrol meanwhile
 		return nil, err
 	}
-	within := max(r.o.Soak, certrules.RecentClient)
 	switch {
 	case r.lost:
 		open = r.auto.trustOnlyLostRoot()
 	case bridging == nil:
-		open = r.mayLackNewRoot(authority.RecentKeys(all, within))
+		open = r.mayLackNewRoot(authority.RecentKeys(all, max(r.o.Soak, certrules.RecentClient)))
 	}
 	for _, m := range all {
 		m.Handshakes = slices.DeleteFunc(m.Handshakes, func(h api.Handshake) bool { return r.auto.hasKey(h.Key) })
 	}
-	return append(open, r.clientsBehind(all, r.state.Old, within)...), nil
+	clients, err := r.clientsWithOldFiles(all)
+	return append(open, clients...), err
 }
 
 // trustOnlyLostRoot returns the clients that were enrolled under a lost authority, also the idle ones.

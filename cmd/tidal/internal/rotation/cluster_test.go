@@ -46,6 +46,9 @@ type holder struct {
 	started  time.Time     // of a node
 	lag      time.Duration // after which it follows a trust record
 	followed uint64        // the number of that record
+
+	configured []api.ConfiguredFile // of a node
+	mayWrite   bool                 // a delivery updates those files
 }
 
 // root returns the fingerprint of the root under which other accepts the holder's certificate, or "".
@@ -63,18 +66,18 @@ type cluster struct {
 	t   *testing.T
 	dir string
 
-	mu            sync.Mutex
-	nodes         []*holder
-	client        *holder
-	twin          *holder         // a second instance of the client, which takes no files by itself; nil: none
-	earlier       []api.Handshake // further handshakes that each node lists
-	enrolled      []api.Enrolment // further entries of the registry
-	output        strings.Builder // the notes of the command
-	stubborn      bool            // the client does not take its new files
-	oldConnection string          // the serial of a certificate with which each node has a connection; "": none
-	rotation      api.Rotation
-	trust         *api.SignedTrust
-	publishedAt   time.Time
+	mu          sync.Mutex
+	nodes       []*holder
+	client      *holder
+	twin        *holder                // a second instance of the client, which takes no files by itself; nil: none
+	earlier     []api.Handshake        // further handshakes that each node lists
+	enrolled    []api.Enrolment        // further entries of the registry
+	output      strings.Builder        // the notes of the command
+	stubborn    bool                   // the client does not take its new files
+	connections func() []api.CertConns // returns those that each node lists; nil: none
+	rotation    api.Rotation
+	trust       *api.SignedTrust
+	publishedAt time.Time
 
 	// The command is interrupted at the moment with the number killAt. Each change has two: before and after its effect.
 	moments, killAt int
@@ -87,7 +90,7 @@ func newCluster(t *testing.T, automatic bool) *cluster {
 	plan := pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}, Clients: []pki.Client{{Name: "app", Role: "writer"}}}
 	must(pki.Gen(t.Context(), c.dir, plan, time.Now()))
 	for i, n := range plan.Nodes {
-		node := &holder{name: n.ID, lag: time.Duration(i) * followTime}
+		node := &holder{name: n.ID, lag: time.Duration(i) * followTime, configured: currentFiles()}
 		node.load(pki.NodeFiles(c.dir, n.ID))
 		c.nodes = append(c.nodes, node)
 	}
@@ -107,7 +110,26 @@ func (c *cluster) notes() shell.Notes {
 }
 
 func (h *holder) load(f pki.Files) {
-	h.roots, h.chain = parsePEM(string(must(os.ReadFile(f.CA)))), parsePEM(string(must(os.ReadFile(f.Cert))))
+	h.roots, h.chain = parsePEM(string(must(os.ReadFile(f.CA)))), parseChain(string(must(os.ReadFile(f.Cert))))
+}
+
+// parseChain leaves out any bridge, so that the phases must be safe without one.
+func parseChain(text string) []*x509.Certificate { return parsePEM(text)[:2] }
+
+func currentFiles() []api.ConfiguredFile {
+	return []api.ConfiguredFile{{Setting: api.SettingCert}, {Setting: api.SettingCA}}
+}
+
+func (h *holder) certificates() api.Certificates {
+	leaf := h.chain[0]
+	report := api.Certificates{
+		Identity: "spiffe://prod/node/" + h.name, Serial: pki.Serial(leaf), Key: certrules.KeyOf(leaf), NotBefore: leaf.NotBefore,
+		Issuers: []string{pki.Serial(h.chain[len(h.chain)-1])}, Configured: h.configured,
+	}
+	for _, root := range h.roots {
+		report.Roots = append(report.Roots, api.Root{Fingerprint: pki.Fingerprint(root)})
+	}
+	return report
 }
 
 func parsePEM(text string) []*x509.Certificate {
@@ -193,13 +215,9 @@ func (c *cluster) LocalStatus(_ context.Context, address string) (api.LocalStatu
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := c.node(address)
-	leaf := n.chain[0]
 	s := api.LocalStatus{
-		Certificates: &api.Certificates{
-			Identity: "spiffe://prod/node/" + n.name, Serial: pki.Serial(leaf), Key: certrules.KeyOf(leaf), NotBefore: leaf.NotBefore,
-			Issuer: pki.Fingerprint(n.chain[len(n.chain)-1]),
-		},
-		Handshakes: []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), Last: time.Now(), NotAfter: time.Now().Add(life)}},
+		Certificates: new(n.certificates()),
+		Handshakes:   []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), Last: time.Now(), NotAfter: time.Now().Add(life)}},
 	}
 	s.Started = n.started
 	if c.twin != nil {
@@ -210,14 +228,11 @@ func (c *cluster) LocalStatus(_ context.Context, address string) (api.LocalStatu
 		h.Ago = time.Since(h.Last).Milliseconds()
 		s.Handshakes = append(s.Handshakes, h)
 	}
-	for _, root := range n.roots {
-		s.Certificates.Roots = append(s.Certificates.Roots, api.Root{Fingerprint: pki.Fingerprint(root)})
-	}
 	if n.followed > 0 {
 		s.Renewal = &api.RenewalStatus{Trust: n.followed, IssuedBy: "a", Root: n.root(n)}
 	}
-	if c.oldConnection != "" {
-		s.Connections = []api.CertConns{{Peer: c.oldConnection, Identity: clientID, Count: 1}}
+	if c.connections != nil {
+		s.Connections = c.connections()
 	}
 	return s, nil
 }
@@ -226,14 +241,19 @@ func (c *cluster) DeliverCerts(ctx context.Context, address string, d api.Delive
 	if c.trust != nil {
 		return api.Certificates{}, errors.New("its certificate is automatic")
 	}
-	return api.Certificates{}, c.change(ctx, func() {
+	n := c.node(address)
+	err := c.change(ctx, func() {
 		if d.Bundle != "" {
-			c.node(address).roots = parsePEM(d.Bundle)
+			n.roots = parsePEM(d.Bundle)
 		}
 		if d.Chain != "" {
-			c.node(address).chain = parsePEM(d.Chain)
+			n.chain = parseChain(d.Chain)
+		}
+		if n.mayWrite {
+			n.configured = currentFiles()
 		}
 	})
+	return n.certificates(), err
 }
 
 func (*cluster) IssuerKey(_ context.Context, address string) (api.IssuerKey, error) {

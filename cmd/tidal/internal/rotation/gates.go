@@ -9,10 +9,8 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/plural"
 	"tidal/pki"
 )
 
@@ -70,6 +68,7 @@ func (r *Rotation) ready(ctx context.Context) ([]string, error) {
 	if err == nil {
 		err = authority.RefuseOther(r.o.Dir, all)
 	}
+	open = append(open, r.lacksBridge(all)...)
 	return append(open, obstaclesOf(all, func(m *authority.Member) string {
 		if m.Certificates.Problem != "" {
 			return "has not loaded its current files"
@@ -122,21 +121,61 @@ func (r *Rotation) trustsBoth(ctx context.Context) ([]string, error) {
 	})
 }
 
-// usesNew requires that every member uses its new certificate. A client with the old bundle cannot verify that one, and
-// no node sees a client's bundle. The deliveries therefore wait until the clients show their own new certificates.
+// usesNew requires that every member uses its new certificate. A client with the old bundle can verify that one only
+// through a bridge, and no node sees a client's bundle. The deliveries therefore wait until the clients show their own
+// new certificates.
 func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err != nil {
 		return nil, err
 	}
-	behind := slices.DeleteFunc(slices.Clone(all), func(m *authority.Member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
-	if len(behind) == len(all) && !r.o.Force {
-		open = append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, certrules.RecentClient))...)
-		if len(open) > 0 { // a silent member may know of further clients
-			return open, nil
+	behind := slices.DeleteFunc(slices.Clone(all), r.hasNewCertificate)
+	if len(behind) > 0 && !r.o.Force {
+		clients, err := r.clientsWithOldFiles(all)
+		if open = append(open, clients...); err != nil || len(open) > 0 { // a silent member may know of further clients
+			return open, err
 		}
 	}
 	return append(open, obstaclesOf(behind, func(m *authority.Member) string { return r.supplyCertificate(ctx, m) })...), nil
+}
+
+func (r *Rotation) hasNewCertificate(m *authority.Member) bool {
+	return slices.Contains(m.Certificates.Issuers, r.files.NewIssuerSerial)
+}
+
+// clientsWithOldFiles returns the clients that must get their new files before the nodes change their certificates.
+func (r *Rotation) clientsWithOldFiles(all []*authority.Member) ([]string, error) {
+	connected, err := r.connectedClients(all)
+	return append(r.clientsBehind(all, r.state.Old, max(r.o.Soak, certrules.RecentClient)), connected...), err
+}
+
+// lacksBridge returns an obstacle if applications are in use, and the old root cannot cross-sign the new one. A
+// program can show its new certificate and still have only the old root in memory.
+func (r *Rotation) lacksBridge(all []*authority.Member) []string {
+	if r.o.Force || r.auto != nil || authority.HasRootKey(r.o.Dir) {
+		return nil
+	}
+
+	var names []string
+	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
+		if isApplication(h.Identity) && h.Age() < certrules.RecentClient {
+			names = append(names, certrules.Holder(h.Identity))
+		}
+	}
+	for _, m := range all {
+		for _, conn := range m.Connections {
+			if isApplication(conn.Identity) {
+				names = append(names, certrules.Holder(conn.Identity))
+			}
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	slices.Sort(names)
+	return []string{fmt.Sprintf("%s is missing, and without it the rotation cuts off a client that does not reread bundle.crt (in use: %s): "+
+		"put the key back, or begin with --force and restart each client with its new files", authority.RootKeyFile(r.o.Dir), strings.Join(slices.Compact(names), ", "))}
 }
 
 // clientsBehind returns an obstacle for each client whose last handshake was under a root, within the given time. If there
@@ -160,8 +199,7 @@ func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open [
 	quiet := r.quietTime()
 	restarted := startedWithin(all, quiet)
 	for _, h := range authority.LastHandshakes(all) {
-		isApplication := h.OfClient() && !strings.Contains(h.Identity, "/role/admin/")
-		if isApplication && h.Root == root && (h.Age() < quiet || restarted) && !r.auto.hasKey(h.Key) {
+		if isApplication(h.Identity) && h.Root == root && (h.Age() < quiet || restarted) && !r.auto.hasKey(h.Key) {
 			open = append(open, fmt.Sprintf("client %s must not use its former certificate for %v: if it has several instances, give each the files from %s",
 				certrules.Holder(h.Identity), quiet, r.o.Dir))
 		}
@@ -211,7 +249,7 @@ func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	var conns []string
 	if err == nil {
-		conns, err = r.connections(all, false)
+		conns, err = r.connections(all)
 	}
 	if err != nil {
 		r.cleanSince = time.Time{}
@@ -264,43 +302,51 @@ func (r *Rotation) soaked(open []string) []string {
 	return nil
 }
 
-// connections returns an obstacle for each member with an open connection under the outgoing authority.
-func (r *Rotation) connections(all []*authority.Member, undo bool) ([]string, error) {
-	if r.lost { // only the handshakes tell
-		return nil, nil
-	}
-	old, err := r.files.OldSerials(r.o.Dir, undo)
-	if err != nil {
-		return nil, err
-	}
-	return obstaclesOf(all, func(m *authority.Member) string {
-		for _, conn := range m.Connections {
-			switch {
-			case old[conn.Own]:
-				return fmt.Sprintf("has %s with %s, made with its old certificate", plural.Count(conn.Count, "connection"), shell.OrDash(certrules.Holder(conn.Identity)))
-			case old[conn.Peer]:
-				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", plural.Count(conn.Count, "connection"), certrules.Holder(conn.Identity))
-			}
-		}
-		return ""
-	}), nil
-}
-
 func (r *Rotation) trustsNewAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m *authority.Member) string {
+	open, err := r.each(ctx, func(m *authority.Member) string {
 		if m.Trusts(r.state.Old) || !m.Trusts(r.state.New) {
 			return r.supplyBundle(ctx, m, "still trusts the old root")
 		}
 		return ""
 	})
+	if err != nil || len(open) > 0 {
+		return open, err
+	}
+	return r.startsFromConfiguredFiles(ctx)
 }
 
-// usesOld requires that no member or client uses the new authority. It does not ask for the old one: release 0.2.0 began
-// rotations from any directory.
+// startsFromConfiguredFiles requires that every member could start on an empty data directory, which
+// has none of its delivered files. An automatic certificate is stored elsewhere.
+func (r *Rotation) startsFromConfiguredFiles(ctx context.Context) ([]string, error) {
+	if r.auto != nil {
+		return nil, nil
+	}
+	all, open, err := r.members(ctx)
+	for _, m := range all {
+		if r.delivers && time.Since(r.updateAsked[m.Node]) >= deliveryRetry {
+			r.updateAsked[m.Node] = time.Now()
+			_ = r.courier().UpdateConfigured(ctx, m) // If it fails, the files stay outdated, and are named below.
+		}
+
+		steps := r.courier().FilesToCopy(m)
+		switch isUnknown := len(m.Certificates.Configured) == 0; {
+		case isUnknown && r.o.Force:
+			r.o.Notes.Notef("note: %s", steps[0])
+		case isUnknown:
+			open = append(open, steps[0]+", and go on with --force")
+		default:
+			open = append(open, steps...)
+		}
+	}
+	return open, err
+}
+
+// usesOld requires that no member or client uses the new authority. It does not ask for the old one, because a stored
+// rotation may have begun in the directory of another cluster.
 func (r *Rotation) usesOld(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	open = append(open, obstaclesOf(all, func(m *authority.Member) string {
-		if m.Certificates.Issuer == r.files.NewIssuer {
+		if r.hasNewCertificate(m) {
 			return r.supplyCertificate(ctx, m)
 		}
 		return ""
@@ -308,19 +354,23 @@ func (r *Rotation) usesOld(ctx context.Context) ([]string, error) {
 	if err != nil || len(open) > 0 {
 		return open, err
 	}
-	if open, err = r.connections(all, true); err != nil || len(open) > 0 || r.o.Force {
+	if open, err = r.connections(all); err != nil || len(open) > 0 || r.o.Force {
 		return open, err
 	}
 	return r.clientsBehind(all, r.state.New, activeClient), nil
 }
 
 func (r *Rotation) trustsOldAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m *authority.Member) string {
+	open, err := r.each(ctx, func(m *authority.Member) string {
 		if m.Trusts(r.state.New) {
 			return r.supplyBundle(ctx, m, "still trusts the new root")
 		}
 		return ""
 	})
+	if err != nil || len(open) > 0 {
+		return open, err
+	}
+	return r.startsFromConfiguredFiles(ctx)
 }
 
 // NoteUnseen names the clients that will be refused unless they get new certificates: those in the directory, enrolled or
@@ -340,12 +390,6 @@ func (r *Rotation) NoteUnseen(ctx context.Context) error {
 	}
 	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
 		unseen[certrules.Holder(h.Identity)] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
-	}
-	for _, m := range all {
-		if len(m.Handshakes) == 0 { // it would list this command's
-			r.o.Notes.Notef("note: node %s runs release %s, which records no handshakes: clients with short connections may go unnoticed", m.Node, m.Version)
-			return nil
-		}
 	}
 	if names := r.unseenEnrolled(all); len(names) > 0 {
 		r.o.Notes.Notef("note: these enrolled clients were not seen with a new certificate, and need `tidal certs enrol` on their folders unless they renew by themselves: %s",

@@ -45,6 +45,10 @@ type Rotation struct {
 	lost     bool                      // the old authority is lost, and the directory has only the new one
 	delivers bool                      // gates give the nodes the files that they lack
 	failed   map[string]failedDelivery // by node
+
+	watch       connectionWatch
+	updateAsked map[string]time.Time // when each node was last asked to update its configured files
+	isPreview   bool                 // the gates are asked once, and nothing waits for them
 }
 
 // Result is the end of a rotation or of its rollback.
@@ -55,6 +59,8 @@ type Result struct {
 	Abandoned bool
 	// Rekeyed says that the rotation has replaced the keys, and Lost that it has replaced a lost authority.
 	Rekeyed, Lost bool
+	// Bridged says that the nodes' files let clients with the old bundle verify them.
+	Bridged bool
 }
 
 // failedDelivery is a node's last refusal of a file.
@@ -66,7 +72,8 @@ type failedDelivery struct {
 
 // Open reads the state of a cluster's rotation, and changes nothing.
 func Open(ctx context.Context, o Options) (*Rotation, error) {
-	r := &Rotation{o: o, failed: map[string]failedDelivery{}}
+	r := &Rotation{o: o, failed: map[string]failedDelivery{}, updateAsked: map[string]time.Time{}}
+	r.watch.lastOpen = map[string]time.Time{}
 	var err error
 	if r.state, err = o.Cluster.Rotation(ctx); err != nil {
 		return nil, fmt.Errorf("get the state of the rotation: %w", err)
@@ -225,7 +232,7 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(contex
 // pause returns the error of a phase whose obstacles stay.
 func (r *Rotation) pause(phase string, obstacles []string) error {
 	hint := "the cluster serves as before; fix the cause and run the command again"
-	if !r.lost && !r.rekeys() {
+	if !r.lost && !r.rekeys() && phase != api.RotateDrop {
 		hint += ", or run tidal certs rotate rollback"
 	}
 	err := fmt.Errorf("paused in phase %s: %s", phase, strings.Join(obstacles, "; "))
@@ -243,15 +250,19 @@ func (r *Rotation) advance(ctx context.Context, phase string) error {
 
 func (r *Rotation) finish() (Result, error) {
 	retired, err := pki.RetireAuthority(r.o.Dir)
-	result := Result{Retired: retired, Rekeyed: r.rekeyState() == rekeyDone, Lost: r.lost}
+	result := Result{Retired: retired, Rekeyed: r.rekeyState() == rekeyDone, Lost: r.lost, Bridged: r.files.HasBridge}
 	return result, errors.Join(err, r.forgetRekey())
 }
 
 func (r *Rotation) nothing(context.Context) error { return nil }
 
 func (r *Rotation) startFiles(ctx context.Context) (err error) {
-	if !r.lost {
-		r.files, err = pki.StartWiderRotation(ctx, r.o.Dir, r.o.Allow, time.Now())
+	if r.lost {
+		return nil
+	}
+	r.files, err = pki.StartWiderRotation(ctx, r.o.Dir, r.o.Allow, time.Now())
+	if err == nil && r.auto == nil { // with automatic certificates, the trust record has the bridge
+		r.files, err = pki.CrossSign(ctx, r.o.Dir, time.Now())
 	}
 	return err
 }
@@ -284,6 +295,7 @@ func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
 	if err := r.mayRekey(ctx); err != nil {
 		return nil, err
 	}
+	r.isPreview = true
 	r.o.Force = r.o.Force && r.state.Phase != api.RotateSoak // in that phase it would revoke keys
 	if !r.state.Active() || r.replacesLost() {
 		return r.ready(ctx)

@@ -124,11 +124,12 @@ func TestRotationWaitsForItsObstacleAndThenContinues(t *testing.T) {
 			c.twin.load(pki.ClientFiles(c.dir, "app"))
 		}, shell.ExitPaused, api.RotateIssue, "client app must not use its former certificate"},
 		"an old connection stays open": {func(c *cluster, blocks bool) {
-			c.oldConnection = ""
+			old := pki.Serial(c.client.chain[0])
+			c.connections = nil
 			if blocks {
-				c.oldConnection = pki.Serial(c.client.chain[0])
+				c.connections = func() []api.CertConns { return []api.CertConns{{Peer: old, Identity: clientID, Count: 1}} }
 			}
-		}, shell.ExitPaused, api.RotateSoak, "shows its old certificate"},
+		}, shell.ExitPaused, api.RotateIssue, "client app still shows its old certificate"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -155,10 +156,10 @@ func TestRotationWaitsUntilAnApplicationsOldCertificateIsUnused(t *testing.T) {
 		identity       string
 		patience, want time.Duration
 	}{
-		"for a minute":              {"spiffe://prod/role/reader/web", timeout, time.Minute},
-		"for half of a short limit": {"spiffe://prod/role/reader/web", 40 * time.Second, 20 * time.Second},
-		"not for an admin":          {"spiffe://prod/role/admin/ada", timeout, 0},
-		"not for a node":            {"spiffe://prod/node/a", timeout, 0},
+		"for a minute":               {"spiffe://prod/role/reader/web", timeout, time.Minute},
+		"for half of a short limit":  {"spiffe://prod/role/reader/web", 40 * time.Second, 20 * time.Second},
+		"only a moment for an admin": {"spiffe://prod/role/admin/ada", timeout, 3 * time.Second},
+		"only a moment for a node":   {"spiffe://prod/node/a", timeout, 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -32,6 +32,7 @@ type Handshakes struct {
 	mu      sync.Mutex
 	last    map[string]api.Handshake // by serial and key
 	unsaved bool
+	refused map[string]refusal // by serial and key; it is not saved
 }
 
 // Record notes an accepted handshake. It ignores failed ones, and those without a client certificate.

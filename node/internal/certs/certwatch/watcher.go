@@ -247,7 +247,18 @@ func (w *Watcher) Report() *api.Certificates {
 	if loads.Problem != nil {
 		c.Problem = loads.Problem.Error()
 	}
+	if files := w.keys.Configured(); files.Cert.Path != "" {
+		c.Configured = []api.ConfiguredFile{describeFile(api.SettingCert, files.Cert), describeFile(api.SettingCA, files.CA)}
+	}
 	return c
+}
+
+func describeFile(setting string, file pki.ConfiguredFile) api.ConfiguredFile {
+	described := api.ConfiguredFile{Setting: setting, Path: file.Path, Outdated: file.IsOutdated}
+	if file.WriteError != nil {
+		described.Problem = file.WriteError.Error()
+	}
+	return described
 }
 
 // Expiry returns when the node's own certificate expires; nil in plaintext.
@@ -272,6 +283,14 @@ func (w *Watcher) Handshakes(now time.Time) []api.Handshake {
 		return nil
 	}
 	return slices.DeleteFunc(w.seen.List(now), func(h api.Handshake) bool { return w.keys.Refuses(h.Serial, h.Key) })
+}
+
+// RefusedHandshakes returns the last refusal of each client certificate that is not revoked, the most recent first.
+func (w *Watcher) RefusedHandshakes(now time.Time) []api.RefusedHandshake {
+	if w.keys == nil {
+		return nil
+	}
+	return slices.DeleteFunc(w.seen.ListRefused(now), func(h api.RefusedHandshake) bool { return w.keys.Refuses(h.Serial, h.Key) })
 }
 
 // Connections counts the open connections by the certificates at their two ends.

@@ -153,10 +153,6 @@ func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, re
 		return err
 	}
 	_, _, err = o.call(ctx, endpoint, request{method: http.MethodPost, path: "/v1/certs/enrol", body: body, verify: verify})
-	if api.CodeOf(err) == api.CodeBadRequest && redemption.Replaces != nil { // release 0.3.0 does not know the field
-		redemption.Replaces = nil
-		return o.sendSecret(ctx, endpoint, r, redemption)
-	}
 	return err
 }
 

@@ -72,6 +72,8 @@ var errNoTurn = errors.New("too many handshakes are waiting")
 // Server is told of handshakes, and decides which connections may stay unused.
 type Server interface {
 	HandshakeDone(c *tls.Conn)
+	// HandshakeFailed follows HandshakeDone if the handshake has ended with an error.
+	HandshakeFailed(c *tls.Conn, err error)
 	Spare(c *tls.Conn) bool
 }
 
@@ -88,6 +90,9 @@ func NewTLS(ctx context.Context, inner net.Listener, conf *tls.Config, clients *
 	return &tlsListener{Listener: inner, conf: conf, spare: s.Spare, handshake: func(c *tls.Conn) {
 		err := c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 		s.HandshakeDone(c)
+		if err != nil {
+			s.HandshakeFailed(c, err)
+		}
 		refused.note(ctx, c.RemoteAddr(), err)
 	}}
 }

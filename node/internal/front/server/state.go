@@ -77,6 +77,7 @@ func (x *exchange) localStatus() error {
 	}
 	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })
 	status.Handshakes = ownEntries(x, status.Handshakes, func(h *api.Handshake) string { return h.Identity })
+	status.RefusedHandshakes = ownEntries(x, status.RefusedHandshakes, func(h *api.RefusedHandshake) string { return h.Identity })
 	status.Connections = ownEntries(x, status.Connections, func(c *api.CertConns) string { return c.Identity })
 	return x.json(http.StatusOK, status)
 }

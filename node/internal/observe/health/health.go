@@ -90,6 +90,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 	out.Certificates = s.o.Certs.Report()
 	out.Connections = s.o.Certs.Connections()
 	out.Handshakes = s.o.Certs.Handshakes(time.Now())
+	out.RefusedHandshakes = s.o.Certs.RefusedHandshakes(time.Now())
 	out.CertificateLifetime = int64(s.o.Certs.Lifetime() / time.Second)
 	out.ConfigChanged, out.ConfigProblem = s.o.Config()
 	out.NextStart = new(s.o.NextStart(out.ConfigProblem))

@@ -40,8 +40,8 @@ func (a *app) checkCommand() *cli.Command {
 			"of each client and node. With files, it checks their dates, chains, names, key usages and keys. It compares them with\n" +
 			"the cluster whose context uses their authority, and warns of replaced certificates that are still valid.\n\n" +
 			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
-			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired,\n" +
-			"revoked or unusable, or lacks a --name.\n\n" +
+			"serves an older file, has outdated or unusable files, refuses a known client or does not answer. It is 4\n" +
+			"if no node answers, and 1 if a certificate is expired, revoked or unusable, or lacks a --name.\n\n" +
 			"--server examines one connection step by step, and names the side at fault and the fix. The exit code is 5 if\n" +
 			"a step fails. To examine a connection between nodes, pass a node's certificate.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
@@ -131,7 +131,15 @@ func (a *app) check(c *cli.Context, opts *checkOptions) error {
 	for _, s := range standings {
 		s.noteChecked()
 	}
-	return cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
+
+	verdict := cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
+	if verdict == nil {
+		return unreadyVerdict(report.unready)
+	}
+	for _, cause := range report.unready {
+		a.Notef("warning: %s", cause)
+	}
+	return verdict
 }
 
 // surveyFiles returns the certificates in some files and directories.
@@ -163,6 +171,8 @@ type checkReport struct {
 	members    []*authority.Member
 	revoked    []api.Revocation
 	dueClients []string
+	// unready describes the refused clients, the unusable or outdated files of nodes, and the nodes that cannot tell.
+	unready []string
 	// own holds the credentials with which this command has connected to the nodes. It is nil if
 	// only files were checked.
 	own *pki.Keypair
@@ -203,7 +213,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 			servers = append(servers, serverEntry(address, ""))
 		}
 	} else {
-		all.Go(func() { a.checkHandshakes(c.Context, cl, report) })
+		all.Go(func() { checkHandshakes(c.Context, cl, report) })
 	}
 	for i := range servers { // in parallel, since a silent server takes the whole timeout
 		all.Go(func() { a.probe(c.Context, &servers[i], pair, files) })

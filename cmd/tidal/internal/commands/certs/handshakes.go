@@ -16,14 +16,21 @@ import (
 	"tidal/pki"
 )
 
-// checkHandshakes adds the members' handshakes to a report.
-func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *checkReport) {
+// checkHandshakes adds the members' handshakes to a report, and what they say about their clients and files.
+func checkHandshakes(ctx context.Context, cl *client.Client, report *checkReport) {
 	all, err := authority.AskMembers(ctx, cl)
 	if err != nil {
-		a.Notef("note: the handshakes cannot be listed: %v", err)
+		report.unready = []string{"the nodes cannot be asked for their clients and files: " + err.Error()}
+		return
 	}
 	report.Handshakes = authority.LastHandshakes(all)
 	report.dueClients = findingTexts(finding.ClientCert, authority.Statuses(all))
+	report.unready = slices.Concat(findingTexts(finding.ClientRefused, authority.Statuses(all)), findingTexts(finding.CertFiles, authority.Statuses(all)))
+	for _, m := range all {
+		if m.Address != "" && !m.Answered() {
+			report.unready = append(report.unready, m.Silence())
+		}
+	}
 	report.members = all
 	report.Renewals = renewalsOf(all)
 }
@@ -60,6 +67,14 @@ func (r *checkReport) handshakeState(h *authority.Handshake) string {
 		return string(pki.StateDue)
 	}
 	return string(pki.StateOK)
+}
+
+// unreadyVerdict returns an error with an exit code if a client may not connect, or a node may not start.
+func unreadyVerdict(causes []string) error {
+	if len(causes) == 0 {
+		return nil
+	}
+	return shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(causes, "\n")))
 }
 
 // dueClientsVerdict returns an error with an exit code if any client's certificate is due for renewal.

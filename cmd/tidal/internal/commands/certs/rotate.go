@@ -208,8 +208,11 @@ func (r *rotateRun) printResult(result rotation.Result) error {
 		r.Notef("the certificates have the same keys as before: after a theft of %s, rotate with --rekey", r.dir)
 	}
 
-	// Lint the bundle, because an older release may have begun the rotation and created the new
-	// authority.
+	if state.Phase == api.RotateDone && result.Bridged {
+		r.Notef("a running client may still have only the old root in memory: it keeps working, but restart it before the next rotation")
+	}
+
+	// Lint the bundle, because the directory may have had the new authority before this run.
 	found, err := pki.Lint(authority.BundleFile(r.dir), time.Now())
 	for _, f := range found {
 		r.Notef("note: %s: %s; %s", f.Where, f.What, f.Fix)
@@ -238,7 +241,7 @@ func (r *rotateRun) plan(ctx context.Context) error {
 		{api.RotateTrust, "a new authority beside ca/, its root added to bundle.crt", "every member trusts both roots"},
 		{api.RotateIssue, "the new authority in ca/, every certificate signed anew " + keys, "recent clients and then every member use their new ones"},
 		{api.RotateSoak, "nothing", "no connection is open or made with a certificate of the old authority, for " + r.soak.String()},
-		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it"},
+		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it, or has outdated files in its configuration"},
 	}
 	if r.format == shell.FormatJSON {
 		err = r.WriteJSON(struct {

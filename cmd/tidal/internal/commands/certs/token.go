@@ -178,9 +178,10 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 		return err
 	}
 
-	// An older release has no access list. The error is ignored, because such a release also
-	// refuses the grant below.
-	list, _ := cl.Access(ctx)
+	list, err := cl.Access(ctx)
+	if err != nil {
+		return fmt.Errorf("read the access list: %w", err)
+	}
 	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
 	writes := func(t api.TableGrant) bool { return t.Role == api.RoleWriter.String() }
 	if existing >= 0 && id.Role == api.RoleReader.String() && slices.ContainsFunc(list.Clients[existing].Grants, writes) {
