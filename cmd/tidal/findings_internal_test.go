@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -177,6 +178,7 @@ func certificateCases() []findingCase {
 			s.check(os.Truncate(s.machines["c"].options.Config.TLS.Cert, 100))
 			s.tidal("certs reload") // it fails for node c
 		}},
+		{kinds: "client-refused", degraded: true, raise: func(s *faultSite) { s.presentExpiredCertificate("b", "shop") }},
 		{kinds: "shared-key roots rotation", raise: func(s *faultSite) {
 			s.do("certs gen --dir DIR/other --cluster x --node c=192.0.2.3")
 			s.do("certs gen --dir DIR/certs --cluster x --shared-leaf --node c=192.0.2.3")
@@ -196,6 +198,24 @@ func certificateCases() []findingCase {
 			s.crash("c")
 			s.pass(5 * time.Second)
 		}},
+	}
+}
+
+// presentExpiredCertificate has a known client return to a node with a certificate that has expired.
+func (s *faultSite) presentExpiredCertificate(id, name string) {
+	s.check(s.put(id, "orders", time.Second))
+	dir := filepath.Join(s.dir, "certs")
+	signedAt := time.Now().Add(-2 * time.Hour)
+	_, err := pki.Renew(s.Context(), dir, pki.Renewal{What: []string{"client/" + name}, Life: time.Hour}, signedAt)
+	s.check(err)
+	expired, err := pki.LoadClient(pki.ClientFiles(dir, name), signedAt)
+	s.check(err)
+
+	s.pass(time.Second)
+	transport := &http.Transport{DialContext: s.net.DialFrom("192.0.2.9"), TLSClientConfig: expired.NodeTLS(id)}
+	if response, err := (&http.Client{Transport: transport}).Get(s.members[id] + "/version"); err == nil {
+		s.check(response.Body.Close())
+		s.Fatal("the expired certificate is accepted")
 	}
 }
 
