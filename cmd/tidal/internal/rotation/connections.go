@@ -61,6 +61,9 @@ func (r *Rotation) connectedClients(all []*authority.Member) ([]string, error) {
 		return nil, err
 	}
 
+	if r.watch.firstLook.IsZero() {
+		r.watch.firstLook = time.Now()
+	}
 	places := map[string][]string{} // by identity
 	for _, m := range all {
 		counts := map[string]int{}
@@ -104,9 +107,6 @@ func (r *Rotation) waitAfterConnection(identity string) time.Duration {
 // isFirstLookRecent reports whether this run has not yet watched the connections long enough to rule
 // out one that was just closed. A preview looks only once.
 func (r *Rotation) isFirstLookRecent() bool {
-	if r.watch.firstLook.IsZero() {
-		r.watch.firstLook = time.Now()
-	}
 	return !r.isPreview && time.Since(r.watch.firstLook) < min(reconnectTime, r.quietTime())
 }
 
