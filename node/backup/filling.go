@@ -9,8 +9,7 @@ package backup
 //
 // A large table keeps the reader busy, so only small tables are filled side by side.
 //
-// All tables share one inflight.Window. It sets the size of the batches, and holds a batch back while the others fill
-// the links between the nodes. So the applications beside a restore never wait long for those links.
+// A table's pace sets the size of its batches, and holds a batch back while others fill the links between the nodes.
 
 import (
 	"context"
@@ -18,7 +17,6 @@ import (
 	"sync"
 
 	"tidal/node/api"
-	"tidal/node/unstable/inflight"
 	"tidal/node/unstable/plural"
 )
 
@@ -49,14 +47,14 @@ type filling struct {
 
 // fillAndOpenTables returns the results of the tables that it has opened. Up to concurrentTables are being
 // filled or wait for their turn to open.
-func fillAndOpenTables(ctx context.Context, loaders []*loader) ([]Restored, error) {
+func fillAndOpenTables(ctx context.Context, loaders []*loader, paces *paces) ([]Restored, error) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 
 	fillings := make(chan filling, concurrentTables-1)
-	workers.Go(func() { beginFillings(working, loaders, fillings, &workers) })
+	workers.Go(func() { beginFillings(working, loaders, paces, fillings, &workers) })
 
 	results := []Restored{}
 	for f := range fillings {
@@ -85,7 +83,7 @@ func (l *loader) incomplete(ctx context.Context, cause error) error {
 }
 
 // beginFillings starts the writer of each table once fillings has room for it, and then reads that table's source.
-func beginFillings(ctx context.Context, loaders []*loader, fillings chan<- filling, workers *sync.WaitGroup) {
+func beginFillings(ctx context.Context, loaders []*loader, paces *paces, fillings chan<- filling, workers *sync.WaitGroup) {
 	defer close(fillings)
 
 	for _, l := range loaders {
@@ -103,16 +101,17 @@ func beginFillings(ctx context.Context, loaders []*loader, fillings chan<- filli
 			rows = l.headRows
 		}
 		lastPresentKey := l.last
+		l.pace = paces.of(&l.target)
 
 		batches := make(chan batch)
 		workers.Go(func() { f.outcome <- l.fill(ctx, batches) })
-		readBatches(ctx, rows, lastPresentKey, l.window, batches)
+		readBatches(ctx, rows, lastPresentKey, l.pace, batches)
 		close(batches)
 	}
 }
 
 // readBatches sends the rows whose keys are above after. It returns early if ctx ends.
-func readBatches(ctx context.Context, rows Rows, after string, window *inflight.Window, batches chan<- batch) {
+func readBatches(ctx context.Context, rows Rows, after string, pace *pace, batches chan<- batch) {
 	var next batch
 	for row, err := range rows {
 		if err != nil {
@@ -126,7 +125,7 @@ func readBatches(ctx context.Context, rows Rows, after string, window *inflight.
 		next.lines = api.AppendChange(next.lines, &row)
 		next.rows++
 		next.last = row.Key
-		if next.rows < api.MaxChanges && len(next.lines) < min(window.Size(), largestBatch) {
+		if next.rows < api.MaxChanges && len(next.lines) < min(pace.batchSize(), largestBatch) {
 			continue
 		}
 
@@ -147,7 +146,7 @@ func (l *loader) writeBatches(ctx context.Context, batches <-chan batch, write f
 		if b.err != nil {
 			return b.err
 		}
-		if err := l.sendInWindow(ctx, len(b.lines), func() error { return write(b) }); err != nil {
+		if err := l.pace.send(ctx, l.Name, len(b.lines), func() error { return write(b) }); err != nil {
 			return err
 		}
 
@@ -158,17 +157,6 @@ func (l *loader) writeBatches(ctx context.Context, batches <-chan batch, write f
 
 	// The batches also end when the reader is interrupted, and the table must not open then.
 	return ctx.Err()
-}
-
-// sendInWindow counts a batch as in flight until the replicas beyond its quorum have it too.
-func (l *loader) sendInWindow(ctx context.Context, bytes int, commit func() error) error {
-	return l.window.Send(ctx, bytes, func() error {
-		if err := commit(); err != nil {
-			return err
-		}
-		l.replicas.afterBatch(ctx, l.Name, bytes)
-		return nil
-	})
 }
 
 // send reports whether it has sent the value before ctx ended.

@@ -161,6 +161,56 @@ func TestAllTablesTogetherKeepSlowLinksFree(t *testing.T) {
 	})
 }
 
+// The first table crosses no slow link, so its quick commits must prove nothing for the others.
+func TestQuickTableDoesNotWidenTheWindowOfOtherLinks(t *testing.T) {
+	const bytesPerSecond = 250_000
+	onAllNodes := []api.Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}
+
+	for name, quickTable := range map[string]api.Table{
+		"it has one replica":    {Owner: "a", Replicas: onAllNodes[:1]},
+		"it has another owner":  {Owner: "b", Replicas: onAllNodes},
+		"it has other replicas": {Owner: "a", Replicas: []api.Replica{{Node: "a"}, {Node: "d"}, {Node: "e"}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, sources := newTargetOfMany(t)
+			sources = sources[:4]
+			rows := make([]api.Change, 800)
+			for i := range rows {
+				rows[i] = api.Change{Key: fmt.Sprintf("%03d", i), Value: []byte(strings.Repeat("v", 5000))}
+			}
+
+			link := make(chan struct{}, 1)
+			var longestWait time.Duration
+			crossSlowLink := func(w http.ResponseWriter, r *http.Request) {
+				arrived := time.Now()
+				link <- struct{}{}
+				<-time.After(time.Duration(r.ContentLength) * time.Second / bytesPerSecond)
+				longestWait = max(longestWait, time.Since(arrived))
+				<-link
+				writeJSON(w, struct{}{})
+			}
+			for i := range sources {
+				path := "/v1/tables/" + sources[i].Name
+				table := quickTable
+				sources[i].Rows = tableOf(backup.Source{}, rows...)[0].Rows
+				if i > 0 {
+					table = api.Table{Owner: "a", Replicas: onAllNodes}
+					sources[i].Rows = tableOf(backup.Source{}, rows[:100]...)[0].Rows
+					c.routes[path+"/import"] = crossSlowLink
+				}
+				table.Name = sources[i].Name
+				table.Restore = api.RestoreMark{ID: "unnamed", Closed: true}
+				c.routes[path] = answerWith(table)
+			}
+
+			mustSucceed(t, c.restore(backup.Restoration{Sources: sources}))
+			if longestWait > time.Second {
+				t.Errorf("after a table that is quick because %s, a write would have waited for %v", name, longestWait)
+			}
+		})
+	}
+}
+
 func TestRestoreEndsOnlyWhenASlowReplicaHasItsRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sources := newTargetOfMany(t)

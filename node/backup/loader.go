@@ -10,7 +10,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/inflight"
 	"tidal/node/unstable/sleep"
 )
 
@@ -29,8 +28,7 @@ type loader struct {
 
 	cl       *client.Client
 	cluster  *targetCluster
-	window   *inflight.Window // All tables of the restore share it.
-	replicas *replicaWait     // They share that too.
+	pace     *pace // It is nil until the table is filled.
 	progress Progress
 	id       string    // of the restore
 	target   api.Table // zero while the table does not exist

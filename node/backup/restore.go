@@ -12,7 +12,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/inflight"
 )
 
 // ErrOccupied is wrapped by errors about a table that a restore would overwrite.
@@ -21,8 +20,8 @@ var ErrOccupied = errors.New("it holds other data")
 // ErrLevel is wrapped by the error about a cluster whose feature level is too low for a restore.
 var ErrLevel = errors.New("a restore needs feature level 5")
 
-// closedLevel is the feature level from which the metadata can close a table of either kind.
-const closedLevel = 5
+// RestoreLevel is the feature level that a restore needs. From it on, the metadata can close a table of either kind.
+const RestoreLevel = 5
 
 // Source is a table to restore.
 type Source struct {
@@ -135,7 +134,7 @@ func readTargetCluster(ctx context.Context, cl *client.Client) (*targetCluster, 
 
 // checkTables returns a loader for each source, after it has checked all of their targets.
 func (r *Restoration) checkTables(ctx context.Context, cl *client.Client, cluster *targetCluster, progress Progress) ([]*loader, error) {
-	if cluster.level < closedLevel {
+	if cluster.level < RestoreLevel {
 		return nil, fmt.Errorf("%w, and the cluster is at level %d", ErrLevel, cluster.level)
 	}
 
@@ -144,16 +143,12 @@ func (r *Restoration) checkTables(ctx context.Context, cl *client.Client, cluste
 		return mark.Closed && mark.ID == r.ID
 	})
 
-	window := inflight.NewWindow()
-	replicas := &replicaWait{describe: cl.Table}
 	var loaders []*loader
 	for _, s := range r.Sources {
 		l := &loader{
 			Source:   s,
 			cl:       cl,
 			cluster:  cluster,
-			window:   window,
-			replicas: replicas,
 			progress: progress,
 			id:       cmp.Or(r.ID, unnamedRestore),
 			target:   cluster.tables[s.Name],
@@ -183,7 +178,7 @@ func (r *Restoration) restoreTables(ctx context.Context, cl *client.Client, load
 	if err := r.restoreDefaults(ctx, cl); err != nil {
 		return nil, err
 	}
-	return fillAndOpenTables(ctx, loaders)
+	return fillAndOpenTables(ctx, loaders, newPaces(cl.Table))
 }
 
 func withHistory(loaders []*loader) []*loader {

@@ -95,12 +95,12 @@ func (l *loader) loadLeases(ctx context.Context) error {
 	for remaining := l.Leases; len(remaining) > 0; {
 		var lines []byte
 		count := 0
-		for count < min(len(remaining), api.MaxChanges) && len(lines) < l.window.Size() {
+		for count < min(len(remaining), api.MaxChanges) && len(lines) < l.pace.batchSize() {
 			lines = api.AppendLeaseTerm(lines, remaining[count])
 			count++
 		}
 
-		err := l.sendInWindow(ctx, len(lines), func() error { return l.cl.Load(ctx, l.Name, lines) })
+		err := l.pace.send(ctx, l.Name, len(lines), func() error { return l.cl.Load(ctx, l.Name, lines) })
 		if err != nil {
 			return err
 		}

@@ -29,12 +29,33 @@ const (
 	mostUnawaitedBatches = 7
 )
 
-// replicaWait waits until the replicas of a table have its last batch. All tables of a restore share it.
-type replicaWait struct {
-	describe func(ctx context.Context, table string) (api.Table, error)
+// describeTable returns a table with the lag of its replicas.
+type describeTable func(ctx context.Context, table string) (api.Table, error)
 
-	mu         sync.Mutex
-	stuckNodes []string
+// stuckNodes holds the nodes for which a restore waits no longer.
+type stuckNodes struct {
+	mu    sync.Mutex
+	nodes []string
+}
+
+func (s *stuckNodes) add(nodes []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.nodes = append(s.nodes, nodes...)
+}
+
+func (s *stuckNodes) has(node string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.nodes, node)
+}
+
+// replicaWait waits until the replicas of a table have its last batch. The tables that use the same links share it.
+type replicaWait struct {
+	describe describeTable
+	stuck    *stuckNodes
+
+	mu sync.Mutex
 	// Each question costs round trips, so they become rarer while the replicas keep up.
 	batchesBetweenQuestions int
 	batchesUntilQuestion    int
@@ -74,12 +95,9 @@ func (w *replicaWait) laggingNodes(ctx context.Context, table string) []string {
 		return nil
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
 	var nodes []string
 	for _, replica := range described.Replicas {
-		isAwaited := replica.Live && replica.Voter && !slices.Contains(w.stuckNodes, replica.Node)
+		isAwaited := replica.Live && replica.Voter && !w.stuck.has(replica.Node)
 		if isAwaited && replica.Lag != nil && *replica.Lag > 0 {
 			nodes = append(nodes, replica.Node)
 		}
@@ -88,10 +106,11 @@ func (w *replicaWait) laggingNodes(ctx context.Context, table string) []string {
 }
 
 func (w *replicaWait) learn(waited time.Duration, stillLagging []string) {
+	w.stuck.add(stillLagging)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.stuckNodes = append(w.stuckNodes, stillLagging...)
 	if waited <= promptReplicaTime {
 		w.batchesBetweenQuestions = min(2*w.batchesBetweenQuestions+1, mostUnawaitedBatches)
 	} else {

@@ -28,7 +28,7 @@ func (f *followerC) describe(context.Context, string) (api.Table, error) {
 
 // waitForBatches returns the time for which a restore waits during 80 batches.
 func (f *followerC) waitForBatches(ctx context.Context) time.Duration {
-	wait := &replicaWait{describe: f.describe}
+	wait := &replicaWait{describe: f.describe, stuck: &stuckNodes{}}
 	began := time.Now()
 	for range 80 {
 		f.caughtUp = time.Now().Add(f.delay)
