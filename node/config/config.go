@@ -30,8 +30,7 @@ type Node struct {
 	Advertise string `toml:"advertise"` // URL under which peers and clients reach this node
 	Zone      string `toml:"zone"`      // failure domain, may be empty
 
-	// DrainDelay is the minimum time between /health returning 503 at shutdown and the port closing; see ParseDelay. It
-	// is omitted when empty, because older releases reject unknown keys.
+	// DrainDelay is the minimum time between /health returning 503 at shutdown and the port closing; see ParseDelay.
 	DrainDelay string `toml:"drain_delay,omitempty"`
 }
 
@@ -59,8 +58,7 @@ type TLS struct {
 	Cert string `toml:"cert"` // chain of the node's certificate
 	Key  string `toml:"key"`  // its private key
 
-	// Dir is the folder of automatic certificates; see Config.TLSDir. It is omitted when empty, because older releases
-	// reject unknown keys.
+	// Dir is the folder of automatic certificates; see Config.TLSDir.
 	Dir string `toml:"dir,omitempty"`
 }
 

@@ -8,7 +8,7 @@ import (
 
 // Etcd configures the etcd API.
 type Etcd struct {
-	// ProgressInterval is a duration; "": 5s. It is omitted when empty, because older releases reject unknown keys.
+	// ProgressInterval is a duration; "": 5s.
 	ProgressInterval string `toml:"progress_interval,omitempty"`
 }
 

@@ -8,7 +8,7 @@ import (
 
 // Log configures what a node logs.
 type Log struct {
-	// SlowRequest is a duration; "": 500ms. It is omitted when empty, because older releases reject unknown keys.
+	// SlowRequest is a duration; "": 500ms.
 	SlowRequest string `toml:"slow_request,omitempty"`
 }
 

@@ -74,7 +74,8 @@ func (p *Plan) build(ctx context.Context, work string, o Options) error {
 		return err
 	}
 	levels := cmp.Or(o.Levels, node.Levels())
-	levels.Max = max(p.view.Level, p.rights.Level, levels.Min) // the node's own binary may be older than this program
+	// The level rises no further than a restore needs, because the node's own binary may be older than this program.
+	levels.Max = max(p.view.Level, p.rights.Level, levels.Min, backup.RestoreLevel)
 	ready := make(chan struct{})
 	markReady := sync.OnceFunc(func() { close(ready) })
 	g, ctx := errgroup.WithContext(ctx)

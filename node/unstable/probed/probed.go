@@ -149,6 +149,9 @@ func (n *Node) LagText(unit string) string {
 	if n.Lag == nil {
 		return ""
 	}
+	if singular, isCounted := map[string]string{"entries": "entry", "bytes": "byte"}[unit]; isCounted && *n.Lag == 1 {
+		unit = singular
+	}
 	return strconv.FormatFloat(*n.Lag, 'f', -1, 64) + " " + unit
 }
 

@@ -142,9 +142,8 @@ func keptBinary(binaries *api.Programs, hashes []string) *api.Program {
 }
 
 // fallbackOfTrial returns the usable binary at a node's path if that is not the one that runs, or nil.
-// A node of release 0.6.0 keeps no copy of its former binary during a trial, so this one is all that
-// remains if a tool has replaced the file, for example with a rebuilt package. The node would start it
-// after a crash anyway.
+// It is the last resort if the node has no copy of its former binary, and a tool has replaced the file, for
+// example with a rebuilt package. The node would start it after a crash anyway.
 func fallbackOfTrial(binaries *api.Programs) *api.Program {
 	installed := binaries.Installed
 	if installed == nil || installed.Problem != "" || installed.SHA256 == binaries.Running.SHA256 {
@@ -214,8 +213,7 @@ func (way wayBack) checkUseful(last upgrade, answers map[string]api.Programs) er
 	return shell.WithCode(shell.ExitRefused, err)
 }
 
-// commonTarget returns the binary to which most nodes return. Nodes and commands of release 0.6.0
-// read only this one from the plan.
+// commonTarget returns the binary to which most nodes return. The plan and the report show that one.
 func (way wayBack) commonTarget() roll.Target {
 	nodeCounts := map[roll.Target]int{}
 	for _, target := range way.targets {

@@ -13,7 +13,6 @@ import (
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
 	"tidal/node/unstable/finding"
 	"tidal/node/unstable/sleep"
 	"tidal/roll"
@@ -41,8 +40,16 @@ func (tidalCluster) fitOptions(request Request, o roll.Options) (roll.Options, e
 
 func (t tidalCluster) binaries(string) (*roll.Tidal, error) { return t.Tidal, nil }
 
-// checkResume accepts every plan: no other cluster writes to this journal.
-func (tidalCluster) checkResume(uint64, *roll.Plan) error { return nil }
+// checkResume refuses a roll that began on nodes which are too old, because its plan may mean something else today.
+func (tidalCluster) checkResume(id uint64, p *roll.Plan) error {
+	for _, node := range p.Nodes {
+		if api.IsTooOld(node.Version) {
+			err := fmt.Errorf("roll %d began when node %s ran %s, and this release continues only rolls of %s or later", id, node.Node, node.Version, api.OldestRelease())
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end it with `tidal roll abort`, and begin a new roll")
+		}
+	}
+	return nil
+}
 
 func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	var checks []func(p *roll.Plan) roll.Check
@@ -100,15 +107,6 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
 
-	// Warn if the new binary does not support trials. That is known only if the nodes' current
-	// release supports them, because older nodes never set release.Trials for any binary. The plan
-	// has already warned about such nodes.
-	trialsAreExpected := slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Name == checkname.Trial && c.Level == roll.OK })
-	if trialsAreExpected && !release.Trials {
-		why := release.Version + " cannot run on trial, so each node installs it at once"
-		replaceCheck(p, failedTrialCheck(&p.Options, why))
-		t.app.Notef("warning: %s", why)
-	}
 	p.Options.Version = release.Version
 	return blocked(p)
 }

@@ -85,8 +85,6 @@ func trialObstacle(binaries *api.Programs, wanted string, next api.NextStart, ch
 	installedIsForeign := next.Differs && binaries.Running.SHA256 != wanted
 
 	switch {
-	case !binaries.Running.Trials:
-		return "its release cannot run a trial, and installs the new binary at once (if that does not start, rename the file *.previous over it)"
 	case installedIsWanted:
 		return "the new binary is installed already"
 	case checkErr != nil:

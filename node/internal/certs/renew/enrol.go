@@ -155,8 +155,3 @@ func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, re
 	_, _, err = o.call(ctx, endpoint, request{method: http.MethodPost, path: "/v1/certs/enrol", body: body, verify: verify})
 	return err
 }
-
-// StillEnrolled reports whether a node hands out a certificate for a key, given in DER.
-func (h *Holder) StillEnrolled(ctx context.Context, public []byte) bool {
-	return len(offersOf(h.o.askAll(ctx, h.Endpoints(), keyPath(public), func(*answer) bool { return true }))) > 0
-}

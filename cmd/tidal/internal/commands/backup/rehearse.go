@@ -44,7 +44,7 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 		return cmp.Or(registry.spareOwnKey(), errRehearsed)
 	})
 	if !errors.Is(err, errRehearsed) {
-		return saved.restoreError(c, fmt.Errorf("the backup can be read, but its restore into this cluster would fail: %w", err), nil)
+		return saved.restoreError(c, fmt.Errorf("the backup can be read, but its restore into this cluster would fail: %w", err))
 	}
 	a.Notef("%s can be restored; nothing was written", plural.Count(len(saved.sources), "table"))
 	return saved.result

@@ -96,10 +96,6 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if clusterErr != nil && !c.Bool("dry-run") { // a rehearsal lists the tables first
 		return fmt.Errorf("nothing was written: %w", clusterErr)
 	}
-	if clusterErr == nil && !earlier.closesTables {
-		a.Notef("warning: below feature level %d, clients can reach a table before it is complete: "+
-			"stop the applications, or upgrade and run `tidal cluster finalize` first", closedTablesLevel)
-	}
 	saved.target = earlier
 	saved.id = restoreID(c, saved.origin, saved.sources)
 	return a.restore(c, saved, registryRestore{cl: cl, target: target})
@@ -189,7 +185,7 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	restored, granted, err := backup.Restore(c.Context, registry.cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
-		return saved.restoreError(c, fmt.Errorf("restore: %w", err), restored)
+		return saved.restoreError(c, fmt.Errorf("restore: %w", err))
 	}
 	a.Notef("restored %s in %s", plural.Count(len(restored), "table"), took)
 	for i, t := range restored {

@@ -16,14 +16,9 @@ import (
 	"tidal/node/client"
 )
 
-// closedTablesLevel is the feature level from which a cluster closes all tables of a restore, and
-// remembers which restore has filled each.
-const closedTablesLevel = 5
-
 // restoreTarget is the cluster's record of earlier restores.
 type restoreTarget struct {
-	closesTables bool
-	marks        map[string]api.RestoreMark // of the tables that this command may write
+	marks map[string]api.RestoreMark // of the tables that this command may write
 }
 
 func readRestoreTarget(c *cli.Context, cl *client.Client, selected selection) (restoreTarget, error) {
@@ -41,11 +36,6 @@ func readRestoreTarget(c *cli.Context, cl *client.Client, selected selection) (r
 			target.marks[t.Name] = t.Restore
 		}
 	}
-	level, err := cl.Level(c.Context)
-	if err != nil {
-		return target, fmt.Errorf("ask for the feature level: %w", err)
-	}
-	target.closesTables = level.Level >= closedTablesLevel
 	return target, nil
 }
 
@@ -76,29 +66,13 @@ func (t *restoreTarget) earlierPoint(found *archive.Archive, orFinished bool) (p
 	return point, ok
 }
 
-// continuation returns the command that continues a restore, which has completed some tables.
-func (s *savedCluster) continuation(c *cli.Context, complete []backup.Restored) commandLine {
+// continuation returns the command that continues a restore.
+func (s *savedCluster) continuation(c *cli.Context) commandLine {
 	line := commandLineOf(c)
 	if s.archive != nil {
 		line = line.with("to", s.origin)
 	}
-	if s.target.closesTables {
-		return line.with("continue")
-	}
-	// The cluster does not remember the complete tables, to which clients may write from now on.
-	// One table stays selected, because a restore needs one.
-	var names []string
-	for _, t := range complete[:min(len(complete), max(len(s.sources)-1, 0))] {
-		names = append(names, t.Table)
-	}
-	switch {
-	case len(names) == 0:
-		return line
-	case c.IsSet("table"):
-		isComplete := func(name string) bool { return slices.Contains(names, name) }
-		return line.with("table", slices.DeleteFunc(slices.Clone(c.StringSlice("table")), isComplete)...)
-	}
-	return line.with("exclude", slices.Concat(c.StringSlice("exclude"), names)...)
+	return line.with("continue")
 }
 
 // occupiedHint returns the ways past a table that holds other data.
@@ -120,7 +94,7 @@ func (s *savedCluster) occupiedHint(c *cli.Context) string {
 }
 
 // restoreError adds the exit code and the hint to the error of a restore.
-func (s *savedCluster) restoreError(c *cli.Context, err error, complete []backup.Restored) error {
+func (s *savedCluster) restoreError(c *cli.Context, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrOccupied):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), s.occupiedHint(c))
@@ -131,7 +105,7 @@ func (s *savedCluster) restoreError(c *cli.Context, err error, complete []backup
 	case c.Bool("dry-run"), shell.CodeOf(err) == shell.ExitAuth, shell.CodeOf(err) == shell.ExitRefused:
 		return err
 	}
-	hint := "to continue, run `" + s.continuation(c, complete).String() + "`"
+	hint := "to continue, run `" + s.continuation(c).String() + "`"
 	isPipe := func(path string) bool { return namesStream(path, 0) || isStream(path) }
 	if slices.ContainsFunc(slices.Concat(c.Args().Slice(), c.StringSlice("identity")), isPipe) {
 		hint += " with the same input in its pipes"

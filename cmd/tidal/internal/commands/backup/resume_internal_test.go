@@ -4,25 +4,23 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
-
-	"tidal/node/backup"
 )
 
 func TestContinuationQuotesItsValuesAndKeepsTheExcludedTables(t *testing.T) {
 	t.Parallel()
-	saved := &savedCluster{sources: []backup.Source{{Name: "complete"}, {Name: "unfinished"}}}
+	saved := &savedCluster{}
 	var got string
 	restore := &cli.Command{
 		Name:  "restore",
 		Flags: []cli.Flag{&cli.StringSliceFlag{Name: "exclude"}, &cli.StringSliceFlag{Name: "identity"}},
 		Action: func(c *cli.Context) error {
-			got = saved.continuation(c, []backup.Restored{{Table: "complete"}}).String()
+			got = saved.continuation(c).String()
 			return nil
 		},
 	}
 	program := &cli.App{Commands: []*cli.Command{restore}}
 	err := program.Run([]string{"backup", "restore", "--exclude", "cache", "--identity", "my key", "my file"})
-	const want = "tidal backup restore 'my file' --exclude cache --exclude complete --identity 'my key'"
+	const want = "tidal backup restore 'my file' --exclude cache --identity 'my key' --continue"
 	if err != nil || got != want {
 		t.Errorf("got %q and %v, want %q", got, err, want)
 	}
