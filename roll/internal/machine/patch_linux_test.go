@@ -87,7 +87,7 @@ func permitInstall(context.Context) error { return nil }
 
 func awaitCondition(t *testing.T, holds func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Minute) // A cleanup may wait too.
 	defer cancel()
 
 	for !holds() {

@@ -12,8 +12,23 @@ import (
 	"tidal/roll/internal/shelltext"
 )
 
-//go:embed pooler.sh
-var poolerScript string
+// These are the parts of the script for poolers.
+var (
+	//go:embed pooler_console.sh
+	poolerConsoleFunctions string
+	//go:embed pooler_target.sh
+	poolerTargetFunctions string
+	//go:embed pooler_guard.sh
+	poolerGuardFunctions string
+	//go:embed pooler.sh
+	poolerActions string
+)
+
+// LongestCacheWait is the time for which Pooler.Prepare can wait until a pooler has forgotten the addresses of its target.
+const LongestCacheWait = time.Minute
+
+// guardPatience is the time that the guards get to start, and after a hold to find the pool on the new primary.
+const guardPatience = 15 * time.Second
 
 // poolerTimeUnit is the unit of the times that the script reads and prints.
 const poolerTimeUnit = 10 * time.Millisecond
@@ -21,24 +36,40 @@ const poolerTimeUnit = 10 * time.Millisecond
 // HoldState says how far the hold of one process of a pooler is.
 type HoldState string
 
-// A hold is "starting" and "pausing" at first. It can then have these states.
+// A hold is "starting" before it is ready, and "pausing" before it is on. It can also have these states.
 const (
+	// HoldIsReady means that both guards are connected to the console, and wait for the order to pause.
+	HoldIsReady HoldState = "ready"
 	// HoldIsOn means that all transactions have ended, and that new ones wait.
 	HoldIsOn HoldState = "held"
 	// HoldFoundBusy means that a transaction has not ended in time, so that the guard has resumed.
 	HoldFoundBusy HoldState = "busy"
 	// HoldFailed means that somebody else had paused the pooler.
 	HoldFailed HoldState = "failed"
+	// HoldWasUnanswered means that a command of the guard has failed, so that it has resumed or has never paused.
+	HoldWasUnanswered HoldState = "unanswered"
 	// HoldWasCancelled means that the guard has resumed on request, or has never paused.
 	HoldWasCancelled HoldState = "cancelled"
 	// HoldWasRouted means that the guard has resumed because the pooler's target is another primary.
 	HoldWasRouted HoldState = "routed"
-	// HoldWasLifted means that somebody else had resumed the pooler by then. The guard has sent RECONNECT.
+	// HoldWasLifted means that somebody else had resumed the pooler by then. The guard sends RECONNECT.
 	HoldWasLifted HoldState = "lifted"
 	// HoldIsOverdue means that the guard has resumed at the limit. It sends RECONNECT once the target is another primary.
 	HoldIsOverdue HoldState = "overdue"
 	// HoldHasReconnected follows HoldIsOverdue.
 	HoldHasReconnected HoldState = "reconnected"
+)
+
+// PoolVerdict says where the pooler's own connections lead after a hold. Any other value than these means that it is unknown.
+type PoolVerdict string
+
+const (
+	// PoolHasFollowed means that all of them lead to the new primary.
+	PoolHasFollowed PoolVerdict = "followed"
+	// PoolWasRenewed means the same, after the guard has had to replace some.
+	PoolWasRenewed PoolVerdict = "renewed"
+	// PoolIsAstray means that some lead to another server. The guard goes on replacing them.
+	PoolIsAstray PoolVerdict = "astray"
 )
 
 // HoldTerms tell the guards of a pooler what to wait for, and for how long.
@@ -56,21 +87,30 @@ const StartTimeExpression = "extract(epoch from pg_postmaster_start_time())::tex
 
 // PoolerProcess describes one process of a PgBouncer. Each method of Pooler says which fields it fills.
 type PoolerProcess struct {
-	// SystemUser runs the process, and Socket is the path of its Unix socket. Both are always set.
-	SystemUser, Socket string
+	// SystemUser runs the process, Socket is the path of its Unix socket, and PID is its id. These are always set.
+	SystemUser, Socket, PID string
+	// Failure says why a query has failed. What the script would have found out afterwards is unknown.
+	Failure string
 
 	IsPaused bool
 	// IsGuarded is set if a guard is alive that will resume the process.
 	IsGuarded bool
 
 	// These fields have the results of PgBouncer's SHOW commands.
-	Config, Databases, Pools, Servers []Row
+	Config, Databases, Pools, Servers, DNSHosts []Row
+	// OwnTimeouts has a row with the columns kind, name and query_wait_timeout for each database or user that sets one.
+	OwnTimeouts []Row
+	// FileLimit is the number of files that the process may open, or 0 if that is unknown.
+	FileLimit int
 	// Target has a line for each of some logins at the target of the database: a result of StartTimeExpression, the word
 	// "replica", or an error.
 	Target []string
 
 	Hold    HoldState
 	HeldFor time.Duration
+	// WasSignalled is set if the guard has had to resume by a signal, to which PgBouncer gives no answer.
+	WasSignalled bool
+	Pool         PoolVerdict
 }
 
 // Row is a row of a table, by the names of its columns.
@@ -80,6 +120,11 @@ type Row map[string]string
 func (p *PoolerProcess) ResumeCommand() []string {
 	folder, port, _ := strings.Cut(p.Socket, "/.s.PGSQL.")
 	return []string{"sudo", "-u", p.SystemUser, "psql", "-h", folder, "-p", port, "-U", "pgbouncer", "pgbouncer", "-c", "RESUME"}
+}
+
+// SignalCommand is like ResumeCommand, for a process whose console does not answer. It is harmless if that is not paused.
+func (p *PoolerProcess) SignalCommand() []string {
+	return []string{"sudo", "kill", "-USR2", p.PID}
 }
 
 // Pooler is the PgBouncer that listens on one port of a machine.
@@ -93,37 +138,48 @@ func (m Machine) Pooler(port string) Pooler { return Pooler{machine: m, port: po
 
 // State fills IsPaused and IsGuarded.
 func (p Pooler) State(ctx context.Context) ([]PoolerProcess, error) {
-	return p.run(ctx, "state", HoldTerms{})
+	return p.run(ctx, "state", HoldTerms{}, 0)
 }
 
-// Look is like State, and also fills the tables and Target.
+// Look is like State, and also fills the tables, FileLimit and Target.
 func (p Pooler) Look(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
-	return p.run(ctx, "look", terms)
+	return p.run(ctx, "look", terms, 0)
 }
 
-// Hold starts the guards, and waits until they have paused the pooler or have given up. It fills Hold, and for
+// Prepare starts the guards, and waits until they are ready or have given up. It fills Hold, and holds no client. If the
+// target is a name, the guards lower dns_max_ttl until they end, and are ready once the cached addresses have expired.
+func (p Pooler) Prepare(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
+	return p.run(ctx, "prepare", terms, LongestCacheWait+guardPatience)
+}
+
+// Hold follows Prepare, and waits until the guards have paused the pooler or have given up. It fills Hold, and for
 // HoldFoundBusy also Servers. After an error, the pooler may be paused until the limit.
 func (p Pooler) Hold(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
-	return p.run(ctx, "hold", terms)
+	return p.run(ctx, "hold", terms, terms.Limit/2)
 }
 
-// AwaitEnd waits until the guards have resumed the pooler, and replaces them if they were killed. It fills Hold and
-// HeldFor.
+// AwaitEnd waits until the guards have resumed the pooler and have found its pool on the new primary. It replaces them if
+// they were killed. It fills Hold, HeldFor, WasSignalled and Pool.
 func (p Pooler) AwaitEnd(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
-	return p.run(ctx, "await", terms)
+	return p.run(ctx, "await", terms, terms.Limit+guardPatience)
 }
 
 // Cancel is like AwaitEnd, and first tells the guards to resume at once.
 func (p Pooler) Cancel(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
-	return p.run(ctx, "cancel", terms)
+	return p.run(ctx, "cancel", terms, terms.Limit+guardPatience)
 }
 
-func (p Pooler) run(ctx context.Context, action string, terms HoldTerms) ([]PoolerProcess, error) {
+// run lets the script wait for the guards for the time patience.
+func (p Pooler) run(ctx context.Context, action string, terms HoldTerms, patience time.Duration) ([]PoolerProcess, error) {
 	inUnits := func(length time.Duration) string { return strconv.FormatInt(int64(length/poolerTimeUnit), 10) }
 
 	// The script gets its own text, which it passes on to the guards.
-	arguments := []string{poolerScript, action, p.port, terms.Database, terms.User, terms.FormerPrimary, inUnits(terms.DrainLimit), inUnits(terms.Limit)}
-	_, output, err := p.machine.askScriptWithin(ctx, quickScriptLimit+terms.Limit, `eval "$1"`, arguments...)
+	script := poolerConsoleFunctions + poolerTargetFunctions + poolerGuardFunctions + poolerActions
+	arguments := []string{
+		script, action, p.port, terms.Database, terms.User, terms.FormerPrimary,
+		inUnits(terms.DrainLimit), inUnits(terms.Limit), inUnits(patience),
+	}
+	_, output, err := p.machine.askScriptWithin(ctx, quickScriptLimit+max(terms.Limit, patience), `eval "$1"`, arguments...)
 	if err != nil {
 		return nil, err
 	}
@@ -144,8 +200,8 @@ func parsePoolerProcesses(output string) []PoolerProcess {
 		name := lines[0]
 		lines = slices.DeleteFunc(lines[1:], func(line string) bool { return line == "" })
 
-		if name == "process" && len(lines) == 2 {
-			processes = append(processes, PoolerProcess{SystemUser: lines[0], Socket: lines[1]})
+		if name == "process" && len(lines) == 3 {
+			processes = append(processes, PoolerProcess{SystemUser: lines[0], Socket: lines[1], PID: lines[2]})
 		} else if len(processes) > 0 && len(lines) > 0 {
 			processes[len(processes)-1].readSection(name, lines)
 		}
@@ -165,8 +221,20 @@ func (p *PoolerProcess) readSection(name string, lines []string) {
 		p.Databases = parseTable(lines)
 	case "pools":
 		p.Pools = parseTable(lines)
-	case "servers", "detail":
+	case "servers":
 		p.Servers = parseTable(lines)
+	case "dns_hosts":
+		p.DNSHosts = parseTable(lines)
+	case "own_timeouts":
+		p.OwnTimeouts = parseTable(lines)
+	case "file_limit":
+		p.FileLimit, _ = strconv.Atoi(lines[0]) // 0 stands for an unknown limit.
+	case "failure":
+		p.Failure = strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
+	case "signalled":
+		p.WasSignalled = true
+	case "pool":
+		p.Pool = PoolVerdict(lines[0])
 	case "target":
 		p.Target = lines
 	case "state":

@@ -9,6 +9,7 @@ import (
 const outputForTwoProcesses = `== process
 postgres
 /run/one/.s.PGSQL.6432
+71
 == paused
 yes
 == guarded
@@ -18,16 +19,17 @@ app		5000
 == process
 pgbouncer
 /run/two/.s.PGSQL.6432
+72
 == state
 routed
 == duration
 215
-== detail`
+== failure`
 
 func TestAnswerOfAPoolerIsReadForEachProcess(t *testing.T) {
 	want := []PoolerProcess{
-		{SystemUser: "postgres", Socket: "/run/one/.s.PGSQL.6432", IsPaused: true, Databases: []Row{{"name": "app", "host": "", "port": "5000"}}},
-		{SystemUser: "pgbouncer", Socket: "/run/two/.s.PGSQL.6432", Hold: HoldWasRouted, HeldFor: 2150 * time.Millisecond},
+		{SystemUser: "postgres", Socket: "/run/one/.s.PGSQL.6432", PID: "71", IsPaused: true, Databases: []Row{{"name": "app", "host": "", "port": "5000"}}},
+		{SystemUser: "pgbouncer", Socket: "/run/two/.s.PGSQL.6432", PID: "72", Hold: HoldWasRouted, HeldFor: 2150 * time.Millisecond},
 	}
 	if got := parsePoolerProcesses(outputForTwoProcesses); !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)

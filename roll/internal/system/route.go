@@ -44,6 +44,7 @@ type PausedPooler struct {
 type Pooler interface {
 	State(ctx context.Context) ([]machine.PoolerProcess, error)
 	Look(ctx context.Context, terms machine.HoldTerms) ([]machine.PoolerProcess, error)
+	Prepare(ctx context.Context, terms machine.HoldTerms) ([]machine.PoolerProcess, error)
 	Hold(ctx context.Context, terms machine.HoldTerms) ([]machine.PoolerProcess, error)
 	AwaitEnd(ctx context.Context, terms machine.HoldTerms) ([]machine.PoolerProcess, error)
 	Cancel(ctx context.Context, terms machine.HoldTerms) ([]machine.PoolerProcess, error)

@@ -37,7 +37,9 @@ type heldSwitchover struct {
 
 	planned switchover
 	terms   machine.HoldTerms
-	// isHolding is set while guards may be running.
+	// hasGuards is set while guards may be running.
+	hasGuards bool
+	// isHolding is set once the journal says that they may have paused the poolers.
 	isHolding bool
 	// wasConfirmed is set once all poolers have held their clients.
 	wasConfirmed bool
@@ -96,15 +98,10 @@ func (h *heldSwitchover) writeCheckpoint(ctx context.Context) {
 }
 
 func (h *heldSwitchover) holdAndSwitch(ctx context.Context) error {
-	if err := h.awaitShortTransactions(ctx); err != nil {
-		return err
-	}
-	if err := h.confirmSwitchover(ctx, h.planned); err != nil {
-		return err
-	}
-
-	if err := h.beginHold(ctx); err != nil {
-		return cmp.Or(h.endHold(ctx, system.Pooler.Cancel), err)
+	for _, step := range []func(context.Context) error{h.prepareGuards, h.awaitShortTransactions, h.confirmRules, h.beginHold} {
+		if err := step(ctx); err != nil {
+			return cmp.Or(h.endHold(ctx, system.Pooler.Cancel), err)
+		}
 	}
 	h.wasConfirmed = true
 
@@ -116,6 +113,32 @@ func (h *heldSwitchover) holdAndSwitch(ctx context.Context) error {
 		return cmp.Or(h.endHold(ctx, system.Pooler.Cancel), err)
 	}
 	return err
+}
+
+// prepareGuards does all that can be done before any client waits.
+func (h *heldSwitchover) prepareGuards(ctx context.Context) error {
+	h.hasGuards = true
+	answers := h.askPoolers(func(pooler system.Pooler) ([]machine.PoolerProcess, error) { return pooler.Prepare(ctx, h.terms) })
+
+	for _, answer := range answers {
+		if answer.err != nil {
+			return fmt.Errorf("the guards of the pooler %s have not started: %w", answer.address, answer.err)
+		}
+		for i := range answer.processes {
+			if process := &answer.processes[i]; process.Hold != machine.HoldIsReady {
+				return fmt.Errorf("the guards of the pooler %s are not ready: %s", answer.address, describeGuard(process))
+			}
+		}
+	}
+	return nil
+}
+
+func describeGuard(process *machine.PoolerProcess) string {
+	return cmp.Or(process.Failure, fmt.Sprintf("the state of the hold is %q", process.Hold))
+}
+
+func (h *heldSwitchover) confirmRules(ctx context.Context) error {
+	return h.confirmSwitchover(ctx, h.planned)
 }
 
 // oldestTransactionQuery describes the oldest transaction of a client, if it has run for a number of seconds. It leaves
@@ -181,7 +204,7 @@ func (h *heldSwitchover) checkHolds(answer poolerAnswer, process *machine.Pooler
 		reason := fmt.Sprintf("a transaction through the pooler %s has not ended within %s", answer.address, h.terms.DrainLimit)
 		return system.Refuse(reason+describeBusyServer(process.Servers), longTransactionHint)
 	}
-	return fmt.Errorf("the guard of the pooler %s has not paused it, and its state is %q", answer.address, process.Hold)
+	return fmt.Errorf("the guard of the pooler %s does not hold its clients: %s", answer.address, describeGuard(process))
 }
 
 // describeBusyServer names a connection that a pooler could not close, after a colon. It returns "" if there is none.
@@ -190,13 +213,7 @@ func describeBusyServer(servers []machine.Row) string {
 	if at < 0 {
 		return ""
 	}
-
-	server := servers[at]
-	description := fmt.Sprintf(": process %s of user %s in database %s", server["remote_pid"], server["user"], server["database"])
-	if name := server["application_name"]; name != "" {
-		description += " (" + name + ")"
-	}
-	return description
+	return ": " + describeServer(servers[at])
 }
 
 // endOfHold is one of the methods AwaitEnd and Cancel of a pooler.
@@ -204,14 +221,19 @@ type endOfHold func(system.Pooler, context.Context, machine.HoldTerms) ([]machin
 
 // endHold waits until the poolers serve again, and tells the operator how long their clients were held.
 func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
-	if !h.isHolding {
+	if !h.hasGuards {
 		return nil
 	}
-	h.isHolding = false
+	h.hasGuards = false
 
 	// Even a handover that has run out of time must leave no pooler paused.
 	ctx = context.WithoutCancel(ctx)
 	answers := h.askPoolers(func(pooler system.Pooler) ([]machine.PoolerProcess, error) { return end(pooler, ctx, h.terms) })
+
+	// Guards that have had no order to pause end by themselves, even if this request has not reached them.
+	if !h.isHolding {
+		return nil
+	}
 
 	haveAllResumed := true
 	for _, answer := range answers {
@@ -227,19 +249,56 @@ func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 	if len(troubles) > 0 {
 		return &system.GivenUpError{Reason: strings.Join(troubles, "; ")}
 	}
-	return h.recipe.Watcher().RecordHold(ctx, h.planned.leader.id, false)
+
+	if err := h.recipe.Watcher().RecordHold(ctx, h.planned.leader.id, false); err != nil {
+		return err
+	}
+	return checkPoolsHaveFollowed(answers)
+}
+
+const strayPoolHint = "make sure that the pooler's target leads to the new primary from the pooler's machine. " +
+	"Its guard sends RECONNECT as needed for five minutes, and later you must do so. Then run `tidal roll resume`"
+
+// checkPoolsHaveFollowed requires that each pooler which has resumed for the new primary is connected only to that.
+func checkPoolsHaveFollowed(answers []poolerAnswer) error {
+	for _, answer := range answers {
+		for i := range answer.processes {
+			process := &answer.processes[i]
+			wasMeantToFollow := process.Hold == machine.HoldWasRouted || process.Hold == machine.HoldWasLifted
+			if !wasMeantToFollow || process.Pool == machine.PoolHasFollowed || process.Pool == machine.PoolWasRenewed {
+				continue
+			}
+
+			reason := fmt.Sprintf("it is unknown whether the connections of the pooler %s lead to the new primary", answer.address)
+			if process.Pool == machine.PoolIsAstray {
+				reason = fmt.Sprintf("the pooler %s still connects to another server than the new primary, so writes fail", answer.address)
+			}
+			return &system.GivenUpError{Reason: reason, Hint: strayPoolHint}
+		}
+	}
+	return nil
 }
 
 // reportEnd tells the operator how the hold of one pooler has ended, and reports whether that pooler has resumed.
 func (h *heldSwitchover) reportEnd(answer poolerAnswer) bool {
 	var longest time.Duration
 	hasReachedLimit := false
+	isConfirmed := answer.err == nil
 	for i := range answer.processes {
 		process := &answer.processes[i]
 		longest = max(longest, process.HeldFor)
 
+		if process.Pool == machine.PoolWasRenewed {
+			h.say("warning: the pooler %s has connected to another server than the new primary, so queries may have failed. "+
+				"Its guard has replaced those connections", answer.address)
+		}
+		if process.WasSignalled {
+			h.say("warning: the console of the pooler %s has not taken RESUME, so its guard has sent the signal SIGUSR2", answer.address)
+			isConfirmed = false
+		}
+
 		switch process.Hold {
-		case machine.HoldWasRouted, machine.HoldWasCancelled, machine.HoldFoundBusy:
+		case machine.HoldWasRouted, machine.HoldWasCancelled, machine.HoldFoundBusy, machine.HoldWasUnanswered:
 		case machine.HoldIsOverdue, machine.HoldHasReconnected:
 			hasReachedLimit = true
 		case machine.HoldWasLifted, "": // No guard knows a process that has started since the hold began.
@@ -257,7 +316,7 @@ func (h *heldSwitchover) reportEnd(answer poolerAnswer) bool {
 	case longest > 0:
 		h.say("the pooler %s has held its clients for %.1f s", answer.address, longest.Seconds())
 	}
-	return answer.err == nil
+	return isConfirmed
 }
 
 // warnOfLostHold is for a process of PgBouncer that has not stayed paused until its guard resumed it.

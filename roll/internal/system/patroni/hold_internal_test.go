@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -30,7 +32,9 @@ type holdScene struct {
 
 	// second is the second pooler. The first one always works, and its steps are not noted.
 	second              machine.PoolerProcess
+	failureOfState      string
 	holdFailure         error
+	afterPrepare        machine.HoldState
 	afterHold, afterEnd machine.HoldState
 	switchoverCode      int
 	longTransaction     string
@@ -47,10 +51,16 @@ func workingPooler() machine.PoolerProcess {
 	return machine.PoolerProcess{
 		SystemUser: "postgres",
 		Socket:     "/run/postgresql/.s.PGSQL.6432",
-		Config:     []machine.Row{{"key": "pool_mode", "value": "transaction"}, {"key": "max_client_conn", "value": "100"}},
-		Databases:  []machine.Row{{"name": "app", "host": "127.0.0.1", "port": "5000"}, {"name": "pgbouncer"}},
-		Servers:    []machine.Row{{"state": "active", "remote_pid": "41", "user": "app", "database": "app"}},
-		Target:     []string{startOfLeader, startOfLeader},
+		PID:        "71",
+		FileLimit:  1024,
+		Pool:       machine.PoolHasFollowed,
+		Config: []machine.Row{
+			{"key": "pool_mode", "value": "transaction"}, {"key": "max_client_conn", "value": "100"}, {"key": "dns_max_ttl", "value": "15"},
+			{"key": "query_wait_timeout", "value": "120"}, {"key": "query_timeout", "value": "0"}, {"key": "client_login_timeout", "value": "60"},
+		},
+		Databases: []machine.Row{{"name": "app", "host": "127.0.0.1", "port": "5000"}, {"name": "pgbouncer"}},
+		Servers:   []machine.Row{{"state": "active", "remote_pid": "41", "user": "app", "database": "app"}},
+		Target:    []string{startOfLeader, startOfLeader},
 	}
 }
 
@@ -60,6 +70,7 @@ func newHoldScene(t *testing.T) (*holdScene, *cluster) {
 	scene := &holdScene{
 		recordedQueries: recorded.queries.(recordedQueries),
 		second:          workingPooler(),
+		afterPrepare:    machine.HoldIsReady,
 		afterHold:       machine.HoldIsOn,
 		afterEnd:        machine.HoldWasRouted,
 		switchoverCode:  http.StatusOK,
@@ -157,7 +168,14 @@ func (p scenePooler) answer(step string, ofFirst, ofSecond machine.HoldState) []
 func (p scenePooler) State(context.Context) ([]machine.PoolerProcess, error) {
 	processes := p.answer("", "", "")
 	processes[0].IsPaused = p.isSecond && p.afterEnd == machine.HoldIsOn
+	if p.isSecond {
+		processes[0].Failure = p.failureOfState
+	}
 	return processes, nil
+}
+
+func (p scenePooler) Prepare(context.Context, machine.HoldTerms) ([]machine.PoolerProcess, error) {
+	return p.answer("prepare", machine.HoldIsReady, p.afterPrepare), nil
 }
 
 func (p scenePooler) Look(context.Context, machine.HoldTerms) ([]machine.PoolerProcess, error) {
@@ -186,7 +204,7 @@ func (p scenePooler) Cancel(context.Context, machine.HoldTerms) ([]machine.Poole
 
 func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 	const (
-		held      = "checkpoint, before b, journal true, hold, "
+		held      = "checkpoint, before b, prepare, journal true, hold, "
 		completed = held + "switchover, after true, await, journal false, "
 		cancelled = held + "cancel, journal false, after false, "
 	)
@@ -196,7 +214,10 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 	}{
 		"all is well": {func(*holdScene) {}, completed, "the pooler two:6432 has held its clients for 2.5 s"},
 		"the limit comes first": {
-			func(s *holdScene) { s.afterEnd = machine.HoldIsOverdue },
+			func(s *holdScene) {
+				s.afterEnd = machine.HoldIsOverdue
+				s.second.Pool = ""
+			},
 			completed, "two:6432 has resumed at the limit of 20s",
 		},
 		"a pooler restarts": {func(s *holdScene) { s.afterEnd = "" }, completed, "two:6432 was resumed or restarted during the hold"},
@@ -209,9 +230,39 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 			held + "switchover, after true, await, ",
 			"given up: the pooler two:6432 is paused, so its clients wait; `ssh two sudo -u postgres psql -h /run/postgresql -p 6432 -U pgbouncer pgbouncer -c RESUME`",
 		},
+		"the guards are not ready": {
+			func(s *holdScene) { s.afterPrepare = machine.HoldWasUnanswered },
+			strings.Repeat("checkpoint, before b, prepare, cancel, after false, ", 3), "the guards of the pooler two:6432 are not ready",
+		},
+		"a query of the guard fails": {
+			func(s *holdScene) { s.afterHold = machine.HoldWasUnanswered },
+			strings.Repeat(cancelled, 3), "the guard of the pooler two:6432 does not hold its clients",
+		},
+		"a signal has worked": {func(s *holdScene) { s.second.WasSignalled = true }, completed, "its guard has sent the signal SIGUSR2"},
+		"a signal is not confirmed": {
+			func(s *holdScene) {
+				s.second.WasSignalled = true
+				s.failureOfState = "timeout expired"
+			},
+			held + "switchover, after true, await, ",
+			"given up: it is unknown whether the pooler two:6432 holds its clients: timeout expired; if it does, `ssh two sudo kill -USR2 71` frees them",
+		},
+		"the pool was renewed": {func(s *holdScene) { s.second.Pool = machine.PoolWasRenewed }, completed, "Its guard has replaced those connections"},
+		"the pool is astray": {
+			func(s *holdScene) { s.second.Pool = machine.PoolIsAstray },
+			completed, "given up: the pooler two:6432 still connects to another server",
+		},
+		"the pool is unknown": {func(s *holdScene) { s.second.Pool = "" }, completed, "given up: it is unknown whether the connections of the pooler two:6432"},
+		"the pool is astray after somebody has resumed": {
+			func(s *holdScene) {
+				s.afterEnd = machine.HoldWasLifted
+				s.second.Pool = machine.PoolIsAstray
+			},
+			completed, "given up: the pooler two:6432 still connects to another server",
+		},
 		"a transaction is too long already": {
 			func(s *holdScene) { s.longTransaction = "process 7" },
-			strings.Repeat("checkpoint, before b, after false, ", 3), "after 3 attempts: a transaction is too long for the hold: process 7",
+			strings.Repeat("checkpoint, before b, prepare, cancel, after false, ", 3), "after 3 attempts: a transaction is too long for the hold: process 7",
 		},
 		"a transaction does not end": {
 			func(s *holdScene) { s.afterHold = machine.HoldFoundBusy },
@@ -247,7 +298,7 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 				if steps := strings.Join(scene.steps, ", "); steps != strings.TrimSuffix(c.steps, ", ") {
 					t.Errorf("the steps are\n%s, want\n%s", steps, c.steps)
 				}
-				if !strings.Contains(outcome, c.outcome) {
+				if !strings.Contains(outcome, c.outcome) || (c.steps == completed && (err != nil) != strings.HasPrefix(c.outcome, "given up")) {
 					t.Errorf("the outcome is %q, want %q", outcome, c.outcome)
 				}
 			})
@@ -260,7 +311,7 @@ func TestHandoverThatHasRunOutOfTimeStillAwaitsTheEndOfTheHold(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	held := &heldSwitchover{cluster: recorded, planned: switchover{leader: &node{id: "a"}}, isHolding: true}
+	held := &heldSwitchover{cluster: recorded, planned: switchover{leader: &node{id: "a"}}, hasGuards: true, isHolding: true}
 	err := held.endHold(ctx, system.Pooler.AwaitEnd)
 	if steps := strings.Join(scene.steps, ", "); err != nil || steps != "await, journal false" {
 		t.Errorf("the steps are %s: %v", steps, err)
@@ -292,7 +343,7 @@ func TestRulesAreAppliedAgainAfterASlowHook(t *testing.T) {
 			scene.duringHook = func() { scene.recordedQueries = damaged.queries.(recordedQueries) }
 			_ = recorded.HandOver(t.Context(), "a", []string{"b", "c"})
 
-			if steps := strings.Join(scene.steps, ", "); !strings.Contains(steps, "before b, after false") {
+			if steps := strings.Join(scene.steps, ", "); !regexp.MustCompile("before b, (prepare, cancel, )?after false").MatchString(steps) {
 				t.Errorf("b has stopped streaming during the hook, and the steps are %s", steps)
 			}
 		})
@@ -314,6 +365,27 @@ func TestPlanRefusesAHoldThatCannotWork(t *testing.T) {
 	target := func(answers ...string) func(*holdScene) {
 		return func(s *holdScene) { s.second.Target = answers }
 	}
+	replication := func(kind string) func(*holdScene) {
+		return func(s *holdScene) { s.second.Servers[0]["replication"] = kind }
+	}
+	ownTimeout := func(seconds string) func(*holdScene) {
+		return func(s *holdScene) {
+			s.second.OwnTimeouts = []machine.Row{{"kind": "user", "name": "batch", "query_wait_timeout": seconds}}
+		}
+	}
+	cache := func(name, remaining, limit string) func(*holdScene) {
+		return func(s *holdScene) {
+			database("host", "primary.example")(s)
+			set("dns_max_ttl", limit)(s)
+			s.second.DNSHosts = []machine.Row{{"hostname": name, "ttl": remaining}}
+		}
+	}
+	clientsAndPools := func(clients string, pools int) func(*holdScene) {
+		return func(s *holdScene) {
+			set("max_client_conn", clients)(s)
+			s.second.Pools = slices.Repeat([]machine.Row{{"sv_active": "0"}}, pools)
+		}
+	}
 
 	for i, c := range []struct {
 		change func(*holdScene)
@@ -322,7 +394,30 @@ func TestPlanRefusesAHoldThatCannotWork(t *testing.T) {
 		{set("query_wait_timeout", "120"), "yes"},
 		{set("query_timeout", "0"), "yes"},
 		{pool(machine.Row{"database": "idle", "pool_mode": "session", "sv_active": "0"}), "yes"},
+		{set("pool_mode", "statement"), "yes"},
+		{replication("none"), "yes"},
+		{ownTimeout("0"), "yes"},
+		{ownTimeout("21"), "yes"},
+		{cache("primary.example", "60", "60"), "yes"},
+		{cache("other.example", "600", "600"), "yes"},
+		{clientsAndPools("1000", 8), "yes"},
 
+		{func(s *holdScene) { s.second.Failure = "SHOW config has failed" }, `\?: the pooler two:6432 does not answer: SHOW config has failed`},
+		{func(s *holdScene) { s.second.FileLimit = 0 }, `\?: .*how many files.*`},
+		{func(s *holdScene) { s.second.Config = nil }, `\?: .*"" for its setting query_wait_timeout.*`},
+		{set("max_client_conn", "many"), `\?: .*"many" for its setting max_client_conn.*`},
+		{set("dns_max_ttl", "1min"), `\?: .*"1min" for its setting dns_max_ttl.*`},
+		{set("pool_mode", "adaptive"), `\?: .*pool_mode "adaptive" for the database app.*`},
+		{pool(machine.Row{"database": "reports", "pool_mode": "adaptive", "sv_active": "1"}), `\?: .*"adaptive" for the database reports.*`},
+		{replication("hybrid"), `\?: .*the replication "hybrid".*`},
+
+		{replication("logical"), "no: .*passes on logical replication.*process 41 of user app.*"},
+		{replication("physical"), "no: .*passes on physical replication.*"},
+		{ownTimeout("20"), "no: .*query_wait_timeout of 20s for the user batch.*"},
+		{cache("primary.example", "0", "61"), "no: .*keeps the address of primary.example for 1m1s.*"},
+		{cache("primary.example", "90", "15"), "no: .*keeps the address of primary.example for 1m30s.*"},
+		{clientsAndPools("5000", 1), "no: .*max_client_conn of 5000, but may open only 1024 files.*"},
+		{clientsAndPools("1000", 9), "no: .*max_client_conn of 1000, but may open only 1024 files.*"},
 		{set("pool_mode", "session"), "no: .*session pooling for the database app.*"},
 		{database("pool_mode", "session"), "no: .*session pooling for the database app.*"},
 		{pool(machine.Row{"database": "reports", "pool_mode": "session", "sv_active": "1"}), "no: .*session pooling for the database reports.*"},

@@ -71,7 +71,7 @@ func (c *cluster) judgePoolers(ctx context.Context, terms machine.HoldTerms) ([]
 
 		for i := range answer.processes {
 			p := pooler{answer.address, &answer.processes[i], terms}
-			if err := cmp.Or(p.checkServes(), p.checkPoolModes(), p.checkTimeouts(), p.checkTarget(c.recipe.Nodes[0].Values["pg_port"])); err != nil {
+			if err := p.check(c.recipe.Nodes[0].Values["pg_port"]); err != nil {
 				return nil, err
 			}
 		}
@@ -114,6 +114,31 @@ func number(text string) float64 {
 	return value
 }
 
+// check returns the first reason why the process cannot hold its clients.
+func (p pooler) check(postgresPort string) error {
+	return cmp.Or(
+		p.checkAnswered(), p.checkServes(), p.checkPoolModes(), p.checkNoReplication(),
+		p.checkTimeouts(), p.checkTarget(postgresPort), p.checkCache(), p.checkFileLimit(),
+	)
+}
+
+// checkAnswered requires everything on which the other rules rely, so that they take no missing value for a harmless one.
+func (p pooler) checkAnswered() error {
+	if p.process.Failure != "" {
+		return system.Unknownf("the pooler %s does not answer: %s", p.address, p.process.Failure)
+	}
+	if p.process.FileLimit <= 0 {
+		return system.Unknownf("the machine of the pooler %s does not tell how many files that may open", p.address)
+	}
+
+	for _, key := range append(timeoutsOfWaitingClients(), "max_client_conn", "dns_max_ttl") {
+		if _, err := strconv.ParseFloat(p.setting(key), 64); err != nil {
+			return system.Unknownf("the pooler %s shows %q for its setting %s, which is no number", p.address, p.setting(key), key)
+		}
+	}
+	return nil
+}
+
 func (p pooler) checkServes() error {
 	if p.process.IsPaused {
 		return system.Refuse(fmt.Sprintf("the pooler %s is paused already", p.address), adviceForPausedPooler(p.address, p.process))
@@ -132,33 +157,116 @@ func (p pooler) checkPoolModes() error {
 			"if the applications allow it, set pool_mode = transaction, also for that database and its users"+withoutHoldHint)
 	}
 
+	checkMode := func(database, mode string) error {
+		switch mode {
+		case "transaction", "statement":
+			return nil
+		case "session":
+			return refuse(database)
+		}
+		return system.Unknownf("the pooler %s has the pool_mode %q for the database %s, which tidal does not know", p.address, mode, database)
+	}
+
 	modeOfApplications := cmp.Or(p.database()["pool_mode"], p.setting("pool_mode"))
 	for _, pool := range p.process.Pools {
 		// A user can have a mode of its own.
 		if pool["database"] == p.terms.Database && pool["user"] == p.terms.User {
 			modeOfApplications = pool["pool_mode"]
 		}
-		if pool["pool_mode"] == "session" && pool["database"] != consoleDatabase && number(pool["sv_active"]) > 0 {
-			return refuse(pool["database"])
+		if pool["database"] == consoleDatabase || pool["sv_active"] == "0" {
+			continue
+		}
+		if err := checkMode(pool["database"], pool["pool_mode"]); err != nil {
+			return err
 		}
 	}
+	return checkMode(p.terms.Database, modeOfApplications)
+}
 
-	if modeOfApplications == "session" {
-		return refuse(p.terms.Database)
+// checkNoReplication refuses connections for replication, which PgBouncer passes on since 1.23. They keep their server in
+// every mode.
+func (p pooler) checkNoReplication() error {
+	for _, server := range p.process.Servers {
+		switch kind := server["replication"]; kind {
+		case "", "none":
+		case "logical", "physical":
+			return system.Refuse(fmt.Sprintf("the pooler %s passes on %s replication, which never ends, so it cannot hold its clients: %s",
+				p.address, kind, describeServer(server)), "let that consumer connect past the pooler"+withoutHoldHint)
+		default:
+			return system.Unknownf("the pooler %s has a connection with the replication %q, which tidal does not know", p.address, kind)
+		}
 	}
 	return nil
 }
 
+func describeServer(server machine.Row) string {
+	description := fmt.Sprintf("process %s of user %s in database %s", server["remote_pid"], server["user"], server["database"])
+	if name := server["application_name"]; name != "" {
+		description += " (" + name + ")"
+	}
+	return description
+}
+
+func timeoutsOfWaitingClients() []string {
+	return []string{"query_wait_timeout", "query_timeout", "client_login_timeout"}
+}
+
+func seconds(text string) time.Duration { return time.Duration(number(text) * float64(time.Second)) }
+
 // checkTimeouts refuses the settings with which PgBouncer drops a client that waits.
 func (p pooler) checkTimeouts() error {
-	for _, key := range []string{"query_wait_timeout", "query_timeout", "client_login_timeout"} {
-		timeout := time.Duration(number(p.setting(key)) * float64(time.Second))
-		if timeout > 0 && timeout <= p.terms.Limit {
-			return system.Refuse(fmt.Sprintf("the pooler %s has a %s of %s, so it would drop clients during a hold of up to %s", p.address, key, timeout, p.terms.Limit),
-				"raise that setting, or lower the value "+valueHoldLimit)
+	check := func(key, value, owner string) error {
+		timeout := seconds(value)
+		if timeout <= 0 || timeout > p.terms.Limit {
+			return nil
+		}
+		return system.Refuse(fmt.Sprintf("the pooler %s has a %s of %s%s, so it would drop clients during a hold of up to %s",
+			p.address, key, timeout, owner, p.terms.Limit), "raise that setting, or lower the value "+valueHoldLimit)
+	}
+
+	for _, key := range timeoutsOfWaitingClients() {
+		if err := check(key, p.setting(key), ""); err != nil {
+			return err
+		}
+	}
+	for _, own := range p.process.OwnTimeouts {
+		if err := check("query_wait_timeout", own["query_wait_timeout"], " for the "+own["kind"]+" "+own["name"]); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// checkCache requires that the addresses which the pooler has cached for its target expire while the guards wait for that.
+func (p pooler) checkCache() error {
+	for _, cached := range p.process.DNSHosts {
+		lifetime := max(seconds(cached["ttl"]), seconds(p.setting("dns_max_ttl")))
+		if cached["hostname"] == p.database()["host"] && lifetime > machine.LongestCacheWait {
+			return system.Refuse(fmt.Sprintf("the pooler %s keeps the address of %s for %s, so it might not follow the primary", p.address, cached["hostname"], lifetime),
+				fmt.Sprintf("lower dns_max_ttl to %.0f or less, and wait until SHOW DNS_HOSTS has no higher ttl", machine.LongestCacheWait.Seconds()))
+		}
+	}
+	return nil
+}
+
+// checkFileLimit requires that the clients which pile up during a hold leave each pool a file for a connection to the
+// server. Otherwise even a resumed pooler serves nobody.
+func (p pooler) checkFileLimit() error {
+	// These are for the log, the listeners, the event loop, the resolver and the guards.
+	const filesOfProcess = 16
+
+	capacity := int(number(p.setting("max_client_conn")))
+	needed := capacity + len(p.process.Pools) + filesOfProcess
+	if needed <= p.process.FileLimit {
+		return nil
+	}
+
+	// The advice leaves room for full pools too.
+	advised := strconv.Itoa(2 * needed)
+	raise := commandOn(p.address, []string{"sudo", "prlimit", "--pid", p.process.PID, "--nofile=" + advised})
+	return system.Refuse(fmt.Sprintf("the pooler %s has a max_client_conn of %d, but may open only %d files, which a hold could use up",
+		p.address, capacity, p.process.FileLimit),
+		"lower max_client_conn, or raise the limit without a restart by `"+raise+"`, and set LimitNOFILE="+advised+" in its unit")
 }
 
 // checkTarget requires that the pooler's connections lead to the leader now, and can lead to its successor later.
@@ -276,9 +384,14 @@ func (c *cluster) PausedPoolers(ctx context.Context) []system.PausedPooler {
 		}
 
 		for i := range answer.processes {
-			if process := &answer.processes[i]; process.IsPaused {
+			switch process := &answer.processes[i]; {
+			case process.IsPaused:
 				text := fmt.Sprintf("the pooler %s is paused, so its clients wait; %s", answer.address, adviceForPausedPooler(answer.address, process))
 				paused = append(paused, system.PausedPooler{Text: text, IsOutage: !process.IsGuarded})
+			case process.Failure != "":
+				text := fmt.Sprintf("it is unknown whether the pooler %s holds its clients: %s; if it does, `%s` frees them",
+					answer.address, process.Failure, commandOn(answer.address, process.SignalCommand()))
+				paused = append(paused, system.PausedPooler{Text: text})
 			}
 		}
 	}
@@ -286,14 +399,19 @@ func (c *cluster) PausedPoolers(ctx context.Context) []system.PausedPooler {
 }
 
 func adviceForPausedPooler(address systems.Address, process *machine.PoolerProcess) string {
+	command := commandOn(address, process.ResumeCommand())
+	if process.IsGuarded {
+		return "a hold is running and ends by itself, and otherwise `" + command + "` frees them"
+	}
+	return "`" + command + "` frees its clients"
+}
+
+// commandOn returns the line with which the operator runs a command on the machine of a pooler.
+func commandOn(address systems.Address, words []string) string {
 	// ssh joins its arguments, and the remote shell parses them again.
 	command := []string{"ssh", address.Host}
-	for _, word := range process.ResumeCommand() {
+	for _, word := range words {
 		command = append(command, shelltext.Join([]string{word}))
 	}
-
-	if process.IsGuarded {
-		return "a hold is running and ends by itself, and otherwise `" + shelltext.Join(command) + "` frees them"
-	}
-	return "`" + shelltext.Join(command) + "` frees its clients"
+	return shelltext.Join(command)
 }

@@ -1,0 +1,248 @@
+# These functions are a guard, which runs in the folder of its hold. pooler.sh describes the whole script.
+
+preparation_limit=18000 # It allows for the caches of all poolers, and for the checks that tidal makes afterwards.
+watch_limit=30000       # For this long after a hold, a guard tries to bring the pool to the new primary.
+short_dns_max_ttl=1
+
+# store FILE TEXT replaces a file at once, because others read it at any time.
+store() { print_lines "$2" >"$1.$$" && mv "$1.$$" "$1"; }
+
+state_is() { [ "$(cat state)" = "$1" ]; }
+
+# set_deadline TIME also tells the spare by when this guard must have finished its step.
+set_deadline() {
+	deadline=$1
+	store deadline "$deadline"
+}
+
+# The folder is gone if a later hold has replaced this one.
+is_wanted() { [ -e state ] && [ ! -e cancel ]; }
+has_time() { [ "$(now)" -lt "$deadline" ]; }
+may_go_on() { is_wanted && has_time; }
+
+# Before the pause
+
+# shorten_cache waits until the pooler has forgotten the addresses of its target. PgBouncer has no command for that, and
+# looks nothing up while it is paused. So the hold would otherwise have to outlast dns_max_ttl.
+shorten_cache() {
+	dns_max_ttl=$(look_up dns_max_ttl "$settings")
+	case $dns_max_ttl in
+	0 | 0.* | "$short_dns_max_ttl") ;;
+	*) store "../$pid.dns_max_ttl" "$dns_max_ttl" && must "SET dns_max_ttl = '$short_dns_max_ttl'" || return ;;
+	esac
+
+	while may_go_on; do
+		read_cache || return
+		[ "$cached_seconds" != 0 ] || return 0
+		sleep 0.2 9>&-
+	done
+}
+
+# restore_cache keeps a value that somebody has set meanwhile. The saved value lies outside the folder, so that a later
+# hold restores it if this one cannot.
+restore_cache() {
+	[ -e state ] && [ -e "../$pid.dns_max_ttl" ] || return 0
+	settings=$(show CONFIG key value) || return
+
+	if [ "$(look_up dns_max_ttl "$settings")" = $short_dns_max_ttl ]; then
+		must "SET dns_max_ttl = '$(cat "../$pid.dns_max_ttl")'" || return
+	fi
+	rm "../$pid.dns_max_ttl"
+}
+
+has_spare() { [ -e spare.pid ] && kill -0 "$(cat spare.pid)"; }
+
+prepare() {
+	read_target || return
+	if ! has_session; then
+		echo 'the guard has lost its connection to the console' >&2
+		return 1
+	fi
+	if target_is_name; then shorten_cache || return; fi
+
+	while may_go_on && [ ! -e spare.pid ] && [ ! -e failure ]; do sleep 0.02 9>&-; done
+	[ ! -e failure ]
+}
+
+# The pause
+
+# resume OUTCOME falls back on a signal, which needs no connection but has no answer.
+resume() {
+	outcome=$1
+	if ! answer=$(console RESUME); then
+		case $outcome:$answer in
+		routed:*'not paused'*) outcome=lifted ;;
+		*'not paused'*) ;;
+		*)
+			# The pid may belong to another program by now.
+			grep -qx pgbouncer "/proc/$pid/comm" && kill -s USR2 "$pid"
+			store signalled yes
+			;;
+		esac
+	fi
+
+	store duration $(($(now) - $(cat began)))
+	store state "$outcome"
+}
+
+# judge_drain prints held, busy or unanswered. It leaves the pooler's connections to the server in the file `servers`.
+judge_drain() {
+	if ! must 'SHOW SERVERS' >servers 2>failure || ! states=$(pick_columns state <servers 2>failure); then
+		echo unanswered
+	elif print_lines "$states" | grep -qx active; then
+		echo busy
+	elif unknown_state=$(print_lines "$states" | grep -m 1 -vxE '(idle|used|tested|new|active_cancel|being_canceled)?'); then
+		store failure "a connection has the state $unknown_state, which tidal does not know"
+		echo unanswered
+	else
+		echo held
+	fi
+}
+
+# PAUSE blocks its connection until the last transaction has ended, so it takes one of its own. That psql keeps the lock,
+# so that no spare guard resumes before it.
+pause() {
+	began=$(now)
+	store began "$began"
+	set_deadline $((began + limit - 50)) # RESUME needs some time too.
+	store state pausing
+	answer=$(ask_on_new_connection "$drain_limit" PAUSE)
+	code_of_pause=$?
+
+	# After a refusal, any pause is that of somebody else, and must not be lifted.
+	if print_lines "$answer" | says_already_paused; then
+		store state failed
+		return
+	fi
+	if print_lines "$answer" | grep -q '^ERROR:'; then
+		store failure "PAUSE has failed: $answer"
+		store state unanswered
+		return
+	fi
+
+	# PgBouncer 1.18 can answer at once after an earlier WAIT_CLOSE, so only its list of connections counts.
+	drain=$(judge_drain)
+	while [ "$drain" = busy ] && [ $code_of_pause = 0 ] && [ "$(now)" -lt $((began + drain_limit)) ]; do
+		sleep 0.05 9>&-
+		drain=$(judge_drain)
+	done
+
+	if [ "$drain" != held ]; then
+		resume "$drain"
+	elif [ $code_of_pause != 0 ]; then
+		store failure "PAUSE has failed: ${answer:-no answer in time}"
+		resume unanswered
+	else
+		store state held
+	fi
+}
+
+# pause_on_order pauses once tidal says so, and only while another guard can take over.
+pause_on_order() {
+	if ! prepare >/dev/null 2>errors; then
+		cat errors >>failure
+		store state unanswered
+		return
+	fi
+
+	if may_go_on; then store state ready; fi
+	while may_go_on && [ ! -e order ]; do sleep 0.03 9>&-; done
+	if may_go_on && state_is ready && has_spare; then pause; fi
+}
+
+# await_new_primary INTERVAL fails at the deadline, and if the hold was cancelled or replaced.
+await_new_primary() {
+	while may_go_on; do
+		leads_to_new_primary && return
+		sleep "$1" 9>&-
+	done
+	return 1
+}
+
+end_hold() {
+	case $(cat state) in
+	starting | ready) store state cancelled ;;
+	pausing) resume cancelled ;;
+	held)
+		if await_new_primary 0.1; then
+			resume routed
+		elif is_wanted; then
+			resume overdue
+		else
+			resume cancelled
+		fi
+		;;
+	esac
+}
+
+# After the pause
+
+renew_connections() {
+	until console RECONNECT; do
+		may_go_on || return
+		sleep 1 9>&-
+	done
+}
+
+# watch_pool goes on until the pooler's own connections have been on the new primary for some seconds. The pooler may ask
+# another name server than the guard, and a name can fall back to its former address.
+watch_pool() {
+	good_rounds=0 good_verdict=followed
+	while may_go_on; do
+		verdict=$(judge_pool)
+		case $verdict in
+		followed) good_rounds=$((good_rounds + 1)) verdict=$good_verdict ;;
+		astray) good_rounds=0 good_verdict=renewed && console RECONNECT ;;
+		*) good_rounds=0 ;;
+		esac
+
+		store pool "$verdict"
+		[ $good_rounds -lt 8 ] || return 0
+		sleep 0.5 9>&-
+	done
+}
+
+# A pooler that was resumed before its target had changed may have connected to the former primary, which takes no writes.
+follow_primary() {
+	case $(cat state) in routed | lifted | overdue | reconnected) ;; *) return ;; esac
+	set_deadline $(($(cat began) + limit + watch_limit))
+
+	case $(cat state) in
+	lifted) renew_connections || return ;;
+	overdue) await_new_primary 1 && renew_connections && store state reconnected || return ;;
+	esac
+	watch_pool
+}
+
+# await_turn is the life of the spare. A guard that is frozen keeps the lock, so the spare also goes on once that guard is
+# late.
+await_turn() {
+	if console 'SHOW VERSION' && has_session; then
+		store spare.pid $$
+	elif state_is starting; then
+		store failure 'the spare guard cannot keep a connection to the console'
+	fi
+
+	until flock -w 0.5 9; do
+		[ -e state ] && [ "$(now)" -lt $(($(cat deadline) + 100)) ] || return 0
+	done
+}
+
+guard() {
+	trap : HUP INT PIPE TERM
+	open_session
+
+	exec 9>>lock
+	is_spare=
+	flock -n 9 || is_spare=yes
+	if [ -n "$is_spare" ]; then await_turn; fi
+	[ -e state ] && [ ! -e finished ] || return
+
+	store guard.pid $$
+	read -r deadline <deadline
+	if [ -z "$is_spare" ] && state_is starting; then pause_on_order; fi
+	end_hold
+	follow_primary
+	restore_cache
+	: >finished
+}
