@@ -34,8 +34,9 @@ type memberStatus struct {
 	// PendingSettings is keyed by the names of the settings that wait for the restart. Patroni 3.0.2 lacks it.
 	PendingSettings map[string]setting `json:"pending_restart_reason"`
 	Patroni         struct {
-		Scope string `json:"scope"`
-		Name  string `json:"name"` // Patroni 3.0.2 lacks it.
+		Version string `json:"version"`
+		Scope   string `json:"scope"`
+		Name    string `json:"name"` // Patroni 3.0.2 lacks it.
 	} `json:"patroni"`
 }
 
@@ -110,7 +111,10 @@ type memberEntry struct {
 	Tags   tags        `json:"tags"`
 }
 
-func (e *memberEntry) holdsLock() bool { return e.Role == "leader" || e.leadsStandbyCluster() }
+// holdsLock also counts "promoted", as which Patroni 5 lists a leader until its promotion has ended.
+func (e *memberEntry) holdsLock() bool {
+	return e.Role == "leader" || e.Role == "promoted" || e.leadsStandbyCluster()
+}
 
 func (e *memberEntry) leadsStandbyCluster() bool { return e.Role == "standby_leader" }
 
@@ -151,9 +155,7 @@ type dynamicConfig struct {
 		Host setting `json:"host"`
 	} `json:"standby_cluster"`
 	Slots      map[string]setting `json:"slots"` // the permanent replication slots
-	PostgreSQL struct {
-		Parameters map[string]setting `json:"parameters"`
-	} `json:"postgresql"`
+	PostgreSQL postgresConfig     `json:"postgresql"`
 }
 
 func (c *dynamicConfig) isSynchronous() bool {
@@ -181,6 +183,24 @@ func (s *setting) text() string {
 		return unquoted
 	}
 	return s.json
+}
+
+// entries returns nothing unless the value is a mapping. Patroni ignores any other where it expects one.
+func (s *setting) entries() map[string]setting {
+	var entries map[string]setting
+	if json.Unmarshal([]byte(s.json), &entries) != nil {
+		return nil
+	}
+	return entries
+}
+
+// lines returns the texts of a list. Any other value that is set counts as one line.
+func (s *setting) lines() []string {
+	var lines []string
+	if s.isSet() && json.Unmarshal([]byte(s.json), &lines) != nil {
+		return []string{s.json}
+	}
+	return lines
 }
 
 func (s *setting) isOn() bool {

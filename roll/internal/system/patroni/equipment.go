@@ -28,7 +28,9 @@ type basicEquipment struct {
 	// Settings has the names of the facts of the kind kindSettings.
 	Settings []string `json:"settings"`
 	// PendingSettings are the settings that the next start will change.
-	PendingSettings      []string      `json:"pending_settings"`
+	PendingSettings []string `json:"pending_settings"`
+	// AlteredSettings come from ALTER SYSTEM. Only a user with pg_read_all_settings sees that.
+	AlteredSettings      []string      `json:"altered_settings"`
 	IsReadOnly           bool          `json:"read_only_by_default"`
 	NamesStandbys        bool          `json:"names_standbys"`
 	SendsFeedback        bool          `json:"hot_standby_feedback"`
@@ -55,6 +57,7 @@ type logicalSlot struct {
 const basicEquipmentQuery = `select json_build_object(
 	'settings', (` + settingsQuery + `),
 	'pending_settings', array(select name from pg_settings where pending_restart),
+	'altered_settings', array(select name from pg_settings where sourcefile like '%postgresql.auto.conf'),
 	'read_only_by_default', current_setting('default_transaction_read_only')::boolean,
 	'names_standbys', current_setting('synchronous_standby_names') <> '',
 	'hot_standby_feedback', current_setting('hot_standby_feedback')::boolean,

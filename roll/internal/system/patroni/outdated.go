@@ -55,6 +55,8 @@ func (c *cluster) Outdated(ctx context.Context, id string) (why, procedure strin
 	switch {
 	case len(found.invalid) > 0:
 		return found.describeInvalid(), "No roll applies that. To go on, " + remedyForInvalidValue, nil
+	case len(found.needRestartInRole) > 0 && own.entry != nil:
+		return "Patroni has a pending restart for " + strings.Join(found.needRestartInRole, ", "), procedureForRole(own), nil
 	case own.status.Value.HasPendingRestart:
 		why = "Patroni has a pending restart"
 		if names := slices.Sorted(maps.Keys(own.status.Value.PendingSettings)); len(names) > 0 {
@@ -85,10 +87,21 @@ const (
 		"remove the parameter from its patroni.yml and reload Patroni. If it is meant to differ, name it in the recipe's value " + valueLocalSettings
 )
 
+// procedureForRole is for a leader whose role has a value that needs a restart. Each roll would only pass that on to the
+// successor.
+func procedureForRole(leader *node) string {
+	return fmt.Sprintf("No roll can apply a value that only the leader gets and that needs a restart, because each member starts as a replica. "+
+		"Give all roles the same value, or restart the leader in place with `patronictl restart %s %s`, during which no client can write",
+		leader.status.Value.Patroni.Scope, leader.entry.Name)
+}
+
 // CheckPendingChange refuses a configuration that Patroni would not apply as it is written. Patroni drops an invalid
 // value, so each restart would put PostgreSQL's default into effect.
 func (c *cluster) CheckPendingChange(ctx context.Context, id string) error {
-	found, err := c.compareParameters(ctx, newNode(c.recipe.Node(id)))
+	own := newNode(c.recipe.Node(id))
+	own.status = c.readStatus(ctx, own.url)
+
+	found, err := c.compareParameters(ctx, own)
 	switch {
 	case err != nil:
 		return err
@@ -128,9 +141,9 @@ func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, rai
 	settings := sharedMemorySettings()
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		configured := config.Value.PostgreSQL.Parameters[name]
-		wanted := configured.number(settings[name].byDefault)
+		wanted := configured.number(-1)
 		if wanted < settings[name].minimum {
-			wanted = settings[name].byDefault
+			wanted = defaultOfLimit(name, &leader.status.Value, running[name])
 		}
 
 		change := fmt.Sprintf("%s from %d to %d", name, running[name], wanted)
@@ -142,6 +155,19 @@ func (c *cluster) changedLimits(ctx context.Context, leader *node) (lowered, rai
 		}
 	}
 	return lowered, raised, nil
+}
+
+// defaultOfLimit returns the value that Patroni gives one of the sharedMemorySettings if the configuration has no valid one.
+func defaultOfLimit(name string, leader *memberStatus, running int) int {
+	const firstWithLargerLockTable = 190000
+	if name != "max_locks_per_transaction" || leader.ServerVersion < firstWithLargerLockTable {
+		return sharedMemorySettings()[name].byDefault
+	}
+
+	// There, Patroni 5.0.0 has 64, and its successors have 128. Each of them names the value that it is about to apply.
+	pending := leader.PendingSettings[name]
+	coming := pending.entries()["new_value"]
+	return coming.number(running)
 }
 
 // procedureFor follows the section "PostgreSQL parameters that touch shared memory" of Patroni's manual. It

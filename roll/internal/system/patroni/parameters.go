@@ -1,6 +1,7 @@
 package patroni
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -47,6 +48,8 @@ type parameterFindings struct {
 	invalid      []string
 	awaitRestart []string
 	overridden   []string
+	// needRestartInRole has only the names of those that await a restart, and that differ from the value for a replica.
+	needRestartInRole []string
 	// hidden has only the names of the parameters that tidal's user does not see.
 	hidden []string
 }
@@ -55,7 +58,12 @@ func (f *parameterFindings) describeInvalid() string {
 	return "Patroni's configuration is invalid: " + strings.Join(f.invalid, "; ")
 }
 
+// compareParameters needs the status of the node.
 func (c *cluster) compareParameters(ctx context.Context, n *node) (parameterFindings, error) {
+	if err := cmp.Or(n.status.Err, n.checkKnowsRole()); err != nil {
+		return parameterFindings{}, err
+	}
+
 	config := readPage[dynamicConfig](ctx, c.queries, n.url+"/config")
 	if config.Err != nil {
 		return parameterFindings{}, config.Err
@@ -66,13 +74,50 @@ func (c *cluster) compareParameters(ctx context.Context, n *node) (parameterFind
 	}
 
 	local := wordsOf(strings.ToLower(c.recipe.Node(n.id).Values[valueLocalSettings]))
-	return running.Value.compareWith(&config.Value, local), nil
+	return running.Value.compareInRole(&config.Value, n.configRole(), local), nil
 }
 
-func (r *runningSettings) compareWith(config *dynamicConfig, local []string) parameterFindings {
+// compareInRole also finds the invalid values of the other roles, which the member would meet at a switchover.
+func (r *runningSettings) compareInRole(config *dynamicConfig, role configRole, local []string) parameterFindings {
+	found := r.compareWith(config, role, local)
+	if role == roleless {
+		return found
+	}
+
+	for _, anyRole := range allConfigRoles() {
+		for _, invalid := range slices.Concat(r.compareWith(config, anyRole, local).invalid, r.findIgnored(config, anyRole)) {
+			if !slices.Contains(found.invalid, invalid) {
+				found.invalid = append(found.invalid, invalid)
+			}
+		}
+	}
+	return found
+}
+
+// findIgnored describes the parameters that have no effect in the key of a role, and whose value is not in effect anyway.
+func (r *runningSettings) findIgnored(config *dynamicConfig, role configRole) []string {
+	written := config.PostgreSQL.writtenFor(role)
+
+	var ignored []string
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		configured := written[name]
+		running, isShown := r.ByName[name]
+		if !isShown || !configured.isSet() || !isSameInAllRoles(name) || config.isDecidedByPatroni(name) {
+			continue
+		}
+		if isInEffect, err := running.equals(name, configured.text()); err != nil || !isInEffect {
+			ignored = append(ignored, fmt.Sprintf("parameters_%s has %s, which Patroni takes only from parameters", role, name))
+		}
+	}
+	return ignored
+}
+
+func (r *runningSettings) compareWith(config *dynamicConfig, role configRole, local []string) parameterFindings {
+	parameters := config.PostgreSQL.parametersFor(role)
+
 	var found parameterFindings
-	for _, written := range slices.Sorted(maps.Keys(config.PostgreSQL.Parameters)) {
-		name, configured := strings.ToLower(written), config.PostgreSQL.Parameters[written]
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		configured := parameters[name]
 		if !configured.isSet() || slices.Contains(local, name) || config.isDecidedByPatroni(name) {
 			continue
 		}
@@ -86,6 +131,12 @@ func (r *runningSettings) compareWith(config *dynamicConfig, local []string) par
 			found.invalid = append(found.invalid, "this version of PostgreSQL has no setting "+name)
 		default:
 			found.hidden = append(found.hidden, name)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(r.ByName)) {
+		if r.ByName[name].AwaitsRestart && role != roleless && config.PostgreSQL.differsByRole(name, role, roleReplica) {
+			found.needRestartInRole = append(found.needRestartInRole, name)
 		}
 	}
 	return found

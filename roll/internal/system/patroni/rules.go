@@ -31,6 +31,7 @@ func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
 func (s *snapshot) checkRules(q *system.Question) error {
 	rules := []func(*system.Question) error{
 		s.checkAnswers,
+		s.checkRolesAreKnown,
 		s.checkIdentities,
 		s.checkPatroniIsInCharge,
 		s.checkSilentNodesAreDown,

@@ -26,7 +26,10 @@ func (s *snapshot) stateOf(n *node) system.State {
 		Version:     normalVersion(strconv.Itoa(status.ServerVersion)),
 		Leads:       status.isPrimary(),
 	}
-	switch {
+	switch unknownRole := n.checkKnowsRole(); {
+	case unknownRole != nil:
+		state.NotReady = unknownRole
+		state.Lag.Err = unknownRole
 	case n.list.Err != nil:
 		state.NotReady = system.Unknownf("Patroni does not list its members: %v", n.list.Err)
 		state.Lag.Err = state.NotReady

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
@@ -16,7 +15,7 @@ import (
 // comparison is the result for one replica.
 type comparison struct {
 	obstacles []obstacle
-	// unchecked has what tidal lacks the right to read.
+	// unchecked has what tidal cannot see, or lacks the right to read.
 	unchecked []system.Unchecked
 	// failure is set if a member has not answered.
 	failure error
@@ -34,6 +33,12 @@ func (c *comparison) canRead(question, right string, ofLeader, ofReplica error) 
 		c.failure = system.Unknownf("tidal cannot tell %s: %v", question, err)
 	}
 	return false
+}
+
+func (c *comparison) addUnchecked(unchecked system.Unchecked) {
+	if !slices.ContainsFunc(c.unchecked, func(noted system.Unchecked) bool { return noted.Question == unchecked.Question }) {
+		c.unchecked = append(c.unchecked, unchecked)
+	}
 }
 
 func (c *comparison) add(about topic, reason, remedy string) {
@@ -61,13 +66,15 @@ func (s *snapshot) compareWithLeader(replica *node) comparison {
 
 	if result.canRead("whether the successor has the leader's slots and settings", "", original.basics.Err, copied.basics.Err) {
 		s.compareSlots(&result, &original.basics.Value, copied)
-		s.compareSettings(&result, &original.basics.Value, &copied.basics.Value)
+		s.compareSettings(&result, replica)
 	}
 	if result.canRead("whether the successor has the leader's libraries", rightToReadSettings, original.libraries.Err, copied.libraries.Err) {
 		compareLibraries(&result, original, copied)
 	}
 	if result.canRead("whether the successor has the leader's rules of pg_hba.conf", rightToReadHostRules, original.hostRules.Err, copied.hostRules.Err) {
-		compareHostRules(&result, s.leader(), replica)
+		if rules, areComparable := s.hostRulesAfterPromotion(&result, replica); areComparable {
+			compareHostRules(&result, s.leader(), replica, rules)
+		}
 	}
 	if result.canRead("whether the successor sorts text as the leader does", "", original.collations.Err, copied.collations.Err) {
 		compareCollations(&result, original.collations.Value, copied.collations.Value)
@@ -123,25 +130,29 @@ func (e *equipment) faultOfSlot(original logicalSlot) string {
 
 const remedyForSettings = "give it the same, and look for an ALTER SYSTEM or a parameter in its own patroni.yml"
 
-func (s *snapshot) compareSettings(result *comparison, leader, replica *basicEquipment) {
+func (s *snapshot) compareSettings(result *comparison, successor *node) {
+	leader, replica := &s.leader().equipment.basics.Value, &successor.equipment.basics.Value
+	lasts := func(parameters ...string) bool { return !s.isSettledAtPromotion(result, successor, parameters...) }
+
 	for _, name := range leader.Settings {
-		if !slices.Contains(replica.Settings, name) && !leader.changesAtNextStart(name) {
+		if !slices.Contains(replica.Settings, name) && !leader.changesAtNextStart(name) && lasts(parametersOfFact(name)...) {
 			result.addLackedFact(topicSettings, facts.Fact{Kind: kindSettings, Name: name}, "it lacks "+name, remedyForSettings)
 		}
 	}
 
 	// A replica archives nothing, so the only evidence that its command works is that the leader has the same.
 	bothArchive := leader.ArchiverDigest != "" && replica.ArchiverDigest != ""
-	if bothArchive && leader.ArchiverDigest != replica.ArchiverDigest && !slices.Contains(s.localSettings, "archive_command") {
+	archiveDifferently := bothArchive && leader.ArchiverDigest != replica.ArchiverDigest
+	if archiveDifferently && !slices.Contains(s.localSettings, "archive_command") && lasts(parametersOfFact("archive_command")...) {
 		result.add(topicSettings, "its archive_command differs from the leader's, and has never run",
 			remedyForSettings+"; if it is meant to differ, name archive_command in the recipe's value "+valueLocalSettings)
 	}
 
 	// In synchronous mode, Patroni sets the names at the promotion.
-	if leader.NamesStandbys && !replica.NamesStandbys && !s.config.Value.isSynchronous() {
+	if leader.NamesStandbys && !replica.NamesStandbys && !s.config.Value.isSynchronous() && lasts("synchronous_standby_names") {
 		result.add(topicSettings, "it lacks the setting synchronous_standby_names", remedyForSettings)
 	}
-	if replica.IsReadOnly && !leader.IsReadOnly {
+	if replica.IsReadOnly && !leader.IsReadOnly && lasts("default_transaction_read_only") {
 		result.add(topicSettings, "it has default_transaction_read_only, and so would take no writes", "reset that setting there")
 	}
 }
@@ -149,7 +160,7 @@ func (s *snapshot) compareSettings(result *comparison, leader, replica *basicEqu
 // changesAtNextStart reports whether a fact of the kind kindSettings waits for the leader's restart. A roll that applies
 // such a change takes it from the replicas first.
 func (e *basicEquipment) changesAtNextStart(fact string) bool {
-	name, _, _ := strings.Cut(strings.TrimPrefix(fact, "the setting "), " ")
+	name := parametersOfFact(fact)[0]
 	if name == "archive_command" { // PostgreSQL hides the command while archive_mode is off.
 		name = "archive_mode"
 	}

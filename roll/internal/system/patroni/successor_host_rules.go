@@ -29,9 +29,9 @@ func (r numberedHostRule) admitsLoginsOf(other numberedHostRule) bool {
 	return r.Method == other.Method || r.Method == "trust" || (asksForPassword(r.Method) && asksForPassword(other.Method))
 }
 
-func compareHostRules(result *comparison, leader, replica *node) {
-	const remedy = "give both the same rules, and look for a section pg_hba in the patroni.yml of each"
-	ofLeader, ofReplica := leader.equipment.hostRules.Value, replica.equipment.hostRules.Value
+func compareHostRules(result *comparison, leader, replica *node, ofReplica []numberedHostRule) {
+	const remedy = "give both the same rules, and look for a section pg_hba in the patroni.yml of each, and for pg_hba_primary"
+	ofLeader := leader.equipment.hostRules.Value
 
 	broken := slices.IndexFunc(ofReplica, numberedHostRule.hasError)
 	if broken >= 0 && !slices.ContainsFunc(ofLeader, numberedHostRule.hasError) {

@@ -30,6 +30,7 @@ func (c *cluster) Unexplained(ctx context.Context, id string, missing []facts.Mi
 	leaderIsWitness := slices.Contains(witnesses, s.leader())
 
 	missing = c.withoutSuperseded(ctx, own, missing)
+	missing = c.withoutThoseOfOtherRoles(ctx, own, witnesses, missing)
 	hasLostData := slices.ContainsFunc(missing, func(lost facts.Missing) bool { return lost.Kind == kindHistory || lost.Kind == kindData })
 
 	return slices.DeleteFunc(missing, func(lost facts.Missing) bool {
@@ -73,6 +74,56 @@ func (c *cluster) withoutSuperseded(ctx context.Context, own *node, missing []fa
 		}
 		return false
 	})
+}
+
+// withoutThoseOfOtherRoles leaves out the settings and rules that Patroni 5 has taken from a node with its former role.
+// Such a fact is one that only members in another role still have, and that the configuration lets differ.
+func (c *cluster) withoutThoseOfOtherRoles(ctx context.Context, own *node, witnesses []*node, missing []facts.Missing) []facts.Missing {
+	role := own.configRole()
+	if role == roleless {
+		return missing
+	}
+	config := readPage[dynamicConfig](ctx, c.queries, own.url+"/config")
+	if config.Err != nil {
+		return missing
+	}
+
+	var ofOwnRole, ofOtherRoles []facts.Fact
+	for _, witness := range witnesses {
+		var theirs facts.Set
+		c.addQueriedFacts(ctx, &theirs, witness)
+
+		for _, fact := range theirs.Facts {
+			if otherRole := own.configRoleAs(witness); otherRole == role {
+				ofOwnRole = append(ofOwnRole, fact)
+			} else if config.Value.PostgreSQL.mayWithhold(fact, role, otherRole) {
+				ofOtherRoles = append(ofOtherRoles, fact)
+			}
+		}
+	}
+
+	return slices.DeleteFunc(missing, func(lost facts.Missing) bool {
+		return slices.Contains(ofOtherRoles, lost.Fact) && !slices.Contains(ofOwnRole, lost.Fact)
+	})
+}
+
+// mayWithhold reports whether the configuration can be the reason why a member lacks a fact that one in another role has.
+func (c *postgresConfig) mayWithhold(fact facts.Fact, role, otherRole configRole) bool {
+	switch fact.Kind {
+	case kindSettings:
+		return slices.ContainsFunc(parametersOfFact(fact.Name), func(name string) bool { return c.differsByRole(name, role, otherRole) })
+	case kindHostRules:
+		lines := c.hostRulesWrittenFor(role)
+		if len(lines) == 0 {
+			lines = c.HostRules.lines()
+		}
+		configured, _ := parseConfiguredHostRules(lines) // Rules that tidal cannot read promise nothing.
+		isPromised := slices.ContainsFunc(configured, func(rule numberedHostRule) bool { return rule.Name == fact.Name })
+
+		_, isRule := parseHostRule(fact.Name)
+		return isRule && !isPromised && c.hostRulesDifferByRole(role, otherRole)
+	}
+	return false
 }
 
 func (c *cluster) isDelayed(ctx context.Context, replica *node) bool {
