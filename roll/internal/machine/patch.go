@@ -25,6 +25,18 @@ const PatchCommand = sshAsRoot + `"sh -ec 'command -v apt-get >/dev/null || exec
 const packageDefinitions = `patch_folder=/var/lib/tidal-patch
 uses_apt() { ` + usesApt + `; }
 is_patching() { [ -e "$patch_folder/lock" ] && ! flock -n "$patch_folder/lock" true; }
+` + dnfDefinition
+
+// dnfDefinition runs dnf so that it fails if it cannot reach a repository, or if another package manager is at work. dnf 5
+// ignores exit_on_lock and would wait without an end, so its lock is looked for first. tidal recognises a lock by the
+// English messages.
+const dnfDefinition = `strict_dnf() {
+	if lslocks --noheadings --raw --output PATH | grep -q '/system-repo[.]lock$'; then
+		echo 'Failed to obtain lock: another process uses the system repository'
+		return 1
+	fi
+	LANGUAGE=C LC_MESSAGES=C dnf "$@" --setopt=exit_on_lock=True '--setopt=*.skip_if_unavailable=False'
+}
 `
 
 //go:embed patch.sh
@@ -122,10 +134,12 @@ func (m Machine) Patch(ctx context.Context, options PatchOptions) error {
 // downloadAndInstall returns the result of the last stage that it has run. It sets hasBegun once the machine is known to
 // have started a package manager.
 func (m Machine) downloadAndInstall(ctx context.Context, options *PatchOptions, hasBegun *bool) (Result, error) {
+	script := packageDefinitions + "dnf_definition=" + shelltext.Quote(dnfDefinition) + "\n" + patchScript
+
 	runStage := func(stage string) (Result, error) {
 		ageInSeconds := int(time.Since(options.RollBegan).Seconds())
 		arguments := append([]string{stage, strconv.Itoa(ageInSeconds)}, options.ProtectedUnits...)
-		line, err := m.scriptLine(packageDefinitions+patchScript, arguments)
+		line, err := m.scriptLine(script, arguments)
 		if err != nil {
 			return Result{}, err
 		}

@@ -1,5 +1,6 @@
 # This script runs one stage of a patch as root, and exits with the package manager's code. Its arguments are the stage
-# (download or install), the age of the roll in seconds, and the units that no package may restart.
+# (download or install), the age of the roll in seconds, and the units that no package may restart. The variable
+# dnf_definition has the text of the function strict_dnf.
 #
 # The package manager runs in a job of its own, because it must outlive this login. The script only waits for it.
 stage=$1 age=$2
@@ -73,7 +74,8 @@ chmod 755 bin/systemctl
 ln -sf systemctl bin/deb-systemd-invoke
 
 # The job keeps the lock. Its children do not, because one of them may start a daemon.
-cat >job <<'END'
+printf %s "$dnf_definition" >job
+cat >>job <<'END' || rm -f job
 folder=$1 manager=$2 stage=$3
 cd /
 
@@ -87,12 +89,10 @@ with_apt() {
 	esac
 }
 
-# tidal recognises a lock by dnf's English messages.
 with_dnf() {
-	export LANGUAGE=C LC_MESSAGES=C
 	case $stage in
-	download) dnf upgrade -y --setopt=exit_on_lock=True --refresh --downloadonly ;;
-	install) dnf upgrade -y --setopt=exit_on_lock=True ;;
+	download) strict_dnf upgrade -y --refresh --downloadonly ;;
+	install) strict_dnf upgrade -y ;;
 	esac
 }
 

@@ -45,6 +45,7 @@ func newPatchedMachine(t *testing.T, files map[string]string) patchedMachine {
 		"apt-get":     aptGet,
 		"apt-config":  "#!/bin/sh",
 		"dnf":         "#!/bin/sh\necho dnf >>DIR/calls",
+		"lslocks":     "#!/bin/sh",
 		"systemd-run": "#!/bin/sh\nexit 1",
 		"systemctl":   "#!/bin/sh\n" + `case $* in *InvocationID*) echo 1f ;; show*) ;; *) echo "systemctl $*" >>DIR/calls ;; esac`,
 		"dpkg/status": "Package: libc6",
@@ -116,6 +117,45 @@ func TestPatchUsesDnfWhereAptManagesNothing(t *testing.T) {
 	host := newPatchedMachine(t, map[string]string{"dpkg/status": ""})
 	if _, err := host.patchOnce(t.Context(), permitInstall); err != nil || host.read("calls") != "dnf, dnf" {
 		t.Errorf("the calls are %q: %v", host.read("calls"), err)
+	}
+}
+
+// dnfWithoutRepository drops the repository that it cannot reach, unless the setting of each repository is overridden.
+const dnfWithoutRepository = `#!/bin/sh
+case $* in *'--setopt=*.skip_if_unavailable=False'*) echo 'Error: Failed to download metadata'; exit 1 ;; esac`
+
+func TestDnfMayNotSkipARepository(t *testing.T) {
+	host := newPatchedMachine(t, map[string]string{"dpkg/status": "", "dnf": dnfWithoutRepository})
+	if _, err := host.HasPendingUpgrades(t.Context()); !errors.Is(err, machine.ErrPackageManagerFails) {
+		t.Errorf("the question gives %v", err)
+	}
+
+	_, err := host.patchOnce(t.Context(), func(context.Context) error {
+		t.Error("the download has succeeded")
+		return nil
+	})
+	if err == nil {
+		t.Error("the patch has succeeded")
+	}
+
+	host.write(t, "dnf", "#!/bin/sh")
+	_, err = host.patchOnce(t.Context(), func(context.Context) error {
+		host.write(t, "dnf", dnfWithoutRepository)
+		return nil
+	})
+	if err == nil {
+		t.Error("the installation has succeeded")
+	}
+}
+
+func TestDnf5IsNotLeftWaitingForItsLock(t *testing.T) {
+	host := newPatchedMachine(t, map[string]string{"dpkg/status": "", "lslocks": "#!/bin/sh\necho /var/lib/dnf/system-repo.lock"})
+	if isPending, err := host.HasPendingUpgrades(t.Context()); !isPending || err != nil {
+		t.Errorf("the question gives %t: %v", isPending, err)
+	}
+
+	if waitsFor, _ := host.patchOnce(t.Context(), permitInstall); !strings.Contains(waitsFor, "lock") || host.read("calls") != "" {
+		t.Errorf("the patch waits for %q, after the calls %q", waitsFor, host.read("calls"))
 	}
 }
 
@@ -232,6 +272,9 @@ func TestServicesWithReplacedFilesAreNamed(t *testing.T) {
 func TestAutomaticUpdatesCountOnlyIfTheyInstall(t *testing.T) {
 	const periodic = "#!/bin/sh\necho interval=1"
 	onlyTimer := func(name string) string { return "#!/bin/sh\n[ $3 = " + name + " ]" }
+	withDnf5 := func(saysNo, saysYes string) map[string]string {
+		return map[string]string{"dpkg/status": "", "systemctl": onlyTimer("dnf5-automatic.timer"), saysNo: "apply_updates = no", saysYes: "apply_updates = yes"}
+	}
 	cases := []struct {
 		files map[string]string
 		timer string
@@ -242,6 +285,12 @@ func TestAutomaticUpdatesCountOnlyIfTheyInstall(t *testing.T) {
 		{map[string]string{"dpkg/status": "", "systemctl": onlyTimer("dnf-automatic-install.timer")}, "dnf-automatic-install.timer"},
 		{map[string]string{"dpkg/status": "", "systemctl": onlyTimer("dnf-automatic.timer"), "dnf.d/automatic.conf": "apply_updates = no"}, ""},
 		{map[string]string{"dpkg/status": "", "systemctl": onlyTimer("dnf5-automatic.timer"), "dnf.d/automatic.conf": "apply_updates=True"}, "dnf5-automatic.timer"},
+		{withDnf5("dnf.d/automatic.conf", "dnf.d/automatic.conf.d/1.conf"), "dnf5-automatic.timer"},
+		{withDnf5("dnf.d/automatic.conf.d/2.conf", "dnf.d/automatic.conf.d/1.conf"), ""},
+		{withDnf5("dnf.d/automatic.conf", "dnf.d/automatic.conf.d/1.off"), ""},
+		{withDnf5("dnf5/dnf5-plugins/automatic.conf", "dnf5/dnf5-plugins/automatic.conf.d/1.conf"), "dnf5-automatic.timer"},
+		{withDnf5("dnf5/dnf5-plugins/automatic.conf.d/1.conf", "dnf.d/dnf5-plugins/automatic.conf"), "dnf5-automatic.timer"},
+		{withDnf5("dnf.d/automatic.conf", "dnf5/dnf5-plugins/automatic.conf"), ""},
 	}
 	for _, c := range cases {
 		if timer, err := newPatchedMachine(t, c.files).TimerOfAutomaticUpdates(t.Context()); timer != c.timer || err != nil {

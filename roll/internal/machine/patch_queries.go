@@ -24,7 +24,7 @@ if uses_apt; then
 	echo "$said" | grep -qE '^(Inst|Conf) ' && exit 10
 	exit 11
 fi
-said=$(LANGUAGE=C LC_MESSAGES=C dnf check-update -q --refresh --setopt=exit_on_lock=True 2>&1)
+said=$(strict_dnf check-update -q --refresh 2>&1)
 case $? in 100) exit 10 ;; 0) exit 11 ;; *) fail ;; esac`
 
 // keptBackScript prints the packages whose upgrades apt leaves out, because they are on hold, are being phased in, or would
@@ -50,7 +50,7 @@ echo "$all" | awk -v since="$since" '$1 >= since && $2 != "gpg-pubkey" { print $
 exit 10`
 
 // automaticUpdatesScript prints the timer that installs updates by itself. The timers of dnf-automatic only download,
-// unless their name or their file says otherwise.
+// unless their name or their files say otherwise. dnf 5 reads these files in this order, and the last value counts.
 const automaticUpdatesScript = `
 is_on() { systemctl is-active --quiet "$1" 2>/dev/null; }
 if uses_apt; then
@@ -60,7 +60,12 @@ if uses_apt; then
 	timers=apt-daily-upgrade.timer
 else
 	timers=dnf-automatic-install.timer
-	grep -qsiE '^ *apply_updates *= *(yes|true|on|1)' /etc/dnf/automatic.conf && timers="$timers dnf5-automatic.timer dnf-automatic.timer"
+	applies() { grep -hsE '^[[:space:]]*apply_updates[[:space:]]*=' "$@" | tail -n 1 | grep -qiE '=[[:space:]]*(yes|true|on|1)'; }
+	export LC_ALL=C
+	if applies /usr/share/dnf5/dnf5-plugins/automatic.conf /usr/share/dnf5/dnf5-plugins/automatic.conf.d/*.conf \
+		/etc/dnf/dnf5-plugins/automatic.conf /etc/dnf/automatic.conf /etc/dnf/automatic.conf.d/*.conf; then
+		timers="$timers dnf5-automatic.timer dnf-automatic.timer"
+	fi
 fi
 for timer in $timers; do
 	if is_on "$timer"; then echo "$timer"; exit 10; fi
