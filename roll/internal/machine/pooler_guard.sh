@@ -69,6 +69,10 @@ prepare() {
 # resume OUTCOME falls back on a signal, which needs no connection but has no answer.
 resume() {
 	outcome=$1
+
+	# A guard that was frozen may wake up during a later hold, which is not its to end.
+	if [ ! -e state ] && [ -e "$holds/$pid/state" ]; then return; fi
+
 	if ! answer=$(console RESUME); then
 		case $outcome:$answer in
 		routed:*'not paused'*) outcome=lifted ;;

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -126,17 +127,22 @@ func TestGuardWithoutAConsoleResumesByASignalAtTheLimit(t *testing.T) {
 	p.awaitFile(p.fileOfHold("state"), "reconnected")
 }
 
-func TestSpareResumesForAFrozenGuard(t *testing.T) {
+func TestSpareResumesForAFrozenGuardWhichLeavesTheNextHoldAlone(t *testing.T) {
 	p := newStandInPooler(t)
 	p.beginHold()
 
 	first := p.read(p.fileOfHold("guard.pid"))
-	p.freeze(first)
-	defer p.kill(first)
+	p.mustSignal(first, syscall.SIGSTOP)
+	defer func() { _ = signal(first, syscall.SIGCONT) }() // Usually it has ended by then.
 	p.setClock(p.terms.Limit + time.Second)
 
 	p.awaitFile(p.fileOfHold("state"), "overdue")
 	p.requirePaused(false)
+
+	p.beginHold()
+	p.mustSignal(first, syscall.SIGCONT)
+	awaitCondition(t, func() bool { return !isAlive(first) })
+	p.requirePaused(true)
 }
 
 func TestRollReplacesGuardsThatWereKilled(t *testing.T) {

@@ -244,21 +244,23 @@ func (p *standInPooler) awaitFile(name, content string) {
 	awaitCondition(p.t, func() bool { return p.has(name) && p.read(name) == content })
 }
 
-func (p *standInPooler) signal(pid string, signal syscall.Signal) {
+func signal(pid string, sent syscall.Signal) error {
 	number, err := strconv.Atoi(pid)
 	if err != nil {
-		p.t.Fatal(err)
+		return err
 	}
-	if err = syscall.Kill(number, signal); err != nil {
+	return syscall.Kill(number, sent)
+}
+
+func (p *standInPooler) mustSignal(pid string, sent syscall.Signal) {
+	if err := signal(pid, sent); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
-func (p *standInPooler) freeze(pid string) { p.signal(pid, syscall.SIGSTOP) }
-
 func (p *standInPooler) kill(pids ...string) {
 	for _, pid := range pids {
-		p.signal(pid, syscall.SIGKILL)
+		p.mustSignal(pid, syscall.SIGKILL)
 		awaitCondition(p.t, func() bool { return !isAlive(pid) })
 	}
 }

@@ -53,12 +53,16 @@ read_cache() {
 	cached_addresses=$(print_lines "${entry#*|}" | tr , '\n' | sed 's,[:/][0-9]*$,,; s,[][],,g')
 }
 
-# print_logins COUNT prints the input of psql for ask_target.
+# print_logins COUNT prints the input of psql for ask_target. A server that is read-only as a whole counts as a replica,
+# because Patroni 5 lifts such a setting of that role only after the promotion.
 print_logins() {
+	is_replica="pg_is_in_recovery() or case when current_setting('default_transaction_read_only')::boolean then
+		(select source = 'configuration file' from pg_settings where name = 'default_transaction_read_only') end"
+	answer="case when $is_replica then 'replica' else extract(epoch from pg_postmaster_start_time())::text end"
+
 	remaining_logins=$1
 	while :; do
-		print_lines "select answer, answer in ('replica', :'unwanted') as is_unwanted from (select case when pg_is_in_recovery()
-			then 'replica' else extract(epoch from pg_postmaster_start_time())::text end as answer) as server \\gset" \
+		print_lines "select answer, answer in ('replica', :'unwanted') as is_unwanted from (select $answer as answer) as server \\gset" \
 			'\echo :answer' '\if :is_unwanted' '\quit' '\endif'
 		remaining_logins=$((remaining_logins - 1))
 		[ $remaining_logins -gt 0 ] || return 0

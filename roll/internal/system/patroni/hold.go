@@ -43,6 +43,8 @@ type heldSwitchover struct {
 	isHolding bool
 	// wasConfirmed is set once all poolers have held their clients.
 	wasConfirmed bool
+	// mayHaveSwitched is set once Patroni has got the request, and has not refused it.
+	mayHaveSwitched bool
 }
 
 // handOverWithHold is HandOver for a recipe with poolers.
@@ -112,6 +114,7 @@ func (h *heldSwitchover) holdAndSwitch(ctx context.Context) error {
 	if isAnswer && answer.Code < http.StatusInternalServerError {
 		return cmp.Or(h.endHold(ctx, system.Pooler.Cancel), err)
 	}
+	h.mayHaveSwitched = true
 	return err
 }
 
@@ -253,6 +256,9 @@ func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 	if err := h.recipe.Watcher().RecordHold(ctx, h.planned.leader.id, false); err != nil {
 		return err
 	}
+	if !h.mayHaveSwitched {
+		return nil
+	}
 	return checkPoolsHaveFollowed(answers)
 }
 
@@ -262,6 +268,11 @@ const strayPoolHint = "make sure that the pooler's target leads to the new prima
 // checkPoolsHaveFollowed requires that each pooler which has resumed for the new primary is connected only to that.
 func checkPoolsHaveFollowed(answers []poolerAnswer) error {
 	for _, answer := range answers {
+		reason := fmt.Sprintf("it is unknown whether the connections of the pooler %s lead to the new primary", answer.address)
+		if answer.err != nil {
+			return &system.GivenUpError{Reason: fmt.Sprintf("%s: %v", reason, answer.err), Hint: strayPoolHint}
+		}
+
 		for i := range answer.processes {
 			process := &answer.processes[i]
 			wasMeantToFollow := process.Hold == machine.HoldWasRouted || process.Hold == machine.HoldWasLifted
@@ -269,7 +280,6 @@ func checkPoolsHaveFollowed(answers []poolerAnswer) error {
 				continue
 			}
 
-			reason := fmt.Sprintf("it is unknown whether the connections of the pooler %s lead to the new primary", answer.address)
 			if process.Pool == machine.PoolIsAstray {
 				reason = fmt.Sprintf("the pooler %s still connects to another server than the new primary, so writes fail", answer.address)
 			}

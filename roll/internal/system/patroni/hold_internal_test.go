@@ -32,6 +32,7 @@ type holdScene struct {
 
 	// second is the second pooler. The first one always works, and its steps are not noted.
 	second              machine.PoolerProcess
+	awaitFailure        error
 	failureOfState      string
 	holdFailure         error
 	afterPrepare        machine.HoldState
@@ -195,7 +196,11 @@ func (p scenePooler) AwaitEnd(ctx context.Context, _ machine.HoldTerms) ([]machi
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	return p.answer("await", machine.HoldWasRouted, p.afterEnd), nil
+	processes := p.answer("await", machine.HoldWasRouted, p.afterEnd)
+	if p.isSecond && p.awaitFailure != nil {
+		return nil, p.awaitFailure
+	}
+	return processes, nil
 }
 
 func (p scenePooler) Cancel(context.Context, machine.HoldTerms) ([]machine.PoolerProcess, error) {
@@ -253,6 +258,10 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 			completed, "given up: the pooler two:6432 still connects to another server",
 		},
 		"the pool is unknown": {func(s *holdScene) { s.second.Pool = "" }, completed, "given up: it is unknown whether the connections of the pooler two:6432"},
+		"the end is not seen": {
+			func(s *holdScene) { s.awaitFailure = errors.New("silence") },
+			completed, "given up: it is unknown whether the connections of the pooler two:6432 lead to the new primary: silence",
+		},
 		"the pool is astray after somebody has resumed": {
 			func(s *holdScene) {
 				s.afterEnd = machine.HoldWasLifted
