@@ -35,6 +35,7 @@ func TestKilledRollLeavesNoPoolerPaused(t *testing.T) {
 		{"before-the-switchover", killRollBeforeSwitchover},
 		{"during-the-switchover", killRollDuringSwitchover},
 		{"after-the-switchover", killRollAfterSwitchover},
+		{"without-files", killRollAndExhaustFiles},
 	})
 }
 
@@ -42,6 +43,7 @@ func TestHoldEndsDespiteKilledGuardsCutLinkAndSlowShutdown(t *testing.T) {
 	playFaults(t, []fault{
 		{"first-guards-and-roll-killed", killFirstGuardsAndRoll},
 		{"both-guards-killed", killBothGuards},
+		{"both-guards-killed-without-files", killBothGuardsAndExhaustFiles},
 		{"link-cut", cutLinkToPoolers},
 		{"resumed-by-somebody-else", resumeByHand},
 		{"shutdown-outlasts-the-limit", delayShutdownBeyondLimit},
@@ -97,6 +99,46 @@ func killRollAfterSwitchover(t *testing.T, s *scene) {
 	s.awaitEndOfHold(t)
 	s.resumeRoll(t)
 	finishWithoutFailure(t, s.applications)
+}
+
+// Queries fail here, because a pooler without files cannot connect to the new primary either.
+func killRollAndExhaustFiles(t *testing.T, s *scene) {
+	t.Helper()
+
+	shutdown := s.rollUntilLeaderShutsDown(t)
+	s.killRoll(t)
+	exhaustFiles(t, s.poolers)
+	shutdown.letFinish(t)
+
+	s.awaitEndOfHold(t)
+	restoreFileLimits(t, s.poolers)
+
+	for _, each := range s.applications {
+		each.finish(t)
+	}
+	s.resumeRoll(t)
+}
+
+// The guards that the roll starts instead get no connection to the console, so only a signal can end this hold.
+func killBothGuardsAndExhaustFiles(t *testing.T, s *scene) {
+	t.Helper()
+
+	shutdown := s.rollUntilLeaderShutsDown(t)
+	exhaustFiles(t, s.poolers)
+	killGuards(t, s.poolers, spareGuard, firstGuard)
+	shutdown.letFinish(t)
+
+	// Such a guard may be waiting for a connection at the limit, and tries one more for its RESUME.
+	const twoConnectionTimeouts = 4 * time.Second
+	awaitNonePaused(t, s.heldBy.Add(defaultHoldLimit+twoConnectionTimeouts+resumeMargin), s.poolers...)
+	s.roll.awaitOutput(t, "its guard has sent the signal SIGUSR2")
+	restoreFileLimits(t, s.poolers)
+
+	awaitHoldState(t, "reconnected", s.poolers...)
+	for _, each := range s.applications {
+		each.finish(t)
+	}
+	s.awaitOrResumeRoll(t)
 }
 
 // A living roll would replace the guards, so only its death shows that the spare guards work.

@@ -22,10 +22,23 @@ const (
 func (p *poolerProcess) holdFilePath(t *testing.T, name string) string {
 	t.Helper()
 
-	server := p.pooler.machine
-	pid := strings.TrimSpace(mustReadFile(t, server.path(p.serviceName+".pid")))
+	return p.pooler.machine.pathFromOutside(filepath.Join("/run/tidal-hold", p.pid(t), name))
+}
 
-	return server.pathFromOutside(filepath.Join("/run/tidal-hold", pid, name))
+// checkHoldState fails unless the guards of the process have a state.
+func (p *poolerProcess) checkHoldState(t *testing.T, wantedState string) error {
+	t.Helper()
+
+	state, err := os.ReadFile(p.holdFilePath(t, "state"))
+	if err != nil {
+		return err
+	}
+
+	if strings.TrimSpace(string(state)) != wantedState {
+		return fmt.Errorf("the hold of %s has the state %q, want %s", p.serviceName, state, wantedState)
+	}
+
+	return nil
 }
 
 // awaitHoldState waits until the guards of all processes of the poolers have a state.
@@ -33,20 +46,7 @@ func awaitHoldState(t *testing.T, wantedState string, poolers ...*pooler) {
 	t.Helper()
 
 	for _, process := range processesOf(poolers) {
-		statePath := process.holdFilePath(t, "state")
-
-		rig.Eventually(t, rig.Patience, func() error {
-			state, err := os.ReadFile(statePath)
-			if err != nil {
-				return err
-			}
-
-			if strings.TrimSpace(string(state)) != wantedState {
-				return fmt.Errorf("the hold of %s has the state %q, want %s", process.serviceName, state, wantedState)
-			}
-
-			return nil
-		})
+		rig.Eventually(t, rig.Patience, func() error { return process.checkHoldState(t, wantedState) })
 	}
 }
 

@@ -77,7 +77,7 @@ func (l *laboratory) distributeCertificates(t *testing.T) {
 func (l *laboratory) startPoolersOfAllLayouts(t *testing.T) []*pooler {
 	t.Helper()
 
-	return []*pooler{l.startPoolerBeforeHAProxy(t), l.startPoolerBeforeVirtualAddress(t), l.startRewrittenPooler(t)}
+	return []*pooler{l.startPoolerBeforeHAProxy(t), l.startPoolerBeforeVirtualAddress(t), l.startRewrittenPooler(t), l.startPoolerBeforeName(t)}
 }
 
 // startPoolerBeforeHAProxy starts a new PgBouncer with TLS on both sides, whose clients prepare their statements.
@@ -119,6 +119,22 @@ func (l *laboratory) startPoolerBeforeVirtualAddress(t *testing.T) *pooler {
 		targetPort:     postgresPort,
 		extraProcesses: 1,
 		usesAuthQuery:  true,
+	})
+}
+
+// startPoolerBeforeName starts a new PgBouncer whose target is a name in DNS. It opens connections all the time, so its
+// cache always has the address of the present primary.
+func (l *laboratory) startPoolerBeforeName(t *testing.T) *pooler {
+	t.Helper()
+
+	return startPooler(t, poolerSetup{
+		name:       "before-name",
+		machine:    l.firstPoolerMachine,
+		port:       defaultPoolerPort + 1,
+		program:    newPgBouncer(t),
+		targetHost: l.startNameOfPrimary(t, l.firstPoolerMachine),
+		targetPort: postgresPort,
+		settings:   []string{"server_lifetime = 2"},
 	})
 }
 

@@ -233,7 +233,7 @@ func delayShutdown(t *testing.T, node *machine) delayedShutdown {
 func (d delayedShutdown) awaitBeginning(t *testing.T) {
 	t.Helper()
 
-	rig.Eventually(t, rig.Patience, func() error {
+	rig.Eventually(t, clusterPatience, func() error {
 		if !strings.Contains(mustReadFile(t, d.node.path("data/postmaster.pid")), "stopping") {
 			return fmt.Errorf("PostgreSQL on node %s does not shut down", d.node.name)
 		}

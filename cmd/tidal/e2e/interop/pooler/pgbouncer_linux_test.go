@@ -4,7 +4,7 @@ package pooler_test
 
 import (
 	"fmt"
-	"os"
+	"net"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -52,7 +52,7 @@ func debianPgBouncer(t *testing.T) string {
 func newPgBouncer(t *testing.T) string {
 	t.Helper()
 
-	return filepath.Join(rig.Foreign(t, "pgbouncer-1.24"), "pgbouncer")
+	return filepath.Join(rig.Foreign(t, "pgbouncer-newest"), "pgbouncer")
 }
 
 // poolerSetup describes a PgBouncer, and how its clients use it.
@@ -67,6 +67,7 @@ type poolerSetup struct {
 
 	settings            []string // These are further lines of the section pgbouncer.
 	extraProcesses      int      // They share the port by so_reuseport.
+	databaseOptions     string   // They follow the target in the line of the database.
 	usesAuthQuery       bool
 	hasWildcardDatabase bool
 
@@ -100,7 +101,7 @@ func startPooler(t *testing.T, setup poolerSetup) *pooler {
 	if setup.hasWildcardDatabase {
 		databaseName = "*"
 	}
-	databases := fmt.Sprintf("[databases]\n%s = host=%s port=%d\n", databaseName, setup.targetHost, setup.targetPort)
+	databases := fmt.Sprintf("[databases]\n%s = host=%s port=%d %s\n", databaseName, setup.targetHost, setup.targetPort, setup.databaseOptions)
 	foreign.WriteFile(t, started.databasesPath(), databases, 0o644)
 
 	passwords := fmt.Sprintf("%q %q\n", applicationUser, applicationPassword)
@@ -149,9 +150,14 @@ func (p *pooler) startProcess(t *testing.T, number int) *poolerProcess {
 	foreign.WriteFile(t, settingsPath, strings.Join(lines, "\n")+"\n", 0o644)
 	p.machine.startService(t, process.serviceName, asPostgres(p.program, settingsPath)...)
 
+	// The socket exists a moment before the process listens on it.
 	rig.Eventually(t, rig.Patience, func() error {
-		_, err := os.Stat(filepath.Join(process.socketFolder, fmt.Sprintf(".s.PGSQL.%d", p.port)))
-		return err
+		connection, err := net.Dial("unix", filepath.Join(process.socketFolder, fmt.Sprintf(".s.PGSQL.%d", p.port)))
+		if err != nil {
+			return err
+		}
+
+		return connection.Close()
 	})
 	process.console = mustConnect(t, process.consoleAddress()+" user="+consoleUser+" password="+consolePassword)
 
@@ -181,12 +187,80 @@ func (p *poolerProcess) isPaused(t *testing.T) bool {
 	_, err := p.console.Exec(t.Context(), "PAUSE pgbouncer").ReadAll()
 	refusal := fmt.Sprint(err)
 
-	isPaused := strings.Contains(refusal, "already suspended/paused")
+	isPaused := strings.Contains(refusal, "already suspended/paused") || strings.Contains(refusal, "already paused")
 	if !isPaused && !strings.Contains(refusal, "cannot pause admin db") {
 		t.Fatalf("the console of %s answers: %v", p.serviceName, err)
 	}
 
 	return isPaused
+}
+
+// pid returns the id of the process, as its machine sees it.
+func (p *poolerProcess) pid(t *testing.T) string {
+	t.Helper()
+
+	return strings.TrimSpace(mustReadFile(t, p.pooler.machine.path(p.serviceName+".pid")))
+}
+
+// setting returns a value of SHOW CONFIG.
+func (p *poolerProcess) setting(t *testing.T, key string) string {
+	t.Helper()
+
+	results, err := p.console.Exec(t.Context(), "SHOW CONFIG").ReadAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, row := range results[0].Rows {
+		if string(row[0]) == key {
+			return string(row[1])
+		}
+	}
+
+	t.Fatalf("%s has no setting %s", p.serviceName, key)
+	return ""
+}
+
+// limitFiles changes the number of files that the process may open. It keeps those that it has.
+func (p *poolerProcess) limitFiles(t *testing.T, limit int) {
+	t.Helper()
+
+	p.pooler.machine.mustRun(t, asPostgres("prlimit", "--pid", p.pid(t), fmt.Sprintf("--nofile=%d:", limit))...)
+}
+
+// exhaustFiles returns once the clients that arrive have left no process of the poolers a file to accept another one.
+func exhaustFiles(t *testing.T, poolers []*pooler) {
+	t.Helper()
+	const fewFiles = 12
+
+	logOf := func(process *poolerProcess) string {
+		return mustReadFile(t, process.pooler.machine.path(process.serviceName+".log"))
+	}
+
+	earlierLengths := map[*poolerProcess]int{}
+	for _, process := range processesOf(poolers) {
+		earlierLengths[process] = len(logOf(process))
+		process.limitFiles(t, fewFiles)
+	}
+
+	for process, earlierLength := range earlierLengths {
+		rig.Eventually(t, rig.Patience, func() error {
+			if !strings.Contains(logOf(process)[earlierLength:], "accept() failed: Too many open files") {
+				return fmt.Errorf("%s still accepts connections", process.serviceName)
+			}
+
+			return nil
+		})
+	}
+}
+
+func restoreFileLimits(t *testing.T, poolers []*pooler) {
+	t.Helper()
+	const limitOfSystemd = 1024
+
+	for _, process := range processesOf(poolers) {
+		process.limitFiles(t, limitOfSystemd)
+	}
 }
 
 func processesOf(poolers []*pooler) []*poolerProcess {

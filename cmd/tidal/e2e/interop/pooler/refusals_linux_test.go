@@ -44,18 +44,27 @@ type unfitPooler struct {
 	isPaused   bool
 	rollFlags  []string
 
+	// Debian's release has neither of these.
+	databaseOptions string
+	isReplicating   bool
+	needsNewRelease bool
+
 	reason string // The refusal must have these words.
 }
 
 func TestPlanRefusesHoldsThatCannotWork(t *testing.T) {
 	lab := newLaboratory(t)
 	replica := lab.replicas(t)[0]
+	mustQuery(t, connectAsSuperuser(t, lab.leader(t), "postgres"), "alter role "+applicationUser+" replication")
 
 	unfitPoolers := []unfitPooler{
 		{name: "session-pooling", settings: []string{"pool_mode = session"}, reason: "session pooling"},
 		{name: "short-query-wait-timeout", settings: []string{"query_wait_timeout = 5"}, reason: "query_wait_timeout"},
 		{name: "short-query-timeout", settings: []string{"query_timeout = 5"}, reason: "query_timeout"},
 		{name: "short-client-login-timeout", settings: []string{"client_login_timeout = 5"}, reason: "client_login_timeout"},
+		{name: "too-few-files", settings: []string{"max_client_conn = 2000000000"}, reason: "may open only"},
+		{name: "own-query-wait-timeout", databaseOptions: "query_wait_timeout=5", needsNewRelease: true, reason: "5s for the database"},
+		{name: "replication", isReplicating: true, needsNewRelease: true, reason: "passes on logical replication"},
 		{name: "paused", isPaused: true, reason: "is paused"},
 		{name: "target-is-a-replica", target: replica, reason: "another server than this cluster's primary"},
 		{name: "machine-reboots", ownMachine: replica, rollFlags: []string{"--command", "reboot-ssh"}, reason: "reboots that machine"},
@@ -81,6 +90,10 @@ func TestPlanRefusesHoldsThatCannotWork(t *testing.T) {
 		lab.newOperator(t, valuesForHold(soundPooler)...).run(t, foreign.ExitOfDoneRoll, "roll", "--dry-run")
 
 		for _, unfit := range unfitPoolers {
+			if unfit.needsNewRelease && version != "new" {
+				continue
+			}
+
 			nextPort++
 			t.Run(version+"/"+unfit.name, func(t *testing.T) {
 				refusedPooler := unfit.start(t, soundSetup, nextPort)
@@ -105,6 +118,7 @@ func (u unfitPooler) start(t *testing.T, setup poolerSetup, port int) *pooler {
 	setup.name += "-" + u.name
 	setup.port = port
 	setup.settings = u.settings
+	setup.databaseOptions = u.databaseOptions
 	if u.target != nil {
 		setup.targetHost = u.target.host
 	}
@@ -115,6 +129,9 @@ func (u unfitPooler) start(t *testing.T, setup poolerSetup, port int) *pooler {
 	started := startPooler(t, setup)
 	if u.isPaused {
 		mustQuery(t, started.processes[0].console, "PAUSE")
+	}
+	if u.isReplicating {
+		mustQuery(t, mustConnect(t, started.route().url()+"&replication=database"), "IDENTIFY_SYSTEM")
 	}
 
 	return started

@@ -1,6 +1,6 @@
 package pooler_test
 
-// These tests roll a healthy cluster behind all three layouts of poolers, with and without the hold.
+// These tests roll a healthy cluster behind all layouts of poolers, with and without the hold.
 
 import (
 	"testing"

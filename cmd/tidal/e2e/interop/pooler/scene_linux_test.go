@@ -3,6 +3,7 @@ package pooler_test
 // This file brings a roll of the leader to a chosen step of its handover, and keeps it there.
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
 const (
@@ -19,6 +21,9 @@ const (
 
 	// resumeMargin is the time that a guard may need for its RESUME on a busy machine.
 	resumeMargin = 5 * time.Second
+
+	// defaultCacheSeconds is PgBouncer's default for dns_max_ttl.
+	defaultCacheSeconds = "15"
 
 	// longDrainLimit leaves the test time to act while a pooler waits for a transaction.
 	longDrainLimit = "hold_drain_limit=5s"
@@ -75,7 +80,7 @@ type openTransaction struct {
 }
 
 // rollUntilFirstPoolerDrains returns when the first pooler waits for a transaction, and the others hold their clients.
-// The transaction begins at the last moment, so tidal takes it for a short one.
+// The transaction is the last of a chain, so tidal sees only short ones, although the pooler sees no end.
 func (s *scene) rollUntilFirstPoolerDrains(t *testing.T) openTransaction {
 	t.Helper()
 
@@ -84,10 +89,14 @@ func (s *scene) rollUntilFirstPoolerDrains(t *testing.T) openTransaction {
 
 	transaction := openTransaction{connection: connection, rowNumber: strconv.FormatInt(s.lab.lastRowNumber.Add(1), 10)}
 	mustQuery(t, connection, "begin")
-	transaction.serverPID = mustQuery(t, connection, "insert into ledger values ("+transaction.rowNumber+") returning pg_backend_pid()")[0]
 	gate.open(t)
 
-	awaitHoldState(t, "pausing", s.poolers[0])
+	rig.Eventually(t, clusterPatience, func() error {
+		mustQuery(t, connection, "commit and chain")
+		return s.poolers[0].processes[0].checkHoldState(t, "pausing")
+	})
+	transaction.serverPID = mustQuery(t, connection, "insert into ledger values ("+transaction.rowNumber+") returning pg_backend_pid()")[0]
+
 	awaitHoldState(t, "held", s.poolers[1:]...)
 	s.heldBy = time.Now()
 
@@ -145,11 +154,30 @@ func (s *scene) requireSameLeader(t *testing.T) {
 	}
 }
 
+// awaitNoPoolOnReplicas must precede the restart of the former primary, which would cut such connections anyway.
+func (s *scene) awaitNoPoolOnReplicas(t *testing.T) {
+	t.Helper()
+	const query = "select client_addr from pg_stat_activity where usename = '" + applicationUser + "' and application_name <> 'tidal'"
+
+	for _, replica := range s.lab.replicas(t) {
+		connection := connectAsSuperuser(t, replica, "postgres")
+
+		rig.Eventually(t, rig.Patience, func() error {
+			if clients := mustQuery(t, connection, query); len(clients) > 0 {
+				return fmt.Errorf("the replica %s has connections of the applications from %q", replica.name, clients)
+			}
+
+			return nil
+		})
+	}
+}
+
 // resumeRoll requires that `tidal roll resume` finishes the roll.
 func (s *scene) resumeRoll(t *testing.T) {
 	t.Helper()
 
 	s.lab.awaitHealthyCluster(t)
+	s.awaitNoPoolOnReplicas(t)
 	s.operator.run(t, foreign.ExitOfDoneRoll, "roll", "resume")
 	s.requireFinishedRoll(t)
 }
@@ -173,5 +201,15 @@ func (s *scene) requireFinishedRoll(t *testing.T) {
 	requireNonePaused(t, s.poolers...)
 	if s.lab.leader(t) == s.formerLeader {
 		t.Errorf("node %s still leads after its roll", s.formerLeader.name)
+	}
+
+	for _, process := range processesOf(s.poolers) {
+		rig.Eventually(t, rig.Patience, func() error {
+			if ttl := process.setting(t, "dns_max_ttl"); ttl != defaultCacheSeconds {
+				return fmt.Errorf("%s is left with a dns_max_ttl of %s", process.serviceName, ttl)
+			}
+
+			return nil
+		})
 	}
 }
