@@ -2,6 +2,7 @@
 
 preparation_limit=18000 # It allows for the caches of all poolers, and for the checks that tidal makes afterwards.
 watch_limit=30000       # For this long after a hold, a guard tries to bring the pool to the new primary.
+steady_time=500         # It stops earlier once the pool has been there for this long.
 short_dns_max_ttl=1
 
 # store FILE TEXT replaces a file at once, because others read it at any time.
@@ -191,17 +192,22 @@ renew_connections() {
 # watch_pool goes on until the pooler's own connections have been on the new primary for some seconds. The pooler may ask
 # another name server than the guard, and a name can fall back to its former address.
 watch_pool() {
-	good_rounds=0 good_verdict=followed
+	good_since= good_verdict=followed
 	while may_go_on; do
 		verdict=$(judge_pool)
-		case $verdict in
-		followed) good_rounds=$((good_rounds + 1)) verdict=$good_verdict ;;
-		astray) good_rounds=0 good_verdict=renewed && console RECONNECT ;;
-		*) good_rounds=0 ;;
-		esac
+		if [ "$verdict" = astray ]; then
+			console RECONNECT
+			good_verdict=renewed
+		fi
 
-		store pool "$verdict"
-		[ $good_rounds -lt 8 ] || return 0
+		if [ "$verdict" = followed ]; then
+			good_since=${good_since:-$(now)}
+			store pool $good_verdict
+			[ "$(now)" -lt $((good_since + steady_time)) ] || return 0
+		else
+			good_since=
+			store pool "$verdict"
+		fi
 		sleep 0.5 9>&-
 	done
 }

@@ -367,6 +367,11 @@ func TestGuardWaitsUntilThePoolerCannotUseTheFormerAddress(t *testing.T) {
 
 	p.remove("refusal.DNS_HOSTS")
 	p.require(p.AwaitEnd, machine.HoldWasRouted)
+	if ttl := p.read("dns_max_ttl"); ttl != "1" {
+		t.Errorf("while the guard watches the pool, dns_max_ttl is %s", ttl)
+	}
+
+	p.setClock(5 * time.Second)
 	p.awaitFile("dns_max_ttl", "15")
 }
 
