@@ -62,10 +62,9 @@ else
 	timers=dnf-automatic-install.timer
 	applies() { grep -hsE '^[[:space:]]*apply_updates[[:space:]]*=' "$@" | tail -n 1 | grep -qiE '=[[:space:]]*(yes|true|on|1)'; }
 	export LC_ALL=C
-	if applies /usr/share/dnf5/dnf5-plugins/automatic.conf /usr/share/dnf5/dnf5-plugins/automatic.conf.d/*.conf \
-		/etc/dnf/dnf5-plugins/automatic.conf /etc/dnf/automatic.conf /etc/dnf/automatic.conf.d/*.conf; then
-		timers="$timers dnf5-automatic.timer dnf-automatic.timer"
-	fi
+	files='/usr/share/dnf5/dnf5-plugins/automatic.conf /usr/share/dnf5/dnf5-plugins/automatic.conf.d/*.conf
+		/etc/dnf/dnf5-plugins/automatic.conf /etc/dnf/automatic.conf /etc/dnf/automatic.conf.d/*.conf'
+	applies $files && timers="$timers dnf5-automatic.timer dnf-automatic.timer"
 fi
 for timer in $timers; do
 	if is_on "$timer"; then echo "$timer"; exit 10; fi

@@ -89,6 +89,8 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 }
 
 func TestEachGuardResumesWithoutANewConnection(t *testing.T) {
+	t.Parallel()
+
 	for name, killsFirst := range map[string]bool{"first": false, "spare": true} {
 		t.Run(name, func(t *testing.T) {
 			p := newStandInPooler(t)
@@ -188,6 +190,8 @@ func TestGuardReconnectsAPoolerThatSomebodyElseHasResumed(t *testing.T) {
 }
 
 func TestGuardLiftsNoPauseOfSomebodyElse(t *testing.T) {
+	t.Parallel()
+
 	for refusal, wanted := range map[string]machine.HoldState{
 		"already suspended/paused": machine.HoldFailed,
 		"already paused":           machine.HoldFailed,
@@ -207,6 +211,8 @@ func TestGuardLiftsNoPauseOfSomebodyElse(t *testing.T) {
 }
 
 func TestHoldIsOnOnlyIfThePoolerShowsThatItHasDrained(t *testing.T) {
+	t.Parallel()
+
 	for name, c := range map[string]struct{ file, content, failure string }{
 		"the query fails":   {"refusal.SERVERS", "no memory", "SHOW SERVERS has failed: ERROR: no memory"},
 		"a column is gone":  {"table.SERVERS", table("database status", "app idle"), "lacks the column state"},
@@ -243,6 +249,8 @@ func TestGuardResumesIfATransactionDoesNotEnd(t *testing.T) {
 }
 
 func TestGuardNeverPausesWithoutItsSpareOrItsOrder(t *testing.T) {
+	t.Parallel()
+
 	for name, disturb := range map[string]func(*standInPooler){
 		"the spare is gone": func(p *standInPooler) {
 			p.set(p.fileOfHold("spare.pid"), "99999999")
@@ -267,6 +275,8 @@ func TestGuardNeverPausesWithoutItsSpareOrItsOrder(t *testing.T) {
 }
 
 func TestGuardsAreNotReadyIfTheirQueriesFail(t *testing.T) {
+	t.Parallel()
+
 	for _, file := range []string{"full", "refusal.CONFIG", "refusal.DNS_HOSTS", "refusal.DNS_MAX_TTL", "refusal.VERSION"} {
 		t.Run(file, func(t *testing.T) {
 			p := newStandInPooler(t)
@@ -442,6 +452,8 @@ query_wait_timeout = 120`)
 }
 
 func TestLookNamesEachQueryThatFails(t *testing.T) {
+	t.Parallel()
+
 	for _, name := range []string{"CONFIG", "DATABASES", "POOLS", "SERVERS", "DNS_HOSTS"} {
 		t.Run(name, func(t *testing.T) {
 			p := newStandInPooler(t)
@@ -455,6 +467,8 @@ func TestLookNamesEachQueryThatFails(t *testing.T) {
 }
 
 func TestPoolerCountsAsServingOnlyIfItSaysSo(t *testing.T) {
+	t.Parallel()
+
 	withoutState := func(refusal string) map[string]string {
 		return map[string]string{"refusal.STATE": "invalid command", "refusal.PAUSEPGBOUNCER": refusal}
 	}
