@@ -42,11 +42,11 @@ shorten_cache() {
 # restore_cache keeps a value that somebody has set meanwhile. The saved value lies outside the folder, so that a later
 # hold restores it if this one cannot.
 restore_cache() {
-	[ -e state ] && [ -e "../$pid.dns_max_ttl" ] || return 0
+	[ -e state ] && saved_ttl=$(cat "../$pid.dns_max_ttl") || return 0
 	settings=$(show CONFIG key value) || return
 
 	if [ "$(look_up dns_max_ttl "$settings")" = $short_dns_max_ttl ]; then
-		must "SET dns_max_ttl = '$(cat "../$pid.dns_max_ttl")'" || return
+		must "SET dns_max_ttl = '$saved_ttl'" || return
 	fi
 	rm "../$pid.dns_max_ttl"
 }

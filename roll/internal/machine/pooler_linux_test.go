@@ -257,7 +257,7 @@ func TestGuardNeverPausesWithoutItsSpareOrItsOrder(t *testing.T) {
 			p.run(p.Hold)
 		},
 		"the first is killed": func(p *standInPooler) { p.kill(p.read(p.fileOfHold("guard.pid"))) },
-		"the roll has died":   func(p *standInPooler) { p.setClock(time.Hour) },
+		"the roll has died":   func(p *standInPooler) { p.setClock(3 * time.Minute) },
 		"the roll cancels":    func(p *standInPooler) { p.run(p.Cancel) },
 	} {
 		t.Run(name, func(t *testing.T) {

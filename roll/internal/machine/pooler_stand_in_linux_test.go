@@ -49,7 +49,7 @@ execute() {
 	SHOW:STATE) if [ -e paused ]; then printf 'key\tvalue\nactive\tno\n'; else cat table.STATE; fi ;;
 	SHOW:CONFIG) printf 'dns_max_ttl\t%s\n' "$(cat dns_max_ttl)" | cat table.CONFIG - ;;
 	SHOW:*) cat "table.$2" ;;
-	SET:*) echo "$4" | tr -d "'" >dns_max_ttl ;;
+	SET:*) echo "$4" | tr -d "'" >"ttl.$$" && mv "ttl.$$" dns_max_ttl ;;
 	PAUSE:) : >paused ;;
 	RESUME:) rm paused 2>/dev/null || { echo 'ERROR:  pooler is not paused'; return 1; } ;;
 	RECONNECT:) [ ! -e next.SERVERS ] || mv next.SERVERS table.SERVERS ;;
