@@ -153,7 +153,7 @@ func (c *Cluster) PausedPoolers(ctx context.Context) []api.Finding {
 	var findings []api.Finding
 	for _, paused := range c.holder().PausedPoolers(ctx) {
 		text := c.Config.secrets.hide(paused.Text)
-		findings = append(findings, api.Finding{Kind: kindPooler, Severe: paused.IsOutage, Planned: !paused.IsOutage, Text: text})
+		findings = append(findings, api.Finding{Kind: kindPooler, Severe: paused.IsOutage, Planned: paused.IsGuarded, Text: text})
 	}
 	return findings
 }

@@ -38,6 +38,8 @@ type PausedPooler struct {
 	Text string
 	// IsOutage is set if the pooler is known to be paused, and nothing will resume it.
 	IsOutage bool
+	// IsGuarded is set if it is known to be paused by a hold that ends by itself. If neither is set, its state is unknown.
+	IsGuarded bool
 }
 
 // Pooler is a PgBouncer. machine.Pooler describes the methods.

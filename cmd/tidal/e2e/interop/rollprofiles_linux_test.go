@@ -234,7 +234,7 @@ func (c *foreignSystem) rollWith(t *testing.T, binary string, flags ...string) {
 func (c *foreignSystem) convertRecipe(t *testing.T, profile string) {
 	t.Helper()
 	command := "context add " + profile + " --profile " + profile + " --force"
-	if code, _, messages := c.tidal(t, "roll", "--yes"); code != 7 || !strings.Contains(messages, command) {
+	if code, _, messages := c.tidal(t, "roll", "--yes"); code != 7 || !strings.Contains(string(messages), command) {
 		t.Fatalf("roll: exit %d, want a refusal with the command that converts\n%s", code, messages)
 	}
 	c.awaitSuccess(t, rig.Binary(t), strings.Fields(command)...)

@@ -6,6 +6,7 @@ package patroni
 // These are the kinds of facts.
 const (
 	kindData        = "data"
+	kindDirectory   = "data directories"
 	kindHistory     = "timelines and transactions"
 	kindArchiver    = "results of archiving"
 	kindReplication = "links to the source"
@@ -22,6 +23,7 @@ const (
 // These are the rights that some queries need.
 const (
 	rightToListFiles     = "the role pg_monitor"
+	rightToExamineFiles  = "EXECUTE on the function pg_stat_file(text)"
 	rightToReadSettings  = "the role pg_read_all_settings"
 	rightToReadHostRules = "SELECT on the view pg_hba_file_rules, and EXECUTE on its function"
 )
@@ -37,6 +39,7 @@ type factQuery struct {
 func factQueries() []factQuery {
 	return []factQuery{
 		{kind: kindRecovery, sql: recoveryQuery},
+		{kind: kindDirectory, sql: directoryQuery, right: rightToExamineFiles},
 		{kind: kindSettings, sql: settingsQuery},
 		{kind: kindLibraries, sql: librariesQuery, right: rightToReadSettings},
 		{kind: kindHostRules, sql: hostRulesQuery, right: rightToReadHostRules},
@@ -50,6 +53,11 @@ const recoveryQuery = `select to_json(array(select name from (values
 	('its restore_command', current_setting('restore_command') <> ''),
 	('its recovery_min_apply_delay', current_setting('recovery_min_apply_delay') <> '0')
 ) settings (name, is_on) where is_on and pg_is_in_recovery()))`
+
+// directoryQuery tells a data directory from a new clone, with which Patroni silently refills a member that has lost its
+// own. The folder pg_multixact has two fixed entries, so its time is that of its creation, also after pg_rewind.
+const directoryQuery = `select to_json(array['its data directory, which was created at ' ||
+	to_char((pg_stat_file('pg_multixact')).modification at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"')])`
 
 // settingsQuery names the settings that keep data or protect them. It leaves out those that only tune the server. The
 // command "true" is the usual way to switch the archive off without a restart.

@@ -337,7 +337,7 @@ func TestPausedPoolerIsAnOutageOnlyWithoutAGuard(t *testing.T) {
 		scene.afterEnd = machine.HoldIsOn
 		scene.second.IsGuarded = isGuarded
 
-		if paused := recorded.PausedPoolers(t.Context()); len(paused) != 1 || paused[0].IsOutage == isGuarded {
+		if paused := recorded.PausedPoolers(t.Context()); len(paused) != 1 || paused[0].IsOutage == isGuarded || paused[0].IsGuarded != isGuarded {
 			t.Errorf("with a guard: %t, the paused poolers are %+v", isGuarded, paused)
 		}
 	}

@@ -387,7 +387,7 @@ func (c *cluster) PausedPoolers(ctx context.Context) []system.PausedPooler {
 			switch process := &answer.processes[i]; {
 			case process.IsPaused:
 				text := fmt.Sprintf("the pooler %s is paused, so its clients wait; %s", answer.address, adviceForPausedPooler(answer.address, process))
-				paused = append(paused, system.PausedPooler{Text: text, IsOutage: !process.IsGuarded})
+				paused = append(paused, system.PausedPooler{Text: text, IsOutage: !process.IsGuarded, IsGuarded: process.IsGuarded})
 			case process.Failure != "":
 				text := fmt.Sprintf("it is unknown whether the pooler %s holds its clients: %s; if it does, `%s` frees them",
 					answer.address, process.Failure, commandOn(answer.address, process.SignalCommand()))

@@ -50,6 +50,7 @@ func addAnswersOfLeaderStop(recording *systemtest.Recording) {
 				recording.Answers[key] = systemtest.Answer{Value: []byte(answer)}
 			}
 		}
+		recording.Answers["SQL "+host+" "+kindDirectory] = systemtest.Answer{Value: []byte(`[]`)}
 	}
 }
 

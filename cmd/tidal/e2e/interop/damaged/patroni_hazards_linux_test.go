@@ -34,6 +34,7 @@ func patroniHazards(version patroniVersion) hazardTable[patroniLayout, *damageab
 			{name: "wrong-port-of-leader", inflict: (*damageablePatroni).mistypePortOfLeader},
 			{name: "host-rule-never-saved", inflict: (*damageablePatroni).addUnsavedHostRule, needs: canRoll, expectedRoll: rollThatFindsLatentDamage},
 			{name: "setting-overridden-at-next-start", inflict: (*damageablePatroni).overrideSetting, needs: canRoll, expectedRoll: rollThatFindsLatentDamage},
+			{name: "data-erased-at-next-start", inflict: (*damageablePatroni).eraseDataAtNextStart, needs: canRoll, expectedRoll: rollThatFindsLatentDamage},
 			{name: "replicas-locked-out-at-next-start", inflict: (*damageablePatroni).lockReplicasOut, needs: canRoll, expectedRoll: rollThatFindsLatentDamage},
 			{name: "settings-file-broken", inflict: (*damageablePatroni).breakSettingsFile, needs: canRoll, expectedRoll: rollThatFindsLatentDamage},
 			{name: "certificate-expired-in-file", inflict: (*damageablePatroni).installExpiredCertificate, needs: hasTLS, expectedRoll: rollThatFindsLatentDamage},

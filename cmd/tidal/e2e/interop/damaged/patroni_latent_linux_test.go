@@ -65,6 +65,17 @@ func (p *damageablePatroni) overrideSetting(t *testing.T, _ *rand.Rand) (repair 
 	return p.replaceInSettings(t, `"unix_socket_directories"`, `"full_page_writes":"off","unix_socket_directories"`)
 }
 
+// eraseDataAtNextStart stands in for a volume that a reboot does not mount. Patroni then clones the leader.
+func (p *damageablePatroni) eraseDataAtNextStart(t *testing.T, _ *rand.Rand) (repair func()) {
+	t.Helper()
+
+	return changeUntilRepair(t, p.All, func(node *foreign.Service) (undo func()) {
+		original := node.Argv
+		node.Argv = append([]string{"sh", "-c", `rm -r "$0" && exec "$@"`, filepath.Join(p.Dir, node.ID, "data")}, original...)
+		return func() { node.Argv = original }
+	})
+}
+
 // lockReplicasOut stands in for a firewall that a boot loads. A replica works with it, and fails only as a primary.
 func (p *damageablePatroni) lockReplicasOut(t *testing.T, _ *rand.Rand) (repair func()) {
 	t.Helper()
