@@ -14,7 +14,7 @@ import (
 
 // having describes the files of a node by their hashes. An empty hash stands for a missing file.
 func having(running, installed, previous string, staged ...string) api.Programs {
-	binaries := api.Programs{Running: api.Program{SHA256: running, Release: api.Release{Trials: true}}}
+	binaries := api.Programs{Running: api.Program{SHA256: running}}
 	if installed != "" {
 		binaries.Installed = &api.Program{SHA256: installed}
 	}

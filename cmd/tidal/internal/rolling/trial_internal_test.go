@@ -23,7 +23,6 @@ func TestTrialIsOKOnlyWithAWayBack(t *testing.T) {
 		"a third binary is installed":     {files: having("old", "third", ""), next: api.NextStart{Differs: true}},
 		"the file has a new key":          {files: having("old", "old", ""), next: api.NextStart{Problem: "unknown key"}},
 		"the check did not finish":        {files: having("old", "old", ""), checkErr: context.DeadlineExceeded},
-		"the release has no trials":       {},
 	} {
 		if obstacle := trialObstacle(&x.files, "new", x.next, x.checkErr); (obstacle == "") != x.isSafe {
 			t.Errorf("%s: the obstacle is %q", name, obstacle)

@@ -20,7 +20,7 @@ func TestContinuationQuotesItsValuesAndKeepsTheExcludedTables(t *testing.T) {
 	}
 	program := &cli.App{Commands: []*cli.Command{restore}}
 	err := program.Run([]string{"backup", "restore", "--exclude", "cache", "--identity", "my key", "my file"})
-	const want = "tidal backup restore 'my file' --exclude cache --identity 'my key' --continue"
+	const want = "tidal backup restore 'my file' --continue --exclude cache --identity 'my key'"
 	if err != nil || got != want {
 		t.Errorf("got %q and %v, want %q", got, err, want)
 	}
