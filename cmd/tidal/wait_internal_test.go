@@ -21,6 +21,7 @@ func startReadyPair(t *testing.T, appliedAtB uint64) *fakeNode {
 	servers := map[string]*httptest.Server{}
 	for id, replica := range replicas {
 		local := api.LocalStatus{Node: id, Incarnation: api.Incarnation{Node: id, Start: 1}, ClusterID: status.ClusterID, Ready: true, Tables: []api.LocalTable{replica}}
+		local.Links = &api.Links{Reached: []string{"a", "b"}}
 		servers[id] = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, err := json.Marshal(status)
 			if r.URL.Path == "/cluster/status/local" {

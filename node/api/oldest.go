@@ -55,6 +55,6 @@ func CheckBinaryRelease(version string) error {
 		Code:    CodeCheckFailed,
 		Cause:   CauseCannotStart,
 		Message: fmt.Sprintf("the binary is %s, and this release works only with nodes of %s or later", version, oldest),
-		Hint:    fmt.Sprintf("roll the cluster to %s first, and go on from there with the command of %[1]s", oldest),
+		Hint:    fmt.Sprintf("go back through %s: only a cluster that runs it takes this binary, with the command of %[1]s", oldest),
 	}
 }

@@ -157,3 +157,6 @@ func (p *Plan) latest(t *wire.Table) *wire.Table {
 	}
 	return t
 }
+
+// RaisesLevel reports whether the new cluster gets a higher feature level than the old one, because a restore needs that.
+func (p *Plan) RaisesLevel() bool { return max(p.view.Level, p.rights.Level) < backup.RestoreLevel }

@@ -1,6 +1,7 @@
 package usertext_test
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -40,6 +41,15 @@ func TestMarkOverridesTheNamedEncoding(t *testing.T) {
 		got, err := io.ReadAll(usertext.NewReader(strings.NewReader(content), charmap.Windows1252))
 		if err != nil || string(got) != "é" {
 			t.Errorf("%q is read as %q: %v", content, got, err)
+		}
+	}
+}
+
+func TestDamagedUTF16IsRefused(t *testing.T) {
+	for name, content := range map[string]string{"half a unit": "\xff\xfea\x00b", "a lone surrogate": "\xfe\xff\xd8\x00\x00a"} {
+		got, err := io.ReadAll(usertext.NewReader(strings.NewReader(content), encoding.Nop))
+		if !errors.Is(err, usertext.ErrDamagedUTF16) {
+			t.Errorf("%s is read as %q: %v", name, got, err)
 		}
 	}
 }

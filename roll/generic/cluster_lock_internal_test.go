@@ -29,7 +29,7 @@ type lockClient struct {
 
 // call takes a moment before the server acts, so that the steps of two operators interleave.
 func (c *lockClient) call(work func(s *lockServer) error) error {
-	time.Sleep(10 * time.Millisecond)
+	<-time.After(10 * time.Millisecond)
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 
@@ -67,7 +67,8 @@ func (c *lockClient) Create(context.Context) error {
 
 func (c *lockClient) Renew(context.Context) (exists bool, _ error) {
 	err := c.call(func(s *lockServer) error {
-		if exists = s.hasEntry(); exists {
+		exists = s.hasEntry()
+		if exists {
 			s.entryUntil = time.Now().Add(system.RollLockLife)
 		}
 		return nil
@@ -173,7 +174,7 @@ func TestSecondOperatorIsRefusedUntilFirstRollEnds(t *testing.T) {
 	withTwoOperators(t, func(t *testing.T, ada, bob *operator) {
 		t.Helper()
 		endRoll := ada.beginRoll(t)
-		time.Sleep(time.Hour)
+		<-time.After(time.Hour)
 		if err := bob.cluster.CheckNoOtherRoll(t.Context(), bob.tell); !isLocked(err) {
 			t.Errorf("beside a running roll, the check returns %v", err)
 		}
@@ -195,19 +196,19 @@ func TestResumedRollStopsNoNodeWhileAnotherRuns(t *testing.T) {
 			if !ada.mayStopNode() || bob.mayStopNode() {
 				t.Fatalf("the holder may stop a node: %t; the newcomer: %t", ada.mayStopNode(), bob.mayStopNode())
 			}
-			time.Sleep(100 * time.Millisecond)
+			<-time.After(100 * time.Millisecond)
 		}
 
 		// The holder's own stop may be the reason why the cluster does not answer.
 		bob.setCutOff(true)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		if bob.mayStopNode() {
 			t.Error("a cluster that does not answer counts as free")
 		}
 
 		bob.setCutOff(false)
 		endRoll()
-		time.Sleep(2 * lockRenewalInterval)
+		<-time.After(2 * lockRenewalInterval)
 		if !bob.mayStopNode() {
 			t.Error("the newcomer does not get the free lock")
 		}
@@ -226,7 +227,7 @@ func TestOfTwoRollsThatBeginAtOnceExactlyOneGoesOn(t *testing.T) {
 			if ada.mayStopNode() && bob.mayStopNode() {
 				t.Fatal("both may stop a node")
 			}
-			time.Sleep(100 * time.Millisecond)
+			<-time.After(100 * time.Millisecond)
 		}
 		if !ada.mayStopNode() && !bob.mayStopNode() {
 			t.Error("neither goes on")
@@ -246,7 +247,7 @@ func TestLockOfKilledRollIsWaitedOut(t *testing.T) {
 		}
 
 		bob.beginRoll(t)
-		time.Sleep(lockPatience)
+		<-time.After(lockPatience)
 		if !bob.mayStopNode() {
 			t.Error("the lock of a killed roll stops the next one for good")
 		}
@@ -262,7 +263,7 @@ func TestClusterThatGrantsNoLockCanBeRepaired(t *testing.T) {
 		}
 
 		ada.beginRoll(t)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		isTold := slices.ContainsFunc(ada.told, func(text string) bool { return strings.HasPrefix(text, "not checked") })
 		if !ada.mayStopNode() || !isTold {
 			t.Errorf("the roll may stop a node: %t; it tells %q", ada.mayStopNode(), ada.told)

@@ -446,7 +446,8 @@ query_wait_timeout = 120`)
 	}
 
 	p.remove("proc/" + p.pid + "/cwd/users.ini")
-	if process = p.run(p.Look); !strings.Contains(process.Failure, "users.ini") {
+	process = p.run(p.Look)
+	if !strings.Contains(process.Failure, "users.ini") {
 		t.Errorf("without an included file, the failure is %q", process.Failure)
 	}
 }

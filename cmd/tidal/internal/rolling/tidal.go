@@ -40,11 +40,16 @@ func (tidalCluster) fitOptions(request Request, o roll.Options) (roll.Options, e
 
 func (t tidalCluster) binaries(string) (*roll.Tidal, error) { return t.Tidal, nil }
 
-// checkResume refuses a roll that began on nodes which are too old, because its plan may mean something else today.
+// checkResume refuses the command of a roll that began on nodes which are too old. Its stored plan may not say that the
+// command is a preset, so a reboot would lack its checks.
 func (tidalCluster) checkResume(id uint64, p *roll.Plan) error {
+	if p.Options.Command == "" || p.Options.Preset != "" {
+		return nil
+	}
+
 	for _, node := range p.Nodes {
 		if api.IsTooOld(node.Version) {
-			err := fmt.Errorf("roll %d began when node %s ran %s, and this release continues only rolls of %s or later", id, node.Node, node.Version, api.OldestRelease())
+			err := fmt.Errorf("roll %d began when node %s ran %s, so this release cannot tell what its command does", id, node.Node, node.Version)
 			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end it with `tidal roll abort`, and begin a new roll")
 		}
 	}

@@ -132,7 +132,8 @@ func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	behind := slices.DeleteFunc(slices.Clone(all), r.hasNewCertificate)
 	if len(behind) > 0 && !r.o.Force {
 		clients, err := r.clientsWithOldFiles(all)
-		if open = append(open, clients...); err != nil || len(open) > 0 { // a silent member may know of further clients
+		open = append(open, clients...)
+		if err != nil || len(open) > 0 { // a silent member may know of further clients
 			return open, err
 		}
 	}

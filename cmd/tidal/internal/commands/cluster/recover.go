@@ -240,10 +240,13 @@ func (a *app) showRecoveryPlan(p *recovery.Plan) error {
 			notes = append(notes, fmt.Sprintf("Table %s had %s, and gets the default count.", t.Name, plural.Count(t.Replicas, "replica")))
 		}
 	}
+	if p.RaisesLevel() {
+		notes = append(notes, "The feature level rises. Install this release on the node before you start it, because an older one may not read the data.")
+	}
 	err := a.WriteTable([]string{"TABLE", "NEWEST COPY", "ROWS", "UNCONFIRMED", "MAY BE MISSING"}, rows)
 	a.Notef("%s", strings.Join(append(notes,
 		"Unconfirmed log entries are kept, though their clients may have received an error.",
-		"Tables that are not listed are not recovered. The feature level stays as it is.",
+		"Tables that are not listed are not recovered.",
 		archiverStops, pinnedJobsStop,
 		"Keep "+oldNodes(p)+" from booting: disable the service, or erase the data directory.", secondCluster), "\n"))
 	return err
