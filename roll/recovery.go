@@ -19,7 +19,7 @@ const failedCommandPatience = 30 * time.Second
 
 // mayBlameCommand reports whether the failure of a node's restart command explains why the node
 // still serves. A machine that reboots can take minutes to stop its services, so that command is
-// never blamed early. Nor is that of a tidal node, whose exit code is documented not to matter.
+// never blamed early. Nor is that of a tidal node, whose drain may delay its stop.
 func (r *Runner) mayBlameCommand(id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,6 +94,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 	if err != nil {
 		return err
 	}
+	d.CommandFailure = r.unexcusedCommandFailure(id, d)
 	return r.record(ctx, id, StateStarted, *d, "it is "+d.After)
 }
 
@@ -185,6 +186,10 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 	// The hook may start again what the hook before the node has stopped, so the comparison follows it.
 	if err := r.comparison.awaitNothingLost(ctx, id, d); err != nil {
 		return r.recordLosses(ctx, id, err)
+	}
+
+	if d.CommandFailure != "" {
+		return r.pauseForFailedCommand(ctx, id, d)
 	}
 
 	r.leadership.giveBack(ctx, id)

@@ -225,7 +225,7 @@ type Runner struct {
 		// lastPassedView is the time of the newest view that passed the checks.
 		lastPassedView time.Time
 		// commandErrors holds the error of each node whose restart command has failed.
-		commandErrors map[string]error
+		commandErrors map[string]*CommandError
 		// closedTables names the tables that were closed to clients in the last view.
 		closedTables []string
 	}
@@ -255,6 +255,10 @@ type nodeData struct {
 	Source *incarnationSource `json:"source,omitempty"`
 	// RestartIsUnproven is set in StateStop if the probe may have changed, so that no incarnation can prove the restart.
 	RestartIsUnproven bool `json:"restart_is_unproven,omitempty"`
+	// CommandFailure is set if the node has restarted although its command has failed. RepeatsCommand is set once the roll
+	// has paused for that.
+	CommandFailure string `json:"command_failure,omitempty"`
+	RepeatsCommand bool   `json:"repeats_command,omitempty"`
 }
 
 // TroubleError is the reason that a roll paused.

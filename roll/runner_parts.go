@@ -18,7 +18,7 @@ func (r *Runner) assemble() error {
 	records.sources = incarnationSources{cluster: r.Cluster, plan: r.Plan}
 	r.records = records
 	r.earlier = earlierOf(&r.Roll)
-	r.mu.commandErrors = map[string]error{}
+	r.mu.commandErrors = map[string]*CommandError{}
 
 	r.counter.cluster = r.Cluster
 	r.counter.nodes = r.Plan.Expected()

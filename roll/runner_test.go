@@ -366,8 +366,9 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} }); err != nil {
-			t.Errorf("all nodes came back: %v", err)
+		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
+		if err == nil || !strings.Contains(err.Error(), "is back, but its command has failed") || len(s.touched) != 1 {
+			t.Errorf("restarted %v: %v", s.touched, err)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {

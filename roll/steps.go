@@ -18,7 +18,7 @@ import (
 // rollNode takes a node from its current state to done.
 func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error {
 	e := r.records.entryOf(id)
-	stopped := e.state.stopped()
+	stopped := e.state.stopped() && !e.data.RepeatsCommand
 	if e.state == StateStop { // the roll was resumed at this node
 		err := r.awaitRestart(ctx, id, &e.data, true)
 		if retry, ok := errors.AsType[*retryError](err); ok {
@@ -310,28 +310,6 @@ func NothingDone(err error) error {
 		return err
 	}
 	return &api.Error{Code: api.CodeNotReady, Message: err.Error()}
-}
-
-// commandFailed handles a restart command that has failed. It normally remembers the failure and
-// returns nil, because later views will show whether the node has restarted anyway. They cannot
-// show that if the node's old incarnation is unknown, so in that case it pauses the roll.
-func (r *Runner) commandFailed(at Node, failed *CommandError) error {
-	if at.Incarnation == "" {
-		return &TroubleError{
-			Node: at.ID,
-			Why:  fmt.Sprintf("the command for node %s failed, and its previous incarnation is unknown: %v", at.ID, failed),
-			Hint: "fix the command, then `tidal roll resume`, which checks the node again and restarts it",
-		}
-	}
-	r.emit(Event{
-		Event: "note",
-		Node:  at.ID,
-		Note:  "its command failed; checking whether it restarted anyway: " + failed.Exit(),
-	})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.commandErrors[at.ID] = failed
-	return nil
 }
 
 func notRestarted(id string, err error) *TroubleError {

@@ -49,12 +49,12 @@ func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 		s := newFakeCluster()
 		s.restarts = func(s *fakeCluster, id string) error {
 			if id == "b" {
-				return &roll.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}
+				return &roll.CommandError{Command: "delete the pod", Output: "broken pipe", Err: errors.New("no answer")}
 			}
 			s.away[id] = time.Time{}
 			return nil
 		}
-		_, err := s.run(t, roll.Options{}, nil)
+		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Plan.Options.Driver = roll.DriverKubernetes })
 		if err == nil || !strings.Contains(err.Error(), "node c to come back") || strings.Contains(err.Error(), "broken pipe") {
 			t.Errorf("restarted %v: %v", s.touched, err)
 		}
