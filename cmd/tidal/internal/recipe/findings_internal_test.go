@@ -60,3 +60,13 @@ func TestHoldIsShownWhileItLastsAndOnlyAPausedPoolerDegrades(t *testing.T) {
 		t.Errorf("after the roll was killed, the findings are %+v", report.Findings)
 	}
 }
+
+func TestMemberThatTheRecipeLacksDegradesTheCluster(t *testing.T) {
+	var report Report
+	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving}}
+	report.Unlisted = []probed.Member{{Name: "d", Host: "192.0.2.4"}}
+	report.addFindings()
+	if !report.Degraded {
+		t.Errorf("the findings are %+v", report.Findings)
+	}
+}

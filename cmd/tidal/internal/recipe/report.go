@@ -33,7 +33,7 @@ const kindLayout = "layout"
 // kindOutdated is the kind of the warning that nodes need a restart in order to apply a change.
 const kindOutdated = "outdated"
 
-// kindUnlisted is the kind of the warning that the recipe lacks a member of the cluster.
+// kindUnlisted is the kind of the finding that the recipe lacks a member of the cluster.
 const kindUnlisted = "unlisted"
 
 // kindHold is the kind of the finding that a roll holds the clients of the poolers.
@@ -130,7 +130,7 @@ func (r *Report) addFindings() {
 	r.Findings = append(r.Findings, r.rollFindings()...)
 	r.Findings = append(r.Findings, r.pausedPoolers...)
 	for _, warning := range UnlistedWarnings(r.target, r.Unlisted) {
-		r.Findings = append(r.Findings, api.Finding{Kind: kindUnlisted, Planned: true, Text: warning})
+		r.Findings = append(r.Findings, api.Finding{Kind: kindUnlisted, Text: warning})
 	}
 	if r.recipeWarning != "" {
 		r.Findings = append(r.Findings, api.Finding{Kind: kindRecipe, Planned: true, Text: r.recipeWarning})

@@ -177,7 +177,7 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 	if o.Reboots() { // planSharedHosts looks for unlisted members, because it knows all machines that reboot.
 		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
 	} else {
-		p.Checks = append(p.Checks, g.checkUnlisted(ctx, nil)...)
+		p.Checks = append(p.Checks, refuseIncompleteRoll(&o, g.checkUnlisted(ctx, nil))...)
 	}
 	return p, nil
 }

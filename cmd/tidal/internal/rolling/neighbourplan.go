@@ -47,7 +47,7 @@ func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Pla
 	rebooted := p.Pick(v)
 	p.Checks = append(p.Checks, h.machines.checkHosts(v, rebooted))
 	if own, hasRecipe := w.cluster.(clusterWithRecipe); hasRecipe {
-		p.Checks = append(p.Checks, own.checkBystanders(ctx, rebooted)...)
+		p.Checks = append(p.Checks, refuseIncompleteRoll(&p.Options, own.checkBystanders(ctx, rebooted))...)
 	}
 	firstOnMachines := slices.DeleteFunc(slices.Clone(rebooted), func(n roll.Node) bool { return !p.IsFirstOnMachine(n.ID) })
 	p.Checks = append(p.Checks, roll.CheckListeners(ctx, firstOnMachines), roll.CheckAutomaticUpdates(ctx, firstOnMachines))

@@ -53,6 +53,22 @@ func judgeUnlisted(ctx context.Context, t shell.Target, members []probed.Member,
 	return checks
 }
 
+// refuseIncompleteRoll turns the warnings of unlisted members into refusals if a roll is meant for the whole cluster. A
+// delivery of certificates is not refused, because the listed nodes need theirs in any case.
+func refuseIncompleteRoll(o *roll.Options, checks []roll.Check) []roll.Check {
+	if len(o.Only) > 0 || o.Certificates != "" {
+		return checks
+	}
+
+	for i := range checks {
+		if check := &checks[i]; check.Name == checkname.Unlisted && check.Level == roll.Warn {
+			check.Level = roll.Block
+			check.Hint = "add that line, or remove the member from its cluster if it is gone for good; to roll only some nodes, name them with --only"
+		}
+	}
+	return checks
+}
+
 // nodeOnHost returns the first of the nodes that runs on a host, or nil.
 func nodeOnHost(ctx context.Context, host string, nodes []roll.Node) *roll.Node {
 	if len(nodes) == 0 {

@@ -54,3 +54,20 @@ func TestUnlistedMembersAreSoughtAgainBeforeEachReboot(t *testing.T) {
 		}
 	}
 }
+
+func TestUnlistedMemberRefusesOnlyARollOfTheWholeCluster(t *testing.T) {
+	for _, test := range []struct {
+		options roll.Options
+		level   roll.Level
+	}{
+		{roll.Options{}, roll.Block},
+		{roll.Options{Skip: []string{"a"}}, roll.Block},
+		{roll.Options{Only: []string{"a"}}, roll.Warn},
+		{roll.Options{Certificates: "certs"}, roll.Warn},
+	} {
+		checks := refuseIncompleteRoll(&test.options, staleCluster{host: "192.0.2.2"}.checkBystanders(t.Context(), nil))
+		if checks[0].Level != test.level {
+			t.Errorf("%+v: %+v", test.options, checks)
+		}
+	}
+}

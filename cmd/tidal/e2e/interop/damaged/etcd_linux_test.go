@@ -266,6 +266,7 @@ func (e *damageableEtcd) describeForOperator(t *testing.T) *operatorSetup {
 
 	if e.layout.listsOnlyThreeVoters {
 		setup.listedNodes = e.voters[:fewestListedMembers]
+		setup.lacksMembers = true
 	}
 
 	if e.layout.hasSeparateHTTPPort {

@@ -42,6 +42,9 @@ type operatorSetup struct {
 	passwords   []string           // Each is an environment variable, as NAME=VALUE.
 	supervisor  *nodeSupervisor
 
+	// lacksMembers is set if the recipe of the healthy cluster leaves members out, so that a roll must name its nodes.
+	lacksMembers bool
+
 	// needsEveryNode is set if commits wait for the only standby. Then tidal may refuse even the healthy cluster.
 	needsEveryNode bool
 
@@ -201,7 +204,7 @@ func (o *recipeOperator) roll(t *testing.T, nodes []*foreign.Service, stall time
 
 	args := []string{"roll", "--yes", "--settle", "1s", "--stall", stall.String()}
 	args = append(args, flags...)
-	if len(nodes) < len(o.setup.listedNodes) {
+	if len(nodes) < len(o.setup.listedNodes) || o.setup.lacksMembers {
 		for _, node := range nodes {
 			args = append(args, "--only", node.ID)
 		}
