@@ -211,8 +211,9 @@ func badValues() map[string][]wrong {
 
 		// watching and measuring
 		"--max-lag": each("--max-lag", "-1"), "--min-ready": each("--min-ready", "-1"),
-		"--min-cert-ttl": durations("min-cert-ttl", "-1d"),
-		"--once":         text, "--sort": each("cannot sort by", "colour", "--lag"), "--filter": each("filter", "weight>3", "/(/", strings.Repeat("a", 1025)),
+		"--ignore-degraded": text,
+		"--min-cert-ttl":    durations("min-cert-ttl", "-1d"),
+		"--once":            text, "--sort": each("cannot sort by", "colour", "--lag"), "--filter": each("filter", "weight>3", "/(/", strings.Repeat("a", 1025)),
 		"--interval": durations("interval", "1ms", "2m"), "--read-only": text, "--theme": each("no theme", "pink"), "--ascii": text,
 		"--clients": each("--clients", "-1", "10001"), "--writers": each("--writers", "-1", "10001"), "--readers": each("--readers", "-1", "10001"),
 		"--reads": each("--reads", "-1", "101", "NaN", "Inf"), "--tables": each("--tables", "0", "10001"), "--keys": each("--keys", "0", "1000000001"),

@@ -25,12 +25,13 @@ func Command(sh shell.App) *cli.Command {
 		Name:  "check",
 		Usage: "check a cluster against conditions, for scripts and monitoring",
 		Description: "Prints the result of each condition. The exit code is 10 if a condition fails or cannot be evaluated.\n" +
-			"Without flags, the condition is that nothing is degraded.",
+			"One condition is always that nothing is degraded, as in `tidal status`. The flags add to it.",
 		UsageText: "tidal check [--max-lag N] [--min-ready N] [--min-cert-ttl DURATION]",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries, or units of a recipe's probe lag", Value: -1, DefaultText: "not checked"},
 			&cli.IntFlag{Name: "min-ready", Usage: "at least `N` nodes must be ready", Value: -1, DefaultText: "not checked"},
 			&cli.StringFlag{Name: "min-cert-ttl", Usage: "every node's certificate must stay valid for this `DURATION`", DefaultText: "not checked"},
+			&cli.BoolFlag{Name: "ignore-degraded", Usage: "judge only the conditions of the flags, and pass even if the cluster is degraded or refuses writes"},
 		),
 		Action: a.check,
 	}
@@ -60,6 +61,10 @@ func (a *app) check(c *cli.Context) error {
 	}
 	if d, err := duration.Parse(c.String("min-cert-ttl")); c.IsSet("min-cert-ttl") && (err != nil || d < 0) {
 		return shell.BadDuration(c, "min-cert-ttl", "a duration of 0 or more")
+	}
+	hasCondition := c.IsSet("max-lag") || c.IsSet("min-ready") || c.IsSet("min-cert-ttl")
+	if c.Bool("ignore-degraded") && !hasCondition {
+		return shell.Usagef("check: --ignore-degraded goes with --max-lag, --min-ready or --min-cert-ttl")
 	}
 	t, err := a.Target(c)
 	if err != nil {
@@ -96,7 +101,7 @@ func (a *app) check(c *cli.Context) error {
 	return nil
 }
 
-// conditions evaluates the conditions of the flags. The default condition is that nothing is degraded.
+// conditions evaluates the conditions of the flags, and then the verdict of `tidal status`.
 func conditions(c *cli.Context, r *facts) []condition {
 	var out []condition
 	if n := c.Int64("max-lag"); n >= 0 {
@@ -108,7 +113,7 @@ func conditions(c *cli.Context, r *facts) []condition {
 	if c.IsSet("min-cert-ttl") {
 		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), shell.Duration(c, "min-cert-ttl").Hours()/24))
 	}
-	if len(out) > 0 {
+	if c.Bool("ignore-degraded") {
 		return out
 	}
 	found := "nothing"
@@ -116,7 +121,7 @@ func conditions(c *cli.Context, r *facts) []condition {
 	if degraded {
 		found = strings.Join(view.Degrading(r.findings), "; ")
 	}
-	return []condition{{"degraded", !degraded, found}}
+	return append(out, condition{"degraded", !degraded, found})
 }
 
 func minReady(r *facts, least int) condition {
