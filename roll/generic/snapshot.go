@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"time"
 
@@ -172,7 +173,9 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	for probe, err := range n.state.value.failures {
 		silence, _ := errors.AsType[noAnswerError](err)
 		tellsTheState := probe == probed.Incarnation || probe == probed.Ready
-		if silence.cannotRun || !tellsTheState {
+		isBarred := probe == probed.Incarnation && saysNothingOfNode(err)
+		out.IsBarred = out.IsBarred || isBarred
+		if silence.cannotRun || isBarred || !tellsTheState {
 			out.Unknown[probe] = err.Error()
 		}
 	}
@@ -183,6 +186,12 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	n.addMemberCertificate(&out)
 	n.addOutdated(&out)
 	return out
+}
+
+// saysNothingOfNode reports whether a probe has failed in a way that a serving node can cause too: one side has refused the
+// other's TLS, or the node's name has no address here. It reads the text, because gRPC keeps nothing else of a cause.
+func saysNothingOfNode(failure error) bool {
+	return regexp.MustCompile(`\b(tls|x509): |no such host`).MatchString(failure.Error())
 }
 
 func (n *surveyedNode) addOutdated(out *probed.Node) {

@@ -99,7 +99,7 @@ func TestSurveyReadsACertificateThatTheProbesRefuse(t *testing.T) {
 	defer server.Close()
 	survey := surveyOf(t, &generic.Settings{Ready: server.URL, Incarnation: server.URL}, &http.Transport{})
 	survey.AskAll(t.Context())
-	if n := survey.Snapshot().Nodes[0]; n.State != probed.Down || n.Expires == nil || !n.Expires.Equal(server.Certificate().NotAfter) {
+	if n := survey.Snapshot().Nodes[0]; n.State != probed.Unknown || !n.IsSilent() || n.Expires == nil || !n.Expires.Equal(server.Certificate().NotAfter) {
 		t.Errorf("%+v", n)
 	}
 }

@@ -15,7 +15,7 @@ const (
 	NotReady   State = "not-ready"
 	Down       State = "down"       // The probe incarnation fails.
 	Stale      State = "stale"      // The next answer is overdue.
-	Unknown    State = "unknown"    // The probe incarnation or ready cannot run.
+	Unknown    State = "unknown"    // The probe incarnation or ready cannot run, or cannot reach the node for a cause such as TLS.
 	Asking     State = "asking"     // The first answer has not come yet.
 	Restarting State = "restarting" // A running roll has taken it out of service.
 )
@@ -96,6 +96,8 @@ type Node struct {
 
 	// NeedsConsent is set if only an outage or a loss forbids the stop, which a flag of a roll can accept.
 	NeedsConsent bool `json:"-"`
+	// IsBarred is set if the state is Unknown because of TLS or of a name without an address.
+	IsBarred bool `json:"-"`
 	// Unsupported says why the profile cannot judge the node at all.
 	Unsupported string `json:"-"`
 
@@ -123,6 +125,9 @@ func (c *Cluster) Serving() int {
 	}
 	return count
 }
+
+// IsSilent reports whether the probes have run, and have got no answer from the node.
+func (n *Node) IsSilent() bool { return n.State == Down || n.IsBarred }
 
 // IsUnknown reports whether a probe's value is unknown. The first expiry is known only if that of every port is.
 func (n *Node) IsUnknown(probe Probe) bool {

@@ -12,7 +12,7 @@ import (
 // checkNotLockedOut fails if no node answers while the recipe's own certificate has expired. The nodes are not known
 // to be down then.
 func (r *Report) checkNotLockedOut() error {
-	anyAnswers := slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.State != probed.Down })
+	anyAnswers := slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return !n.IsSilent() })
 	expiry := expiryOfClientCertificate(r.target)
 	if anyAnswers || expiry == nil {
 		return nil

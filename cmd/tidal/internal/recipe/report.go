@@ -56,14 +56,14 @@ type Report struct {
 	target        shell.Target
 }
 
-// Unreachable returns an error if every node is down, because the fault is then probably on this machine.
+// Unreachable returns an error if every node is silent, because the fault is then probably on this machine.
 // It also returns one if the only answers come from nodes that the profile cannot judge.
 func (r *Report) Unreachable() error {
 	at := slices.IndexFunc(r.Nodes, func(n probed.Node) bool { return n.Unsupported != "" })
 	if at >= 0 && !slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.Reachable }) {
 		return &generic.UnsupportedError{Why: r.Nodes[at].Unsupported}
 	}
-	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.State != probed.Down }) {
+	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return !n.IsSilent() }) {
 		return nil
 	}
 	return &generic.SilentError{Nodes: len(r.Nodes), Why: r.Nodes[0].Why}

@@ -71,17 +71,13 @@ func writeProbed(a shell.App, r *recipe.Report) error {
 	}
 	var rows [][]string
 	for _, n := range r.Nodes {
-		state := string(n.State)
-		if n.State == probed.Unknown {
-			state = "?"
-		}
 		expires := ""
 		if n.Expires != nil {
 			expires = n.Expires.Local().Format(time.DateOnly)
 		}
 		rows = append(rows, []string{
 			n.Node,
-			state,
+			string(n.State),
 			n.Cell(probed.Leader, n.RoleText()),
 			n.Cell(probed.Version, n.Version),
 			n.Cell(probed.Lag, n.LagText(r.LagUnit)),
