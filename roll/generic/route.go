@@ -74,12 +74,42 @@ func (c *Cluster) routeCanary() *roll.Canary {
 		Every:   system.RouteInterval,
 		Attempt: func(ctx context.Context, _ uint64) string {
 			if err := places.try(ctx, routed.TryRoute); err != nil {
-				// A driver may list the failures of several addresses on lines of their own.
-				return strings.Join(strings.Fields(c.profileError(err).Error()), " ")
+				return c.routeFailureText(err)
 			}
 			return ""
 		},
 	}
+}
+
+// routeFailureText returns a single line, because a driver may list the failures of several addresses on lines of their own.
+func (c *Cluster) routeFailureText(err error) string {
+	return strings.Join(strings.Fields(c.profileError(err).Error()), " ")
+}
+
+// routeFailureFormat takes the address and the cause.
+const routeFailureFormat = "the applications' route through %s fails: %s"
+
+// lookAtRoute is checkRoute for a survey, and so writes nothing. It returns nil if the recipe names no route.
+func (c *Cluster) lookAtRoute(ctx context.Context) error {
+	if c.Config.route.Host == "" {
+		return nil
+	}
+	routed, hasOneAddress := c.builtIn().(system.Routed)
+	if !hasOneAddress {
+		return nil
+	}
+
+	try := routed.TryRoute
+	if writer, writes := routed.(system.RoutedByWrites); writes {
+		try = writer.TryRouteWithoutWrite
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, c.Config.canaryLimit)
+	defer cancel()
+	if err := try(ctx); err != nil {
+		return fmt.Errorf(routeFailureFormat, c.Config.route.String(), c.routeFailureText(err))
+	}
+	return nil
 }
 
 // checkRoute tries the applications' route, so that a wrong password shows in the plan.
@@ -100,7 +130,7 @@ func (c *Cluster) checkRoute(ctx context.Context, rolled []roll.Node) []roll.Che
 	defer cancel()
 	if failure := route.Attempt(ctx, 0); failure != "" {
 		check.Level = roll.Block
-		check.Detail = fmt.Sprintf("the applications' route through %s fails: %s", route.Address, failure)
+		check.Detail = fmt.Sprintf(routeFailureFormat, route.Address, failure)
 		check.Hint = "mend that route, or correct the value client_address"
 	}
 

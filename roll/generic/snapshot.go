@@ -65,8 +65,23 @@ func (s *Survey) Snapshot() probed.Cluster {
 		}
 	}
 
+	if failure := s.mu.route.err; failure != nil {
+		out.RouteFailure = failure.Error()
+		forbidRoutineStops(out.Nodes, "the applications' route fails")
+	}
+
 	out.CanLose = s.canLoseLocked(&out)
 	return out
+}
+
+// forbidRoutineStops takes back the permission to stop a node that serves. The restart of any other may be the repair.
+func forbidRoutineStops(nodes []probed.Node, reason string) {
+	for i := range nodes {
+		if n := &nodes[i]; n.State == probed.Serving && n.MayStop != nil && *n.MayStop {
+			n.MayStop = new(false)
+			n.WhyNotStop = reason
+		}
+	}
 }
 
 func isUncertain(state probed.State) bool {

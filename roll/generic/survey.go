@@ -34,6 +34,7 @@ type Survey struct {
 		sync.Mutex
 		nodes    []surveyedNode
 		unlisted reading[[]probed.Member]
+		route    reading[struct{}]
 		// changed is the time at which any node last changed its readiness, role or incarnation.
 		// Answers of the probe "safe" from before that time no longer count.
 		changed time.Time
@@ -152,7 +153,8 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 }
 
 // beginDetails starts the probes for each node's certificate, for its lag, and for whether it is
-// safe to stop, and the search for members that the recipe lacks, if they are due. They run in the background, in tasks.
+// safe to stop, the search for members that the recipe lacks, and the request on the applications' route, if they
+// are due. They run in the background, in tasks.
 func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,6 +164,9 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	anyNodeAnswers := slices.ContainsFunc(view.Nodes, func(n roll.Node) bool { return n.Live() })
 	if anyNodeAnswers && s.mu.unlisted.isDue(max(s.interval, safeInterval)) {
 		s.mu.unlisted.refreshLocked(tasks, &s.mu, func() ([]probed.Member, error) { return c.UnlistedMembers(ctx) })
+	}
+	if anyNodeAnswers && s.mu.route.isDue(s.routePauseLocked()) {
+		s.mu.route.refreshLocked(tasks, &s.mu, func() (struct{}, error) { return struct{}{}, c.lookAtRoute(ctx) })
 	}
 
 	for i := range s.mu.nodes {
@@ -191,6 +196,14 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 			})
 		}
 	}
+}
+
+// routePauseLocked is short after a failure, so that the screen does not show that of a switchover for long.
+func (s *Survey) routePauseLocked() time.Duration {
+	if s.mu.route.err != nil {
+		return s.interval
+	}
+	return max(s.interval, safeInterval)
 }
 
 func (s *Survey) safeIsDueLocked(n *surveyedNode) bool {

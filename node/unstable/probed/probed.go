@@ -50,6 +50,8 @@ type Cluster struct {
 
 	// Unlisted has the members that the recipe lacks. Only a built-in profile finds them.
 	Unlisted []Member `json:"unlisted_members,omitempty"`
+	// RouteFailure is set if a request through the applications' address fails. The JSON has it as a finding.
+	RouteFailure string `json:"-"`
 }
 
 // Member is a member of a cluster, as the system describes it. What the system does not tell is empty.

@@ -22,6 +22,12 @@ type Routed interface {
 	TryRoute(ctx context.Context) error
 }
 
+// RoutedByWrites is implemented by a Routed whose TryRoute writes.
+type RoutedByWrites interface {
+	// TryRouteWithoutWrite is TryRoute for the commands that only look at a cluster.
+	TryRouteWithoutWrite(ctx context.Context) error
+}
+
 // Holder is implemented by a Cluster that can hold the clients of its poolers during a handover. Its methods log in to
 // the poolers' machines, and change nothing.
 type Holder interface {

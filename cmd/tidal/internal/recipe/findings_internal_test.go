@@ -70,3 +70,13 @@ func TestMemberThatTheRecipeLacksDegradesTheCluster(t *testing.T) {
 		t.Errorf("the findings are %+v", report.Findings)
 	}
 }
+
+func TestRouteThatFailsDegradesTheCluster(t *testing.T) {
+	var report Report
+	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving}}
+	report.RouteFailure = "it is refused"
+	report.addFindings()
+	if !report.Degraded || report.Findings[0].Kind != kindRoute {
+		t.Errorf("the findings are %+v", report.Findings)
+	}
+}

@@ -36,6 +36,9 @@ const kindOutdated = "outdated"
 // kindUnlisted is the kind of the finding that the recipe lacks a member of the cluster.
 const kindUnlisted = "unlisted"
 
+// kindRoute is the kind of the finding that a request through the applications' address fails.
+const kindRoute = "route"
+
 // kindHold is the kind of the finding that a roll holds the clients of the poolers.
 const kindHold = "hold"
 
@@ -196,6 +199,10 @@ func (r *Report) clusterFindings() []api.Finding {
 	}
 	if alarm != "" {
 		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: alarm})
+	}
+	// A request that waits in a hold has not failed.
+	if r.RouteFailure != "" && len(r.holdFindings()) == 0 {
+		out = append(out, api.Finding{Kind: kindRoute, Severe: true, Text: r.RouteFailure})
 	}
 	if followers == len(r.Nodes) {
 		// As in a plan, this only warns. For example, a healthy NATS without streams has no leader.

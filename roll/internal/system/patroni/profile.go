@@ -85,8 +85,8 @@ type cluster struct {
 	witnessed sync.Map
 	// consumersOfLeaders maps the id of a node to a []consumer, because nobody can ask a PostgreSQL that shuts down.
 	consumersOfLeaders sync.Map
-	// routeHasWritten is set once a write through the applications' route has succeeded.
-	routeHasWritten atomic.Bool
+	// routeHasMetPrimary is set once a request through the applications' route has reached a primary.
+	routeHasMetPrimary atomic.Bool
 }
 
 func open(recipe system.Recipe) system.Cluster {

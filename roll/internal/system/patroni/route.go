@@ -26,22 +26,32 @@ const (
 // routeStatement commits a write that needs no table, and that a replica refuses.
 const routeStatement = `select pg_logical_emit_message(true, 'tidal-canary', 'route'::text)`
 
+// routeQuery writes nothing, and a replica refuses it too.
+const routeQuery = `select pg_current_wal_lsn()::text`
+
 // TryRoute implements system.Routed.
-func (c *cluster) TryRoute(ctx context.Context) error {
+func (c *cluster) TryRoute(ctx context.Context) error { return c.sendOnRoute(ctx, routeStatement) }
+
+// TryRouteWithoutWrite implements system.RoutedByWrites.
+func (c *cluster) TryRouteWithoutWrite(ctx context.Context) error {
+	return c.sendOnRoute(ctx, routeQuery)
+}
+
+func (c *cluster) sendOnRoute(ctx context.Context, statement string) error {
 	conn, err := c.client.connect(ctx, c.applicationServer())
 	if err != nil {
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // The commit has been acknowledged, or has failed.
 
-	_, err = lastValue(ctx, conn, routeStatement)
+	_, err = lastValue(ctx, conn, statement)
 	if err == nil {
-		c.routeHasWritten.Store(true)
+		c.routeHasMetPrimary.Store(true)
 		return nil
 	}
 
 	// The applications of a standby cluster can only read.
-	if !c.routeHasWritten.Load() && !conn.IsClosed() && c.isStandbyCluster(ctx, c.recipe.Nodes) {
+	if !c.routeHasMetPrimary.Load() && !conn.IsClosed() && c.isStandbyCluster(ctx, c.recipe.Nodes) {
 		_, err = lastValue(ctx, conn, "select 1")
 	}
 	return err
