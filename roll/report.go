@@ -60,6 +60,8 @@ type Report struct {
 	Hint string `json:"hint,omitempty"`
 	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
+	// PausedForLostWrites is set if the roll has paused because the cluster has lost writes of the canary.
+	PausedForLostWrites bool `json:"paused_for_lost_writes,omitempty"`
 	// GoesBack is set for a finished rollback, and for a roll that was aborted so that a rollback
 	// could begin. When a roll ends without it, the nodes install the binaries that they are
 	// running on trial.

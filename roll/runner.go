@@ -432,6 +432,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	}
 	stopped := r.records.stoppedNodes()
 	report.Failed = !trouble.requested
+	report.PausedForLostWrites = trouble.isAboutLostWrites
 	if slices.Contains(stopped, trouble.Node) {
 		report.FailedNode = trouble.Node
 	}

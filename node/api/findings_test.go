@@ -72,3 +72,16 @@ func TestRollAndTrialAreFindingsOnlyWhileNobodyCarriesThemOn(t *testing.T) {
 		}
 	}
 }
+
+func TestPausedRollDegradesTheClusterOnlyIfItHasFoundHarm(t *testing.T) {
+	for report, want := range map[string]bool{
+		`{"failed": true}`:                                 false,
+		`{"failed": true, "failed_node": "a"}`:             true,
+		`{"failed": true, "paused_for_lost_writes": true}`: true,
+	} {
+		o := api.Overview{Status: formedStatus(), Roll: &api.Roll{Status: api.RollPaused, Report: []byte(report)}}
+		if api.Degraded(o.Findings()) != want {
+			t.Errorf("%s: %+v", report, o.Findings())
+		}
+	}
+}

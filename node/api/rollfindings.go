@@ -27,7 +27,9 @@ func (o *Overview) rollFindings() []Finding {
 	switch r := o.Roll; {
 	case r == nil:
 	case r.Status == RollPaused:
-		out = append(out, advice(finding.RollPaused, "roll %d is paused: %s; %s", r.ID, r.Why, o.nextCommands()))
+		paused := advice(finding.RollPaused, "roll %d is paused: %s; %s", r.ID, r.Why, o.nextCommands())
+		paused.Planned = !trial.HasFoundHarm(r.Report)
+		out = append(out, paused)
 	case r.Status == RollRunning:
 		silent, _ := r.Alone()
 		out = append(out, advice(finding.RollAbandoned, "roll %d stands still: nobody has heard %s for %s; %s", r.ID, r.By, silent.Round(time.Second), o.nextCommands()))

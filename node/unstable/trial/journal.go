@@ -33,9 +33,10 @@ func Incarnation(nodeRecord []byte) string {
 
 // reportFields holds the members of a roll's report that concern trials.
 type reportFields struct {
-	GoesBack   bool   `json:"goes_back"`
-	Failed     bool   `json:"failed"`
-	FailedNode string `json:"failed_node"`
+	GoesBack      bool   `json:"goes_back"`
+	Failed        bool   `json:"failed"`
+	FailedNode    string `json:"failed_node"`
+	HasLostWrites bool   `json:"paused_for_lost_writes"`
 }
 
 func readReport(text []byte) reportFields {

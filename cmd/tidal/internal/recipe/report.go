@@ -15,6 +15,7 @@ import (
 	"tidal/node/unstable/handover"
 	"tidal/node/unstable/plural"
 	"tidal/node/unstable/probed"
+	"tidal/node/unstable/trial"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -100,6 +101,25 @@ func (r *Report) reserveForRoll() {
 		n.WhyNotStop = reason
 		n.Unsafe = false
 		n.NeedsConsent = false
+	}
+}
+
+// forbidStopsAfterHarm forbids all stops while a roll is paused because a restart has done harm. The next restart would
+// probably do the same.
+func (r *Report) forbidStopsAfterHarm() {
+	if r.Roll == nil || r.Roll.Status != api.RollPaused || !trial.HasFoundHarm(r.Roll.Report) {
+		return
+	}
+
+	reason := fmt.Sprintf("roll %d has lost writes", r.Roll.ID)
+	if node := trial.FailedNode(r.Roll.Report); node != "" {
+		reason = fmt.Sprintf("roll %d has failed at %s", r.Roll.ID, node)
+	}
+	for i := range r.Nodes {
+		if n := &r.Nodes[i]; n.MayStop != nil && *n.MayStop {
+			n.MayStop = new(false)
+			n.WhyNotStop = reason
+		}
 	}
 }
 
@@ -302,7 +322,7 @@ func (r *Report) rollFindings() []api.Finding {
 	}
 	if r.Roll.Status == api.RollPaused {
 		text := fmt.Sprintf("roll %d is paused: %s; %s", r.Roll.ID, r.Roll.Why, r.wayOnAfterPause())
-		return []api.Finding{{Kind: finding.RollPaused, Planned: true, Text: text}}
+		return []api.Finding{{Kind: finding.RollPaused, Planned: !trial.HasFoundHarm(r.Roll.Report), Text: text}}
 	}
 	if _, isAbandoned := r.Roll.Alone(); isAbandoned {
 		text := fmt.Sprintf("roll %d stands still: its operator %s is gone; %s", r.Roll.ID, r.Roll.By, r.resumeCommand())

@@ -126,6 +126,7 @@ func (w *Watch) newReport() *Report {
 	r.target = w.target
 	r.pausedPoolers = w.mu.pausedPoolers
 	r.reserveForRoll()
+	r.forbidStopsAfterHarm()
 	return r
 }
 
