@@ -15,6 +15,11 @@ import (
 // closes its sending side at once, and still waits for the answer.
 const shortestPatience = 50 * time.Millisecond
 
+// shortestPatienceOfGRPC replaces shortestPatience for gRPC. Such a client dials all its endpoints, sends its calls to one
+// that answers, and closes the others when it exits. Only its wait tells that from a failure: etcdctl gives up after 2 s,
+// and begins to count a little before it connects.
+const shortestPatienceOfGRPC = 1800 * time.Millisecond
+
 // AbandonCounter is a listener that counts the connections which their clients have given up in the listen backlog.
 // While a node restarts, no process accepts, so only the next incarnation can see that those clients have failed.
 type AbandonCounter struct {
@@ -41,7 +46,7 @@ func (l *AbandonCounter) Accept() (net.Conn, error) {
 	waiting := socket.WaitingOf(conn)
 	l.backlogIsOver = waiting.Age < time.Since(l.began)
 
-	gaveUp := waiting.HasLeft && waiting.Patience >= shortestPatience
+	gaveUp := waiting.HasLeft && waiting.Patience >= shortestPatienceOf(waiting.FirstBytes)
 	if gaveUp && mayHaveLostRequest(waiting.FirstBytes) {
 		l.abandoned.Add(1)
 	}
@@ -50,6 +55,22 @@ func (l *AbandonCounter) Accept() (net.Conn, error) {
 
 // Abandoned returns the number of abandoned connections so far.
 func (l *AbandonCounter) Abandoned() uint64 { return l.abandoned.Load() }
+
+// shortestPatienceOf returns the limit for a connection that begins with these bytes. A client of gRPC offers no HTTP/1.
+func shortestPatienceOf(firstBytes []byte) time.Duration {
+	const (
+		prefaceOfHTTP2 = "PRI * HTTP/2"
+		// These are lists of ALPN protocols in a TLS hello, with their lengths. The second is that of gRPC's library in C.
+		onlyHTTP2    = "\x00\x03\x02h2"
+		gRPCAndHTTP2 = "\x00\x0c\x08grpc-exp\x02h2"
+	)
+
+	offersOnlyGRPC := bytes.Contains(firstBytes, []byte(onlyHTTP2)) || bytes.Contains(firstBytes, []byte(gRPCAndHTTP2))
+	if offersOnlyGRPC || bytes.HasPrefix(firstBytes, []byte(prefaceOfHTTP2)) {
+		return shortestPatienceOfGRPC
+	}
+	return shortestPatience
+}
 
 // mayHaveLostRequest reports whether a connection that begins with these bytes may have been meant for a row request.
 // Under TLS, a node cannot tell an application from a health check, so both count.

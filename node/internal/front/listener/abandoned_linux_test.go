@@ -39,6 +39,15 @@ func TestOnlyClientsThatMayHaveLostARequestCountAsAbandoned(t *testing.T) {
 		"a client closes": {wanted: 1, client: func(c *net.TCPConn) { waitInVain(c, put); c.Close() }},
 		"a client resets": {wanted: 1, client: func(c *net.TCPConn) { waitInVain(c, put); c.SetLinger(0); c.Close() }},
 		"a TLS client":    {wanted: 1, client: shakeHandsInVain(new(tls.Config))},
+		"curl":            {wanted: 1, client: shakeHandsInVain(&tls.Config{NextProtos: []string{"h2", "http/1.1"}})},
+		"etcdctl gives up": {wanted: 1, client: func(c *net.TCPConn) {
+			c.SetReadDeadline(time.Now().Add(2 * time.Second))
+			shakeHandsInVain(&tls.Config{NextProtos: []string{"h2"}})(c)
+		}},
+
+		"a spare connection of gRPC": {client: shakeHandsInVain(&tls.Config{NextProtos: []string{"h2"}})},
+		"the same in C":              {client: shakeHandsInVain(&tls.Config{NextProtos: []string{"grpc-exp", "h2"}})},
+		"the same in plaintext":      {client: func(c *net.TCPConn) { waitInVain(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); c.Close() }},
 
 		"a client still waits": {client: func(c *net.TCPConn) { waitInVain(c, put) }},
 		"a client only ends its sending": {client: func(c *net.TCPConn) {
