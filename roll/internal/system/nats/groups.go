@@ -112,6 +112,25 @@ func newConsumerGroup(stream *group, consumer *consumerInfo) *group {
 
 func (g *group) isStream() bool { return g.consumer == "" }
 
+// longestQuery is the time for which a client may use an ephemeral consumer without counting as its lasting reader.
+const longestQuery = time.Minute
+
+// isShortLived reports whether the group is an ephemeral consumer that no client has kept alive for long. An application
+// that opens one for each query always has some, so no wait would end them all.
+func (g *group) isShortLived() bool {
+	if g.isStream() || !g.consumerConfig.isEphemeral() {
+		return false
+	}
+
+	own := g.replicas[0]
+	if own.created.IsZero() {
+		return false
+	}
+
+	age := own.server.jetStream.Value.Now.Sub(own.created)
+	return age <= g.consumerConfig.InactiveThreshold+longestQuery
+}
+
 // String names the group for the operator, as in "consumer C of stream S in account A".
 func (g *group) String() string {
 	text := "stream " + g.stream

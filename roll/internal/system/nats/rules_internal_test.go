@@ -294,6 +294,17 @@ func TestConsumerWithOneReplicaCountsUnlessItIsOrdered(t *testing.T) {
 	}
 }
 
+func TestEphemeralConsumerCountsOnlyOnceAClientHasKeptItAlive(t *testing.T) {
+	for created, want := range map[string]string{"11:59:56": "yes", "11:50:00": "outage: consumer X .*"} {
+		consumer := `{"name": "X", "created": "2026-01-01T` + created + `Z", "cluster": {"leader": "n-c"},
+			"config": {"ack_policy": "explicit", "inactive_threshold": 5000000000}}`
+		recording := systemtest.Load(t, "2.15.2/healthy")
+		recording.Edit(t, streamsOfC, `"account_details"`, `"now": "2026-01-01T12:00:00Z", $0`)
+		recording.Edit(t, streamsOfC, `"consumer_detail": \[`, `$0 `+consumer+`,`)
+		systemtest.Match(t, created, systemtest.Verdict(t, replay(recording), stopOf("c")), want)
+	}
+}
+
 // The leader is ahead at every look, as under load. What counts is that the replica reaches its first position.
 func TestReplicaThatFollowsABusyLeaderHasCaughtUp(t *testing.T) {
 	recording := systemtest.Load(t, "2.15.2/healthy")

@@ -12,10 +12,10 @@ import (
 // effects.go names what a stop costs a healthy one.
 
 // affectedGroups returns the streams and consumers that have a replica on a server that would stop. It leaves
-// out ordered consumers, because their clients replace them without a failure.
+// out ordered consumers, because their clients replace them without a failure, and those that are made for one query.
 func (s *snapshot) affectedGroups(q *system.Question) []*group {
 	return slices.DeleteFunc(slices.Clone(s.groups), func(g *group) bool {
-		return len(g.stoppingReplicas(q)) == 0 || g.consumerConfig.isOrdered()
+		return len(g.stoppingReplicas(q)) == 0 || g.consumerConfig.isOrdered() || g.isShortLived()
 	})
 }
 
