@@ -27,6 +27,8 @@ type Check struct {
 	Level  Level  `json:"level"`
 	Detail string `json:"detail"`
 	Hint   string `json:"hint,omitempty"`
+	// MayPass is set if the check blocks for a state that a healthy cluster leaves by itself.
+	MayPass bool `json:"-"`
 }
 
 // Question is the input of Checks. It names the nodes that are to be restarted, and the limits that

@@ -133,7 +133,7 @@ func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nod
 		effects, err = c.askProfile(ctx, q, nodeAnswers)
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
-		return effects, system.Refuse(c.profileError(refusal).Error(), refusal.Hint)
+		return effects, &system.RefusalError{Reason: c.profileError(refusal).Error(), Hint: refusal.Hint, MayPass: refusal.MayPass}
 	}
 	if err != nil {
 		return effects, noAnswerError{error: c.profileError(err)}
@@ -177,6 +177,7 @@ func (c *Cluster) refusalCheck(node string, err error) roll.Check {
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
 		check.Hint = refusal.Hint
+		check.MayPass = refusal.MayPass
 	}
 	if _, isUnknown := errors.AsType[noAnswerError](err); isUnknown && c.Config.profile != nil {
 		check.Detail = fmt.Sprintf("it is unknown whether node %s may stop: %v", node, err)

@@ -9,6 +9,8 @@ import (
 type RefusalError struct {
 	Reason string
 	Hint   string // the way on for the operator
+	// MayPass is set if a healthy cluster can be in this state for a while, as during an election.
+	MayPass bool
 }
 
 // Error implements error.
@@ -16,6 +18,11 @@ func (e *RefusalError) Error() string { return e.Reason }
 
 // Refuse returns a *RefusalError.
 func Refuse(reason, hint string) error { return &RefusalError{Reason: reason, Hint: hint} }
+
+// RefuseForNow returns a *RefusalError with MayPass.
+func RefuseForNow(reason, hint string) error {
+	return &RefusalError{Reason: reason, Hint: hint, MayPass: true}
+}
 
 // UnknownError says that tidal could not read something. Where the operator can mend that, for
 // example with a password, the text also says how.

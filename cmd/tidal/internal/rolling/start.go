@@ -176,7 +176,8 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err = w.checkNoOpenRoll(ctx); err != nil {
 		return w.notBegun(err)
 	}
-	p, err := w.choosePlan(ctx, planFile, o, b)
+	makePlan := func() (*roll.Plan, error) { return w.choosePlan(ctx, planFile, o, b) }
+	p, err := awaitPlan(ctx, makePlan, func(text string) { w.app.Notef("%s", text) })
 	if err != nil {
 		return w.notBegun(err)
 	}

@@ -193,7 +193,7 @@ func TestWhichServerMayStopBesideAnOddReplica(t *testing.T) {
 
 		if c.hint != "" {
 			_, err := replayWithOrders(t, edit).MayStop(t.Context(), stopOf(c.node))
-			systemtest.Match(t, "the hint", fmt.Sprintf("%#v", err), `.*Hint:"`+c.hint+`"}`)
+			systemtest.Match(t, "the hint", fmt.Sprintf("%#v", err), `.*Hint:"`+c.hint+`", MayPass:false}`)
 		}
 	}
 

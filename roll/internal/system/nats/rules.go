@@ -178,7 +178,7 @@ func (s *snapshot) checkMetadata(q *system.Question) error {
 
 	voters := slices.DeleteFunc(s.answering(), func(each *server) bool { return each.meta() == nil })
 	if s.isRoutine(q) || spoilsElection(q, voters, view.Size) {
-		return system.Refuse("JetStream's metadata has no leader", electionHint)
+		return system.RefuseForNow("JetStream's metadata has no leader", electionHint)
 	}
 	return nil // There is no quorum to lose, and a restart may bring it back.
 }

@@ -60,7 +60,7 @@ func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
 			return s.errLeaderCannotBeAsked(g.String(), r.view.Leader)
 		}
 		if r.view.Leader != "" || s.isRoutine(q) || spoilsElection(q, holders, g.memberCount()) {
-			return system.Refuse(fmt.Sprintf("%s is electing a leader", g), electionHint)
+			return system.RefuseForNow(fmt.Sprintf("%s is electing a leader", g), electionHint)
 		}
 	}
 	return nil // The group serves nobody, and a restart may be its repair.
@@ -71,7 +71,7 @@ func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
 func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	size := g.memberCount()
 	if g.configuredSize > 0 && size > g.configuredSize {
-		return system.Refuse(fmt.Sprintf("%s is moving to other servers", g), "wait until the move has finished")
+		return system.RefuseForNow(fmt.Sprintf("%s is moving to other servers", g), "wait until the move has finished")
 	}
 
 	leader := g.leader()
@@ -110,6 +110,6 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	if len(behind) > 0 {
 		reason += "; offline or behind: " + strings.Join(behind, ", ")
 	}
-	return system.Refuse(reason, "start those that are down, and wait until all have caught up, or restart them first with --only; "+
+	return system.RefuseForNow(reason, "start those that are down, and wait until all have caught up, or restart them first with --only; "+
 		"`nats stream report` shows the replicas")
 }

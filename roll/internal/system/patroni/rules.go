@@ -88,7 +88,7 @@ func (s *snapshot) checkIdentities(*system.Question) error {
 			return system.Refuse(fmt.Sprintf("%s and %s are the same member", s.nodeOf(n.entry.Name).name(), n.name()), recipeHint)
 		}
 		if n.hasList() && n.list.Value.leaderName() != s.list.leaderName() {
-			return system.Refuse(fmt.Sprintf("%s and %s see different leaders", reference.name(), n.name()), "wait for the end of a failover; "+listHint)
+			return system.RefuseForNow(fmt.Sprintf("%s and %s see different leaders", reference.name(), n.name()), "wait for the end of a failover; "+listHint)
 		}
 
 		if !status.isRunning() {
@@ -257,7 +257,7 @@ func (s *snapshot) checkKeepsUp(replica *node) error {
 		return system.Refuse(replica.name()+" has paused its replay", "run `select pg_wal_replay_resume()` there, or tag it nofailover")
 	}
 	if !replica.hasCaughtUp(s.leader().status.Value.position()) {
-		return system.Refuse(fmt.Sprintf("%s lags by %d bytes, and does not catch up in time", replica.name(), s.lagOf(replica)),
+		return system.RefuseForNow(fmt.Sprintf("%s lags by %d bytes, and does not catch up in time", replica.name(), s.lagOf(replica)),
 			"a long query there can hold back its replay. Tag it nofailover if it is delayed on purpose. If it only needs more time, "+
 				"raise the value catch_up_limit; a switchover may then pause writes for that long")
 	}

@@ -132,7 +132,7 @@ func TestUnfitReplicaGetsItsOwnWayOn(t *testing.T) {
 	for name, c := range map[string]struct{ queries, pattern, replacement, shortage, want string }{
 		"more keys":       {"^d INFO", `keys=(\d+),`, "keys=9${1},", "", "differ .* from d to a, and then " + rebuild},
 		"fewer functions": {"^d INFO", `number_of_functions:\d+`, "number_of_functions:0", "", `d has fewer functions .*Hint:"` + rebuild},
-		"a full disk":     {"^d INFO", "maxmemory:0", "maxmemory:1000000000", "no room", `d has a full disk.*Hint:"make room on the disk of d"}`},
+		"a full disk":     {"^d INFO", "maxmemory:0", "maxmemory:1000000000", "no room", `d has a full disk.*Hint:"make room on the disk of d".*`},
 	} {
 		recording := systemtest.Load(t, "9.1.0/with-users")
 		recording.Edit(t, c.queries, c.pattern, c.replacement)

@@ -208,7 +208,7 @@ func (s *snapshot) checkSlotsAreAgreed(q *system.Question) error {
 	reference := s.reference()
 	for _, witness := range s.witnesses(q) {
 		if !listsSameSlots(witness, reference) || !listsSameSlots(reference, witness) {
-			return system.Refuse(fmt.Sprintf("%s and %s disagree about the primaries of the slots", reference.ID, witness.ID),
+			return system.RefuseForNow(fmt.Sprintf("%s and %s disagree about the primaries of the slots", reference.ID, witness.ID),
 				"wait a moment; if this lasts, `valkey-cli --cluster check` shows the difference")
 		}
 	}

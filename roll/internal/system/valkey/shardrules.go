@@ -61,7 +61,7 @@ func (s *snapshot) checkStoppingReplicas(q *system.Question) error {
 		case !primary.answers():
 			return system.Unknownf("%s, the primary of %s, does not answer: %v", primary.ID, n.ID, primary.silence)
 		case primary.isLoading() || primary.isReplica():
-			return system.Refuse(fmt.Sprintf("%s follows %s, which does not serve the shard now", n.ID, primary.ID),
+			return system.RefuseForNow(fmt.Sprintf("%s follows %s, which does not serve the shard now", n.ID, primary.ID),
 				"wait a moment; if "+primary.ID+" stays a replica, let "+n.ID+" follow the primary with CLUSTER REPLICATE")
 		}
 	}

@@ -74,7 +74,7 @@ func (s *snapshot) checkSlotsStandStill(q *system.Question, primary *node) error
 	}
 
 	if s.stillness.hasMovedLately {
-		return system.Refuse("slots have moved between the shards in the last seconds", "wait until the resharding has finished")
+		return system.RefuseForNow("slots have moved between the shards in the last seconds", "wait until the resharding has finished")
 	}
 	return nil
 }
