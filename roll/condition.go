@@ -87,15 +87,15 @@ func (r *Runner) finishWithoutStop(ctx context.Context, stop *pendingStop) (jour
 		return r.restartReplacedServices(ctx, stop)
 	}
 
-	leaveRunning := func(runner *Runner, n Node) error {
+	leaveRunning := func(runner *Runner, n Node, found patchData) error {
 		if wasTouched || runner.hook.awaitsUndo(n.ID) {
-			return runner.recordTouchedAndLeftRunning(ctx, n, patchData{})
+			return runner.recordTouchedAndLeftRunning(ctx, n, found)
 		}
-		return runner.record(ctx, n.ID, StateDone, nodeData{LeftRunning: true}, notNeededNote)
+		return runner.record(ctx, n.ID, StateDone, nodeData{LeftRunning: true, Patch: found}, notNeededNote)
 	}
-	err := forEachCompanion(stop.companions, func(c *companion) error { return leaveRunning(c.runner, c.node) })
+	err := forEachCompanion(stop.companions, func(c *companion) error { return leaveRunning(c.runner, c.node, patchData{}) })
 	if err == nil {
-		err = leaveRunning(r, stop.node)
+		err = leaveRunning(r, stop.node, stop.unpatched)
 	}
 	return r.records.entryOf(id), err
 }

@@ -34,6 +34,10 @@ type Outcome struct {
 	Packages        []string `json:"packages,omitempty"`
 	MorePackages    int      `json:"more_packages,omitempty"`
 	PackagesUnknown string   `json:"packages_unknown,omitempty"`
+	// KeptBack names the packages that are not on hold, and whose upgrades the patch has left out. KeptBackUnknown is the
+	// reason why tidal could not ask for those.
+	KeptBack        string `json:"kept_back,omitempty"`
+	KeptBackUnknown string `json:"kept_back_unknown,omitempty"`
 	// OtherServices lists the systemd units on the node's machine that belong to no node of the roll, and still run a
 	// replaced file.
 	OtherServices []string `json:"other_services,omitempty"`
@@ -89,6 +93,8 @@ func (n *nodeRecords) outcomes() []Outcome {
 			Packages:        patch.Packages,
 			MorePackages:    patch.MorePackages,
 			PackagesUnknown: patch.PackagesUnknown,
+			KeptBack:        patch.KeptBack,
+			KeptBackUnknown: patch.KeptBackUnknown,
 		})
 	}
 	slices.SortFunc(outcomes, func(a, b Outcome) int { return cmp.Compare(a.Node, b.Node) })

@@ -55,7 +55,6 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 	if err := r.patcher.patch(ctx, stop.node, r.unitsOnMachine(stop), beforeInstall); err != nil {
 		return err
 	}
-	r.patcher.warnOfKeptBackPackages(ctx, stop.node)
 
 	// The checks replace what the stop knows of each node.
 	before := map[*Runner][]Node{r: {stop.node}}

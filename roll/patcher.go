@@ -41,6 +41,8 @@ type patchData struct {
 	Packages        []string `json:"packages,omitempty"`
 	MorePackages    int      `json:"more_packages,omitempty"`
 	PackagesUnknown string   `json:"packages_unknown,omitempty"`
+	KeptBack        string   `json:"kept_back,omitempty"`
+	KeptBackUnknown string   `json:"kept_back_unknown,omitempty"`
 	// OtherServices lists the units without a node that still run a replaced file.
 	OtherServices []string `json:"other_services,omitempty"`
 }
@@ -133,20 +135,13 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 	return trouble
 }
 
-// warnOfKeptBackPackages keeps a roll that is done from seeming to have installed everything.
-func (p *patcher) warnOfKeptBackPackages(ctx context.Context, n Node) {
-	if !p.completesPatches() {
-		return
-	}
-
+// listKeptBack asks the machine of node n for the upgrades that a patch has left out.
+func (p *patcher) listKeptBack(ctx context.Context, n Node) patchData {
 	packages, err := machineOf(n).KeptBackPackages(ctx)
 	if err != nil {
-		p.emit(Event{Event: "note", Node: n.ID, Note: "it is unknown whether its machine keeps upgrades back: " + err.Error()})
+		return patchData{KeptBackUnknown: journalText(err.Error(), outputShown)}
 	}
-	if len(packages) > 0 {
-		note := "warning: apt keeps back the upgrades of " + journalText(strings.Join(packages, ", "), outputShown) + "; `apt list --upgradable` on its machine shows them"
-		p.emit(Event{Event: "note", Node: n.ID, Note: note})
-	}
+	return patchData{KeptBack: journalText(strings.Join(packages, ", "), outputShown)}
 }
 
 // unitOf returns the systemd unit of a node, or "" if that is unknown.
@@ -170,19 +165,23 @@ func checkNotPatching(ctx context.Context, n Node) error {
 	}
 }
 
-// listPackages asks the machine of node n what it has installed since the roll began.
+// listPackages asks the machine of node n what it has installed since the roll began, and what it has left out.
 func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 	if !p.completesPatches() {
 		return patchData{}
 	}
 
+	found := p.listKeptBack(ctx, n)
 	packages, err := machineOf(n).PackagesInstalledSince(ctx, p.since)
 	if err != nil {
-		return patchData{PackagesUnknown: err.Error()}
+		found.PackagesUnknown = err.Error()
+		return found
 	}
 
 	stored := min(len(packages), storedPackages)
-	return patchData{Packages: packages[:stored], MorePackages: len(packages) - stored}
+	found.Packages = packages[:stored]
+	found.MorePackages = len(packages) - stored
+	return found
 }
 
 // listOtherServices returns the services on a patched machine that still run a replaced file, except for ownUnits. The

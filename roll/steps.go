@@ -115,6 +115,8 @@ type pendingStop struct {
 	batch      []string
 	companions []*companion
 	isPrepared bool // the hooks, the drains and any patch have run
+	// unpatched has the upgrades that a machine with nothing to patch keeps back.
+	unpatched patchData
 }
 
 // checkNode records that a node is being checked, and waits until it may stop.
@@ -151,7 +153,7 @@ func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, e
 		return false, err
 	}
 	if isUpToDate {
-		r.patcher.warnOfKeptBackPackages(ctx, stop.node)
+		stop.unpatched = r.patcher.listKeptBack(ctx, stop.node)
 		return false, nil
 	}
 

@@ -334,7 +334,7 @@ func TestPatchThatWouldFailIsKnownBeforeItBegins(t *testing.T) {
 }
 
 func TestUpgradesThatAptLeavesOutAreNamed(t *testing.T) {
-	host := newPatchedMachine(t, map[string]string{"apt-get": `#!/bin/sh
+	host := newPatchedMachine(t, map[string]string{"apt-mark": "#!/bin/sh\necho libc\necho zlib1g", "apt-get": `#!/bin/sh
 echo 'The following packages have been kept back:
   etcd-server libc6
   zlib1g
@@ -342,7 +342,7 @@ The following upgrades have been deferred due to phasing:
   grub
 The following packages will be upgraded:
   curl'`})
-	if packages, err := host.KeptBackPackages(t.Context()); fmt.Sprint(packages, err) != "[etcd-server grub libc6 zlib1g] <nil>" {
+	if packages, err := host.KeptBackPackages(t.Context()); fmt.Sprint(packages, err) != "[etcd-server libc6] <nil>" {
 		t.Errorf("got %q, %v", packages, err)
 	}
 }

@@ -27,12 +27,14 @@ fi
 said=$(strict_dnf check-update -q --refresh 2>&1)
 case $? in 100) exit 10 ;; 0) exit 11 ;; *) fail ;; esac`
 
-// keptBackScript prints the packages whose upgrades apt leaves out, because they are on hold, are being phased in, or would
-// remove another package. dnf fails instead, unless it was told to exclude them.
+// keptBackScript prints the packages whose upgrades apt leaves out, for example because they would remove another package.
+// It omits what is meant to wait: packages on hold, and upgrades that the distribution has not phased in for this machine
+// yet. dnf fails instead, unless it was told to exclude a package.
 const keptBackScript = `
 uses_apt || exit 11
 steps=$(LC_ALL=C apt-get --simulate --with-new-pkgs upgrade) || exit 2
-echo "$steps" | awk '/^[^ ]/ { is_left_out = /kept back:$|due to phasing:$/; next } is_left_out { for (i = 1; i <= NF; i++) print $i }'
+held=$(apt-mark showhold) || exit 2
+echo "$steps" | awk '/^[^ ]/ { is_left_out = /kept back:$/; next } is_left_out { for (i = 1; i <= NF; i++) print $i }' | grep -vxF -e "$held"
 exit 10`
 
 // upgradedPackagesScript prints the packages that were installed in the last $1 seconds, as NAME VERSION.
@@ -95,7 +97,8 @@ func (m Machine) HasPendingUpgrades(ctx context.Context) (bool, error) {
 	return hasUpgrades, err
 }
 
-// KeptBackPackages returns the sorted names of the packages that have an upgrade which a patch does not install.
+// KeptBackPackages returns the sorted names of the packages that are not on hold, and have an upgrade which a patch does
+// not install.
 func (m Machine) KeptBackPackages(ctx context.Context) ([]string, error) {
 	_, output, err := m.askAboutPackages(ctx, keptBackScript)
 	return sortedLines(output), err

@@ -123,7 +123,7 @@ refuse_version_from_apt() {
 
 	step 'the way on works'
 	on node-a apt-mark hold etcd-server
-	prints 'apt keeps back the upgrades of etcd-server' "${patch_etcd[@]}" --only a
+	"${patch_etcd[@]}" --only a
 
 	step 'a machine whose repository is gone is not even drained'
 	on node-a mv /srv /srv.gone

@@ -30,9 +30,6 @@ func (w *Session) printOutcomes(report *roll.Report) {
 		if outcome.StillReplaced != "" {
 			w.app.Notef("warning: node %s still runs the former %s; its restart may have left a process of its unit running", outcome.Node, outcome.StillReplaced)
 		}
-		if outcome.ReplacedUnknown != "" {
-			w.app.Notef("warning: it is unknown whether node %s still runs replaced files: %s", outcome.Node, outcome.ReplacedUnknown)
-		}
 		if len(outcome.OtherServices) > 0 {
 			w.app.Notef("warning: on the machine of node %s, these other services still run replaced files, until you restart them: %s",
 				outcome.Node, strings.Join(outcome.OtherServices, ", "))
@@ -75,12 +72,37 @@ func checkChangeIsInEffect(p *roll.Plan, report *roll.Report) error {
 		}
 	}
 	if len(names) == 0 {
-		return nil
+		return checkPatchIsComplete(report)
 	}
 
 	err := fmt.Errorf("roll %d is done, but the patch is not in effect on %s", report.Roll, strings.Join(names, ", "))
 	hint := "let the recipe's restart end all processes of the node's unit, or reboot those machines with --command reboot-ssh"
 	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), hint)
+}
+
+// checkPatchIsComplete fails a finished roll that has left upgrades out, or that cannot tell whether its patch is in effect.
+func checkPatchIsComplete(report *roll.Report) error {
+	var gaps []string
+	hint := "let the roll's login run `sudo sh`, and give a recipe the value unit; then repeat the roll"
+	for i := range report.Outcomes {
+		outcome := &report.Outcomes[i]
+		if outcome.KeptBack != "" {
+			gaps = append(gaps, fmt.Sprintf("on the machine of node %s, apt keeps back the upgrades of %s", outcome.Node, outcome.KeptBack))
+			hint = "`apt-get --simulate dist-upgrade` there shows what they need; install them, or put them on hold with `apt-mark hold`"
+		}
+		if outcome.ReplacedUnknown != "" {
+			gaps = append(gaps, fmt.Sprintf("it is unknown whether node %s still runs replaced files: %s", outcome.Node, outcome.ReplacedUnknown))
+		}
+		if outcome.KeptBackUnknown != "" {
+			gaps = append(gaps, fmt.Sprintf("it is unknown whether the machine of node %s keeps upgrades back: %s", outcome.Node, outcome.KeptBackUnknown))
+		}
+	}
+	if len(gaps) == 0 {
+		return nil
+	}
+
+	err := fmt.Errorf("roll %d is done, but %s", report.Roll, strings.Join(gaps, "; "))
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
 }
 
 func packagesText(outcome *roll.Outcome) string {
