@@ -64,6 +64,8 @@ type Options struct {
 	If string `json:"if,omitempty"`
 	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
 	SharesHosts []string `json:"shares_hosts,omitempty"`
+	// StopUnchecked names the systems that a reboot may stop although the roll does not look after them.
+	StopUnchecked []string `json:"stop_unchecked,omitempty"`
 	// AllowDataLoss accepts the losses that Plan.Losses lists, and no others.
 	AllowDataLoss bool `json:"allow_data_loss,omitempty"`
 	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".

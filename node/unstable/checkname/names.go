@@ -39,14 +39,15 @@ const (
 
 // These checks concern the way in which a roll restarts a node.
 const (
-	Binary      = "binary"
-	Trial       = "trial"
-	Config      = "config"
-	KillTime    = "kill-time"
-	Pods        = "pods"
-	Unit        = "unit"
-	Listeners   = "listeners"
-	Updates     = "updates"
-	Hosts       = "hosts"
-	SharedHosts = "shared-hosts"
+	Binary       = "binary"
+	Trial        = "trial"
+	Config       = "config"
+	KillTime     = "kill-time"
+	Pods         = "pods"
+	Unit         = "unit"
+	Listeners    = "listeners"
+	Updates      = "updates"
+	Hosts        = "hosts"
+	SharedHosts  = "shared-hosts"
+	OtherSystems = "other-systems"
 )

@@ -23,6 +23,8 @@ type hostPlanner struct {
 	plan     *roll.Plan
 	machines machines
 	views    []*roll.View // The plan's cluster comes first, and then each neighbour.
+	// covered says what the roll looks after on the machine of each of the plan's nodes.
+	covered map[string]roll.Covered
 }
 
 // checkStore blocks a plan while the cluster that holds its lock has no leader. The roll itself warns of a neighbour
@@ -41,7 +43,7 @@ func (w *Session) checkStore(ctx context.Context, v *roll.View, p *roll.Plan) []
 // planSharedHosts extends p, a plan that reboots machines. It adds the nodes that other clusters
 // have on those machines, and the checks for the machines and for those clusters.
 func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Plan) error {
-	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}}
+	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}, covered: map[string]roll.Covered{}}
 	h.machines.resolve(ctx, addressesOf(v))
 
 	rebooted := p.Pick(v)
@@ -57,7 +59,35 @@ func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Pla
 			return err
 		}
 	}
-	return h.checkUndeclared(ctx)
+	// This comes first, because its hint can name the cluster.
+	if err := h.checkUndeclared(ctx); err != nil {
+		return err
+	}
+
+	h.cover(w, v)
+	p.Checks = append(p.Checks, roll.CheckOtherSystems(ctx, firstOnMachines, h.covered))
+	return nil
+}
+
+// cover notes that the roll looks after the nodes that a cluster has on the machines. v is the view of that cluster.
+func (h *hostPlanner) cover(session *Session, v *roll.View) {
+	for _, own := range h.views[0].Nodes {
+		covered, isBegun := h.covered[own.ID]
+		if !isBegun {
+			covered.Systems = slices.Clone(h.plan.Options.StopUnchecked)
+		}
+
+		for _, n := range v.Nodes {
+			if !h.machines.same(own.Address, n.Address) {
+				continue
+			}
+			covered.Systems = append(covered.Systems, v.System())
+			if other, hasRecipe := session.cluster.(genericCluster); hasRecipe {
+				covered.Units = append(covered.Units, other.Config.Value(n.ID, "unit"))
+			}
+		}
+		h.covered[own.ID] = covered
+	}
 }
 
 func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
@@ -88,6 +118,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 	h.plan.Checks = append(h.plan.Checks, checkBystandersOfNeighbour(ctx, name, n.cluster, h.plan.Pick(h.views[0]))...)
 
 	h.pairNodes(ctx, name, v)
+	h.cover(n, v)
 	o.Only = sharedNodes(h.plan, name)
 	if len(o.Only) == 0 {
 		return nil

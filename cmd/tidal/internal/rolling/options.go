@@ -3,6 +3,7 @@ package rolling
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
@@ -43,6 +44,7 @@ type Request struct {
 	Command            *string
 	If                 *string
 	SharesHosts        []string
+	StopUnchecked      []string
 	HookBefore         *string
 	HookAfter          *string
 	HookUndo           *string
@@ -176,7 +178,7 @@ func checkDriver(request Request, t shell.Target, o roll.Options) error {
 	return nil
 }
 
-// readMachineOptions sets o.If and o.SharesHosts from the request and the operator's file. Unless the
+// readMachineOptions sets o.If, o.SharesHosts and o.StopUnchecked from the request and the operator's file. Unless the
 // roll reboots machines, it ignores the file's shares_hosts and its condition reboot-required, so
 // that a plain restart still restarts every node.
 func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Options) error {
@@ -184,11 +186,21 @@ func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Option
 	if o.Reboots() {
 		named := slices.Concat(file.SharesHosts, request.SharesHosts)
 		o.SharesHosts = slices.Compact(slices.Sorted(slices.Values(named)))
+		o.StopUnchecked = slices.Concat(file.StopUnchecked, request.StopUnchecked)
 	} else if file.If == roll.ConditionRebootRequired {
 		file.If = ""
 	}
 	o.If = givenOr(request.If, file.If)
+
+	for _, system := range o.StopUnchecked {
+		if !slices.Contains(roll.SystemNames(), system) {
+			return shell.Usagef("%s: --stop-unchecked is %q: want one of %s", name, system, strings.Join(roll.SystemNames(), ", "))
+		}
+	}
+
 	switch {
+	case len(request.StopUnchecked) > 0 && !o.Reboots():
+		return shell.Usagef("%s: --stop-unchecked goes with --command patch-ssh or reboot-ssh", name)
 	case len(request.SharesHosts) > 0 && !o.Reboots():
 		return shell.Usagef("%s: --shares-hosts goes with --command patch-ssh or reboot-ssh", name)
 	case len(o.SharesHosts) > 0 && o.MaxUnavailable > 1:

@@ -196,4 +196,5 @@ type RollDefaults struct {
 	HookAfterHandover  string   `toml:"hook_after_handover"`
 	If                 string   `toml:"if"`
 	SharesHosts        []string `toml:"shares_hosts"`
+	StopUnchecked      []string `toml:"stop_unchecked"`
 }

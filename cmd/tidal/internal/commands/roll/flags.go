@@ -59,6 +59,7 @@ type rollFlags struct {
 	command            string
 	condition          string
 	sharesHosts        cli.StringSlice
+	stopUnchecked      cli.StringSlice
 	hookBefore         string
 	hookAfter          string
 	hookUndo           string
@@ -182,6 +183,11 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Destination: &flags.sharesHosts,
 			Usage:       "`NAME` of another cluster on the rebooted machines, whose nodes are checked and drained too (may be repeated)",
 		},
+		&cli.StringSliceFlag{
+			Name:        "stop-unchecked",
+			Destination: &flags.stopUnchecked,
+			Usage:       "let a reboot stop this other `SYSTEM`, such as valkey, without a check or a handover (may be repeated)",
+		},
 		&cli.StringFlag{
 			Name:        flagHookBefore,
 			Destination: &flags.hookBefore,
@@ -285,6 +291,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		Command:            ifGiven(c, flagCommand, flags.command),
 		If:                 ifGiven(c, flagIf, flags.condition),
 		SharesHosts:        flags.sharesHosts.Value(),
+		StopUnchecked:      flags.stopUnchecked.Value(),
 		HookBefore:         ifGiven(c, flagHookBefore, flags.hookBefore),
 		HookAfter:          ifGiven(c, flagHookAfter, flags.hookAfter),
 		HookUndo:           ifGiven(c, flagHookUndo, flags.hookUndo),

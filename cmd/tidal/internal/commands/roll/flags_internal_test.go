@@ -32,6 +32,7 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 		"--driver exec":             {Driver: new("exec")},
 		"--command true":            {Command: new("true")},
 		"--if true":                 {If: new("true")},
+		"--stop-unchecked nats":     {StopUnchecked: []string{"nats"}},
 		"--shares-hosts pg":         {SharesHosts: []string{"pg"}},
 		"--hook-before true":        {HookBefore: new("true")},
 		"--hook-after true":         {HookAfter: new("true")},

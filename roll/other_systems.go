@@ -1,0 +1,67 @@
+package roll
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/node/unstable/checkname"
+	"tidal/node/unstable/systems"
+	"tidal/roll/internal/machine"
+)
+
+// Covered names what a roll looks after on one machine, or may stop there unchecked.
+type Covered struct {
+	Systems []string
+	// Units has the systemd units of its nodes. They identify the system of a recipe without a profile.
+	Units []string
+}
+
+func (c Covered) includes(running machine.RunningSystem) bool {
+	isItsUnit := func(unit string) bool { return unit != "" && (running.Unit == unit || running.Unit == unit+".service") }
+	return slices.Contains(c.Systems, running.Name) || slices.ContainsFunc(c.Units, isItsUnit)
+}
+
+// SystemNames returns the names of all systems that CheckOtherSystems recognises.
+func SystemNames() []string { return append(systems.Names(), machine.SystemTidal) }
+
+// System returns one of SystemNames, or "" for a recipe without a profile.
+func (v *View) System() string {
+	if v.Kind == KindGeneric {
+		return v.Profile
+	}
+	return machine.SystemTidal
+}
+
+// CheckOtherSystems blocks the reboot of a machine on which a supported system listens that the roll does not cover. The
+// reboot would stop that node without a check or a handover. It asks each machine over ssh.
+func CheckOtherSystems(ctx context.Context, nodes []Node, coveredByNode map[string]Covered) Check {
+	found, failure := askMachines(nodes, func(n Node) ([]string, error) {
+		running, err := machineOf(n).RunningSystems(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("not checked: whether another system runs on the machine of node %s, because %w", n.ID, err)
+		}
+
+		var names []string
+		for _, system := range slices.DeleteFunc(running, coveredByNode[n.ID].includes) {
+			names = append(names, system.Name)
+		}
+		return slices.Compact(slices.Sorted(slices.Values(names))), nil
+	})
+
+	if found != "" {
+		firstSystem, _, _ := strings.Cut(found, " ")
+		return Check{
+			Name:   checkname.OtherSystems,
+			Level:  Block,
+			Detail: "a reboot would also stop, without a check or a handover: " + found,
+			Hint: "describe that cluster with `tidal context add`, and name it with --shares-hosts; " +
+				"or accept what its stop costs with --stop-unchecked " + firstSystem,
+		}
+	}
+	if failure != nil {
+		return Check{Name: checkname.OtherSystems, Level: Unknown, Detail: failure.Error()}
+	}
+	return Check{Name: checkname.OtherSystems, Level: OK, Detail: "the roll names each supported system that listens on the machines"}
+}
