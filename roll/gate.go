@@ -51,10 +51,12 @@ type Question struct {
 	Zones map[string]string
 	// AllowUnavailable permits a restart that makes a table with a single replica unavailable.
 	AllowUnavailable bool
-	Refused          uint64 // requests refused since the roll began
-	MaxRefusals      uint64
-	Kind             string // KindGeneric, or empty for a tidal cluster
-	Canary           bool   // whether a canary counts the failures
+	// Disposable permits that for the tables which it names.
+	Disposable  []string
+	Refused     uint64 // requests refused since the roll began
+	MaxRefusals uint64
+	Kind        string // KindGeneric, or empty for a tidal cluster
+	Canary      bool   // whether a canary counts the failures
 
 	// isRoutine is set if one of Nodes was ready when the plan was made, so that its restart is no repair.
 	isRoutine bool
@@ -344,9 +346,10 @@ func checkSingles(v *View, q Question) Check {
 	if len(alone) > 0 {
 		c.Level = Warn
 		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + names(alone)
-		if !q.AllowUnavailable {
+		needed := slices.DeleteFunc(alone, func(table string) bool { return slices.Contains(q.Disposable, table) })
+		if len(needed) > 0 && !q.AllowUnavailable {
 			c.Level = Block
-			c.Hint = "give them more replicas, or accept it with --allow-unavailable"
+			c.Hint = "give them more replicas, or accept it with --allow-unavailable, or for one table with --disposable " + needed[0]
 		}
 	}
 	return c

@@ -116,7 +116,7 @@ func (w *canaryWatch) checkNoWriteIsLostYet(ctx context.Context, nextNode string
 // isLossAccepted reports whether the canary's writes may lie in what the operator has agreed to erase. The report still
 // counts them. What a roll of Patroni can erase, such as an unlogged table or a slot, never holds the canary's rows.
 func (w *canaryWatch) isLossAccepted() bool {
-	return len(w.plan.Losses) > 0 && w.plan.Profile != systems.Patroni
+	return len(WithoutDisposable(w.plan.Losses)) > 0 && w.plan.Profile != systems.Patroni
 }
 
 // checkWritesSurvived asks the canary whether the cluster still has every write that it has acknowledged.

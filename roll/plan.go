@@ -68,6 +68,8 @@ type Options struct {
 	StopUnchecked []string `json:"stop_unchecked,omitempty"`
 	// AllowDataLoss accepts the losses that Plan.Losses lists, and no others.
 	AllowDataLoss bool `json:"allow_data_loss,omitempty"`
+	// Disposable names the streams and tables that may be unavailable, and may lose their data.
+	Disposable []string `json:"disposable,omitempty"`
 	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".
 	// Runner.Change does the delivery.
 	Certificates string `json:"certificates,omitempty"`
@@ -134,6 +136,13 @@ type Plan struct {
 type Harm struct {
 	Subject string `json:"subject"` // for example "stream ORDERS"
 	Detail  string `json:"detail"`  // for example "would lose its 100 messages"
+	// IsDisposable is set if Options.Disposable names all that is harmed.
+	IsDisposable bool `json:"disposable,omitempty"`
+}
+
+// WithoutDisposable returns the harms that only a flag for the whole plan can accept.
+func WithoutDisposable(harms []Harm) []Harm {
+	return slices.DeleteFunc(slices.Clone(harms), func(harm Harm) bool { return harm.IsDisposable })
 }
 
 // ListsLoss reports whether the plan has told the operator that the roll would erase subject.
@@ -319,6 +328,7 @@ func (p *Plan) question(nodes []string) Question {
 		Nodes:            nodes,
 		MaxUnavailable:   max(p.Options.MaxUnavailable, len(nodes)),
 		AllowUnavailable: p.Options.AllowUnavailable,
+		Disposable:       p.Options.Disposable,
 		ByZone:           p.Options.ByZone,
 		Zones:            zones,
 		MaxRefusals:      p.refusalLimit(),

@@ -13,9 +13,10 @@ type groupCensus struct{ serving, needed int }
 
 // canLoseLocked returns probed.Cluster.CanLose.
 func (s *Survey) canLoseLocked(cluster *probed.Cluster) *int {
-	// A node that needs consent has something that no other node has.
+	// A node that needs consent has something that no other node has. That holds also if the operator's file gives it.
 	isBeyondCounting := func(n probed.Node) bool { return isUncertain(n.State) || n.NeedsConsent }
-	if len(cluster.Unlisted) > 0 || slices.ContainsFunc(cluster.Nodes, isBeyondCounting) {
+	hasAcceptedOutage := func(n surveyedNode) bool { return s.Accepted.AllowUnavailable && len(n.safe.value.Outages) > 0 }
+	if len(cluster.Unlisted) > 0 || slices.ContainsFunc(cluster.Nodes, isBeyondCounting) || slices.ContainsFunc(s.mu.nodes, hasAcceptedOutage) {
 		return nil
 	}
 

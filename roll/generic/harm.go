@@ -22,54 +22,67 @@ func listHarms(p *roll.Plan, answers []stopAnswer) {
 		for _, other := range p.StopsWith(answer.node) {
 			isListed[other] = true
 		}
-		p.Outages = append(p.Outages, harmsForPlan(answer.effects.Outages)...)
-		p.Losses = append(p.Losses, harmsForPlan(answer.effects.Losses)...)
+		p.Outages = append(p.Outages, harmsForPlan(p, answer.effects.Outages)...)
+		p.Losses = append(p.Losses, harmsForPlan(p, answer.effects.Losses)...)
 	}
 	p.Outages = slices.Compact(p.Outages)
 }
 
-func harmsForPlan(harms []system.Harm) []roll.Harm {
+func harmsForPlan(p *roll.Plan, harms []system.Harm) []roll.Harm {
 	var listed []roll.Harm
 	for _, harm := range harms {
-		listed = append(listed, roll.Harm{Subject: harm.Subject, Detail: harm.Detail})
+		listed = append(listed, roll.Harm{Subject: harm.Subject, Detail: harm.Detail, IsDisposable: harm.IsCoveredBy(p.Options.Disposable)})
 	}
 	return listed
+}
+
+// withoutDisposable leaves out the harms that concern only the named streams and tables.
+func withoutDisposable(harms []system.Harm, disposable []string) []system.Harm {
+	return slices.DeleteFunc(slices.Clone(harms), func(harm system.Harm) bool { return harm.IsCoveredBy(disposable) })
 }
 
 // unacceptedHarm returns a refusal, and the node that it concerns, if a stop would do harm that the operator
 // has not accepted. A loss comes first, so that no hint recommends a flag and hides what would be erased.
 func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal error) {
 	for _, answer := range answers {
-		losses := answer.effects.Losses
+		losses := withoutDisposable(answer.effects.Losses, p.Options.Disposable)
 		if len(losses) > 0 && !p.Options.AllowDataLoss {
 			flags := "--allow-data-loss"
 			if len(answer.effects.Outages) > 0 && !p.Options.AllowUnavailable {
 				flags += " --allow-unavailable"
 			}
-			return answer.node, refuseHarms(losses, "; or start the roll with "+flags+", which erases for good what its plan lists")
+			return answer.node, refuseHarms(p, losses, "; or start the roll with "+flags+", which erases for good what its plan lists")
 		}
 
-		unlisted := slices.DeleteFunc(slices.Clone(losses), func(loss system.Harm) bool { return p.ListsLoss(loss.Subject) })
+		unlisted := slices.DeleteFunc(losses, func(loss system.Harm) bool { return p.ListsLoss(loss.Subject) })
 		if len(unlisted) > 0 {
-			return answer.node, refuseHarms(unlisted, "; --allow-data-loss covers only what the plan has listed, so this loss needs a new roll")
+			return answer.node, refuseHarms(p, unlisted, "; --allow-data-loss covers only what the plan has listed, so this loss needs a new roll")
 		}
 	}
 
 	for _, answer := range answers {
-		if outages := answer.effects.Outages; len(outages) > 0 && !p.Options.AllowUnavailable {
+		outages := withoutDisposable(answer.effects.Outages, p.Options.Disposable)
+		if len(outages) > 0 && !p.Options.AllowUnavailable {
 			otherWay := "; or accept the outage with --allow-unavailable, which loses no data"
 			if len(p.Losses) > 0 {
 				otherWay = "; or add --allow-unavailable, and the roll then erases what its plan lists"
 			}
-			return answer.node, refuseHarms(outages, otherWay)
+			return answer.node, refuseHarms(p, outages, otherWay)
 		}
 	}
 	return "", nil
 }
 
-// refuseHarms returns a refusal that names the first harm. Its hint is that harm's remedy, followed by otherWay.
-func refuseHarms(harms []system.Harm, otherWay string) error {
-	return system.Refuse(firstHarmText(harms), harms[0].Remedy+otherWay)
+// refuseHarms returns a refusal that names the first harm. Its hint is that harm's remedy, followed by otherWay, and by
+// the narrower consent if there is one.
+func refuseHarms(p *roll.Plan, harms []system.Harm, otherWay string) error {
+	hint := harms[0].Remedy + otherWay
+
+	names := harms[0].Names
+	if at := slices.IndexFunc(names, func(name string) bool { return !slices.Contains(p.Options.Disposable, name) }); at >= 0 {
+		hint += "; or give up only this one, with --disposable " + roll.Verbatim([]string{shortened(names[at])})
+	}
+	return system.Refuse(firstHarmText(harms), hint)
 }
 
 // firstHarmText describes the first harm, and counts the others.
@@ -82,24 +95,26 @@ func firstHarmText(harms []system.Harm) string {
 }
 
 // worstHarmText describes the gravest effect of a stop that needs the operator's consent, or returns "".
-func worstHarmText(effects *system.Effects) string {
+func worstHarmText(effects *system.Effects, accepted Consent) string {
+	losses := withoutDisposable(effects.Losses, accepted.Disposable)
+	outages := withoutDisposable(effects.Outages, accepted.Disposable)
 	switch {
-	case len(effects.Losses) > 0:
-		return firstHarmText(effects.Losses)
-	case len(effects.Outages) > 0:
-		return firstHarmText(effects.Outages)
+	case len(losses) > 0:
+		return firstHarmText(losses)
+	case len(outages) > 0 && !accepted.AllowUnavailable:
+		return firstHarmText(outages)
 	}
 	return ""
 }
 
-// acceptedHarmWarnings reminds the operator of the harm that the flags of a plan accept.
+// acceptedHarmWarnings reminds the operator of the harm that the flags of a plan accept without naming it.
 func acceptedHarmWarnings(p *roll.Plan) []string {
 	var warnings []string
-	if len(p.Losses) > 0 {
-		warnings = append(warnings, "--allow-data-loss accepts that the roll erases data in "+plural.Count(len(p.Losses), "place"))
+	if losses := roll.WithoutDisposable(p.Losses); len(losses) > 0 {
+		warnings = append(warnings, "--allow-data-loss accepts that the roll erases data in "+plural.Count(len(losses), "place"))
 	}
-	if len(p.Outages) > 0 {
-		warnings = append(warnings, "--allow-unavailable accepts "+plural.Count(len(p.Outages), "outage"))
+	if outages := roll.WithoutDisposable(p.Outages); len(outages) > 0 {
+		warnings = append(warnings, "--allow-unavailable accepts "+plural.Count(len(outages), "outage"))
 	}
 	return warnings
 }

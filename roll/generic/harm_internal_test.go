@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tidal/roll"
 	"tidal/roll/internal/system"
@@ -161,5 +162,36 @@ func TestHandoverComesBeforeADrainThatEndsTheProcess(t *testing.T) {
 
 	if _, err := cluster.Drain(t.Context(), "a", roll.Hold{}); err != nil || len(fake.handedOver) == 0 {
 		t.Errorf("the handover is %v: %v", fake.handedOver, err)
+	}
+}
+
+func TestOnlyWhatIsNamedIsDisposable(t *testing.T) {
+	cache := system.Harm{Subject: "stream CACHE", Names: []string{"CACHE"}}
+	tables := system.Harm{Subject: "the unlogged tables", Names: []string{"app/a", "app/b"}}
+	for name, test := range map[string]struct {
+		effects    system.Effects
+		wantInHint string // It is empty if the stop is permitted.
+	}{
+		"a named stream":           {system.Effects{Outages: []system.Harm{cache}, Losses: []system.Harm{cache}}, ""},
+		"one of two tables":        {system.Effects{Losses: []system.Harm{cache, tables}}, "--disposable app/b"},
+		"an outage without a name": {system.Effects{Outages: append(harmsOf("writes"), cache)}, "--allow-unavailable"},
+	} {
+		disposable := []string{"CACHE", "app/a"}
+		cluster, fake := withFakeSystem(t, patroniSettings())
+		fake.effects = test.effects
+		isPermitted := test.wantInHint == ""
+
+		p, nodes := fullPlanOf(t, cluster, roll.Options{Disposable: disposable})
+		check := cluster.CheckSafeInPlan(t.Context(), p, nodes)
+		if (check.Level == roll.OK) != isPermitted || !strings.Contains(check.Hint, test.wantInHint) {
+			t.Errorf("%s: the roll has %+v", name, check)
+		}
+
+		survey := cluster.Survey(time.Second, 1)
+		survey.Accepted.Disposable = disposable
+		survey.AskAll(t.Context())
+		if answer := survey.Snapshot().Nodes[1].StopText(); (answer == "yes") != isPermitted {
+			t.Errorf("%s: the status says %s", name, answer)
+		}
 	}
 }

@@ -106,7 +106,8 @@ func (s *Survey) viewLocked() *roll.View {
 }
 
 func (s *Survey) blockingChecks(view *roll.View, id string) []roll.Check {
-	return roll.Blocked(roll.Checks(view, roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable}))
+	question := roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable, AllowUnavailable: s.Accepted.AllowUnavailable}
+	return roll.Blocked(roll.Checks(view, question))
 }
 
 // explainBlock sets node.MayStop and node.WhyNotStop from a check that blocks the node's stop. If
@@ -134,7 +135,7 @@ func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
 }
 
 func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[system.Effects]) {
-	harm := worstHarmText(&safe.value)
+	harm := worstHarmText(&safe.value, s.Accepted)
 	_, unanswered := errors.AsType[noAnswerError](safe.err)
 	switch {
 	case safe.asked.Before(s.mu.changed):

@@ -26,6 +26,9 @@ const (
 // answered. Probes therefore never pile up, and one that hangs delays no other. Snapshot returns
 // the latest answers at any time. A Survey is safe for concurrent use.
 type Survey struct {
+	// Accepted is what a roll would accept without a flag. Set it before the first probe.
+	Accepted Consent
+
 	cluster        *Cluster
 	interval       time.Duration
 	maxUnavailable int
@@ -39,6 +42,12 @@ type Survey struct {
 		// Answers of the probe "safe" from before that time no longer count.
 		changed time.Time
 	}
+}
+
+// Consent is the harm that the operator's file accepts for every roll. The fields are those of roll.Options.
+type Consent struct {
+	AllowUnavailable bool
+	Disposable       []string
 }
 
 type surveyedNode struct {

@@ -37,6 +37,15 @@ type Harm struct {
 	Detail string
 	// Remedy tells the operator how to avoid the harm.
 	Remedy string
+	// Names lists the streams or tables that are harmed, as the operator names them to make them disposable. It is empty
+	// if the harm is of another kind.
+	Names []string
+}
+
+// IsCoveredBy reports whether the harm concerns nothing but the given streams or tables.
+func (h Harm) IsCoveredBy(disposable []string) bool {
+	isNeeded := func(name string) bool { return !slices.Contains(disposable, name) }
+	return len(h.Names) > 0 && !slices.ContainsFunc(h.Names, isNeeded)
 }
 
 // String returns the sentence.

@@ -53,6 +53,7 @@ func NewWatch(a *shell.App, t shell.Target, interval time.Duration) (*Watch, err
 		return nil, err
 	}
 	survey := cluster.Survey(interval, t.Roll.MaxUnavailable)
+	survey.Accepted = generic.Consent{AllowUnavailable: t.Roll.AllowUnavailable, Disposable: t.Roll.Disposable}
 	return &Watch{Journal: journal, cluster: cluster, survey: survey, target: t, recipeWarning: ConversionWarning(t)}, nil
 }
 

@@ -138,6 +138,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 			MaxUnavailable:   len(firstNodes),
 			ShareMachine:     len(firstNodes) > 1,
 			AllowUnavailable: o.AllowUnavailable,
+			Disposable:       o.Disposable,
 		}
 		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
 	}
@@ -177,7 +178,7 @@ func ownHarms(name string, ofMainPlan []roll.Harm) []roll.Harm {
 	var own []roll.Harm
 	for _, listed := range ofMainPlan {
 		if subject, isOfNeighbour := strings.CutPrefix(listed.Subject, neighbourPrefix(name)); isOfNeighbour {
-			own = append(own, roll.Harm{Subject: subject, Detail: listed.Detail})
+			own = append(own, roll.Harm{Subject: subject, Detail: listed.Detail, IsDisposable: listed.IsDisposable})
 		}
 	}
 	return own

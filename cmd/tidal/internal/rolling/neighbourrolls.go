@@ -92,6 +92,7 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		MaxRefusals:      defaults.MaxRefusals,
 		AllowUnavailable: defaults.AllowUnavailable || main.Options.AllowUnavailable,
 		AllowDataLoss:    main.Options.AllowDataLoss,
+		Disposable:       defaults.Disposable, // The same name may stand for something else in the main cluster.
 		Driver:           roll.DriverExec,
 		Command:          roll.Preset(roll.PresetReboot),
 		Preset:           roll.PresetReboot,

@@ -37,6 +37,7 @@ type Request struct {
 	MaxRefusals        *uint64
 	AllowUnavailable   *bool
 	AllowDataLoss      bool // No key of the operator's file sets it, because each loss is a decision of its own.
+	Disposable         []string
 	AllowConfigChange  *bool
 	UpgradeTo          string
 	BinaryFile         *string
@@ -87,6 +88,7 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		MaxRefusals:        givenOr(request.MaxRefusals, file.MaxRefusals),
 		AllowUnavailable:   givenOr(request.AllowUnavailable, file.AllowUnavailable),
 		AllowDataLoss:      request.AllowDataLoss,
+		Disposable:         slices.Concat(file.Disposable, request.Disposable),
 		AllowConfigChange:  givenOr(request.AllowConfigChange),
 		Driver:             givenOr(request.Driver, file.Driver, DefaultDriver),
 		Command:            roll.Preset(commandOrPreset),

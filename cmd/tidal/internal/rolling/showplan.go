@@ -97,7 +97,14 @@ func versionNote(p *roll.Plan) string {
 func (w *Session) printHarms(p *roll.Plan) error {
 	const shownOutages = 20
 
-	outages := harmLines(p.Outages)
+	disposable := slices.DeleteFunc(slices.Concat(p.Outages, p.Losses), func(harm roll.Harm) bool { return !harm.IsDisposable })
+	if len(disposable) > 0 {
+		if err := w.app.WriteTextf("Named as disposable:\n%s\n\n", strings.Join(harmLines(disposable), "\n")); err != nil {
+			return err
+		}
+	}
+
+	outages := harmLines(roll.WithoutDisposable(p.Outages))
 	if hidden := len(outages) - shownOutages; hidden > 0 && !w.invocation.Verbose {
 		outages = append(outages[:shownOutages], fmt.Sprintf("  --verbose shows %d more.", hidden))
 	}
@@ -107,10 +114,11 @@ func (w *Session) printHarms(p *roll.Plan) error {
 		}
 	}
 
-	if len(p.Losses) == 0 {
+	losses := roll.WithoutDisposable(p.Losses)
+	if len(losses) == 0 {
 		return nil
 	}
-	return w.app.WriteTextf("Erased by the roll, which needs --allow-data-loss:\n%s\n\n", strings.Join(harmLines(p.Losses), "\n"))
+	return w.app.WriteTextf("Erased by the roll, which needs --allow-data-loss:\n%s\n\n", strings.Join(harmLines(losses), "\n"))
 }
 
 func harmLines(harms []roll.Harm) []string {

@@ -189,6 +189,7 @@ type RollDefaults struct {
 	Stall              string   `toml:"stall"`
 	MaxRefusals        uint64   `toml:"max_refusals"`
 	AllowUnavailable   bool     `toml:"allow_unavailable"`
+	Disposable         []string `toml:"disposable"`
 	HookBefore         string   `toml:"hook_before"`
 	HookAfter          string   `toml:"hook_after"`
 	HookUndo           string   `toml:"hook_undo"`

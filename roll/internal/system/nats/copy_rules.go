@@ -50,6 +50,7 @@ func (s *snapshot) addEffectsOfDifferences(q *system.Question, effects *system.E
 			Subject: d.String(),
 			Detail:  fmt.Sprintf("may lose what only %s has: %s", nodesOf(d.sound), d.figures()),
 			Remedy:  d.hint(),
+			Names:   d.disposableNames(),
 		})
 	}
 }

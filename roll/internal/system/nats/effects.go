@@ -62,6 +62,7 @@ func (g *group) outage(q *system.Question) *system.Harm {
 		Subject: g.String(),
 		Detail:  fmt.Sprintf("has %s, and would be unavailable without %s", plural.Count(size, "replica"), nodesOf(stopping)),
 		Remedy:  g.remedy(),
+		Names:   g.disposableNames(),
 	}
 }
 
@@ -90,7 +91,7 @@ func (s *snapshot) loss(q *system.Question, g *group) *system.Harm {
 	if hasOtherReplica {
 		detail = fmt.Sprintf("may lose %s, because most of its replicas are %s of %s", content, place, nodesOf(stopping))
 	}
-	return &system.Harm{Subject: g.String(), Detail: detail, Remedy: g.remedy()}
+	return &system.Harm{Subject: g.String(), Detail: detail, Remedy: g.remedy(), Names: g.disposableNames()}
 }
 
 // volatilePlace says where a server keeps the group if the stop would erase that place, or returns "".

@@ -112,6 +112,14 @@ func newConsumerGroup(stream *group, consumer *consumerInfo) *group {
 
 func (g *group) isStream() bool { return g.consumer == "" }
 
+// disposableNames returns system.Harm.Names. A consumer is disposable with its stream.
+func (g *group) disposableNames() []string {
+	if g.accountID == defaultAccount {
+		return []string{g.stream}
+	}
+	return []string{g.accountName + "/" + g.stream}
+}
+
 // longestQuery is the time for which a client may use an ephemeral consumer without counting as its lasting reader.
 const longestQuery = time.Minute
 

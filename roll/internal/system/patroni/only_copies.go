@@ -94,6 +94,15 @@ type unloggedTables struct {
 	names    system.Reading[[]string]
 }
 
+// disposableNames returns system.Harm.Names.
+func (u *unloggedTables) disposableNames() []string {
+	var names []string
+	for _, table := range u.names.Value {
+		names = append(names, u.database+"/"+table)
+	}
+	return names
+}
+
 // unloggedTablesQuery selects the unlogged tables that have pages. Any user may run it.
 const unloggedTablesQuery = `select to_json(array(select oid::regclass::text from pg_class
 	where case when relpersistence = 'u' and relkind = 'r' then pg_relation_size(oid) > 0 end order by 1))`
@@ -148,6 +157,7 @@ func (s *snapshot) addLossesOfSwitchover(effects *system.Effects, successor *nod
 				Subject: "the unlogged tables of the database " + answer.database,
 				Detail:  fmt.Sprintf("would be emptied by the switchover (%s, such as %s)", plural.Count(len(names), "table"), names[0]),
 				Remedy:  "keep their rows with `ALTER TABLE … SET LOGGED`, or truncate them",
+				Names:   answer.disposableNames(),
 			})
 		}
 	}

@@ -52,6 +52,7 @@ type rollFlags struct {
 	maxRefusals        uint64
 	allowUnavailable   bool
 	allowDataLoss      bool
+	disposable         cli.StringSlice
 	allowConfigChange  bool
 	upgradeTo          string
 	binary             string
@@ -148,6 +149,11 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        flagAllowDataLoss,
 			Destination: &flags.allowDataLoss,
 			Usage:       "also restart nodes of another system although that erases the data which the plan lists",
+		},
+		&cli.StringSliceFlag{
+			Name:        "disposable",
+			Destination: &flags.disposable,
+			Usage:       "`NAME` of a stream or a table that may be unavailable, and may lose its data (may be repeated)",
 		},
 		&cli.BoolFlag{
 			Name:        flagAllowConfigChange,
@@ -284,6 +290,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		MaxRefusals:        ifGiven(c, flagMaxRefusals, flags.maxRefusals),
 		AllowUnavailable:   ifGiven(c, flagAllowUnavailable, flags.allowUnavailable),
 		AllowDataLoss:      flags.allowDataLoss,
+		Disposable:         flags.disposable.Value(),
 		AllowConfigChange:  ifGiven(c, flagAllowConfigChange, flags.allowConfigChange),
 		UpgradeTo:          flags.upgradeTo,
 		BinaryFile:         ifGiven(c, flagBinary, flags.binary),

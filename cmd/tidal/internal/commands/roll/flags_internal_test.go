@@ -33,6 +33,7 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 		"--command true":            {Command: new("true")},
 		"--if true":                 {If: new("true")},
 		"--stop-unchecked nats":     {StopUnchecked: []string{"nats"}},
+		"--disposable CACHE":        {Disposable: []string{"CACHE"}},
 		"--shares-hosts pg":         {SharesHosts: []string{"pg"}},
 		"--hook-before true":        {HookBefore: new("true")},
 		"--hook-after true":         {HookAfter: new("true")},
