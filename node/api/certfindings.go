@@ -98,7 +98,8 @@ func (c *Certificates) renewalAdvice() string {
 	return "tidal certs renew node/" + c.folder() + " --cluster NAME"
 }
 
-// keyFindings reports the keys that more than one node can use.
+// keyFindings reports the keys that more than one node can use. A certificate that all nodes share is a documented choice,
+// and no finding. Beside nodes with keys of their own, it undoes what those are for.
 func keyFindings(nodes []*LocalStatus) []Finding {
 	var out []Finding
 	var sharing []string
@@ -113,7 +114,7 @@ func keyFindings(nodes []*LocalStatus) []Finding {
 		}
 		holderOf[key] = n.Node
 	}
-	if len(sharing) > 0 {
+	if len(sharing) > 0 && len(sharing) < len(nodes) {
 		out = append(out, advice(finding.SharedKey, "shared certificates are in use (nodes %s): their keys can impersonate any node; "+
 			"tidal certs gen without --wildcard and --shared-leaf creates one for each node", strings.Join(sharing, ", ")))
 	}

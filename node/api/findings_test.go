@@ -85,3 +85,16 @@ func TestPausedRollDegradesTheClusterOnlyIfItHasFoundHarm(t *testing.T) {
 		}
 	}
 }
+
+func TestCertificateThatAllNodesShareIsNoFinding(t *testing.T) {
+	now := time.Now()
+	shared := &api.Certificates{Identity: "spiffe://prod/node/*", Key: "k", NotAfter: now.Add(8000 * time.Hour)}
+	o := api.Overview{At: now, Status: formedStatus()}
+	for _, node := range []string{"a", "b"} {
+		o.Members = append(o.Members, api.MemberView{Local: &api.LocalStatus{Node: node, Certificates: shared}})
+	}
+
+	if findings := o.Findings(); len(findings) > 0 {
+		t.Errorf("the findings are %+v", findings)
+	}
+}
