@@ -123,7 +123,8 @@ func adviceCases() []findingCase {
 			}
 		}},
 		{
-			kinds: "config-changed config-unusable",
+			kinds:    "config-changed config-unusable",
+			degraded: true,
 			configure: func(o *node.Options) {
 				next := o.Config
 				next.Node.Zone = "z" // only node c is there already

@@ -58,7 +58,7 @@ func (v *MemberView) diskFindings() []Finding {
 func (v *MemberView) configFindings() []Finding {
 	switch l := v.Local; {
 	case l.ConfigProblem != "":
-		return []Finding{advice(finding.ConfigUnusable, "node %s cannot restart with its configuration file: %s", v.Node, l.ConfigProblem)}
+		return []Finding{{Kind: finding.ConfigUnusable, Text: "node " + v.Node + " cannot restart with its configuration file: " + l.ConfigProblem}}
 	case len(l.ConfigChanged) > 0:
 		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from its running configuration in %s: `tidal node restart %s` checks and applies it",
 			v.Node, strings.Join(l.ConfigChanged, ", "), v.Node)}
