@@ -241,8 +241,8 @@ func (life *lifecycle) followAHint(output string) {
 }
 
 func (life *lifecycle) requireNotRefused(line string) {
-	const paused, rolledBack = 8, 11
-	if code, _ := life.run(line); !slices.Contains([]int{0, paused, rolledBack}, code) {
+	const paused, leftNodeOut, rolledBack = 8, 10, 11
+	if code, _ := life.run(line); !slices.Contains([]int{0, paused, leftNodeOut, rolledBack}, code) {
 		life.t.Fatalf("the hinted command `tidal %s` was refused with exit code %d", line, code)
 	}
 }

@@ -166,8 +166,7 @@ func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Pla
 		before, unreadable := planOf(&last)
 		repeatsLastRoll := unreadable == nil && last.Status == api.RollDone && before.Options.Undoes == p.Options.Undoes
 		if repeatsLastRoll && len(before.Options.Skip) <= len(p.Options.Skip) {
-			b.warnOfLeftOutNodes(p)
-			return b.notBegun(nil) // the history has this rollback already
+			return b.notBegun(checkAllWentBack(p)) // the history has this rollback already
 		}
 	} else if err = b.approve(ctx, p, confirm); err != nil {
 		return b.notBegun(err)

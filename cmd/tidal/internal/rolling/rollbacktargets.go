@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
@@ -243,9 +244,14 @@ func nodesSkippedFor(p *roll.Plan, reasons ...string) []string {
 	return nodes
 }
 
-// warnOfLeftOutNodes repeats at the end of a rollback which nodes it has not taken back.
-func (w *Session) warnOfLeftOutNodes(p *roll.Plan) {
-	for _, id := range nodesSkippedFor(p, skipCannotGoBack, skipNoFormerBinary) {
-		w.app.Notef("warning: node %s has not gone back: `tidal roll --only %s --binary OLD-FILE` gives it the release that you want", id, id)
+// checkAllWentBack fails a finished rollback that has had to leave nodes out. rolledBackError judges an automatic one.
+func checkAllWentBack(p *roll.Plan) error {
+	leftOut := nodesSkippedFor(p, skipCannotGoBack, skipNoFormerBinary)
+	if len(leftOut) == 0 || isAutomaticRollback(p) {
+		return nil
 	}
+
+	err := fmt.Errorf("the rollback is done, but these nodes have not gone back: %s", strings.Join(leftOut, ", "))
+	hint := fmt.Sprintf("`tidal roll --only %s --binary OLD-FILE` installs the release that you want", strings.Join(leftOut, ","))
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
 }

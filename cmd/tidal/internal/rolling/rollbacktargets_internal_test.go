@@ -102,6 +102,15 @@ func TestAutomaticRollbackClaimsSuccessOnlyForAllChangedNodes(t *testing.T) {
 	}
 }
 
+func TestRollbackThatHasLeftANodeOutFails(t *testing.T) {
+	for reason, fails := range map[string]bool{skipNoFormerBinary: true, skipCannotGoBack: true, "excluded by --skip": false} {
+		err := checkAllWentBack(&roll.Plan{Nodes: []roll.Planned{{Node: "a", Skip: reason}}})
+		if (err != nil) != fails {
+			t.Errorf("%s: %v", reason, err)
+		}
+	}
+}
+
 // oneUpgrade is a journal whose first roll is the given one.
 type oneUpgrade struct {
 	rollJournal

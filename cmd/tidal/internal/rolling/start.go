@@ -354,14 +354,13 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	if !worthShowing {
 		w.app.Notef("roll %d is done: no node needed a restart", r.ID)
 	}
-	w.warnOfLeftOutNodes(p)
 	if isAutomaticRollback(p) {
 		return report, rolledBackError(p)
 	}
 	if advice := w.cluster.nextStep(ctx, p); advice != "" {
 		w.app.Notef("%s", advice)
 	}
-	return report, cmp.Or(checkChangeIsInEffect(p, report), printErr)
+	return report, cmp.Or(checkAllWentBack(p), checkChangeIsInEffect(p, report), printErr)
 }
 
 // runner returns the runner of a roll. The caller sets Say and Stop.
