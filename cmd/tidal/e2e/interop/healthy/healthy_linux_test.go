@@ -150,6 +150,7 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 	rig.Eventually(t, patience, func() error { return tidal("roll", "--dry-run") })
 	forgetLastNodeAndAddItAsPrinted(t, c)
 	rig.Eventually(t, patience, func() error { return tidal("roll", "--dry-run") })
+	awaitVerdictWithoutWarning(t, c)
 
 	// A busy machine fails attempts of the canary, so other tests count those. A lost write still fails this roll.
 	hookLog := filepath.Join(c.Dir, "hooks.log")
@@ -177,6 +178,11 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 		}
 	}
 
+	if warning := firstWarning(report); warning != "" {
+		t.Errorf("the roll of a healthy cluster prints %q:\n%s", warning, report)
+	}
+	awaitVerdictWithoutWarning(t, c)
+
 	hasRoute := strings.Contains(strings.Join(flags, " "), "client_address")
 	if hasRoute != regexp.MustCompile(`(?m)^route +[1-9]`).MatchString(report) {
 		t.Errorf("the report is wrong about the applications' route:\n%s", report)
@@ -187,6 +193,25 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 	hasHandedOver := regexp.MustCompile(`before \w 127\.0\.0\.\d+\nafter yes\n`).Match(hookCalls)
 	if !hasHandedOver && !slices.Contains(flags, "--profile=nats") {
 		t.Errorf("the hooks around the handover have written %q", hookCalls)
+	}
+}
+
+// firstWarning returns the first line of an output that is a warning, or a check of the level warn.
+func firstWarning(output string) string {
+	return regexp.MustCompile(`(?im)^(.*warning:|\S+ +warn ).*$`).FindString(output)
+}
+
+// awaitVerdictWithoutWarning requires that the commands which look at the cluster succeed, and raise no false alarm.
+func awaitVerdictWithoutWarning(t *testing.T, c *foreign.Services) {
+	t.Helper()
+	for _, command := range []string{"status", "check", "top"} {
+		rig.Eventually(t, patience, func() error {
+			output, err := runTidal(t, c, command)
+			if err == nil && firstWarning(output) != "" {
+				return fmt.Errorf("tidal %s warns:\n%s", command, output)
+			}
+			return err
+		})
 	}
 }
 
@@ -251,10 +276,10 @@ func forgetLastNodeAndAddItAsPrinted(t *testing.T, c *foreign.Services) {
 
 	var printed string
 	rig.Eventually(t, patience, func() error {
-		status, _ := runTidal(t, c, "status") // The remaining nodes may be too few for a roll.
+		status, failure := runTidal(t, c, "status")
 		printed = lastNode.FindString(status)
-		if printed == "" {
-			return fmt.Errorf("the status has no line for the last node:\n%s", status)
+		if printed == "" || failure == nil {
+			return fmt.Errorf("the status succeeds, or has no line for the last node:\n%s", status)
 		}
 		return nil
 	})
