@@ -61,16 +61,6 @@ func TestHoldIsShownWhileItLastsAndOnlyAPausedPoolerDegrades(t *testing.T) {
 	}
 }
 
-func TestMemberThatTheRecipeLacksDegradesTheCluster(t *testing.T) {
-	var report Report
-	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving}}
-	report.Unlisted = []probed.Member{{Name: "d", Host: "192.0.2.4"}}
-	report.addFindings()
-	if !report.Degraded {
-		t.Errorf("the findings are %+v", report.Findings)
-	}
-}
-
 func TestRouteThatFailsDegradesTheCluster(t *testing.T) {
 	var report Report
 	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving}}

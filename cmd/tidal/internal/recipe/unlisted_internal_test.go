@@ -30,8 +30,8 @@ a = { host = "10.0.0.1", unit = "first" }
 	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving}}
 	report.Unlisted = []probed.Member{{Name: "DB.2", Host: "10.0.0.2", Port: "7000"}, {Name: "a", Host: "10.0.0.3"}, {}}
 	report.addFindings()
-	if report.Degraded {
-		t.Errorf("a stale recipe degrades the cluster: %+v", report.Findings)
+	if !report.Degraded {
+		t.Errorf("a stale recipe does not degrade the cluster: %+v", report.Findings)
 	}
 	for _, finding := range report.Findings {
 		_, line, _ := strings.Cut(finding.Text, "under [clusters.cache.nodes] in the operator's file: ")
