@@ -27,7 +27,8 @@ func genericChecks(v *View, q Question) []Check {
 		view.Hint = "check that the nodes are reachable from here, and run their probes by hand"
 	}
 
-	if same := equalIncarnations(v); view.Level == OK && same != "" {
+	// A profile reads a value that each restart changes. Nodes that were started together may still have the same one.
+	if same := equalIncarnations(v); view.Level == OK && same != "" && v.Profile == "" {
 		view.Level = Warn
 		view.Detail = same
 	}
