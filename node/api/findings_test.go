@@ -72,3 +72,29 @@ func TestRollAndTrialAreFindingsOnlyWhileNobodyCarriesThemOn(t *testing.T) {
 		}
 	}
 }
+
+func TestPausedRollDegradesTheClusterOnlyIfItHasFoundHarm(t *testing.T) {
+	for report, want := range map[string]bool{
+		`{"failed": true}`:                                 false,
+		`{"failed": true, "failed_node": "a"}`:             true,
+		`{"failed": true, "paused_for_lost_writes": true}`: true,
+	} {
+		o := api.Overview{Status: formedStatus(), Roll: &api.Roll{Status: api.RollPaused, Report: []byte(report)}}
+		if api.Degraded(o.Findings()) != want {
+			t.Errorf("%s: %+v", report, o.Findings())
+		}
+	}
+}
+
+func TestCertificateThatAllNodesShareIsNoFinding(t *testing.T) {
+	now := time.Now()
+	shared := &api.Certificates{Identity: "spiffe://prod/node/*", Key: "k", NotAfter: now.Add(8000 * time.Hour)}
+	o := api.Overview{At: now, Status: formedStatus()}
+	for _, node := range []string{"a", "b"} {
+		o.Members = append(o.Members, api.MemberView{Local: &api.LocalStatus{Node: node, Certificates: shared}})
+	}
+
+	if findings := o.Findings(); len(findings) > 0 {
+		t.Errorf("the findings are %+v", findings)
+	}
+}

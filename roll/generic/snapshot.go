@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"time"
 
@@ -64,8 +65,23 @@ func (s *Survey) Snapshot() probed.Cluster {
 		}
 	}
 
+	if failure := s.mu.route.err; failure != nil {
+		out.RouteFailure = failure.Error()
+		forbidRoutineStops(out.Nodes, "the applications' route fails")
+	}
+
 	out.CanLose = s.canLoseLocked(&out)
 	return out
+}
+
+// forbidRoutineStops takes back the permission to stop a node that serves. The restart of any other may be the repair.
+func forbidRoutineStops(nodes []probed.Node, reason string) {
+	for i := range nodes {
+		if n := &nodes[i]; n.State == probed.Serving && n.MayStop != nil && *n.MayStop {
+			n.MayStop = new(false)
+			n.WhyNotStop = reason
+		}
+	}
 }
 
 func isUncertain(state probed.State) bool {
@@ -90,7 +106,8 @@ func (s *Survey) viewLocked() *roll.View {
 }
 
 func (s *Survey) blockingChecks(view *roll.View, id string) []roll.Check {
-	return roll.Blocked(roll.Checks(view, roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable}))
+	question := roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable, AllowUnavailable: s.Accepted.AllowUnavailable}
+	return roll.Blocked(roll.Checks(view, question))
 }
 
 // explainBlock sets node.MayStop and node.WhyNotStop from a check that blocks the node's stop. If
@@ -118,7 +135,7 @@ func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
 }
 
 func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[system.Effects]) {
-	harm := worstHarmText(&safe.value)
+	harm := worstHarmText(&safe.value, s.Accepted)
 	_, unanswered := errors.AsType[noAnswerError](safe.err)
 	switch {
 	case safe.asked.Before(s.mu.changed):
@@ -172,7 +189,9 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	for probe, err := range n.state.value.failures {
 		silence, _ := errors.AsType[noAnswerError](err)
 		tellsTheState := probe == probed.Incarnation || probe == probed.Ready
-		if silence.cannotRun || !tellsTheState {
+		isBarred := probe == probed.Incarnation && saysNothingOfNode(err)
+		out.IsBarred = out.IsBarred || isBarred
+		if silence.cannotRun || isBarred || !tellsTheState {
 			out.Unknown[probe] = err.Error()
 		}
 	}
@@ -183,6 +202,12 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	n.addMemberCertificate(&out)
 	n.addOutdated(&out)
 	return out
+}
+
+// saysNothingOfNode reports whether a probe has failed in a way that a serving node can cause too: one side has refused the
+// other's TLS, or the node's name has no address here. It reads the text, because gRPC keeps nothing else of a cause.
+func saysNothingOfNode(failure error) bool {
+	return regexp.MustCompile(`\b(tls|x509): |no such host`).MatchString(failure.Error())
 }
 
 func (n *surveyedNode) addOutdated(out *probed.Node) {

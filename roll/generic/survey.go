@@ -26,6 +26,9 @@ const (
 // answered. Probes therefore never pile up, and one that hangs delays no other. Snapshot returns
 // the latest answers at any time. A Survey is safe for concurrent use.
 type Survey struct {
+	// Accepted is what a roll would accept without a flag. Set it before the first probe.
+	Accepted Consent
+
 	cluster        *Cluster
 	interval       time.Duration
 	maxUnavailable int
@@ -34,10 +37,17 @@ type Survey struct {
 		sync.Mutex
 		nodes    []surveyedNode
 		unlisted reading[[]probed.Member]
+		route    reading[struct{}]
 		// changed is the time at which any node last changed its readiness, role or incarnation.
 		// Answers of the probe "safe" from before that time no longer count.
 		changed time.Time
 	}
+}
+
+// Consent is the harm that the operator's file accepts for every roll. The fields are those of roll.Options.
+type Consent struct {
+	AllowUnavailable bool
+	Disposable       []string
 }
 
 type surveyedNode struct {
@@ -152,7 +162,8 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 }
 
 // beginDetails starts the probes for each node's certificate, for its lag, and for whether it is
-// safe to stop, and the search for members that the recipe lacks, if they are due. They run in the background, in tasks.
+// safe to stop, the search for members that the recipe lacks, and the request on the applications' route, if they
+// are due. They run in the background, in tasks.
 func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,6 +173,9 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	anyNodeAnswers := slices.ContainsFunc(view.Nodes, func(n roll.Node) bool { return n.Live() })
 	if anyNodeAnswers && s.mu.unlisted.isDue(max(s.interval, safeInterval)) {
 		s.mu.unlisted.refreshLocked(tasks, &s.mu, func() ([]probed.Member, error) { return c.UnlistedMembers(ctx) })
+	}
+	if anyNodeAnswers && s.mu.route.isDue(s.routePauseLocked()) {
+		s.mu.route.refreshLocked(tasks, &s.mu, func() (struct{}, error) { return struct{}{}, c.lookAtRoute(ctx) })
 	}
 
 	for i := range s.mu.nodes {
@@ -191,6 +205,14 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 			})
 		}
 	}
+}
+
+// routePauseLocked is short after a failure, so that the screen does not show that of a switchover for long.
+func (s *Survey) routePauseLocked() time.Duration {
+	if s.mu.route.err != nil {
+		return s.interval
+	}
+	return max(s.interval, safeInterval)
 }
 
 func (s *Survey) safeIsDueLocked(n *surveyedNode) bool {

@@ -15,6 +15,7 @@ import (
 	"tidal/node/unstable/handover"
 	"tidal/node/unstable/plural"
 	"tidal/node/unstable/probed"
+	"tidal/node/unstable/trial"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -33,8 +34,11 @@ const kindLayout = "layout"
 // kindOutdated is the kind of the warning that nodes need a restart in order to apply a change.
 const kindOutdated = "outdated"
 
-// kindUnlisted is the kind of the warning that the recipe lacks a member of the cluster.
+// kindUnlisted is the kind of the finding that the recipe lacks a member of the cluster.
 const kindUnlisted = "unlisted"
+
+// kindRoute is the kind of the finding that a request through the applications' address fails.
+const kindRoute = "route"
 
 // kindHold is the kind of the finding that a roll holds the clients of the poolers.
 const kindHold = "hold"
@@ -56,14 +60,14 @@ type Report struct {
 	target        shell.Target
 }
 
-// Unreachable returns an error if every node is down, because the fault is then probably on this machine.
+// Unreachable returns an error if every node is silent, because the fault is then probably on this machine.
 // It also returns one if the only answers come from nodes that the profile cannot judge.
 func (r *Report) Unreachable() error {
 	at := slices.IndexFunc(r.Nodes, func(n probed.Node) bool { return n.Unsupported != "" })
 	if at >= 0 && !slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.Reachable }) {
 		return &generic.UnsupportedError{Why: r.Nodes[at].Unsupported}
 	}
-	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return n.State != probed.Down }) {
+	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return !n.IsSilent() }) {
 		return nil
 	}
 	return &generic.SilentError{Nodes: len(r.Nodes), Why: r.Nodes[0].Why}
@@ -100,6 +104,25 @@ func (r *Report) reserveForRoll() {
 	}
 }
 
+// forbidStopsAfterHarm forbids all stops while a roll is paused because a restart has done harm. The next restart would
+// probably do the same.
+func (r *Report) forbidStopsAfterHarm() {
+	if r.Roll == nil || r.Roll.Status != api.RollPaused || !trial.HasFoundHarm(r.Roll.Report) {
+		return
+	}
+
+	reason := fmt.Sprintf("roll %d has lost writes", r.Roll.ID)
+	if node := trial.FailedNode(r.Roll.Report); node != "" {
+		reason = fmt.Sprintf("roll %d has failed at %s", r.Roll.ID, node)
+	}
+	for i := range r.Nodes {
+		if n := &r.Nodes[i]; n.MayStop != nil && *n.MayStop {
+			n.MayStop = new(false)
+			n.WhyNotStop = reason
+		}
+	}
+}
+
 func wasDrained(record api.RollNode) bool {
 	return slices.ContainsFunc(record.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
 }
@@ -130,7 +153,7 @@ func (r *Report) addFindings() {
 	r.Findings = append(r.Findings, r.rollFindings()...)
 	r.Findings = append(r.Findings, r.pausedPoolers...)
 	for _, warning := range UnlistedWarnings(r.target, r.Unlisted) {
-		r.Findings = append(r.Findings, api.Finding{Kind: kindUnlisted, Planned: true, Text: warning})
+		r.Findings = append(r.Findings, api.Finding{Kind: kindUnlisted, Text: warning})
 	}
 	if r.recipeWarning != "" {
 		r.Findings = append(r.Findings, api.Finding{Kind: kindRecipe, Planned: true, Text: r.recipeWarning})
@@ -196,6 +219,10 @@ func (r *Report) clusterFindings() []api.Finding {
 	}
 	if alarm != "" {
 		out = append(out, api.Finding{Kind: finding.AtRisk, Severe: true, Text: alarm})
+	}
+	// A request that waits in a hold has not failed.
+	if r.RouteFailure != "" && len(r.holdFindings()) == 0 {
+		out = append(out, api.Finding{Kind: kindRoute, Severe: true, Text: r.RouteFailure})
 	}
 	if followers == len(r.Nodes) {
 		// As in a plan, this only warns. For example, a healthy NATS without streams has no leader.
@@ -295,7 +322,7 @@ func (r *Report) rollFindings() []api.Finding {
 	}
 	if r.Roll.Status == api.RollPaused {
 		text := fmt.Sprintf("roll %d is paused: %s; %s", r.Roll.ID, r.Roll.Why, r.wayOnAfterPause())
-		return []api.Finding{{Kind: finding.RollPaused, Planned: true, Text: text}}
+		return []api.Finding{{Kind: finding.RollPaused, Planned: !trial.HasFoundHarm(r.Roll.Report), Text: text}}
 	}
 	if _, isAbandoned := r.Roll.Alone(); isAbandoned {
 		text := fmt.Sprintf("roll %d stands still: its operator %s is gone; %s", r.Roll.ID, r.Roll.By, r.resumeCommand())

@@ -12,10 +12,10 @@ import (
 // effects.go names what a stop costs a healthy one.
 
 // affectedGroups returns the streams and consumers that have a replica on a server that would stop. It leaves
-// out ordered consumers, because their clients replace them without a failure.
+// out ordered consumers, because their clients replace them without a failure, and those that are made for one query.
 func (s *snapshot) affectedGroups(q *system.Question) []*group {
 	return slices.DeleteFunc(slices.Clone(s.groups), func(g *group) bool {
-		return len(g.stoppingReplicas(q)) == 0 || g.consumerConfig.isOrdered()
+		return len(g.stoppingReplicas(q)) == 0 || g.consumerConfig.isOrdered() || g.isShortLived()
 	})
 }
 
@@ -60,7 +60,7 @@ func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
 			return s.errLeaderCannotBeAsked(g.String(), r.view.Leader)
 		}
 		if r.view.Leader != "" || s.isRoutine(q) || spoilsElection(q, holders, g.memberCount()) {
-			return system.Refuse(fmt.Sprintf("%s is electing a leader", g), electionHint)
+			return system.RefuseForNow(fmt.Sprintf("%s is electing a leader", g), electionHint)
 		}
 	}
 	return nil // The group serves nobody, and a restart may be its repair.
@@ -71,7 +71,7 @@ func (s *snapshot) checkLeaderlessGroup(q *system.Question, g *group) error {
 func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	size := g.memberCount()
 	if g.configuredSize > 0 && size > g.configuredSize {
-		return system.Refuse(fmt.Sprintf("%s is moving to other servers", g), "wait until the move has finished")
+		return system.RefuseForNow(fmt.Sprintf("%s is moving to other servers", g), "wait until the move has finished")
 	}
 
 	leader := g.leader()
@@ -110,6 +110,6 @@ func (s *snapshot) checkGroup(q *system.Question, g *group) error {
 	if len(behind) > 0 {
 		reason += "; offline or behind: " + strings.Join(behind, ", ")
 	}
-	return system.Refuse(reason, "start those that are down, and wait until all have caught up, or restart them first with --only; "+
+	return system.RefuseForNow(reason, "start those that are down, and wait until all have caught up, or restart them first with --only; "+
 		"`nats stream report` shows the replicas")
 }

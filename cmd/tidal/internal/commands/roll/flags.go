@@ -52,6 +52,7 @@ type rollFlags struct {
 	maxRefusals        uint64
 	allowUnavailable   bool
 	allowDataLoss      bool
+	disposable         cli.StringSlice
 	allowConfigChange  bool
 	upgradeTo          string
 	binary             string
@@ -59,6 +60,7 @@ type rollFlags struct {
 	command            string
 	condition          string
 	sharesHosts        cli.StringSlice
+	stopUnchecked      cli.StringSlice
 	hookBefore         string
 	hookAfter          string
 	hookUndo           string
@@ -148,6 +150,11 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Destination: &flags.allowDataLoss,
 			Usage:       "also restart nodes of another system although that erases the data which the plan lists",
 		},
+		&cli.StringSliceFlag{
+			Name:        "disposable",
+			Destination: &flags.disposable,
+			Usage:       "`NAME` of a stream or a table that may be unavailable, and may lose its data (may be repeated)",
+		},
 		&cli.BoolFlag{
 			Name:        flagAllowConfigChange,
 			Destination: &flags.allowConfigChange,
@@ -181,6 +188,11 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        flagSharesHosts,
 			Destination: &flags.sharesHosts,
 			Usage:       "`NAME` of another cluster on the rebooted machines, whose nodes are checked and drained too (may be repeated)",
+		},
+		&cli.StringSliceFlag{
+			Name:        "stop-unchecked",
+			Destination: &flags.stopUnchecked,
+			Usage:       "let a reboot stop this other `SYSTEM`, such as valkey, without a check or a handover (may be repeated)",
 		},
 		&cli.StringFlag{
 			Name:        flagHookBefore,
@@ -278,6 +290,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		MaxRefusals:        ifGiven(c, flagMaxRefusals, flags.maxRefusals),
 		AllowUnavailable:   ifGiven(c, flagAllowUnavailable, flags.allowUnavailable),
 		AllowDataLoss:      flags.allowDataLoss,
+		Disposable:         flags.disposable.Value(),
 		AllowConfigChange:  ifGiven(c, flagAllowConfigChange, flags.allowConfigChange),
 		UpgradeTo:          flags.upgradeTo,
 		BinaryFile:         ifGiven(c, flagBinary, flags.binary),
@@ -285,6 +298,7 @@ func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
 		Command:            ifGiven(c, flagCommand, flags.command),
 		If:                 ifGiven(c, flagIf, flags.condition),
 		SharesHosts:        flags.sharesHosts.Value(),
+		StopUnchecked:      flags.stopUnchecked.Value(),
 		HookBefore:         ifGiven(c, flagHookBefore, flags.hookBefore),
 		HookAfter:          ifGiven(c, flagHookAfter, flags.hookAfter),
 		HookUndo:           ifGiven(c, flagHookUndo, flags.hookUndo),
