@@ -11,3 +11,6 @@ func KeepDiskHint(node string) string {
 
 // MajorityLostHint is the advice for a cluster that cannot reach a quorum again.
 const MajorityLostHint = "if most disks are lost or refused, `tidal cluster recover` builds a new cluster from the remaining ones"
+
+// LostWritesHint is the advice for a node that holds acknowledged writes which its cluster has lost.
+const LostWritesHint = "keep this disk, and copy the rows out as \"Acknowledged writes are lost\" in docs/repair/disasters.md shows"

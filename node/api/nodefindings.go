@@ -10,6 +10,10 @@ import (
 
 // findings returns what is wrong with one node, except for its certificates.
 func (v *MemberView) findings() []Finding {
+	if v.HoldsLostWrites || (v.Local != nil && v.Local.hasReason("lost-writes")) {
+		return []Finding{v.lostWritesFinding()} // it explains the node's state
+	}
+
 	var out []Finding
 	switch v.State {
 	case MemberDown, MemberStale:
@@ -29,6 +33,15 @@ func (v *MemberView) findings() []Finding {
 		out = slices.Concat(out, v.processFindings(), v.diskFindings(), v.configFindings())
 	}
 	return concerning(v.Node, out...)
+}
+
+// lostWritesFinding prefers the node's own words, because only the node knows the tables.
+func (v *MemberView) lostWritesFinding() Finding {
+	text := "the cluster has lost acknowledged writes, and node " + v.Node + " may hold the last copy: " + LostWritesHint
+	if strings.HasSuffix(v.Why, LostWritesHint) {
+		text = v.Why
+	}
+	return Finding{Kind: finding.NodeRefused, Severe: true, Node: v.Node, Text: text}
 }
 
 func (v *MemberView) processFindings() []Finding {

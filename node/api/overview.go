@@ -52,11 +52,18 @@ type MemberView struct {
 
 // View combines a member's record with its local status.
 func (o *Overview) View(m *Member, local *LocalStatus, failure string) MemberView {
-	if local != nil && m.Lease != nil && local.Incarnation != m.Lease.Incarnation {
-		local = nil // of another run
-	}
 	v := MemberView{Member: *m, Local: local, Error: failure}
+	isOtherRun := local != nil && m.Lease != nil && local.Incarnation != m.Lease.Incarnation
+	if isOtherRun {
+		v.Local = nil
+	}
 	v.State, v.Why = o.memberState(&v)
+
+	// Without a metadata leader, the lease of a run that has ended never expires.
+	if isOtherRun && v.State == MemberServing && len(local.Reasons) > 0 {
+		v.State = MemberNotReady
+		v.Why = mainReason(local.Reasons, "")
+	}
 	return v
 }
 
@@ -107,7 +114,7 @@ func (o *Overview) memberState(v *MemberView) (MemberState, string) {
 
 // mainReason returns the reason that causes the others.
 func mainReason(reasons []Reason, fallback string) string {
-	for _, code := range []string{"refused", "stalled", "isolated", "disk-full"} {
+	for _, code := range []string{"lost-writes", "refused", "stalled", "isolated", "disk-full"} {
 		if i := slices.IndexFunc(reasons, func(r Reason) bool { return r.Code == code }); i >= 0 {
 			return reasons[i].String()
 		}
@@ -119,7 +126,7 @@ func mainReason(reasons []Reason, fallback string) string {
 }
 
 // Apart reports whether the node is cut off from its cluster or refused by it.
-func (s *LocalStatus) Apart() bool { return s.hasReason("refused", "isolated") }
+func (s *LocalStatus) Apart() bool { return s.hasReason("lost-writes", "refused", "isolated") }
 
 func (s *LocalStatus) hasReason(codes ...string) bool {
 	return slices.ContainsFunc(s.Reasons, func(r Reason) bool { return slices.Contains(codes, r.Code) })

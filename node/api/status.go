@@ -50,6 +50,8 @@ type Member struct {
 	// LastVersion is the release that a node without a lease ran when it last connected
 	// to the answering node.
 	LastVersion string `json:"last_version,omitempty"`
+	// HoldsLostWrites means that the node's disk has acknowledged writes which the cluster has lost.
+	HoldsLostWrites bool `json:"holds_lost_writes,omitempty"`
 }
 
 // Status is the response of GET /cluster/status: the cluster as this node sees it.
@@ -152,7 +154,7 @@ type Health struct {
 
 // Reason is one thing that keeps a node from being ready.
 type Reason struct {
-	Code   string `json:"code"` // one of: starting, forming, no-lease, refused, draining, meta-behind, table-behind, replica-differs, isolated, stalled, disk-full, stopping
+	Code   string `json:"code"` // one of: starting, forming, no-lease, refused, draining, meta-behind, table-behind, replica-differs, lost-writes, isolated, stalled, disk-full, stopping
 	Detail string `json:"detail"`
 	Table  string `json:"table,omitempty"`
 	Lag    uint64 `json:"lag,omitempty"`

@@ -100,3 +100,13 @@ func (m *Progress) Disk(disk api.DiskID) wire.Sighting {
 	}
 	return wire.Sighting{}
 }
+
+// Node returns the record of the disk with which a node has last connected, or the zero value.
+func (m *Progress) Node(node string) wire.Sighting {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.mu.nodes[node]; s != nil {
+		return *s
+	}
+	return wire.Sighting{}
+}

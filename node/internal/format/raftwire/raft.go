@@ -32,6 +32,10 @@ const (
 	MsgCommit pb.MessageType = 0x83
 )
 
+// MsgPosition tells a follower of an entry in its leader's log, and gets no response. LogTerm is the term at Index, or 0 if
+// the log ends before it. Vote is the entry's checksum, or 0. Releases that do not know the type drop the message.
+const MsgPosition pb.MessageType = 0x84
+
 // RaftMessage is a raft message with its group. From and To are replica ids, which are never reused.
 type RaftMessage struct {
 	Group uint64
