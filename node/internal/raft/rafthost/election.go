@@ -164,6 +164,7 @@ func (s *Stepper) tickLeaderless(g *group) {
 	if g.state.Lead != raft.None {
 		g.campaign.leaderless = 0
 		g.campaign.ledTerm = g.state.Term
+		g.conflictUntil = 0
 	}
 	slowVotes := s.overloaded && g.campaign.ledTerm != 0 && g.state.Term == g.campaign.ledTerm+1
 	switch {

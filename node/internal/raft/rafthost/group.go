@@ -112,6 +112,7 @@ type group struct {
 	announceState
 	deferredState
 	followerReads
+	divergenceState
 	campaign campaignState
 	dirty    bool // see Stepper.dirty
 	defect   Defect
@@ -182,6 +183,7 @@ func openGroup(o Options, cache *raftlog.Cache, g GroupOptions, sync func(*store
 		state:    State{Replica: g.Replica, Term: log.Hard().Term},
 		appended: map[[16]byte][]proposal{}, deposedErr: lostAs,
 		neverQuiesce: g.NeverQuiesce, vital: g.Vital, defect: o.Defect, lastConfIndex: log.Last(),
+		divergenceState: divergenceState{lastAtOpen: log.Last()},
 	}, nil
 }
 

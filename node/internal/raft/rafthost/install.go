@@ -35,6 +35,10 @@ func (s *Stepper) Install(st *Stage, done func(error)) {
 		done(ErrBusy)
 		return
 	}
+	if !s.comparePosition(g, leadership{h.From, h.Term}, position{index: h.Index, term: h.IndexTerm}) || s.refusesSnapshot(g) {
+		done(ErrUnwanted)
+		return
+	}
 	g.install = &pendingInstall{stage: st, done: done}
 	_ = g.rn.Step(h.Message()) // raft rejects silently: see checkInstall
 	s.markActive(g)
@@ -47,7 +51,7 @@ func (s *Stepper) Arrive(group, replica uint64) (SnapshotSink, error) {
 	switch g := s.groups[group]; {
 	case g == nil || g.state.Replica != replica:
 		return nil, ErrNoGroup
-	case g.arrive == nil:
+	case g.arrive == nil || s.refusesSnapshot(g):
 		return nil, ErrUnwanted
 	default:
 		return g.arrive(), nil
@@ -111,6 +115,8 @@ func (s *Stepper) sendSnapshot(g *group, m *pb.Message) {
 		s.markActive(g)
 		return
 	}
+	s.sendTermStarts(g, to, m.GetTerm())
+	s.out.flush()
 	s.o.Shipper.Ship(Shipment{Group: g.id, From: g.state.Replica, To: to, Term: m.GetTerm(), Node: node})
 }
 

@@ -37,6 +37,8 @@ type testCluster struct {
 	prefer func(group uint64, node string) uint64
 	// logBytes bounds each log; 0: the default.
 	logBytes int64
+	// mayDiverge records divergences. Otherwise they fail the test.
+	mayDiverge bool
 }
 
 type node struct {
@@ -53,6 +55,7 @@ type node struct {
 	events   []rafthost.Event
 	out      []envelope
 	owed     []rafthost.Shipment
+	diverged []rafthost.Divergence
 	passing  bool
 	hosted   bool // a host makes its passes
 	spare    bool // the answer of rafthost.Options.Spare
@@ -211,8 +214,13 @@ func (n *node) open() {
 	n.db, err = store.Open("db", store.Options{FS: n.fs})
 	n.f.check(err)
 	n.starts++
+	var diverged func([]rafthost.Divergence) error
+	if n.f.mayDiverge {
+		diverged = n.noteDivergences
+	}
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Start: n.starts, Defers: n.f.defers, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
+		Diverged: diverged,
+		DB:       n.db, Start: n.starts, Defers: n.f.defers, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
 		Spare: func(int) bool { return n.spare }, Clock: func() time.Duration { return n.f.now },
 		Events: func(e rafthost.Event) {
 			n.events = append(n.events, e)

@@ -51,6 +51,11 @@ type Stepper struct {
 
 	overloaded bool // see SetOverloaded
 
+	// retired has the groups whose replicas have diverged, or were removed after that. They stay closed, with their data.
+	retired     map[uint64]bool
+	unreported  []Divergence // for Options.Diverged, in the next pass
+	onlyFollows bool         // see stopLeading
+
 	// pass is the number of the last synced batch, and continues across restarts. Votes and acknowledgements
 	// carry it, so that peers detect a disk that has lost them.
 	//
@@ -94,8 +99,11 @@ func NewStepper(o Options) (*Stepper, error) {
 	if o.Events == nil {
 		o.Events = func(Event) {}
 	}
+	if o.Diverged == nil {
+		o.Diverged = failOnDivergence
+	}
 	s := &Stepper{
-		o: o, cache: raftlog.NewCache(o.LogCache), groups: map[uint64]*group{},
+		o: o, cache: raftlog.NewCache(o.LogCache), groups: map[uint64]*group{}, retired: map[uint64]bool{},
 		peers: peerLiveness{nodes: map[string]peerState{}},
 		out:   batcher{sender: o.Sender, batches: map[string][]byte{}},
 	}
@@ -110,8 +118,11 @@ func NewStepper(o Options) (*Stepper, error) {
 // Synced returns the number of the last synced batch.
 func (s *Stepper) Synced() uint64 { return s.pass }
 
-// Add opens a group's replica, and creates it if the disk has none.
+// Add opens a group's replica, and creates it if the disk has none. A retired group stays closed.
 func (s *Stepper) Add(o GroupOptions) error {
+	if s.retired[o.Group] {
+		return nil
+	}
 	if s.groups[o.Group] != nil {
 		return fmt.Errorf("group %d is open already", o.Group)
 	}
@@ -134,8 +145,18 @@ func (s *Stepper) Add(o GroupOptions) error {
 	return nil
 }
 
-// Remove deletes a group's replica from the disk, open or not. A tombstone prevents the reuse of its id.
+// Remove deletes a group's replica from the disk, open or not. A tombstone prevents the reuse of its id. After a
+// divergence, the replica is only closed.
 func (s *Stepper) Remove(id uint64) error {
+	if s.keepsAllData() {
+		s.retired[id] = true
+		if g := s.groups[id]; g != nil {
+			s.close(g)
+			s.o.Events(Event{Group: id, Was: g.state})
+		}
+		return nil
+	}
+
 	replica, err := raftlog.Replica(s.o.DB, id)
 	if errors.Is(err, raftlog.ErrNoReplica) {
 		return ErrNoGroup
@@ -154,15 +175,20 @@ func (s *Stepper) Remove(id uint64) error {
 	if g == nil {
 		return nil
 	}
+	s.close(g)
+	s.o.Events(Event{Group: id, Was: g.state})
+	return nil
+}
+
+// close ends all work of a replica, and forgets it.
+func (s *Stepper) close(g *group) {
 	g.stop()
 	g.log.Close()
-	delete(s.groups, id)
+	delete(s.groups, g.id)
 	s.list = slices.DeleteFunc(s.list, func(o *group) bool { return o == g })
 	s.dirty = slices.DeleteFunc(s.dirty, func(o *group) bool { return o == g })
 	s.logs = slices.DeleteFunc(s.logs, func(o *group) bool { return o == g })
 	s.ticking.remove(g)
-	s.o.Events(Event{Group: id, Was: g.state})
-	return nil
 }
 
 func (s *Stepper) tombstone(group uint64) (uint64, error) {
@@ -195,6 +221,9 @@ func (s *Stepper) Receive(from string, m raftwire.RaftMessage) {
 	switch m.GetType() {
 	case pb.MsgApp, pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp,
 		pb.MsgHeartbeat, pb.MsgHeartbeatResp:
+		if !s.compareLogs(g, m.Message) {
+			return
+		}
 		if m.GetType() == pb.MsgPreVote {
 			s.deferPreVote(g, m.Message)
 		}
@@ -213,6 +242,9 @@ func (s *Stepper) Receive(from string, m raftwire.RaftMessage) {
 		return
 	case raftwire.MsgCommit:
 		s.handleCommit(g, m.Message)
+		return
+	case raftwire.MsgPosition:
+		s.comparePosition(g, leadership{m.GetFrom(), m.GetTerm()}, position{m.GetIndex(), m.GetLogTerm(), m.GetVote()})
 		return
 	default:
 		return // nothing else travels between nodes
@@ -303,7 +335,7 @@ func (s *Stepper) Progress(group uint64) (Progress, bool) {
 }
 
 // Dirty reports whether Pass has anything to do.
-func (s *Stepper) Dirty() bool { return len(s.dirty) > 0 }
+func (s *Stepper) Dirty() bool { return len(s.dirty) > 0 || len(s.unreported) > 0 }
 
 // Stop fails all pending requests. It must be called before the database is closed.
 func (s *Stepper) Stop() {
@@ -341,6 +373,10 @@ func (w *work) bytes() int {
 // sync, applies and answers committed entries, writes one batch for all groups, and then sends the
 // messages that promise durability. now is the node's monotonic clock. An error is fatal to the node.
 func (s *Stepper) Pass(now time.Duration) error {
+	if err := s.reportDivergences(); err != nil {
+		return err
+	}
+
 	todo := s.dirty
 	s.dirty = nil
 	s.now = now
@@ -402,6 +438,7 @@ func (s *Stepper) ready(g *group) work {
 			}
 		case raft.LocalApplyThread:
 			w.entries = m.GetEntries()
+			g.noteTermStarts(w.entries)
 			g.unapplied = append(g.unapplied, committed{w.entries, s.now})
 		default:
 			s.dispatch(g, m, &w)
@@ -430,7 +467,7 @@ func (s *Stepper) dispatch(g *group, m *pb.Message, w *work) {
 	switch {
 	case m.GetType() == pb.MsgSnap:
 		s.sendSnapshot(g, m)
-	case s.yieldsElection(g, m) || s.coalesce(g, m):
+	case s.withholdsCampaign(m) || s.yieldsElection(g, m) || s.coalesce(g, m):
 	case m.GetType() == pb.MsgVote:
 		// If an append and the campaign fall into one pass, the request advertises entries that are not
 		// synced yet. After a crash that lost them, a new campaign in the same term would count votes
@@ -533,6 +570,7 @@ func (s *Stepper) step(g *group, resps []*pb.Message) {
 
 func (s *Stepper) send(g *group, m *pb.Message) {
 	g.addCommitHint(m)
+	g.addPosition(m)
 	s.addRequiredIndex(g, m)
 	s.out.add(g, m.GetTo(), s.pass, func(b []byte) []byte { return raftwire.AppendRaft(b, g.id, m) })
 }

@@ -205,6 +205,10 @@ type Options struct {
 	// acknowledgement that the disk does not remember. The loop calls it; may be nil.
 	Memo func(b *store.Batch)
 
+	// Diverged is told of replicas that hold committed entries which their groups have lost. They are closed by then, and
+	// stay untouched for this run only. The loop calls it, and its error is fatal; nil: any divergence is fatal.
+	Diverged func([]Divergence) error
+
 	// Spare reports whether a full disk can take that many more bytes of rows, and counts them as used. The loop calls
 	// it; nil: it can take none.
 	Spare func(bytes int) bool
