@@ -60,6 +60,7 @@ func (n *node) build() error {
 		Spare:        n.space.Spare,
 		Sender:       sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
 		Memo:         func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
+		Diverged:     func(found []rafthost.Divergence) error { return n.cluster.Gate.Diverged(found) },
 		Clock:        func() time.Duration { return n.host.Clock() },
 		Prefer:       func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
 		LogBytes:     limits.LogBytes,

@@ -113,6 +113,11 @@ func checkDiskAgainstRecord(remote wire.Hello, was wire.Sighting) error {
 		return nil
 	}
 	switch {
+	case was.Pass == lostWritesPass:
+		return &api.Error{
+			Code: api.CodeWrongDisk, Hint: api.LostWritesHint,
+			Message: fmt.Sprintf("disk %s was found to hold acknowledged writes that the cluster has lost, when it ran as %s", remote.Disk, last),
+		}
 	case now.Start > last.Start && remote.Pass >= was.Pass:
 		return nil
 	case now.Start == last.Start:

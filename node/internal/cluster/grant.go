@@ -199,7 +199,7 @@ func (ls *Lease) recordDisks(ctx context.Context) {
 	for _, m := range v.Members {
 		s := ls.roster.diskProgress(m.Node, m.Disk)
 		if m.Node == ls.o.Node {
-			s = wire.Sighting{Disk: ls.o.Identity.Disk, Incarnation: ls.o.Identity.Incarnation, Pass: ls.o.Host.Synced(), At: time.Now()}
+			s = wire.Sighting{Disk: ls.o.Identity.Disk, Incarnation: ls.o.Identity.Incarnation, Pass: ls.reportedPass(), At: time.Now()}
 		}
 		_, leased := v.Lease(m.Node)
 		if !worthRecording(v, s, leased || m.Node == ls.o.Node || ls.peers.inContact(m.Node)) {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/format/wire"
 )
 
@@ -116,7 +115,7 @@ func (gt *Gate) Fenced(by api.Incarnation, why *api.Error) {
 		Code: api.CodeWrongDisk, Hint: why.Hint,
 		Message: fmt.Sprintf("node %s takes no part in the cluster: %s refuses it: %s", gt.o.Node, by, why.Message),
 	})
-	if err := identity.WriteFence(gt.o.DB, gt.lease.fenced.Load()); err != nil {
+	if err := gt.writeFence(gt.lease.fenced.Load()); err != nil {
 		gt.o.Log.Error("fence not stored", "error", err)
 	}
 	gt.o.Log.Error("this node takes no part in the cluster any more", "peer_incarnation", by.String(), "reason", why.Message, "hint", why.Hint)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
 	"tidal/node/unstable/sleep"
 )
 
@@ -37,7 +36,7 @@ func (dr *Drain) followRemoval(ctx context.Context) error {
 		Message: fmt.Sprintf("node %s was removed from cluster %s at %s", dr.o.Node, dr.o.Name, time.Now().UTC().Format(time.RFC3339)),
 		Hint:    rejoinHint,
 	}
-	if err := identity.WriteFence(dr.o.DB, why); err != nil {
+	if err := dr.writeFence(why); err != nil {
 		return fmt.Errorf("mark the data directory as removed: %w", err)
 	}
 	dr.o.Log.InfoContext(ctx, "this node is removed from the cluster and stops")

@@ -18,6 +18,7 @@ type shared struct {
 	directory *directory.Directory
 	view      atomic.Pointer[meta.View] // written by Metadata
 	draining  atomic.Bool               // written by Drain
+	lost      lostWrites                // written by Gate
 	changed   notify.Signal
 }
 

@@ -34,6 +34,7 @@ func (c *Cluster) statusHead() api.Status {
 	for _, m := range v.Members {
 		out := api.Member{Node: m.Node, Disk: m.Disk, Address: m.Address, Zone: m.Zone, Voter: m.Voter, Leaving: m.Leaving, Retired: m.Retired}
 		out.DiskFull = c.Peers.DiskFull(m.Node)
+		out.HoldsLostWrites = c.Roster.holdsLostWrites(&m)
 		if l, live := v.Lease(m.Node); live {
 			out.Live = true
 			out.Lease = &api.Lease{

@@ -64,7 +64,7 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat {
 	}
 	c.Peers.connected.set(peer, time.Now(), false)
 	hb := &wire.Heartbeat{
-		Pass: c.o.Host.Synced(), Full: full, Hears: c.Peers.detector.Up(), Age: c.o.Host.Idle(), DiskFull: c.Peers.fullDisks.own.Load(),
+		Pass: c.reportedPass(), Full: full, Hears: c.Peers.detector.Up(), Age: c.o.Host.Idle(), DiskFull: c.Peers.fullDisks.own.Load(),
 		DedupFullMade: c.o.DedupFull(false), DedupFullKeyed: c.o.DedupFull(true), Quarantined: c.o.Quarantined(),
 	}
 	if c.View().Level >= wire.LoadLevel {

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -146,6 +147,9 @@ func (s *State) Reasons() []api.Reason {
 		in.Quarantined = append(in.Quarantined, l.Name)
 	}
 	out := ready.Reasons(in)
+	if lost := s.o.Cluster.LostWrites(); lost != nil {
+		out = slices.Insert(out, 0, api.Reason{Code: "lost-writes", Detail: lost.Message + ": " + lost.Hint})
+	}
 	if len(out) == 0 {
 		return nil
 	}

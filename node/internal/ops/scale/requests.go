@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/cluster"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/balance"
 	"tidal/node/unstable/sleep"
@@ -80,8 +81,15 @@ func (c *Controller) RemoveNodes(ctx context.Context, r api.Removal) error {
 // undrainTime is the time for the end of a drain to reach the metadata, as after a cancelled removal.
 const undrainTime = 2 * time.Second
 
-// checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
+// checkRemoval refuses a removal that the metadata would accept, if it would give up the last copy of lost writes or
+// the balancer could not carry it out.
 func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
+	for _, node := range cmd.Nodes {
+		if err := cluster.CheckKeepsLostWrites(c.o.Cluster.View(), node); err != nil {
+			return err
+		}
+	}
+
 	for end := time.Now().Add(undrainTime); ; sleep.For(ctx, minRoundInterval) {
 		in, _ := c.measured(ctx, surveyNow)
 		cmd.Layout = in.View.Layout()
