@@ -116,7 +116,6 @@ func (s *Stepper) sendSnapshot(g *group, m *pb.Message) {
 		return
 	}
 	s.sendTermStarts(g, to, m.GetTerm())
-	s.out.flush()
 	s.o.Shipper.Ship(Shipment{Group: g.id, From: g.state.Replica, To: to, Term: m.GetTerm(), Node: node})
 }
 
