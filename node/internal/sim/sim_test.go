@@ -158,7 +158,7 @@ func TestInjectedDefectsAreDetected(t *testing.T) {
 		{"ack before sync", sim.Options{Defect: rafthost.AckBeforeSync}, []uint64{8, 1, 2, 3, 4}},
 		{"vote not persisted", sim.Options{Defect: rafthost.VoteNotPersisted}, []uint64{16, 22, 26, 54}},
 		{"commit not with rows", sim.Options{Defect: rafthost.CommitNotWithRows}, []uint64{8, 3, 5, 17, 20}},
-		{"vote overwritten by an ingest", sim.Options{Defect: rafthost.VoteNotInIngest}, []uint64{434}},
+		{"vote overwritten by an ingest", sim.Options{Defect: rafthost.VoteNotInIngest}, []uint64{464, 492}},
 		{"cut above applied", sim.Options{Defect: rafthost.CutAboveApplied}, []uint64{1, 2, 3, 4}},
 		{"request ids missing from a snapshot", sim.Options{Defect: rafthost.LossySnapshot}, []uint64{1, 2, 3, 4}},
 		{"log cut behind a snapshot on its way", sim.Options{Defect: rafthost.CutBehindSnapshot}, []uint64{4, 9, 14, 19}},
