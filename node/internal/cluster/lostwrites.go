@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -63,13 +64,10 @@ func (sh *shared) reportedPass() uint64 {
 	return sh.o.Host.Synced()
 }
 
-// writeFence keeps the node from starting on this disk again. It leaves the report of a loss in place, because any
+// writeFence keeps the node from starting on this disk again. The report of a loss takes precedence, because any
 // other advice could destroy the last copy.
 func (sh *shared) writeFence(why *api.Error) error {
-	if sh.LostWrites() != nil {
-		return nil
-	}
-	return identity.WriteFence(sh.o.DB, why)
+	return identity.WriteFence(sh.o.DB, cmp.Or(sh.LostWrites(), why))
 }
 
 // Diverged implements rafthost.Options.Diverged. The host keeps the diverged replicas untouched only for this run, so
