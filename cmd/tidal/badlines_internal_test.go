@@ -98,7 +98,7 @@ func (g *badInputs) refusesAll(w wrong, words ...string) {
 	g.node.asked = nil
 	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute) // for a line that is taken
 	defer cancel()
-	got := run(ctx, append([]string{"tidal"}, words...), strings.NewReader(""), &out, &talk, env)
+	got := run(ctx, append([]string{"tidal"}, withLockSeparator(words)...), strings.NewReader(""), &out, &talk, env)
 	text := talk.String()
 	if got != int(code) || !strings.Contains(text, says) {
 		g.t.Errorf("%q: exit code %d, want %d with %q:\n%s", words, got, code, says, text)

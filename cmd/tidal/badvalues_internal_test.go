@@ -318,7 +318,7 @@ func badTogether() []badLine {
 		{line: "backup status s3://bucket/prod --s3-endpoint=127.0.0.1:1", says: "not a URL"},
 		{line: "leases grant t", says: "needs --ttl"},
 		{line: "lock t l true --no-wait --max-wait=1s", says: "exclude each other"},
-		{line: "lock t l ./nowhere", says: "the command cannot be run"},
+		{line: "lock t l -- ./nowhere", says: "the command cannot be run"},
 		{line: "rows load t rows.ndjson --whole --batch=5", says: "--whole and --batch exclude each other"},
 		{line: gen + "--node=a --statefulset=s", says: "--node and --statefulset exclude each other"},
 		{line: gen + "--statefulset=s", says: "service"},

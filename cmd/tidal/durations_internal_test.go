@@ -39,6 +39,7 @@ func TestEveryDurationFlagTakesTheSameUnits(t *testing.T) {
 			}
 			line := "tidal " + called + " --" + f.Names()[0] + "=VALUE " + goodLines()[called]
 			line = strings.Replace(line, " --ttl=5s", "", 1)
+			line = strings.Join(withLockSeparator(strings.Fields(line)), " ")
 			if _, text := try(strings.Replace(line, "VALUE", "5", 1)); !strings.Contains(text, duration.Units) {
 				t.Errorf("%s: the units are not named for 5:\n%s", line, text)
 			}

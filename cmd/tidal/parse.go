@@ -169,6 +169,9 @@ func (l *commandLine) check(app *cli.App) error {
 	if isLock && l.hasSeparator {
 		return lock.CheckArgumentsBeforeSeparator(l.args[:l.argsBeforeSeparator])
 	}
+	if isLock {
+		return lock.CheckLineWithoutSeparator(l.args)
+	}
 	return nil
 }
 

@@ -4,6 +4,14 @@ import "tidal/cmd/tidal/internal/shell"
 
 const usageHint = "usage: tidal lock TABLE NAME -- COMMAND [ARGUMENT...]"
 
+// CheckLineWithoutSeparator refuses a command that does not follow "--", because tidal would take its flags for its own.
+func CheckLineWithoutSeparator(arguments []string) error {
+	if len(arguments) < 3 {
+		return nil // The command names the argument that is missing.
+	}
+	return shell.WithHint(shell.Usagef("lock: -- is missing before the command %q", arguments[2]), usageHint)
+}
+
 // CheckArgumentsBeforeSeparator refuses a line with "--" unless exactly the table and the lock's name precede that.
 // Otherwise tidal would run another command than the one that was typed. For example, `tidal lock jobs -- echo rm x`
 // would take the lock "echo", and run `rm x`.
