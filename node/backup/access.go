@@ -48,10 +48,12 @@ func (c *creation) checkConfinement(own *api.Access) error {
 	switch {
 	case len(own.Grants) == 0, len(c.view.tables) == 0:
 		return &api.Error{Code: api.CodeForbidden, Message: "client " + own.Client + " has no grant on any existing table", Hint: hint}
-	case c.demandsAll:
+	case c.demandsAll, c.o.CheckSelection && len(c.o.Tables) == 0:
+		hint += ", and --table NAME backs up one of its own"
 		return &api.Error{Code: api.CodeForbidden, Message: "client " + own.Client + " may not read all tables", Hint: hint}
+	case len(c.o.Tables) == 0:
+		c.o.warn("client %s is confined by its grants: the backup has only its tables, and is no backup of the whole cluster", own.Client)
 	}
-	c.o.warn("client %s is confined by its grants: the backup has only its tables, and is no backup of the whole cluster", own.Client)
 	base, err := c.o.Since.Sources(nil)
 	for _, s := range base {
 		if _, listed := c.view.tables[s.Name]; !listed && own.RoleOn(s.Name) == api.RoleNone { // it must not count as dropped

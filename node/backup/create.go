@@ -26,6 +26,9 @@ type CreateOptions struct {
 	// the client, or if it would have no table.
 	Tables  []string
 	Exclude []string // tables to leave out
+	// CheckSelection is for names that a user has given. It refuses a name in Exclude that is no table, and a client whose
+	// grants confine it unless Tables has names. The archiver reports the latter itself, and excludes tables that may go.
+	CheckSelection bool
 	// Since is the base of an incremental backup. Its tables that are not selected, or cannot be read, are carried over.
 	Since      Chain
 	AllowStale bool   // read a table that has no quorum from its newest reachable replica
@@ -210,8 +213,8 @@ func (c *creation) excluded() (names []string, _ error) {
 		}
 	}
 	for _, name := range c.o.Exclude {
-		if _, exists := c.view.tables[name]; !exists {
-			c.o.warn("there is no table %s to exclude", name)
+		if _, exists := c.view.tables[name]; !exists && c.o.CheckSelection {
+			return nil, &api.Error{Code: api.CodeTableNotFound, Message: "there is no table " + name + " to exclude"}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.view.tables)) {

@@ -29,8 +29,8 @@ func (a *app) backupCreateCommand() *cli.Command {
 			"every write that was acknowledged before the command started. FILE must not exist, and appears once it is\n" +
 			"complete; it may be a pipe, and - is stdout. One reachable node and the role reader are enough. If a table\n" +
 			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.\n\n" +
-			"A client that grants confine backs up only its own tables, and exits with 5 if it has none. Give a schedule\n" +
-			"--table '*': it exits with 5 for every confined client, and with 7 for a cluster without tables, and writes no file.\n\n" +
+			"A client that grants confine must name its tables with --table, or the command exits with 5. A name that is no\n" +
+			"table fails the command. Give a schedule --table '*': it exits with 7 for a cluster without tables, and writes no file.\n\n" +
 			"FILE may be s3://BUCKET/NAME. With --recipient the backup is encrypted, as the program age does it.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated), or demand all tables with '*'"},
@@ -158,6 +158,7 @@ func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptio
 	}
 	o.Tables = selected.only
 	o.Exclude = selected.except
+	o.CheckSelection = true
 	o.AllowStale = c.Bool("allow-stale")
 	if o.Rate, err = readRate(c); err != nil {
 		return o, err

@@ -1,0 +1,21 @@
+package main
+
+import (
+	"testing"
+	"testing/synctest"
+)
+
+// This file holds the commands that must not exit with 0 unless they have done what their names say.
+
+func TestBackupThatWouldLackOrGainATableIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("tables create payroll")
+		s.do("access grant audit=reader --table orders")
+		const asAudit = " --endpoint https://192.0.2.1:8433 --ca DIR/certs/bundle.crt --cert DIR/certs/clients/audit/tls.crt --key DIR/certs/clients/audit/tls.key"
+
+		s.expect("backup create DIR/b.gz"+asAudit, 5, "may not read all tables")
+		s.expect("backup create DIR/b.gz --exclude payrol", 1, "no table payrol to exclude")
+		s.expect("backup create DIR/b.gz --table orders"+asAudit, 0, "^full backup .* 1 table")
+	})
+}
