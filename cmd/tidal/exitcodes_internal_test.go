@@ -19,3 +19,14 @@ func TestBackupThatWouldLackOrGainATableIsRefused(t *testing.T) {
 		s.expect("backup create DIR/b.gz --table orders"+asAudit, 0, "^full backup .* 1 table")
 	})
 }
+
+func TestRestoreRefusesAnExcludedNameThatTheBackupLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("backup create DIR/b.gz")
+		s.do("tables remove orders --yes")
+
+		s.expect("backup restore DIR/b.gz --exclude order", 1, "no table order to exclude")
+		s.expect("backup restore DIR/b.gz --exclude orders", 0, "restored 0 tables")
+	})
+}

@@ -117,3 +117,12 @@ func (c Chain) rows(table string) Rows {
 	}
 	return Apply(c[:len(c)-1].rows(table), lines)
 }
+
+// Knows reports whether a backup of the chain has a table, or records that it lacks it.
+func (c Chain) Knows(table string) bool {
+	return slices.ContainsFunc(c, func(f *File) bool {
+		isStored := slices.ContainsFunc(f.Tables, func(t Table) bool { return t.Name == table })
+		isMissing := slices.ContainsFunc(f.Missing, func(g Gap) bool { return g.Table == table })
+		return isStored || isMissing || slices.Contains(f.Excluded, table)
+	})
+}

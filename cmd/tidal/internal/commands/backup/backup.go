@@ -171,6 +171,16 @@ func (s selection) has(table string) bool {
 	return (len(s.only) == 0 || slices.Contains(s.only, table)) && !slices.Contains(s.except, table)
 }
 
+// checkExcluded refuses an excluded name that a backup does not know. If it is misspelt, the table would be restored.
+func (s selection) checkExcluded(isKnown func(table string) bool) error {
+	for _, name := range s.except {
+		if !isKnown(name) {
+			return shell.WithHint(fmt.Errorf("nothing was written: the backup has no table %s to exclude", name), "--dry-run without --exclude lists its tables")
+		}
+	}
+	return nil
+}
+
 // gaps returns the gaps of the selected tables.
 func (s selection) gaps(all []backup.Gap) []backup.Gap {
 	return slices.DeleteFunc(slices.Clone(all), func(g backup.Gap) bool { return !s.has(g.Table) })

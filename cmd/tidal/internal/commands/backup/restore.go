@@ -80,7 +80,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	switch {
 	case found != nil:
 		earlier, clusterErr = readRestoreTarget(c, cl, selected)
-		saved, err = a.readArchive(c, from, found, a.resumedTarget(c, found, &earlier, wanted))
+		saved, err = a.readArchive(c, from, found, a.resumedTarget(c, found, &earlier, wanted), selected)
 	case c.IsSet("to"):
 		err = shell.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
 	default:
@@ -128,6 +128,10 @@ func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected 
 	if err != nil {
 		files.Close()
 		return nil, backupError(shell.WithHint(err, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"))
+	}
+	if err = selected.checkExcluded(files.Knows); err != nil {
+		files.Close()
+		return nil, err
 	}
 	a.noteLimits(files, selected)
 	last := files[len(files)-1]

@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -52,14 +54,25 @@ func (a *app) readOptions(from *storage, progress *shell.ProgressLine) archive.R
 	return archive.ReadOptions{Identities: from.identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
 }
 
-func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive, target archive.Target) (*savedCluster, error) {
+func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive, target archive.Target, selected selection) (*savedCluster, error) {
+	// A snapshot has no trace of the excluded tables, so note each name that the archive asks about.
+	var archivedTables sync.Map
+	target.Has = func(table string) bool {
+		archivedTables.Store(table, true)
+		return selected.has(table)
+	}
+	isArchived := func(table string) bool {
+		_, found := archivedTables.Load(table)
+		return found
+	}
+
 	progress := a.NewProgressLine()
 	s, err := found.Prepare(c.Context, target, a.readOptions(from, progress))
 	took := progress.End()
 	if err != nil {
 		return nil, prepareError(c, found, &target, fmt.Errorf("nothing was written: %w", err))
 	}
-	if err = checkTables(s, c.StringSlice("table"), commandLineOf(c)); err != nil {
+	if err = cmp.Or(checkTables(s, selected.only, commandLineOf(c)), selected.checkExcluded(isArchived)); err != nil {
 		s.Close()
 		return nil, err
 	}
