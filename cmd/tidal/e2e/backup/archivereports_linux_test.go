@@ -88,7 +88,8 @@ func TestStatusFailsForTheNewestRunAndVerifyForAny(t *testing.T) {
 	succeed(t, err)
 	site.recipient = strings.TrimSpace(string(out))
 	site.startArchiver(t).stop(t)
-	expectText(t, 0, "warning: .*base-000001", site.command(t, "status", site.location, "--max-age", "1h"))
+	expectText(t, 10, "earlier run cannot be restored: .*base-000001", site.command(t, "status", site.location))
+	expectCode(t, 0, site.command(t, "status", site.location, "--newest"))
 	expectText(t, 10, "more than 1ms: the archiver was stopped", site.command(t, "status", site.location, "--max-age", "1ms"))
 	expectText(t, 3, "(?s) closed .*begins with "+formerRecipient[:16], site.command(t, "verify", site.location, "--identity", site.key))
 	expectText(t, 3, "is damaged", site.command(t, "verify", site.location, "--identity", site.key, "--identity", formerKey))
@@ -146,7 +147,7 @@ func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing
 	c.Exits(t, 5, append([]string{"backup", "restore", file, "--dry-run"}, asJob...), "role admin")
 }
 
-func TestVanishedRunIsAWarningUntilThePrintedCommandAcknowledgesIt(t *testing.T) {
+func TestVanishedRunFailsTheStatusUntilThePrintedCommandAcknowledgesIt(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
@@ -159,7 +160,7 @@ func TestVanishedRunIsAWarningUntilThePrintedCommandAcknowledgesIt(t *testing.T)
 	for name := range firstRun {
 		site.replace(t, name, nil)
 	}
-	out := expectCode(t, 0, site.command(t, "status", site.location))
+	out := expectCode(t, 10, site.command(t, "status", site.location))
 	hint := regexp.MustCompile("(?s)warning: run .* has vanished.*`tidal backup (.*)`").FindStringSubmatch(out)
 	if hint == nil {
 		t.Fatal(out)

@@ -16,6 +16,9 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
+// defaultMaxAge is the age from which an archive counts as dead.
+const defaultMaxAge = "15m"
+
 func (a *app) backupStatusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",
@@ -23,11 +26,12 @@ func (a *app) backupStatusCommand() *cli.Command {
 		UsageText: "tidal backup status ARCHIVE [--max-age DURATION] [--newest] [--acknowledge]",
 		Description: "Lists the runs of an archive and the periods that can be restored. It needs neither the cluster nor the private key.\n" +
 			"The exit code is 10 if a restore of the archive's end would miss an object, if the archiver has reported\n" +
-			"a fault, or if the restore would lack writes that are older than --max-age. Damage to an earlier run is a warning.\n\n" +
-			"A run that has vanished, or a cluster that went back in time, is a warning until you give --acknowledge.",
+			"a fault, or if the restore would lack writes that are older than --max-age. It is also 10 if an earlier run is\n" +
+			"damaged, unless you give --newest.\n\n" +
+			"After a run has vanished, or the cluster went back in time, the exit code is 10 until you give --acknowledge.",
 		Flags: append(bucketFlags(), shell.OutputFlag(), newestFlag(),
-			&cli.BoolFlag{Name: "acknowledge", Usage: "record in the archive that you have seen its losses, which ends their warnings and the alert"},
-			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`, as 5m"}),
+			&cli.BoolFlag{Name: "acknowledge", Usage: "record in the archive that you have seen its losses, which ends the exit code 10 and the alert"},
+			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`", Value: defaultMaxAge}),
 		Action: a.backupStatus,
 	}
 }
@@ -42,7 +46,7 @@ func (a *app) backupStatus(c *cli.Context) error {
 		return err
 	}
 	maxAge := shell.Duration(c, "max-age")
-	if c.IsSet("max-age") && maxAge <= 0 {
+	if maxAge <= 0 {
 		return shell.BadDuration(c, "max-age", "a positive duration such as 5m")
 	}
 	from, err := a.storage(c)
@@ -60,22 +64,40 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
 		return err
 	}
-	for _, r := range status.Runs {
-		if problem := cmp.Or(r.Damage, r.Unreadable); problem != "" && !strings.Contains(status.Fault, problem) {
-			a.Notef("warning: moments of an earlier run cannot be restored: %s", problem)
-		}
-	}
 	if err = a.reportLosses(c, found, &status); err != nil {
 		return err
 	}
-	return healthError(&status.Verdict, maxAge)
+	return cmp.Or(healthError(&status.Verdict, maxAge), earlierRunsError(&status), lossError(c, &status))
 }
 
-// reportLosses warns of what a healthy archive lacks, and carries --acknowledge out.
-func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archive.Status) error {
-	if status.NoScans {
-		a.Notef("warning: the newest run is of release 0.4.0, and lacks the changes of all tables without history; upgrade the archiver")
+// earlierRunsError names the runs whose moments cannot be restored. The verdict covers only the newest run.
+func earlierRunsError(status *archive.Status) error {
+	var problems []string
+	for _, r := range status.Runs {
+		if problem := cmp.Or(r.Damage, r.Unreadable); problem != "" {
+			problems = append(problems, "moments of an earlier run cannot be restored: "+problem)
+		}
 	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n"))), "--newest leaves earlier runs out")
+}
+
+// lossError fails for what a healthy archive lacks, unless the operator has acknowledged it.
+func lossError(c *cli.Context, status *archive.Status) error {
+	switch {
+	case status.NoScans:
+		err := errors.New("the newest run is of release 0.4.0, and lacks the changes of all tables without history")
+		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "upgrade the archiver")
+	case len(status.Losses) > 0 && !c.Bool("acknowledge"):
+		return shell.WithCode(shell.ExitDegraded, errors.New("the archive has a loss that nobody has acknowledged"))
+	}
+	return nil
+}
+
+// reportLosses names the losses of an archive, and carries --acknowledge out.
+func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archive.Status) error {
 	for _, loss := range status.Losses {
 		if !c.Bool("acknowledge") {
 			a.Notef("warning: %s", loss)
@@ -153,7 +175,7 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 	if err = a.reportLosses(c, found, &status); err != nil {
 		return err
 	}
-	return cmp.Or(runsError(&status, from.newest), healthError(&status.Verdict, 0))
+	return cmp.Or(runsError(&status, from.newest), healthError(&status.Verdict, 0), lossError(c, &status))
 }
 
 func (a *app) writeStatus(s *archive.Status, format string) error {
