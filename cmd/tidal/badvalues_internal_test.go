@@ -155,7 +155,7 @@ func badValues() map[string][]wrong {
 		"proxy --listen": each("--listen", "0.0.0.0:2379", ":2379", "127.0.0.1", "example.com:2379", "unix:", "unix:@name"), "proxy --endpoint": text,
 		"proxy --etcd-progress-interval": each("--etcd-progress-interval", "0s", "soon"),
 		"--dead":                         text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
-		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
+		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "--no-delivery": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--safe": text, "--verbose": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--ssh": each("--ssh", "x", "z=x", "a="), "--zone": each("zone", "x", "z=x", "a=A b"), "--files": text,
 		"cluster prefer --zone": each("--zone", "a b", "east,", "east,east", "a,b,c,d,e,f,g,h,i"), "tables prefer --zone": each("--zone", "a=b"), "--none": text,

@@ -223,7 +223,7 @@ func setupExamples() map[string][]string {
 		"tidal config explain": {"tidal config explain --config /etc/tidal/tidal.toml"},
 		"tidal certs gen":      {"tidal certs gen --cluster prod --wildcard '*.db.example.com'", "tidal certs gen --cluster prod --node a=node-a --node b=node-b --node c=node-c"},
 		"tidal certs issue":    {"tidal certs issue client shop=writer --dir certs", "tidal certs issue node d=node-d --dir certs"},
-		"tidal certs renew":    {"tidal certs renew --cluster prod", "tidal certs renew --dir certs"},
+		"tidal certs renew":    {"tidal certs renew --cluster prod", "tidal certs renew --dir certs --no-delivery"},
 		"tidal certs revoke":   {"tidal certs revoke shop", "tidal certs revoke shop --replaced", "tidal certs revoke lost.crt --reason 'lost laptop'"},
 		"tidal certs check":    {"tidal certs check", "tidal certs check certs", "tidal certs check --name tidal.example.com", "tidal certs check --server node-a.example.com:8433"},
 		"tidal certs reload":   {"tidal certs reload"},

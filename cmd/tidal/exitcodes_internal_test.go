@@ -3,6 +3,7 @@ package main
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // This file holds the commands that must not exit with 0 unless they have done what their names say.
@@ -28,5 +29,18 @@ func TestRestoreRefusesAnExcludedNameThatTheBackupLacks(t *testing.T) {
 
 		s.expect("backup restore DIR/b.gz --exclude order", 1, "no table order to exclude")
 		s.expect("backup restore DIR/b.gz --exclude orders", 0, "restored 0 tables")
+	})
+}
+
+func TestRenewalDeliversToTheClusterOfItsAuthority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.expect("certs renew node/a", 0, `(?m)^node +a +renewed .* yes$`)
+
+		s.machines["c"].powerOff()
+		s.pass(8 * time.Second)
+		s.expect("certs renew --all --dir DIR/certs", 1, "node c is down")
+		s.expect("certs renew --all --no-delivery", 0, "node c does not answer")
+		s.expect("certs renew shop", 0, "next: copy")
 	})
 }

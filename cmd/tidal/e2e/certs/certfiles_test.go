@@ -156,7 +156,7 @@ func TestRenewedFileKeepsItsStateAndTheLastColumnSaysIfItIsInUse(t *testing.T) {
 	expectRows(renew, "node +n1 +renewed .*tls.crt +unknown")
 
 	expectRows(c.AsAdmin("context", "add", "prod", "--use"))
-	expectRows(renew, "node +n1 +renewed .* no", "client +admin +renewed .* yes", "client +cron +renewed .* unknown")
+	expectRows(append(renew, "--no-delivery"), "node +n1 +renewed .* no", "client +admin +renewed .* yes", "client +cron +renewed .* unknown")
 
 	expectRows(append(renew, "--cluster", "prod"), "node +n1 +renewed .* yes")
 }

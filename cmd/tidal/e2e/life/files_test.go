@@ -22,7 +22,7 @@ import (
 
 func fileSteps() []step {
 	return []step{
-		{"renew a node", func(w *world) { w.follow("certs renew node/" + w.someNodeFolder()) }},
+		{"renew a node", func(w *world) { w.follow("certs renew node/" + w.someNodeFolder() + " --no-delivery") }},
 		{"renew and deliver", func(w *world) { w.follow("certs renew --all --cluster " + clusterName) }},
 		{"rekey a node", (*world).rekeyNode},
 		{"add a node", (*world).addNodeWithFiles},

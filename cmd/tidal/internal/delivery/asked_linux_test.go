@@ -64,13 +64,13 @@ func TestDryRunShowsWhatIsDueAndTriesTheLogins(t *testing.T) {
 
 		s.tidal(renew+" --dry-run", shell.ExitDegraded, `node a +renew.*node b +unknown.*tls.install failed for node b`)
 		s.tidal(renew+" --dry-run node/b", shell.ExitOK, `node a +keep.*node b +renew`)
-		s.tidal("certs renew --dry-run --dir "+s.path("certs")+" node/a", shell.ExitOK, `node/a +renew.*node/b +keep`)
+		s.tidal("certs renew --dry-run --no-delivery --dir "+s.path("certs")+" node/a", shell.ExitOK, `node/a +renew.*node/b +keep`)
 		s.wantUntouched()
 		s.sh("diff -r certs before; test ! -e renewals; test ! -e ca.request")
 	}
 }
 
-func TestRenewalUsesTheCurrentContextUnlessThatHasAFolder(t *testing.T) {
+func TestRenewalDeliversToTheCurrentContext(t *testing.T) {
 	t.Parallel()
 	team := newTeamSite(t, day)
 	team.editRecipe("version = 1", "version = 1\ncurrent = 'db'")
@@ -78,8 +78,9 @@ func TestRenewalUsesTheCurrentContextUnlessThatHasAFolder(t *testing.T) {
 
 	own := newSite(t, 70*day)
 	own.editRecipe("version = 1", "version = 1\ncurrent = 'db'")
-	own.tidal("certs renew", shell.ExitOK, "renewed")
+	own.tidal("certs renew --no-delivery", shell.ExitOK, "renewed")
 	own.wantUntouched()
+	own.tidal("certs renew", shell.ExitOK, "every node serves")
 }
 
 func TestLinksOfAReleaseBecomePlainAlthoughNothingIsDue(t *testing.T) {

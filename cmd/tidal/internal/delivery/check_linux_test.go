@@ -27,6 +27,6 @@ func TestAnyTLSServerIsJudgedByTheRulesOfTLS(t *testing.T) {
 	s.tidal(check+" --server "+stranger.URL, shell.ExitAuth, "chain +failed: this side")
 
 	expired := newSite(t, 100*day)
-	expired.tidal("certs renew --dir "+expired.path("certs"), shell.ExitOK, "")
+	expired.tidal("certs renew --no-delivery --dir "+expired.path("certs"), shell.ExitOK, "")
 	expired.tidal(check+" --server "+expired.address("a"), shell.ExitAuth, "dates +failed: the server.*chain +ok")
 }

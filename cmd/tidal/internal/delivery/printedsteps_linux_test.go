@@ -21,7 +21,7 @@ func TestPrintedStepsDeliverTheFolder(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 70*day)
 	dir := s.path("certs")
-	renewed := s.tidal("certs renew --dir "+dir, shell.ExitOK, "no node was changed")
+	renewed := s.tidal("certs renew --no-delivery --dir "+dir, shell.ExitOK, "no node was changed")
 	filesChecked := s.tidal("certs check "+dir, shell.ExitOK, "only the files were checked")
 	nodesChecked := s.tidal(s.lastPrintedStep(filesChecked), shell.ExitDegraded, "instead of")
 	s.sh("mv config.toml later")

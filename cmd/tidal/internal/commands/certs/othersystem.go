@@ -134,12 +134,9 @@ func (o *otherSystem) checkHasAuthority() error {
 	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), signerAdvice)
 }
 
-func (o *otherSystem) renewAndDeliver(c *cli.Context, opts *renewOptions) error {
-	renewal, err := opts.renewal(c)
+func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts *renewOptions) error {
+	err := o.checkDeliverable()
 	if err != nil {
-		return err
-	}
-	if err = o.checkDeliverable(); err != nil {
 		return err
 	}
 	o.warnOfUnlistedMembers(c)

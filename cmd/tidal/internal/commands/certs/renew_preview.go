@@ -7,7 +7,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/delivery"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
@@ -22,7 +21,7 @@ func (o *otherSystem) previewRenewal(c *cli.Context, renewal pki.Renewal) error 
 	return cmp.Or(o.printPlanned(c, plan), err)
 }
 
-// previewRenewalInDir implements `certs renew --dry-run` for a folder, and for a tidal cluster.
+// previewRenewalInDir implements `certs renew --dry-run` for a folder.
 func (a *app) previewRenewalInDir(c *cli.Context, renewal pki.Renewal, dir string) error {
 	entries, err := pki.Survey(dir, time.Now())
 	if err != nil {
@@ -40,16 +39,20 @@ func (a *app) previewRenewalInDir(c *cli.Context, renewal pki.Renewal, dir strin
 			return shell.WithHint(shell.Usagef("certs renew: there is no certificate of %q in %s", name, dir), "tidal certs check lists the certificates")
 		}
 	}
-	if err = a.printPlanned(c, plan); err != nil || !namesCluster(c) {
+	return a.printPlanned(c, plan)
+}
+
+// previewDelivery implements `certs renew --dry-run` for a tidal cluster.
+func (r *renewalJob) previewDelivery(c *cli.Context, target shell.Target, dir string) error {
+	if err := r.previewRenewalInDir(c, r.renewal, dir); err != nil {
 		return err
 	}
-
-	cl, err := a.ConnectToChange(c)
+	cl, err := r.connectWithAuthority(c, target, dir)
 	if err != nil {
-		return offlineHint(err)
+		return err
 	}
-	defer cl.Close()
-	return offlineHint(authority.Check(c.Context, cl, dir))
+	cl.Close()
+	return nil
 }
 
 func planForEntry(entry pki.Entry, renewal pki.Renewal) (planned delivery.Planned, isRenewable bool) {
