@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,5 +44,22 @@ func TestRenewalDeliversToTheClusterOfItsAuthority(t *testing.T) {
 		s.expect("certs renew --all --dir DIR/certs", 1, "node c is down")
 		s.expect("certs renew --all --no-delivery", 0, "node c does not answer")
 		s.expect("certs renew shop", 0, "next: copy")
+	})
+}
+
+func TestCheckOfAFolderFailsUnlessEachNodeCouldStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("certs check DIR/certs")
+
+		key := filepath.Join(s.dir, "certs/nodes/a/tls.key")
+		s.check(os.Rename(key, key+".away"))
+		s.pass(10 * time.Second)
+		s.expect("certs check DIR/certs", 10, "node a: it cannot use its certificate files")
+
+		s.check(os.Rename(key+".away", key))
+		s.machines["c"].powerOff()
+		s.pass(10 * time.Second)
+		s.expect("certs check DIR/certs", 10, "the files of node c are unknown")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -130,6 +131,7 @@ func (a *app) check(c *cli.Context, opts *checkOptions) error {
 	a.noteNames(report.Names)
 	for _, s := range standings {
 		s.noteChecked()
+		report.addUnready(s.doubts()...)
 	}
 
 	verdict := cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
@@ -178,6 +180,15 @@ type checkReport struct {
 	own *pki.Keypair
 }
 
+// addUnready adds the causes that the report does not have yet.
+func (r *checkReport) addUnready(causes ...string) {
+	for _, cause := range causes {
+		if !slices.Contains(r.unready, cause) {
+			r.unready = append(r.unready, cause)
+		}
+	}
+}
+
 // checkCluster asks the nodes for their certificates, revocations and recent handshakes, and adds
 // them to the report.
 func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
@@ -208,7 +219,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	var all sync.WaitGroup
 	servers, err := membersServed(c.Context, cl)
 	if err != nil {
-		a.Notef("note: the members cannot be listed, so only the endpoints are asked: %v", err)
+		report.addUnready("the members cannot be listed, so their files are unknown: " + err.Error())
 		for _, address := range t.Endpoints {
 			servers = append(servers, serverEntry(address, ""))
 		}
@@ -222,17 +233,17 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 
 	report.Certificates = append(files, servers...)
 	if err == nil {
-		a.markRevoked(c.Context, cl, report)
+		markRevoked(c.Context, cl, report)
 	}
 	return nil
 }
 
 // markRevoked fetches the cluster's revocations, and marks the matching certificates in the report
 // as revoked.
-func (a *app) markRevoked(ctx context.Context, cl *client.Client, report *checkReport) {
+func markRevoked(ctx context.Context, cl *client.Client, report *checkReport) {
 	list, err := cl.Revoked(ctx)
 	if err != nil {
-		a.Notef("note: the revoked certificates cannot be listed: %v", err)
+		report.addUnready("the revoked certificates cannot be listed: " + err.Error())
 	}
 	report.revoked = list
 	all := report.Certificates

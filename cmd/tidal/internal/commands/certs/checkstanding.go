@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 
@@ -8,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/finding"
 	"tidal/pki"
 )
 
@@ -102,6 +104,27 @@ func markForeign(files []checkEntry, own *pki.Keypair) {
 			entry.Problem = "the cluster would refuse it: " + why
 		}
 	}
+}
+
+// doubts returns the reasons why a node of the directory's cluster may lack its files, or may not start with them.
+func (s *standing) doubts() []string {
+	if s.askErr != nil {
+		return []string{fmt.Sprintf("the files of the nodes are unknown, because cluster %s could not be asked", s.target)}
+	}
+
+	doubts := findingTexts(finding.CertFiles, authority.Statuses(s.Members))
+	backlog := s.Backlog()
+	for _, m := range backlog.Unknown {
+		doubts = append(doubts, "the files of node "+m.Node+" are unknown, because it does not answer")
+	}
+	if s.IsRotating() {
+		return doubts // The rotation decides when a node gets its files.
+	}
+
+	for _, m := range slices.Concat(backlog.Certificate, backlog.Key, backlog.Bundle) {
+		doubts = append(doubts, "node "+m.Node+" lacks its newest files from "+s.Dir)
+	}
+	return doubts
 }
 
 // noteChecked prints what `certs check` has learned about a directory as a whole.
