@@ -19,6 +19,10 @@ import (
 // in the folder does not reach a client, so it must not end the warning about that client's expiry.
 const copiesFolder = "confirmed"
 
+// StateNotConfirmed is the state of a client whose newest certificate nobody has confirmed. A job may have copied it,
+// so the dates of the former one prove nothing.
+const StateNotConfirmed pki.State = "not confirmed"
+
 func (s *System) copyPath(client string) string {
 	return filepath.Join(s.Dir, copiesFolder, client+".crt")
 }
@@ -167,6 +171,7 @@ func (s *System) checkCopies(issued []pki.Entry) ([]*Checked, error) {
 			if issued[at].Serial == checked.Serial || issued[at].State == pki.StateRevoked {
 				continue // The entry of the folder says everything.
 			}
+			checked.State = StateNotConfirmed
 			checked.IsLeftBehind = true
 			checked.Issued = issued[at].Serial
 			checked.Hint = fmt.Sprintf("copy the files in %s to client %s, and then run: %s", filepath.Dir(issued[at].Path), client, s.confirmCommand(client))

@@ -76,10 +76,10 @@ func TestClientsFormerCertificateIsReportedUntilTheNewOneIsConfirmed(t *testing.
 	s.tidal(confirm+"admin", shell.ExitOK, "is due")
 
 	for range 2 {
-		s.tidal(renew, shell.ExitDegraded, `certificate of admin at \S+ expires in.*certs confirm admin --cluster db`)
+		s.tidal(renew, shell.ExitOK, unconfirmedCopy)
 	}
 	s.wantDelivered(0)
-	s.tidal(check, shell.ExitDegraded, `client +admin +due`)
+	s.tidal(check, shell.ExitDegraded, `client +admin +not confirmed`)
 	s.tidal(confirm+"--retired admin", shell.ExitRefused, "still has a certificate")
 
 	s.tidal(confirm+"admin", shell.ExitOK, "expires on")

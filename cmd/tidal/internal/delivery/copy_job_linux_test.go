@@ -17,27 +17,39 @@ func newSiteWithCopiedClient(t *testing.T) *site {
 	return s
 }
 
-const warningOfCopy = `warning: the certificate of admin at \S+ expires in.*certs confirm admin --cluster db`
+// newSiteWithForeignClient returns a site whose client admin is about to expire, and gets no certificate from the folder.
+func newSiteWithForeignClient(t *testing.T) *site {
+	t.Helper()
+	s := newSiteWithCopiedClient(t)
+	s.sh("mkdir certs/confirmed; cp certs/clients/admin/tls.crt certs/confirmed/admin.crt; rm -r certs/clients/admin")
+	return s
+}
 
-func TestRenewalOnlyWarnsOfACopyUntilAClientIsConfirmed(t *testing.T) {
+const (
+	warningOfCopy   = `warning: the certificate of admin at \S+ expires in.*certs confirm admin --cluster db`
+	unconfirmedCopy = `note: admin: copy the files .*certs confirm admin --cluster db`
+)
+
+func TestCopyThatNobodyHasConfirmedFailsOnlyTheCheck(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCopiedClient(t)
 
 	// The second run finds the folder as release 0.7.0 leaves it, with a record that nobody has confirmed.
 	for range 2 {
-		s.tidal(renew, shell.ExitOK, warningOfCopy)
+		s.tidal(renew, shell.ExitOK, unconfirmedCopy)
 	}
-	s.tidal(check, shell.ExitDegraded, `client +admin +due`)
+	s.tidal(check, shell.ExitDegraded, `client +admin +not confirmed`)
 
 	s.tidal("certs issue client --dir "+s.path("certs")+" other=reader", shell.ExitOK, "")
-	s.tidal(confirm+"other", shell.ExitOK, "from now on.*must also copy after exit code 10")
-	s.tidal(renew, shell.ExitDegraded, `certificate of admin at \S+ expires in`)
+	s.tidal(confirm+"other", shell.ExitOK, "from now on")
+	s.tidal(renew, shell.ExitOK, unconfirmedCopy)
 }
 
-func TestRenewalFailsForACopyOnceTheRecipeDeliversAClient(t *testing.T) {
+func TestRenewalFailsForAForeignClientOnceTheRecipeDeliversAClient(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCopiedClient(t)
 	s.addClientOfFolder()
+	s.sh("mkdir certs/confirmed; cp certs/clients/admin/tls.crt certs/confirmed/admin.crt; rm -r certs/clients/admin")
 	s.editRecipe("clients.admin", "clients.probe")
 	s.sh("for n in a b; do for part in crt key; do cp certs/clients/probe/tls.$part $n/tls/app.$part; done; done")
 
@@ -46,8 +58,9 @@ func TestRenewalFailsForACopyOnceTheRecipeDeliversAClient(t *testing.T) {
 
 func TestRecordOfAnotherClientsCertificateCountsAsAConfirmation(t *testing.T) {
 	t.Parallel()
-	s := newSiteWithCopiedClient(t)
-	s.sh("mkdir certs/confirmed; cp certs/clients/probe/tls.crt certs/confirmed/web.crt") // Release 0.7.0 wrote no more for --file.
+	s := newSiteWithForeignClient(t)
+	s.tidal(renew, shell.ExitOK, warningOfCopy)
+	s.sh("cp certs/clients/probe/tls.crt certs/confirmed/web.crt") // Release 0.7.0 wrote no more for --file.
 
 	s.tidal(renew, shell.ExitDegraded, `certificate of admin at \S+ expires in`)
 }
@@ -55,7 +68,7 @@ func TestRecordOfAnotherClientsCertificateCountsAsAConfirmation(t *testing.T) {
 func TestRotationAndRetiredClientsDoNotCountAsAConfirmation(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCopiedClient(t)
-	s.tidal(renew, shell.ExitOK, warningOfCopy)
+	s.tidal(renew, shell.ExitOK, unconfirmedCopy)
 	s.sh("cp certs/confirmed/admin.crt former.crt")
 
 	s.tidal(rotate, shell.ExitPaused, "--clients-ready issue")

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/delivery"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -431,7 +432,7 @@ func checkedVerdict(all []checkEntry) error {
 	}
 
 	var parts []string
-	for _, s := range []pki.State{pki.StateBroken, pki.StateRevoked, pki.StateExpired, pki.StateEarly, pki.StateDue} {
+	for _, s := range []pki.State{pki.StateBroken, pki.StateRevoked, pki.StateExpired, pki.StateEarly, pki.StateDue, delivery.StateNotConfirmed} {
 		if n := counts[s]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, s))
 		}

@@ -80,10 +80,7 @@ func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) erro
 		o.Notef("warning: that certificate is %s", entry.State)
 	}
 	if !wasTracking {
-		o.Notef("note: from now on, certs renew exits with 10 if the last confirmed certificate of any client is about to expire, " +
-			"so confirm each copy that you make")
-		o.Notef("note: a job that copies after certs renew must also copy after exit code 10; " +
-			"see docs/reference/certificates.md#a-job-that-copies-a-clients-files")
+		o.Notef("note: from now on, certs renew exits with 10 if a certificate that it watches and cannot renew is about to expire")
 	}
 	return nil
 }

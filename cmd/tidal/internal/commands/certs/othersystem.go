@@ -165,6 +165,8 @@ func (o *otherSystem) reportDelivered(c *cli.Context) error {
 		return err
 	}
 
+	// A job such as `tidal certs renew && COPY` must go on to copy. `certs check` fails for these.
+	inUse = slices.DeleteFunc(inUse, func(checked *delivery.Checked) bool { return checked.State == delivery.StateNotConfirmed })
 	if !o.system.TracksClients() {
 		inUse = o.warnUnlessDeliveryFailed(inUse)
 	}
@@ -193,7 +195,7 @@ func (o *otherSystem) warnUnlessDeliveryFailed(inUse []*delivery.Checked) []*del
 		hint := cmp.Or(checked.Hint, o.renewalHint())
 
 		switch {
-		case checked.ShowsFailedDelivery():
+		case checked.ShowsFailedDelivery(), checked.IsLeftBehind && expiry != nil:
 			failed = append(failed, checked)
 		case expiry != nil:
 			o.Notef("warning: %v; %s", expiry, hint)
