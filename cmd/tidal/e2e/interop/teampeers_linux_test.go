@@ -129,7 +129,7 @@ func TestMemberThatTheRecipeLacksIsWatchedAndBlocksAMove(t *testing.T) {
 	etcd := startTeamEtcd(t, lasting, lasting, lasting)
 	etcd.describeWithSigners(lasting.signer, lasting.signer)
 	etcd.editRecipe(`(?m)^c = .*`, "")
-	etcd.wantMessage(0, "the recipe lacks the member c", "check")
+	etcd.wantMessage(10, "the recipe lacks the member c", "check")
 
 	peerOfC := filepath.Join(etcd.Dir, "tls", "c", "peer")
 	authority.issue(t, peerOfC+".crt", peerOfC+".key", "member", etcd.All[2].Host)

@@ -24,13 +24,14 @@ func (s *site) addUnlistedMember() {
 	s.editRecipe("quorum = 1", "quorum = 1\nprofile = 'patroni'\nvalues.url = 'https://{address}'\nvalues.host = '127.0.0.1'\nvalues.pg_port = '1'")
 }
 
-func TestUnlistedMemberFailsTheCheckOnlyWhenItIsAboutToExpire(t *testing.T) {
+func TestUnlistedMemberFailsTheCheckAndTheRenewal(t *testing.T) {
 	t.Parallel()
 	s := newTeamSite(t, day)
 	s.addUnlistedMember()
 
 	s.ca.issue("c/loaded/tls", "c", 62*day)
-	s.tidal(check, shell.ExitOK, `served +c +ok`)
+	s.tidal(check, shell.ExitDegraded, `served +c +ok.*lacks 1 member`)
+	s.tidal(renew, shell.ExitDegraded, `lacks 1 member`)
 	s.ca.issue("c/loaded/tls", "c", 80*day)
 	s.tidal(check, shell.ExitDegraded, `served +c +due.*hint: the recipe lacks the member c`)
 }

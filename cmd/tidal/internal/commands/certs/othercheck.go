@@ -38,7 +38,7 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	if err != nil {
 		return err
 	}
-	o.warnOfUnlistedMembers(c)
+	incomplete := o.warnOfUnlistedMembers(c)
 	all, err := o.system.Check(c.Context, names)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 			isUnusable: checked.IsUnusable,
 		})
 	}
-	return shell.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress))
+	return cmp.Or(shell.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress)), incomplete)
 }
 
 // hintAfterCheck returns the next step for the first certificate that needs one.

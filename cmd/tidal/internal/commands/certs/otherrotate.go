@@ -69,7 +69,7 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 		return choices, err
 	}
 
-	o.warnOfUnlistedMembers(c)
+	_ = o.warnOfUnlistedMembers(c) // The rotation itself refuses to cut them off.
 
 	progress, err := delivery.ReadProgress(o.system.Dir)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/rolling"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/plural"
 	"tidal/pki"
 )
 
@@ -114,13 +115,19 @@ func (o *otherSystem) checkDeliverable() error {
 	return recipe.CheckSecrets(o.system.Cluster.Config)
 }
 
-// warnOfUnlistedMembers names the members that the recipe lacks, whose certificates nothing checks or replaces.
-func (o *otherSystem) warnOfUnlistedMembers(c *cli.Context) {
+// warnOfUnlistedMembers names the members that the recipe lacks, whose certificates nothing replaces. It returns
+// the error with which a command ends that has done its work on the others.
+func (o *otherSystem) warnOfUnlistedMembers(c *cli.Context) (incomplete error) {
 	// An expired certificate may hide the list, and must not keep the command from renewing it.
 	members, _ := o.system.Cluster.UnlistedMembers(c.Context)
 	for _, warning := range recipe.UnlistedWarnings(o.target, members) {
 		o.Notef("warning: %s", warning)
 	}
+	if len(members) == 0 {
+		return nil
+	}
+	err := fmt.Errorf("the recipe of cluster %s lacks %s, so not every certificate is renewed", o.target.Name, plural.Count(len(members), "member"))
+	return shell.WithCode(shell.ExitDegraded, err)
 }
 
 func (o *otherSystem) checkHasAuthority() error {
@@ -139,10 +146,10 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts 
 	if err != nil {
 		return err
 	}
-	o.warnOfUnlistedMembers(c)
+	incomplete := o.warnOfUnlistedMembers(c)
 
 	if opts.dryRun {
-		return o.previewRenewal(c, renewal)
+		return cmp.Or(o.previewRenewal(c, renewal), incomplete)
 	}
 	if err = o.system.Renew(c.Context, renewal, opts.force); err != nil {
 		return err
@@ -150,7 +157,7 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts 
 	if !o.hasSigner() {
 		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
 	}
-	return o.reportDelivered(c)
+	return cmp.Or(o.reportDelivered(c), incomplete)
 }
 
 // reportDelivered looks at the cluster again after a delivery, and prints the certificates that are in
