@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/pki"
 )
 
 // This file holds the commands that must not exit with 0 unless they have done what their names say.
@@ -61,5 +64,19 @@ func TestCheckOfAFolderFailsUnlessEachNodeCouldStart(t *testing.T) {
 		s.machines["c"].powerOff()
 		s.pass(10 * time.Second)
 		s.expect("certs check DIR/certs", 10, "the files of node c are unknown")
+	})
+}
+
+func TestRevocationThatWouldLeaveTheKeyValidIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		earlier, err := pki.ReadCert(pki.ClientFiles(filepath.Join(s.dir, "certs"), "shop").Cert)
+		s.check(err)
+		s.check(os.WriteFile(filepath.Join(s.dir, "earlier.crt"), certrules.EncodePEM(earlier), 0o600))
+		s.do("certs renew shop")
+
+		s.expect("certs revoke DIR/earlier.crt", 7, "the key would stay valid")
+		s.expect("certs revoke "+pki.Serial(earlier), 7, "the key would stay valid")
+		s.do("certs revoke DIR/earlier.crt --serial-only")
 	})
 }

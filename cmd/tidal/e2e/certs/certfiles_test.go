@@ -54,7 +54,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	}
 	c.Exits(t, 7, c.AsAdmin("certs", "renew", "client/lost", "--dir", elsewhere), "was revoked")
 
-	c.Exits(t, 0, c.AsAdmin("certs", "revoke", old.Cert), "only this serial is revoked, because")
+	c.Exits(t, 0, c.AsAdmin("certs", "revoke", "--serial-only", old.Cert))
 	c.Exits(t, 0, c.AsAdmin("certs", "revoke", "--serial-only", pki.ClientFiles(elsewhere, "twice").Cert), "is refused by every live node\n")
 	if err := c.AskOnce(pki.ClientFiles(c.Certs(), "kept")); err != nil || c.AskOnce(old) == nil {
 		t.Errorf("the old certificate is let in, or the renewed one is not: %v", err)

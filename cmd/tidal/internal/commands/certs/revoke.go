@@ -43,8 +43,8 @@ func (a *app) revokeCommand() *cli.Command {
 			"tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]",
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
 			"A name selects all valid certificates of that client or node, with its enrolled keys and tokens.\n\n" +
-			"The key is revoked too, and the directory of certificates never signs it again. Only the serial number is\n" +
-			"revoked if a renewed certificate uses the same key, or if a SERIAL is not that of a file in the directory.\n" +
+			"The key is revoked too, and the directory of certificates never signs it again. If a renewed certificate\n" +
+			"has the same key, revoke that one, or give --serial-only. A SERIAL that the directory does not know leaves its key valid.\n" +
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",

@@ -91,8 +91,8 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 	return nil
 }
 
-// key returns the fingerprint of the key to revoke. If the key is unknown, or another certificate
-// in use has the same key, it prints the reason and returns "".
+// key returns the fingerprint of the key to revoke, or "" if that is unknown. It refuses a key that
+// another certificate in use has too.
 func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
 		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do
@@ -104,6 +104,11 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	inventory, err := authority.ReadInventory(k.dir)
+	if err != nil {
+		return "", err
+	}
+
 	var key string
 	var end time.Time
 	if k.cert != nil {
@@ -112,6 +117,9 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	} else if i := slices.IndexFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial }); i >= 0 {
 		key = leaves[i].Key
 		end = leaves[i].NotAfter
+	} else if issued, _ := inventory.Find(k.serial); issued.Key != "" {
+		key = issued.Key
+		end = issued.NotAfter
 	} else {
 		k.a.Notef("note: only this serial is revoked; to revoke its key too, name the file of the key's current certificate")
 		return "", nil
@@ -122,8 +130,8 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("list the nodes: %w", err)
 	}
 	if user := k.otherUse(key, leaves, all); user != "" {
-		k.a.Notef("note: only this serial is revoked, because %s has the same key; revoke that certificate if the key is lost", user)
-		return "", nil
+		return "", shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),
+			"if the key is lost, revoke that certificate; --serial-only revokes this one, and leaves the key valid")
 	}
 	return key, k.refuseRenewed(key, end, all)
 }
