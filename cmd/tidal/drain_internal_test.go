@@ -106,8 +106,8 @@ func TestDrainThatTimesOutLeavesNoClaim(t *testing.T) {
 		if said := s.expect("node drain a --wait", 0, "owns nothing"); strings.Contains(said, "warning") {
 			t.Errorf("a safe drain warns:\n%s", said)
 		}
-		s.do("node drain b --wait")
-		s.expect("node drain c --wait --timeout 3s", 6, "a quorum needs node c")
+		s.do("node drain b --wait --allow-unavailable")
+		s.expect("node drain c --wait --timeout 3s --allow-unavailable", 6, "a quorum needs node c")
 		s.do("wait ready --node c --timeout 3s")
 	})
 }

@@ -103,7 +103,7 @@ func adviceCases() []findingCase {
 			s.do("rows put orders large " + strings.Repeat("x", 100<<10))
 			s.do("tables limit orders --size 64KiB")
 			s.do("tables prefer orders --zone y")
-			s.do("node drain c")
+			s.do("node drain c --allow-unavailable")
 		}},
 		{kinds: "roll-paused trial", configure: func(o *node.Options) { o.Trials = endlessTrial{} }, raise: func(s *faultSite) {
 			s.startRoll()

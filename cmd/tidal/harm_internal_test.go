@@ -63,7 +63,8 @@ func nodeChanges() []change {
 	return []change{
 		{line: "node drain b --safe --timeout 5s", code: 6, says: "not ready: c", proof: "node list", shows: `b +serving`},
 		{line: "node drain c --safe --timeout 5s", code: 6, says: "node c is down"},
-		{line: "node drain b --wait", says: needsB, proof: "node list", shows: `b +draining +serving +0`},
+		{line: "node drain b", code: 7, says: "a quorum needs node b", proof: "node list", shows: `b +serving`},
+		{line: "node drain b --wait --allow-unavailable", says: needsB, proof: "node list", shows: `b +draining +serving +0`},
 		{line: "node undrain b", proof: "node list", shows: `b +serving`},
 		{line: "node restart b", code: 7, says: needsB},
 		{line: "node remove b", code: 7, says: "nodes would remain"},

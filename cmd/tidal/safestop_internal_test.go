@@ -69,7 +69,7 @@ func stopCommands() []stopCommand {
 		{line: "roll --only %s --dry-run", approves: succeeds},
 		{line: "roll --only %s --dry-run --max-unavailable 2 --by-zone", approves: succeeds},
 		{line: "node drain %s --safe --timeout 4s", approves: succeeds, claims: true},
-		{line: "node drain %s", approves: doesNotWarn, claims: true},
+		{line: "node drain %s", approves: func(code int, said string) bool { return succeeds(code, said) && doesNotWarn(code, said) }, claims: true},
 		{line: "node restart %s", approves: doesNotWarn}, // after the checks it fails, for lack of a binary
 	}
 }
@@ -149,7 +149,7 @@ func (s *stopScenario) inflictFault() {
 		s.crash(victim)
 		s.running = without(s.running, victim)
 	case "drain":
-		s.tidal("node drain " + victim + " --cluster " + victim)
+		s.tidal("node drain " + victim + " --allow-unavailable --cluster " + victim)
 	case "lag":
 		s.disks[victim].syncTime.Store(int64(700 * time.Millisecond))
 		s.tryWrites(s.tables)

@@ -17,7 +17,7 @@ func TestCancelledRestartAndExpiredDrainAreReported(t *testing.T) {
 	if err := c.Nodes[2].Stop(rig.Patience); err != nil {
 		t.Fatal(err)
 	}
-	c.Admin(t, 0, "node drain n1 --ttl 1s")
+	c.Admin(t, 0, "node drain n1 --ttl 1s --allow-unavailable")
 	c.Admin(t, 6, "node restart n2", "a quorum needs node n2", "has cancelled its restart")
 	c.Admin(t, 10, "events", "node n2: the restart was given up", "voters that it needs", "node n1: the drain was given up")
 }

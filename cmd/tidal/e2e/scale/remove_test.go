@@ -104,7 +104,7 @@ func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	c.JoinEmpty(t, c.Nodes[3])
 	c.Admin(t, 0, "node remove n1 --no-wait")
 	c.AwaitBalance(t, "the first move", func(b *api.Balance) bool { return b.Moving > 0 })
-	c.Admin(t, 0, "node drain n4 --wait")
+	c.Admin(t, 0, "node drain n4 --wait --allow-unavailable")
 	c.AwaitBalance(t, "a blocked move", func(b *api.Balance) bool { return b.Moving == 0 && len(b.Blocked) > 0 })
 	c.Admin(t, 0, "cluster balance", "live, leaving", "needs 3 nodes, and 2 can hold it; n1 is leaving; n4 is draining")
 	rig.Eventually(t, rig.ScalePatience, func() error { return f.OutOfRotation(0) })

@@ -12,6 +12,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/unstable/checkname"
 	"tidal/node/unstable/progress"
+	"tidal/node/unstable/sleep"
 	"tidal/roll"
 )
 
@@ -53,12 +54,10 @@ func OfStop(ctx context.Context, cl *client.Client, node string) (warnings []str
 // that a new check warns without a change here.
 func stopWarnings(node string, checks []roll.Check) (warnings []string, needed bool) {
 	concernOnlyRolls := []string{checkname.View, checkname.Members, checkname.Budget, checkname.Claims, checkname.Refused}
-	concernQuorums := []string{checkname.MetaQuorum, checkname.TableQuorum, checkname.TableSingle}
 	for _, c := range checks {
-		bridgesLink := c.Name == checkname.Links && c.Level == roll.Block
 		switch {
 		case c.Level == roll.OK || slices.Contains(concernOnlyRolls, c.Name):
-		case bridgesLink || slices.Contains(concernQuorums, c.Name):
+		case costsQuorum(c):
 			warnings = append(warnings, "a quorum needs node "+node+": "+c.Detail)
 			needed = needed || c.Level == roll.Block
 		default:
@@ -66,6 +65,39 @@ func stopWarnings(node string, checks []roll.Check) (warnings []string, needed b
 		}
 	}
 	return warnings, needed
+}
+
+// costsQuorum reports whether a check has found that the metadata or a table is unavailable without the node.
+func costsQuorum(c roll.Check) bool {
+	concernQuorums := []string{checkname.MetaQuorum, checkname.TableQuorum, checkname.TableSingle}
+	bridgesLink := c.Name == checkname.Links && c.Level == roll.Block
+	return bridgesLink || (c.Level != roll.OK && slices.Contains(concernQuorums, c.Name))
+}
+
+// CheckStop returns an error unless it is known that no quorum needs a node. Otherwise it prints the warnings of OfStop.
+func CheckStop(ctx context.Context, notes shell.Notes, cl *client.Client, node string) error {
+	// A replica that has just started, or has just got a write, lags for a moment.
+	const lagPatience, askEvery = 3 * time.Second, 500 * time.Millisecond
+
+	for end := time.Now().Add(lagPatience); ; {
+		checks, err := stopChecks(ctx, cl, node)
+		if err != nil {
+			return fmt.Errorf("it is unknown whether a quorum needs node %s: %w", node, err)
+		}
+		obstacle := slices.IndexFunc(checks, costsQuorum)
+		if obstacle < 0 {
+			warnings, _ := stopWarnings(node, checks)
+			warn(notes, warnings)
+			return nil
+		}
+
+		if time.Now().After(end) {
+			return shell.WithCode(shell.ExitRefused, fmt.Errorf("a quorum needs node %s: %s", node, checks[obstacle].Detail))
+		}
+		if !sleep.For(ctx, askEvery) {
+			return ctx.Err()
+		}
+	}
 }
 
 // WarnOfStop prints the warnings of OfStop. It reports whether a quorum needs the node.

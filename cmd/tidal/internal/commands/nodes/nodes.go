@@ -41,15 +41,16 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:      "drain",
 				Usage:     "hand over a node's tables, and keep it from owning any for a time",
-				UsageText: "tidal node drain NODE [--ttl 10m] [--wait | --safe] [--hold]",
+				UsageText: "tidal node drain NODE [--ttl 10m] [--wait | --safe] [--hold] [--allow-unavailable]",
 				Description: "A drain is a claim that expires after --ttl; the node then takes tables again. With --hold, the command\n" +
 					"renews the claim until it is interrupted, and then releases it. If the command dies, the claim expires\n" +
-					"after --ttl. A drain that fails releases its claim.\n\n" +
+					"after --ttl. A drain that fails releases its claim. The exit code is 7 if a quorum needs the node.\n\n" +
 					"--safe admits one node at a time: it waits until no roll is open, all other nodes are ready, and the checks of a roll\n" +
 					"pass. It exits with 7 if the node would not start again. Stop the node before the claim expires. --timeout then defaults to 1h.",
 				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node owns no table"), shell.NoWaitFlag(), timeout,
 					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
 					&cli.BoolFlag{Name: "safe", Usage: "return when the node can be stopped without harm"},
+					&cli.BoolFlag{Name: "allow-unavailable", Usage: "drain a node that a quorum needs, so that its stop makes requests fail"},
 					&cli.BoolFlag{Name: "hold", Usage: "keep the claim until interrupted"}),
 				Action: a.nodeDrain,
 			},
@@ -136,6 +137,9 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	if c.Bool("safe") && c.Bool("no-wait") {
 		return shell.Usagef("--safe and --no-wait exclude each other")
 	}
+	if c.Bool("safe") && c.Bool("allow-unavailable") {
+		return shell.Usagef("--safe and --allow-unavailable exclude each other")
+	}
 	node, cl, err := a.openNode(c)
 	if err != nil {
 		return err
@@ -192,7 +196,9 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 		}
 		return await.Work(c.Context, d.app.App, timeout, d.contend)
 	}
-	harm.WarnOfStop(c.Context, d.app, d.cl, d.node)
+	if err := d.checkQuorums(c); err != nil {
+		return err
+	}
 	if err := d.renew(c.Context); err != nil {
 		return claimError(err)
 	}
@@ -201,6 +207,20 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 		return nil
 	}
 	return d.awaitEmpty(c.Context, timeout, ttl)
+}
+
+// checkQuorums refuses the drain of a node that a quorum needs, because a stop usually follows a drain.
+func (d *drain) checkQuorums(c *cli.Context) error {
+	if c.Bool("allow-unavailable") {
+		harm.WarnOfStop(c.Context, d.app, d.cl, d.node)
+		return nil
+	}
+
+	err := harm.CheckStop(c.Context, d.app, d.cl, d.node)
+	if shell.CodeOf(err) == shell.ExitRefused {
+		return shell.WithHint(err, "--safe waits until the node may stop; --allow-unavailable drains it now, and its stop then makes requests fail")
+	}
+	return err
 }
 
 // release gives up the claim, if this command has taken it. It works after an interrupt too.
