@@ -80,3 +80,12 @@ func TestRevocationThatWouldLeaveTheKeyValidIsRefused(t *testing.T) {
 		s.do("certs revoke DIR/earlier.crt --serial-only")
 	})
 }
+
+func TestUndrainFailsIfTheNodeStillDrains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFaultSite(t, "xyz", nil)
+		s.disks["c"].fill()
+		s.pass(5 * time.Second)
+		s.expect("node undrain c", 10, "still drains")
+	})
+}

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -306,10 +307,10 @@ func (a *app) nodeUndrain(c *cli.Context) error {
 		return fmt.Errorf("undrain node %s: %w", node, claimError(err))
 	}
 	if r.Draining {
-		a.Notef("warning: node %s has no claim, but still drains: it is stopping, is being removed, or has a full disk", node)
-	} else {
-		a.Notef("node %s takes tables again", node)
+		err = fmt.Errorf("node %s has no claim, but still drains: it is stopping, is being removed, or has a full disk", node)
+		return cmp.Or(a.printReport(shell.Format(c), r), shell.WithCode(shell.ExitDegraded, err))
 	}
+	a.Notef("node %s takes tables again", node)
 	return a.printReport(shell.Format(c), r)
 }
 
