@@ -163,7 +163,7 @@ func badValues() map[string][]wrong {
 
 		// moving in and out
 		"rows load --format": each("unknown --format", "xml", "CSV"), "--quoting": each("unknown --quoting", "excel"), "--separator": each("--separator", ";;", `"`), "--encoding": each("unknown --encoding", "utf-7"),
-		"--key-column": each("are both", "Value"), "--value-column": each("are both", "key"), "--no-header": text, "--stop-writers": text, "--allow-lower-revision": text,
+		"--key-column": each("are both", "Value"), "--value-column": each("are both", "key"), "--no-header": text, "--stop-writers": text, "--allow-lower-revision": text, "--leave-writable": text,
 		"etcd import --from": each("--from", "etcd", "ftp://a:1", "http://a:1/v3", "http://u:p@a:1", "http://a:1,https://b:1"), "etcd export --to": each("--to", "etcd"),
 		"--etcd-cacert": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no certificate", code: shell.ExitConfig}},
 		"--etcd-cert":   each("go together", "text"), "--etcd-key": each("go together", "text"), "--etcd-user": each("no password", "root"),

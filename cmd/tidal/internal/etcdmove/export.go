@@ -33,18 +33,23 @@ const revisionMargin = 1_000_000_000
 type exporter struct {
 	*Move
 
-	anyRevision bool
+	anyRevision     bool
+	mayStayWritable bool
 }
 
 // ExportOptions configure Export.
 type ExportOptions struct {
-	AnyRevision bool // etcd's revision may be below the table's
+	AnyRevision     bool // etcd's revision may be below the table's
+	MayStayWritable bool // the export goes on if the table cannot be made read-only
 }
 
 // Export copies the table into etcd once the table's writers have stopped. A repeated export continues the copy.
 func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
-	x := &exporter{Move: m, anyRevision: o.AnyRevision}
+	x := &exporter{Move: m, anyRevision: o.AnyRevision, mayStayWritable: o.MayStayWritable}
 	if _, _, err := x.prepare(ctx); err != nil { // a refusal must come before the outage, and before the table is read-only
+		return Summary{}, err
+	}
+	if err := x.checkSeal(ctx); err != nil {
 		return Summary{}, err
 	}
 	harm.WarnOfRefusals(ctx, m, m.tidal, func(c api.ClientTraffic) bool { return c.Table == m.table && c.Writes > 0 })
@@ -64,14 +69,37 @@ func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
 	return s, err
 }
 
-// seal makes the table read-only, or warns that the cluster or the client's role does not allow that.
+// checkSeal refuses an export whose table could not be made read-only. It tries that with the table's present setting.
+func (x *exporter) checkSeal(ctx context.Context) error {
+	if x.mayStayWritable {
+		return nil
+	}
+	table, err := x.tidal.Table(ctx, x.table)
+	if err != nil {
+		return fmt.Errorf("table %s: %w", x.table, err)
+	}
+
+	_, err = x.tidal.SetReadOnly(ctx, x.table, table.ReadOnly)
+	if forbidsSeal(err) {
+		return refusef("export as an admin, or accept the loss with --leave-writable", "table %s would go on taking writes, which etcd will never get: %v", x.table, err)
+	}
+	return err
+}
+
+// seal makes the table read-only, unless that is forbidden and the operator has accepted it.
 func (x *exporter) seal(ctx context.Context) (sealed bool, _ error) {
 	_, err := x.tidal.SetReadOnly(ctx, x.table, true)
-	if code := api.CodeOf(err); code == api.CodeForbidden || code == api.CodeConflict {
+	if forbidsSeal(err) && x.mayStayWritable {
 		x.Notef("warning: table %s goes on taking writes, which etcd will never get: it cannot be made read-only: %v", x.table, err)
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// forbidsSeal reports whether the client's role or the cluster's feature level allows no read-only table.
+func forbidsSeal(err error) bool {
+	code := api.CodeOf(err)
+	return code == api.CodeForbidden || code == api.CodeConflict
 }
 
 // run copies and compares.

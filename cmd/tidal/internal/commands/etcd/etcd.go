@@ -54,6 +54,7 @@ func Command(sh shell.App) *cli.Command {
 			Flags: moveFlags(
 				&cli.StringFlag{Name: "to", Usage: "`URL` of etcd, or several with commas"},
 				&cli.BoolFlag{Name: "allow-lower-revision", Usage: "accept an etcd below the table's revision; no client may remember one"},
+				&cli.BoolFlag{Name: "leave-writable", Usage: "go on if the table cannot be made read-only; etcd never gets its later writes"},
 			),
 			Action: a.runExport,
 		}},
@@ -84,7 +85,7 @@ func (a *app) runImport(c *cli.Context) error {
 
 func (a *app) runExport(c *cli.Context) error {
 	return a.move(c, "to", func(m *etcdmove.Move, tidal *client.Client) (etcdmove.Summary, error) {
-		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision")})
+		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision"), MayStayWritable: c.Bool("leave-writable")})
 	})
 }
 

@@ -3,10 +3,15 @@ package etcd_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -249,4 +254,28 @@ func TestExportKeepsValuesLeasesAndTheOrderOfLocks(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b api.RowHead) bool { return a.Lease == b.Lease })); diff != "" {
 		t.Errorf("-table +etcd:\n%s", diff)
 	}
+}
+
+func TestExportThatCannotMakeItsTableReadOnlyIsRefused(t *testing.T) {
+	t.Parallel()
+	s, target := newSite(t), newSite(t)
+	s.fill()
+
+	// A plaintext node takes every client for an admin, so a proxy plays the refusal of another role.
+	toNode := httputil.NewSingleHostReverseProxy(must(url.Parse(s.url)))
+	withoutAdmin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/read-only") {
+			toNode.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusForbidden)
+		_ = json.NewEncoder(w).Encode(api.Error{Code: api.CodeForbidden, Message: "it needs the role admin"}) // The client notices a failure.
+	}))
+	defer withoutAdmin.Close()
+	s.url = withoutAdmin.URL
+
+	line := "export --table etcd --allow-lower-revision --to " + target.url
+	s.run(line+" --stop-writers false", "", nil, shell.ExitRefused, "would go on taking writes")
+	s.run(line+" --yes --leave-writable", "", nil, shell.ExitOK, "goes on taking writes")
 }
