@@ -89,3 +89,18 @@ func TestUndrainFailsIfTheNodeStillDrains(t *testing.T) {
 		s.expect("node undrain c", 10, "still drains")
 	})
 }
+
+func TestRevertThatLeavesRowsAsTheyAreFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("rows put orders session alive --ttl 1h")
+		s.do("rows put orders price 1")
+		s.pass(10 * time.Second)
+		s.do("rows remove orders session")
+		s.do("rows put orders price 2")
+
+		s.expect("rows revert orders prize --to 5s --yes", 1, "selects no row")
+		s.expect("rows revert orders --to 5s --yes", 10, "(?s)reverted 1 row.*still differs .* in 1 row")
+		s.expect("rows revert orders price --to 5s --yes", 0, "nothing to revert")
+	})
+}

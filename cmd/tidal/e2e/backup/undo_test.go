@@ -91,7 +91,7 @@ func TestRevertUndoesAMistakeAndSparesLocksAndUnseenChanges(t *testing.T) {
 			t.Fatalf("after a change of %s the exit code is %d, and the rows are %q", key, code, got)
 		}
 	}
-	if code, _ := revertWhileAsked(t, c, func() { write(put("a/elsewhere", "unseen", 0)) }, "--prefix", "a/", "--to", good); code != 0 {
+	if code, _ := revertWhileAsked(t, c, func() { write(put("a/elsewhere", "unseen", 0)) }, "--prefix", "a/", "--to", good); code != 10 {
 		t.Fatalf("exit code %d", code)
 	}
 	want := map[string]string{

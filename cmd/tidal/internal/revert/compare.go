@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"strings"
 
@@ -45,6 +46,22 @@ func (r *Revert) Differences(ctx context.Context) iter.Seq2[Difference, error] {
 			yield(Difference{}, err)
 		}
 	}
+}
+
+// CheckSelection refuses a key or a prefix that selects no row at either version, because it is probably misspelt.
+func (r *Revert) CheckSelection(ctx context.Context) error {
+	if r.Key == "" && r.Prefix == "" {
+		return nil
+	}
+	old := r.scan(ctx, r.To)
+	current := r.scan(ctx, r.From)
+	defer old.stop()
+	defer current.stop()
+
+	if err := cmp.Or(old.err, current.err); err != nil || old.row != nil || current.row != nil {
+		return err
+	}
+	return fmt.Errorf("%q selects no row, neither now nor at version %s; --prefix names all rows that begin with a text", cmp.Or(r.Key, r.Prefix), r.To)
 }
 
 func (r *Revert) compare(ctx context.Context, yield func(Difference) bool) error {

@@ -29,9 +29,10 @@ func (a *app) rowsRevertCommand() *cli.Command {
 		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--skip-changed] [--in-parts] [--dry-run] [--yes]",
 		Description: "Shows the difference, asks, and writes it as a new revision, which watches see and which can be reverted in turn.\n" +
 			"If a row changes meanwhile, it is named and not overwritten, and the exit code is 7; --skip-changed reverts the\n" +
-			"others. Rows of locks, and rows whose leases have ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON\n" +
-			"are atomic, unless --skip-changed keeps meeting further changes. On slow links between the nodes, other writes\n" +
-			"wait behind a large revision; --in-parts gives up the atomicity to avoid that.\n\n" + shell.MomentsText,
+			"others. Rows of locks, and rows whose leases have ended, are listed and skipped, and the exit code is 10.\n" +
+			"Up to 10,000 rows and 8 MiB of JSON are atomic, unless --skip-changed keeps meeting further changes. On slow\n" +
+			"links between the nodes, other writes wait behind a large revision;\n" +
+			"--in-parts gives up the atomicity to avoid that.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},
@@ -91,12 +92,25 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("revert table %s: %w", table, err)
 	}
-	if shell.Format(c) != shell.FormatJSON {
-		return nil
-	}
 	out.To = r.To
 	out.From = r.From
-	return a.WriteJSON(out)
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(out)
+	}
+	if err != nil || c.Bool("dry-run") {
+		return err
+	}
+	return out.skippedError()
+}
+
+// skippedError fails a revert that has left rows as they are, other than those that --skip-changed has accepted.
+func (o *revertOut) skippedError() error {
+	skipped := o.Skipped - int64(len(o.Changed))
+	if skipped == 0 {
+		return nil
+	}
+	err := fmt.Errorf("table %s still differs from version %s in %s with a lease or a TTL", o.Table, o.To, plural.Count(skipped, "row"))
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "`tidal rows get "+o.Table+" KEY --at "+o.To.String()+"` prints the former value of a skipped row")
 }
 
 func checkRevertLevel(ctx context.Context, cl *client.Client) error {
@@ -117,6 +131,11 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	rows := out.Puts + out.Deletes
 	if out.Skipped > 0 {
 		a.Notef("skipped: %s", plural.Count(out.Skipped, "row"))
+	}
+	if rows+out.Skipped == 0 {
+		if err = r.CheckSelection(c.Context); err != nil {
+			return err
+		}
 	}
 	if rows+out.Skipped == 0 && r.Key != "" {
 		a.Notef("there is nothing to revert in the one row %s; --prefix names several", shownKey(r.Key, shell.Format(c)))
