@@ -104,3 +104,16 @@ func TestRevertThatLeavesRowsAsTheyAreFails(t *testing.T) {
 		s.expect("rows revert orders price --to 5s --yes", 0, "nothing to revert")
 	})
 }
+
+func TestMisspeltNameOfWhatIsToBeTakenAwayFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("access grant shop=writer --table orders")
+		s.expect("access revoke shop --table order", 1, "no grant on table order")
+		s.do("access revoke shop --table orders")
+		s.expect("access revoke shop --table orders", 0, "nothing had to be changed")
+
+		s.do("certs auto on")
+		s.expect("certs names remove 192.0.2.77", 1, "no node has the name")
+	})
+}

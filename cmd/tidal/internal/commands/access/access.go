@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -131,6 +132,9 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
+		if unknown := checkRevokedTables(c.Context, cl, name, r.Tables); unknown != nil {
+			return api.AccessResult{}, unknown
+		}
 		all := r.All || slices.Contains(r.Tables, api.AllTables)
 		if all {
 			harm.WarnOfConfinement(c.Context, a, cl, name)
@@ -138,6 +142,26 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
 		return cl.RevokeGrants(c.Context, name, r)
 	})
+}
+
+// checkRevokedTables refuses a name that is neither a table nor a grant of the client. If it is misspelt, the client
+// would keep the table. A table without a grant passes, so that the command can be repeated.
+func checkRevokedTables(ctx context.Context, cl *client.Client, name string, tables []string) error {
+	list, err := cl.Access(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, table := range tables {
+		grantsTable := func(a api.Access) bool { return a.Client == name && a.RoleOn(table) != api.RoleNone }
+		if table == api.AllTables || slices.ContainsFunc(list.Clients, grantsTable) {
+			continue
+		}
+		if _, err = cl.Table(ctx, table); err != nil {
+			return fmt.Errorf("it has no grant on table %s: %w", table, err)
+		}
+	}
+	return nil
 }
 
 func (a *app) accessReset(c *cli.Context) error {

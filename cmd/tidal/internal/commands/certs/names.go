@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -112,10 +113,9 @@ func (a *app) changeNames(opts *namesOptions, changeOf func(names []string) api.
 		}
 		for _, name := range change.Remove {
 			if !slices.ContainsFunc(r.Enrolled, func(e api.Enrolment) bool { return slices.Contains(e.Names, name) }) {
-				a.Notef("warning: no node has the name %s", name)
-			} else {
-				a.Notef("warning: clients that connect to %s will reject the new certificates", name)
+				return shell.WithHint(fmt.Errorf("no node has the name %s", name), "`tidal certs names list` shows the names")
 			}
+			a.Notef("warning: clients that connect to %s will reject the new certificates", name)
 		}
 		down, err := authority.ChangeNames(c.Context, cl, change, shell.Timeout(c))
 		if err != nil {
