@@ -13,6 +13,7 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/backup"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/table"
@@ -78,7 +79,7 @@ func TestRecoverTakesNewestCopies(t *testing.T) {
 	}
 }
 
-func TestRecoverKeepsTheFeatureLevel(t *testing.T) {
+func TestRecoverRaisesTheFeatureLevelThatARestoreNeeds(t *testing.T) {
 	t.Parallel()
 	d := dataset{testCluster: newTestCluster(t, "a")}
 	d.options = func(o *node.Options) { o.Levels = api.Levels{Min: 1, Max: 3} }
@@ -86,9 +87,15 @@ func TestRecoverKeepsTheFeatureLevel(t *testing.T) {
 	d.ready("a")
 	d.kill("a")
 	p := d.plan("a")
+	if !p.RaisesLevel() {
+		t.Error("the plan does not announce the new level")
+	}
+
 	_, err := p.Execute(t.Context(), recovery.Options{})
 	p.Close()
 	d.check(err)
+
+	d.options = func(o *node.Options) { o.Levels = api.Levels{Min: backup.RestoreLevel, Max: backup.RestoreLevel} }
 	d.start("a")
 	d.ready("a")
 }
