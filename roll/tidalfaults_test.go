@@ -189,3 +189,16 @@ func TestOnlyARunningNodeThatIsTooOldPreventsAView(t *testing.T) {
 		})
 	}
 }
+
+// A node of the release before accepts such a binary.
+func TestStagingFailsForABinaryThatIsTooOld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, view := threeNodes{changeReport: func(report *api.LocalStatus) { report.Version = "v0.7.0" }}.serve(t)
+
+		// The stand-in answers the check of a binary with its report, which also has a version.
+		err := cluster.Stage(t.Context(), view.IDs(), "old", nil, func(roll.Staged) {})
+		if err == nil || !strings.Contains(err.Error(), "the binary is v0.7.0") {
+			t.Errorf("the error is %v", err)
+		}
+	})
+}

@@ -36,3 +36,19 @@ func TestNodeThatIsTooOldGetsNoRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestWriteWhoseProbeIsLostWasNotSent(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer node.Close()
+
+	cl, err := client.New(client.Options{Endpoints: []string{node.URL}, Timeout: time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+
+	_, err = cl.Put(t.Context(), "t", "k", nil, client.WriteOptions{})
+	if err == nil || api.CodeOf(err) == api.CodeOutcomeUnknown {
+		t.Errorf("the error is %v", err)
+	}
+}

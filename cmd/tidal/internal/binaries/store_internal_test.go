@@ -302,3 +302,13 @@ func TestSecondUploadIsRefusedWhileTheFirstIsUnderWay(t *testing.T) {
 		t.Errorf("the first upload was cut off, but ends with %v", err)
 	}
 }
+
+func TestBinaryThatIsTooOldIsNotStaged(t *testing.T) {
+	store := &Store{path: filepath.Join(t.TempDir(), "tidal"), args: []string{"tidal", "serve"}, environ: os.Environ()}
+	old := script("v0.7.0", 0)
+
+	_, err := store.Stage(t.Context(), sumOf(old), strings.NewReader(old))
+	if err == nil || !strings.Contains(err.Error(), "the binary is v0.7.0") {
+		t.Errorf("the error is %v", err)
+	}
+}

@@ -133,6 +133,7 @@ func TestAmbiguousAndBrokenFilesAreRefusedWithTheCause(t *testing.T) {
 		o           dump.Options
 	}{
 		{text: "key;value\na;\x81\n", o: dump.Options{Encoding: charmap.Windows1252}, cause: "line 2 has bytes that its --encoding does not know"},
+		{text: "key;value\n\x81;a\n", o: dump.Options{Encoding: charmap.Windows1252}, cause: "line 2 has bytes that its --encoding does not know"},
 		{text: "name;text\na;1\n", cause: `line 1 has "name"; "text"`},
 		{text: "a,b;c\n", o: dump.Options{NoHeader: true}, cause: `both ',' and ';'`},
 		{text: "a,b,c\n", o: dump.Options{NoHeader: true}, cause: "3 columns and no header"},
