@@ -97,7 +97,7 @@ func TestStoreTakesAMissingTokenForNoMissingObject(t *testing.T) {
 func TestStoreNamesTheSizeThatAGatewayRefuses(t *testing.T) {
 	store := newS3Mock(answering(413, "<html>too large</html>", "PUT")).open(t, nil)
 	expectFailure(t, putText(t, store, "x", twoParts()[:2<<20]), "413, for 2.0 MiB", bucket.ErrRefused, bucket.ErrTooLarge)
-	expectFailure(t, putText(t, store, "x", twoParts()), "413, for 32 MiB", bucket.ErrRefused, bucket.ErrTooLarge)
+	expectFailure(t, putText(t, store, "x", twoParts()), "413, for 32.0 MiB", bucket.ErrRefused, bucket.ErrTooLarge)
 }
 
 func TestStoreMarksColdObjects(t *testing.T) {

@@ -56,14 +56,21 @@ func loseWrites(t *testing.T, c *rig.Cluster, keys []string) {
 	rig.Eventually(t, rig.Patience, func() error { return c.Health(2) })
 }
 
-// followRescue runs the manual's commands, with the test's names in place of the examples.
-func followRescue(t *testing.T, c *rig.Cluster) {
+// rescue is an operator who gets the lost rows out of the first node of a cluster.
+type rescue struct {
+	t       *testing.T
+	cluster *rig.Cluster
+}
+
+// followPage runs the manual's commands, with the test's names in place of the examples.
+func (r rescue) followPage(name, heading string) {
+	t, c := r.t, r.cluster
 	t.Helper()
-	page, err := os.ReadFile("../../../../docs/repair/disasters.md")
+	page, err := os.ReadFile("../../../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	steps, err := manual.Section(string(page), "Acknowledged writes are lost")
+	steps, err := manual.Section(string(page), heading)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +141,7 @@ func TestLostWritesAreReportedAndRescuedAsTheManualSays(t *testing.T) {
 	statusSays("node n1 may hold the last copy: keep this disk")
 	c.Exits(t, 7, c.AsAdminAt(others, "node", "remove", holder.ID, "--dead"), "holds acknowledged writes", "keep this disk")
 
-	followRescue(t, c)
+	rescue{t: t, cluster: c}.followPage("repair/disasters.md", "Acknowledged writes are lost")
 	for _, key := range append(lost, "early", "later149") {
 		if a := c.Must(t, 1, http.MethodGet, "/v1/tables/t0/rows/"+key, "", nil); string(a.Body) != key {
 			t.Errorf("row %s is %s", key, a)

@@ -260,7 +260,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	}
 
 	var planned roll.Plan
-	code, out, _ = run("plan", "-o", "json")
+	code, out, _ = run("--dry-run", "-o", "json")
 	if err := json.Unmarshal(out, &planned); err != nil || code != 0 {
 		t.Fatalf("plan: exit %d, %v\n%s", code, err, out)
 	}

@@ -288,7 +288,7 @@ func TestRollPausesBeforeItRisksAQuorum(t *testing.T) {
 	c.StartAll(t)
 	tables := c.CreateTables(t, rig.FleetTables)
 	plan := filepath.Join(c.Dir, "plan.json")
-	if out := c.Roll(t, "plan", "--out", plan); out.Code != 0 {
+	if out := c.Roll(t, "--dry-run", "--out", plan); out.Code != 0 {
 		t.Fatalf("plan ended with %d\n%s", out.Code, out)
 	}
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 2, Rate: 50})
@@ -311,7 +311,7 @@ func TestRollPausesBeforeItRisksAQuorum(t *testing.T) {
 	if out := c.Roll(t, "status"); !strings.Contains(out.String(), "paused") || !strings.Contains(out.String(), "n1") {
 		t.Errorf("status: %s", out)
 	}
-	if out := c.Roll(t, "plan"); out.Code != 7 || !strings.Contains(out.String(), "table t0 would keep 1 of 3") {
+	if out := c.Roll(t, "--dry-run"); out.Code != 7 || !strings.Contains(out.String(), "table t0 would keep 1 of 3") {
 		t.Errorf("with n1 down, a plan ended with %d\n%s", out.Code, out)
 	}
 	c.Nodes[0].Start(t, "")

@@ -74,7 +74,7 @@ func (c *rollTrouble) order(t *testing.T) {
 		return nil
 	})
 	var p roll.Plan
-	if out := c.Roll(t, "plan", "-o", "json"); out.Code != 0 || json.Unmarshal(out.Stdout, &p) != nil || len(p.Nodes) != len(c.Nodes) {
+	if out := c.Roll(t, "--dry-run", "-o", "json"); out.Code != 0 || json.Unmarshal(out.Stdout, &p) != nil || len(p.Nodes) != len(c.Nodes) {
 		t.Fatalf("plan ended with %d\n%s", out.Code, out)
 	}
 	at := func(k int) int {
