@@ -99,7 +99,7 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	const waits = "echo holds; sleep 120 & wait"
 	signalled := rig.StartBackground(t, c.LockCommand(t, "l", "trap 'exit 3' TERM; "+waits))
 	signalled.Prints(t, "holds")
-	c.Admin(t, 9, "lock app l --max-wait 1s true", "still held after 1s")
+	c.Admin(t, 9, "lock app l --max-wait 1s -- true", "still held after 1s")
 	revoked := rig.StartBackground(t, c.LockCommand(t, "l --holder second", "trap 'echo stops; exit' TERM; "+waits))
 	awaitWaiters(t, cl, "l", 1)
 	_ = signalled.Cmd.Process.Signal(syscall.SIGTERM)
@@ -110,7 +110,7 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	revoked.Prints(t, "stops\ntidal: lock l of table app is lost")
 
 	c.Admin(t, 0, "rows put app jobs/schedule daily")
-	c.Admin(t, 9, "lock app jobs --no-wait true", `held by the row "jobs/schedule"`)
+	c.Admin(t, 9, "lock app jobs --no-wait -- true", `held by the row "jobs/schedule"`)
 	blocked := rig.StartBackground(t, c.LockCommand(t, "jobs", "true"))
 	blocked.Prints(t, "the row jobs/schedule blocks lock jobs")
 	c.Admin(t, 0, "leases locks app", "blocked by the row jobs/schedule")

@@ -196,10 +196,10 @@ func TestNoProcessOfACommandRunsWithoutItsLock(t *testing.T) {
 			}
 			_ = syscall.Kill(target, test.signal)
 			if test.keeps {
-				c.Admin(t, 9, "lock app "+name+" --max-wait 4s true")
+				c.Admin(t, 9, "lock app "+name+" --max-wait 4s -- true")
 				_ = syscall.Kill(h.worker, syscall.SIGKILL)
 			}
-			c.Admin(t, 0, "lock app "+name+" true")
+			c.Admin(t, 0, "lock app "+name+" -- true")
 			if _, err := os.Stat(fmt.Sprint("/proc/", h.worker, "/cwd")); !errors.Is(err, os.ErrNotExist) || strings.Contains(h.Output(), "worker got") {
 				t.Errorf("the worker outlives the lock, or has got the command's signal: %v\n%s", err, h.Output())
 			}

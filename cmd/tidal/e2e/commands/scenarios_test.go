@@ -34,7 +34,7 @@ func (r *recipes) leader() {
 	r.await("schedule", "planned by first")
 	second := r.start("leader", "second")
 	awaitWaiters(r.t, r.cl, "leader", 1)
-	r.c.Admin(r.t, 9, "lock app leader --no-wait true", `held by "first"`)
+	r.c.Admin(r.t, 9, "lock app leader --no-wait -- true", `held by "first"`)
 	r.await("schedule", "planned by first")
 	r.stop(first)
 	r.await("schedule", "planned by second")

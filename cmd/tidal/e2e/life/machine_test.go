@@ -113,8 +113,8 @@ func (m *machine) packaged(text string) string {
 }
 
 var (
-	writesFile = regexp.MustCompile(`(?s)file='([^']+)'\n.*?printf (?:%s|'\\n%s') '(.*?)' (>>?)"`)
-	firstWord  = regexp.MustCompile(`'([^']+)'`)
+	writesFile    = regexp.MustCompile(`(?s)file='?([^'\n]+)'?\n.*?printf (?:%s|'\\n%s') '(.*?)' (>>?)"`)
+	firstArgument = regexp.MustCompile(`(?:-e|printf %s) '?([^' ]+)`)
 )
 
 // perform does what a script of the installer does. It knows scripts by their tasks; `make verify PART=deploy` runs them.
@@ -132,14 +132,14 @@ func (m *machine) perform(task, script string) (string, error) {
 			m.write(file[1], text)
 		}
 	case "read its roots", "read its added roots":
-		return m.read(firstWord.FindStringSubmatch(script)[1]), nil
+		return m.read(firstArgument.FindStringSubmatch(script)[1]), nil
 	case "create its key":
 		work := m.w.t.TempDir()
 		must(pki.MakeRequest(m.w.t.Context(), work, pki.Plan{Cluster: clusterName, Nodes: []pki.Node{{ID: m.id, Names: []string{m.host}}}}, time.Now()))
 		m.write(m.path("etc", "tls.key"), m.read(pki.NodeFiles(work, m.id).Key))
 		return m.read(filepath.Join(work, "nodes", m.id, "tls.csr")), nil
 	case "get its certificate":
-		return "", m.join(firstWord.FindStringSubmatch(script)[1])
+		return "", m.join(firstArgument.FindStringSubmatch(script)[1])
 	case "start its service":
 		m.start()
 	case "stop its service":

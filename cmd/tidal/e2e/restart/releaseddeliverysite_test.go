@@ -171,7 +171,23 @@ func openDeliverySite(t *testing.T, path string) *deliverySite {
 	site := newDeliverySite(t)
 	readArchive(t, path, site.dir)
 	site.replaceInRecipeAndJournal(t, site.toLocalValues())
+	site.replaceHashOfRecipe(t)
 	return site
+}
+
+// replaceHashOfRecipe lets the recorded roll take the recipe with this machine's values for its own.
+func (s *deliverySite) replaceHashOfRecipe(t *testing.T) {
+	t.Helper()
+	hashField := regexp.MustCompile(`"cluster_id": ?"[0-9a-f]{16}"`)
+	journal, err := os.ReadFile(s.path("rolls/db.json"))
+	must(t, err)
+
+	plan, exit := s.command(t, "roll --dry-run -o json").Output() // It also prints the plan beside an open roll.
+	localHash := hashField.Find(plan)
+	if localHash == nil {
+		t.Fatalf("the dry run has ended with %v, and printed %q", exit, plan)
+	}
+	must(t, os.WriteFile(s.path("rolls/db.json"), hashField.ReplaceAllLiteral(journal, localHash), 0o600))
 }
 
 // command returns a command of tidal for the site's cluster.

@@ -247,6 +247,13 @@ func nodesSkippedFor(p *roll.Plan, reasons ...string) []string {
 // checkAllWentBack fails a finished rollback that has had to leave nodes out. rolledBackError judges an automatic one.
 func checkAllWentBack(p *roll.Plan) error {
 	leftOut := nodesSkippedFor(p, skipCannotGoBack, skipNoFormerBinary)
+
+	// A node that the upgrade has never reached may run the binary to which the others return.
+	for _, node := range p.Nodes {
+		if node.Binary != "" && node.Binary == p.Options.Binary {
+			leftOut = slices.DeleteFunc(leftOut, func(id string) bool { return id == node.Node })
+		}
+	}
 	if len(leftOut) == 0 || isAutomaticRollback(p) {
 		return nil
 	}

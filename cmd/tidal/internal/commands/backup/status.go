@@ -67,7 +67,7 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if err = a.reportLosses(c, found, &status); err != nil {
 		return err
 	}
-	return cmp.Or(healthError(&status.Verdict, maxAge), earlierRunsError(&status), lossError(c, &status))
+	return cmp.Or(healthError(&status.Verdict, maxAge), earlierRunsError(&status), noScansError(&status), lossError(c, &status))
 }
 
 // earlierRunsError names the runs whose moments cannot be restored. The verdict covers only the newest run.
@@ -84,16 +84,21 @@ func earlierRunsError(status *archive.Status) error {
 	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n"))), "--newest leaves earlier runs out")
 }
 
+// noScansError fails for an archiver that is too old to store all writes. Its archive is sound, so verify accepts it.
+func noScansError(status *archive.Status) error {
+	if !status.NoScans {
+		return nil
+	}
+	err := errors.New("the newest run is of release 0.4.0, and lacks the changes of all tables without history")
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "upgrade the archiver")
+}
+
 // lossError fails for what a healthy archive lacks, unless the operator has acknowledged it.
 func lossError(c *cli.Context, status *archive.Status) error {
-	switch {
-	case status.NoScans:
-		err := errors.New("the newest run is of release 0.4.0, and lacks the changes of all tables without history")
-		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "upgrade the archiver")
-	case len(status.Losses) > 0 && !c.Bool("acknowledge"):
-		return shell.WithCode(shell.ExitDegraded, errors.New("the archive has a loss that nobody has acknowledged"))
+	if len(status.Losses) == 0 || c.Bool("acknowledge") {
+		return nil
 	}
-	return nil
+	return shell.WithCode(shell.ExitDegraded, errors.New("the archive has a loss that nobody has acknowledged"))
 }
 
 // reportLosses names the losses of an archive, and carries --acknowledge out.

@@ -82,7 +82,8 @@ func (a *app) clusterRecover(c *cli.Context) error {
 func nextSteps(r *recovery.Result, p *recovery.Plan) []string {
 	steps := []string{
 		"Keep " + oldNodes(p) + " from booting with the old data: disable the service, or erase the data directory.\n     " + secondCluster,
-		"Start node " + r.Node + " with its configuration unchanged.",
+		"Start node " + r.Node + " with its configuration unchanged. Do not if the old cluster still serves, and you only want rows\n" +
+			"     from this copy: that would fence its nodes. See \"Acknowledged writes are lost\" in docs/repair/disasters.md.",
 	}
 	byHand := "start them with new data directories, and with cluster.join set to the address of node " + r.Node + "."
 	const (
