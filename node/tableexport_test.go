@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+
 	"tidal/node/client"
 )
 

@@ -19,6 +19,8 @@ var at = time.Date(2026, 5, 1, 3, 0, 0, 0, time.UTC)
 type fixed struct {
 	p     Picture
 	query api.TableQuery
+	// brokenTables stands in for the names from the window, unless it is nil.
+	brokenTables map[api.TableState][]string
 }
 
 func (f *fixed) snapshot(now time.Time) Picture {
@@ -56,6 +58,9 @@ func (f *fixed) page() {
 		if len(w.Broken[table.State]) < api.NamedTables {
 			w.Broken[table.State] = append(w.Broken[table.State], table.Name)
 		}
+	}
+	if f.brokenTables != nil {
+		w.Broken = f.brokenTables
 	}
 	s.Window = &w
 	f.p.Status = &s

@@ -21,7 +21,7 @@ func (m *model) matches(t *testing.T, patterns ...string) {
 
 func TestBrokenRowsComeFirst(t *testing.T) {
 	f := troubledCluster(6)
-	f.p.Status.Window.Broken = map[api.TableState][]string{api.TableNoOwner: {"users", "carts"}}
+	f.brokenTables = map[api.TableState][]string{api.TableNoOwner: {"users", "carts"}}
 	f.p.Status.Window.Tolerance = &api.Tolerance{AtRisk: 4}
 	m := screenOf(t, f, "none", true, 140, 100)
 	m.matches(t, `> c +x down 92s .* v1\.3\.9.*\n  d .*\n  e .*\n  b .*\n  a `, "tables users, carts have no owner",

@@ -161,7 +161,11 @@ func (n *node) start() {
 		DB: r.db, Carrier: sender{r}.carry, Pace: pace.New(0).WaitToSend, Priority: allPlanned, Resumable: func() bool { return false }, Log: log,
 	})
 	prefer := func(group uint64, node string) uint64 { return r.cluster.Preference(group, node) }
-	s, err := rafthost.NewStepper(rafthost.Options{DB: r.db, Sender: sender{r}, Shipper: outbox, Prefer: prefer, Memo: func(b *store.Batch) { r.cluster.Roster.WriteProgress(b) }, Events: func(e rafthost.Event) {
+	var diverged func([]rafthost.Divergence) error // Without it, a divergence fails the test.
+	if n.lenient {
+		diverged = func(found []rafthost.Divergence) error { return r.cluster.Gate.Diverged(found) }
+	}
+	s, err := rafthost.NewStepper(rafthost.Options{DB: r.db, Diverged: diverged, Sender: sender{r}, Shipper: outbox, Prefer: prefer, Memo: func(b *store.Batch) { r.cluster.Roster.WriteProgress(b) }, Events: func(e rafthost.Event) {
 		r.tables.Observe(e)
 		r.cluster.Observe(e)
 	}})

@@ -260,6 +260,6 @@ func TestAdmitOlderDefectLetsOutdatedDiskIn(t *testing.T) {
 			n.lenient = true
 		}
 		b.putBack()
-		b.leased(b.ids...)
+		b.leased("b") // Node a may find that the cluster has lost its writes.
 	})
 }

@@ -40,14 +40,20 @@ func (c *Cluster) AsAdmin(args ...string) []string { return c.AsAdminAt(c.Nodes,
 
 // AsAdminAt is like AsAdmin with the given nodes as endpoints, in order.
 func (c *Cluster) AsAdminAt(nodes []*Node, args ...string) []string {
-	args = slices.Clone(args)
+	var flags []string
 	for _, n := range nodes {
-		args = append(args, "--endpoint", c.Scheme()+n.Listen)
+		flags = append(flags, "--endpoint", c.Scheme()+n.Listen)
 	}
-	if c.Options.Plain {
-		return args
+	if !c.Options.Plain {
+		flags = append(flags, harness.Certs(c.Certs()).Client("admin").Flags()...)
 	}
-	return append(args, harness.Certs(c.Certs()).Client("admin").Flags()...)
+
+	// What follows "--" belongs to another command.
+	end := slices.Index(args, "--")
+	if end < 0 {
+		end = len(args)
+	}
+	return slices.Concat(args[:end], flags, args[end:])
 }
 
 // Exits runs a command, and fails the test unless it has that exit code and prints all parts.
