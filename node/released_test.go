@@ -31,15 +31,15 @@ type releasedStatus struct {
 // stopped and of some that were killed, which all had other addresses. They have every row, past revision, lease,
 // time stamp, limit, preferred zone, default, grant, table, roll and revoked certificate, know which writes were done, and take others.
 // Removed nodes stay out. The rows are compared again after the cluster has been finalized.
+//
+// The clusters run one at a time, because the race detector's single processor cannot start several within the limits.
 func TestReleasedDataStillOpens(t *testing.T) {
-	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
 	if err != nil || len(archives) == 0 {
 		t.Fatalf("%d archives: %v", len(archives), err)
 	}
 	for _, path := range archives {
 		t.Run(strings.TrimPrefix(path, "../cmd/tidal/testdata/released/"), func(t *testing.T) {
-			t.Parallel()
 			c, left := newTestCluster(t, "n1", "n2", "n3"), releasedStatus{}
 			unpack(t, path, c.dir)
 			text, err := os.ReadFile(filepath.Join(c.dir, "left.json"))
