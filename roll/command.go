@@ -58,12 +58,26 @@ type Process struct {
 	Input string // Input is the text that the command gets on stdin.
 	// StdoutKept is the number of bytes that Run keeps from the end of stdout. Zero means 64 KiB.
 	StdoutKept int
+	// Program is the file to run. If it is empty, Argv[0] names that file.
+	Program string
+	// Secrets are hidden in the output that an error has.
+	Secrets Secrets
+	// MayStopNode is set if the locks of the roll must last as long as this command does. See WithGuard.
+	MayStopNode bool
 }
 
-// Shell runs command with /bin/sh, and kills it after limit. env is added to its environment. See
+// Shell runs an operator's command with /bin/sh, and kills it after limit. env is added to its environment. See
 // Process.Run for the details.
 func Shell(ctx context.Context, limit time.Duration, command string, env ...string) error {
-	_, err := Process{Argv: []string{"/bin/sh", "-c", command}, Env: env, Limit: limit}.Run(ctx)
+	return Process{Env: env, Limit: limit, MayStopNode: true}.RunShell(ctx, command)
+}
+
+// RunShell runs an operator's command with /bin/sh, in place of Argv.
+func (p Process) RunShell(ctx context.Context, command string) error {
+	p.Argv = []string{"/bin/sh", "-c", command}
+	p.Secrets = p.Secrets.WithThoseOfEnvironment()
+
+	_, err := p.Run(ctx)
 	if failed, ok := errors.AsType[*CommandError](err); ok {
 		failed.Command = command
 	}
@@ -78,19 +92,27 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, p.Limit, fmt.Errorf("it did not end within %s", p.Limit))
 	defer cancel()
 
+	started, err := p.guarded(ctx)
+	if err != nil {
+		return "", &CommandError{Command: Verbatim(p.Argv), Err: err}
+	}
+
 	out := lastBytes{limit: cmp.Or(p.StdoutKept, outputKept)}
 	errOutput := lastBytes{limit: outputKept}
-	cmd := groupCommand(ctx, p.Argv)
+	cmd := groupCommand(ctx, append([]string{cmp.Or(started.Program, started.Argv[0])}, started.Argv[1:]...))
+	if started.Program != "" {
+		cmd.Args[0] = started.Argv[0]
+	}
 	cmd.Stdout = &out
 	cmd.Stderr = &errOutput
-	cmd.Env = append(os.Environ(), p.Env...)
+	cmd.Env = append(os.Environ(), started.Env...)
 	if p.Input != "" {
 		cmd.Stdin = strings.NewReader(p.Input)
 	}
 	// WaitDelay also limits the wait for child processes that keep the pipes open.
 	cmd.WaitDelay = killDelay
 
-	err := cmd.Run()
+	err = cmd.Run()
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 		if cmd.Process != nil {
@@ -104,17 +126,17 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	// The order of the two pipes is unknown. Stderr goes last, since it usually has the cause.
 	return string(out.kept), &CommandError{
 		Command: Verbatim(p.Argv),
-		Output:  string(append(withNewline(out.kept), errOutput.kept...)),
+		Output:  withNewline(out.without(p.Secrets)) + errOutput.without(p.Secrets),
 		Err:     err,
 	}
 }
 
-// withNewline appends a newline to b, unless b is empty or already ends with one.
-func withNewline(b []byte) []byte {
-	if len(b) > 0 && b[len(b)-1] != '\n' {
-		return append(b, '\n')
+// withNewline appends a newline to a text, unless it is empty or already ends with one.
+func withNewline(text string) string {
+	if text == "" || strings.HasSuffix(text, "\n") {
+		return text
 	}
-	return b
+	return text + "\n"
 }
 
 // lastBytes is a writer that keeps the end of what it gets.
@@ -132,6 +154,14 @@ func (l *lastBytes) Write(p []byte) (int, error) {
 	}
 	l.kept = b
 	return len(p), nil
+}
+
+// without returns the kept text, with the secrets hidden.
+func (l *lastBytes) without(secrets Secrets) string {
+	if len(l.kept) == l.limit {
+		return secrets.hideInEndOf(string(l.kept))
+	}
+	return secrets.Hide(string(l.kept))
 }
 
 // LastLine returns the last non-empty line of a text.

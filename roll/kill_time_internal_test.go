@@ -29,7 +29,7 @@ func TestShortStopTimeoutBlocksPlan(t *testing.T) {
 		"true":                            {Block, "is there a unit tidal?"},
 		"echo unit not found >&2; exit 4": {Block, "exit status 4: unit not found"},
 	} {
-		reach := func(n Node) machine.Machine { return machine.New(fixedShell{nodeShell{n}, ask}) }
+		reach := func(n Node) machine.Machine { return machine.New(fixedShell{nodeShell{node: n}, ask}) }
 		if c := checkKillTime(t.Context(), nodes, reach); c.Level != want.level || !strings.Contains(c.Detail, want.text) || (c.Hint == "") != (c.Level == OK) {
 			t.Errorf("%s: %+v", ask, c)
 		}

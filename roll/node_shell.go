@@ -19,15 +19,16 @@ func machineOf(n Node) machine.Machine { return machine.New(nodeShell{node: n}) 
 
 // nodeShell implements machine.Shell with the placeholders and the processes of an operator's commands.
 type nodeShell struct {
-	node Node
+	node        Node
+	mayStopNode bool // It is Process.MayStopNode.
 }
 
 // Fill implements machine.Shell.
 func (s nodeShell) Fill(command string) (string, error) { return expandCommand(command, s.node) }
 
 // Run implements machine.Shell. The error in its result is a *CommandError.
-func (nodeShell) Run(ctx context.Context, line string, limit time.Duration) machine.Result {
-	process := Process{Argv: []string{"/bin/sh", "-c", line}, Limit: limit}
+func (s nodeShell) Run(ctx context.Context, line string, limit time.Duration) machine.Result {
+	process := Process{Argv: []string{"/bin/sh", "-c", line}, Limit: limit, MayStopNode: s.mayStopNode}
 	stdout, err := process.Run(ctx)
 
 	result := machine.Result{Stdout: stdout, Err: err}

@@ -12,7 +12,8 @@ const (
 )
 
 // flyCommand restarts a machine on Fly. Its host name is ID.vm.APP.internal, so {label} gives the machine's id.
-const flyCommand = `curl -fsS --max-time 60 -X POST -H "Authorization: Bearer $FLY_API_TOKEN"` +
+// The token goes through a pipe from the shell's own printf, because other users can read the arguments of a process.
+const flyCommand = `printf 'Authorization: Bearer %s\n' "$FLY_API_TOKEN" | curl -fsS --max-time 60 -X POST -H @-` +
 	` "${FLY_API_HOSTNAME:-https://api.machines.dev}"/v1/apps/"$FLY_APP_NAME"/machines/{label}/restart`
 
 func commandsByPreset() map[string]string {

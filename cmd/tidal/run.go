@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/binaries"
 	"tidal/cmd/tidal/internal/commands/access"
 	"tidal/cmd/tidal/internal/commands/backup"
 	"tidal/cmd/tidal/internal/commands/bench"
@@ -30,6 +31,7 @@ import (
 	"tidal/cmd/tidal/internal/commands/tables"
 	"tidal/cmd/tidal/internal/commands/top"
 	"tidal/cmd/tidal/internal/commands/wait"
+	"tidal/cmd/tidal/internal/rolling"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/looking"
 )
@@ -41,6 +43,12 @@ type app struct{ shell.App }
 // returns the process's exit code. It is main without the process.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) (code int) {
 	a := &app{shell.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
+	a.OwnProgram = binaries.OwnProgram()
+	a.Arguments = args
+	if rolling.IsGuard(&a.App) {
+		return rolling.RunGuard(ctx, &a.App)
+	}
+
 	defer func() {
 		if p := recover(); p != nil {
 			if top.IsScreen(a.Env) {

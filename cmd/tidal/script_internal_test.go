@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"tidal": main, "lock-guard": main, "lock-witness": main})
+	testscript.Main(m, map[string]func(){"tidal": main, "lock-guard": main, "lock-witness": main, "roll-guard": main})
 }
 
 // This test runs the command-line sessions in testdata/script/*.txtar.

@@ -185,9 +185,9 @@ func (r *certificateReader) add(table string, certificate Certificate, settings 
 	certificate.RestartForTrust = r.settings.RestartForTrust
 
 	var installErr, reloadErr, signErr error
-	certificate.install, installErr = plainCommand(table+".install", settings.Install, vars)
-	certificate.reload, reloadErr = plainCommand(table+".reload", settings.Reload, vars)
-	certificate.sign, signErr = plainCommand(table+".sign", settings.Sign, vars)
+	certificate.install, installErr = r.plainCommand(table+".install", settings.Install, vars)
+	certificate.reload, reloadErr = r.plainCommand(table+".reload", settings.Reload, vars)
+	certificate.sign, signErr = r.plainCommand(table+".sign", settings.Sign, vars)
 	if err := errors.Join(installErr, reloadErr, signErr, certificate.checkFiles(table)); err != nil {
 		return fmt.Errorf("%w, for %s", err, certificate)
 	}
@@ -198,10 +198,10 @@ func (r *certificateReader) add(table string, certificate Certificate, settings 
 
 // plainCommand parses and validates the command that is configured under key. The command may use
 // neither a peer's placeholders nor environment variables that come from probes.
-func plainCommand(key string, setting any, vars map[string]string) (Template, error) {
+func (r *certificateReader) plainCommand(key string, setting any, vars map[string]string) (Template, error) {
 	command, err := templateOf(setting)
 	if err == nil {
-		err = command.check(vars)
+		err = cmp.Or(command.check(vars), r.config.secrets.checkIsNoArgument(command))
 	}
 	if err != nil {
 		return command, fmt.Errorf("%s %w", key, err)

@@ -78,6 +78,8 @@ type Cluster struct {
 
 	// tolerates is nil unless a roll runs.
 	tolerates atomic.Pointer[facts.Tolerance]
+	// lockHolder is nil until a roll has called HoldLock.
+	lockHolder atomic.Pointer[system.Claim]
 
 	mu struct {
 		sync.Mutex
@@ -209,23 +211,27 @@ func (c *Cluster) remember(nodes ...roll.Node) {
 	}
 }
 
-// run fills the placeholders of t from vars, runs the command, and returns its output. If t is a
-// list of arguments, run inserts the secrets too. If t is a shell command, the shell expands the
-// secrets from its environment, which keeps it from parsing their characters as syntax.
+// run fills the placeholders of t from vars, runs the command, and returns its output.
 func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
 	argv := t.argv(vars)
 	if t.shell {
 		argv[len(argv)-1] = sshopts.Update(argv[len(argv)-1])
-	} else {
-		for i := range argv {
-			argv[i] = c.Config.secrets.inArgument(argv[i])
-		}
 	}
-	out, err := roll.Process{Argv: argv, Limit: limit, Env: slices.Concat(c.Env, env), Input: t.input, StdoutKept: t.stdoutKept}.Run(ctx)
+
+	process := roll.Process{
+		Argv:        argv,
+		Limit:       limit,
+		Env:         slices.Concat(c.Env, env),
+		Input:       t.input,
+		StdoutKept:  t.stdoutKept,
+		Secrets:     roll.Secrets(c.Config.secrets).WithThoseOfEnvironment(),
+		MayStopNode: t.mayStopNode,
+	}
+	out, err := process.Run(ctx)
 	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
 		failed.Command = t.verbatim(vars)
 	}
-	return out, c.Config.HideSecrets(err)
+	return out, err
 }
 
 // command runs t with a node's values, vars. The command runs on even if ctx is cancelled, for
@@ -237,6 +243,7 @@ func (c *Cluster) command(ctx context.Context, t Template, vars map[string]strin
 		return err
 	}
 	env = append(env, "TIDAL_NODE="+vars["node"], fmt.Sprintf("TIDAL_ROLL=%d", h.Roll), fmt.Sprintf("TIDAL_EPOCH=%d", h.Epoch))
+	t.mayStopNode = true
 	_, err = c.run(ctx, t, vars, c.Config.limit, env...)
 	return err
 }

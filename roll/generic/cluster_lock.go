@@ -38,11 +38,12 @@ func (e *LockedError) Error() string {
 }
 
 // LockedHint is the way on from a *LockedError.
-const LockedHint = "wait until that roll has ended or paused; the lock of a roll that was killed ends within 15 s"
+const LockedHint = "wait until that roll has ended or paused; the lock of a roll that was killed ends 15 s after its last command"
 
 // clusterLock is this process's handle on the lock. Its methods are not safe for concurrent use.
 type clusterLock struct {
-	lock system.RollLock
+	lock   system.RollLock
+	holder system.Claim
 	// firstSeen has the time at which each renewal of another operator was first seen.
 	firstSeen map[system.Claim]time.Time
 	// heldUntil is the time up to which other operators are sure to respect this one's claim.
@@ -54,7 +55,9 @@ func (c *Cluster) openLock(operator string) *clusterLock {
 	if c.Config.profile == nil {
 		return nil
 	}
-	return &clusterLock{lock: c.builtIn().RollLock(operator), firstSeen: map[system.Claim]time.Time{}}
+
+	holder := system.NewHolder(operator)
+	return &clusterLock{lock: c.builtIn().RollLock(holder), holder: holder, firstSeen: map[system.Claim]time.Time{}}
 }
 
 // wallClock also advances while this machine sleeps, as the life of a lock does.
@@ -200,6 +203,7 @@ func (c *Cluster) HoldLock(ctx context.Context, r *roll.Runner, tell func(string
 	if lock == nil {
 		return func() {}
 	}
+	c.lockHolder.Store(&lock.holder)
 
 	var state lockState
 	claim := func(ctx context.Context) error {

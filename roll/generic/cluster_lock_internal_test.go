@@ -116,15 +116,15 @@ type lockingSystem struct {
 	usesSessions bool
 }
 
-func (s lockingSystem) RollLock(operator string) system.RollLock {
+func (s lockingSystem) RollLock(holder system.Claim) system.RollLock {
 	if !s.usesSessions {
 		return &system.EntryLock{Entry: s.client}
 	}
 	return &system.SessionLock{
-		Operator: operator,
-		Nodes:    make([]system.Node, 1),
-		Connect:  func(context.Context, system.Node) (system.LockSession, error) { return s.client, nil },
-		Shown:    s.client.allShown,
+		Holder:  holder,
+		Nodes:   make([]system.Node, 1),
+		Connect: func(context.Context, system.Node) (system.LockSession, error) { return s.client, nil },
+		Shown:   s.client.allShown,
 	}
 }
 

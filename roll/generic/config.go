@@ -271,6 +271,7 @@ func (p *problems) canary(c *Config, s *CanarySettings) {
 		err = errors.New("is missing")
 	}
 	p.add("canary.command", err)
+	p.add("canary.command", c.secrets.checkIsNoArgument(c.canary))
 	p.add("canary.command", c.canary.check(c.attempt("0")))
 	p.duration("canary.every", s.Every, defaultEvery, &c.every)
 	p.duration("canary.limit", s.Limit, defaultCanaryLimit, &c.canaryLimit)

@@ -65,10 +65,11 @@ func (s memberShell) Run(ctx context.Context, line string, limit time.Duration) 
 
 		Input:      s.input,
 		StdoutKept: s.stdoutKept,
+		Secrets:    roll.Secrets(s.cluster.Config.secrets),
 	}
 	stdout, err := process.Run(ctx)
 
-	result := machine.Result{Stdout: stdout, Err: s.cluster.Config.HideSecrets(err)}
+	result := machine.Result{Stdout: stdout, Err: err}
 	if failed, hasFailed := errors.AsType[*roll.CommandError](result.Err); hasFailed {
 		result.FailureOutput = failed.Output
 		result.FailureSummary = failureText(failed)

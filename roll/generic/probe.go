@@ -93,6 +93,9 @@ func (p Probe) check(vars map[string]string, s secrets) error {
 	if err := (Template{words: p.texts()}).check(vars); err != nil {
 		return err
 	}
+	if err := s.checkIsNoArgument(p.command); err != nil {
+		return err
+	}
 	if p.url != "" {
 		withDummySecrets := s.replace(fill(p.url, vars), func(string) string { return "0" })
 		if u, err := url.Parse(withDummySecrets); err != nil || u.Host == "" {

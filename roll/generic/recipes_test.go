@@ -284,9 +284,9 @@ func TestSecretsReachCommandsAndURLsButNotPlanOrJournal(t *testing.T) {
 	p, s := newFakeCluster(t)
 	s.Secrets, s.Undrain = []string{"DB_PASSWORD"}, nil
 	s.Ready = "http://user:${DB_PASSWORD}@db/{node}/ready?password=${DB_PASSWORD}"
-	s.Version = []any{"echo", "v ${DB_PASSWORD}"}
+	s.Version = `echo "v $DB_PASSWORD"`
 	s.Drain = `echo "shell ${DB_PASSWORD}" >> {log}`
-	s.Restart = []any{"/bin/sh", "-c", `echo "list $1" >> $0; echo "refused $1"; false`, "{log}", "${DB_PASSWORD}"}
+	s.Restart = []any{"/bin/sh", "-c", `echo "list $DB_PASSWORD" >> $0; echo "refused $DB_PASSWORD"; false`, "{log}"}
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
 		o.cluster.HTTP.Transport = transportFunc(func(r *http.Request) (*http.Response, error) {
 			if _, password, _ := r.BasicAuth(); r.Host == "db" && (password != secret || r.URL.Query().Get("password") != secret || p.count("list") > 0) {
@@ -305,6 +305,23 @@ func TestSecretsReachCommandsAndURLsButNotPlanOrJournal(t *testing.T) {
 			t.Errorf("%s, %v", all, readErr)
 		}
 	})
+}
+
+func TestSecretIsRefusedAsAnArgument(t *testing.T) {
+	command := []any{"dbctl", "--password=${DB_PASSWORD}"}
+	for key, plant := range map[string]func(*generic.Settings){
+		"restart":        func(s *generic.Settings) { s.Restart = command },
+		"version":        func(s *generic.Settings) { s.Version = command },
+		"canary.command": func(s *generic.Settings) { s.Canary = &generic.CanarySettings{Command: command} },
+	} {
+		_, s := newFakeCluster(t)
+		s.Secrets = []string{"DB_PASSWORD"}
+		plant(s)
+
+		if _, err := generic.Read("db", s); err == nil || !strings.Contains(err.Error(), key+" has the secret DB_PASSWORD as an argument") {
+			t.Errorf("%s: %v", key, err)
+		}
+	}
 }
 
 type transportFunc func(*http.Request) (*http.Response, error)

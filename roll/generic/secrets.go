@@ -1,20 +1,16 @@
 package generic
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
-	"slices"
 	"strings"
 
 	"tidal/roll"
 )
 
 // secrets holds the names of environment variables whose values must not appear in the plan, in the
-// journal or on the terminal. Commands inherit these variables. A URL or a list of arguments can
-// refer to one as ${NAME}.
+// journal or on the terminal. Commands inherit these variables. A URL can refer to one as ${NAME}.
 type secrets []string
 
 func (s secrets) checkNames() error {
@@ -46,37 +42,23 @@ func (s secrets) replace(text string, value func(name string) string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-func (s secrets) inArgument(text string) string { return s.replace(text, os.Getenv) }
+// checkIsNoArgument refuses a list of arguments that refers to a secret, because other users of this machine can read the
+// arguments of a process.
+func (s secrets) checkIsNoArgument(t Template) error {
+	if t.shell {
+		return nil
+	}
 
-func (s secrets) inURL(text string) string {
-	return s.replace(text, func(name string) string { return escaped(os.Getenv(name)) })
-}
-
-// escaped encodes a text for any part of a URL.
-func escaped(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
-
-// hide replaces the value of each secret in text with ${NAME}. Call it before truncating a text,
-// because it does not recognise a secret that is cut off.
-func (s secrets) hide(text string) string {
-	var forms [][2]string
 	for _, name := range s {
-		if value := os.Getenv(name); strings.TrimSpace(value) != "" {
-			forms = append(forms, [2]string{strings.TrimSpace(value), name}, [2]string{escaped(value), name})
+		if strings.Contains(strings.Join(t.words, " "), "${"+name+"}") {
+			return fmt.Errorf("has the secret %s as an argument, which other users could read: let the program read that variable", name)
 		}
 	}
-	// Longer secrets are replaced first, because one secret may be a prefix of another.
-	slices.SortStableFunc(forms, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) })
-	var pairs []string
-	for _, f := range forms {
-		pairs = append(pairs, f[0], "${"+f[1]+"}")
-	}
-	return strings.NewReplacer(pairs...).Replace(text)
+	return nil
 }
 
-// HideSecrets removes the cluster's secrets from the output of a failed command, and returns err.
-func (c *Config) HideSecrets(err error) error {
-	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
-		failed.Output = c.secrets.hide(failed.Output)
-	}
-	return err
+func (s secrets) inURL(text string) string {
+	return s.replace(text, func(name string) string { return roll.EscapeForURL(os.Getenv(name)) })
 }
+
+func (s secrets) hide(text string) string { return roll.Secrets(s).Hide(text) }

@@ -20,7 +20,9 @@ type Template struct {
 	input     string // the text that the command gets on stdin
 	builtIn   bool   // the profile supplies the canary, and there are no words
 
-	stdoutKept int // It is roll.Process.StdoutKept.
+	// These fields are those of roll.Process.
+	stdoutKept  int
+	mayStopNode bool
 }
 
 // templateOf parses a template: a list is run directly, a string by the shell.

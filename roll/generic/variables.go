@@ -27,6 +27,7 @@ func (p *problems) command(key string, c *Config, setting any) Template {
 	}
 	command, err := templateOf(setting)
 	p.add(key, err)
+	p.add(key, c.secrets.checkIsNoArgument(command))
 	p.checkForEachNode(key, c, c.anyPeer(), command.check)
 	if !isTable {
 		return command

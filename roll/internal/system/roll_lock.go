@@ -2,6 +2,7 @@ package system
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"regexp"
@@ -24,6 +25,8 @@ type RollLock interface {
 	Others(ctx context.Context) ([]Claim, error)
 	// Claim makes or renews this operator's claim. It may succeed beside another one, so the first is followed by Others.
 	Claim(ctx context.Context) error
+	// KeepUp renews the claim that another process has made for the same holder. Release leaves that claim to it.
+	KeepUp(ctx context.Context) error
 	// Release ends the claim. After a failure, that ends by itself.
 	Release(ctx context.Context)
 }
@@ -36,6 +39,15 @@ type Claim struct {
 	ID string
 	// Renewal changes as long as the operator is alive.
 	Renewal string
+}
+
+// NewHolder returns the part of an operator's claims that stays the same during a roll.
+func NewHolder(operator string) Claim { return Claim{Operator: operator, ID: shortRandomText()} }
+
+// shortRandomText leaves room for the operator's name, because PostgreSQL keeps only 63 bytes of a claim.
+func shortRandomText() string {
+	const length = 6
+	return rand.Text()[:length]
 }
 
 // Text returns the claim as a single word without quotes, which ParseClaim reads. The operator comes last, because a
@@ -107,6 +119,15 @@ func (l *EntryLock) Claim(ctx context.Context) error {
 	}
 	l.ownedUntil = until
 	return nil
+}
+
+// KeepUp implements RollLock. If the entry is another operator's by now, renewing it only keeps further rolls out.
+func (l *EntryLock) KeepUp(ctx context.Context) error {
+	exists, err := l.Entry.Renew(ctx)
+	if exists || err != nil {
+		return err
+	}
+	return l.Entry.Create(ctx)
 }
 
 // Release implements RollLock.

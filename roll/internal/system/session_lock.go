@@ -2,9 +2,7 @@ package system
 
 import (
 	"context"
-	"crypto/rand"
 	"slices"
-	"strconv"
 	"sync"
 )
 
@@ -17,14 +15,12 @@ type LockSession interface {
 // SessionLock is a RollLock that consists of a connection to each node. It writes nothing, so it also works without a
 // quorum and without space. One node that both operators reach is enough.
 type SessionLock struct {
-	Operator string
-	Nodes    []Node
-	Connect  func(ctx context.Context, node Node) (LockSession, error)
+	Holder  Claim
+	Nodes   []Node
+	Connect func(ctx context.Context, node Node) (LockSession, error)
 	// Shown returns the texts that the sessions of all operators show at a node.
 	Shown func(ctx context.Context, node Node) ([]string, error)
 
-	id       string
-	renewals int
 	sessions []LockSession // It has the order of Nodes, and nil for a node without a session.
 }
 
@@ -38,7 +34,7 @@ func (l *SessionLock) Others(ctx context.Context) ([]Claim, error) {
 
 	var others []Claim
 	for _, text := range slices.Concat(texts...) {
-		if claim, isClaim := ParseClaim(text); isClaim && claim.ID != l.id {
+		if claim, isClaim := ParseClaim(text); isClaim && claim.ID != l.Holder.ID {
 			others = append(others, claim)
 		}
 	}
@@ -47,13 +43,14 @@ func (l *SessionLock) Others(ctx context.Context) ([]Claim, error) {
 
 // Claim implements RollLock. It also replaces the sessions that a restart has ended.
 func (l *SessionLock) Claim(ctx context.Context) error {
-	const idLength = 8
-	if l.id == "" {
-		l.id = rand.Text()[:idLength]
+	if l.sessions == nil {
 		l.sessions = make([]LockSession, len(l.Nodes))
 	}
-	l.renewals++
-	text := Claim{Operator: l.Operator, ID: l.id, Renewal: strconv.Itoa(l.renewals)}.Text()
+
+	// A counter would not do, because several processes renew the claims of one holder.
+	claim := l.Holder
+	claim.Renewal = shortRandomText()
+	text := claim.Text()
 
 	return l.onEachNode(func(i int) error {
 		if l.sessions[i] == nil {
@@ -71,6 +68,9 @@ func (l *SessionLock) Claim(ctx context.Context) error {
 		return err
 	})
 }
+
+// KeepUp implements RollLock. Each process has sessions of its own.
+func (l *SessionLock) KeepUp(ctx context.Context) error { return l.Claim(ctx) }
 
 // Release implements RollLock.
 func (l *SessionLock) Release(ctx context.Context) {

@@ -110,8 +110,8 @@ type Cluster interface {
 	// Canary returns a new canary, which has written nothing yet.
 	Canary() Canary
 	// RollLock returns a new handle on the lock that keeps other operators out. Unlike the other methods, that may keep
-	// connections open.
-	RollLock(operator string) RollLock
+	// connections open. holder is the result of NewHolder.
+	RollLock(holder Claim) RollLock
 }
 
 // Observer is the part of a Cluster that describes its nodes.

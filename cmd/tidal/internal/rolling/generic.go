@@ -110,15 +110,6 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Outdated = g.outdatedIn(r.Plan)
 	}
 
-	r.Before = g.hidingSecrets(r.Before)
-	r.After = g.hidingSecrets(r.After)
-	r.Undo = g.hidingSecrets(r.Undo)
-	if afterHandover := r.AfterHandover; afterHandover != nil {
-		r.AfterHandover = func(ctx context.Context, node, successor string, isDone bool) error {
-			return g.Config.HideSecrets(afterHandover(ctx, node, successor, isDone))
-		}
-	}
-
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
 			g.Begun(n.Node, r.Plan.Options.Stall)
@@ -135,15 +126,6 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 		tell(canaryChange(r.Plan.Canary, now.Canary))
 		r.Plan.Canary = now.Canary // The checks must refer to the canary that really runs.
 	}
-}
-
-// hidingSecrets wraps a hook so that the cluster's secrets are removed from its errors. It returns
-// nil if hook is nil.
-func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) func(context.Context, string) error {
-	if hook == nil {
-		return nil
-	}
-	return func(ctx context.Context, node string) error { return g.Config.HideSecrets(hook(ctx, node)) }
 }
 
 // canaryChange returns the message for a canary that has changed since the plan was made. Its

@@ -24,17 +24,17 @@ func checkHandoverHooks(origin string, t shell.Target, o *roll.Options) error {
 }
 
 // hookBeforeHandover returns roll.Runner.BeforeHandover for roll id.
-func hookBeforeHandover(p *roll.Plan, id uint64) func(context.Context, string, string) error {
+func (w *Session) hookBeforeHandover(p *roll.Plan, id uint64) func(context.Context, string, string) error {
 	if p.Options.HookBeforeHandover == "" {
 		return nil
 	}
 	return func(ctx context.Context, node, successor string) error {
-		return roll.Shell(ctx, p.Options.Limit(), p.Options.HookBeforeHandover, handoverVariables(p, id, node, successor)...)
+		return w.hookProcess(p, handoverVariables(p, id, node, successor)).RunShell(ctx, p.Options.HookBeforeHandover)
 	}
 }
 
 // hookAfterHandover returns roll.Runner.AfterHandover for roll id.
-func hookAfterHandover(p *roll.Plan, id uint64) func(context.Context, string, string, bool) error {
+func (w *Session) hookAfterHandover(p *roll.Plan, id uint64) func(context.Context, string, string, bool) error {
 	if p.Options.HookAfterHandover == "" {
 		return nil
 	}
@@ -44,7 +44,7 @@ func hookAfterHandover(p *roll.Plan, id uint64) func(context.Context, string, st
 			outcome = "yes"
 		}
 		variables := append(handoverVariables(p, id, node, successor), "TIDAL_HANDED_OVER="+outcome)
-		return roll.Shell(ctx, p.Options.Limit(), p.Options.HookAfterHandover, variables...)
+		return w.hookProcess(p, variables).RunShell(ctx, p.Options.HookAfterHandover)
 	}
 }
 
@@ -59,8 +59,7 @@ func (w *Session) finishHandovers(ctx context.Context, r *api.Roll) error {
 		return nil //nolint:nilerr // A plan that cannot be read must not prevent an abort.
 	}
 
-	// The runner hides the cluster's secrets in the errors of the hook.
-	afterHandover := w.runner(*r, p, func(string) {}).AfterHandover
+	afterHandover := w.hookAfterHandover(p, r.ID)
 
 	for _, n := range r.Nodes {
 		unfinished := handover.Of(n.Data)

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/checkname"
 	"tidal/node/unstable/handover"
@@ -15,13 +16,34 @@ import (
 // This file deals with the commands that the operator adds to a roll: the hooks and the condition.
 
 // hook returns a function that runs a hook of roll id for a node, or nil for an empty command.
-func hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
+func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
 	if command == "" {
 		return nil
 	}
 	return func(ctx context.Context, node string) error {
-		return roll.Shell(ctx, p.Options.Limit(), command, hookVariables(p, id, node)...)
+		process := w.hookProcess(p, hookVariables(p, id, node))
+		process.MayStopNode = true
+		return process.RunShell(ctx, command)
 	}
+}
+
+// hookProcess has what all hooks have in common.
+func (w *Session) hookProcess(p *roll.Plan, variables []string) roll.Process {
+	return roll.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.target.Secrets}
+}
+
+// checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
+// journal would store it, and the roll would pass it on as an argument.
+func checkHasNoSecret(origin string, t shell.Target, o *roll.Options) error {
+	secrets := roll.Secrets(t.Secrets).WithThoseOfEnvironment()
+
+	for _, command := range []string{o.Command, o.If, o.HookBefore, o.HookAfter, o.HookUndo, o.HookBeforeHandover, o.HookAfterHandover} {
+		if name := secrets.SpeltOutIn(command); name != "" {
+			return shell.WithHint(shell.Usagef("%s: a command contains the value of %s, which the journal would store", origin, name),
+				"write $"+name+" within single quotes, so that the command reads the variable when it runs")
+		}
+	}
+	return nil
 }
 
 func hookVariables(p *roll.Plan, id uint64, node string) []string {
@@ -47,8 +69,7 @@ func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
 		return nil
 	}
 
-	// The runner hides the cluster's secrets in the errors of the hook.
-	undo := w.runner(*r, p, func(string) {}).Undo
+	undo := w.hook(p.Options.HookUndo, p, r.ID)
 
 	var failed []string
 	for i := range r.Nodes {

@@ -120,6 +120,7 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 	}
 	release := w.cluster.HoldLock(ctx, main, tell)
 	defer release()
+	locks := w.heldLocks()
 
 	main.Neighbours = map[string]*roll.Runner{}
 	main.Watched = map[string]roll.Cluster{}
@@ -150,9 +151,10 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 
 		releaseNeighbour := n.cluster.HoldLock(ctx, main.Neighbours[name], tell)
 		defer releaseNeighbour()
+		locks = append(locks, n.heldLocks()...)
 	}
 	w.checkBystandersBeforeEachReboot(main)
-	return main.Run(ctx)
+	return main.Run(w.withGuard(ctx, locks))
 }
 
 // pauseUnstarted pauses the main roll when an error has kept its runner from starting. It also

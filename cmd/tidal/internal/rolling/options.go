@@ -133,8 +133,10 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", request.Origin), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}
 
-	err = readMachineOptions(request, file, &o)
-	return o, err
+	if err = readMachineOptions(request, file, &o); err != nil {
+		return o, err
+	}
+	return o, checkHasNoSecret(request.Origin, t, &o)
 }
 
 // generatedStall is the value of roll.stall in the recipes that tidal writes.

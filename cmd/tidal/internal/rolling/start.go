@@ -371,12 +371,12 @@ func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runn
 		Plan:    p,
 		Roll:    r,
 		By:      r.By,
-		Before:  hook(p.Options.HookBefore, p, r.ID),
-		After:   hook(p.Options.HookAfter, p, r.ID),
-		Undo:    hook(p.Options.HookUndo, p, r.ID),
+		Before:  w.hook(p.Options.HookBefore, p, r.ID),
+		After:   w.hook(p.Options.HookAfter, p, r.ID),
+		Undo:    w.hook(p.Options.HookUndo, p, r.ID),
 
-		BeforeHandover: hookBeforeHandover(p, r.ID),
-		AfterHandover:  hookAfterHandover(p, r.ID),
+		BeforeHandover: w.hookBeforeHandover(p, r.ID),
+		AfterHandover:  w.hookAfterHandover(p, r.ID),
 	}
 	w.cluster.prepare(out, tell)
 	return out

@@ -44,6 +44,11 @@ type App struct {
 	Levels  func() (api.Levels, error) // feature levels of this binary
 	Dial    DialFunc                   // connects to a node; nil: by TCP
 
+	// OwnProgram is the path by which this process starts itself again. It is empty in a test that is not tidal.
+	OwnProgram string
+	// Arguments are those of the command line.
+	Arguments []string
+
 	// Completer may be nil.
 	Completer Completer
 

@@ -283,10 +283,10 @@ func (a *App) ReportError(err error) {
 	}
 	// A misplaced token ends up in the message about that argument.
 	text = shorten(regexp.MustCompile(`tidal1_[\w-]+`).ReplaceAllString(text, "tidal1_…"))
-	text = wrapMessage("tidal: "+CleanLines(a.completeNote(text)), TerminalWidth(a.Stderr))
+	text = wrapMessage("tidal: "+a.cleanMessage(a.completeNote(text)), TerminalWidth(a.Stderr))
 	// A hint often ends in a command, which could not be pasted if it had a line break.
 	if hint := HintOf(err); hint != "" {
-		text += "\nhint: " + CleanLines(shorten(hint))
+		text += "\nhint: " + a.cleanMessage(shorten(hint))
 	}
 	// A failed write to stderr cannot be reported.
 	_, _ = fmt.Fprintln(a.Stderr, text)

@@ -115,7 +115,23 @@ type Notes interface {
 // Notef prints a message to stderr. Write errors are ignored, since they cannot be reported.
 func (a *App) Notef(format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
-	_, _ = fmt.Fprintln(a.Stderr, wrapMessage(CleanLines(a.completeNote(message)), a.stderrWidth))
+	_, _ = fmt.Fprintln(a.Stderr, wrapMessage(a.cleanMessage(a.completeNote(message)), a.stderrWidth))
+}
+
+// cleanMessage escapes control characters. A message may have lines of its own, but an argument that it repeats may not
+// add one, which would pass for tidal's.
+func (a *App) cleanMessage(message string) string {
+	for _, argument := range a.Arguments {
+		if _, value, hasValue := strings.Cut(argument, "="); hasValue && strings.HasPrefix(argument, "-") {
+			argument = value
+		}
+
+		// Line feeds alone would match those of the message.
+		if strings.Contains(argument, "\n") && strings.Trim(argument, "\n") != "" {
+			message = strings.ReplaceAll(message, argument, tui.Clean(argument))
+		}
+	}
+	return CleanLines(message)
 }
 
 // Completer adds to the commands in a text what they need to reach the cluster of the command line.

@@ -34,6 +34,17 @@ func (x *exchange) listRolls() error {
 	if err != nil {
 		return err
 	}
+
+	// The list lacks the plans, which tell whether a reason may quote a command.
+	for i := range rolls {
+		if x.principal.Role == api.RoleAdmin || rolls[i].Why == "" {
+			continue
+		}
+		whole, readErr := x.s.o.Rolls.Roll(ctx, rolls[i].ID)
+		if readErr != nil || runsCommands(whole.Plan) {
+			rolls[i].Why = hiddenFromRole
+		}
+	}
 	return x.json(http.StatusOK, api.RollList{Rolls: rolls})
 }
 
@@ -51,6 +62,10 @@ func (x *exchange) getRoll() error {
 	roll, err := x.s.o.Rolls.Roll(ctx, id)
 	if err != nil {
 		return err
+	}
+
+	if x.principal.Role != api.RoleAdmin {
+		roll = withoutCommands(roll)
 	}
 	return x.json(http.StatusOK, roll)
 }

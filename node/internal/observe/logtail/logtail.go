@@ -1,14 +1,11 @@
 package logtail
 
 import (
-	"fmt"
-	"hash/maphash"
 	"log/slog"
 	"regexp"
 	"strings"
 	"sync"
 
-	"tidal/node/internal/rows/traffic"
 	"tidal/node/unstable/clip"
 )
 
@@ -21,7 +18,6 @@ const (
 
 // Tail holds the last lines of a log. It is safe for concurrent use.
 type Tail struct {
-	seed      maphash.Seed
 	quotedKey *regexp.Regexp // as errors name a row
 
 	mu    sync.Mutex
@@ -31,7 +27,7 @@ type Tail struct {
 
 // New returns an empty Tail.
 func New() *Tail {
-	return &Tail{seed: maphash.MakeSeed(), quotedKey: regexp.MustCompile(`\b(row|key) "(?:[^"\\]|\\.)*"`)}
+	return &Tail{quotedKey: regexp.MustCompile(`\b(row|key) "(?:[^"\\]|\\.)*"`)}
 }
 
 // Handler returns a handler that adds each record from the level info on.
@@ -39,12 +35,9 @@ func (t *Tail) Handler() slog.Handler {
 	return slog.NewTextHandler(t, &slog.HandlerOptions{ReplaceAttr: t.hideKeys})
 }
 
-// hideKeys replaces the keys of rows. The hash shows which lines have the same key, and its seed never leaves the process.
+// hideKeys replaces the keys of rows that an error quotes.
 func (t *Tail) hideKeys(_ []string, a slog.Attr) slog.Attr {
-	switch {
-	case a.Key == traffic.KeyAttribute && a.Value.String() != "":
-		return slog.String(a.Key, fmt.Sprintf("#%08x", uint32(maphash.String(t.seed, a.Value.String()))))
-	case a.Key == "error", a.Key == "panic":
+	if a.Key == "error" || a.Key == "panic" {
 		return slog.String(a.Key, t.quotedKey.ReplaceAllString(a.Value.String(), `$1 "…"`))
 	}
 	return a

@@ -14,9 +14,6 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// KeyAttribute names the attribute of a log line that holds the key of a row.
-const KeyAttribute = "row_key"
-
 const (
 	slowKept    = 100 // requests that a node shows
 	shownKey    = 64  // bytes of a key
@@ -55,8 +52,9 @@ func (l *slowLog) add(r *api.SlowRequest, facts *trace.Facts) {
 	if !kept {
 		return
 	}
+	// The line lacks the key, because a key may be a secret, and logs have more readers than tables.
 	l.o.Log.Warn("slow request",
-		"client", r.Client, "address", r.Address, "table", r.Table, "operation", r.Op, KeyAttribute, r.Key,
+		"client", r.Client, "address", r.Address, "table", r.Table, "operation", r.Op,
 		"duration", (time.Duration(r.Micros) * time.Microsecond).Round(time.Millisecond), "stages", r.Waits(), "owner", r.Owner,
 		"rows_visited", r.Rows, "received_bytes", r.Received, "sent_bytes", r.Sent, "code", string(r.Code), "omitted_before", omitted)
 }

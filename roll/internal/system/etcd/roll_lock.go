@@ -15,7 +15,7 @@ import (
 const lockLeaseID = 0x746964616c726f6c
 
 // RollLock implements system.Cluster.
-func (c *cluster) RollLock(string) system.RollLock {
+func (c *cluster) RollLock(system.Claim) system.RollLock {
 	return &system.EntryLock{Entry: lockLease{client: c.client}}
 }
 

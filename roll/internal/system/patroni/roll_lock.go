@@ -14,8 +14,8 @@ import (
 const lockPrefix = "tidal-roll:"
 
 // RollLock implements system.Cluster.
-func (c *cluster) RollLock(operator string) system.RollLock {
-	return &system.SessionLock{Operator: operator, Nodes: c.recipe.Nodes, Connect: c.connectForLock, Shown: c.claimsAt}
+func (c *cluster) RollLock(holder system.Claim) system.RollLock {
+	return &system.SessionLock{Holder: holder, Nodes: c.recipe.Nodes, Connect: c.connectForLock, Shown: c.claimsAt}
 }
 
 func (c *cluster) claimsAt(ctx context.Context, node system.Node) ([]string, error) {

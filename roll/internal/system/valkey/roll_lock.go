@@ -9,7 +9,7 @@ import (
 )
 
 // RollLock implements system.Cluster.
-func (c *cluster) RollLock(string) system.RollLock {
+func (c *cluster) RollLock(system.Claim) system.RollLock {
 	key := &canaryKey{name: canaryPrefix + "lock"}
 	key.setLastServer(c.recipe.Nodes[0])
 	return &system.EntryLock{Entry: lockKey{client: &canary{cluster: c, entrances: c.recipe.Nodes}, key: key}}

@@ -16,7 +16,7 @@ func etcdFlags() []cli.Flag {
 		&cli.StringFlag{Name: "etcd-cacert", Usage: "verify etcd by the authorities in `FILE`", DefaultText: "$ETCDCTL_CACERT, or those of the system"},
 		&cli.StringFlag{Name: "etcd-cert", Usage: "`FILE` with a client certificate for etcd", DefaultText: "$ETCDCTL_CERT"},
 		&cli.StringFlag{Name: "etcd-key", Usage: "`FILE` with the key of that certificate", DefaultText: "$ETCDCTL_KEY"},
-		&cli.StringFlag{Name: "etcd-user", Usage: "`USER` of etcd, as NAME:PASSWORD, or as NAME with $ETCDCTL_PASSWORD", DefaultText: "$ETCDCTL_USER"},
+		&cli.StringFlag{Name: "etcd-user", Usage: "`USER` of etcd, whose password is in $ETCDCTL_PASSWORD", DefaultText: "$ETCDCTL_USER"},
 	}
 }
 
@@ -26,8 +26,15 @@ func (a *app) setting(c *cli.Context, name string) string {
 	return cmp.Or(c.String("etcd-"+name), variable)
 }
 
+const passwordHint = "give only the name of the user, and export ETCDCTL_PASSWORD"
+
 // connectEtcd returns a client for the URLs in a flag, without dialing.
 func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error) {
+	if strings.Contains(c.String("etcd-user"), ":") {
+		err := shell.Usagef("--etcd-user has a password, and other users of this machine can read the arguments of a process")
+		return nil, shell.WithHint(err, passwordHint)
+	}
+
 	o := etcdmove.EtcdOptions{
 		URLs: c.String(urlFlag), URLFlag: urlFlag, Patience: shell.Timeout(c), User: a.setting(c, "user"),
 		CA: a.setting(c, "cacert"), Cert: a.setting(c, "cert"), Key: a.setting(c, "key"),
@@ -37,7 +44,7 @@ func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error
 	if o.Password == "" && o.User != "" {
 		o.User, o.Password, _ = strings.Cut(o.User, ":")
 		if o.Password == "" {
-			return nil, shell.WithHint(shell.Usagef("--etcd-user has no password"), "write NAME:PASSWORD, or set ETCDCTL_PASSWORD")
+			return nil, shell.WithHint(shell.Usagef("--etcd-user has no password"), passwordHint)
 		}
 	}
 	return etcdmove.Connect(o)
