@@ -139,6 +139,12 @@ func (a *app) readme(o *api.Overview, missing []string) []byte {
 			fmt.Fprintf(&text, "\n%s:\n- %s\n", heading, strings.Join(lines, "\n- "))
 		}
 	}
+
+	// A bundle is meant for strangers, and the reason for a pause may quote an operator's command with its secrets.
+	if o.Roll != nil {
+		o.Roll.Why = "the bundle leaves the reason out"
+	}
+
 	var problems []string
 	for _, f := range o.Findings() {
 		problems = append(problems, f.Text)
