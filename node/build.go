@@ -415,6 +415,7 @@ func (n *node) buildFront() {
 		CheckTable:      n.checker.CheckTable,
 		Export:          n.exportTable,
 		Identify:        n.certs.Principal,
+		Plaintext:       n.keys == nil,
 		CheckNotRevoked: n.certs.CheckNotRevoked,
 		Observe:         n.meters.Answer,
 		Metrics:         n.meters.Handler(),

@@ -2,6 +2,7 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/tls"
@@ -83,25 +84,48 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 	return nil
 }
 
-// revokedRecord is a line of revoked.jsonl, the keys that a directory never signs again.
+// revokedRecord is a line of revoked.jsonl, a key that the directory never signs again, or one revoked certificate.
 type revokedRecord struct {
-	Key  string    `json:"key"` // see KeyFingerprint
-	Time time.Time `json:"time"`
+	Key    string    `json:"key"`              // see KeyFingerprint
+	Serial string    `json:"serial,omitempty"` // only without a key
+	Time   time.Time `json:"time"`
 }
+
+func (r revokedRecord) name() string { return cmp.Or(r.Key, r.Serial) }
 
 // RecordRevoked records in a directory that the keys with these fingerprints are revoked (see
 // KeyFingerprint). They are never signed there again, and Survey reports their certificates as
 // revoked. It is idempotent.
 func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time) error {
+	var records []revokedRecord
+	for _, key := range keys {
+		records = append(records, revokedRecord{Key: key})
+	}
+	return appendRevoked(ctx, dir, records, now)
+}
+
+// RecordRevokedSerials records in a directory that the certificates with these serial numbers are revoked, although
+// their keys are not. It is idempotent.
+func RecordRevokedSerials(ctx context.Context, dir string, serials []string, now time.Time) error {
+	var records []revokedRecord
+	for _, serial := range serials {
+		records = append(records, revokedRecord{Serial: serial})
+	}
+	return appendRevoked(ctx, dir, records, now)
+}
+
+// appendRevoked adds the records that revoked.jsonl lacks.
+func appendRevoked(ctx context.Context, dir string, records []revokedRecord, now time.Time) error {
 	r := newRun(ctx, directory{path: dir}, Plan{}, now)
 	_, err := r.work(func() error {
 		var lines []byte
-		for _, key := range keys {
-			if r.revoked[key] {
+		for _, record := range records {
+			if r.revoked[record.name()] {
 				continue
 			}
-			r.revoked[key] = true
-			line, err := json.Marshal(revokedRecord{Key: key, Time: r.now})
+			r.revoked[record.name()] = true
+			record.Time = r.now
+			line, err := json.Marshal(record)
 			if err != nil {
 				return err
 			}
@@ -115,7 +139,7 @@ func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time
 	return err
 }
 
-// revokedKeys returns the keys in the directory's revoked.jsonl.
+// revokedKeys returns the keys and serial numbers in the directory's revoked.jsonl.
 func (d directory) revokedKeys() (map[string]bool, error) {
 	records, err := readLog[revokedRecord](d.join(revokedFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -123,7 +147,7 @@ func (d directory) revokedKeys() (map[string]bool, error) {
 	}
 	keys := map[string]bool{}
 	for _, r := range records {
-		keys[r.Key] = true
+		keys[r.name()] = true
 	}
 	return keys, nil
 }

@@ -78,13 +78,13 @@ func (m *Marks) ApplyTo(s *Source) {
 	}
 }
 
-// closeAccess restores the default that closes clients without grants out. A restore never opens a cluster that is closed.
-func (r *Restoration) closeAccess(ctx context.Context, cl *client.Client) error {
-	if !r.Defaults.NoAccess {
+// restoreAccessDefault sets what clients without grants reach.
+func (r *Restoration) restoreAccessDefault(ctx context.Context, cl *client.Client) error {
+	if !r.Defaults.NoAccess && !r.OpensAccess {
 		return nil
 	}
-	if _, err := cl.SetDefaults(ctx, api.DefaultsChange{NoAccess: new(true)}); err != nil {
-		return fmt.Errorf("close clients without grants out: %w", err)
+	if _, err := cl.SetDefaults(ctx, api.DefaultsChange{NoAccess: &r.Defaults.NoAccess}); err != nil {
+		return fmt.Errorf("set the access of clients without grants: %w", err)
 	}
 	return nil
 }

@@ -60,6 +60,9 @@ type Restoration struct {
 	Access   []api.Access
 	Reached  []api.Reached // of dropped tables
 	Defaults api.Defaults
+	// OpensAccess lets clients without grants reach every table, as they did in the saved cluster. Without it, a
+	// restore never opens a cluster that is closed.
+	OpensAccess bool
 
 	// ID names the restored data in up to 256 bytes, as the checksum of a backup does. The
 	// tables remember it. While one of them is still closed, a restore with the same ID
@@ -97,7 +100,7 @@ func Restore(ctx context.Context, cl *client.Client, c Restoration, progress Pro
 		err = granted.restore(ctx, cl, others)
 	}
 	if err == nil {
-		err = c.closeAccess(ctx, cl)
+		err = c.restoreAccessDefault(ctx, cl)
 	}
 	if err != nil {
 		return nil, granted, err

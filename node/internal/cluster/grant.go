@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -108,6 +109,9 @@ func (ls *Lease) grant(ctx context.Context, l wire.Lease) (wire.Renewal, error) 
 		if err := ls.prove(ctx, l); err != nil {
 			return wire.Renewal{}, err
 		}
+		if err := ls.closeNewCluster(ctx); err != nil {
+			return wire.Renewal{}, err
+		}
 		a, err := ls.metadata.proposeAsLeader(ctx, &wire.MetaCommand{Kind: wire.MetaGrantLease, ID: newID(), Lease: l})
 		if err == nil {
 			err = a.Err()
@@ -118,6 +122,25 @@ func (ls *Lease) grant(ctx context.Context, l wire.Lease) (wire.Renewal, error) 
 	}
 	ls.renewals.renew(inc, time.Now())
 	return wire.Renewal{Term: ls.metadata.state.Load().Term, Index: ls.metadata.gauge.Commit.Load()}, nil
+}
+
+// closeNewCluster sets `access default none` before the first lease of a cluster, and so before any node serves. It is
+// an ordinary command and no part of the genesis, which every release must derive alike from the formation. A recovered
+// cluster gets the default of its predecessor instead.
+func (ls *Lease) closeNewCluster(ctx context.Context) error {
+	view := ls.View()
+	hasServed := slices.ContainsFunc(view.Members, func(m wire.Member) bool { return !m.Last.IsZero() })
+	isRecovered := !ls.o.Predecessor.IsZero()
+	if hasServed || isRecovered || view.Defaults.NoAccess || view.Level < wire.Level4 {
+		return nil
+	}
+
+	closing := &wire.MetaCommand{Kind: wire.MetaSetDefaults, ID: newID(), Defaults: api.DefaultsChange{NoAccess: new(true)}}
+	answer, err := ls.metadata.proposeAsLeader(ctx, closing)
+	if err != nil {
+		return err
+	}
+	return answer.Err()
 }
 
 // prove verifies that a lease's incarnation answers at its address. The leader dials the address, or

@@ -21,6 +21,9 @@ type Snapshot struct {
 	// revoked key or reuse a fencing token.
 	Settings
 
+	Cluster   string // its name
+	ClusterID api.ClusterID
+
 	Run    string
 	Time   time.Time // zero if the target is a version
 	Point  Point     // selects the same rows again later; zero if the target is a version
@@ -77,6 +80,8 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	f := newFold(target, r.manifest.Scans)
 	f.rows = &sorter{limit: sortBytes, settled: f.settled}
 	s := &Snapshot{Run: r.name, Closed: r.closed(), Time: target.Time, sorters: []*sorter{f.rows}}
+	s.Cluster = r.manifest.Cluster
+	s.ClusterID = r.manifest.ClusterID
 	if target.isEnd() {
 		s.Time = r.to()
 	}

@@ -78,6 +78,44 @@ func LearnRevoked(ctx context.Context, cl Cluster, dir string) error {
 	return pki.RecordRevoked(ctx, dir, keys, time.Now())
 }
 
+// RecordRevocations copies the revocations that a cluster enforces into its directory. A restore repeats them from there,
+// because its backup may be older.
+func RecordRevocations(ctx context.Context, cl Cluster, dir string) error {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		return fmt.Errorf("list the revoked certificates: %w", err)
+	}
+
+	var keys, serials []string
+	for _, revocation := range list {
+		switch {
+		case revocation.Deferred: // A node still needs the key, so the directory must go on signing it.
+		case revocation.Key != "":
+			keys = append(keys, revocation.Key)
+		default:
+			serials = append(serials, revocation.Serial)
+		}
+	}
+
+	if err = pki.RecordRevoked(ctx, dir, keys, time.Now()); err != nil {
+		return err
+	}
+	return pki.RecordRevokedSerials(ctx, dir, serials, time.Now())
+}
+
+// IssuedClients returns the identities of the clients that have a certificate in a directory; none for "".
+func IssuedClients(dir string) ([]string, error) {
+	leaves, err := Leaves(dir)
+
+	var identities []string
+	for _, leaf := range leaves {
+		if leaf.Kind == "client" && leaf.State != pki.StateRevoked {
+			identities = append(identities, leaf.Identity)
+		}
+	}
+	return identities, err
+}
+
 // Check returns an error unless a directory has the authority of a cluster. It also gives the directory the
 // cluster's revocations, so that it may sign.
 func Check(ctx context.Context, cl Cluster, dir string) error {

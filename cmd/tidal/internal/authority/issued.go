@@ -63,7 +63,7 @@ func (h Holder) String() string { return h.Kind + " " + h.Name }
 // Holder returns the node or client to which the certificate was issued.
 func (c *Issued) Holder() Holder { return HolderOf(c.Identity) }
 
-// logLine is a line of serials.jsonl or revoked.jsonl. The latter has only a key.
+// logLine is a line of serials.jsonl or revoked.jsonl. The latter has only a key or a serial number.
 type logLine struct {
 	Issued
 
@@ -88,6 +88,23 @@ func readLog(path string) ([]logLine, error) {
 	return lines, nil
 }
 
+// RecordedRevocations returns the revocations that a directory has recorded; none for "".
+func RecordedRevocations(dir string) ([]api.Revocation, error) {
+	if dir == "" {
+		return nil, nil
+	}
+	lines, err := readLog(filepath.Join(dir, "revoked.jsonl"))
+	if err != nil {
+		return nil, err
+	}
+
+	var recorded []api.Revocation
+	for _, line := range lines {
+		recorded = append(recorded, api.Revocation{Key: line.Key, Serial: line.Serial})
+	}
+	return recorded, nil
+}
+
 // ReadInventory returns the inventory of a directory, without asking its cluster. The inventory of
 // the directory "" is empty.
 func ReadInventory(dir string) (*Inventory, error) {
@@ -103,12 +120,8 @@ func ReadInventory(dir string) (*Inventory, error) {
 	if err != nil {
 		return nil, err
 	}
-	revoked, err := readLog(filepath.Join(dir, "revoked.jsonl"))
-	if err != nil {
+	if inventory.recorded, err = RecordedRevocations(dir); err != nil {
 		return nil, err
-	}
-	for _, line := range revoked {
-		inventory.recorded = append(inventory.recorded, api.Revocation{Key: line.Key})
 	}
 	inventory.addLog(signed)
 	for i := range files {

@@ -33,6 +33,9 @@ const (
 	everyKey = "\x00" // as both ends of a range
 )
 
+// errUnimplemented is wrapped by the error of a call that the server does not have.
+var errUnimplemented = errors.New("the call is not implemented")
+
 // Etcd is a client of an etcd cluster. It is safe for concurrent use.
 type Etcd struct {
 	name           string
@@ -121,6 +124,9 @@ func (e *Etcd) explain(err error) error {
 	cause := errors.New(s.Message())
 	if known, is := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); is && strings.HasPrefix(s.Message(), "etcdserver: ") {
 		cause = known
+	}
+	if s.Code() == codes.Unimplemented {
+		cause = fmt.Errorf("%w: %w", errUnimplemented, cause)
 	}
 	err = fmt.Errorf("etcd at %s: %w", e.name, cause)
 	switch {

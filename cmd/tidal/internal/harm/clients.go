@@ -107,6 +107,26 @@ func grantWarnings(traffic []api.ClientTraffic, present []api.Access, name strin
 	return append(warnings, refusalWarnings(own, refuses)...)
 }
 
+// WarnOfAbsentTables names the granted tables that do not exist. A grant may precede its table, but a misspelt name
+// would leave the client without the table that was meant, and give it a later one of that name.
+func WarnOfAbsentTables(ctx context.Context, notes shell.Notes, cl *client.Client, name string, granted []string) {
+	ctx, cancel := progress.WithTimeout(ctx, patience)
+	defer cancel()
+
+	for _, table := range granted {
+		if table == api.AllTables {
+			continue
+		}
+		_, err := cl.Table(ctx, table)
+		switch {
+		case api.CodeOf(err) == api.CodeTableNotFound:
+			notes.Notef("warning: table %s does not exist yet. If the name is wrong, `tidal access revoke %s --table %[1]s` takes the grant back", table, name)
+		case err != nil:
+			notes.Notef("warning: it is unknown whether table %s exists: %v", table, err)
+		}
+	}
+}
+
 // WarnOfRestore names the clients without grants that the grants of a backup, or its default none, close out.
 func WarnOfRestore(ctx context.Context, notes shell.Notes, cl *client.Client, saved []api.Access, noAccess bool) {
 	list, _ := cl.Access(ctx) // the restore reports a failure

@@ -120,6 +120,8 @@ type Options struct {
 	// Identify returns the principal of a verified client certificate. Its argument is nil in a
 	// plaintext cluster. The error is shown to the client.
 	Identify func(*tls.ConnectionState) (api.Principal, error)
+	// Plaintext means that the server has no TLS, and so refuses what a web page could send.
+	Plaintext bool
 	// CheckNotRevoked returns an *api.Error if a certificate that Identify has accepted has been
 	// revoked since. Its argument is never nil.
 	CheckNotRevoked func(*tls.ConnectionState) error
@@ -287,14 +289,18 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	x.expired = link.expired
 	rt, param, key := s.routes.match(r)
 	x.announceIfLast(link, rt)
-	if s.proxy {
-		if err := screen(r, rt != nil || s.isGateway(r)); err != nil {
+	if s.o.Plaintext {
+		if err := screenWebPages(r); err != nil {
 			x.fail(err)
 			return x
 		}
 	}
 	if rt == nil && s.isGateway(r) {
 		x.gateway(nc) //nolint:contextcheck // it has the context of its request
+		return x
+	}
+	if rt == nil && s.proxy {
+		x.fail(errNotProxied())
 		return x
 	}
 	if rt == nil {

@@ -118,11 +118,50 @@ func (c *Controller) step(ctx context.Context) (idle bool) {
 	}
 	limited, cancel := context.WithTimeout(ctx, proposeLimit)
 	defer cancel()
-	if err := c.o.Cluster.Propose(limited, cmd); err != nil && ctx.Err() == nil && api.CodeOf(err) != api.CodePreconditionFailed {
+	if err := c.propose(limited, in.View, cmd); err != nil && ctx.Err() == nil && api.CodeOf(err) != api.CodePreconditionFailed {
 		c.o.Log.WarnContext(ctx, "balancer command failed", "command", cmd.Kind.String(), "error", err)
 		sleep.For(ctx, maxRoundInterval)
 	}
 	return false
+}
+
+// propose commits a command of the balancer. A node is forgotten only after its key is listed as revoked, so that no
+// crash between the two commands leaves the key valid.
+func (c *Controller) propose(ctx context.Context, view *meta.View, cmd *wire.MetaCommand) error {
+	if cmd.Kind != wire.MetaForgetNodes {
+		return c.o.Cluster.Propose(ctx, cmd)
+	}
+
+	if revoked := revocationsOfRemoved(view, cmd.Nodes); len(revoked) > 0 {
+		merge := wire.KeysCommand{Action: wire.KeysMerge, Past: wire.Past{Revoked: revoked}}
+		if err := c.o.Cluster.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaKeys, Keys: merge}); err != nil {
+			return err
+		}
+	}
+	return c.o.Cluster.Propose(ctx, cmd)
+}
+
+// revocationsOfRemoved returns the revocations of the keys that retired nodes have in files. They are deferred, and take
+// effect when the nodes are forgotten. It spares a key that another member needs, and leaves enrolled keys to the registry.
+func revocationsOfRemoved(view *meta.View, nodes []string) []wire.Revocation {
+	var revoked []wire.Revocation
+	for _, node := range nodes {
+		presented, isKnown := view.PresentedBy(node)
+		isNeeded := slices.ContainsFunc(view.Presented, func(other wire.Presented) bool {
+			return other.Key == presented.Key && !slices.Contains(nodes, other.Node)
+		})
+		if !isKnown || isNeeded || view.EnrolledKey(presented.Key) != nil {
+			continue
+		}
+
+		revoked = append(revoked, wire.Revocation{
+			Serial:          presented.Serial,
+			Key:             presented.Key,
+			Reason:          "key of node " + node + ": removed from the cluster",
+			RevocationState: wire.RevocationState{Deferred: true},
+		})
+	}
+	return revoked
 }
 
 // input updates the timers from the current view, and returns the cluster without sizes.

@@ -30,9 +30,9 @@ func Command(sh shell.App) *cli.Command {
 	}
 	return &cli.Command{
 		Name:  "access",
-		Usage: "confine clients to single tables",
-		Description: "A client without grants has its certificate's role on every table, until `tidal access default none`. From its first\n" +
-			"grant on, it has only the granted roles, on every protocol. CLIENT is the name in its certificate.",
+		Usage: "give clients their tables",
+		Description: "A client has only the roles that it is granted, on every protocol. Without grants it reaches no table, unless it is\n" +
+			"an admin or `tidal access default` shows all. CLIENT is the name in its certificate.",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the grants, and the known clients that have none", UsageText: "tidal access list [CLIENT]",
@@ -41,8 +41,8 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "grant", Usage: "give a client a role on a table",
 				UsageText: "tidal access grant CLIENT=ROLE --table NAME [--etcd]",
-				Description: "The role is reader or writer, and replaces an earlier role on the table. The first grant takes all other tables\n" +
-					"from the client. A grant belongs to the table's name: it may precede the table, and outlives it.\n\n" + unconfirmedHelp,
+				Description: "The role is reader or writer, and replaces an earlier role on the table. It also replaces a grant on '*', or\n" +
+					"the default all. A grant belongs to the table's name: it may precede the table, and outlives it.\n\n" + unconfirmedHelp,
 				Flags: flags(
 					&cli.StringSliceFlag{Name: "table", Usage: "grant the table `NAME` (may be repeated), or '*' for all tables"},
 					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to this table"}),
@@ -66,8 +66,8 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "default", Usage: "show or set what a client without grants reaches",
 				UsageText: "tidal access default [none|all] [--yes]",
-				Description: "With none, a new client reaches no table until its first grant. Admins are exempt. The clients that the cluster\n" +
-					"knows of keep every table, by a grant on '*'.\n\n" + unconfirmedHelp,
+				Description: "A new cluster has none: a client reaches no table until its first grant. Admins are exempt. After a change from\n" +
+					"all to none, the clients that the cluster knows of keep every table, by a grant on '*'.\n\n" + unconfirmedHelp,
 				Flags:  flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of all, or of none while a node is silent"}),
 				Action: a.accessDefault,
 			},
@@ -115,7 +115,11 @@ func (a *app) accessGrant(c *cli.Context) error {
 		if role == api.RoleWriter.String() && slices.ContainsFunc(known, reads) {
 			a.Notef("warning: client %s has a certificate as reader, which this grant lets write", name)
 		}
-		return cl.Grant(c.Context, name, g)
+		result, failed := cl.Grant(c.Context, name, g)
+		if failed == nil {
+			harm.WarnOfAbsentTables(c.Context, a, cl, name, g.Tables)
+		}
+		return result, failed
 	})
 }
 
@@ -206,6 +210,7 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 	// These two only add to the notes, and the change is made.
 	list, _ := cl.Access(c.Context)
 	known, _, _ := knownClients(c.Context, cl)
+	known = a.withIssued(c, known)
 	if result.Access != nil && len(known) > 0 && !isKnown(known, name) {
 		defer a.noteUnknown(name, known, &list)
 	}
@@ -228,7 +233,7 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 
 // noteUnknown warns of a name that may be a typing error, which leaves the client that was meant as it is.
 func (a *app) noteUnknown(name string, known []knownClient, list *api.AccessList) {
-	a.Notef("warning: client %s is unknown: it is not enrolled, and has not connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
+	a.Notef("warning: client %s is unknown: it is not enrolled, was not issued here, and has not connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
 	open := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
 	if len(open) > 0 && !list.NoAccess {
 		a.Notef("these clients have no grants, and reach every table: %s", shell.FirstFew(namesOf(open)))

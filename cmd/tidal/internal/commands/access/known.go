@@ -6,6 +6,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
@@ -53,6 +56,23 @@ func knownClients(ctx context.Context, cl *client.Client) (known []knownClient, 
 		known = append(known, knownClient{name, slices.Max(roles[name]).String(), slices.Min(roles[name])})
 	}
 	return known, silent, nil
+}
+
+// withIssued adds the clients that have a certificate in the authority's directory, so that a grant to one that has not
+// connected yet is not taken for a typing error.
+func (a *app) withIssued(c *cli.Context, known []knownClient) []knownClient {
+	// Without a readable directory there is at most one warning too many.
+	target, _ := a.Target(c)
+	identities, _ := authority.IssuedClients(authority.DirectoryOf(target))
+
+	known = slices.Clone(known)
+	for _, identity := range identities {
+		if id, err := pki.ParseIdentity(identity); err == nil && !isKnown(known, id.Name) {
+			role, _ := api.ParseRole(id.Role)
+			known = append(known, knownClient{Client: id.Name, Role: id.Role, lowest: role})
+		}
+	}
+	return known
 }
 
 // withoutGrants returns the known clients that are not in a list.

@@ -50,7 +50,7 @@ func (a *app) accessList(c *cli.Context) error {
 		return a.WriteJSON(all)
 	}
 	if len(all.Clients)+len(all.WithoutGrants) > 0 {
-		err = a.writeListing(c, o.Client, &all, known)
+		err = a.writeListing(c, o.Client, &all, a.withIssued(c, known))
 	}
 	switch {
 	case name == "":

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/urfave/cli/v2"
+
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -17,13 +19,17 @@ import (
 	"tidal/pki"
 )
 
-// registryRestore restores the revocations and the enrolled keys of a backup.
+// registryRestore restores the revocations and the enrolled keys of a backup, and the revocations that came after it.
 type registryRestore struct {
 	cl     *client.Client
 	target shell.Target
 
 	past    *backup.Certificates // nil: there is nothing to restore
 	skipped error                // why the cluster has no use for past
+
+	dir      string           // of the authority; "" if this machine has none
+	recorded []api.Revocation // by dir
+	repeated int              // the number of those that the cluster and the backup lacked
 }
 
 // choose selects the registry of a backup.
@@ -34,13 +40,63 @@ func (r *registryRestore) choose(h *backup.Header) {
 	}
 }
 
-func (r *registryRestore) restore(ctx context.Context) error {
-	if r.past == nil {
+// readRecorded reads the revocations in the authority's directory, which may be newer than any backup.
+func (r *registryRestore) readRecorded(c *cli.Context) error {
+	r.dir = cmp.Or(c.String("dir"), authority.DirectoryOf(r.target))
+	if c.IsSet("dir") && !authority.IsIn(r.dir) {
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("nothing was written: %q has no authority", r.dir)),
+			"name the directory from tidal certs gen, which contains the authority")
+	}
+
+	var err error
+	r.recorded, err = authority.RecordedRevocations(r.dir)
+	return err
+}
+
+// repeatRecorded revokes what the directory has recorded, and neither the cluster nor the backup lists.
+func (r *registryRestore) repeatRecorded(ctx context.Context) error {
+	if len(r.recorded) == 0 {
 		return nil
 	}
+	listed, err := r.cl.Revoked(ctx)
+	if err != nil {
+		return err
+	}
+	if r.past != nil {
+		listed = append(listed, r.past.Revoked...)
+	}
+
+	isListed := map[string]bool{}
+	for _, revocation := range listed {
+		isListed[cmp.Or(revocation.Key, revocation.Serial)] = true
+	}
+	var later backup.Certificates
+	for _, revocation := range r.recorded {
+		if !isListed[cmp.Or(revocation.Key, revocation.Serial)] {
+			revocation.Reason = "recorded by the authority's directory before a restore"
+			later.Revoked = append(later.Revoked, revocation)
+		}
+	}
+
+	r.repeated = len(later.Revoked)
+	if r.repeated == 0 {
+		return nil
+	}
+	return later.Restore(ctx, r.cl)
+}
+
+func (r *registryRestore) restore(ctx context.Context) error {
 	if err := r.spareOwnKey(); err != nil {
 		return err
 	}
+	// These come first, so that the backup cannot enrol a key that was revoked since.
+	if err := r.repeatRecorded(ctx); err != nil {
+		return fmt.Errorf("no row was written: repeat the revocations that %s has recorded: %w", r.dir, err)
+	}
+	if r.past == nil {
+		return nil
+	}
+
 	switch err := r.past.Restore(ctx, r.cl); {
 	case errors.Is(err, backup.ErrOtherAuthority):
 		r.skipped = err
@@ -50,7 +106,7 @@ func (r *registryRestore) restore(ctx context.Context) error {
 	return nil
 }
 
-// spareOwnKey refuses a backup that would lock this command out.
+// spareOwnKey refuses a restore that would lock this command out.
 func (r *registryRestore) spareOwnKey() error {
 	own, err := pki.ReadCert(r.target.Cert)
 	if err != nil {
@@ -58,15 +114,27 @@ func (r *registryRestore) spareOwnKey() error {
 	}
 	serial := pki.Serial(own)
 	key := certrules.KeyOf(own)
-	if !slices.ContainsFunc(r.past.Revoked, func(v api.Revocation) bool { return v.Covers(serial, key) }) {
+	coversOwn := func(v api.Revocation) bool { return v.Covers(serial, key) }
+
+	var revoker string
+	switch {
+	case r.past != nil && slices.ContainsFunc(r.past.Revoked, coversOwn):
+		revoker = "the backup"
+	case slices.ContainsFunc(r.recorded, coversOwn):
+		revoker = "the directory " + r.dir
+	default:
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: the backup revokes %s, the certificate of this command", r.target.Cert)),
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: %s revokes %s, the certificate of this command", revoker, r.target.Cert)),
 		"give it a new key with `tidal certs renew CLIENT --rekey --dir DIR`, or restore as another admin")
 }
 
 // report says what was restored, and what the operator must still do.
 func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
+	if r.repeated > 0 {
+		notes.Notef("repeated %s that %s has recorded", plural.Count(r.repeated, "revocation"), r.dir)
+	}
+
 	switch {
 	case r.past == nil:
 		return
@@ -85,7 +153,7 @@ func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
 		notes.Notef("warning: the backup's keys are left out: it is so old that the cluster may have revoked one and pruned that entry; a missing client needs a new token")
 	}
 	deferred := slices.ContainsFunc(revoked, func(v api.Revocation) bool { return v.Deferred })
-	dir := cmp.Or(authority.DirectoryOf(r.target), "DIR")
+	dir := cmp.Or(r.dir, "DIR")
 	switch {
 	case registry.Trust != nil && deferred:
 		notes.Notef("the backup revokes keys that nodes run with: these nodes replace them by themselves")

@@ -38,9 +38,6 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 		if err := checkAdmin(ctx, registry.cl); err != nil {
 			return err
 		}
-		if registry.past == nil {
-			return errRehearsed
-		}
 		return cmp.Or(registry.spareOwnKey(), errRehearsed)
 	})
 	if !errors.Is(err, errRehearsed) {

@@ -10,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/moment"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -30,7 +29,9 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"interruption, the same command continues, and leaves the complete tables to their clients. If the backup lacks a\n" +
 			"table, the others are restored and the exit code is 10.\n\n" +
 			"All rows get new versions. Those of a history table keep their revisions, and the table opens at one that\n" +
-			"it never had. Unless --table or --as is given, clients without grants get those of the backup.\n\n" +
+			"it never had. Unless --table or --as is given, clients without grants get those of the backup, and an empty\n" +
+			"cluster of the same name gets its `access default`. Every restore first repeats the revocations that the authority's\n" +
+			"directory has recorded.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
 			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + shell.MomentsText,
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
@@ -41,6 +42,7 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			&cli.IntFlag{Name: "replicas", Usage: "create the tables with `N` replicas", DefaultText: "as in the backup"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "read and check everything, list the tables, and write nothing"},
 			&cli.BoolFlag{Name: "continue", Usage: "keep the tables that this restore has completed before, even if it had finished and clients have changed them"},
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, which has recorded the revocations", DefaultText: "that of the context's bundle"},
 			&cli.BoolFlag{Name: "no-grants", Usage: "leave the grants of the backup out"}),
 		Action: a.backupRestore,
 	}
@@ -103,7 +105,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 
 // savedCluster is the content of a chain of backups, or of an archive at a moment.
 type savedCluster struct {
-	backup.Header // only its certificates and marks
+	backup.Header // only the cluster's name and id, its certificates and its marks
 
 	sources []backup.Source
 	asOf    []time.Time      // up to which each source has the writes
@@ -177,11 +179,15 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 		all.Defaults = saved.Marks.Defaults
 		all.Defaults.NoAccess = all.Defaults.NoAccess && !c.Bool("no-grants")
 	}
-	if all.Defaults.NoAccess {
-		a.Notef("as in the backup, a client without grants will reach no table")
+	if err := registry.readRecorded(c); err != nil {
+		return err
 	}
-	if len(all.Access) > 0 || all.Defaults.NoAccess {
-		harm.WarnOfRestore(c.Context, a, registry.cl, all.Access, all.Defaults.NoAccess)
+	isOtherCluster := saved.ClusterID != saved.target.clusterID
+	if registry.dir == "" && registry.target.CA != "" && isOtherCluster {
+		a.Notef("warning: a certificate that was revoked after the backup is valid here, unless --dir names the authority's directory")
+	}
+	if !c.IsSet("table") && !c.IsSet("as") && !c.Bool("no-grants") {
+		a.planAccess(c.Context, saved, &all, &registry)
 	}
 	if c.Bool("dry-run") {
 		return a.rehearse(c, saved, all, registry)

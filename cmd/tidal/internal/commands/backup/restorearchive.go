@@ -77,7 +77,7 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 		return nil, err
 	}
 	saved := &savedCluster{
-		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close, result: resultOf(s),
+		Header: backup.Header{Cluster: s.Cluster, ClusterID: s.ClusterID, Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close, result: resultOf(s),
 		rows: map[string]int64{}, out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale()},
 	}
 	for _, t := range s.Tables {

@@ -18,6 +18,11 @@ import (
 
 // restoreTarget is the cluster's record of earlier restores.
 type restoreTarget struct {
+	cluster   string // its name
+	clusterID api.ClusterID
+	isEmpty   bool // it has no table
+	isClosed  bool // a client without grants reaches no table
+
 	marks map[string]api.RestoreMark // of the tables that this command may write
 }
 
@@ -27,6 +32,15 @@ func readRestoreTarget(c *cli.Context, cl *client.Client, selected selection) (r
 	if err != nil {
 		return target, fmt.Errorf("list the tables: %w", err)
 	}
+	defaults, err := cl.Defaults(c.Context)
+	if err != nil {
+		return target, fmt.Errorf("ask for the defaults: %w", err)
+	}
+	target.cluster = status.Cluster
+	target.clusterID = status.ClusterID
+	target.isEmpty = len(status.Tables) == 0
+	target.isClosed = defaults.NoAccess
+
 	if c.IsSet("as") {
 		selected = selection{only: []string{c.String("as")}}
 	}

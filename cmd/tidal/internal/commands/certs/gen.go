@@ -135,10 +135,13 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	}
 
 	s, err := a.reportWritten(c, report)
-	if err != nil || shell.Format(c) == shell.FormatJSON {
+	if err != nil {
 		return err
 	}
-	a.noteNextSteps(c, opts, s, plan, report)
+	if shell.Format(c) != shell.FormatJSON {
+		a.noteNextSteps(c, opts, s, plan, report)
+	}
+	a.noteAccessOfIssued(c, report.Dir, plan.Clients)
 	return nil
 }
 

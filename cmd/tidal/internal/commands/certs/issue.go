@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -54,9 +55,11 @@ func (a *app) issueCommand() *cli.Command {
 			{
 				Name:      "client",
 				Usage:     "issue client certificates, each for a name with the role reader, writer or admin",
-				UsageText: "tidal certs issue client NAME=ROLE … [--dir DIR]",
-				Flags:     append(flags(), noCommonName),
-				Action:    a.inAuthority(func(c *cli.Context, dir string) error { return a.issueClient(c, opts, dir) }),
+				UsageText: "tidal certs issue client NAME=ROLE … [--table NAME] [--etcd] [--dir DIR]",
+				Description: "In a new cluster, a reader or a writer reaches only the tables that it is granted. --table grants them, and needs\n" +
+					"a context of the running cluster. A certificate that is issued earlier gets its tables from `tidal access grant`.",
+				Flags:  slices.Concat(flags(), grantFlags(), []cli.Flag{noCommonName}),
+				Action: a.inAuthority(func(c *cli.Context, dir string) error { return a.issueClient(c, opts, dir) }),
 			},
 		},
 	}
@@ -94,6 +97,10 @@ func (a *app) issue(c *cli.Context, opts *issueOptions, dir string, plan pki.Pla
 	}
 	plan.Life = life
 	plan.Overwrite = opts.overwrite
+	return a.signAndGrant(c, dir, plan, func() error { return a.writeIssued(c, dir, plan) })
+}
+
+func (a *app) writeIssued(c *cli.Context, dir string, plan pki.Plan) error {
 	r, err := pki.Issue(c.Context, dir, plan, time.Now())
 	if err != nil {
 		return err

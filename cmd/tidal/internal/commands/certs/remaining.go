@@ -335,18 +335,3 @@ func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note
 func (s *standing) noteRisky() {
 	s.noteFormer(slices.DeleteFunc(s.Former(), func(former authority.Former) bool { return former.Risk == "" }))
 }
-
-// NoteKeysOfRemovedNodes tells the user which certificates of removed nodes are still valid, and
-// how to revoke them.
-func NoteKeysOfRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes []string) {
-	a := &app{sh}
-	a.noteStanding(c, target, authority.DirectoryOf(target), func(s *standing) {
-		for _, node := range nodes {
-			s.noteStillAccepted(authority.NodeHolder(node))
-		}
-		if s.Serves(s.Current(authority.NodeHolder(pki.Shared)).Serial) {
-			a.Notef("note: a removed host that has the shared key can still act as any node; `tidal certs renew node/%s --rekey --dir %s` begins to replace it",
-				pki.Shared, shell.Quote(s.Dir))
-		}
-	})
-}

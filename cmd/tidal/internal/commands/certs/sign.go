@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,10 +15,10 @@ func (a *app) signCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "sign",
 		Usage:     "sign a request from tidal certs csr",
-		UsageText: "tidal certs sign FILE.csr [--dir DIR] (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
+		UsageText: "tidal certs sign FILE.csr [--dir DIR] (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE [--table NAME] [--etcd])",
 		Description: "The identity comes from --node or --client, not from the request. The requested names are checked, and\n" +
 			"limited to those of --node if it lists any. All other contents of the request are ignored.",
-		Flags: append(requestFlags(opts),
+		Flags: append(slices.Concat(requestFlags(opts), grantFlags()),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate", Destination: &opts.overwrite},
 			lifeFlag("397d"), shell.OutputFlag(),
 		),
@@ -37,7 +38,11 @@ func (a *app) sign(c *cli.Context, opts *requestOptions, dir string) error {
 	if plan.Life, err = lifeOf(c); err != nil {
 		return err
 	}
-	r, err := pki.SignRequest(c.Context, dir, args[0], plan, time.Now())
+	return a.signAndGrant(c, dir, plan, func() error { return a.writeSigned(c, dir, args[0], plan) })
+}
+
+func (a *app) writeSigned(c *cli.Context, dir, requestFile string, plan pki.Plan) error {
+	r, err := pki.SignRequest(c.Context, dir, requestFile, plan, time.Now())
 	if err != nil {
 		return err
 	}

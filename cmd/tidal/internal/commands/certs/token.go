@@ -14,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -24,9 +23,7 @@ import (
 
 // tokenOptions holds the flags of `certs token node` and `certs token client`.
 type tokenOptions struct {
-	via    cli.StringSlice
-	tables cli.StringSlice
-	etcd   bool
+	via cli.StringSlice
 }
 
 func (a *app) tokenCommand() *cli.Command {
@@ -62,18 +59,8 @@ func (a *app) tokenCommand() *cli.Command {
 				UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--cert-ttl 30d]",
 				Description: "The role is reader or writer: only the operator's authority signs admins. Each instance of an application takes a\n" +
 					"token of its own. Give a long --cert-ttl to a program that reads its certificate only when it starts. --table grants\n" +
-					"the role on a table, as `tidal access grant` does, so the client never reaches another.",
-				Flags: flags(lifeFlag("the cluster's"),
-					&cli.StringSliceFlag{
-						Name:        "table",
-						Usage:       "confine the client to the table `NAME` (may be repeated)",
-						Destination: &opts.tables,
-					},
-					&cli.BoolFlag{
-						Name:        "etcd",
-						Usage:       "send the client's etcd calls to that table",
-						Destination: &opts.etcd,
-					}),
+					"the role on a table, as `tidal access grant` does. In a new cluster, a client reaches no other table.",
+				Flags:  flags(append(grantFlags(), lifeFlag("the cluster's"))...),
 				Action: a.token(opts, "NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
 			},
 		},
@@ -96,7 +83,7 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 		if shell.Duration(c, flagTTL) < time.Second {
 			return shell.BadDuration(c, flagTTL, "1s or more")
 		}
-		grant, err := grantOf(opts)
+		grant, err := grantOf(c)
 		if err != nil {
 			return err
 		}
@@ -121,8 +108,8 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 			return err
 		}
 		// Confine the client before the token is printed, so that nobody can use it with wider rights.
-		if err = a.confine(c.Context, cl, t.Identity, grant); err != nil {
-			return err
+		if err = a.grantToHolder(c.Context, cl, t.Identity, grant); err != nil {
+			return fmt.Errorf("no token is given out: %w", err)
 		}
 		if retired != "" {
 			a.Notef("%s", reinstateAdvice(retired))
@@ -157,76 +144,27 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 	return err
 }
 
-// grantOf returns the grant that --table asks for. Without that flag, the grant has no tables. The
-// grant's role is only a placeholder, which app.confine replaces with the client's role.
-func grantOf(opts *tokenOptions) (api.AccessGrant, error) {
-	g := api.AccessGrant{Tables: opts.tables.Value(), Role: api.RoleReader.String(), Etcd: opts.etcd}
-	switch {
-	case len(g.Tables) > 0:
-		return g, shell.WithCode(shell.ExitUsage, g.Check())
-	case g.Etcd:
-		return g, shell.Usagef("certs token client: --etcd needs --table")
-	}
-	return g, nil
-}
-
-// confine restricts the client with the given identity to the tables in g. If g has no tables, it
-// changes nothing, but warns if the client will have no access to any table.
-func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g api.AccessGrant) error {
+// grantToHolder gives the client of a token its tables, or says how it gets some. It does nothing for a node.
+func (a *app) grantToHolder(ctx context.Context, cl *client.Client, identity string, grant api.AccessGrant) error {
 	id, err := pki.ParseIdentity(identity)
 	if err != nil || id.Node != "" {
 		return err
 	}
+	holder := pki.Client{Name: id.Name, Role: id.Role}
 
 	list, err := cl.Access(ctx)
 	if err != nil {
 		return fmt.Errorf("read the access list: %w", err)
 	}
-	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
-	writes := func(t api.TableGrant) bool { return t.Role == api.RoleWriter.String() }
-	if existing >= 0 && id.Role == api.RoleReader.String() && slices.ContainsFunc(list.Clients[existing].Grants, writes) {
-		a.Notef("warning: client %s has a grant as writer, which holds for this reader too: see `tidal access list %[1]s`", id.Name)
-	}
-
-	if len(g.Tables) == 0 {
-		if list.NoAccess && existing < 0 {
-			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s=%s --table NAME`", id.Name, id.Role)
-		}
+	if len(grant.Tables) == 0 {
+		a.noteAccess(&list, holder)
 		return nil
 	}
 
-	g.Role = id.Role
-	if existing >= 0 {
-		if err = keepsRights(&list.Clients[existing], g); err != nil {
-			return err
-		}
+	if err = checkKeepsRights(&list, holder, grant); err != nil {
+		return err
 	}
-	harm.WarnOfGrant(ctx, a.App, cl, id.Name, g)
-	result, err := cl.Grant(ctx, id.Name, g)
-	if err != nil {
-		return fmt.Errorf("no token is given out: confine client %s: %w", id.Name, err)
-	}
-
-	var tables []string
-	for _, granted := range result.Access.Grants {
-		tables = append(tables, granted.Table)
-	}
-	a.Notef("client %s reaches only these tables, with all of its certificates: %s", id.Name, shell.FirstFew(tables))
-	if len(result.Unconfirmed) > 0 {
-		a.Notef("warning: these nodes enforce that once they have caught up: %s", shell.FirstFew(result.Unconfirmed))
-	}
-	return nil
-}
-
-// keepsRights returns an error if the grant g would reduce the client's existing rights. A grant
-// applies to all of a client's certificates, not only to the one that the new token will enrol.
-func keepsRights(has *api.Access, g api.AccessGrant) error {
-	role, _ := api.ParseRole(g.Role)
-	if !has.HasAllTables() && !slices.ContainsFunc(g.Tables, func(table string) bool { return has.RoleOn(table) > role }) {
-		return nil
-	}
-	err := fmt.Errorf("no token is given out: --table would take rights from client %s, for all of its certificates", has.Client)
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose another name, or leave out --table; `tidal access grant` changes the rights of an existing client")
+	return a.grantTables(ctx, cl, &list, holder, grant)
 }
 
 func reinstateAdvice(node string) string {

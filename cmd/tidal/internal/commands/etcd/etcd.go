@@ -34,14 +34,16 @@ func Command(sh shell.App) *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name:      "import",
 			Usage:     "copy a running etcd into a table, with its revisions and leases",
-			UsageText: "tidal etcd import --from URL --table NAME [--stop-writers COMMAND | --yes | --dry-run]",
+			UsageText: "tidal etcd import --from URL --table NAME [--drop-roles] [--stop-writers COMMAND | --yes | --dry-run]",
 			Description: "Checks etcd's keys against the limits, copies them, and follows etcd's changes. Stop etcd's writers then,\n" +
 				"and type " + switchWord + ". The command copies the rest, compares all rows, and opens the table at etcd's revision plus 1.\n" +
-				"Until then the table is closed to clients. etcd is only read. A repeated command continues the copy.",
+				"Until then the table is closed to clients. etcd is only read. A repeated command continues the copy.\n\n" +
+				"Users and roles are not copied. If etcd has roles, the command lists them and exits with 7, unless --drop-roles is given.",
 			Flags: moveFlags(
 				&cli.StringFlag{Name: "from", Usage: "`URL` of etcd, or several with commas"},
 				&cli.StringFlag{Name: "history", Usage: "keep the table's revisions for `RETENTION`: above 10m, or manual", DefaultText: "1h, or the table's setting"},
-				&cli.BoolFlag{Name: "dry-run", Usage: "only check etcd's keys and leases against the limits"},
+				&cli.BoolFlag{Name: "drop-roles", Usage: "accept that etcd's roles are lost, so that each client of the table reaches every key"},
+				&cli.BoolFlag{Name: "dry-run", Usage: "only check etcd's roles, and its keys and leases against the limits"},
 			),
 			Action: a.runImport,
 		}, {
@@ -76,6 +78,9 @@ func (a *app) runImport(c *cli.Context) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
 	return a.move(c, "from", func(m *etcdmove.Move, _ *client.Client) (etcdmove.Summary, error) {
+		if err := m.CheckRoles(c.Context, c.Bool("drop-roles")); err != nil {
+			return etcdmove.Summary{}, err
+		}
 		if c.Bool("dry-run") {
 			return m.Survey(c.Context)
 		}

@@ -30,12 +30,12 @@ func (a *app) nodeRemoveCommand() *cli.Command {
 		Usage:     "move all replicas off nodes and take the nodes out of the cluster",
 		UsageText: "tidal node remove NODE... [--dead | --cancel] [--yes] [--no-wait] [--timeout 1h]",
 		Description: "A removal that cannot finish is refused before anything moves. Each replica is copied before the old one is dropped.\n" +
-			"At the end the node marks its data directory as removed and exits with code 0. The removal continues if this command\n" +
-			"is interrupted; run it again to follow the progress.",
+			"At the end the node marks its data directory as removed and exits with code 0, and the cluster revokes its key unless\n" +
+			"other nodes share it. The removal continues if this command is interrupted; run it again to follow the progress.",
 		Flags: append(shell.ConnectFlags(), shell.CopyTimeoutFlag(),
 			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
-			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
 			shell.WaitFlag(true, "the nodes have left"), shell.NoWaitFlag()),
 		Action: a.nodeRemove,
 	}
@@ -65,7 +65,9 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		harm.WarnOfRemoval(a, s.Members, r.Nodes)
 		harm.WarnOfLinks(c.Context, a, cl, r.Nodes...)
 	}
-	if !r.Cancel && shell.IsTerminal(a.Stdin) { // The manual promises scripts that they need no --yes.
+	// A command that only follows a removal, or names no member, destroys nothing.
+	beginsRemoval := slices.ContainsFunc(s.Members, func(m api.Member) bool { return slices.Contains(r.Nodes, m.Node) && !m.Leaving })
+	if !r.Cancel && beginsRemoval {
 		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)
 		if err = a.Confirm(c, what, strings.Join(r.Nodes, " ")); err != nil {
 			return err
@@ -81,6 +83,7 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		return nil
 	case !shell.Waits(c):
 		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
+		certs.NoteUnfinishedRemoval(c, a.App)
 		a.Notef("%s", disableFirst)
 		return nil
 	}
@@ -109,7 +112,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 	awaitForgotten(c.Context, cl, members, nodes)
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
 	authority.WarnOfFewIssuers(c.Context, a, cl)
-	certs.NoteKeysOfRemovedNodes(c, a.App, t, nodes)
+	certs.RecordRemovedNodes(c, a.App, t, nodes)
 	a.Notef("%s", disableFirst)
 	return nil
 }

@@ -14,9 +14,6 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 )
 
-// socketMode lets the proxy's user and group connect.
-const socketMode = 0o660
-
 // address is a place that only the programs of this machine can reach.
 type address struct{ network, name string }
 
@@ -31,7 +28,7 @@ func parseAddress(text string) (address, error) {
 	at, err := netip.ParseAddrPort(name)
 	if err != nil || !at.Addr().Unmap().IsLoopback() {
 		return address{}, shell.WithHint(shell.Usagef("proxy: --listen %q is neither a loopback address with a port nor a Unix socket", text),
-			"the proxy checks no client, so run one beside each application, at 127.0.0.1:2379 or unix:/run/tidal/proxy.sock")
+			"the proxy serves only this machine, so run one beside each application, at 127.0.0.1:2379 or unix:/run/tidal/proxy.sock")
 	}
 	return address{"tcp", name}, nil
 }
@@ -39,7 +36,8 @@ func parseAddress(text string) (address, error) {
 // isAbstract reports whether a socket would have no file, and so no permissions.
 func isAbstract(path string) bool { return strings.HasPrefix(strings.TrimPrefix(path, "//"), "@") }
 
-func (a address) listen(ctx context.Context) (net.Listener, error) {
+// listen opens the address. socketMode is the mode of a Unix socket.
+func (a address) listen(ctx context.Context, socketMode fs.FileMode) (net.Listener, error) {
 	if a.network == "unix" {
 		removeDeadSocket(ctx, a.name)
 	}

@@ -20,12 +20,15 @@ func Command(base shell.App) *cli.Command {
 	return &cli.Command{
 		Name:      "proxy",
 		Usage:     "serve etcd's API and the rows on this machine, without TLS and without interruptions",
-		UsageText: "tidal proxy [--listen ADDRESS] --dir DIR [--endpoint URL]",
+		UsageText: "tidal proxy [--listen ADDRESS] --dir DIR [--endpoint URL] [--allow-user USER]",
 		Description: "Run it beside an application whose library knows one endpoint, never resumes a watch, or has no TLS. It follows the\n" +
-			"members, keeps watches and leases through any restart or crash, and applies each write once. Whoever can connect has the\n" +
-			"rights of the certificate in DIR. It renews one that `tidal certs enrol` has put there, and reads other files again when they change.",
+			"members, keeps watches and leases through any restart or crash, and applies each write once. It renews a certificate\n" +
+			"that `tidal certs enrol` has put into DIR, and reads other files again when they change.\n\n" +
+			"Its clients have the rights of that certificate. So it serves only the programs of its own user, and of those named with\n" +
+			"--allow-user. A sidecar, whose loopback address only its pod reaches, takes --allow-user '*'.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "listen", Usage: "loopback `ADDRESS`, as HOST:PORT, or unix:PATH", Value: "127.0.0.1:2379"},
+			&cli.StringSliceFlag{Name: "allow-user", Usage: "also serve `USER`, a name or a numeric id (may be repeated), or '*' for every user"},
 			shell.FolderFlag(),
 			&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node (may be repeated)", DefaultText: "those that an enrolled DIR knows"},
 			&cli.StringFlag{Name: "etcd-progress-interval", Usage: "`DURATION` between the progress notifications that an etcd watch asks for", Value: "5s"},
@@ -48,6 +51,10 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	users, err := parseUsers(c.StringSlice("allow-user"))
+	if err != nil {
+		return err
+	}
 	progress, err := duration.Parse(c.String("etcd-progress-interval"))
 	if err != nil || progress < leastProgress {
 		return shell.WithHint(shell.Usagef("proxy: --etcd-progress-interval is %q: want at least %v", c.String("etcd-progress-interval"), leastProgress), duration.Units)
@@ -56,7 +63,7 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	l, err := address.listen(c.Context)
+	l, err := users.listen(c.Context, address, log)
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}

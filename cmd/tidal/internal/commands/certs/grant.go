@@ -1,0 +1,214 @@
+package certs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/harm"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// grantFlags returns the flags that name the tables of a new client.
+func grantFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "table", Usage: "grant the client its role on the table `NAME` (may be repeated), or '*' for all tables"},
+		&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to that table"},
+	}
+}
+
+// grantOf returns the grant that --table asks for. Without that flag, the grant has no tables. The
+// grant's role is only a placeholder, which grantTables replaces with the client's role.
+func grantOf(c *cli.Context) (api.AccessGrant, error) {
+	grant := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
+	switch {
+	case len(grant.Tables) > 0:
+		return grant, shell.WithCode(shell.ExitUsage, grant.Check())
+	case grant.Etcd:
+		return grant, shell.Usagef("%s: --etcd needs --table", c.Command.HelpName)
+	}
+	return grant, nil
+}
+
+// signAndGrant runs sign, which writes the certificates of a plan, and gives the plan's clients the tables of --table.
+// The cluster stores the grants. So it is asked first, and no certificate is written if it cannot take them.
+func (a *app) signAndGrant(c *cli.Context, dir string, plan pki.Plan, sign func() error) error {
+	grant, err := grantOf(c)
+	if err != nil {
+		return err
+	}
+	if len(grant.Tables) == 0 {
+		if err = sign(); err == nil {
+			a.noteAccessOfIssued(c, dir, plan.Clients)
+		}
+		return err
+	}
+
+	isAdmin := func(holder pki.Client) bool { return holder.Role == api.RoleAdmin.String() }
+	if len(plan.Clients) == 0 || slices.ContainsFunc(plan.Clients, isAdmin) {
+		return shell.Usagef("%s: --table is for readers and writers; an admin reaches every table, and a node none", c.Command.HelpName)
+	}
+
+	cl, list, err := connectForGrants(c.Context, a.clusterOf(c, dir))
+	if err != nil {
+		return shell.WithHint(fmt.Errorf("nothing was written, because --table needs the running cluster of %s: %w", dir, err),
+			"start the cluster and add its context; or leave out --table, and later run `"+grantCommand(plan.Clients[0], grant)+"`")
+	}
+	defer cl.Close()
+	for _, holder := range plan.Clients {
+		if err = checkKeepsRights(&list, holder, grant); err != nil {
+			return fmt.Errorf("nothing was written: %w", err)
+		}
+	}
+
+	if err = sign(); err != nil {
+		return err
+	}
+	for _, holder := range plan.Clients {
+		if err = a.grantTables(c.Context, cl, &list, holder, grant); err != nil {
+			return shell.WithHint(fmt.Errorf("the certificate is written, but not its grant: %w", err), "run `"+grantCommand(holder, grant)+"`")
+		}
+	}
+	return nil
+}
+
+// connectForGrants returns a client of a directory's cluster, and the present grants. The caller closes the client.
+func connectForGrants(ctx context.Context, target shell.Target) (*client.Client, api.AccessList, error) {
+	switch {
+	case target.IsGeneric():
+		return nil, api.AccessList{}, shell.Usagef("cluster %s is another system, which has no grants", target)
+	case len(target.Endpoints) == 0:
+		return nil, api.AccessList{}, shell.WithCode(shell.ExitConfig, errors.New("no context has a certificate of this authority"))
+	}
+
+	cl, err := target.Connect()
+	if err != nil {
+		return nil, api.AccessList{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	list, err := cl.Access(ctx)
+	if err != nil {
+		cl.Close()
+		return nil, list, err
+	}
+	return cl, list, nil
+}
+
+// grantCommand returns the command line that gives a client a grant.
+func grantCommand(holder pki.Client, grant api.AccessGrant) string {
+	line := "tidal access grant " + holder.Name + "=" + holder.Role
+	for _, table := range grant.Tables {
+		line += " --table " + shell.Quote(table)
+	}
+	if grant.Etcd {
+		line += " --etcd"
+	}
+	return line
+}
+
+// accessOf returns the grants of a client, or nil if the default holds for it.
+func accessOf(list *api.AccessList, name string) *api.Access {
+	i := slices.IndexFunc(list.Clients, func(access api.Access) bool { return access.Client == name })
+	if i < 0 {
+		return nil
+	}
+	return &list.Clients[i]
+}
+
+// checkKeepsRights returns an error if a grant would reduce the client's existing rights. A grant
+// applies to all of a client's certificates, not only to the new one.
+func checkKeepsRights(list *api.AccessList, holder pki.Client, grant api.AccessGrant) error {
+	has := accessOf(list, holder.Name)
+	if has == nil {
+		return nil
+	}
+
+	role, _ := api.ParseRole(holder.Role) // Signing refuses an unknown role.
+	losesTables := has.HasAllTables() && !slices.Contains(grant.Tables, api.AllTables)
+	losesRole := slices.ContainsFunc(grant.Tables, func(table string) bool { return has.RoleOn(table) > role })
+	if !losesTables && !losesRole {
+		return nil
+	}
+	err := fmt.Errorf("--table would take rights from client %s, for all of its certificates", has.Client)
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose another name, or leave out --table; `tidal access grant` changes the rights of an existing client")
+}
+
+// grantTables gives a client its role on the tables of a grant. list has the grants from before.
+func (a *app) grantTables(ctx context.Context, cl *client.Client, list *api.AccessList, holder pki.Client, grant api.AccessGrant) error {
+	grant.Role = holder.Role
+	a.warnOfWritingReader(list, holder)
+	harm.WarnOfGrant(ctx, a.App, cl, holder.Name, grant)
+	result, err := cl.Grant(ctx, holder.Name, grant)
+	if err != nil {
+		return fmt.Errorf("grant client %s its tables: %w", holder.Name, err)
+	}
+
+	var tables []string
+	for _, granted := range result.Access.Grants {
+		tables = append(tables, granted.Table)
+	}
+	if result.Access.HasAllTables() {
+		a.Notef("client %s reaches every table, with all of its certificates", holder.Name)
+	} else {
+		a.Notef("client %s reaches only these tables, with all of its certificates: %s", holder.Name, shell.FirstFew(tables))
+	}
+	if len(result.Unconfirmed) > 0 {
+		a.Notef("warning: these nodes enforce that once they have caught up: %s", shell.FirstFew(result.Unconfirmed))
+	}
+
+	harm.WarnOfAbsentTables(ctx, a, cl, holder.Name, grant.Tables)
+	return nil
+}
+
+// noteAccessOfIssued says which tables the new clients of a directory reach, if the command has named none.
+func (a *app) noteAccessOfIssued(c *cli.Context, dir string, clients []pki.Client) {
+	clients = slices.DeleteFunc(slices.Clone(clients), func(holder pki.Client) bool { return holder.Role == api.RoleAdmin.String() })
+	if len(clients) == 0 {
+		return
+	}
+	target := a.clusterOf(c, dir)
+	if target.IsGeneric() {
+		return
+	}
+
+	cl, list, err := connectForGrants(c.Context, target)
+	if err != nil { // The certificate may come before its cluster.
+		for _, holder := range clients {
+			a.Notef("note: in a new tidal cluster, client %s reaches no table until `tidal access grant %[1]s=%s --table NAME`", holder.Name, holder.Role)
+		}
+		return
+	}
+	defer cl.Close()
+	for _, holder := range clients {
+		a.noteAccess(&list, holder)
+	}
+}
+
+// noteAccess says how a client without a table gets one, and warns if it reaches every table instead.
+func (a *app) noteAccess(list *api.AccessList, holder pki.Client) {
+	has := accessOf(list, holder.Name)
+	switch {
+	case has == nil && !list.NoAccess:
+		a.Notef("warning: client %s reaches every table; `tidal access grant %[1]s=%s --table NAME` confines it", holder.Name, holder.Role)
+	case has == nil || len(has.Grants) == 0:
+		a.Notef("note: client %s reaches no table until `tidal access grant %[1]s=%s --table NAME`", holder.Name, holder.Role)
+	default:
+		a.warnOfWritingReader(list, holder)
+	}
+}
+
+// warnOfWritingReader warns that a grant takes the place of the role in a certificate.
+func (a *app) warnOfWritingReader(list *api.AccessList, holder pki.Client) {
+	has := accessOf(list, holder.Name)
+	writes := func(granted api.TableGrant) bool { return granted.Role == api.RoleWriter.String() }
+	if has != nil && holder.Role == api.RoleReader.String() && slices.ContainsFunc(has.Grants, writes) {
+		a.Notef("warning: client %s has a grant as writer, which holds for this reader too: see `tidal access list %[1]s`", holder.Name)
+	}
+}
