@@ -22,6 +22,7 @@ func TestConfinedClientReachesOnlyItsTablesOnEveryNode(t *testing.T) {
 	c := newTestCluster(t, "a", "b", "c")
 	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "app", Role: "writer"}}})
 	c.up()
+	c.openAccess()
 	d := dataset{testCluster: c, cl: c.streaming("admin", "a")}
 	ctx := t.Context()
 	d.create("t", 1)

@@ -33,6 +33,7 @@ func TestApplicationUsesHistoryTables(t *testing.T) {
 	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "reader", Role: "reader"}}})
 	c.start("a")
 	c.ready("a")
+	c.openAccess()
 	for name, f := range map[string]func(*application){
 		"transaction-runs-one-branch-once":     (*application).transactions,
 		"put-with-ttl-keeps-its-conditions":    (*application).expiringPuts,

@@ -37,6 +37,14 @@ func (c *testCluster) secureBy(p pki.Plan) {
 	c.t.Cleanup(tr.CloseIdleConnections)
 }
 
+// openAccess lets clients without grants reach every table, for the tests of their certificates' roles.
+func (c *testCluster) openAccess() {
+	c.t.Helper()
+	if code, body, _ := c.do(http.MethodPut, "a", "/v1/cluster/defaults", []byte(`{"no_access":false}`)); code != http.StatusOK {
+		c.t.Fatalf("open the access: %d %s", code, body)
+	}
+}
+
 func (c *testCluster) local(id string) (s api.LocalStatus) {
 	c.t.Helper()
 	_, body, _ := c.do(http.MethodGet, id, "/cluster/status/local", nil)

@@ -48,6 +48,7 @@ func startEtcdNode(t *testing.T) etcdNode {
 	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "writer", Role: "writer"}, {Name: "reader", Role: "reader"}}})
 	c.start("a")
 	c.ready("a")
+	c.openAccess()
 	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/etcd", []byte(`{"history":"1h"}`)); code/100 != 2 {
 		t.Fatalf("create the table: %d %s", code, body)
 	}

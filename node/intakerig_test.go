@@ -57,6 +57,7 @@ func startIntakeRig(t *testing.T) intakeRig {
 	c.web = &http.Client{Transport: &http.Transport{TLSClientConfig: g.keys("admin").NodeTLS(""), DialContext: link.dial}}
 	c.startWith("a", func(cfg *config.Config) { cfg.Disk.Ballast = "1MiB" })
 	c.ready("a")
+	c.openAccess()
 	g.mustPut("/v1/tables/"+intakeTable, []byte(`{"history":"1h"}`))
 	g.mustPut(intakeRows+storedKey, make([]byte, api.MaxValue))
 	return g

@@ -179,6 +179,37 @@ func TestProxyServesRowsOverHTTPAsANodeDoes(t *testing.T) {
 	d.check(err)
 }
 
+func TestNodeWithoutTLSRefusesWebPages(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a")
+	d.createHistory("etcd")
+	const row = "/v1/tables/etcd/rows/k"
+	for _, c := range []struct {
+		method, path, header, value string
+		want                        int
+	}{
+		{"PUT", row, "Host", "localhost:1", 204}, // the next requests come on its lane
+		{"GET", row, "Host", "rebound.example.com", 403},
+		{"DELETE", row, "Sec-Fetch-Site", "cross-site", 403},
+		{"POST", "/v3/kv/put", "Origin", "null", 403},
+		{"DELETE", "/v1/tables/etcd", "Origin", "https://page.example.com", 403},
+		{"GET", "/metrics", "Host", "rebound.example.com", 403},
+		{"GET", row, "Sec-Fetch-Mode", "cors", 200},
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), c.method, d.url("a")+c.path, http.NoBody)
+		d.check(err)
+		req.Header.Set(c.header, c.value)
+		req.Host = req.Header.Get("Host")
+		resp, err := d.web.Do(req)
+		d.check(err)
+		body, err := io.ReadAll(resp.Body)
+		d.check(errors.Join(err, resp.Body.Close()))
+		if resp.StatusCode != c.want {
+			t.Errorf("%+v: %d %s", c, resp.StatusCode, body)
+		}
+	}
+}
+
 func TestProxyRefusesWebPagesAndAdministration(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")

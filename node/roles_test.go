@@ -67,6 +67,7 @@ func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
 	}
 	c.start("a")
 	c.ready("a")
+	c.openAccess()
 	client := func(files pki.Files) *http.Client {
 		conf := &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}
 		if files.Cert != "" {

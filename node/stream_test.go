@@ -49,6 +49,7 @@ func TestStreamsObeyRoutingRolesStopsAndRevocation(t *testing.T) {
 	for id := range c.ports {
 		c.ready(id)
 	}
+	c.openAccess()
 	for i := range 3 {
 		if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t"+strconv.Itoa(i), []byte(`{"replicas":3}`)); code/100 != 2 {
 			t.Fatalf("%d %s", code, body)

@@ -69,6 +69,7 @@ func newFaultSite(t *testing.T, zones string, configure func(*node.Options)) *fa
 		t.Cleanup(func() { s.crash(id) })
 	}
 	s.do("wait ready")
+	s.do("access grant shop=writer --table *")
 	s.admin = s.connect("admin")
 	return s
 }

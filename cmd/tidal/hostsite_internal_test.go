@@ -56,8 +56,8 @@ func newHostSite(t *testing.T) *hostSite {
 		s.bootHost(id, network.Address(i), network.Enter(i))
 	}
 	s.do("cluster create x a=$a b=$b c=$c --dir DIR/certs --allow example.com")
-	s.do("certs issue client shop=writer")
 	s.do("tables create orders --history 1h")
+	s.do("certs issue client shop=writer --table orders")
 	return s
 }
 

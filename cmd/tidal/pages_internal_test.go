@@ -109,6 +109,7 @@ func operatorPages() []page {
 		{
 			name: "docs/operate/scale.md", sections: []string{"Add nodes", "Remove nodes"},
 			before: "tidal dev --dir ./dev --detach --nodes 5\n", after: stopDev,
+			instead: []string{"tidal node remove d e", "tidal node remove d e <<<'d e'"},
 		},
 		{
 			name: "docs/operate/scale.md", sections: []string{"Move a replica"}, after: stopDev,
@@ -119,7 +120,7 @@ func operatorPages() []page {
 			name: "docs/operate/scale.md", sections: []string{"Dead nodes"}, after: stopDev,
 			before: fourNodes + `kill -KILL "$(tidal dev status --dir ./dev | awk '$1 == "d" {print $3}')"` + "\n",
 			// The command is refused until the node's lease has expired.
-			instead: []string{"tidal node remove d --dead", "for _ in {1..30}; do tidal node remove d --dead && break; sleep 1; done"},
+			instead: []string{"tidal node remove d --dead", "for _ in {1..30}; do tidal node remove d --dead <<<d && break; sleep 1; done"},
 		},
 	}
 }
@@ -127,7 +128,7 @@ func operatorPages() []page {
 func repairPages() []page {
 	const mistakes = `tidal tables create config --history 1h
 printf '%s\n' '{"key":"app/a","value":"1"}' '{"key":"app/db","value":"pg"}' | tidal rows load config -
-tidal certs issue client deploy=writer
+tidal certs issue client deploy=writer --table config
 tidal rows remove config --prefix app/ --endpoint "$NODE" --ca dev/certs/bundle.crt --cert dev/certs/clients/deploy/tls.crt --key dev/certs/clients/deploy/tls.key
 for key in namespaces/shop configmaps/shop/settings; do tidal rows put etcd /registry/$key object; done
 tidal rows remove etcd --prefix /registry/

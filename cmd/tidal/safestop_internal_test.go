@@ -254,7 +254,7 @@ func TestEveryNodeGivesTheSameAnswerAboutAStop(t *testing.T) {
 			s.do("node undrain c --cluster " + through)
 			s.pass(time.Second)
 		}
-		s.expect("node remove a", 7, "warning: .*node b cannot reach c")
+		s.expect("node remove a --yes", 7, "warning: .*node b cannot reach c")
 
 		s.breakLink("a", "c")
 		s.breakLink("c", "a")

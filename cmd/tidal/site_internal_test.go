@@ -50,8 +50,16 @@ func siteMembers() map[string]string {
 	return map[string]string{"a": "https://192.0.2.1:8433", "b": "https://192.0.2.2:8433", "c": "https://192.0.2.3:8433"}
 }
 
-// newSite returns a site in virtual time.
+// newSite returns a site in virtual time, whose clients need no grants.
 func newSite(t *testing.T) *site {
+	t.Helper()
+	s := newClosedSite(t)
+	s.do("access default all --yes")
+	return s
+}
+
+// newClosedSite returns a site as it is by default: shop and audit reach no table.
+func newClosedSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{T: t, dir: t.TempDir(), members: siteMembers(), net: inmemory.NewNetwork(), machines: map[string]*siteMachine{}}
 	s.run = s.runInMemory

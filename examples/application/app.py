@@ -1,6 +1,6 @@
 """Runs the recipes of docs/develop/application.md, which need the history table app.
 
-    python3 app.py -certs dev/certs -endpoints https://127.0.0.1:8433 config|leader|session|worker NAME
+    python3 app.py -certs app -endpoints https://127.0.0.1:8433 config|leader|session|worker NAME
 """
 
 import argparse
@@ -69,7 +69,7 @@ def work(app, do):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("-endpoints", required=True, help="URLs of nodes, with commas")
-    parser.add_argument("-certs", help="an enrolled folder, or one that `tidal certs gen` or `tidal dev` made; none for plaintext")
+    parser.add_argument("-certs", help="the folder with the tls.crt, tls.key and bundle.crt of this application; none for plaintext")
     parser.add_argument("recipe", choices=["config", "leader", "session", "worker"])
     parser.add_argument("name", nargs="?", default="")
     args = parser.parse_args()

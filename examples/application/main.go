@@ -20,7 +20,7 @@ import (
 
 func main() {
 	endpoints := flag.String("endpoints", "", "URLs of nodes, with commas")
-	certs := flag.String("certs", "", "an enrolled folder, or one that `tidal certs gen` or `tidal dev` made; none for plaintext")
+	certs := flag.String("certs", "", "the folder with the tls.crt, tls.key and bundle.crt of this application; none for plaintext")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, strings.Split(*endpoints, ","), *certs, flag.Arg(0), flag.Arg(1))
@@ -52,11 +52,14 @@ func run(ctx context.Context, endpoints []string, certs, recipe, name string) er
 	return errors.New("the recipes are config, leader, session and worker")
 }
 
+// connect uses the application's own certificate. The client renews one that `tidal certs enrol` has put into the folder.
 func connect(endpoints []string, certs string) (*client.Client, error) {
-	if _, err := os.Stat(filepath.Join(certs, "clients")); err != nil || certs == "" {
+	if _, err := os.Stat(filepath.Join(certs, "renewal.json")); err == nil || certs == "" {
 		return client.New(client.Options{Endpoints: endpoints, Credentials: certs})
 	}
-	keys, err := pki.LoadClient(pki.ClientFiles(certs, "admin"), time.Now())
+
+	copies := pki.Files{CA: filepath.Join(certs, "bundle.crt"), Cert: filepath.Join(certs, "tls.crt"), Key: filepath.Join(certs, "tls.key")}
+	keys, err := pki.LoadClient(copies, time.Now())
 	if err != nil {
 		return nil, err
 	}

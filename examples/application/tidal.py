@@ -48,14 +48,15 @@ def text_of(row, field="value"):
 
 
 class Table:
-    def __init__(self, endpoints, certs, name, client="admin"):
-        """certs is a folder with tls.crt, tls.key and bundle.crt, an authority's folder that has the client, or None for plaintext."""
+    def __init__(self, endpoints, certs, name):
+        """certs is the application's own folder with tls.crt, tls.key and bundle.crt, or None for plaintext."""
         self.nodes = [urllib.parse.urlsplit(url).netloc for url in endpoints]
         self.path = f"/v1/tables/{name}/"
-        self.bundle = f"{certs}/bundle.crt"
-        self.own = f"{certs}/clients/{client}" if os.path.isdir(f"{certs}/clients") else certs
+        self.certs = certs
         self._cluster = {}  # the header that names the cluster which has served first
         self._position = (None, 0)  # with the time at which it was read
+        if certs and os.path.isdir(f"{certs}/clients"):
+            raise ValueError(f"{certs} is an authority's folder: give the application its own, as in docs/develop/connect.md")
         if certs:
             self.tls()  # fails at once if a file is missing
         elif not all(url.startswith("http://") for url in endpoints):
@@ -63,8 +64,8 @@ class Table:
 
     def tls(self):
         """Reads the files for each connection, because they are renewed while the program runs."""
-        context = ssl.create_default_context(cafile=self.bundle)
-        context.load_cert_chain(f"{self.own}/tls.crt", f"{self.own}/tls.key")
+        context = ssl.create_default_context(cafile=f"{self.certs}/bundle.crt")
+        context.load_cert_chain(f"{self.certs}/tls.crt", f"{self.certs}/tls.key")
         return context
 
     def get(self, key):
@@ -224,7 +225,7 @@ class Table:
 
     def _connect(self, node, timeout):
         """A frozen node makes no handshake, so that gets less time than the answer."""
-        if self.own:
+        if self.certs:
             connection = http.client.HTTPSConnection(node, timeout=2, context=self.tls())
         else:
             connection = http.client.HTTPConnection(node, timeout=2)

@@ -13,7 +13,8 @@ spec:
     - name: proxy
       image: registry.example.com/tidal:VERSION
       restartPolicy: Always # a sidecar: it starts before the application, and stops after it
-      args: [proxy, --dir, /tls, --endpoint, "https://tidal.tidal.svc:8433"]
+      # Only this pod reaches its loopback address, so the proxy serves every user. With hostNetwork, name the user's id instead.
+      args: [proxy, --dir, /tls, --endpoint, "https://tidal.tidal.svc:8433", --allow-user, "*"]
       startupProbe: # reads a table of the application: the kubelet cannot reach a loopback port itself
         exec: {command: [tidal, rows, list, invoices, --limit, "1", --endpoint, "http://127.0.0.1:2379"]}
         periodSeconds: 2

@@ -16,6 +16,7 @@ scrape_configs:
       - targets: [backup.example.com:9434]
 
   # Or the nodes' own port, after `tidal certs issue client prometheus=reader --dir certs`.
+  # Metrics need no grant, so give it no table.
   # - job_name: tidal-prod
   #   scheme: https
   #   tls_config:

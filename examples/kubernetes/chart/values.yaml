@@ -55,7 +55,7 @@ archive:
   location: "" # s3://BUCKET/PREFIX, or with claimName a folder below /archive; empty: there is no archive
   recipient: "" # from `tidal backup keygen`
   keep: 14d
-  tlsSecretName: "" # a reader's certificate; RELEASE-archive by default
+  tlsSecretName: "" # of a reader with a grant on '*'; RELEASE-archive by default
   bucketSecretName: "" # its keys become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL
   serviceAccountName: "" # for a web identity token
   claimName: "" # of a volume that is mounted at /archive

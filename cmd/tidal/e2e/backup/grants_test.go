@@ -17,7 +17,6 @@ func TestBackupFailsIfGrantsHideTablesThatItShouldHave(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
-	c.Admin(t, 0, "access default none")
 	c.NewClient(t, "job")
 	asJob := append(harness.Certs(c.Certs()).Client("job").Flags(), "--endpoint", c.Scheme()+c.Nodes[0].Listen)
 	create := func(code int, says string, flags ...string) (path, out string) {

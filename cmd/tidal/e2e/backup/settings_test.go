@@ -13,6 +13,7 @@ func TestCommandsSayWhichBackupsTheyStop(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
+	c.Admin(t, 0, "access default all --yes")
 	silent := func(line string) {
 		t.Helper()
 		if out := c.Admin(t, 0, line); strings.Contains(out, "note:") {

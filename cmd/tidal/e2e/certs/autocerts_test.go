@@ -51,7 +51,7 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	c.Admin(t, 0, "certs check", "NEXT RENEWAL")
 
 	// Three keys race for one token, which names only a node that is no issuer.
-	token := c.Token(t, "certs token client app=writer --via https://"+n4.Listen)
+	token := c.Token(t, "certs token client app=writer --table t0 --via https://"+n4.Listen)
 	codes := make([]int, 3)
 	var racers sync.WaitGroup
 	for i := range codes {
@@ -298,7 +298,7 @@ func TestAutomaticCompromisedIssuerTakesNobodyDown(t *testing.T) {
 		t.Error("a certificate from the revoked issuer is accepted")
 	}
 	stolen.Kill()
-	c.Admin(t, 0, "node remove n1 --dead --timeout 2m")
+	c.Admin(t, 0, "node remove --yes n1 --dead --timeout 2m")
 	c.Admin(t, 0, "certs issuer add n4 --dir "+c.Certs(), "signed by n2, n3, n4")
 
 	// Its id can join again, with a new key.

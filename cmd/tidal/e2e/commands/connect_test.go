@@ -58,7 +58,7 @@ func TestProgramsOfThePageOnConnectingRunWithBothKindsOfFolder(t *testing.T) {
 		rig.StartBackground(t, exec.Command(example, flags...)).Exits(t, 0)
 	}
 
-	c.Exits(t, 0, []string{"certs", "issue", "client", "billing=writer", "--dir", c.Certs()})
+	c.IssueWith(t, "billing=writer", "--table", "invoices")
 	copied := filepath.Join(c.Certs(), "clients", "billing")
 	if err = os.Link(filepath.Join(c.Certs(), "bundle.crt"), filepath.Join(copied, "bundle.crt")); err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestProgramsOfThePageOnConnectingRunWithBothKindsOfFolder(t *testing.T) {
 	run(copied, "-certs", copied, "-endpoints", c.URLs()[0])
 
 	c.Admin(t, 0, "certs auto on --dir "+c.Certs())
-	enrolled := c.Enrol(t, "billing")
+	enrolled := c.EnrolWith(t, "billing", "--table invoices")
 	run(enrolled, "-credentials", enrolled)
 }
 

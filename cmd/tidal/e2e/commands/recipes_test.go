@@ -115,7 +115,10 @@ func newRecipes(t *testing.T, secure int, program []string) *recipes {
 	c.StartAll(t)
 	r := &recipes{t: t, c: c, cl: c.AppClient(t), program: program}
 	if secure > 0 {
-		r.endpoints, r.certs = c.URLs(), c.Certs()
+		c.IssueWith(t, "app=writer", "--table", "app")
+		r.endpoints = c.URLs()
+		r.certs = t.TempDir()
+		c.CopyLeaf(t, "clients/app", r.certs)
 		return r
 	}
 	// A client that follows the members must find no way around the gate.

@@ -346,7 +346,7 @@ func (r *recipes) staysAwayFrom(other *recipes) {
 
 func (r *recipes) renewedCertificate() {
 	r.c.Admin(r.t, 0, "certs auto on --cert-ttl 10s --dir "+r.c.Certs())
-	r.certs = r.c.Enrol(r.t, "billing")
+	r.certs = r.c.EnrolWith(r.t, "billing", "--table app")
 	rig.StartBackground(r.t, r.c.Command(r.t, "certs", "enrol", "--dir", r.certs, "--daemon"))
 	watcher := r.watcher()
 	member := r.start("session", "ada")
@@ -360,7 +360,7 @@ func (r *recipes) renewedCertificate() {
 
 func (r *recipes) revokedCertificate() {
 	r.c.Admin(r.t, 0, "certs auto on --dir "+r.c.Certs())
-	r.certs = r.c.Enrol(r.t, "billing")
+	r.certs = r.c.EnrolWith(r.t, "billing", "--table app")
 	watcher := r.watcher()
 	r.c.Admin(r.t, 0, "certs revoke "+filepath.Join(r.certs, "tls.crt")+" --dir "+r.c.Certs())
 	watcher.Exits(r.t, 1)

@@ -29,12 +29,13 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 			t.Fatalf("%s as %s: exit %d, want %d and %q\n%s", line, filepath.Base(dir), code, want, words, out)
 		}
 	}
-	old := c.Enrol(t, "old")
+	c.Admin(t, 0, "access default all --yes")
+	old := c.EnrolWith(t, "old", "")
 	c.Admin(t, 0, "access grant olld=reader --table t0", "client olld is unknown", "reach every table: old")
 	c.Admin(t, 0, "access list", "no client of this name is known", "no grants: reaches every table")
 	c.Admin(t, 0, "access default none", `by a grant on "*": old`)
 	as(old, 0, "rows put t0 k v", "")
-	as(c.Enrol(t, "late"), 5, "rows get t0 k", "tidal access grant late")
+	as(c.EnrolWith(t, "late", ""), 5, "rows get t0 k", "tidal access grant late")
 
 	c.Admin(t, 0, "tables create own --history 1h")
 	tenant := filepath.Join(c.Dir, "tenant")

@@ -46,7 +46,7 @@ func TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill(t *testing.T) {
 	c.Admin(t, 0, "roll --yes --settle 0s", "is done: 0 of")
 	x.awaitProgress()
 	removed := owner()
-	c.Admin(t, 0, "node remove "+removed.ID+" --timeout "+rig.ScalePatience.String())
+	c.Admin(t, 0, "node remove --yes "+removed.ID+" --timeout "+rig.ScalePatience.String())
 	removed.ExitsCleanly(t)
 	x.awaitProgress()
 	owner().Kill()

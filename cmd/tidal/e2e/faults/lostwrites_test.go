@@ -139,7 +139,7 @@ func TestLostWritesAreReportedAndRescuedAsTheManualSays(t *testing.T) {
 	}
 	awaitPut(t, c, 1, "after")
 	statusSays("node n1 may hold the last copy: keep this disk")
-	c.Exits(t, 7, c.AsAdminAt(others, "node", "remove", holder.ID, "--dead"), "holds acknowledged writes", "keep this disk")
+	c.Exits(t, 7, c.AsAdminAt(others, "node", "remove", holder.ID, "--dead", "--yes"), "holds acknowledged writes", "keep this disk")
 
 	rescue{t: t, cluster: c}.followPage("repair/disasters.md", "Acknowledged writes are lost")
 	for _, key := range append(lost, "early", "later149") {

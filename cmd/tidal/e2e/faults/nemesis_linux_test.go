@@ -175,6 +175,7 @@ func (k *nemesis) found(t *testing.T) {
 	}
 	k.clusterID = s.ClusterID
 	k.tables = createNemesisTables(t, k.Cluster, 3)
+	k.Admin(t, 0, "access grant "+appClient+"=writer --table *")
 }
 
 // createNemesisTables creates two plain tables, and two with history.

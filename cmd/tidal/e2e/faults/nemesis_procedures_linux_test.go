@@ -173,6 +173,9 @@ func (k *nemesis) wipe(i int) error {
 func (k *nemesis) addNode() (string, error) {
 	who := k.members()
 	others := slices.DeleteFunc(mrand.Perm(len(k.Nodes)), func(i int) bool { return slices.Contains(who, i) })
+	if err := k.Rekey(k.t.Context(), k.Nodes[others[0]]); err != nil { // A removal has revoked its key.
+		return "a node joins", err
+	}
 	return "a node joins", k.join(others[0])
 }
 
@@ -198,7 +201,9 @@ func (k *nemesis) removeNode() (string, error) {
 	return "a node is removed", k.removeRunning(i)
 }
 
-func (k *nemesis) removal(i int) string { return "node remove " + k.Nodes[i].ID + " --timeout 20s" }
+func (k *nemesis) removal(i int) string {
+	return "node remove " + k.Nodes[i].ID + " --yes --timeout 20s"
+}
 
 func (k *nemesis) removeRunning(i int) error {
 	k.locked(func() { k.leaving[i] = true })

@@ -51,7 +51,7 @@ type application struct {
 // enrol gives the application a new key, and starts it.
 func (a *application) enrol() {
 	a.w.t.Helper()
-	args := []string{"certs", "token", "client"}
+	args := []string{"certs", "token", "client", "--table", table}
 	if a.renewal == atStartOnly {
 		args = append(args, "--cert-ttl", "397d")
 	}

@@ -61,10 +61,9 @@ func TestStepsOfNodeAddAndRemoveEndTheFormerKeys(t *testing.T) {
 		w.followQuoted(warning)
 		w.keepOut(unused)
 
-		removed := w.do("node", "remove", "--yes", m.id)
-		w.dropMachine(m)
 		last := w.acceptedKey(m.path("etc"))
-		w.followQuoted(removed.said)
+		w.do("node", "remove", "--yes", m.id)
+		w.dropMachine(m)
 		w.keepOut(last)
 	})
 }

@@ -64,6 +64,7 @@ func startTidalKV(t *testing.T) (c *rig.Cluster, nodes kvCluster) {
 	c = rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)
 	issueClient(t, c, honestClient, "writer")
+	c.Admin(t, 0, "access grant "+honestClient+"=writer --table etcd")
 	if answer := c.Must(t, 0, http.MethodPut, "/v1/tables/etcd", `{"history":"1h"}`, nil); answer.Status/100 != 2 {
 		t.Fatalf("create the table: %v", answer)
 	}

@@ -57,7 +57,7 @@ func scaleOutWithHardship(t *testing.T, options rig.Options, beginHardship func(
 	clients.measure(t, "growing", usual, func() { c.Admin(t, 0, "cluster balance on --wait") })
 	expectEvenReplicas(t, c, len(c.Nodes), tableCount)
 
-	clients.measure(t, "shrinking", usual, func() { c.Admin(t, 0, "node remove n4 n5") })
+	clients.measure(t, "shrinking", usual, func() { c.Admin(t, 0, "node remove --yes n4 n5") })
 	stop()
 
 	clients.expectWrites(t)

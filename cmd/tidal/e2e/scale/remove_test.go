@@ -21,22 +21,22 @@ func TestClusterOutlivesItsFounders(t *testing.T) {
 	c := rig.NewCluster(t, rig.Options{Nodes: 5, Joiners: 2, Direct: true, Faults: rig.QuickBalancer})
 	c.StartAll(t)
 	tables := c.DefaultTables(t, 5)
-	c.Admin(t, 7, "node remove n1", "2 of 3 nodes would remain (n2, n3)", "t0 has 3")
+	c.Admin(t, 7, "node remove --yes n1", "2 of 3 nodes would remain (n2, n3)", "t0 has 3")
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 1, Rate: 5, Absent: 2})
 	c.JoinEmpty(t, c.Nodes[3:]...)
 	c.AwaitBalance(t, "3 replicas and a vote on each node", func(b *api.Balance) bool {
 		return !slices.ContainsFunc(b.Nodes, func(n api.NodeLoad) bool { return n.Replicas != 3 || !n.Voter })
 	})
 	c.Admin(t, 0, "tables replicas t0 5", "n1", "n2", "n3", "n4", "n5")
-	c.Admin(t, 7, "node remove n1 n2", "t0 has 5")
+	c.Admin(t, 7, "node remove --yes n1 n2", "t0 has 5")
 	c.Admin(t, 0, "tables replicas t0 3")
 	// The only endpoint is a node that leaves.
-	if code, out := c.Tidal(t, c.AsAdminAt(c.Nodes[:1], "node", "remove", "n1", "n2", "--timeout", rig.ScalePatience.String())...); code != 0 {
+	if code, out := c.Tidal(t, c.AsAdminAt(c.Nodes[:1], "node", "remove", "--yes", "n1", "n2", "--timeout", rig.ScalePatience.String())...); code != 0 {
 		t.Fatalf("node remove: exit %d\n%s", code, out)
 	}
 	c.Nodes[0].ExitsCleanly(t)
 	c.Nodes[1].ExitsCleanly(t)
-	c.Admin(t, 0, "node remove n1 n2", "removed from the cluster")
+	c.Admin(t, 0, "node remove --yes n1 n2", "removed from the cluster")
 	rig.Ends(t, c.Nodes[0], 3, "node n1 was removed from cluster test")
 	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 	events := c.Must(t, 2, http.MethodGet, "/cluster/events?follow=false", "", nil).String()
@@ -64,7 +64,7 @@ func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 1, Rate: 10, Absent: 4})
 	c.JoinEmpty(t, c.Nodes[1:4]...)
 	c.Admin(t, 0, "cluster balance --wait --timeout 2m --repair-after 5s")
-	c.Admin(t, 7, "node remove n1 --dead", "is not dead")
+	c.Admin(t, 7, "node remove --yes n1 --dead", "is not dead")
 	c.Nodes[0].Kill()
 	c.AwaitBalance(t, "all replicas and votes on the live nodes", func(b *api.Balance) bool {
 		return !slices.ContainsFunc(b.Nodes, func(n api.NodeLoad) bool { return n.Voter != n.Live || n.Live != (n.Replicas == len(tables)) }) && b.Moving == 0
@@ -75,8 +75,8 @@ func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	c.Admin(t, 0, "cluster balance --wait --timeout 2m --repair-after 1h")
 	c.Nodes[1].Kill()
 	c.AwaitDown(t, c.Nodes[1])
-	c.Admin(t, 7, "node remove n2", "--dead")
-	c.Admin(t, 0, "node remove n2 --dead --timeout 2m")
+	c.Admin(t, 7, "node remove --yes n2", "--dead")
+	c.Admin(t, 0, "node remove --yes n2 --dead --timeout 2m")
 	c.Admin(t, 0, "status", "3 of 3 nodes serve")
 	c.Admin(t, 0, "roll --dry-run")
 
@@ -102,7 +102,7 @@ func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	c.AwaitBalance(t, "the tables' sizes", func(b *api.Balance) bool { return b.Nodes[0].Bytes > 40<<20 })
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 1, Rate: 10, Absent: 1})
 	c.JoinEmpty(t, c.Nodes[3])
-	c.Admin(t, 0, "node remove n1 --no-wait")
+	c.Admin(t, 0, "node remove --yes n1 --no-wait")
 	c.AwaitBalance(t, "the first move", func(b *api.Balance) bool { return b.Moving > 0 })
 	c.Admin(t, 0, "node drain n4 --wait --allow-unavailable")
 	c.AwaitBalance(t, "a blocked move", func(b *api.Balance) bool { return b.Moving == 0 && len(b.Blocked) > 0 })
@@ -111,7 +111,7 @@ func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	c.Admin(t, 0, "status", "blocked: table t")
 	c.Admin(t, 0, "top --once", "it is leaving the cluster", "node n1 has 1 replica left")
 	c.Admin(t, 0, "node remove n1 --cancel")
-	c.Admin(t, 7, "node remove n1 --no-wait", "n4 is draining")
+	c.Admin(t, 7, "node remove --yes n1 --no-wait", "n4 is draining")
 	rig.Eventually(t, rig.ScalePatience, func() error { return f.InRotation(0) })
 	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 }
@@ -146,7 +146,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	c.Admin(t, 7, "cluster finalize --yes", "node n3 speaks level 1")
 	c.Admin(t, 0, "tables move t0 --from n1 --to n4")
 	switchTo("", 2, 3)
-	for _, line := range []string{"node remove n4", "tables replicas t0 1", "cluster balance off"} {
+	for _, line := range []string{"node remove --yes n4", "tables replicas t0 1", "cluster balance off"} {
 		c.Admin(t, 7, line, "needs feature level 2", "tidal cluster finalize")
 	}
 	c.Admin(t, 0, "cluster balance --dry-run", "paused: the cluster is at feature level 1", "uneven load")
@@ -156,7 +156,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	switchTo("", 0, 1, 2, 3)
 	c.Admin(t, 0, "cluster finalize --yes", "has feature level 5")
 	c.Admin(t, 0, "cluster balance --wait --timeout 2m")
-	c.Admin(t, 0, "node remove n1 --timeout 2m")
+	c.Admin(t, 0, "node remove --yes n1 --timeout 2m")
 	c.Nodes[0].ExitsCleanly(t)
 	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 
@@ -178,7 +178,7 @@ func TestScaleLetsNodeReturnAfterAllItsPeersLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.JoinEmpty(t, c.Nodes[2])
-	c.Admin(t, 0, "node remove n1 --timeout 2m")
+	c.Admin(t, 0, "node remove --yes n1 --timeout 2m")
 	c.Nodes[0].ExitsCleanly(t)
 	c.Nodes[1].Start(t, c.Options.Faults)
 	rig.Eventually(t, movedPatience, func() error { return c.Health(1) })

@@ -79,8 +79,8 @@ func (s *scaling) phase(name string, run func()) {
 func (s *scaling) remove(t *testing.T, nodes []*rig.Node) {
 	t.Helper()
 	outages := len(s.outages)
-	s.c.Admin(t, 0, "node remove --no-wait "+nodes[0].ID+" "+nodes[1].ID)
-	s.command(t, nodes, "node", "remove", nodes[0].ID, nodes[1].ID)
+	s.c.Admin(t, 0, "node remove --yes --no-wait "+nodes[0].ID+" "+nodes[1].ID)
+	s.command(t, nodes, "node", "remove", "--yes", nodes[0].ID, nodes[1].ID)
 	for _, n := range nodes {
 		if slices.ContainsFunc(s.outages[outages:], func(p period) bool { return p.name == n.ID }) {
 			n.Kill() // it may have been removed while it was down

@@ -72,7 +72,7 @@ func (s scaleOut) run(t *testing.T) {
 	// The five nodes share the machine's processors. These windows are slow without any copy.
 	resting := clients.measure(t, "five nodes at rest", usual, func() { rig.Pause(2 * usualFor) })
 
-	shrinking := clients.measure(t, "shrinking", usual, func() { c.Admin(t, 0, "node remove n4 n5") })
+	shrinking := clients.measure(t, "shrinking", usual, func() { c.Admin(t, 0, "node remove --yes n4 n5") })
 	for _, joiner := range joiners {
 		joiner.ExitsCleanly(t)
 	}

@@ -38,5 +38,5 @@ func TestChangesWarnOnlyIfTheyMakeAZoneVital(t *testing.T) {
 	c.Admin(t, 0, "tables move moved --from n4 --to "+other, warning+"table moved")
 	c.Admin(t, 0, "tables replicas grown 5", warning+"table grown")
 	c.Admin(t, 0, "tables remove grown --yes")
-	c.Admin(t, 0, "node remove n5 --no-wait", warning+"the cluster")
+	c.Admin(t, 0, "node remove --yes n5 --no-wait", warning+"the cluster")
 }

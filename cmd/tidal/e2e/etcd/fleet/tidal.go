@@ -34,6 +34,9 @@ func StartTidal(t *testing.T, tr Transport, flags ...string) *Tidal {
 	c := &Tidal{Site: newSite(t, tr), flags: flags}
 	c.start(founders)
 	c.Run("tables", "create", "etcd", "--history", "1h")
+	if tr == MutualTLS { // The certificate is older than the cluster, so it gets its table now.
+		c.Run("access", "grant", "app=writer", "--table", "etcd")
+	}
 	for _, name := range founders {
 		c.awaitRead(name)
 	}
@@ -111,7 +114,7 @@ func (c *Tidal) StartFileProxy(flags ...string) string {
 func (c *Tidal) Enrol(life time.Duration) string {
 	c.t.Helper()
 	c.Run("certs", "auto", "on", "--cert-ttl", life.String(), "--dir", string(c.certs()))
-	token := regexp.MustCompile(`\S{100,}`).FindString(c.Run("certs", "token", "client", "enrolled=writer"))
+	token := regexp.MustCompile(`\S{100,}`).FindString(c.Run("certs", "token", "client", "enrolled=writer", "--table", "etcd"))
 	dir := filepath.Join(c.Dir, "enrolled")
 	Run(c.t, Binary(c.t), "certs", "enrol", token, "--dir", dir)
 	return dir

@@ -67,11 +67,17 @@ func (c *Cluster) MustRedeem(t *testing.T, token string, want int, words string,
 	}
 }
 
-// Enrol gives a writer its folder.
+// Enrol gives a writer of the table t0 its folder.
 func (c *Cluster) Enrol(t *testing.T, name string) (dir string) {
 	t.Helper()
+	return c.EnrolWith(t, name, "--table t0")
+}
+
+// EnrolWith gives a writer its folder. flags go to `certs token client`.
+func (c *Cluster) EnrolWith(t *testing.T, name, flags string) (dir string) {
+	t.Helper()
 	dir = filepath.Join(c.Dir, name)
-	c.MustRedeem(t, c.Token(t, "certs token client "+name+"=writer"), 0, "role/writer/"+name, "certs", "enrol", "-", "--dir", dir)
+	c.MustRedeem(t, c.Token(t, "certs token client "+name+"=writer "+flags), 0, "role/writer/"+name, "certs", "enrol", "-", "--dir", dir)
 	return dir
 }
 

@@ -90,6 +90,23 @@ func (c *Cluster) NewClient(t *testing.T, name string) pki.Files {
 	return c.CopyLeaf(t, "clients/"+name, t.TempDir())
 }
 
+// IssueWith runs `certs issue client` with a context of the running cluster, which --table needs.
+func (c *Cluster) IssueWith(t *testing.T, args ...string) {
+	t.Helper()
+	admin := pki.ClientFiles(c.Certs(), "admin")
+	contexts := "TIDAL_CONFIG=" + filepath.Join(t.TempDir(), "config.toml")
+	for _, line := range [][]string{
+		{"context", "add", "issuing", "--endpoint", c.URLs()[0], "--ca", admin.CA, "--cert", admin.Cert, "--key", admin.Key},
+		append([]string{"certs", "issue", "client"}, args...),
+	} {
+		cmd := c.Command(t, line...)
+		cmd.Env = append(cmd.Env, contexts)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("tidal %v: %v\n%s", line, err, out)
+		}
+	}
+}
+
 // AskOnce makes a request on a connection of its own, as curl does.
 func (c *Cluster) AskOnce(f pki.Files) error {
 	pair, err := pki.LoadClient(f, time.Now())

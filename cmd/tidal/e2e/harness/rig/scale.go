@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/pki"
 )
 
 const (
@@ -68,7 +70,7 @@ func (c *Cluster) JoinEmpty(t *testing.T, nodes ...*Node) {
 	t.Helper()
 	via := c.RunningNodes()
 	for _, n := range nodes {
-		if err := errors.Join(os.RemoveAll(filepath.Join(c.Dir, n.ID)), c.ConfigureJoin(n, via)); err != nil {
+		if err := errors.Join(os.RemoveAll(filepath.Join(c.Dir, n.ID)), c.rekeyIfRevoked(t.Context(), n), c.ConfigureJoin(n, via)); err != nil {
 			t.Fatal(err)
 		}
 		n.Start(t, c.Options.Faults)
@@ -76,6 +78,28 @@ func (c *Cluster) JoinEmpty(t *testing.T, nodes ...*Node) {
 	for _, n := range nodes {
 		Eventually(t, ScalePatience, func() error { return c.Health(slices.Index(c.Nodes, n)) })
 	}
+}
+
+// Rekey gives nodes new keys, which they need to join again after their removal.
+func (c *Cluster) Rekey(ctx context.Context, nodes ...*Node) error {
+	renewal := pki.Renewal{Rekey: true}
+	for _, n := range nodes {
+		renewal.What = append(renewal.What, "node/"+n.ID)
+	}
+	_, err := pki.Renew(ctx, c.Certs(), renewal, time.Now())
+	return err
+}
+
+// rekeyIfRevoked is Rekey for a node whose key the authority's directory lists as revoked.
+func (c *Cluster) rekeyIfRevoked(ctx context.Context, n *Node) error {
+	files, _ := pki.Survey(c.Certs(), time.Now()) // A cluster without TLS has no directory.
+	isRevoked := func(e pki.Entry) bool {
+		return e.Path == pki.NodeFiles(c.Certs(), n.ID).Cert && e.State == pki.StateRevoked
+	}
+	if !slices.ContainsFunc(files, isRevoked) {
+		return nil
+	}
+	return c.Rekey(ctx, n)
 }
 
 // ConfigureJoin rewrites a node's configuration, so that it joins the cluster through other nodes.

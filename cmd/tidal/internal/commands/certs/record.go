@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -76,14 +77,13 @@ func NoteUnfinishedRemoval(c *cli.Context, sh shell.App) {
 	})
 }
 
-// noteSharedKey names the commands that shut out a removed host, if the members share a key that it may have too.
+// noteSharedKey names the command that shuts out a removed host, if the members share a key that it may have too.
 func (s *standing) noteSharedKey() {
 	servesShared := func(m *authority.Member) bool { return m.Answered() && m.Folder() == pki.Shared }
 	if !slices.ContainsFunc(s.Members, servesShared) {
 		return
 	}
 
-	s.notes.Notef("warning: a removed host that has the shared key can still act as any node, and the cluster cannot revoke a key that its members use")
-	s.next("make a new key, and copy it to the nodes that stay", s.command("renew node/"+pki.Shared+" --rekey"))
-	s.next("once they use it, revoke the former key, which cannot be undone", s.command("revoke node/"+pki.Shared+" --replaced"))
+	s.notes.Notef("warning: a removed host that has the shared key can still act as any node. "+
+		"`tidal certs renew node/%s --rekey --dir %s` makes a new key, and prints the steps that revoke this one", pki.Shared, shell.Quote(cmp.Or(s.Dir, "DIR")))
 }
