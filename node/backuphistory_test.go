@@ -143,6 +143,8 @@ func TestBackupHasTheLowestFormatThatHoldsIt(t *testing.T) {
 	d.create("t", 1)
 	d.create("u", 1)
 	before := d.put("t", "k", "v")
+	format(3)
+	d.openAccess()
 	format(1)
 	_, err := d.cl.SetHistory(ctx, "t", api.HistoryManual)
 	d.check(err)

@@ -79,7 +79,7 @@ func TestInspectionLeavesDataDirectoryUnchanged(t *testing.T) {
 		}
 	}
 	log, err := s.Log("meta", 2, 2)
-	if err != nil || len(log) != 2 || log[0].Index != 2 || log[0].Kind != "grant-lease" || log[1].Kind != "create-table" {
+	if err != nil || len(log) != 2 || log[0].Index != 2 || log[0].Kind != "set-defaults" || log[1].Kind != "grant-lease" {
 		t.Errorf("log of meta from 2: %+v, %v", log, err)
 	}
 	if _, err := s.Log("nothing", 0, 1); err == nil || !strings.Contains(err.Error(), "there is no table nothing") {

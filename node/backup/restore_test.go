@@ -75,7 +75,7 @@ func TestNoRowIsRestoredAfterAFailedRequestThatProtectsTheRows(t *testing.T) {
 	for path, reason := range map[string]string{
 		"/v1/cluster/level":    "ask for the feature level",
 		"/v1/access/app":       "the grants of client app",
-		"/v1/cluster/defaults": "close clients without grants out",
+		"/v1/cluster/defaults": "set the access of clients without grants",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newTarget(t, 5)
