@@ -232,7 +232,7 @@ func stopDuring(t *testing.T, when string) time.Duration {
 		t.Fatal(err)
 	}
 	defer slow.Close()
-	if _, err = slow.Write([]byte("PUT /v1/tables/t/rows/k HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n")); err != nil {
+	if _, err = slow.Write([]byte("PUT /v1/tables/t/rows/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
 	if status, body := c.restarts("a"); status != http.StatusAccepted {

@@ -14,7 +14,7 @@ import (
 // A cluster of the release before is open to clients without grants. It stays so through the upgrade and the rollback,
 // although a new cluster is closed to them. The writers never retry.
 func TestClientsWithoutGrantsNoticeNoUpgradeFromTheReleaseBefore(t *testing.T) {
-	tier.SkipBelow(t, tier.Smoke)
+	tier.SkipBelow(t, tier.Release)
 	release, err := os.ReadFile(rig.Foreign(t, "tidal-0.8.0"))
 	if err != nil {
 		t.Fatal(err)

@@ -168,7 +168,7 @@ func (d *draft) keepNodes(c *wire.MetaCommand) wire.MetaAnswer {
 	for _, node := range c.Nodes {
 		switch m, known := d.Member(node); {
 		case m.Retired || d.Removed(node):
-			return conflict("node %s is removed already: it can join again with an empty data directory and cluster.join", node)
+			return conflict("node %s is removed already: it can join again with an empty data directory, a new key and cluster.join", node)
 		case !known:
 			return noNode(node)
 		case m.Leaving:
