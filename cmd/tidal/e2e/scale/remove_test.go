@@ -80,6 +80,14 @@ func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	c.Admin(t, 0, "status", "3 of 3 nodes serve")
 	c.Admin(t, 0, "roll --dry-run")
 
+	refusedForItsKey := watchLog(t, c.Nodes[1], "the peer refuses this node's certificate")
+	c.Nodes[1].Start(t, c.Options.Faults)
+	refusedForItsKey()
+	c.Nodes[1].Kill()
+	if err := c.Rekey(t.Context(), c.Nodes[1]); err != nil {
+		t.Fatal(err)
+	}
+
 	refused := watchLog(t, c.Nodes[1], "node n2 was removed from cluster test")
 	c.Nodes[1].Start(t, c.Options.Faults)
 	refused()

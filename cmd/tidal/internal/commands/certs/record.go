@@ -3,6 +3,7 @@ package certs
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -51,11 +52,25 @@ func (a *app) recordRevocations(ctx context.Context, target shell.Target, dir st
 	}
 }
 
-// RecordRemovedNodes records the revoked keys of removed nodes in the authority's directory. It tells the user which
-// certificates of those nodes are still valid, and how to revoke them.
-func RecordRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes []string) {
+// ShutOutRemovedNodes revokes the certificates that removed nodes still have, and records the cluster's revocations in the
+// authority's directory. The cluster itself revokes only the key that a node has last reported, and a node may have older
+// keys, or may have left before its first report.
+//
+// formerMembers are those of the nodes that were members when the command began. The others are spared, because they may
+// have got a new key since their removal, with which they are to join again.
+func ShutOutRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes, formerMembers []string) error {
+	if target.CA == "" {
+		return nil // A plaintext cluster has no certificates.
+	}
 	a := &app{sh}
 	dir := authority.DirectoryOf(target)
+
+	for _, node := range formerMembers {
+		if err := a.revokeRemovedNode(c.Context, target, dir, node); err != nil {
+			return shell.WithHint(fmt.Errorf("node %s is removed, but may keep a valid certificate: %w", node, err),
+				"`tidal certs revoke node/"+node+" "+authority.ClusterFlags(target)+"` revokes them all")
+		}
+	}
 	a.recordRevocations(c.Context, target, dir)
 
 	a.noteStanding(c, target, dir, func(s *standing) {
@@ -64,6 +79,31 @@ func RecordRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes
 		}
 		s.noteSharedKey()
 	})
+	return nil
+}
+
+// revokeRemovedNode revokes the valid certificates of a removed node, unless a member depends on one of them.
+func (a *app) revokeRemovedNode(ctx context.Context, target shell.Target, dir, node string) error {
+	s, err := a.standingIn(ctx, target, dir)
+	if err != nil {
+		return err
+	}
+	if s.askErr != nil {
+		return s.askErr
+	}
+	cl, err := target.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+
+	r := holderRevocation{standing: s, cl: cl, holder: authority.NodeHolder(node)}
+	r.choose("key of node "+node+": removed from the cluster", false)
+	r.enrolments = nil // The removal has withdrawn the node's own, so one that remains is its successor's.
+	if len(r.revocations) == 0 || r.obstacle() != "" {
+		return nil
+	}
+	return r.commit(ctx)
 }
 
 // NoteUnfinishedRemoval tells the user what remains to be done about the keys of nodes that are still leaving.

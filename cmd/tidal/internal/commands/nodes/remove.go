@@ -112,9 +112,15 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 	awaitForgotten(c.Context, cl, members, nodes)
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
 	authority.WarnOfFewIssuers(c.Context, a, cl)
-	certs.RecordRemovedNodes(c, a.App, t, nodes)
 	a.Notef("%s", disableFirst)
-	return nil
+
+	var formerMembers []string
+	for _, m := range members {
+		if slices.Contains(nodes, m.Node) {
+			formerMembers = append(formerMembers, m.Node)
+		}
+	}
+	return certs.ShutOutRemovedNodes(c, a.App, t, nodes, formerMembers)
 }
 
 // awaitForgotten waits until the remaining members have applied a removal, and so refuse the keys of its nodes. It skips
