@@ -43,6 +43,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 	for id := range c.ports {
 		c.ready(id)
 	}
+	c.openAccess()
 	if _, _, err = cl.PutTable(t.Context(), "t", api.TableSettings{}); err != nil {
 		t.Fatal(err)
 	}

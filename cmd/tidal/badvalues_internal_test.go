@@ -19,7 +19,7 @@ func goodLines() map[string]string {
 		"rows put": "t k v", "rows get": "t k", "rows show": "t k", "rows remove": "t k", "rows list": "t", "rows load": "t rows.ndjson",
 		"rows watch": "t", "rows log": "t", "rows revert": "t --to=1h --yes", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases show": "t 1f", "leases renew": "t 1f", "leases remove": "t 1f",
-		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
+		"tables replicas": "t 3", "node remove": "b --yes", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
 		"tables limit": "t --txn-ops=256", "proxy": "--dir=new", "cluster prefer": "--zone=west", "tables prefer": "t --zone=west",
 		"tables usage": "t", "clients": "", "events": "", "access default": "all", "debug bundle": "new.tar.gz",
 		"access list": "app", "access grant": "app=reader --table=t", "access revoke": "app --table=t", "access reset": "app --yes",
@@ -228,6 +228,11 @@ func badValues() map[string][]wrong {
 		"--depth": each("--depth", "-1", "17"), "tables usage --separator": each("--separator", "123456789"), "--slow": text, "--follow": text,
 		"--kind": each("--kind", "Admin", "audit"), "events --client": each("client", "a b", "App"), "events --table": each("table name", "T"),
 		"certs token client --table": each("table name", "T", "a b"),
+		"certs issue client --table": each("table name", "T", "a b"),
+		"certs sign --table":         each("table name", "T", "a b"),
+		"--drop-roles":               text,
+		"--allow-user":               each("no user of this machine", "no such user", "-1", "4294967296"),
+		"backup restore --dir":       text,
 	}
 	for key := range badKeys() {
 		rows["--"+strings.NewReplacer(".", "-", "_", "-").Replace(key)] = text

@@ -86,7 +86,7 @@ func dataExamples() map[string][]string {
 		"tidal tables history": {"tidal tables history books 1h", "tidal tables history kube manual --keep 24h", "tidal tables history --default --keep 24h"},
 		"tidal tables compact": {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
 		"tidal proxy": {
-			"tidal proxy --listen 127.0.0.1:2379 --dir /etc/billing/tidal",
+			"tidal proxy --dir /etc/billing/tidal --allow-user billing",
 			"tidal proxy --listen unix:/run/billing/tidal.sock --dir /tls --endpoint https://node-a.example.com:8433",
 		},
 		"tidal access list":     {"tidal access list", "tidal access list billing"},
@@ -222,7 +222,7 @@ func setupExamples() map[string][]string {
 		"tidal config check":   {"tidal config check /etc/tidal/tidal.toml"},
 		"tidal config explain": {"tidal config explain --config /etc/tidal/tidal.toml"},
 		"tidal certs gen":      {"tidal certs gen --cluster prod --wildcard '*.db.example.com'", "tidal certs gen --cluster prod --node a=node-a --node b=node-b --node c=node-c"},
-		"tidal certs issue":    {"tidal certs issue client shop=writer --dir certs", "tidal certs issue node d=node-d --dir certs"},
+		"tidal certs issue":    {"tidal certs issue client shop=writer --table orders", "tidal certs issue node d=node-d --dir certs"},
 		"tidal certs renew":    {"tidal certs renew --cluster prod", "tidal certs renew --dir certs --no-delivery"},
 		"tidal certs revoke":   {"tidal certs revoke shop", "tidal certs revoke shop --replaced", "tidal certs revoke lost.crt --reason 'lost laptop'"},
 		"tidal certs check":    {"tidal certs check", "tidal certs check certs", "tidal certs check --name tidal.example.com", "tidal certs check --server node-a.example.com:8433"},
@@ -240,7 +240,7 @@ func autoCertsExamples() map[string][]string {
 		"tidal join":               {"tidal join -", "tidal join - --config d.toml --data d"},
 		"tidal certs auto on":      {"tidal certs auto on --dir certs", "tidal certs auto on --dir certs --cert-ttl 7d"},
 		"tidal certs token node":   {"tidal certs token node d=node-d.example.com"},
-		"tidal certs token client": {"tidal certs token client billing=writer --table invoices", "tidal certs token client report=reader --cert-ttl 365d --ttl 24h"},
+		"tidal certs token client": {"tidal certs token client billing=writer --table invoices", "tidal certs token client report=reader --table orders --cert-ttl 365d"},
 		"tidal certs enrol": {
 			"tidal certs enrol - --dir billing",
 			"tidal certs enrol --dir billing --daemon --exec 'systemctl reload billing'",

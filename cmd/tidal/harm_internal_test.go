@@ -67,7 +67,7 @@ func nodeChanges() []change {
 		{line: "node drain b --wait --allow-unavailable", says: needsB, proof: "node list", shows: `b +draining +serving +0`},
 		{line: "node undrain b", proof: "node list", shows: `b +serving`},
 		{line: "node restart b", code: 7, says: needsB},
-		{line: "node remove b", code: 7, says: "nodes would remain"},
+		{line: "node remove b --yes", code: 7, says: "nodes would remain"},
 		{line: "node replace b --yes", code: 7, says: "node b"},
 		{line: "cluster init --members a,b", code: 7, says: "cluster"},
 		{line: "cluster recover --data DIR/a/data --yes", code: 9, says: "stop the node first"},

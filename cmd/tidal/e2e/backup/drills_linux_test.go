@@ -204,7 +204,7 @@ func (d *drill) shell(on *rig.Node, line string) (string, error) {
 	line = strings.NewReplacer(
 		"/var/lib/tidal/data", on.ID, "/etc/tidal/tidal.toml", on.ID+".toml", "/mnt/b", "n2", "/mnt/c", "n3", "node-a.example.com:8433", d.Nodes[0].Listen,
 		"--node a --node b --node c", "--node n1 --node n2 --node n3", "replace c", "replace n3 <<<n3", "cluster recover", "cluster recover <<<test",
-		"remove a b c", "remove n1 n2 n3",
+		"remove a b c", "remove n1 n2 n3 --yes",
 	).Replace(line)
 	if strings.Contains(line, " /") || strings.Contains(line, "systemctl") || strings.Contains(line, "ssh ") {
 		return "", fmt.Errorf("%q would reach outside the test's directory", line)

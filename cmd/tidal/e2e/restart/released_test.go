@@ -129,11 +129,11 @@ func removeTwo(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 	c.Admin(t, 0, "tables replicas large 5")
 	c.Admin(t, 0, "rows put large small value")
 	c.Admin(t, 0, "tables replicas large 3")
-	c.Admin(t, 0, "node remove n4 --timeout 2m")
+	c.Admin(t, 0, "node remove --yes n4 --timeout 2m")
 	c.Nodes[3].ExitsCleanly(t)
 	c.Nodes[4].Kill()
 	c.AwaitDown(t, c.Nodes[4])
-	c.Admin(t, 0, "node remove n5 --dead --timeout 2m")
+	c.Admin(t, 0, "node remove --yes n5 --dead --timeout 2m")
 	c.Admin(t, 0, "cluster balance --wait --timeout 2m --repair-after 1h")
 	c.Admin(t, 0, "cluster balance off")
 	c.Nodes, left.Removed = c.Nodes[:3], []string{"n4", "n5"}
