@@ -100,6 +100,12 @@ func retire(dir, kept string) error {
 func install(dir string, result Result) (Result, error) {
 	layout := node.DataLayout()
 	work := filepath.Join(dir, workFolder)
+
+	// Other users may be able to enter the data directory.
+	if err := os.Chmod(filepath.Join(work, layout.Database), 0o700); err != nil && !errors.Is(err, os.ErrNotExist) { //nolint:gosec // It is a folder.
+		return Result{}, changeError(fmt.Errorf("install the new database: %w", err))
+	}
+
 	for _, name := range append(layout.Notes, layout.Database) {
 		if err := renameIfExists(filepath.Join(work, name), filepath.Join(dir, name)); err != nil {
 			return Result{}, changeError(fmt.Errorf("install the new database: %w", err))

@@ -44,8 +44,8 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 	defer server.Close()
 	site := &archiveSite{c: c, env: s3Env(server.URL)}
 	const file, archive = "s3://backups/full.gz", "s3://backups/prod"
-	site.expectAnswer(t, 0, "cannot tell whether", c.AsAdmin("create", file)...)
-	site.expectAnswer(t, 7, "exists", c.AsAdmin("create", file)...)
+	site.expectAnswer(t, 0, "cannot tell whether", c.AsAdmin("create", file, "--no-encryption")...)
+	site.expectAnswer(t, 7, "exists", c.AsAdmin("create", file, "--no-encryption")...)
 
 	m.setFault(func(w http.ResponseWriter, r *http.Request) bool { return r.URL.RawQuery != "" && writeOnly()(w, r) })
 	site.expectAnswer(t, 0, "", "verify", file)
@@ -55,11 +55,11 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 	site.expectAnswer(t, 3, "thaw", "verify", file)
 
 	m.setFault(answering(413, "", "PUT"))
-	site.expectAnswer(t, 3, "client_max_body_size", c.AsAdmin("create", file+"2")...)
+	site.expectAnswer(t, 3, "client_max_body_size", c.AsAdmin("create", file+"2", "--no-encryption")...)
 	site.expectAnswer(t, 3, "client_max_body_size", c.AsAdmin("run", archive, "--no-encryption")...)
 
 	m.setFault(answering(404, "no route"))
-	site.expectAnswer(t, 3, "gateway", c.AsAdmin("create", file+"2")...)
+	site.expectAnswer(t, 3, "gateway", c.AsAdmin("create", file+"2", "--no-encryption")...)
 	site.expectAnswer(t, 3, "gateway", c.AsAdmin("run", archive, "--no-encryption")...)
 	site.expectAnswer(t, 3, "gateway", "status", archive)
 

@@ -47,7 +47,7 @@ func (l *Lock) Close() error {
 
 // Acquire creates the data directory if necessary and locks it with flock(2). Unlike pebble's
 // lock, this one survives an exec. inherited is the previous incarnation's lock file, or nil; it is
-// reused or closed.
+// reused or closed. The files that a node has left there become private to their user.
 func Acquire(dir string, inherited *os.File) (*Lock, error) {
 	if err := Check(dir); err != nil {
 		return nil, err
@@ -66,6 +66,9 @@ func Acquire(dir string, inherited *os.File) (*Lock, error) {
 	err = errors.Join(f.Truncate(0), writePID(f))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lock the data directory: %w", err), f.Close())
+	}
+	if err = makePrivate(dir); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	held, err := os.Stat(dir)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/bucket"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -31,8 +32,9 @@ func (a *app) backupCreateCommand() *cli.Command {
 			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.\n\n" +
 			"A client that grants confine must name its tables with --table, or the command exits with 5. A name that is no\n" +
 			"table fails the command. Give a schedule --table '*': it exits with 7 for a cluster without tables, and writes no file.\n\n" +
-			"FILE may be s3://BUCKET/NAME. With --recipient the backup is encrypted, as the program age does it.",
-		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(),
+			"With --recipient the backup is encrypted, as the program age does it. FILE may be s3://BUCKET/NAME, and then\n" +
+			"needs --recipient or --no-encryption.",
+		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(), noEncryptionFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated), or demand all tables with '*'"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.BoolFlag{Name: "allow-stale", Usage: "read a table without a quorum from its newest reachable replica, and mark it as possibly stale"},
@@ -77,7 +79,7 @@ func (a *app) createBackup(c *cli.Context) error {
 		return shell.Usagef("backup create: stdout is a terminal: redirect it, or name a file")
 	}
 	to := destination{location: path, client: cmd.Client, stdout: a.Stdout}
-	if to.recipients, err = recipients(c); err != nil {
+	if to.recipients, err = recipients(c, bucket.IsURL(path)); err != nil {
 		return err
 	}
 	if to.storage, err = a.storage(c); err != nil {

@@ -27,7 +27,7 @@ func (a *app) backupRunCommand() *cli.Command {
 			"At a stop it tries for 15 s to store the last changes, and exits with 10 if it could not.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
-			&cli.BoolFlag{Name: "no-encryption", Usage: "store the archive unencrypted"},
+			noEncryptionFlag(),
 			&cli.StringFlag{Name: "keep", Usage: "delete the runs that ended more than `DURATION` ago, as 14d", DefaultText: "delete none"},
 			&cli.StringFlag{Name: "every", Usage: "`DURATION` between two segments of changes", Value: "10s"},
 			&cli.StringFlag{Name: "base-every", Usage: "`DURATION` between two full backups", Value: "24h"},
@@ -94,11 +94,8 @@ func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client,
 }
 
 func (a *app) runOptions(c *cli.Context) (o archive.Options, err error) {
-	switch encrypts := c.IsSet("recipient"); {
-	case encrypts && c.Bool("no-encryption"):
-		return o, shell.Usagef("--recipient and --no-encryption exclude each other")
-	case !encrypts && !c.Bool("no-encryption"):
-		return o, shell.WithHint(shell.Usagef("backup run: --recipient is missing"), "`tidal backup keygen FILE` prints one; --no-encryption stores the rows as they are")
+	if o.Recipients, err = recipients(c, true); err != nil {
+		return o, err
 	}
 	o.Every = shell.Duration(c, "every")
 	o.BaseEvery = shell.Duration(c, "base-every")
@@ -110,9 +107,6 @@ func (a *app) runOptions(c *cli.Context) (o archive.Options, err error) {
 		return o, shell.BadDuration(c, "base-every", "a duration of at least 10s")
 	case c.IsSet("keep") && o.Keep < time.Hour:
 		return o, shell.BadDuration(c, "keep", "a duration of at least 1h, such as 14d")
-	}
-	if o.Recipients, err = recipients(c); err != nil {
-		return o, err
 	}
 	if o.Rate, err = readRate(c); err != nil {
 		return o, err

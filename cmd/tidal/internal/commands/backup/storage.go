@@ -40,10 +40,26 @@ func recipientFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "recipient", Usage: "encrypt for this public `KEY`, as `tidal backup keygen` prints it (may be repeated)"}
 }
 
-func recipients(c *cli.Context) (archive.Recipients, error) {
+func noEncryptionFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-encryption", Usage: "store the rows unencrypted"}
+}
+
+// recipients reads --recipient. With needsChoice, the operator must either name a key or decline the encryption.
+func recipients(c *cli.Context, needsChoice bool) (archive.Recipients, error) {
+	switch encrypts := c.IsSet("recipient"); {
+	case encrypts && c.Bool("no-encryption"):
+		return nil, shell.Usagef("--recipient and --no-encryption exclude each other")
+	case needsChoice && !encrypts && !c.Bool("no-encryption"):
+		return nil, shell.WithHint(shell.Usagef("backup %s: --recipient is missing", c.Command.Name),
+			"`tidal backup keygen FILE` prints one; --no-encryption stores the rows as they are")
+	}
+
 	all, err := archive.ParseRecipients(c.StringSlice("recipient"))
 	if err != nil {
 		return nil, shell.WithHint(shell.Usagef("--recipient: %w", err), "`tidal backup keygen FILE` prints the public key, and FILE has it in a comment")
+	}
+	if c.IsSet("recipient") && len(all) == 0 {
+		return nil, shell.Usagef("--recipient is empty")
 	}
 	return all, nil
 }

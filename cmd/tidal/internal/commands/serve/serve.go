@@ -87,6 +87,10 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
+
+	// The database creates its files with the widest mode that the umask allows, and they hold the rows.
+	defer syscall.Umask(syscall.Umask(0o077))
+
 	// A closed log pipe or terminal must not kill the node: without a drain, requests would be
 	// refused.
 	signal.Ignore(syscall.SIGPIPE)
