@@ -70,12 +70,14 @@ func (d *DB) Unflushed() (bytes int64) {
 
 // StateBytes estimates the bytes of a group's state machine, in files and in memtables.
 func (d *DB) StateBytes(group uint64) (int64, error) {
-	stored, err := d.DiskUsage(GroupKey(group, SubState), GroupKey(group, SubBeyond))
-	bytes := int64(stored)
+	// The memtables come first. In the other order, the rows of a flush in between would be counted in neither place.
+	var inMemory int64
 	d.unflushed.mu.Lock()
-	defer d.unflushed.mu.Unlock()
 	for _, m := range d.unflushed.tables {
-		bytes += m.rows[group]
+		inMemory += m.rows[group]
 	}
-	return bytes, err
+	d.unflushed.mu.Unlock()
+
+	stored, err := d.DiskUsage(GroupKey(group, SubState), GroupKey(group, SubBeyond))
+	return inMemory + int64(stored), err
 }
