@@ -73,7 +73,7 @@ func (d dataset) check(err error) {
 
 func (d dataset) create(table string, replicas int) api.Table {
 	d.t.Helper()
-	info, _, err := d.cl.PutTable(d.t.Context(), table, api.TableSettings{Replicas: replicas})
+	info, _, err := d.cl.PutTable(d.t.Context(), table, api.TableSettings{Replicas: replicas, NoHistory: true})
 	d.check(err)
 	return info
 }

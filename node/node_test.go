@@ -268,7 +268,7 @@ func TestThreeNodesShareTablesAndServeAllRows(t *testing.T) {
 		c.ready(id)
 	}
 	for i := range 6 {
-		code, body, _ := c.do(http.MethodPut, "a", fmt.Sprintf("/v1/tables/t%d", i), []byte(`{"replicas":3}`))
+		code, body, _ := c.do(http.MethodPut, "a", fmt.Sprintf("/v1/tables/t%d", i), []byte(`{"replicas":3,"no_history":true}`))
 		if code/100 != 2 {
 			t.Fatalf("create table t%d: %d %s", i, code, body)
 		}

@@ -108,7 +108,7 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 		writers.Wait()
 	}()
 	for i, name := range []string{"orders", "sessions", "users", "carts", "invoices", "audit", "prices", "stock", "mail", "search"} {
-		if _, _, err = src.PutTable(ctx, name, api.TableSettings{}); err != nil {
+		if _, _, err = src.PutTable(ctx, name, api.TableSettings{NoHistory: true}); err != nil {
 			t.Fatal(err)
 		}
 		o.Endpoints = append(o.Endpoints[1:], o.Endpoints[0]) // requests enter at all nodes

@@ -129,6 +129,10 @@ func newFakeNode(t *testing.T) *fakeNode {
 		default:
 			if r.Method == http.MethodPut {
 				w.WriteHeader(http.StatusCreated)
+				created := table
+				created.History = api.HistoryDefault
+				_ = json.NewEncoder(w).Encode(created)
+				return
 			}
 			_ = json.NewEncoder(w).Encode(table)
 		}

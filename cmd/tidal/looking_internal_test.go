@@ -66,7 +66,7 @@ func newLossySite(t *testing.T) (s *faultSite, isLossy *atomic.Bool) {
 		}
 	})
 
-	s.do("tables create plain --replicas 1")
+	s.do("tables create plain --no-history --replicas 1")
 	s.do("tables create past --replicas 1 --history 1h")
 	for _, table := range []string{"plain", "past"} {
 		created, err := s.admin.Table(s.Context(), table)
@@ -174,7 +174,7 @@ func TestBackupWakesTablesSlowlyOnlyIfFullPacketsAreLost(t *testing.T) {
 		s.do("tables remove plain --yes")
 		s.do("tables remove past --yes")
 		for i := range 70 {
-			_, _, err := s.admin.PutTable(s.Context(), fmt.Sprint("idle", i), api.TableSettings{})
+			_, _, err := s.admin.PutTable(s.Context(), fmt.Sprint("idle", i), api.TableSettings{NoHistory: true})
 			s.check(err)
 		}
 		timeBackup := func(file string) time.Duration {

@@ -10,6 +10,9 @@ type Change struct {
 	// IfVersion, unless it is zero, fails the whole batch if the row does not have this version before the batch. It
 	// needs feature level 3.
 	IfVersion Version
+	// Scanned is the field "version" of a put, as a scan returns it. It counts as IfVersion if it is a version of the
+	// table that the batch writes. That of another table belongs to a copied row, and means nothing here.
+	Scanned Version
 }
 
 // Size returns the bytes of keys and values that the request holds.

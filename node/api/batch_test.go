@@ -18,7 +18,7 @@ func TestParseChangesAcceptsEachLineForm(t *testing.T) {
 	for body, want := range map[string][]api.Change{
 		`{"key":"k","value":"v"}`:                                 {{Key: "k", Value: []byte("v")}},
 		"{\"key\":\"k\",\"delete\":true}\n":                       {{Key: "k", Delete: true}},
-		`{"key":"k","version":"2-1","value":"v"}`:                 {{Key: "k", Value: []byte("v")}}, // as a scan returns it
+		`{"key":"k","version":"2-1","value":"v"}`:                 {{Key: "k", Value: []byte("v"), Scanned: api.Version{Table: 2, Index: 1}}}, // as a scan returns it
 		`{"key":"k","value_base64":"AAH/"}`:                       {{Key: "k", Value: []byte{0, 1, 0xff}}},
 		`{"value":"","key":"a/b"}`:                                {{Key: "a/b", Value: []byte{}}},
 		" \t{ \"key\" : \"k\" ,\t\"value\" : \"v\" } \r\n\n \r\n": {{Key: "k", Value: []byte("v")}},

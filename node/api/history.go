@@ -16,6 +16,10 @@ type History string
 // HistoryManual keeps revisions until a client compacts them.
 const HistoryManual History = "manual"
 
+// HistoryDefault is the retention of a new table. An hour is long enough to notice most mistakes, and a busy table still
+// needs little disk for it.
+const HistoryDefault History = "1h"
+
 // Bounds of a retention. It must exceed the lower one: Kubernetes compacts every 5 minutes to the
 // revision of its previous round, which must still exist.
 const (
@@ -57,9 +61,19 @@ func (h History) Retention() (time.Duration, error) {
 	}
 	switch string(h) {
 	case "off", "none", "false", "0":
-		e.Hint = "a table's history cannot be turned off: copy the rows into a new table"
+		e.Hint = "a table's history cannot be turned off: copy the rows into a table that is created with --no-history"
 	}
 	return 0, e
+}
+
+// DefaultKeep returns the seconds for which a table with this setting keeps compacted revisions, unless the table or its
+// cluster sets TableLimits.Keep. That is the retention, so that no writer's compaction makes a mistake final.
+func (h History) DefaultKeep() int {
+	if h == HistoryManual {
+		h = HistoryDefault
+	}
+	retention, _ := h.Retention() // A table without history keeps nothing.
+	return int(retention / time.Second)
 }
 
 // HistoryChange is the body of PUT /v1/tables/{table}/history.

@@ -124,7 +124,7 @@ const (
 	fieldValue     = "value"
 	fieldBase64    = "value_base64"
 	fieldDelete    = "delete"
-	// fieldVersion is accepted and ignored, so that the output of a scan is a valid batch.
+	// fieldVersion makes the output of a scan a valid batch. Change.Scanned has its meaning.
 	fieldVersion   = "version"
 	fieldIfVersion = "if_version"
 )
@@ -226,6 +226,9 @@ func (p *batchParser) check(c *Change, seen field) *Error {
 	if p.stored && seen&hasIfVersion != 0 {
 		return badLine("if_version is only for a batch")
 	}
+	if !p.stored && c.Delete && seen&hasVersion != 0 {
+		return &Error{Code: CodeBadRequest, Message: "a delete takes no version", Hint: `"if_version" deletes the row only if it has that version`}
+	}
 	limit := MaxValue
 	if p.stored {
 		limit = MaxHistoryValue
@@ -262,7 +265,7 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 		c.IfVersion, err = p.version(fieldIfVersion)
 		return hasIfVersion, err
 	case fieldVersion:
-		_, err = p.string(fieldVersion)
+		c.Scanned, err = p.version(fieldVersion)
 		return hasVersion, err
 	case fieldDelete:
 		p.space()
@@ -475,6 +478,9 @@ func AppendChange(dst []byte, c *Change) []byte {
 	}
 	if c.Head != nil {
 		dst = appendHead(dst, c.Head)
+	}
+	if c.Scanned != (Version{}) {
+		dst = AppendJSON(append(dst, `,"version":`...), c.Scanned.String())
 	}
 	if c.IfVersion != (Version{}) {
 		dst = AppendJSON(append(dst, `,"if_version":`...), c.IfVersion.String())

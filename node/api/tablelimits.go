@@ -32,6 +32,7 @@ type TableLimits struct {
 	Writes int `json:"writes_per_second,omitempty"`
 	Reads  int `json:"reads_per_second,omitempty"`
 	// Keep is the age in seconds up to which a history table keeps compacted revisions, for its log and for reads of the past.
+	// The default is the table's retention.
 	Keep int `json:"keep_seconds,omitempty"`
 }
 
@@ -44,6 +45,10 @@ func (l TableLimits) Under(defaults TableLimits) TableLimits {
 	l.Keep = max(l.Keep, 0)
 	return l
 }
+
+// KeepsByDefault reports whether History.DefaultKeep holds for a table with these limits, because neither the table nor
+// its cluster sets Keep.
+func (l TableLimits) KeepsByDefault(defaults TableLimits) bool { return l.Or(defaults).Keep == 0 }
 
 // Or returns l, with the limits of other in place of those that l does not set.
 func (l TableLimits) Or(other TableLimits) TableLimits {

@@ -3,12 +3,20 @@ package api
 // TableSettings is the body of PUT /v1/tables/{table}.
 type TableSettings struct {
 	Replicas int `json:"replicas,omitempty"` // 0: DefaultReplicas, or the number of nodes if that is smaller
-	// History makes a history table, and needs feature level 3. Absent: a new table has no history, and an
-	// existing one may have any.
+	// History is the retention of the table, and needs feature level 3. Absent: a new table gets 1h if the
+	// level allows that, and an existing one may have any history or none.
 	History History `json:"history,omitempty"`
+	// NoHistory makes a table without history, for bulk data. It excludes History.
+	NoHistory bool `json:"no_history,omitempty"`
 	// Restore creates the table closed to clients, for the restore with this id. It needs feature
-	// level 5. An existing table is refused, unless it is closed for the same restore.
+	// level 5. An existing table is refused, unless it is closed for the same restore. The table has
+	// history only if History says so, because a restore gives it the settings that it had.
 	Restore string `json:"restore,omitempty"`
+}
+
+// TakesDefaultHistory reports whether a new table with these settings gets HistoryDefault.
+func (s TableSettings) TakesDefaultHistory() bool {
+	return s.History == "" && !s.NoHistory && s.Restore == ""
 }
 
 // RestoreMark records the restore that fills a table, or that has filled it. It is the body of

@@ -114,11 +114,14 @@ func TestRevisionSurvivesJSON(t *testing.T) {
 	}
 }
 
-func TestIfVersionIsAConditionAndVersionIsNot(t *testing.T) {
+func TestConditionOfADeleteIsIfVersionAndNotVersion(t *testing.T) {
 	want := api.Change{Key: "a", Delete: true, IfVersion: api.Version{Table: 2, Index: 31}}
-	got, err := api.ParseChanges(append(api.AppendChange(nil, &want), `{"key":"b","delete":true,"version":"2-1f"}`...), 1)
-	if diff := cmp.Diff([]api.Change{want, {Key: "b", Delete: true}}, got); err != nil || diff != "" {
+	got, err := api.ParseChanges(api.AppendChange(nil, &want), 1)
+	if diff := cmp.Diff([]api.Change{want}, got); err != nil || diff != "" {
 		t.Errorf("%v\n%s", err, diff)
+	}
+	if _, err = api.ParseChanges([]byte(`{"key":"b","delete":true,"version":"2-1f"}`), 1); api.CodeOf(err) != api.CodeBadRequest {
+		t.Errorf("a delete with a version: %v", err)
 	}
 	if _, err = api.ParseChanges([]byte(`{"key":"a","delete":true,"if_version":""}`), 1); api.CodeOf(err) != api.CodeBadRequest {
 		t.Errorf("an empty if_version: %v", err)

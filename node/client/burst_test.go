@@ -61,7 +61,7 @@ func TestBurstsReadOnePositionForEachTableAndLifetime(t *testing.T) {
 	t.Parallel()
 	inSite(t, []int{1}, func(s *site) {
 		c, _ := s.farClient(client.Options{Streams: true}, 50*time.Millisecond)
-		_, _, err := s.client(client.Options{}, 1).PutTable(s.Context(), "u", api.TableSettings{})
+		_, _, err := s.client(client.Options{}, 1).PutTable(s.Context(), "u", api.TableSettings{NoHistory: true})
 		s.check(err)
 		for range 2 {
 			var bursts sync.WaitGroup

@@ -114,7 +114,7 @@ func TestPositionsNeverFailAWrite(t *testing.T) {
 func (s *site) recreateTable() {
 	admin := s.client(client.Options{}, 1)
 	s.check(admin.DropTable(s.Context(), "t"))
-	_, _, err := admin.PutTable(s.Context(), "t", api.TableSettings{})
+	_, _, err := admin.PutTable(s.Context(), "t", api.TableSettings{NoHistory: true})
 	s.check(err)
 }
 

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"math"
 	"net/http"
@@ -25,6 +26,9 @@ type ScanOptions struct {
 	// At reads a history table as it was at a version, such as that of CurrentVersion. All pages
 	// then show one moment.
 	At api.Version
+	// OneVersion makes Rows read all pages of a history table at the version of the first, unless At
+	// is set. The rows then have their leases. It has no effect on a table without history.
+	OneVersion bool
 }
 
 // Page is a part of a scan, read from one consistent snapshot.
@@ -42,6 +46,10 @@ type Page struct {
 // continue, pass Next as After.
 func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, error) {
 	a, err := c.do(ctx, scanCall(table, o, url.Values{}))
+	if o.OneVersion && o.At == (api.Version{}) && api.CodeOf(err) == api.CodeNoHistory {
+		o.OneVersion = false
+		return c.Page(ctx, table, o)
+	}
 	if err != nil {
 		return Page{}, err
 	}
@@ -62,6 +70,7 @@ func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptio
 // Count returns the number of rows that a scan of a history table would find, whatever its limit.
 func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64, error) {
 	o.Limit = 0
+	o.OneVersion = false // A single request counts at one version anyway.
 	p, err := fetch[api.Page](ctx, c, scanCall(table, o, url.Values{"count": {"true"}}))
 	code := api.CodeOf(err)
 	needsPages := code == api.CodeTooLarge || code == api.CodeNoHistory
@@ -78,6 +87,7 @@ func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64,
 
 func (c *Client) countPages(ctx context.Context, table string, o ScanOptions) (n int64, _ error) {
 	o.KeysOnly = true
+	o.OneVersion = true
 	o.Limit = math.MaxInt
 	for _, err := range c.Rows(ctx, table, o) {
 		if err != nil {
@@ -95,6 +105,8 @@ func scanCall(table string, o ScanOptions, q url.Values) call {
 	}
 	if o.At != (api.Version{}) {
 		q.Set("at", o.At.String())
+	} else if o.OneVersion {
+		q.Set("at", "now")
 	}
 	setUnlessEmpty(q, "prefix", o.Prefix)
 	setUnlessEmpty(q, "from", o.From)
@@ -125,7 +137,9 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 	if p.Lag, err = lagOf(a.header, o.Local); err != nil {
 		return Page{}, err
 	}
-	err = decode(a.body, &p.Page)
+	if p.Page, err = api.ParsePage(a.body); err != nil {
+		return Page{}, fmt.Errorf("read the answer: %w", err)
+	}
 	for i := range p.Rows {
 		if row := &p.Rows[i]; row.KeyBase64 != nil {
 			row.Key = string(row.KeyBase64)
@@ -138,19 +152,17 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 		p.Rows = append(p.Rows, api.Row{Key: k.Key, Version: k.Version, Lease: k.Lease})
 	}
 	p.Keys = nil
-	return p, err
+	return p, nil
 }
 
 // Rows iterates over rows page by page, up to the limit or the first error. Each page is a
-// consistent snapshot, but the table may change between pages, unless At is set.
+// consistent snapshot, but the table may change between pages, unless At or OneVersion is set.
 func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq2[api.Row, error] {
 	return func(yield func(api.Row, error) bool) {
 		left := o.Limit
-		after := o.After
+		one := o
+		one.Limit = 0
 		for {
-			one := o
-			one.After = after
-			one.Limit = 0
 			if o.Limit > 0 {
 				one.Limit = min(left, api.MaxRows)
 			}
@@ -168,7 +180,11 @@ func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq
 			if p.Next == "" || left == 0 {
 				return
 			}
-			after = p.Next
+			one.After = p.Next
+			if one.OneVersion {
+				one.At = p.Version
+				one.OneVersion = false
+			}
 		}
 	}
 }

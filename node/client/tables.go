@@ -8,24 +8,80 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/api"
 )
 
-// PutTable creates a table. If it exists with the same settings, created is false. It returns once
-// every live node can route to the table.
+// PutTable creates a table, which has history unless the settings decline that. If it exists with the
+// same settings, created is false. It returns once every live node can route to the table.
 func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings) (table api.Table, created bool, err error) {
-	body, err := json.Marshal(s)
-	if err != nil {
-		return api.Table{}, false, fmt.Errorf("write the table's settings: %w", err)
-	}
-	a, err := c.do(ctx, call{method: http.MethodPut, path: tablePath(name), body: body, idempotent: true, writes: true})
+	request, err := tableCreation(name, s)
 	if err != nil {
 		return api.Table{}, false, err
 	}
-	err = decode(a.body, &table)
-	return table, a.status == http.StatusCreated, err
+
+	a, err := c.do(ctx, request)
+	if refusal, ok := errors.AsType[*api.Error](err); ok && strings.Contains(refusal.Message, `unknown field "no_history"`) {
+		a, err = c.putPlainTableDuringUpgrade(ctx, name, s)
+	}
+	if err != nil {
+		return api.Table{}, false, err
+	}
+	if err = decode(a.body, &table); err != nil {
+		return api.Table{}, false, err
+	}
+	created = a.status == http.StatusCreated
+
+	if s.NoHistory && table.History != "" {
+		return table, created, &api.Error{Code: api.CodeTableExists, Message: "table " + name + " exists with history, which cannot be turned off"}
+	}
+	if !created || table.History != "" || !s.TakesDefaultHistory() {
+		return table, created, nil
+	}
+
+	// During an upgrade, a node that does not know the default may have answered.
+	withHistory, err := c.SetHistory(ctx, name, api.HistoryDefault)
+	if api.CodeOf(err) == api.CodeConflict { // The feature level has no history tables.
+		return table, created, nil
+	}
+	return withHistory, created, err
+}
+
+// putPlainTableDuringUpgrade asks each node in the way that it understands, until one answers. A node that does not know
+// no_history makes a table without history by default, so both attempts must reach the same node.
+func (c *Client) putPlainTableDuringUpgrade(ctx context.Context, name string, s api.TableSettings) (a *answer, err error) {
+	ctx, cancel := c.limitCall(ctx, 0)
+	defer cancel()
+
+	for _, endpoint := range c.Endpoints() {
+		for _, noHistory := range []bool{true, false} {
+			s.NoHistory = noHistory
+			var request call
+			if request, err = tableCreation(name, s); err != nil {
+				return nil, err
+			}
+
+			a, err = c.send(ctx, endpoint, request)
+			if api.CodeOf(err) != api.CodeBadRequest {
+				break
+			}
+		}
+		if err == nil {
+			return a, nil
+		}
+		err = asUnreachable(endpoint, err)
+	}
+	return nil, err
+}
+
+func tableCreation(name string, s api.TableSettings) (call, error) {
+	body, err := json.Marshal(s)
+	if err != nil {
+		return call{}, fmt.Errorf("write the table's settings: %w", err)
+	}
+	return call{method: http.MethodPut, path: tablePath(name), body: body, idempotent: true, writes: true}, nil
 }
 
 // SetHistory turns a table's history on, or changes its retention. History cannot be turned off.
@@ -99,7 +155,8 @@ func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 
 // Compact discards a table's history before the given version, which may come from CurrentVersion.
 // This cannot be undone. It is not an error if that version is already compacted. The disk space is
-// freed within about 2 minutes.
+// freed within about 2 minutes, unless the table keeps the revisions: by default it does so for its
+// retention, except after the compaction of an admin.
 func (c *Client) Compact(ctx context.Context, name string, to api.Version) (api.Compaction, error) {
 	var done api.Compaction
 	err := c.doJSON(ctx, call{

@@ -92,7 +92,7 @@ func TestLoadPassesASlowLink(t *testing.T) {
 	t.Parallel()
 	inSite(t, []int{1}, func(s *site) {
 		c, _ := s.slowClient(client.Options{})
-		_, _, err := c.PutTable(s.Context(), "restored", api.TableSettings{})
+		_, _, err := c.PutTable(s.Context(), "restored", api.TableSettings{NoHistory: true})
 		s.check(err)
 		s.check(c.BeginLoad(s.Context(), "restored"))
 		row := api.Change{
@@ -109,7 +109,7 @@ func TestLargeWriteToATableWithoutAQuorumEndsOnTime(t *testing.T) {
 	t.Parallel()
 	inSite(t, []int{1, 2, 3}, func(s *site) {
 		c := s.client(client.Options{}, 1, 2, 3)
-		_, _, err := c.PutTable(s.Context(), "single", api.TableSettings{Replicas: 1})
+		_, _, err := c.PutTable(s.Context(), "single", api.TableSettings{Replicas: 1, NoHistory: true})
 		s.check(err)
 		put(s.T, c, "single")
 		table, err := c.Table(s.Context(), "single")

@@ -28,7 +28,7 @@ func TestAnswerIsReadOnlyWithMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if _, _, err = c.PutTable(t.Context(), "t", api.TableSettings{}); err != nil {
+		if _, _, err = c.PutTable(t.Context(), "t", api.TableSettings{NoHistory: true}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err = c.Put(t.Context(), "t", "k", make([]byte, size), client.WriteOptions{}); err != nil {

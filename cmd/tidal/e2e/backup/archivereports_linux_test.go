@@ -30,7 +30,7 @@ func TestRehearsalListsTablesWithTheirAgesWritesNothingAndEndsAsTheRestore(t *te
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site := newArchiveSite(t, c)
-	c.ExpectOutput(t, 0, "", "tables", "create", "orders")
+	c.ExpectOutput(t, 0, "", "tables", "create", "orders", "--no-history")
 	a := site.startArchiver(t)
 	c.ExpectOutput(t, 0, "", "rows", "put", "orders", "k", "v")
 	written := time.Now().Truncate(time.Millisecond)
@@ -68,7 +68,7 @@ func TestStatusFailsForTheNewestRunAndVerifyForAny(t *testing.T) {
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site := newArchiveSite(t, c)
-	c.ExpectOutput(t, 0, "", "tables", "create", "orders")
+	c.ExpectOutput(t, 0, "", "tables", "create", "orders", "--no-history")
 	deleteBases := func() {
 		objects := map[string][]byte{}
 		readObjects(t, site.store(t), "", objects)
@@ -101,7 +101,7 @@ func TestArchiveOfTheReleaseBeforeIsContinuedAndStaysReadableForIt(t *testing.T)
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site, cl := newArchiveSite(t, c), c.ClientOf(t, c.Nodes...)
-	c.ExpectOutput(t, 0, "", "tables", "create", "plain")
+	c.ExpectOutput(t, 0, "", "tables", "create", "plain", "--no-history")
 	c.ExpectOutput(t, 0, "", "tables", "create", "app", "--history", "1h")
 	site.program = rig.Foreign(t, "tidal-0.8.0")
 	old := site.startArchiver(t)
@@ -133,7 +133,7 @@ func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	for _, table := range []string{"orders", "frozen", "closed"} {
-		c.ExpectOutput(t, 0, "", "tables", "create", table)
+		c.ExpectOutput(t, 0, "", "tables", "create", table, "--no-history")
 	}
 	c.ExpectOutput(t, 0, "", "rows", "put", "orders", "k", "v")
 	c.ExpectOutput(t, 0, "", "tables", "read-only", "frozen", "on")

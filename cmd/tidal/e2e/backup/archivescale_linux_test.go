@@ -40,7 +40,7 @@ func archiveMemory(t *testing.T, megabytes int, history api.History) (archiving,
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site, cl := newArchiveSite(t, c), c.ClientOf(t, c.Nodes...)
-	_, _, err := cl.PutTable(t.Context(), "large", api.TableSettings{History: history})
+	_, _, err := cl.PutTable(t.Context(), "large", api.TableSettings{History: history, NoHistory: history == ""})
 	succeed(t, err)
 	loadRandomRows(t, cl, "a", megabytes/2)
 	a := site.startArchiver(t, "--rate=1TiB")

@@ -79,7 +79,7 @@ func newFullDrill(t *testing.T, nodes int, disks ...int) *drill {
 	if err := os.WriteFile(filepath.Join(d.Dir, "operator.toml"), []byte(operator), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	d.mustShell(d.Nodes[0], "tidal tables create orders && tidal tables create events && tidal tables create scratch")
+	d.mustShell(d.Nodes[0], "tidal tables create orders --no-history && tidal tables create events --no-history && tidal tables create scratch --no-history")
 	return d
 }
 

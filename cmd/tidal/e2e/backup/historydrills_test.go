@@ -109,7 +109,7 @@ func TestHistoryTableAndGrantsSurviveRestoreAndRecovery(t *testing.T) {
 		c.Exits(t, 5, []string{"rows", "list", "other", "--endpoint", "https://" + c.Nodes[0].Listen, "--ca", app.CA, "--cert", app.Cert, "--key", app.Key}, "no grant")
 	}
 	run(0, "1h", "tables", "create", "kube", "--history", "1h")
-	run(0, "other", "tables", "create", "other")
+	run(0, "other", "tables", "create", "other", "--no-history")
 	run(0, "reaches only", "access", "grant", "app=writer", "--table", "kube", "--etcd")
 	k := keyspaceOf(t, c, app, c.Nodes[0])
 	lease, err := pb.NewLeaseClient(k.conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3600})

@@ -24,7 +24,7 @@ func TestBackupCommandsWorkThroughPipes(t *testing.T) {
 		{"(cat full.gz; echo done) | tidal backup verify -", "after its end are ignored"},
 		{"cat full.gz third.gz | tidal backup restore - || echo exit $?", "a second backup"},
 		{"tidal backup verify - - <full.gz || echo exit $?", "exit 2"},
-		{"tidal backup create gs://bucket/full.gz || echo exit $?", "s3://BUCKET/PREFIX"},
+		{"tidal backup create gs://bucket/full.gz --no-encryption || echo exit $?", "s3://BUCKET/PREFIX"},
 	} {
 		d.expectText(d.script("export TMPDIR=absent; "+step.line), step.want)
 	}
@@ -68,7 +68,7 @@ func TestPartialBackupIsNamedByEveryCommand(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	t.Parallel()
 	d := newDrill(t)
-	cache, _, err := d.ClientOf(t, d.Nodes...).PutTable(t.Context(), "cache", api.TableSettings{Replicas: 1})
+	cache, _, err := d.ClientOf(t, d.Nodes...).PutTable(t.Context(), "cache", api.TableSettings{Replicas: 1, NoHistory: true})
 	if err != nil {
 		t.Fatal(err)
 	}

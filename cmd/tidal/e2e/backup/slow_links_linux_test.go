@@ -114,7 +114,7 @@ func createBackupOfSmallTables(t *testing.T) (file string) {
 
 	rows := writeRandomRows(t, rowsOfSmallTable)
 	for i := range smallTables {
-		source.Admin(t, 0, fmt.Sprintf("tables create restored%02d", i))
+		source.Admin(t, 0, fmt.Sprintf("tables create restored%02d --no-history", i))
 		source.Admin(t, 0, fmt.Sprintf("rows load restored%02d %s", i, rows))
 	}
 
@@ -166,7 +166,7 @@ func TestLoadAndRevertOnSlowLinksHarmNoApplication(t *testing.T) {
 		c.Admin(t, 0, "rows load large "+rows)
 		loaded, err := c.ClientOf(t, c.Nodes...).CurrentVersion(t.Context(), "large")
 		succeed(t, err)
-		c.Admin(t, 0, "rows remove large --prefix k")
+		c.Admin(t, 0, "rows remove large --prefix k --yes")
 
 		revert := "rows revert large --to " + loaded.String()
 		c.Admin(t, 0, revert+" --dry-run", "--in-parts avoids that")
@@ -180,7 +180,7 @@ func TestLoadAndRevertOnSlowLinksHarmNoApplication(t *testing.T) {
 // createTablesToLookAt creates tables with large rows, and returns the command lines that read them.
 func createTablesToLookAt(t *testing.T, c *rig.Cluster) (lines []string) {
 	t.Helper()
-	c.Admin(t, 0, "tables create plain")
+	c.Admin(t, 0, "tables create plain --no-history")
 	c.Admin(t, 0, "tables create past --history 1h")
 	empty, err := c.ClientOf(t, c.Nodes...).CurrentVersion(t.Context(), "past")
 	succeed(t, err)
@@ -224,7 +224,7 @@ func TestLookingHarmsNoApplicationOnANetworkThatLosesFullPackets(t *testing.T) {
 	tier.SkipBelow(t, tier.Release)
 	c, tablesOfBystanders := newClusterForBystanders(t, 0)
 	for i := range 200 { // Their positions fill several packets.
-		_, _, err := c.ClientOf(t, c.Nodes...).PutTable(t.Context(), fmt.Sprint("idle", i), api.TableSettings{})
+		_, _, err := c.ClientOf(t, c.Nodes...).PutTable(t.Context(), fmt.Sprint("idle", i), api.TableSettings{NoHistory: true})
 		succeed(t, err)
 	}
 	linesThatReadRows := createTablesToLookAt(t, c)

@@ -52,7 +52,7 @@ func TestCommandsWatchAndChangeAHistoryTable(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
-	c.Admin(t, 0, "tables create app")
+	c.Admin(t, 0, "tables create app --no-history")
 	c.Admin(t, 1, "rows watch app", "tidal tables history app 1h")
 	c.Admin(t, 0, "tables history app 1h")
 	watch := rig.StartBackground(t, c.Command(t, c.AsAdmin("rows", "watch", "app", "--prefix", "p/", "--previous", "--limit", "4")...))

@@ -16,7 +16,7 @@ func TestCompactAsksFirstAndCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
-	c.Admin(t, 0, "tables create app")
+	c.Admin(t, 0, "tables create app --no-history")
 	c.Admin(t, 1, "tables compact app --yes", "has no history", "needs no compaction")
 	c.Admin(t, 0, "tables history app 1h")
 	for range 3 {
@@ -50,14 +50,14 @@ func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
 		}
 		c.Admin(t, 0, "rows load --batch 10000 "+table+" "+file)
 	}
-	c.Admin(t, 0, "tables create plain")
+	c.Admin(t, 0, "tables create plain --no-history")
 	load("plain", "a/", 2)
 	load("plain", "b/", api.MaxChanges+1)
-	if out := c.Admin(t, 0, "rows remove plain --prefix a/", "deleted 2 rows"); strings.Contains(out, "atomic") {
+	if out := c.Admin(t, 0, "rows remove plain --prefix a/ --yes", "deleted 2 rows"); strings.Contains(out, "atomic") {
 		t.Errorf("one request suffices, and the command says %q", out)
 	}
 	c.Admin(t, 1, "rows remove plain --prefix b/ --idempotency-key once", "without --idempotency-key")
-	c.Admin(t, 0, "rows remove plain --prefix b/", "not atomic", " rows deleted so far", "deleted 10001 rows")
+	c.Admin(t, 0, "rows remove plain --prefix b/ --yes", "not atomic", " rows deleted so far", "deleted 10001 rows")
 
 	c.Admin(t, 0, "tables create app --history 1h")
 	load("app", "a/\xff", 50_001)

@@ -95,7 +95,12 @@ func rowsPath(table string) string { return "/v1/tables/" + table + "/rows" }
 // createTables makes tables without history.
 func (c *tidalCluster) createTables(ctx context.Context, tables int) error {
 	_, err := load{clients: clients, do: func(ctx context.Context, n int) error {
-		return c.call(ctx, n%nodes, http.MethodPut, "/v1/tables/"+tableName(n), []byte(`{"replicas":3}`))
+		path := "/v1/tables/" + tableName(n)
+		err := c.call(ctx, n%nodes, http.MethodPut, path, []byte(`{"replicas":3,"no_history":true}`))
+		if err != nil && strings.Contains(err.Error(), "unknown field") { // The last release needs no field for that.
+			return c.call(ctx, n%nodes, http.MethodPut, path, []byte(`{"replicas":3}`))
+		}
+		return err
 	}}.count(ctx, tables)
 	return err
 }

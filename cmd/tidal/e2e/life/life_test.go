@@ -60,7 +60,7 @@ func (w *world) found() {
 	w.do("certs", "auto", "on", "--dir", w.dir(), "--cert-ttl", life.String())
 	cl, _ := w.admin()
 	defer cl.Close()
-	_, _, err := cl.PutTable(w.t.Context(), table, api.TableSettings{})
+	_, _, err := cl.PutTable(w.t.Context(), table, api.TableSettings{NoHistory: true})
 	check(err)
 	w.switchOffFor(31 * day) // the first certificates have the default lifetime
 	for range renewalKinds {

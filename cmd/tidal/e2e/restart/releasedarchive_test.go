@@ -28,8 +28,8 @@ func recordArchive(t *testing.T, into string) {
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true, Zones: []string{"east"}})
 	c.StartAll(t)
 	administer(t, c,
-		"tables create plain", "rows put plain key value", "tables read-only plain on",
-		"tables create scanned", "rows put scanned kept base", "rows put scanned replaced base", "rows put scanned deleted base",
+		"tables create plain --no-history", "rows put plain key value", "tables read-only plain on",
+		"tables create scanned --no-history", "rows put scanned kept base", "rows put scanned replaced base", "rows put scanned deleted base",
 		"tables create dropped --history manual", "rows put dropped key value",
 		"tables create app --history 1h", "rows put app kept base", "rows put app replaced base", "rows put app deleted base",
 		"rows put app expiring base --ttl 48h", "tables history app --keep 30d", "tables prefer app --zone east",

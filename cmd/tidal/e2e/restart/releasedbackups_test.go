@@ -120,8 +120,8 @@ func recordBackups(t *testing.T, c *rig.Cluster, into string) {
 	dir := t.TempDir()
 	full, incremental := filepath.Join(dir, "full.gz"), filepath.Join(dir, "incremental.gz")
 	for _, line := range []string{
-		"tables create dropped", "rows put dropped key value", "tables create renewed", "rows put renewed old value",
-		"tables create empty --replicas 1", "backup create " + full,
+		"tables create dropped --no-history", "rows put dropped key value", "tables create renewed --no-history", "rows put renewed old value",
+		"tables create empty --no-history --replicas 1", "backup create " + full,
 	} {
 		c.Admin(t, 0, line)
 	}
@@ -132,7 +132,7 @@ func recordBackups(t *testing.T, c *rig.Cluster, into string) {
 		}
 	}
 	for _, line := range []string{
-		"tables create renewed", "rows put renewed new value", "tables create later", "rows put later key value",
+		"tables create renewed --no-history", "rows put renewed new value", "tables create later --no-history", "rows put later key value",
 		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows remove etcd large",
 		"tables limit kept --reads 6500", "tables limit --default --reads 9500", "tables prefer later --zone north",
 		"access grant reports=reader --table later", "backup create " + incremental + " --since " + full,

@@ -56,8 +56,8 @@ func backUpThreeTables(t *testing.T, backupFile string) backedUp {
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	administer(t, c,
-		"tables create complete", "rows put complete key value",
-		"tables create partial", "tables limit partial --size 1GiB",
+		"tables create complete --no-history", "rows put complete key value",
+		"tables create partial --no-history", "tables limit partial --size 1GiB",
 		"tables create waiting --history manual", "rows put waiting key first", "rows put waiting key second",
 	)
 	for i := range partialTableRows {

@@ -104,7 +104,7 @@ func (s *site) now() time.Time {
 
 func (s *site) create(table string, history api.History) {
 	s.Helper()
-	_, _, err := s.cl.PutTable(s.Context(), table, api.TableSettings{History: history})
+	_, _, err := s.cl.PutTable(s.Context(), table, api.TableSettings{History: history, NoHistory: history == ""})
 	s.check(err)
 	if history != "" {
 		_, err = s.cl.CurrentVersion(s.Context(), table) // its owner has switched then

@@ -97,6 +97,7 @@ func (w *world) change(f func()) {
 }
 
 func (w *world) create(table string, s api.TableSettings) {
+	s.NoHistory = s.History == ""
 	w.notef("create %s %+v", table, s)
 	w.change(func() {
 		_, _, err := w.cl.PutTable(w.Context(), table, s)

@@ -92,13 +92,15 @@ func (a *rowArray) convert() error {
 	if err := a.readObject(); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	row, err := parseRow(a.row, a.line, parseElement)
+	row, err := parseRow(a.row, a.line, parseElement, a.page)
 	if err != nil {
 		return fmt.Errorf("row %d: %w", a.n, err)
 	}
 	a.line += bytes.Count(a.row, []byte{'\n'})
-	if len(row.Text) >= api.MaxBatch && row.TTL == 0 {
-		row.Text = api.AppendChange(nil, &row.Change) // in base64
+
+	// A row that is too long as text fits in base64, also behind the other rows of its batch.
+	if len(row.Text) >= api.MaxBatch/2 {
+		row.Text = AppendRow(nil, &row.Change, row.TTL)
 	}
 	if err = json.Compact(&a.out, row.Text); err != nil {
 		return fmt.Errorf("row %d: %w", a.n, err)

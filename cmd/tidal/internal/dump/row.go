@@ -28,6 +28,21 @@ type Row struct {
 // NeedsTxn reports whether no batch can write the row.
 func (r *Row) NeedsTxn() bool { return r.TTL > 0 || len(r.Value) > api.MaxValue }
 
+// HasCondition reports whether the row may be written only at a version, which no transaction of a load checks.
+func (r *Row) HasCondition() bool { return r.IfVersion != api.Version{} || r.Scanned != api.Version{} }
+
+// AppendRow appends a line that ParseRow takes. A ttl of 0 makes the row permanent.
+func AppendRow(dst []byte, change *api.Change, ttl time.Duration) []byte {
+	dst = api.AppendChange(dst, change)
+	if ttl == 0 {
+		return dst
+	}
+
+	dst = bytes.TrimSuffix(dst, []byte("}\n"))
+	dst = api.AppendJSON(append(dst, `,"ttl":`...), ttl.String())
+	return append(dst, "}\n"...)
+}
+
 // TxnBytes returns the row's share of the api.MaxHistoryValue bytes of a transaction.
 func (r *Row) TxnBytes() int {
 	const overhead = 4
@@ -52,6 +67,9 @@ func (r *Row) check() error {
 	if err := api.CheckKeyBytes(r.Key); err != nil {
 		return errors.New(api.AsError(err).Message)
 	}
+	if r.NeedsTxn() && r.Scanned != (api.Version{}) {
+		return errors.New("a row with a ttl or a value above 1 MiB takes no version")
+	}
 	if over := r.TxnBytes() - api.MaxHistoryValue; over > 0 {
 		return fmt.Errorf("the row's value has %d bytes: the limit is %d, and %d for this key in a history table", len(r.Value), api.MaxValue, len(r.Value)-over)
 	}
@@ -60,12 +78,16 @@ func (r *Row) check() error {
 
 // ParseRow parses a line that is not blank. Beyond the lines of a batch it takes the rows that commands print, a number
 // or a boolean as the value, a ttl, and the values of a history table. The row may alias the line.
-func ParseRow(line []byte, number int) (Row, error) { return parseRow(line, number, api.ParseChanges) }
+func ParseRow(line []byte, number int) (Row, error) {
+	return parseRow(line, number, api.ParseChanges, false)
+}
 
-// parseRow is ParseRow with a parser for batches of one change.
-func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, error)) (Row, error) {
+// parseRow is ParseRow with a parser for batches of one change. A page is a copy of a table, so with inPage the row's version is
+// no condition.
+func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, error), inPage bool) (Row, error) {
 	changes, err := parse(text, number)
-	if err == nil {
+	hasVersionOfCopy := err == nil && inPage && changes[0].Scanned != api.Version{}
+	if err == nil && !hasVersionOfCopy {
 		return Row{Change: changes[0], Number: number, Text: text}, nil
 	}
 	fields := splitObject(text)
@@ -75,7 +97,7 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 		}
 		return Row{}, err
 	}
-	row := Row{Number: number, Text: fields.change()}
+	row := Row{Number: number, Text: fields.change(inPage)}
 	changes, err = parse(row.Text, number)
 	switch {
 	case err == nil:
@@ -97,8 +119,8 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 	if err != nil {
 		return Row{}, fmt.Errorf("line %d: %w", number, err)
 	}
-	if row.TTL > 0 {
-		row.Text = text
+	if row.TTL > 0 { // The text of the change lacks it.
+		row.Text = AppendRow(nil, &row.Change, row.TTL)
 	}
 	return row, nil
 }
@@ -143,10 +165,13 @@ func (o object) has(names ...string) bool {
 
 // change returns the object as a change of a batch: without its ttl and the fields that `rows list` and `rows get` add.
 // The other fields stay on their lines.
-func (o object) change() []byte {
+func (o object) change(inPage bool) []byte {
 	dropped := []string{"ttl"}
 	if o.has("table") && o.has("etag") && !o.has("delete") { // with delete, an etag would be meant as a condition
-		dropped = append(dropped, "table", "etag", "size", "node", "owner", "lag")
+		dropped = append(dropped, "table", "etag", "version", "size", "node", "owner", "lag")
+	}
+	if inPage && !o.has("delete") {
+		dropped = append(dropped, "version")
 	}
 	out := []byte("{")
 	first := true

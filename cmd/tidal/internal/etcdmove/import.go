@@ -22,9 +22,8 @@ import (
 )
 
 const (
-	defaultHistory = "1h"
-	followEvery    = 200 * time.Millisecond
-	reportEvery    = 10 * time.Second
+	followEvery = 200 * time.Millisecond
+	reportEvery = 10 * time.Second
 	// quietTime is the least time without a write to etcd after which the table opens.
 	quietTime = time.Second
 
@@ -75,7 +74,7 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 		harm.WarnOfRefusals(ctx, m, m.tidal, func(c api.ClientTraffic) bool { return c.Table == m.table && c.Client != access.Caller })
 	}
 	if api.CodeOf(err) == api.CodeTableNotFound {
-		err = m.createTable(ctx, cmp.Or(history, defaultHistory))
+		err = m.createTable(ctx, cmp.Or(history, api.HistoryDefault))
 	}
 	if err != nil {
 		return nil, err
@@ -104,14 +103,15 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 		return nil, refusef(otherTable, "it is open to clients, and has other rows or leases than etcd")
 	case occupied && history == "":
 		return state, nil
+	case occupied && harm.ShortensRetention(state.History, history):
+		return nil, refusef("leave --history out; `tidal tables history` shortens a history", "it is open to clients, and has a history of %s", state.History)
 	}
 	for key, f := range state.rows {
 		if f.head.Modified > revision {
 			return nil, refusef(otherTable, "it has an unfinished import or restore from elsewhere: row %.100q is newer than etcd", key)
 		}
 	}
-	harm.WarnOfRetention(m, m.table, state.History, history)
-	_, err = m.tidal.SetHistory(ctx, m.table, cmp.Or(history, state.History, defaultHistory))
+	_, err = m.tidal.SetHistory(ctx, m.table, cmp.Or(history, state.History, api.HistoryDefault))
 	return state, err
 }
 

@@ -67,22 +67,5 @@ func tableLimitWarnings(t *api.Table, next api.TableLimits, writes, reads int) [
 	if next.TxnOps < t.InForce.TxnOps || next.RequestBytes < t.InForce.RequestBytes {
 		warnings = append(warnings, "table "+t.Name+" will refuse large transactions that it takes today")
 	}
-	if t.History != "" && next.Keep < t.InForce.Keep {
-		warnings = append(warnings, "table "+t.Name+" will discard compacted revisions that it keeps today")
-	}
 	return warnings
-}
-
-// WarnOfRetention warns if a table's next retention is shorter than its present retention.
-func WarnOfRetention(notes shell.Notes, table string, present, next api.History) {
-	warn(notes, retentionWarnings(table, present, next))
-}
-
-func retentionWarnings(table string, present, next api.History) []string {
-	from, _ := present.Retention() // 0 without history
-	to, _ := next.Retention()
-	if to > 0 && (to < from || present == api.HistoryManual) {
-		return []string{fmt.Sprintf("this shortens the history of table %s from %s to %s: watches and reads of older revisions will fail", table, present, next)}
-	}
-	return nil
 }

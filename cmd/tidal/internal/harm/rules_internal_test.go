@@ -85,17 +85,33 @@ func TestLowerLimitsWarnOfWhatTheyRefuse(t *testing.T) {
 		return limitWarnings(tables, traffic, api.TableLimits{}, name, change)
 	}
 	ruleCases{
-		"the size":            {after("t", api.LimitsChange{Size: new(99)}), "100 bytes"},
-		"a size that fits":    {after("t", api.LimitsChange{Size: new(100)}), ""},
-		"writes":              {after("t", api.LimitsChange{Writes: new(9)}), "10 writes"},
-		"reads, by default":   {after("", api.LimitsChange{Reads: new(19)}), "20 reads"},
-		"another table":       {after("u", api.LimitsChange{Writes: new(9)}), ""},
-		"transactions":        {after("t", api.LimitsChange{TxnOps: new(200)}), "large transactions"},
-		"an unused default":   {after("", api.LimitsChange{TxnOps: new(200)}), ""},
-		"kept revisions":      {after("t", api.LimitsChange{Keep: new(30)}), "will discard"},
-		"a shorter retention": {retentionWarnings("t", "2h", "1h"), "from 2h to 1h"},
-		"a longer retention":  {retentionWarnings("t", "1h", "2h"), ""},
-		"a first retention":   {retentionWarnings("t", api.HistoryManual, "1h"), "from manual"},
+		"the size":          {after("t", api.LimitsChange{Size: new(99)}), "100 bytes"},
+		"a size that fits":  {after("t", api.LimitsChange{Size: new(100)}), ""},
+		"writes":            {after("t", api.LimitsChange{Writes: new(9)}), "10 writes"},
+		"reads, by default": {after("", api.LimitsChange{Reads: new(19)}), "20 reads"},
+		"another table":     {after("u", api.LimitsChange{Writes: new(9)}), ""},
+		"transactions":      {after("t", api.LimitsChange{TxnOps: new(200)}), "large transactions"},
+		"an unused default": {after("", api.LimitsChange{TxnOps: new(200)}), ""},
+	}.check(t)
+}
+
+func TestShorterHistoriesNameWhatTheyDiscard(t *testing.T) {
+	lossesOf := func(present api.History, change HistoryChange) []string {
+		table := api.Table{Name: "t", History: present, InForce: api.TableLimits{Keep: present.DefaultKeep()}}
+		return change.lossesOf([]api.Table{table}, api.TableLimits{})
+	}
+	keep := func(seconds int) api.LimitsChange { return api.LimitsChange{Keep: &seconds} }
+
+	ruleCases{
+		"a shorter retention":     {lossesOf("2h", HistoryChange{Table: "t", History: "1h"}), "from 2h to 1h"},
+		"a longer retention":      {lossesOf("1h", HistoryChange{Table: "t", History: "2h"}), ""},
+		"a first retention":       {lossesOf(api.HistoryManual, HistoryChange{Table: "t", History: "1h"}), "from manual"},
+		"a first history":         {lossesOf("", HistoryChange{Table: "t", History: "1h"}), ""},
+		"manual after a day":      {lossesOf("24h", HistoryChange{Table: "t", History: api.HistoryManual}), "no longer keeps"},
+		"manual after an hour":    {lossesOf("1h", HistoryChange{Table: "t", History: api.HistoryManual}), ""},
+		"nothing kept":            {lossesOf("1h", HistoryChange{Table: "t", Limits: keep(api.NoLimit)}), "no longer keeps"},
+		"more kept":               {lossesOf("1h", HistoryChange{Table: "t", Limits: keep(7200)}), ""},
+		"a short default for all": {lossesOf("1h", HistoryChange{Limits: keep(60)}), "no longer keeps"},
 	}.check(t)
 }
 

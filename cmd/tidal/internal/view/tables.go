@@ -33,7 +33,7 @@ func tableColumns() []tableColumn {
 		{"SIZE", DiskSize, HasDiskSize},
 		{"READ-ONLY", func(t api.Table) string { return strconv.FormatBool(t.ReadOnly) }, func(t api.Table) bool { return t.ReadOnly }},
 		{"SIZE-LIMIT", SizeLimit, func(t api.Table) bool { return t.InForce.Size > 0 }},
-		{"KEEP", func(t api.Table) string { return Keep(keepOf(t)) }, func(t api.Table) bool { return keepOf(t) > 0 }},
+		{"KEEP", func(t api.Table) string { return Keep(keepOf(t)) }, func(t api.Table) bool { return KeepsOnPurpose(&t) }},
 	}
 }
 
@@ -68,6 +68,13 @@ func keepOf(t api.Table) int {
 		return 0
 	}
 	return t.InForce.Keep
+}
+
+// KeepsOnPurpose reports whether an operator has told a table how long to keep compacted revisions. A default of the cluster
+// that equals the table's retention does not show here.
+func KeepsOnPurpose(t *api.Table) bool {
+	keep := keepOf(*t)
+	return keep > 0 && (t.Limits.Keep > 0 || keep != t.History.DefaultKeep())
 }
 
 // HasDiskSize reports whether a table's owner has told its size on disk.

@@ -3,6 +3,7 @@ package history
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
@@ -208,6 +209,10 @@ func (r reader) op(depth int, left *int) Op {
 		return Op{}
 	}
 }
+
+// ReleaseKept stands for the revision in a request of api.OpCompact. With it an admin tells the owner to discard the
+// compacted revisions that the table keeps by default. The table refuses it as compacted, like any other low revision.
+const ReleaseKept = math.MinInt64
 
 // AppendCompact appends the request of api.OpCompact.
 func AppendCompact(dst []byte, revision int64) []byte {

@@ -8,11 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-const batchConditions = "a batch takes no conditions in headers, but if_version in its lines"
-
 // postRows answers a batch.
 func (x *exchange) postRows() error {
-	req, err := x.tableRequest(api.OpBatch, batchConditions)
+	req, err := x.tableRequest(api.OpBatch)
 	if err != nil {
 		return err
 	}
@@ -21,7 +19,7 @@ func (x *exchange) postRows() error {
 
 // importRows answers POST /v1/tables/{table}/import.
 func (x *exchange) importRows() error {
-	req, err := x.tableRequest(api.OpBatch, batchConditions)
+	req, err := x.tableRequest(api.OpBatch)
 	if err != nil {
 		return err
 	}

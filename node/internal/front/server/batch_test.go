@@ -88,8 +88,8 @@ func TestInvalidBatchIsRefusedAndReleasesBudget(t *testing.T) {
 	}{
 		{rowsT, good + `{"key":"a"}`, "", api.CodeBadRequest, "line 2: it needs exactly one of value, value_base64 and delete"},
 		{rowsT, "", "", api.CodeBadRequest, "at least one line"},
-		{rowsT, good, "If-Match: *", api.CodeBadRequest, "header If-Match is for a single row"},
-		{rowsT, good, "If-None-Match: *", api.CodeBadRequest, "header If-None-Match is for a single row"},
+		{rowsT, good, "If-Match: *", api.CodeBadRequest, "header If-Match is no condition"},
+		{rowsT, good, "If-None-Match: *", api.CodeBadRequest, "header If-None-Match is no condition"},
 		{rowsT, good, "Tidal-Timeout: soon", api.CodeBadRequest, "soon"},
 		{rowsT, good, "Idempotency-Key: " + strings.Repeat("k", 257), api.CodeBadRequest, "256 bytes"},
 		{rowsT, good, "Tidal-Position: 2-1", api.CodeBadRequest, "requires an Idempotency-Key"},

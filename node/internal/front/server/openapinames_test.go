@@ -100,7 +100,7 @@ func changeSchema() object {
 			"value":        object{"type": "string", "description": "The value, as text."},
 			"value_base64": object{"type": "string", "contentEncoding": "base64", "description": "The value, as any bytes."},
 			"delete":       object{"type": "boolean", "const": true},
-			"version":      object{"type": "string", "description": "Ignored, so that a scanned row can be written back. It is no condition."},
+			"version":      object{"type": "string", "description": "The version of a scanned row. One of this table counts as if_version, and one of another table is ignored. A delete takes none."},
 			"if_version":   object{"type": "string", "description": "The whole batch fails unless the row has this version before it."},
 		},
 	}

@@ -124,7 +124,7 @@ func historyOperations() map[string]operation {
 		},
 		"POST " + table + "/compact": {
 			does: "Discards a history table's past before a version, irreversibly.", takes: []string{"table", api.HeaderTimeout}, body: api.Compact{},
-			answers: ok("the table is compacted, and its space returns within 2 minutes", api.Compaction{}),
+			answers: ok("the table is compacted, and its space returns within 2 minutes unless the table keeps that history", api.Compaction{}),
 			codes:   routing(api.CodeNoHistory, api.CodeFutureRevision, api.CodeTooLarge),
 		},
 		"GET " + table + "/changes": {

@@ -219,6 +219,7 @@ func newRoutes(endpoints []endpoint) routes {
 			i = len(all)
 			all = append(all, newRoute(e.path))
 		}
+		e.handle = withoutIgnoredConditions(e.handle)
 		all[i].endpoints = append(all[i].endpoints, e)
 	}
 	return all

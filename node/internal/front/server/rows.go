@@ -139,7 +139,7 @@ func (x *exchange) rowRequest(op api.Op, params ...string) (*api.Request, error)
 	return req, x.readOptions(req, q)
 }
 
-// readOptions parses the consistency of a read, and refuses If-Match.
+// readOptions parses the consistency of a read.
 func (x *exchange) readOptions(req *api.Request, q url.Values) error {
 	if q.Has("consistency") {
 		switch c := q.Get("consistency"); c {
@@ -149,9 +149,6 @@ func (x *exchange) readOptions(req *api.Request, q url.Values) error {
 		default:
 			return apierr.BadRequest("query parameter consistency: %q is neither local nor linearizable", clip.Input(c))
 		}
-	}
-	if len(x.r.Header["If-Match"]) > 0 {
-		return apierr.BadRequest("header If-Match is for PUT and DELETE: a read takes If-None-Match")
 	}
 	return nil
 }

@@ -66,6 +66,9 @@ func (x *exchange) putTable() error {
 	if settings.Replicas < 0 || settings.Replicas > api.MaxReplicas {
 		return apierr.BadRequest("the table's replicas are %d: want 1 to %d, or 0 for the default", settings.Replicas, api.MaxReplicas)
 	}
+	if settings.NoHistory && settings.History != "" {
+		return apierr.BadRequest("history and no_history exclude each other")
+	}
 	ctx, cancel := x.adminContext()
 	defer cancel()
 	table, created, err := x.s.o.Tables.CreateTable(ctx, name, settings)

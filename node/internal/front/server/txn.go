@@ -4,14 +4,13 @@ import (
 	"net/http"
 
 	"tidal/node/api"
-	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
 
 // postTxn answers a transaction.
 func (x *exchange) postTxn() error {
-	req, err := x.tableRequest(api.OpQuery, "a transaction has its conditions in the body")
+	req, err := x.tableRequest(api.OpQuery)
 	if err != nil {
 		return err
 	}
@@ -37,7 +36,7 @@ func (x *exchange) postTxn() error {
 
 // deleteRows answers a delete by prefix.
 func (x *exchange) deleteRows() error {
-	req, err := x.tableRequest(api.OpTxn, "a delete by prefix takes no conditions", "prefix")
+	req, err := x.tableRequest(api.OpTxn, "prefix")
 	if err != nil {
 		return err
 	}
@@ -68,20 +67,14 @@ func (x *exchange) transact(req *api.Request, t api.Txn) (api.TxnResult, error) 
 	return result, err
 }
 
-// tableRequest parses the path and query of a request for several rows. It refuses the headers that are for one row,
-// and gives the reason for conditions.
-func (x *exchange) tableRequest(op api.Op, noConditions string, params ...string) (*api.Request, error) {
+// tableRequest parses the path and query of a request for several rows. It refuses the headers that are for one row.
+func (x *exchange) tableRequest(op api.Op, params ...string) (*api.Request, error) {
 	table, _, err := x.names()
 	if err != nil {
 		return nil, err
 	}
 	if _, err = x.query(params...); err != nil {
 		return nil, err
-	}
-	for _, name := range []string{"If-Match", "If-None-Match"} {
-		if len(x.r.Header[name]) > 0 {
-			return nil, apierr.BadRequest("header %s is for a single row: %s", name, noConditions)
-		}
 	}
 	return &api.Request{Op: op, Table: table, Principal: x.principal, Deadline: x.deadline()}, x.refuseExpiry()
 }

@@ -25,29 +25,59 @@ func (ad *Admin) CreateTable(ctx context.Context, name string, s api.TableSettin
 	if err = ad.awaitLoop(ctx); err != nil {
 		return api.Table{}, false, err
 	}
+
+	submit := ad.submitCreation
+	if s.TakesDefaultHistory() {
+		submit = ad.submitCreationWithDefaultHistory
+	}
+	a, err := submit(ctx, name, s)
+	if err != nil {
+		return api.Table{}, false, err
+	}
+
+	if err = ad.awaitRoutes(ctx, name, a.Table, true); err != nil {
+		return api.Table{}, false, err
+	}
+	t, err = ad.Table(ctx, name)
+	if err == nil && s.NoHistory && t.History != "" {
+		return api.Table{}, false, &api.Error{Code: api.CodeTableExists, Message: "table " + name + " exists with history, which cannot be turned off"}
+	}
+	return t, a.Changed, err
+}
+
+// submitCreationWithDefaultHistory creates a table with history, if the feature level has that. An existing table may have
+// any history.
+func (ad *Admin) submitCreationWithDefaultHistory(ctx context.Context, name string, s api.TableSettings) (wire.MetaAnswer, error) {
+	s.History = api.HistoryDefault
+	answer, err := ad.submitCreation(ctx, name, s)
+
+	exists := api.CodeOf(err) == api.CodeTableExists
+	levelIsTooLow := api.CodeOf(err) == api.CodeConflict && ad.cluster.View().Allows(wire.MetaCreateHistoryTable) != nil
+	if !exists && !levelIsTooLow {
+		return answer, err
+	}
+
+	s.History = ""
+	return ad.submitCreation(ctx, name, s)
+}
+
+// submitCreation creates a table with exactly these settings in the metadata.
+func (ad *Admin) submitCreation(ctx context.Context, name string, s api.TableSettings) (_ wire.MetaAnswer, err error) {
 	cmd := &wire.MetaCommand{Kind: wire.MetaCreateTable, Name: name, Wanted: s.Replicas}
 	if s.History != "" {
 		cmd.Kind = wire.MetaCreateHistoryTable
 		if cmd.History, err = wire.ParseHistory(s.History); err != nil {
-			return api.Table{}, false, err
+			return wire.MetaAnswer{}, err
 		}
 	}
 	if s.Restore != "" {
 		cmd.Kind = wire.MetaCreateClosedTable
 		cmd.Restore = api.RestoreMark{ID: s.Restore, Closed: true}
 		if err = checkRestoreMark(cmd.Restore); err != nil {
-			return api.Table{}, false, err
+			return wire.MetaAnswer{}, err
 		}
 	}
-	a, err := ad.cluster.Metadata.Submit(ctx, cmd)
-	if err != nil {
-		return api.Table{}, false, err
-	}
-	if err = ad.awaitRoutes(ctx, name, a.Table, true); err != nil {
-		return api.Table{}, false, err
-	}
-	t, err = ad.Table(ctx, name)
-	return t, a.Changed, err
+	return ad.cluster.Metadata.Submit(ctx, cmd)
 }
 
 // SetHistory turns a table's history on, or changes its retention. It returns once the nodes that this

@@ -161,7 +161,7 @@ func (t *Tables) reserveSpace(ctx context.Context, r *replica, c *wire.Command) 
 		return func() {}, nil
 	}
 	t.o.Meter.Refused(quota.Disk)
-	return nil, r.noRoomError(c.Op, g, t.disksOf(r).tightest())
+	return nil, t.noRoomError(r, c.Op, g, t.disksOf(r).tightest())
 }
 
 func (t *Tables) growthOf(r *replica, c *wire.Command) (mvcc.Growth, error) {
@@ -181,7 +181,7 @@ func isTooLarge(g mvcc.Growth, d disk) bool {
 	return g.Bytes > d.headroom && g.Rows > 1 && d.headroom >= leastHeadroom
 }
 
-func (r *replica) noRoomError(op api.Op, g mvcc.Growth, d disk) error {
+func (t *Tables) noRoomError(r *replica, op api.Op, g mvcc.Growth, d disk) error {
 	e := &api.Error{Message: fmt.Sprintf("the request may write %d KiB into the history of table %s, and the disk of node %s can take %d KiB at a time",
 		g.Bytes>>10, r.info.Name, d.node, d.headroom>>10)}
 	switch {
@@ -194,7 +194,7 @@ func (r *replica) noRoomError(op api.Op, g mvcc.Growth, d disk) error {
 	case g.Bytes > d.headroom:
 		e.Code = api.CodeDiskFull
 		e.RetryAfter = 5 * time.Second
-		e.Hint = "free the rows that are deleted so far with " + r.compactHint() + ", drop a table or enlarge the disk; then repeat the request"
+		e.Hint = "free the rows that are deleted so far with " + t.compactHint(r) + ", drop a table or enlarge the disk; then repeat the request"
 	default:
 		e.Code = api.CodeTooMany
 		e.RetryAfter = time.Second

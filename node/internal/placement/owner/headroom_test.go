@@ -76,6 +76,7 @@ func TestDeletesOfRowsFromBeforeTheSwitchGoByTheTightestDisk(t *testing.T) {
 
 		headroom.Store(math.MaxInt64)
 		a.must(api.OpCompact, history.AppendCompact(nil, a.must(api.OpTxn, deleteOf(history.Prefix("k"))).Revision))
+		c.code("the release", a.tryAsAdmin(api.OpCompact, history.AppendCompact(nil, history.ReleaseKept)), api.CodeCompacted)
 		headroom.Store(0)
 		<-time.After(mvcc.TrimDelay)
 		c.await("the trimming", func() bool { return c.nodes["c"].keysIn(mvcc.SubPast) == 0 })

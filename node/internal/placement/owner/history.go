@@ -30,7 +30,7 @@ func (t *Tables) configureEntry(r *replica) []byte {
 	if !source.History.On {
 		return nil
 	}
-	want := mvcc.Settings{Retention: source.History.Retention, Start: source.Start, Keep: time.Duration(t.limitsOf(r).Keep) * time.Second}
+	want := mvcc.Settings{Retention: source.History.Retention, Start: source.Start, Keep: t.timeToKeep(r)}
 	if s := r.history(); s != nil && s.Retention == want.Retention && s.Revision >= want.Start && s.Keep == want.Keep {
 		return nil
 	}
@@ -148,12 +148,21 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	if err := t.reserve(ctx, r, call.Opens); err != nil {
 		return nil, 0, err
 	}
+	if asksForRelease(req) {
+		if err := t.releaseKept(ctx, r); err != nil {
+			return nil, 0, err
+		}
+	}
 	does := effect{frees: call.Frees(), wide: call.Wide(), adds: call.Adds()}
 	if call.Txn != nil {
 		does.deletesRange = call.Txn.DeletesRange()
 		does.marksCompaction = marksCompaction(call.Txn)
 	}
 	applied, err := t.write(ctx, r, req, does)
+	if does.marksCompaction && !does.frees && api.CodeOf(err) == api.CodeDiskFull {
+		// Kubernetes tries to make room. After a failure, its next attempt repeats this.
+		_ = t.releaseKept(ctx, r)
+	}
 	if err != nil {
 		return nil, 0, err
 	}

@@ -65,13 +65,16 @@ func (b *bucket) refillLocked(rate int) {
 	b.at = now
 }
 
-// limitsOf returns the limits that hold for a replica's table.
+// limitsOf returns the limits that are set for a replica's table, or for its cluster.
 func (t *Tables) limitsOf(r *replica) api.TableLimits {
-	own := r.placement.Load().source.Limits
+	return r.placement.Load().source.Limits.Under(t.defaultLimits())
+}
+
+func (t *Tables) defaultLimits() api.TableLimits {
 	if t.o.DefaultLimits == nil {
-		return own.Under(api.TableLimits{})
+		return api.TableLimits{}
 	}
-	return own.Under(t.o.DefaultLimits())
+	return t.o.DefaultLimits()
 }
 
 // isUnlimited reports whether no rate applies to a request. A throttled renewal would lose a lock, polls serve the watches

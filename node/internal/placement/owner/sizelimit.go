@@ -38,6 +38,7 @@ const (
 type sizeCount struct {
 	rows, history, leases int64 // bytes that count against the limit
 	compacted             int64 // history that waits to be trimmed
+	hasMarker             bool  // Kubernetes compacts the table
 
 	term, applied uint64 // at its start
 	ended         int64  // sizeGauge.ended at its start
@@ -160,7 +161,7 @@ func (t *Tables) fullError(r *replica, c *sizeCount) error {
 		Message: fmt.Sprintf("table %s is at its size limit of %s: its rows take %s", name, sizeText(limit), sizeText(c.rows)),
 	}
 	remedy := "delete rows"
-	compact := r.compactHint()
+	compact := t.compactHint(r)
 	switch {
 	case c.used() < limit:
 		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", sizeText(c.compacted))
@@ -180,9 +181,9 @@ func (t *Tables) fullError(r *replica, c *sizeCount) error {
 }
 
 // compactHint returns the commands that free a table's history.
-func (r *replica) compactHint() string {
+func (t *Tables) compactHint(r *replica) string {
 	compact := "`tidal tables compact " + r.info.Name + "`"
-	if s := r.history(); s != nil && s.Keep > 0 {
+	if t.limitsOf(r).Keep > 0 {
 		return "`tidal tables history " + r.info.Name + " --keep 0` and " + compact
 	}
 	return compact
@@ -238,6 +239,25 @@ func (t *Tables) countSize(ctx context.Context, r *replica) {
 	if last != nil {
 		sleep.For(ctx, time.Until(last.at.Add(max(countPause, last.took))))
 	}
+
+	c := t.walkSize(ctx, r)
+	if c != nil && t.crowdsKubernetes(r, c) {
+		limited, cancel := context.WithTimeout(ctx, upkeepTimeout)
+		err := t.releaseKept(limited, r)
+		cancel()
+		if err == nil { // Otherwise the next count tries again.
+			c = t.walkSize(ctx, r)
+		}
+	}
+
+	if t.endCount(r, c) && t.o.OnFull != nil {
+		t.o.OnFull(r.info.Name)
+	}
+}
+
+// walkSize counts a table. It returns nil after a failure.
+func (t *Tables) walkSize(ctx context.Context, r *replica) *sizeCount {
+	g := &r.size
 	g.mu.Lock()
 	c := &sizeCount{term: r.state.Load().Term, applied: r.gauge.Applied.Load(), ended: g.ended}
 	g.mu.Unlock()
@@ -250,16 +270,15 @@ func (t *Tables) countSize(ctx context.Context, r *replica) {
 	c.took = c.at.Sub(begun)
 	if err != nil || !owned { // the store reports its own failures
 		sleep.For(ctx, countPause)
-		c = nil
+		return nil
 	}
-	if t.endCount(r, c) && t.o.OnFull != nil {
-		t.o.OnFull(r.info.Name)
-	}
+	return c
 }
 
 func (c *sizeCount) add(use *mvcc.KeyUse) error {
 	if use.Current {
 		c.rows += use.Bytes + ItemBytes
+		c.hasMarker = c.hasMarker || string(use.Key) == compactionMarker
 	}
 	c.history += use.History + use.Versions*ItemBytes
 	c.compacted += use.Compacted

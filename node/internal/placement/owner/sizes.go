@@ -88,7 +88,7 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	remedy = "delete rows"
 	i := slices.IndexFunc(largest, func(x tableSize) bool { return x.replica.history() != nil })
 	if i >= 0 {
-		remedy = "delete rows and free the history with " + largest[i].replica.compactHint()
+		remedy = "delete rows and free the history with " + t.compactHint(largest[i].replica)
 	}
 	return strings.Join(names, ", "), remedy + ", drop a table, enlarge the disks or add nodes"
 }

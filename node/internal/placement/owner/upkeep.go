@@ -26,6 +26,7 @@ type upkeep struct {
 	reserving atomic.Bool
 	failed    atomic.Bool  // a proposal has failed since the last round, so renewals may be waiting
 	policy    *mvcc.Upkeep // nil until this node first owns the table
+	released  release
 }
 
 // noteHistory includes a replica in the upkeep if its table has history. Either the metadata or the table's log may show

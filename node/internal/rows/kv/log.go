@@ -12,7 +12,7 @@ import (
 // futureSlack is the time by which a client's clock may be ahead when it asks for the present.
 const futureSlack = time.Minute
 
-const keepHint = "`tidal backup restore ARCHIVE --to MOMENT --table TABLE --as NAME` brings back older rows; `tidal tables history TABLE --keep 24h` keeps history beyond compactions"
+const keepHint = "`tidal backup restore ARCHIVE --to MOMENT --table TABLE --as NAME` brings back older rows; `tidal tables history TABLE 24h` keeps more history"
 
 // LogQuery selects a page of a table's log.
 type LogQuery struct {

@@ -151,6 +151,9 @@ func (s *Service) Do(ctx context.Context, req *api.Request, idempotencyKey strin
 	case op.takes&arguments != 0: // the methods of history.go check and encode them
 		return nil, apierr.BadRequest("the operation %s is not available over this protocol", req.Op)
 	}
+	if err = s.obeyScannedVersions(ctx, req); err != nil {
+		return nil, err
+	}
 	return s.route(ctx, req, idempotencyKey)
 }
 

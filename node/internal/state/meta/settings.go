@@ -63,7 +63,13 @@ func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
 }
 
 // LimitsOf returns the limits that hold for a table.
-func (v *View) LimitsOf(t *wire.Table) api.TableLimits { return t.Limits.Under(v.Defaults.Limits) }
+func (v *View) LimitsOf(t *wire.Table) api.TableLimits {
+	limits := t.Limits.Under(v.Defaults.Limits)
+	if v.Level >= wire.Level4 && t.Limits.KeepsByDefault(v.Defaults.Limits) {
+		limits.Keep = t.History.Public().DefaultKeep()
+	}
+	return limits
+}
 
 // ZonesOf returns the preferred zones that hold for a table.
 func (v *View) ZonesOf(t *wire.Table) api.Zones { return t.Zones.Under(v.Defaults.PreferredZones) }

@@ -82,6 +82,9 @@ func (s *State) Oldest() int64 {
 	return s.Floor
 }
 
+// HoldsBefore reports whether revisions before the given one still wait to be trimmed.
+func (s *State) HoldsBefore(revision int64) bool { return s.kept < revision }
+
 // lacksPast reports whether heads that were replaced at a cursor or later may be deleted.
 func (s *State) lacksPast(at history.Cursor) bool { return at.Revision < s.kept || at.Before(s.freed) }
 

@@ -17,7 +17,6 @@ import (
 
 func TestRevertBringsBackANamespacesObjectsAfterTheirCompaction(t *testing.T) {
 	c := fleet.StartTidal(t, fleet.MutualTLS)
-	c.Run("tables", "history", "etcd", "--keep", "24h")
 	s, etcd := startAPIServer(t, c.Site, "--etcd-compaction-interval=2s"), c.Client(c.URLs()...)
 	kubectl := func(args ...string) string {
 		return fleet.Run(t, append([]string{
@@ -49,7 +48,7 @@ func TestRevertBringsBackANamespacesObjectsAfterTheirCompaction(t *testing.T) {
 		}
 		return errors.Join(err, errors.New("the objects can still be read"))
 	})
-	<-time.After(2*time.Minute + 10*time.Second) // a table without --keep has freed its past by then, and nothing shows that this one has not
+	<-time.After(2*time.Minute + 10*time.Second) // a table that keeps nothing has freed its past by then, and nothing shows that this one has not
 	if left := list(); strings.Contains(left, "name:") {
 		t.Fatalf("after the delete:\n%s", left)
 	}

@@ -17,22 +17,22 @@ import (
 	"tidal/node/client"
 )
 
-// CreateTables makes n tables named t0, t1, …, with a replica on every founder.
+// CreateTables makes n tables without history named t0, t1, …, with a replica on every founder.
 func (c *Cluster) CreateTables(t *testing.T, n int) []string {
 	t.Helper()
 	return c.CreateTablesOf(t, n, len(c.Founders()))
 }
 
-// CreateTablesOf makes n tables named t0, t1, …, with so many replicas.
+// CreateTablesOf makes n tables without history named t0, t1, …, with so many replicas.
 func (c *Cluster) CreateTablesOf(t *testing.T, n, replicas int) []string {
 	t.Helper()
 	var names, owners []string
 	for k := range n {
 		name := fmt.Sprintf("t%d", k)
 		i := k % len(c.Founders())
-		a := c.Must(t, i, http.MethodPut, "/v1/tables/"+name, fmt.Sprintf(`{"replicas":%d}`, replicas), nil)
-		if a.Status/100 != 2 {
-			t.Fatalf("create %s: %s", name, a)
+		a, err := c.createPlainTable(i, name, replicas)
+		if err != nil || a.Status/100 != 2 {
+			t.Fatalf("create %s: %v: %s", name, err, a)
 		}
 		table := c.Table(t, i, name)
 		if table.Owner == "" {
@@ -42,6 +42,17 @@ func (c *Cluster) CreateTablesOf(t *testing.T, n, replicas int) []string {
 	}
 	t.Logf("owners: %s", strings.Join(owners, " "))
 	return names
+}
+
+// createPlainTable asks a node of any release for a table without history. Earlier releases refuse the field for that, and
+// need none.
+func (c *Cluster) createPlainTable(node int, name string, replicas int) (Answer, error) {
+	path := "/v1/tables/" + name
+	a, err := c.Call(node, http.MethodPut, path, fmt.Sprintf(`{"replicas":%d,"no_history":true}`, replicas), nil)
+	if err == nil && a.Status == http.StatusBadRequest {
+		return c.Call(node, http.MethodPut, path, fmt.Sprintf(`{"replicas":%d}`, replicas), nil)
+	}
+	return a, err
 }
 
 // Table describes a table as a node sees it.
@@ -72,7 +83,7 @@ func (c *Cluster) CreateMany(t *testing.T, n int) {
 	for k := range n {
 		g.Go(func() error {
 			for end := time.Now().Add(Patience); ; {
-				a, err := c.Call(k%len(c.Nodes), http.MethodPut, fmt.Sprintf("/v1/tables/t%d", k), `{"replicas":3}`, nil)
+				a, err := c.createPlainTable(k%len(c.Nodes), fmt.Sprintf("t%d", k), 3)
 				switch {
 				case err != nil:
 					return fmt.Errorf("create t%d: %w", k, err)
@@ -106,13 +117,13 @@ func (c *Cluster) AwaitAwake(t *testing.T, patience time.Duration, want int) {
 	t.Logf("all quiet after %v", time.Since(begun).Round(time.Millisecond))
 }
 
-// DefaultTables creates n tables with the default replica count.
+// DefaultTables creates n tables without history, with the default replica count.
 func (c *Cluster) DefaultTables(t *testing.T, n int) (names []string) {
 	t.Helper()
 	for i := range n {
 		names = append(names, fmt.Sprintf("t%d", i))
-		if a := c.Must(t, 0, http.MethodPut, "/v1/tables/"+names[i], "", nil); a.Status/100 != 2 {
-			t.Fatalf("create %s: %s", names[i], a)
+		if a, err := c.createPlainTable(0, names[i], 0); err != nil || a.Status/100 != 2 {
+			t.Fatalf("create %s: %v: %s", names[i], err, a)
 		}
 	}
 	return names

@@ -223,14 +223,14 @@ func (a *app) bench(c *cli.Context) error {
 	return err
 }
 
-// benchTables creates the tables.
+// benchTables creates the tables. They have no history, which would fill the disks with overwritten rows.
 func (a *app) benchTables(ctx context.Context, cl *client.Client, b *bench) error {
 	name := "bench-" + strings.ToLower(rand.Text()[:6])
 	a.Notef("making %s, %s-0 and so on; they are dropped at the end", plural.Count(b.plan.Tables, "table"), name)
 	for i := range b.plan.Tables {
 		// Recorded first, so that a table is also dropped if its creation had an unknown outcome.
 		b.tables = append(b.tables, fmt.Sprintf("%s-%d", name, i))
-		if _, _, err := cl.PutTable(ctx, b.tables[i], api.TableSettings{Replicas: b.plan.Replicas}); err != nil {
+		if _, _, err := cl.PutTable(ctx, b.tables[i], api.TableSettings{Replicas: b.plan.Replicas, NoHistory: true}); err != nil {
 			if i == 0 && errors.Is(err, client.ErrUnreachable) {
 				b.tables = nil // no node received the request
 				return err

@@ -185,7 +185,7 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterContext) (advice string, _ error) {
 	t, err := cl.Table(ctx, etcdTable)
 	if api.CodeOf(err) == api.CodeTableNotFound {
-		t, _, err = cl.PutTable(ctx, etcdTable, api.TableSettings{History: "1h"})
+		t, _, err = cl.PutTable(ctx, etcdTable, api.TableSettings{})
 	}
 	switch refusal, answered := errors.AsType[*api.Error](err); {
 	case answered && refusal.Outcome() == api.OutcomeDone:

@@ -207,8 +207,12 @@ func (a *app) leasesLocks(c *cli.Context) error {
 	rows := make([][]string, len(list.Locks))
 	for i := range list.Locks {
 		l := &list.Locks[i]
+		holder := shell.Printable(string(l.Holder.Value))
+		if shell.IsTerminal(a.Stdout) {
+			holder = shell.Clipped(holder)
+		}
 		rows[i] = []string{
-			shell.Printable(l.Name), shell.Number(l.Holder.Created.Index), l.Holder.Lease.String(), strconv.Itoa(l.Waiters), shell.Clipped(shell.Printable(string(l.Holder.Value))),
+			shell.Printable(l.Name), shell.Number(l.Holder.Created.Index), l.Holder.Lease.String(), strconv.Itoa(l.Waiters), holder,
 		}
 		if !l.Holder.Contends(l.Name) {
 			rows[i] = []string{shell.Printable(l.Name), "-", "-", strconv.Itoa(l.Waiters), "blocked by the row " + shell.Printable(l.Holder.Key)}

@@ -1,13 +1,15 @@
 package rows
 
 import (
+	"cmp"
+	"context"
 	"fmt"
-	"strconv"
+	"math"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/clip"
 )
@@ -17,10 +19,11 @@ func (a *app) rowsListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "print rows in the order of their keys",
 		UsageText: "tidal rows list TABLE [--prefix P] [--limit N] [--keys-only] [--count] [--at MOMENT] [-o wide|json|ndjson]",
-		Description: "Rows are read in pages; each page is a consistent snapshot. -o ndjson prints the input format of `tidal\n" +
-			"rows load`. The table format shortens long values, and -o wide does not. Binary keys and values are\n" +
-			"quoted; in JSON, binary values are base64.\n\n" +
-			"--count prints only the number of rows. In a history table, --at shows all rows at one moment.\n\n" + shell.MomentsText,
+		Description: "A history table is listed at one version: the current one, or that of --at. Another table may change between\n" +
+			"two pages of the list. -o ndjson and -o json print the input of `tidal rows load`, with the TTL of each row\n" +
+			"that expires. On a terminal, the table format shortens long values. Binary keys and values are quoted; in\n" +
+			"JSON, they are base64.\n\n" +
+			"--count prints only the number of rows.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},
@@ -47,7 +50,7 @@ func (a *app) rowsList(c *cli.Context) error {
 	}
 	o := client.ScanOptions{
 		Prefix: c.String("prefix"), From: c.String("from"), To: c.String("to"), After: c.String("after"),
-		Limit: c.Int("limit"), Local: read.Local, KeysOnly: c.Bool("keys-only"),
+		Limit: c.Int("limit"), Local: read.Local, KeysOnly: c.Bool("keys-only"), OneVersion: true,
 	}
 	if o.Limit < 0 {
 		return shell.Usagef("--limit: %d is less than 0", o.Limit)
@@ -72,16 +75,34 @@ func (a *app) rowsList(c *cli.Context) error {
 	if c.Bool("count") {
 		return a.rowsCount(c, cl, args[0], o)
 	}
-	l := a.newRowLister(args[0], format, o.KeysOnly)
-	for row, err := range cl.Rows(c.Context, args[0], o) {
+	if err = a.printRows(c.Context, cl, args[0], format, o); err != nil {
+		return fmt.Errorf("list the rows of table %s: %w", args[0], err)
+	}
+	return nil
+}
+
+// printRows prints rows as they arrive, so that its memory does not grow with the table.
+func (a *app) printRows(ctx context.Context, cl *client.Client, table, format string, o client.ScanOptions) error {
+	// Without a limit, the client would ask for small pages.
+	o.Limit = cmp.Or(o.Limit, math.MaxInt)
+
+	printer := a.newRowPrinter(table, format, o.KeysOnly)
+	lifetimes := leaseLifetimes{client: cl, table: table}
+	needsLifetimes := !o.KeysOnly && (format == shell.FormatJSON || format == shell.FormatLines)
+
+	for row, err := range cl.Rows(ctx, table, o) {
+		var lifetime time.Duration
+		if err == nil && needsLifetimes {
+			lifetime, err = lifetimes.of(ctx, row.Lease)
+		}
 		if err == nil {
-			err = l.add(&row)
+			err = printer.add(&row, lifetime)
 		}
 		if err != nil {
-			return fmt.Errorf("list the rows of table %s: %w", args[0], err)
+			return err
 		}
 	}
-	return l.finish()
+	return printer.finish()
 }
 
 // rowsCount prints a number, which is also JSON.
@@ -94,50 +115,14 @@ func (a *app) rowsCount(c *cli.Context, cl *client.Client, table string, o clien
 	return err
 }
 
-// rowLister prints rows as they arrive.
-type rowLister struct {
-	a        *app
-	table    string
-	format   string
-	keysOnly bool
-	rows     []rowOut
-	lines    blockTable
+// showsWholeValues reports whether a table's cells have all of a long value. Only a person at a terminal is spared the rest.
+func (a *app) showsWholeValues(format string) bool {
+	return format == shell.FormatWide || !shell.IsTerminal(a.Stdout)
 }
 
-func (a *app) newRowLister(table, format string, keysOnly bool) *rowLister {
-	headings := []string{"KEY", "VALUE"}
-	if format == shell.FormatWide {
-		headings = []string{"KEY", "VERSION", "SIZE", "VALUE"}
-	}
-	if keysOnly {
-		headings = headings[:len(headings)/2]
-	}
-	return &rowLister{a: a, table: table, format: format, keysOnly: keysOnly, lines: blockTable{a: a, headings: headings}}
-}
-
-func (l *rowLister) add(row *api.Row) error {
-	if l.keysOnly {
-		return l.addKey(row)
-	}
-	switch l.format {
-	case shell.FormatLines:
-		_, err := l.a.Stdout.Write(api.AppendChange(nil, &api.Change{Key: row.Key, Value: row.Value}))
-		return err
-	case shell.FormatJSON:
-		out := namedRow(l.table, row.Key, row.Version)
-		out.Size = new(int64(len(row.Value)))
-		out.setValue(row.Value)
-		l.rows = append(l.rows, out)
-		return nil
-	case shell.FormatWide:
-		return l.lines.add(shell.Printable(row.Key), row.Version.String(), strconv.Itoa(len(row.Value)), shownValue(row.Value, l.format))
-	}
-	return l.lines.add(shell.Printable(row.Key), shownValue(row.Value, l.format))
-}
-
-// shownValue returns a value for a table's cell. Only the wide format has all of a long one.
-func shownValue(value []byte, format string) string {
-	if format == shell.FormatWide {
+// shownValue returns a value for a table's cell.
+func shownValue(value []byte, whole bool) string {
+	if whole {
 		return shell.Printable(string(value))
 	}
 	return shell.Clipped(shell.Printable(string(value)))
@@ -150,31 +135,4 @@ func shownKey(key, format string) string {
 		return shell.Printable(key)
 	}
 	return clip.Marked(shell.Printable(key), longest)
-}
-
-// addKey is add for a row without its value. No format can be loaded as a row with an empty value.
-func (l *rowLister) addKey(row *api.Row) error {
-	switch l.format {
-	case shell.FormatLines:
-		line, _ := api.HistoryRow{Key: row.Key, Version: row.Version}.MarshalJSON() // never fails
-		_, err := l.a.Stdout.Write(append(line, '\n'))
-		return err
-	case shell.FormatJSON:
-		l.rows = append(l.rows, namedRow(l.table, row.Key, row.Version))
-		return nil
-	case shell.FormatWide:
-		return l.lines.add(shell.Printable(row.Key), row.Version.String())
-	}
-	return l.lines.add(shell.Printable(row.Key))
-}
-
-// finish prints the rows that are still buffered.
-func (l *rowLister) finish() error {
-	switch l.format {
-	case shell.FormatLines:
-		return nil
-	case shell.FormatJSON:
-		return l.a.WriteJSON(map[string][]rowOut{"rows": append([]rowOut{}, l.rows...)})
-	}
-	return l.lines.flush()
 }

@@ -21,7 +21,7 @@ func (a *app) rowsLogCommand() *cli.Command {
 		Usage:     "print when the rows of a history table were changed, and by whom",
 		UsageText: "tidal rows log TABLE [KEY] [--prefix P] [--since MOMENT] [--until MOMENT] [--client NAME] [-o wide|json|ndjson]",
 		Description: "Prints a line for each revision, oldest first. With KEY, -o wide or -o ndjson it prints a line for each changed row,\n" +
-			"with its value. The log goes back to the last compaction, or as far as `tidal tables history --keep` says.\n\n" + shell.MomentsText,
+			"with its value. The log goes back for the table's retention, which `tidal tables history` sets.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "since", Usage: "only the changes after this `MOMENT`", DefaultText: "all that the table has"},
@@ -174,7 +174,7 @@ func (p *logPrinter) addChange(r *api.LogRevision, c *api.LogChange) error {
 	case c.Deleted:
 		return p.addLine(r, "delete", shownKey(c.Key, p.format), "-")
 	}
-	return p.addLine(r, "put", shownKey(c.Key, p.format), shownValue(c.Value, p.format))
+	return p.addLine(r, "put", shownKey(c.Key, p.format), shownValue(c.Value, p.a.showsWholeValues(p.format)))
 }
 
 func (p *logPrinter) addLine(r *api.LogRevision, cells ...string) error {

@@ -46,6 +46,12 @@ func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	case o.Key != "":
 		err = shell.WithHint(err, "without --idempotency-key, the rows are deleted in several requests")
 	default:
+		if code == api.CodeNoHistory {
+			question := fmt.Sprintf("This deletes all rows with prefix %q, and table %s has no history to undo that.", prefix, args[0])
+			if err = a.Confirm(c, question, args[0]); err != nil {
+				return err
+			}
+		}
 		p := prefixDelete{app: a, client: cl, table: args[0], prefix: prefix, window: inflight.NewWindow()}
 		d.Deleted, err = p.run(c.Context, code == api.CodeTooLarge)
 	}

@@ -87,7 +87,7 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	}
 	if api.CodeOf(err) == api.CodeCompacted && r.To != (api.Version{}) { // for a time, the node knows whether a version would work
 		err = shell.WithHint(err, "`tidal backup restore ARCHIVE --to MOMENT --table "+table+" --as NAME` brings back older rows; "+
-			"`tidal tables history "+table+" --keep 24h` keeps more history")
+			"`tidal tables history "+table+" 24h` keeps more history")
 	}
 	if err != nil {
 		return fmt.Errorf("revert table %s: %w", table, err)
@@ -242,7 +242,7 @@ func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) 
 		if row == nil {
 			return "(no row)"
 		}
-		return shownValue(row.Value, format)
+		return shownValue(row.Value, format == shell.FormatWide)
 	}
 	for d, err := range r.Differences(c.Context) {
 		switch {

@@ -44,7 +44,7 @@ func Command(sh shell.App) *cli.Command {
 				Name:      "get",
 				Usage:     "print a row's value, byte for byte",
 				UsageText: "tidal rows get TABLE KEY [--at MOMENT] [--expiry] [-o wide|json] [--consistency local]",
-				Description: "On a terminal, a newline follows a value that does not end with one.\n" +
+				Description: "On a terminal, control characters are escaped, and a newline follows a value that does not end with one.\n" +
 					"-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
 					"JSON. --expiry implies -o wide.\n\n" + shell.MomentsText,
 				Flags:  append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
@@ -61,12 +61,13 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:      "remove",
 				Usage:     "delete a row; a missing row is no error",
-				UsageText: "tidal rows remove TABLE KEY\ntidal rows remove TABLE --prefix P",
+				UsageText: "tidal rows remove TABLE KEY\ntidal rows remove TABLE --prefix P [--yes]",
 				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +
 					"rows. Otherwise it lists the keys and deletes them in batches, and says so first if it needs several. After an\n" +
-					"interruption, repeat it.\n\n" + conditionsText,
+					"interruption, repeat it. In a table without history nothing can undo that, so it asks first.\n\n" + conditionsText,
 				Flags: slices.Concat(shell.RowFlags(), conditionFlags(), []cli.Flag{
 					&cli.StringFlag{Name: "prefix", Usage: "delete all rows whose keys begin with `P`"},
+					&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --prefix in a table without history"},
 				}),
 				Action: a.rowsDelete,
 			},
@@ -110,9 +111,9 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 		}
 		o.IfMatch = append(o.IfMatch, v)
 	}
-	switch none := c.String("if-none-match"); none {
-	case "":
-	case "*":
+	switch none := c.String("if-none-match"); {
+	case !c.IsSet("if-none-match"):
+	case none == "*":
 		o.IfAbsent = true
 	default:
 		return o, shell.WithHint(shell.Usagef("--if-none-match: %q is not *", none), "a write supports only *, which requires that the row does not exist")
@@ -274,14 +275,19 @@ func (a *app) rowsGet(c *cli.Context) error {
 	return a.WriteJSON(out)
 }
 
-// writeValue prints a value. A file or a pipe gets exactly its bytes. On a terminal it also ends the
-// line, because the next prompt would overwrite the value.
+// writeValue prints a value. A file or a pipe gets exactly its bytes. A terminal must not obey
+// what a writer has put into a row, and needs the end of the line, because the next prompt would overwrite the value.
 func (a *app) writeValue(value []byte) error {
-	text := string(value)
-	if shell.IsTerminal(a.Stdout) && !strings.HasSuffix(text, "\n") {
-		text += "\n"
+	if !shell.IsTerminal(a.Stdout) {
+		_, err := a.Stdout.Write(value)
+		return err
 	}
-	_, err := io.WriteString(a.Stdout, text)
+
+	betweenTabs := strings.Split(strings.TrimSuffix(string(value), "\n"), "\t")
+	for i, text := range betweenTabs {
+		betweenTabs[i] = shell.CleanLines(text)
+	}
+	_, err := io.WriteString(a.Stdout, strings.Join(betweenTabs, "\t")+"\n")
 	return err
 }
 

@@ -43,7 +43,7 @@ func (l *load) checkTable(ctx context.Context) error {
 	l.hasHistory = table.History != ""
 	if !l.hasHistory {
 		return shell.WithHint(fmt.Errorf("%s, and table %s has no history", l.historyOnly, l.table),
-			"a history table takes that row: `tidal tables create NAME --history 1h` makes one, from feature level 3")
+			"a history table takes that row: `tidal tables history "+l.table+" 1h` turns history on")
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func firstRequest(rows []dump.Row) int {
 	keys := map[string]bool{}
 	for ; n < min(len(rows), txnRows); n++ {
 		size += rows[n].TxnBytes()
-		if size > api.MaxHistoryValue || keys[rows[n].Key] || rows[n].IfVersion != (api.Version{}) {
+		if size > api.MaxHistoryValue || keys[rows[n].Key] || rows[n].HasCondition() {
 			break
 		}
 		keys[rows[n].Key] = true

@@ -104,20 +104,21 @@ func (a *app) writeRevision(r *api.Revision, format string) error {
 	if format == shell.FormatLines {
 		line, err := json.Marshal(r)
 		if err == nil {
-			_, err = a.Stdout.Write(append(line, '\n'))
+			_, err = fmt.Fprintln(a.Stdout, shell.EscapeJSON(string(line)))
 		}
 		return err
 	}
+	whole := a.showsWholeValues(format)
 	var out strings.Builder
 	for i := range r.Changes {
 		c := &r.Changes[i]
 		cells := []string{r.Version.String(), "delete", shell.Printable(c.Key)}
 		if !c.Deleted {
 			cells[1] = "put   "
-			cells = append(cells, shownValue(c.Value, format))
+			cells = append(cells, shownValue(c.Value, whole))
 		}
 		if c.Previous != nil {
-			cells = append(cells, "(was "+shownValue(c.Previous.Value, format)+")")
+			cells = append(cells, "(was "+shownValue(c.Previous.Value, whole)+")")
 		}
 		out.WriteString(strings.Join(cells, "  ") + "\n")
 	}

@@ -35,7 +35,7 @@ func (a *app) noteFullDisks(s *api.Status) {
 	if i >= 0 {
 		remedy = "delete rows and free the history with `tidal tables compact " + tables[i].Name + "`"
 	}
-	if i >= 0 && tables[i].InForce.Keep > 0 {
+	if i >= 0 && view.KeepsOnPurpose(&tables[i]) {
 		remedy += " and `tidal tables history " + tables[i].Name + " --keep 0`"
 	}
 	a.Notef("the largest tables on full disks: %s; %s, drop a table, enlarge the disks or add nodes", strings.Join(names, ", "), remedy)

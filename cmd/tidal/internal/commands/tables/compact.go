@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/urfave/cli/v2"
@@ -8,6 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
+	"tidal/node/client"
 )
 
 func (a *app) tablesCompactCommand() *cli.Command {
@@ -16,7 +18,8 @@ func (a *app) tablesCompactCommand() *cli.Command {
 		Usage:     "discard a history table's past, to free its space",
 		UsageText: "tidal tables compact NAME [--to MOMENT] [--yes]",
 		Description: "Current rows stay. Reads and watches of earlier versions get `compacted`, and this cannot be undone. The space\n" +
-			"returns within about 2 minutes, also on a full disk. A version that is compacted already is no error.\n\n" + shell.MomentsText,
+			"returns within about 2 minutes, also on a full disk. A version that is compacted already is no error.\n\n" +
+			"Only an admin frees the space early. After a writer's compaction, the table keeps its past for its retention.\n\n" + shell.MomentsText,
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "to", Usage: "keep the history from `MOMENT` on", DefaultText: "the current version"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
@@ -55,12 +58,7 @@ func (a *app) tablesCompact(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("compact table %s: %w", name, err)
 	}
-	if table, unknown := cl.Table(c.Context, name); unknown == nil && table.InForce.Keep > 0 {
-		a.Notef("table %s is compacted to version %s, and keeps its history for %s; `tidal tables history %[1]s --keep 0` frees that space",
-			name, done.Version, view.Keep(table.InForce.Keep))
-	} else {
-		a.Notef("table %s is compacted to version %s; the space returns within about 2 minutes", name, done.Version)
-	}
+	a.Notef("table %s is compacted to version %s%s", name, done.Version, fateOfSpace(c.Context, cl, name, done.Version))
 	if done.KeepsReplaced {
 		a.Notef("below feature level 4, the rows that this version deleted or replaced keep their space: to free them, " +
 			"run `tidal cluster finalize` (it cannot be undone), or change or delete one more row and compact again")
@@ -69,4 +67,27 @@ func (a *app) tablesCompact(c *cli.Context) error {
 		return a.WriteJSON(done)
 	}
 	return nil
+}
+
+// fateOfSpace returns the end of a sentence that says when the space of a table's history before a version returns.
+func fateOfSpace(ctx context.Context, cl *client.Client, name string, compactedTo api.Version) string {
+	const returnsSoon = "; the space returns within about 2 minutes"
+
+	table, err := cl.Table(ctx, name)
+	switch {
+	case err != nil:
+		return ""
+	case table.InForce.Keep == 0:
+		return returnsSoon
+	case view.KeepsOnPurpose(&table):
+		return fmt.Sprintf(", and keeps its history for %s; `tidal tables history %s --keep 0` frees that space", view.Keep(table.InForce.Keep), name)
+	}
+
+	// Only a read shows whether the node has taken the caller for an admin.
+	before := api.Version{Table: compactedTo.Table, Index: compactedTo.Index - 1}
+	_, err = cl.Page(ctx, name, client.ScanOptions{At: before, Limit: 1, KeysOnly: true})
+	if before.Index == 0 || api.CodeOf(err) == api.CodeCompacted {
+		return returnsSoon
+	}
+	return fmt.Sprintf(", and keeps its history for %s; an admin frees that space with `tidal tables compact %s`", view.Keep(table.InForce.Keep), name)
 }

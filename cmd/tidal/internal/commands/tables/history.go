@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -19,15 +20,17 @@ func (a *app) tablesHistoryCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "history",
 		Usage:     "turn a table's history on, or change how long it is kept",
-		UsageText: "tidal tables history NAME [RETENTION] [--keep DURATION]\ntidal tables history --default --keep DURATION",
+		UsageText: "tidal tables history NAME [RETENTION] [--keep DURATION] [--yes]\ntidal tables history --default --keep DURATION [--yes]",
 		Description: "A history table counts revisions, and has watches, transactions, leases and the etcd API. RETENTION is the time\n" +
 			"for which past revisions are kept, above 10m, or \"manual\" if only clients compact. The table keeps its rows and is\n" +
 			"served throughout. History cannot be turned off again.\n\n" +
-			"--keep keeps revisions for `rows log`, `rows revert`, --at and the archive, even after a compaction. Watches and etcd's\n" +
-			"clients see the compaction as usual.",
+			"After a client's compaction, the table keeps its revisions for `rows log`, `rows revert`, --at and the archive: for\n" +
+			"the retention, for 1h with \"manual\", or as --keep says. Watches and etcd's clients see the compaction as usual.\n" +
+			"The command asks before it shortens a history.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "keep", Usage: "keep compacted revisions until they have this `DURATION` as their age: up to 365d, 0, or default"},
-			&cli.BoolFlag{Name: "default", Usage: "set the default of --keep for all history tables, also for the existing ones"}),
+			&cli.BoolFlag{Name: "default", Usage: "set the default of --keep for all history tables, also for the existing ones"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.tablesHistory,
 	}
 }
@@ -60,12 +63,8 @@ func (a *app) tablesHistory(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if history != "" {
-		present, _ := cl.Table(c.Context, args[0]) // the change reports a failure
-		harm.WarnOfRetention(a, args[0], present.History, history)
-	}
-	if change.Keep != nil {
-		harm.WarnOfLimits(c.Context, a, cl, args[0], change)
+	if err = a.confirmShorterHistory(c, cl, harm.HistoryChange{Table: args[0], History: history, Limits: change}); err != nil {
+		return err
 	}
 	table, err := setHistory(c.Context, cl, args[0], history, change)
 	if err != nil {
@@ -103,8 +102,29 @@ func (a *app) keepAll(c *cli.Context, change api.LimitsChange) error {
 		return err
 	}
 	defer cl.Close()
-	harm.WarnOfLimits(c.Context, a, cl, "", change)
+
+	// A cluster stores no default of none, and its tables would then keep their retention. A second frees the same space.
+	if *change.Keep == api.NoLimit {
+		change.Keep = new(1)
+	}
+	if err = a.confirmShorterHistory(c, cl, harm.HistoryChange{Limits: change}); err != nil {
+		return err
+	}
 	return a.limitAll(c, cl, change)
+}
+
+// confirmShorterHistory asks before a change that discards revisions.
+func (a *app) confirmShorterHistory(c *cli.Context, cl *client.Client, change harm.HistoryChange) error {
+	losses, err := change.Losses(c.Context, cl)
+	if err != nil {
+		return fmt.Errorf("read the present history: %w", err)
+	}
+	if len(losses) == 0 {
+		return nil
+	}
+
+	question := "This discards older revisions, and cannot be undone: " + shell.FirstFew(losses) + "."
+	return a.Confirm(c, question, cmp.Or(change.Table, "all"))
 }
 
 // keepChange reads --keep.

@@ -22,11 +22,13 @@ func (a *app) tablesReplicasCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "replicas",
 		Usage:     "change the number of replicas of a table",
-		UsageText: "tidal tables replicas NAME N [--no-wait] [--timeout 1h]",
+		UsageText: "tidal tables replicas NAME N [--yes] [--no-wait] [--timeout 1h]",
 		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
-			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.",
+			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.\n" +
+			"The command asks before it deletes replicas.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
-			shell.WaitFlag(true, "the table has its replicas"), shell.NoWaitFlag()),
+			shell.WaitFlag(true, "the table has its replicas"), shell.NoWaitFlag(),
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.tablesReplicas,
 	}
 }
@@ -50,6 +52,9 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", plural.Count(n, "replica"), name)
 	}
 	harm.WarnOfCount(c.Context, a, cl, name, n)
+	if err = a.confirmFewerReplicas(c, cl, name, n); err != nil {
+		return err
+	}
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
 		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
 	}
@@ -64,6 +69,21 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 		return fmt.Errorf("describe table %s: %w", name, err)
 	}
 	return a.printTable(shell.Format(c), table)
+}
+
+// confirmFewerReplicas asks before a count that deletes copies of a table's rows.
+func (a *app) confirmFewerReplicas(c *cli.Context, cl *client.Client, name string, count int) error {
+	table, err := cl.Table(c.Context, name)
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", name, err)
+	}
+
+	// A replica that is still being filled is no copy yet, and one that is leaving has been given up before.
+	copies := slices.DeleteFunc(table.Replicas, func(r api.Replica) bool { return !r.Voter || r.Leaving })
+	if count >= len(copies) {
+		return nil
+	}
+	return a.Confirm(c, fmt.Sprintf("This deletes %d of the %d replicas of table %s.", len(copies)-count, len(copies), name), name)
 }
 
 // resizeLeft returns the progress of a table towards n replicas, or "" once it has them.

@@ -37,12 +37,13 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:      "create",
 				Usage:     "create a table",
-				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION]",
-				Description: "Returns once every live node can route to the table. An existing table with the same settings is no\n" +
-					"error.",
+				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION | --no-history]",
+				Description: "A table has history, which gives it watches, transactions, leases and undo. Returns once every live node can\n" +
+					"route to the table. An existing table with the same settings is no error.",
 				Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"},
-					&cli.StringFlag{Name: "history", Usage: "make a history table that keeps revisions for `RETENTION`: above 10m, or manual"}),
+					&cli.StringFlag{Name: "history", Usage: "keep past revisions for `RETENTION`: above 10m, or manual", DefaultText: string(api.HistoryDefault)},
+					&cli.BoolFlag{Name: "no-history", Usage: "keep no past revisions, for bulk data"}),
 				Action: a.tablesCreate,
 			},
 			{
@@ -102,12 +103,16 @@ func (a *app) tablesCreate(c *cli.Context) error {
 	if _, err = history.Retention(); err != nil && c.IsSet("history") {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
+	settings := api.TableSettings{Replicas: replicas, History: history, NoHistory: c.Bool("no-history")}
+	if settings.NoHistory && c.IsSet("history") {
+		return shell.Usagef("tables create: --history and --no-history exclude each other")
+	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
+	table, created, err := cl.PutTable(c.Context, args[0], settings)
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", args[0], err)
 	}
@@ -115,6 +120,9 @@ func (a *app) tablesCreate(c *cli.Context) error {
 		a.Notef("table %s is created", table.Name)
 	} else {
 		a.Notef("table %s already exists with these settings", table.Name)
+	}
+	if settings.TakesDefaultHistory() && table.History == "" {
+		a.Notef("it has no history, so its changes cannot be undone; `tidal tables history %s %s` turns that on", table.Name, api.HistoryDefault)
 	}
 	return a.printTable(shell.Format(c), table)
 }
@@ -150,13 +158,19 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 		rows = append(rows, []string{r.ID, r.Node, strconv.FormatBool(r.Voter), strconv.FormatBool(r.Live), lag})
 	}
 	err = a.WriteTable([]string{"RAFT ID", "NODE", "VOTER", "LIVE", "LAG"}, rows)
-	if err != nil || table.InForce == (api.TableLimits{}) {
+	if err != nil || !hasLimits(&table) {
 		return err
 	}
 	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
 		return err
 	}
 	return view.WriteLimits(a.App, &table)
+}
+
+// hasLimits reports whether an operator has set a limit that holds for a table.
+func hasLimits(table *api.Table) bool {
+	defaultKeep := api.TableLimits{Keep: table.History.DefaultKeep()}
+	return table.InForce != api.TableLimits{} && table.InForce != defaultKeep
 }
 
 // tableWithState returns a table with its state. A table that is too new for the status is
