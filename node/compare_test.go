@@ -30,7 +30,7 @@ func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
 	for _, id := range ids {
 		c.ready(id)
 	}
-	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t", []byte(`{"replicas":3}`)); code/100 != 2 {
+	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t", []byte(`{"replicas":3,"no_history":true}`)); code/100 != 2 {
 		t.Fatalf("create the table: %d %s", code, body)
 	}
 	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t/rows/k", []byte("value")); code/100 != 2 {

@@ -71,7 +71,7 @@ func TestLimitsRefuseAtEveryNodeAndAreNoFaultOfTheCluster(t *testing.T) {
 	d.put("full", "k", "v")
 }
 
-func TestFullTableIsNoSpaceForEtcdUntilACompaction(t *testing.T) {
+func TestFullTableIsNoSpaceForEtcdUntilAnAdminCompacts(t *testing.T) {
 	t.Parallel()
 	c, ctx := startEtcdNode(t), t.Context()
 	admin, conn := c.streaming("admin", "a"), c.dial("writer")
@@ -94,7 +94,15 @@ func TestFullTableIsNoSpaceForEtcdUntilACompaction(t *testing.T) {
 	}
 	deleted, err := rows.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	c.must(err)
-	_, err = rows.Compact(ctx, &pb.CompactionRequest{Revision: deleted.GetHeader().GetRevision()})
+
+	// A writer's compaction keeps the retention.
+	_, err = rows.Compact(ctx, &pb.CompactionRequest{Revision: deleted.GetHeader().GetRevision() - 1})
+	c.must(err)
+	if _, err = rows.Put(ctx, put); fmt.Sprint(err) != rpctypes.ErrGRPCNoSpace.Error() {
+		t.Errorf("a put after a writer's compaction: %v", err)
+	}
+
+	_, err = pb.NewKVClient(c.dial("admin")).Compact(ctx, &pb.CompactionRequest{Revision: deleted.GetHeader().GetRevision()})
 	c.must(err)
 	awaitAlarms(0)
 	_, err = rows.Put(ctx, put)

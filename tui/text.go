@@ -43,6 +43,10 @@ func clean(s string) string {
 const joiner = '\u200d'
 
 func harmful(r rune) bool {
+	if r < utf8.RuneSelf { // The search below would be a large part of the work of a long list.
+		return unicode.IsControl(r)
+	}
+
 	isFormat := unicode.Is(unicode.Cf, r) && r != joiner
 	isLineBreak := r == '\u2028' || r == '\u2029'
 	return unicode.IsControl(r) || isFormat || isLineBreak

@@ -42,7 +42,7 @@ func TestNewTablesHaveHistoryAndCommandsAskBeforeTheyDestroy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.expect("tables create books -o json", 0, `"history": "1h"`)
-		s.expect("tables create books --no-history", 7, "exists with history")
+		s.expect("tables create books --no-history", 1, "exists with history")
 		s.expect("tables create both --no-history --history 2h", 2, "exclude each other")
 
 		// A repeated creation leaves every kind of table as it is.

@@ -199,6 +199,9 @@ func readsTerminal(root *cli.App, pipeline string) bool {
 			return false // TestDocsShowRealCommands reports it
 		}
 		asks := slices.Contains(shell.FlagNames(l.path[len(l.path)-1].Flags), "yes")
+		if len(l.path) > 1 && l.path[len(l.path)-2].Name == "rows" && l.path[len(l.path)-1].Name == "remove" {
+			asks = slices.Contains(l.names, "prefix") // The delete of a single row never asks.
+		}
 		return asks && !slices.Contains(l.names, "yes") && !slices.Contains(l.names, "dry-run")
 	}
 	return false

@@ -163,6 +163,10 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 		// Kubernetes tries to make room. After a failure, its next attempt repeats this.
 		_ = t.releaseKept(ctx, r)
 	}
+	if err == nil && freesFullTable(r, req) {
+		// The compaction itself has succeeded. After a failure the table stays full, and says what frees it.
+		_ = t.releaseKept(ctx, r)
+	}
 	if err != nil {
 		return nil, 0, err
 	}

@@ -75,6 +75,18 @@ func asksForRelease(req *api.Request) bool {
 	return err == nil && revision == history.ReleaseKept
 }
 
+// freesFullTable reports whether a request is an admin's compaction of a table at its size limit. That is how the operators
+// of etcd end the alarm NOSPACE.
+func freesFullTable(r *replica, req *api.Request) bool {
+	if req.Op != api.OpCompact || req.Principal.Role != api.RoleAdmin {
+		return false
+	}
+
+	r.size.mu.Lock()
+	defer r.size.mu.Unlock()
+	return r.size.full
+}
+
 // crowdsKubernetes reports whether revisions that are kept only by default bring a table of Kubernetes near its size
 // limit. Kubernetes relies on its compactions for room, and stops when its table is full.
 func (t *Tables) crowdsKubernetes(r *replica, count *sizeCount) bool {

@@ -30,7 +30,8 @@ func (a *app) newRowPrinter(table, format string, keysOnly bool) rowPrinter {
 	case shell.FormatLines:
 		return &linesPrinter{out: out, keysOnly: keysOnly, toTerminal: shell.IsTerminal(a.Stdout)}
 	case shell.FormatJSON:
-		return &jsonPrinter{out: out, table: table, keysOnly: keysOnly}
+		printEmptyList := func() error { return a.WriteJSON(map[string][]rowOut{"rows": {}}) }
+		return &jsonPrinter{out: out, table: table, keysOnly: keysOnly, printEmptyList: printEmptyList}
 	}
 
 	headings := []string{"KEY", "VALUE"}
@@ -96,9 +97,10 @@ func (p *linesPrinter) finish() error { return p.out.Flush() }
 // jsonPrinter prints the object {"rows":[…]} row by row, with the fields of rowOut and in the layout of
 // shell.App.WriteJSON. A general encoder would take longer than all other work of the list.
 type jsonPrinter struct {
-	out      *bufio.Writer
-	table    string
-	keysOnly bool
+	out            *bufio.Writer
+	table          string
+	keysOnly       bool
+	printEmptyList func() error
 
 	began bool
 	text  []byte // It is the JSON of the current row.
@@ -161,11 +163,10 @@ func (p *jsonPrinter) addName(name string) {
 }
 
 func (p *jsonPrinter) finish() error {
-	end := "\n  ]\n}\n"
 	if !p.began {
-		end = "{\n  \"rows\": []\n}\n"
+		return p.printEmptyList()
 	}
-	if _, err := p.out.WriteString(end); err != nil {
+	if _, err := p.out.WriteString("\n  ]\n}\n"); err != nil {
 		return err
 	}
 	return p.out.Flush()

@@ -1,0 +1,38 @@
+package rows
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+func TestStreamedJSONEqualsTheEncodedList(t *testing.T) {
+	version := api.Version{Table: 2, Index: 31}
+	rows := []api.Row{
+		{Key: "plain", Version: version, Value: []byte("\"quoted\"\n<é\u202e>")},
+		{Key: "\xff", Version: version, Value: []byte("\xfe")},
+		{Key: "empty", Version: version},
+	}
+
+	for count := range len(rows) + 1 {
+		var streamed, encoded strings.Builder
+		printer := (&app{shell.App{Stdout: &streamed}}).newRowPrinter("t", shell.FormatJSON, false)
+		list := []rowOut{}
+		var err error
+		for _, row := range rows[:count] {
+			out := namedRow("t", row.Key, row.Version)
+			out.Size = new(int64(len(row.Value)))
+			out.setValue(row.Value)
+			list = append(list, out)
+			err = errors.Join(err, printer.add(&row, 0))
+		}
+
+		err = errors.Join(err, printer.finish(), (&shell.App{Stdout: &encoded}).WriteJSON(map[string][]rowOut{"rows": list}))
+		if err != nil || streamed.String() != encoded.String() {
+			t.Errorf("%v:\n%s\nwant:\n%s", err, &streamed, &encoded)
+		}
+	}
+}
