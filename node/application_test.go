@@ -245,7 +245,7 @@ func (a *application) scans() {
 }
 
 func (a *application) batchConditions() {
-	_, _, err := a.PutTable(a.t.Context(), "batch-plain", api.TableSettings{})
+	_, _, err := a.PutTable(a.t.Context(), "batch-plain", api.TableSettings{NoHistory: true})
 	a.must(err)
 	for _, a.table = range []string{a.table, "batch-plain"} {
 		old := a.put("k", "old", client.WriteOptions{})
@@ -264,7 +264,7 @@ func (a *application) batchConditions() {
 }
 
 func (a *application) plainTable() {
-	_, _, err := a.PutTable(a.t.Context(), "plain", api.TableSettings{})
+	_, _, err := a.PutTable(a.t.Context(), "plain", api.TableSettings{NoHistory: true})
 	a.must(err)
 	for line, body := range map[string]string{
 		"GET changes": "", "POST txn": `{"then":[{"key":"a","value":""}]}`, "DELETE rows?prefix=a": "", "GET rows?at=now": "",

@@ -44,7 +44,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 		c.ready(id)
 	}
 	c.openAccess()
-	if _, _, err = cl.PutTable(t.Context(), "t", api.TableSettings{}); err != nil {
+	if _, _, err = cl.PutTable(t.Context(), "t", api.TableSettings{NoHistory: true}); err != nil {
 		t.Fatal(err)
 	}
 

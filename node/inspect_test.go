@@ -42,7 +42,7 @@ func TestInspectionLeavesDataDirectoryUnchanged(t *testing.T) {
 	}
 	c.start("a")
 	c.ready("a")
-	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t0", nil); code/100 != 2 {
+	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t0", []byte(`{"no_history":true}`)); code/100 != 2 {
 		t.Fatalf("create a table: %d %s", code, body)
 	}
 	for i := range 3 {

@@ -310,7 +310,7 @@ func TestNodeEndsTheWaitingPollOfAProxyThatLosesItsGrant(t *testing.T) {
 	}
 	ended := make(chan error)
 	go func() { ended <- poll(history.Poll{From: history.Cursor{Revision: 2}, Wait: true}) }()
-	c.do(http.MethodPut, "a", "/v1/tables/own", nil)
+	c.do(http.MethodPut, "a", "/v1/tables/own", []byte(`{"no_history":true}`))
 	c.posts("a", "/v1/access/reader/grant", `{"tables":["own"],"role":"reader"}`)
 	if err = <-ended; api.CodeOf(err) != api.CodeForbidden {
 		t.Errorf("the poll ended with %v", err)

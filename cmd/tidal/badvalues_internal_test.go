@@ -150,7 +150,7 @@ func badValues() map[string][]wrong {
 		"--identity":                  {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no private key", code: shell.ExitConfig}},
 		"backup run --metrics-listen": {{value: "x", says: "--metrics-listen", code: shell.ExitConfig}}, "--s3-endpoint": text, "--instance-credentials": text,
 		"--acknowledge": text, "--continue": text,
-		"--keys-only": text, "--count": text, "--previous": text,
+		"--keys-only": text, "--count": text, "--no-history": text, "--previous": text,
 		"--txn-ops": each("--txn-ops", "0", "127", "16385", "many"), "--request-size": each("--request-size", "1MiB", "17MiB", "large"),
 		"proxy --listen": each("--listen", "0.0.0.0:2379", ":2379", "127.0.0.1", "example.com:2379", "unix:", "unix:@name"), "proxy --endpoint": text,
 		"proxy --etcd-progress-interval": each("--etcd-progress-interval", "0s", "soon"),

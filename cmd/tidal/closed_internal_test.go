@@ -5,11 +5,14 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidal/node/api"
 )
 
 // This file holds the tests of who gets into a cluster whose operator has taken the defaults.
@@ -56,6 +59,23 @@ func TestNewClientReachesOnlyTheTablesThatItsCommandNames(t *testing.T) {
 		s.expect("certs token client job=reader", 0, "reaches no table until")
 		for range 2 { // Each instance of an application takes a token of its own.
 			s.expect("certs token client archive=reader --table *", 0, "reaches every table")
+		}
+	})
+}
+
+func TestMonitorWithoutGrantsLearnsOfATableThatDoesNotServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newClosedSite(t)
+		asMonitor := withCertificateOf("certs/clients/audit")
+		s.do("check" + asMonitor)
+
+		admin := s.connect("admin")
+		_, _, err := admin.PutTable(s.Context(), "payroll", api.TableSettings{Restore: "unfinished"})
+		s.check(err)
+		s.pass(5 * time.Second)
+
+		if output := s.expect("check"+asMonitor, 10, "has closed 1 table that this client may not see"); strings.Contains(output, "payroll") {
+			t.Errorf("the monitor learns the table's name:\n%s", output)
 		}
 	})
 }

@@ -71,7 +71,7 @@ func examples() map[string][]string {
 func dataExamples() map[string][]string {
 	return map[string][]string{
 		"tidal tables list":      {"tidal tables list", "tidal tables list -o json"},
-		"tidal tables create":    {"tidal tables create books --history 1h", "tidal tables create cache", "tidal tables create scratch --replicas 1"},
+		"tidal tables create":    {"tidal tables create books", "tidal tables create config --history 24h", "tidal tables create cache --no-history --replicas 1"},
 		"tidal tables show":      {"tidal tables show books"},
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},

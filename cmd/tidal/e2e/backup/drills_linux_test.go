@@ -78,7 +78,7 @@ func newDrill(t *testing.T) *drill {
 	if err := os.WriteFile(filepath.Join(d.Dir, "operator.toml"), []byte(operator), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	d.mustShell(d.Nodes[0], "tidal tables create orders")
+	d.mustShell(d.Nodes[0], "tidal tables create orders --no-history")
 	d.rows = loadSmallRows(t, cl, "orders", 3)
 	d.mustShell(d.Nodes[0], "tidal tables check orders") // every disk has the rows
 	return d
@@ -87,7 +87,7 @@ func newDrill(t *testing.T) *drill {
 // twoReplicas loses the disk of the owner of a table that has one further replica.
 func (d *drill) twoReplicas() {
 	const heading = "A table with one or two replicas loses a disk"
-	d.mustShell(d.Nodes[0], "tidal tables replicas orders 2 --wait")
+	d.mustShell(d.Nodes[0], "tidal tables replicas orders 2 --yes --wait")
 	d.DestroyDisks(d.t, d.Nodes[2])
 	rig.Eventually(d.t, time.Minute, func() error {
 		out, _ := d.shell(d.Nodes[0], "tidal node replace c")

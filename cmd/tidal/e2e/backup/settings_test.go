@@ -21,7 +21,7 @@ func TestCommandsSayWhichBackupsTheyStop(t *testing.T) {
 		}
 	}
 	const confined = "if client job runs the archiver"
-	silent("tables create t")
+	silent("tables create t --no-history")
 	silent("tables create u --history 1h")
 	c.Admin(t, 0, "access grant job=reader --table t", confined)
 	silent("access grant job=reader --table u")

@@ -308,7 +308,7 @@ func (k *nemesis) fillAllDisks() (string, error) {
 
 // loadBulk creates a table with a replica on every member, and waits until each has all its rows.
 func (k *nemesis) loadBulk(table string, who []int) error {
-	if err := k.order(fmt.Sprintf("tables create %s --replicas %d", filepath.Base(table), len(who))); err != nil {
+	if err := k.order(fmt.Sprintf("tables create %s --no-history --replicas %d", filepath.Base(table), len(who))); err != nil {
 		return err
 	}
 	value := make([]byte, api.MaxValue)

@@ -128,7 +128,7 @@ func removeTwo(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 	c.Admin(t, 0, "tables create large")
 	c.Admin(t, 0, "tables replicas large 5")
 	c.Admin(t, 0, "rows put large small value")
-	c.Admin(t, 0, "tables replicas large 3")
+	c.Admin(t, 0, "tables replicas large 3 --yes")
 	c.Admin(t, 0, "node remove --yes n4 --timeout 2m")
 	c.Nodes[3].ExitsCleanly(t)
 	c.Nodes[4].Kill()
@@ -198,8 +198,8 @@ func useAll(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 			t.Fatalf("%s %s: %s", method, path, a)
 		}
 	}
-	ask(http.MethodPut, "/v1/tables/rows", `{"replicas":3}`)
-	ask(http.MethodPut, "/v1/tables/again", `{"replicas":3}`)
+	ask(http.MethodPut, "/v1/tables/rows", `{"replicas":3,"no_history":true}`)
+	ask(http.MethodPut, "/v1/tables/again", `{"replicas":3,"no_history":true}`)
 	for i := range 60 {
 		ask(http.MethodPut, fmt.Sprintf("/v1/tables/rows/rows/k%02d", i), strings.Repeat("value ", i))
 		ask(http.MethodPut, fmt.Sprintf("/v1/tables/again/rows/old%02d", i), "of the table before")
@@ -210,7 +210,7 @@ func useAll(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 	ask(http.MethodPut, "/v1/tables/rows/rows/%E2%82%AC%2F%00", "\x00\xff")
 	ask(http.MethodPost, "/v1/tables/rows/rows", `{"key":"b1","value":"one"}`+"\n"+`{"key":"b2","value_base64":"AP8="}`+"\n"+`{"key":"k01","delete":true}`)
 	ask(http.MethodDelete, "/v1/tables/again", "")
-	ask(http.MethodPut, "/v1/tables/again", `{"replicas":3}`)
+	ask(http.MethodPut, "/v1/tables/again", `{"replicas":3,"no_history":true}`)
 	ask(http.MethodPut, "/v1/tables/again/rows/new", "of the table that came after")
 
 	run := func(args ...string) {
@@ -223,7 +223,7 @@ func useAll(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 	run(c.AsAdmin("certs", "revoke", filepath.Join(c.Certs(), "clients", "gone", "tls.crt"), "--reason", "lost")...)
 	run(c.AsAdmin("roll", "--yes", "--settle", "0s")...)
 
-	ask(http.MethodPut, "/v1/tables/moved", `{"replicas":2}`) // which no roll would allow
+	ask(http.MethodPut, "/v1/tables/moved", `{"replicas":2,"no_history":true}`) // which no roll would allow
 	writeKeyed(t, c, left, "/v1/tables/rows/rows/once", "/v1/tables/moved/rows/once")
 	on := map[string]bool{}
 	for _, r := range c.Table(t, 0, "moved").Replicas {
@@ -246,7 +246,7 @@ func useAll(t *testing.T, c *rig.Cluster, left *releasedStatus) {
 func useHistory(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	for _, line := range []string{
-		"tables create etcd", "rows put etcd kept before", "rows put etcd replaced before", "rows put etcd deleted before",
+		"tables create etcd --no-history", "rows put etcd kept before", "rows put etcd replaced before", "rows put etcd deleted before",
 		"tables history etcd manual", "rows put etcd counted 1", "rows put etcd counted 2", "rows put etcd counted 3",
 	} {
 		c.Admin(t, 0, line)
@@ -268,13 +268,13 @@ func useHistory(t *testing.T, c *rig.Cluster) {
 func useSettings(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	administer(t, c,
-		"tables history etcd --keep 0", "tables history --default --keep 7d",
+		"tables history etcd --keep 0 --yes", "tables history --default --keep 7d",
 		"tables limit --default --size 2GiB --writes 8000 --reads 9000", "cluster prefer --zone east --zone west", "access default none --yes",
 		"access grant archive=reader --table *",
 		"tables create kept --history manual", "tables history kept --keep 30d", "tables prefer kept --zone west --zone north",
 		"tables limit kept --size 1GiB --writes 5000 --reads 6000 --txn-ops 256 --request-size 2MiB",
 		"rows put kept key first", "rows put kept deleted value", "rows put kept key second", "rows remove kept deleted", "tables compact kept --yes",
-		"tables create frozen", "rows put frozen key value", "tables read-only frozen on",
+		"tables create frozen --no-history", "rows put frozen key value", "tables read-only frozen on",
 		"tables create former --history manual", "rows put former key value", "tables remove former --yes",
 	)
 }

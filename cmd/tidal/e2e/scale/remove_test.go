@@ -29,7 +29,7 @@ func TestClusterOutlivesItsFounders(t *testing.T) {
 	})
 	c.Admin(t, 0, "tables replicas t0 5", "n1", "n2", "n3", "n4", "n5")
 	c.Admin(t, 7, "node remove --yes n1 n2", "t0 has 5")
-	c.Admin(t, 0, "tables replicas t0 3")
+	c.Admin(t, 0, "tables replicas t0 3 --yes")
 	// The only endpoint is a node that leaves.
 	if code, out := c.Tidal(t, c.AsAdminAt(c.Nodes[:1], "node", "remove", "--yes", "n1", "n2", "--timeout", rig.ScalePatience.String())...); code != 0 {
 		t.Fatalf("node remove: exit %d\n%s", code, out)
@@ -154,7 +154,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	c.Admin(t, 7, "cluster finalize --yes", "node n3 speaks level 1")
 	c.Admin(t, 0, "tables move t0 --from n1 --to n4")
 	switchTo("", 2, 3)
-	for _, line := range []string{"node remove --yes n4", "tables replicas t0 1", "cluster balance off"} {
+	for _, line := range []string{"node remove --yes n4", "tables replicas t0 1 --yes", "cluster balance off"} {
 		c.Admin(t, 7, line, "needs feature level 2", "tidal cluster finalize")
 	}
 	c.Admin(t, 0, "cluster balance --dry-run", "paused: the cluster is at feature level 1", "uneven load")

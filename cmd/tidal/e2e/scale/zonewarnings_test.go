@@ -28,7 +28,7 @@ func TestChangesWarnOnlyIfTheyMakeAZoneVital(t *testing.T) {
 		return holder, "n1"
 	}
 	holder, other := inEast("spread")
-	for _, harmless := range []string{"tables move spread --from " + holder + " --to " + other, "tables replicas spread 3"} {
+	for _, harmless := range []string{"tables move spread --from " + holder + " --to " + other, "tables replicas spread 3 --yes"} {
 		if said := c.Admin(t, 0, harmless); strings.Contains(said, "warning") {
 			t.Errorf("%s: %s", harmless, said)
 		}

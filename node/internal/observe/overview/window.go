@@ -12,6 +12,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/sleep"
 )
 
@@ -83,6 +85,7 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	if visible != nil {
 		names = slices.DeleteFunc(slices.Clone(names), func(i int32) bool { return !visible(p.tables[i].table.Name) })
 		w.States, w.Broken = p.statesOf(names)
+		w.Findings = slices.Concat(w.Findings, hiddenTableFindings(p.window.States, w.States))
 		w.Full = 0
 		w.FullTables = nil
 		w.Misplaced = &api.Misplaced{}
@@ -103,6 +106,27 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	}
 	s.Window = &w
 	return s, nil
+}
+
+// hiddenTableFindings reports the tables that serve nobody, and that a client may not see. Without it, a monitor that has no
+// grants would find such a cluster healthy. It gives only their number, which the metrics show too.
+func hiddenTableFindings(all, visible map[api.TableState]int) []api.Finding {
+	unavailable := 0
+	for _, state := range []api.TableState{api.TableNoQuorum, api.TableNoOwner, api.TableUnsure} {
+		unavailable += all[state] - visible[state]
+	}
+	closed := all[api.TableClosed] - visible[api.TableClosed]
+
+	var findings []api.Finding
+	if unavailable > 0 {
+		text := "no owner serves " + plural.Count(unavailable, "table") + " that this client may not see"
+		findings = append(findings, api.Finding{Kind: finding.TableUnavailable, Severe: true, Text: text})
+	}
+	if closed > 0 {
+		text := "an unfinished import or restore has closed " + plural.Count(closed, "table") + " that this client may not see"
+		findings = append(findings, api.Finding{Kind: finding.TableClosed, Text: text})
+	}
+	return findings
 }
 
 // statesOf returns the fields States and Broken of a window over some of the tables.
