@@ -378,7 +378,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 	context.AfterFunc(run, func() { n.cancelRequests(context.Cause(run)) })
 	g.Go(n.port.wait)
 	g.Go(func() error { return n.serveMetrics(run) })
-	n.requests.Load(n.backlog.Abandoned)
+	n.requests.Load(n.backlog.Counts)
 	n.server.Open() // from here on, requests wait for the routes that peers will send
 	if !early {
 		n.join(run, g)

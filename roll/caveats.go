@@ -25,6 +25,10 @@ func (r *Report) noteCaveats(o *Options) {
 
 	r.noteClosings()
 	r.noteAbandonedConnections()
+	if r.Dropped > 0 {
+		r.Caveats = append(r.Caveats, "clients of gRPC dropped "+plural.Count(r.Dropped, "connection")+" while a node's port was shut. "+
+			"A client with several endpoints has lost nothing by that, but one with a single endpoint has failed, so check your clients' errors")
+	}
 
 	const uncounted = "The nodes cannot count refused connections, so check your clients' errors too"
 	switch {

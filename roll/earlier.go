@@ -95,6 +95,7 @@ func (e *earlierRuns) addTo(r *Report) {
 
 	r.Requests += was.Requests
 	r.Refused += was.Refused
+	r.Dropped += was.Dropped
 	r.ByReason = sums(was.ByReason, r.ByReason)
 	r.LongestMS = max(r.LongestMS, was.LongestMS)
 	r.P99During = max(r.P99During, was.P99During)

@@ -42,6 +42,8 @@ type Report struct {
 	P99During float64             `json:"p99_during_ms"`
 	Nodes     []NodeReport        `json:"nodes"`
 	Kind      string              `json:"kind,omitempty"` // KindGeneric, or empty for a tidal cluster
+	// Dropped is api.RequestCounts.Dropped for all nodes. Refused does not include those connections.
+	Dropped uint64 `json:"dropped_connections,omitempty"`
 	// Canary holds the canary's results, if there was one. Its failures are included in Refused.
 	Canary *CanaryReport `json:"canary,omitempty"`
 	// Route holds the results of Canary.Route, if there was one. Refused does not include its failures.
@@ -323,6 +325,7 @@ func (c *requestCounter) report(roll uint64, p *Plan) *Report {
 	out.Requests = during.Answered
 	out.Refused = during.RefusedSum()
 	out.ByReason = during.Refused
+	out.Dropped = during.Dropped
 	out.P99Before = millis(before.Quantile(.99))
 	out.P99During = millis(during.Quantile(.99))
 	return out

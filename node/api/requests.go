@@ -32,6 +32,9 @@ type RequestsBefore struct {
 type RequestCounts struct {
 	Answered uint64          `json:"answered"`
 	Refused  map[Code]uint64 `json:"refused,omitempty"` // errors that a planned change must never cause
+	// Dropped counts the connections that clients of gRPC have closed early while the port was shut. Nothing shows whether
+	// such a client has failed, or another node has served it.
+	Dropped uint64 `json:"dropped_connections,omitempty"`
 	// LongestMicros is the highest latency, measured by the node.
 	LongestMicros int64 `json:"longest_us"`
 	// Buckets is the latency histogram, without empty buckets.
@@ -98,6 +101,7 @@ func (c *RequestCounts) RefusedSum() uint64 {
 // accurate as its bucket.
 func (c *RequestCounts) Since(old *RequestCounts) RequestCounts {
 	d := RequestCounts{Answered: c.Answered - min(old.Answered, c.Answered), Refused: map[Code]uint64{}}
+	d.Dropped = c.Dropped - min(old.Dropped, c.Dropped)
 	for code, n := range c.Refused {
 		if more := n - min(old.Refused[code], n); more > 0 {
 			d.Refused[code] = more
@@ -119,6 +123,7 @@ func (c *RequestCounts) Since(old *RequestCounts) RequestCounts {
 // Add adds counts of other requests.
 func (c *RequestCounts) Add(o *RequestCounts) {
 	c.Answered += o.Answered
+	c.Dropped += o.Dropped
 	for code, n := range o.Refused {
 		if c.Refused == nil {
 			c.Refused = map[Code]uint64{}

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/plural"
 	"tidal/node/unstable/sleep"
 	"tidal/roll"
 	"tidal/roll/kube"
@@ -242,8 +243,16 @@ func (t tidalCluster) printReport(r *roll.Report) error {
 	for _, caveat := range r.Caveats {
 		t.app.Notef("note: %s", caveat)
 	}
-	t.app.Notef("roll %d is %s: %s", r.Roll, r.Status, reasonsOf(r))
+	t.app.Notef("roll %d is %s: %s", r.Roll, r.Status, reasonsOf(r)+droppedText(r))
 	return nil
+}
+
+// droppedText keeps the last line of a report from claiming that no request has failed, if that is unknown.
+func droppedText(r *roll.Report) string {
+	if r.Dropped == 0 {
+		return ""
+	}
+	return "; it is unknown whether requests failed on " + plural.Count(r.Dropped, "dropped connection")
 }
 
 func reasonsOf(r *roll.Report) string {

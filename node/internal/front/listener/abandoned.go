@@ -15,10 +15,13 @@ import (
 // closes its sending side at once, and still waits for the answer.
 const shortestPatience = 50 * time.Millisecond
 
-// shortestPatienceOfGRPC replaces shortestPatience for gRPC. Such a client dials all its endpoints, sends its calls to one
-// that answers, and closes the others when it exits. Only its wait tells that from a failure: etcdctl gives up after 2 s,
-// and begins to count a little before it connects.
-const shortestPatienceOfGRPC = 1800 * time.Millisecond
+// patienceOfFailedGRPC is the wait from which a client of gRPC counts as failed: etcdctl gives up after 2 s, and begins to
+// count a little before it connects.
+//
+// A shorter wait proves nothing. Such a client dials all its endpoints, sends its calls to one that answers, and closes the
+// others when it exits. A client with one endpoint and a short deadline sends the same hello, and closes in the same way.
+// The hello names no client, so the other nodes cannot tell either whether they have served it.
+const patienceOfFailedGRPC = 1800 * time.Millisecond
 
 // AbandonCounter is a listener that counts the connections which their clients have given up in the listen backlog.
 // While a node restarts, no process accepts, so only the next incarnation can see that those clients have failed.
@@ -27,6 +30,7 @@ type AbandonCounter struct {
 
 	began     time.Time
 	abandoned atomic.Uint64
+	dropped   atomic.Uint64
 	// backlogIsOver is set at the first connection that is newer than this listener. Only Accept uses it.
 	backlogIsOver bool
 }
@@ -46,18 +50,26 @@ func (l *AbandonCounter) Accept() (net.Conn, error) {
 	waiting := socket.WaitingOf(conn)
 	l.backlogIsOver = waiting.Age < time.Since(l.began)
 
-	gaveUp := waiting.HasLeft && waiting.Patience >= shortestPatienceOf(waiting.FirstBytes)
-	if gaveUp && mayHaveLostRequest(waiting.FirstBytes) {
+	gaveUp := waiting.HasLeft && waiting.Patience >= shortestPatience
+	if !gaveUp || !mayHaveLostRequest(waiting.FirstBytes) {
+		return conn, nil
+	}
+
+	if isGRPC(waiting.FirstBytes) && waiting.Patience < patienceOfFailedGRPC {
+		l.dropped.Add(1)
+	} else {
 		l.abandoned.Add(1)
 	}
 	return conn, nil
 }
 
-// Abandoned returns the number of abandoned connections so far.
-func (l *AbandonCounter) Abandoned() uint64 { return l.abandoned.Load() }
+// Counts returns the connections so far whose clients have failed, and those of which that is unknown.
+func (l *AbandonCounter) Counts() (abandoned, dropped uint64) {
+	return l.abandoned.Load(), l.dropped.Load()
+}
 
-// shortestPatienceOf returns the limit for a connection that begins with these bytes. A client of gRPC offers no HTTP/1.
-func shortestPatienceOf(firstBytes []byte) time.Duration {
+// isGRPC reports whether a connection that begins with these bytes is one of gRPC. Such a client offers no HTTP/1.
+func isGRPC(firstBytes []byte) bool {
 	const (
 		prefaceOfHTTP2 = "PRI * HTTP/2"
 		// These are lists of ALPN protocols in a TLS hello, with their lengths. The second is that of gRPC's library in C.
@@ -66,10 +78,7 @@ func shortestPatienceOf(firstBytes []byte) time.Duration {
 	)
 
 	offersOnlyGRPC := bytes.Contains(firstBytes, []byte(onlyHTTP2)) || bytes.Contains(firstBytes, []byte(gRPCAndHTTP2))
-	if offersOnlyGRPC || bytes.HasPrefix(firstBytes, []byte(prefaceOfHTTP2)) {
-		return shortestPatienceOfGRPC
-	}
-	return shortestPatience
+	return offersOnlyGRPC || bytes.HasPrefix(firstBytes, []byte(prefaceOfHTTP2))
 }
 
 // mayHaveLostRequest reports whether a connection that begins with these bytes may have been meant for a row request.

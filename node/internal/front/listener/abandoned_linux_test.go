@@ -33,8 +33,9 @@ func TestOnlyClientsThatMayHaveLostARequestCountAsAbandoned(t *testing.T) {
 	t.Parallel()
 	const put = "PUT /v1/tables/t/rows/k HTTP/1.1\r\n\r\n"
 	for name, test := range map[string]struct {
-		client func(*net.TCPConn)
-		wanted uint64
+		client  func(*net.TCPConn)
+		wanted  uint64
+		dropped uint64
 	}{
 		"a client closes": {wanted: 1, client: func(c *net.TCPConn) { waitInVain(c, put); c.Close() }},
 		"a client resets": {wanted: 1, client: func(c *net.TCPConn) { waitInVain(c, put); c.SetLinger(0); c.Close() }},
@@ -45,9 +46,9 @@ func TestOnlyClientsThatMayHaveLostARequestCountAsAbandoned(t *testing.T) {
 			shakeHandsInVain(&tls.Config{NextProtos: []string{"h2"}})(c)
 		}},
 
-		"a spare connection of gRPC": {client: shakeHandsInVain(&tls.Config{NextProtos: []string{"h2"}})},
-		"the same in C":              {client: shakeHandsInVain(&tls.Config{NextProtos: []string{"grpc-exp", "h2"}})},
-		"the same in plaintext":      {client: func(c *net.TCPConn) { waitInVain(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); c.Close() }},
+		"gRPC leaves early":     {dropped: 1, client: shakeHandsInVain(&tls.Config{NextProtos: []string{"h2"}})},
+		"the same in C":         {dropped: 1, client: shakeHandsInVain(&tls.Config{NextProtos: []string{"grpc-exp", "h2"}})},
+		"the same in plaintext": {dropped: 1, client: func(c *net.TCPConn) { waitInVain(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); c.Close() }},
 
 		"a client still waits": {client: func(c *net.TCPConn) { waitInVain(c, put) }},
 		"a client only ends its sending": {client: func(c *net.TCPConn) {
@@ -82,8 +83,8 @@ func TestOnlyClientsThatMayHaveLostARequestCountAsAbandoned(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer accepted.Close()
-			if counted := nextIncarnation.Abandoned(); counted != test.wanted {
-				t.Errorf("%d connections count, want %d", counted, test.wanted)
+			if abandoned, dropped := nextIncarnation.Counts(); abandoned != test.wanted || dropped != test.dropped {
+				t.Errorf("%d connections are abandoned and %d dropped, want %d and %d", abandoned, dropped, test.wanted, test.dropped)
 			}
 		})
 	}

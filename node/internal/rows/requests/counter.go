@@ -70,8 +70,8 @@ type Counter struct {
 
 	mu struct {
 		sync.Mutex
-		// abandoned returns the connections that clients gave up before this run accepted them. It is nil before Load.
-		abandoned func() uint64
+		// backlog returns the connections that clients gave up before this run accepted them. It is nil before Load.
+		backlog func() (abandoned, dropped uint64)
 
 		total  tally
 		recent [recentSlots]tally
@@ -130,11 +130,17 @@ func (q *Counter) counts(now time.Time) (total, recent api.RequestCounts) {
 		recent.Add(&c)
 	}
 
-	// The abandoned connections have no latency that the node has seen. The report estimates it from the shut port.
 	total = q.mu.total.counts()
-	if q.mu.abandoned != nil && q.mu.abandoned() > 0 {
-		total.Refused[codeAbandoned] = q.mu.abandoned()
-		total.Answered += total.Refused[codeAbandoned]
+	if q.mu.backlog == nil {
+		return total, recent
+	}
+
+	// The abandoned connections have no latency that the node has seen. The report estimates it from the shut port.
+	abandoned, dropped := q.mu.backlog()
+	total.Dropped = dropped
+	if abandoned > 0 {
+		total.Refused[codeAbandoned] = abandoned
+		total.Answered += abandoned
 	}
 	return total, recent
 }
@@ -227,11 +233,11 @@ func readCounts(disk vfs.FS, path string, own api.Incarnation, now time.Time) (*
 	return out, nil
 }
 
-// Load reads the previous run's counts. It is called once the node listens. The function abandoned returns the
-// connections that clients have given up between the two runs, which count as refused requests of this one.
-func (q *Counter) Load(abandoned func() uint64) {
+// Load reads the previous run's counts. It is called once the node listens. The function backlog returns the
+// connections that clients have given up between the two runs. The abandoned ones count as refused requests of this one.
+func (q *Counter) Load(backlog func() (abandoned, dropped uint64)) {
 	q.mu.Lock()
-	q.mu.abandoned = abandoned
+	q.mu.backlog = backlog
 	q.mu.Unlock()
 
 	before, err := readCounts(vfs.Default, q.file, q.self, time.Now())

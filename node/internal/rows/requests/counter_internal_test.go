@@ -49,13 +49,13 @@ func TestRequestsAreCountedInTotalAndRecently(t *testing.T) {
 // Answered includes the refusals, so a report would otherwise show more refusals than requests.
 func TestAbandonedConnectionsCountAsAnsweredAndRefused(t *testing.T) {
 	q := New(api.Incarnation{Node: "a", Start: 1}, t.TempDir(), slog.New(slog.DiscardHandler))
-	q.Load(func() uint64 { return 3 })
+	q.Load(func() (abandoned, dropped uint64) { return 3, 2 })
 	q.Count(kv.Outcome{Took: time.Millisecond})
 
 	for range 2 { // A report must not change the next one.
 		total := q.Report().Total
-		if total.Answered != 4 || total.Refused[codeAbandoned] != 3 {
-			t.Errorf("after 1 request and 3 abandoned connections: %+v", total)
+		if total.Answered != 4 || total.Refused[codeAbandoned] != 3 || total.RefusedSum() != 3 || total.Dropped != 2 {
+			t.Errorf("after 1 request, 3 abandoned and 2 dropped connections: %+v", total)
 		}
 	}
 }
