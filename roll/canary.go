@@ -47,7 +47,7 @@ type Canary struct {
 	Save  func() []byte
 	Begin func(saved []byte, away []string) error
 	// Route is a second canary, which takes the applications' route through their poolers and load balancers. It may be
-	// nil. No node stops while it fails, but its failures do not count as refused requests.
+	// nil. No node stops while it fails, and Options.MaxRefusals limits its failures too.
 	Route *Canary
 	// Address is the beginning of that route. Only the canary in Route has one.
 	Address string

@@ -44,12 +44,18 @@ type canaryWatch struct {
 	}
 }
 
-// failedAttempts returns the number of attempts that have failed since the work on the nodes began.
+// failedAttempts returns the number of attempts that have failed since the work on the nodes began. The canary
+// and its route both feel an outage of the cluster, so the larger of their counts is taken, and not the sum.
 func (w *canaryWatch) failedAttempts() uint64 {
 	if w.canary == nil {
 		return 0
 	}
-	return w.canary.failed()
+
+	var most uint64
+	for _, canary := range w.canary.withRoute() {
+		most = max(most, canary.failed())
+	}
+	return most
 }
 
 // blockingChecks returns a check that blocks the stop of node n while the canary is failing. The limit

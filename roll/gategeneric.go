@@ -260,7 +260,7 @@ func checkCanary(q Question) Check {
 	if q.Refused > q.MaxRefusals {
 		c.Level = Block
 		c.Detail += fmt.Sprintf("; the limit is %d", q.MaxRefusals)
-		c.Hint = "the report lists the failures; " + refusalLimitHint
+		c.Hint = "the report lists the failures, also those on the applications' route; " + refusalLimitHint
 	}
 	return c
 }

@@ -28,7 +28,7 @@ func TestNoFurtherNodeStopsWhileTheRouteFails(t *testing.T) {
 	for failsAfter, want := range map[int][]string{0: nil, 1: {"b"}, 3: {"b", "c", "a"}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			report, err := s.run(t, roll.Options{}, withRoute(func() string {
+			report, err := s.run(t, roll.Options{MaxRefusals: 1000}, withRoute(func() string {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if len(s.touched) >= failsAfter {
@@ -68,4 +68,28 @@ func TestAttemptsOnTheRouteKeepArrivingWhileOthersWait(t *testing.T) {
 			t.Errorf("%d attempts have waited, and the route has %+v: %v", waited.Load(), total, err)
 		}
 	})
+}
+
+func TestFailuresOnTheRouteCountTowardsTheLimit(t *testing.T) {
+	const failures = 3
+	for limit, want := range map[uint64][]string{failures - 1: {"b"}, failures: {"b", "c", "a"}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFakeCluster()
+			failed := 0
+			_, err := s.run(t, roll.Options{MaxRefusals: limit}, withRoute(func() string {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				if len(s.touched) == 0 || failed == failures {
+					return ""
+				}
+				failed++
+				return "no server"
+			}))
+
+			s.wantTouched(t, want...)
+			if hasPaused := err != nil; hasPaused != (limit < failures) {
+				t.Errorf("with the limit %d, the roll has ended with %v", limit, err)
+			}
+		})
+	}
 }

@@ -41,8 +41,6 @@ type heldSwitchover struct {
 	hasGuards bool
 	// isHolding is set once the journal says that they may have paused the poolers.
 	isHolding bool
-	// wasConfirmed is set once all poolers have held their clients.
-	wasConfirmed bool
 	// mayHaveSwitched is set once Patroni has got the request, and has not refused it.
 	mayHaveSwitched bool
 }
@@ -105,7 +103,6 @@ func (h *heldSwitchover) holdAndSwitch(ctx context.Context) error {
 			return cmp.Or(h.endHold(ctx, system.Pooler.Cancel), err)
 		}
 	}
-	h.wasConfirmed = true
 
 	err := h.requestSwitchover(ctx, h.planned)
 
@@ -259,7 +256,37 @@ func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 	if !h.mayHaveSwitched {
 		return nil
 	}
-	return checkPoolsHaveFollowed(answers)
+	return cmp.Or(checkPoolsHaveFollowed(answers), h.checkClientsWereSpared(answers))
+}
+
+const failedHoldHint = "look at your applications' errors. The poolers serve again, so `tidal roll resume` goes on"
+
+// checkClientsWereSpared pauses the roll after a hold that has let queries through to no primary. The canary on the route
+// takes only samples, so it may have missed those.
+func (h *heldSwitchover) checkClientsWereSpared(answers []poolerAnswer) error {
+	for _, answer := range answers {
+		for i := range answer.processes {
+			if lapse := h.describeLapse(&answer.processes[i]); lapse != "" {
+				reason := fmt.Sprintf("queries may have failed, because the pooler %s %s", answer.address, lapse)
+				return &system.GivenUpError{Reason: reason, Hint: failedHoldHint}
+			}
+		}
+	}
+	return nil
+}
+
+// describeLapse continues the sentence "The pooler". It returns "" for a process whose hold has worked.
+func (h *heldSwitchover) describeLapse(process *machine.PoolerProcess) string {
+	switch {
+	case process.Hold == machine.HoldIsOverdue || process.Hold == machine.HoldHasReconnected:
+		return fmt.Sprintf("has resumed at the limit of %s, before its target was a new primary. "+
+			"Its guard renews the pooler's connections once the target is one", h.terms.Limit)
+	case process.Hold == machine.HoldWasLifted || process.Hold == "": // No guard knows a process that has started since.
+		return "was resumed or restarted during the hold"
+	case process.Pool == machine.PoolWasRenewed:
+		return "has connected to another server than the new primary. Its guard has replaced those connections"
+	}
+	return ""
 }
 
 const strayPoolHint = "make sure that the pooler's target leads to the new primary from the pooler's machine. " +
@@ -292,16 +319,11 @@ func checkPoolsHaveFollowed(answers []poolerAnswer) error {
 // reportEnd tells the operator how the hold of one pooler has ended, and reports whether that pooler has resumed.
 func (h *heldSwitchover) reportEnd(answer poolerAnswer) bool {
 	var longest time.Duration
-	hasReachedLimit := false
 	isConfirmed := answer.err == nil
 	for i := range answer.processes {
 		process := &answer.processes[i]
 		longest = max(longest, process.HeldFor)
 
-		if process.Pool == machine.PoolWasRenewed {
-			h.say("warning: the pooler %s has connected to another server than the new primary, so queries may have failed. "+
-				"Its guard has replaced those connections", answer.address)
-		}
 		if process.WasSignalled {
 			h.say("warning: the console of the pooler %s has not taken RESUME, so its guard has sent the signal SIGUSR2", answer.address)
 			isConfirmed = false
@@ -310,30 +332,15 @@ func (h *heldSwitchover) reportEnd(answer poolerAnswer) bool {
 		switch process.Hold {
 		case machine.HoldWasRouted, machine.HoldWasCancelled, machine.HoldFoundBusy, machine.HoldWasUnanswered:
 		case machine.HoldIsOverdue, machine.HoldHasReconnected:
-			hasReachedLimit = true
-		case machine.HoldWasLifted, "": // No guard knows a process that has started since the hold began.
-			h.warnOfLostHold(answer)
-			return false
 		default: // In the other states, the pooler may be paused.
 			return false
 		}
 	}
 
-	switch {
-	case hasReachedLimit:
-		h.say("warning: the pooler %s has resumed at the limit of %s, before its target was a new primary, so queries may have failed. "+
-			"Its guard renews the pooler's connections once the target is one", answer.address, h.terms.Limit)
-	case longest > 0:
+	if longest > 0 {
 		h.say("the pooler %s has held its clients for %.1f s", answer.address, longest.Seconds())
 	}
 	return isConfirmed
-}
-
-// warnOfLostHold is for a process of PgBouncer that has not stayed paused until its guard resumed it.
-func (h *heldSwitchover) warnOfLostHold(answer poolerAnswer) {
-	if h.wasConfirmed {
-		h.say("warning: the pooler %s was resumed or restarted during the hold, so queries may have failed", answer.address)
-	}
 }
 
 func (h *heldSwitchover) say(format string, arguments ...any) {

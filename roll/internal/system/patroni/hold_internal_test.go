@@ -216,6 +216,7 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 		held      = "checkpoint, before b, prepare, journal true, hold, "
 		completed = held + "switchover, after true, await, journal false, "
 		cancelled = held + "cancel, journal false, after false, "
+		lapse     = "given up: queries may have failed, because the pooler two:6432 "
 	)
 	for name, c := range map[string]struct {
 		change         func(*holdScene)
@@ -227,12 +228,12 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 				s.afterEnd = machine.HoldIsOverdue
 				s.second.Pool = ""
 			},
-			completed, "two:6432 has resumed at the limit of 20s",
+			completed, lapse + "has resumed at the limit of 20s",
 		},
-		"a pooler restarts": {func(s *holdScene) { s.afterEnd = "" }, completed, "two:6432 was resumed or restarted during the hold"},
+		"a pooler restarts": {func(s *holdScene) { s.afterEnd = "" }, completed, lapse + "was resumed or restarted during the hold"},
 		"somebody resumes": {
 			func(s *holdScene) { s.afterEnd = machine.HoldWasLifted },
-			completed, "two:6432 was resumed or restarted during the hold",
+			completed, lapse + "was resumed or restarted during the hold",
 		},
 		"a pooler stays paused": {
 			func(s *holdScene) { s.afterEnd = machine.HoldIsOn },
@@ -256,7 +257,7 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 			held + "switchover, after true, await, ",
 			"given up: it is unknown whether the pooler two:6432 holds its clients: timeout expired; if it does, `ssh two sudo kill -USR2 71` frees them",
 		},
-		"the pool was renewed": {func(s *holdScene) { s.second.Pool = machine.PoolWasRenewed }, completed, "Its guard has replaced those connections"},
+		"the pool was renewed": {func(s *holdScene) { s.second.Pool = machine.PoolWasRenewed }, completed, lapse + "has connected to another server"},
 		"the pool is astray": {
 			func(s *holdScene) { s.second.Pool = machine.PoolIsAstray },
 			completed, "given up: the pooler two:6432 still connects to another server",

@@ -189,8 +189,9 @@ func resumeByHand(t *testing.T, s *scene) {
 	mustQuery(t, s.poolers[0].processes[0].console, "RESUME")
 	shutdown.letFinish(t)
 
-	s.awaitOrResumeRoll(t)
 	s.roll.awaitOutput(t, s.poolers[0].address()+" was resumed or restarted during the hold")
+	s.roll.awaitExit(t, foreign.ExitOfPausedRoll)
+	s.resumeRoll(t)
 
 	for _, each := range s.applications {
 		each.finish(t)

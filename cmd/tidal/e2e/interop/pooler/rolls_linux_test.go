@@ -41,7 +41,8 @@ func TestControlDetectsFailedQueriesWithoutHoldAndReportShowsTheirGap(t *testing
 	operator := lab.newOperator(t, valuesForRoute(measuredRoute)...)
 	applications := lab.startApplications(t, poolers...)
 
-	output := operator.startRoll(t, "--only", lab.leader(t).name, "-o", "json").awaitExit(t, foreign.ExitOfDoneRoll)
+	output := operator.startRoll(t, "--only", lab.leader(t).name, "--max-refusals", "1000", "-o", "json").
+		awaitExit(t, foreign.ExitOfDoneRoll)
 
 	var experiences []experience
 	for _, each := range applications {
