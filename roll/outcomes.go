@@ -39,8 +39,9 @@ type Outcome struct {
 	KeptBack        string `json:"kept_back,omitempty"`
 	KeptBackUnknown string `json:"kept_back_unknown,omitempty"`
 	// OtherServices lists the systemd units on the node's machine that belong to no node of the roll, and still run a
-	// replaced file.
-	OtherServices []string `json:"other_services,omitempty"`
+	// replaced file. OtherServicesUnknown is the reason why tidal could not ask for those.
+	OtherServices        []string `json:"other_services,omitempty"`
+	OtherServicesUnknown string   `json:"other_services_unknown,omitempty"`
 }
 
 // actionOn returns what the roll has done to a node that is done. One that the roll meant to leave running
@@ -95,6 +96,8 @@ func (n *nodeRecords) outcomes() []Outcome {
 			PackagesUnknown: patch.PackagesUnknown,
 			KeptBack:        patch.KeptBack,
 			KeptBackUnknown: patch.KeptBackUnknown,
+
+			OtherServicesUnknown: patch.OtherServicesUnknown,
 		})
 	}
 	slices.SortFunc(outcomes, func(a, b Outcome) int { return cmp.Compare(a.Node, b.Node) })

@@ -105,7 +105,7 @@ func (r *Runner) unitsOnMachine(stop *pendingStop) []string {
 // an etcd that serves.
 func (r *Runner) restartReplacedServices(ctx context.Context, stop *pendingStop) (journalEntry, error) {
 	packages := r.patcher.listPackages(ctx, stop.node)
-	packages.OtherServices = r.patcher.listOtherServices(ctx, stop.node, r.unitsOnMachine(stop))
+	packages.addOtherServices(ctx, stop.node, r.unitsOnMachine(stop))
 
 	err := forEachCompanion(stop.companions, func(c *companion) error {
 		if err := c.runner.restartIfReplacedOrDown(ctx, c.node, c.batch(), patchData{}); err != nil {

@@ -44,7 +44,8 @@ type patchData struct {
 	KeptBack        string   `json:"kept_back,omitempty"`
 	KeptBackUnknown string   `json:"kept_back_unknown,omitempty"`
 	// OtherServices lists the units without a node that still run a replaced file.
-	OtherServices []string `json:"other_services,omitempty"`
+	OtherServices        []string `json:"other_services,omitempty"`
+	OtherServicesUnknown string   `json:"other_services_unknown,omitempty"`
 }
 
 // patcher patches the machines of one cluster, and finds out what that has done. It stops no node.
@@ -184,18 +185,18 @@ func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 	return found
 }
 
-// listOtherServices returns the services on a patched machine that still run a replaced file, except for ownUnits. The
-// roll restarts none of them, because it cannot know when that is safe.
-func (p *patcher) listOtherServices(ctx context.Context, n Node, ownUnits []string) []string {
+// addOtherServices records the services on a machine that still run a replaced file, except for ownUnits. The roll
+// restarts none of them, because it cannot know when that is safe.
+func (d *patchData) addOtherServices(ctx context.Context, n Node, ownUnits []string) {
 	services, err := machineOf(n).ServicesWithReplacedFiles(ctx)
 	if err != nil {
-		p.emit(Event{Event: "note", Node: n.ID, Note: "it is unknown whether other services on its machine run replaced files: " + err.Error()})
+		d.OtherServicesUnknown = journalText(err.Error(), outputShown)
 	}
 
 	services = slices.DeleteFunc(services, func(service string) bool {
 		return slices.Contains(ownUnits, service) || slices.Contains(ownUnits, strings.TrimSuffix(service, ".service"))
 	})
-	return services[:min(len(services), storedServices)]
+	d.OtherServices = services[:min(len(services), storedServices)]
 }
 
 // replacedFile returns a file that the service of node n still runs although it was replaced, or "".

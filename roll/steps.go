@@ -154,6 +154,7 @@ func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, e
 	}
 	if isUpToDate {
 		stop.unpatched = r.patcher.listKeptBack(ctx, stop.node)
+		stop.unpatched.addOtherServices(ctx, stop.node, r.unitsOnMachine(stop))
 		return false, nil
 	}
 

@@ -335,8 +335,9 @@ func TestPatchThatWouldFailIsKnownBeforeItBegins(t *testing.T) {
 
 func TestUpgradesThatAptLeavesOutAreNamed(t *testing.T) {
 	host := newPatchedMachine(t, map[string]string{"apt-mark": "#!/bin/sh\necho libc\necho zlib1g", "apt-get": `#!/bin/sh
-echo 'The following packages have been kept back:
-  etcd-server libc6
+echo 'The following packages have been kept back:'
+case $* in *Always-Include-Phased-Updates=true*) ;; *) echo '  phased' ;; esac
+echo '  etcd-server libc6
   zlib1g
 The following upgrades have been deferred due to phasing:
   grub

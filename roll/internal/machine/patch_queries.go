@@ -29,10 +29,11 @@ case $? in 100) exit 10 ;; 0) exit 11 ;; *) fail ;; esac`
 
 // keptBackScript prints the packages whose upgrades apt leaves out, for example because they would remove another package.
 // It omits what is meant to wait: packages on hold, and upgrades that the distribution has not phased in for this machine
-// yet. dnf fails instead, unless it was told to exclude a package.
+// yet. Older releases of apt list those as kept back, so the simulation includes them. dnf fails instead, unless it was
+// told to exclude a package.
 const keptBackScript = `
 uses_apt || exit 11
-steps=$(LC_ALL=C apt-get --simulate --with-new-pkgs upgrade) || exit 2
+steps=$(LC_ALL=C apt-get --simulate --with-new-pkgs -o APT::Get::Always-Include-Phased-Updates=true upgrade) || exit 2
 held=$(apt-mark showhold) || exit 2
 echo "$steps" | awk '/^[^ ]/ { is_left_out = /kept back:$/; next } is_left_out { for (i = 1; i <= NF; i++) print $i }' | grep -vxF -e "$held"
 exit 10`

@@ -159,14 +159,16 @@ patches_with_dnf() {
 	for n in node-{a,b,c}; do on $n systemd-run --quiet --unit pooler /opt/etcd/pooler 600; done
 	offer_rpm node-a etcd 3.4.23-2
 	offer_rpm node-b etcd 3.4.23-2 '/usr/bin/systemctl try-restart etcd'
-	keep_report "${patch_etcd[@]}"
+	exits 10 'node a, the patch is not in effect for pooler.service' keep_report "${patch_etcd[@]}"
 	reports a 'restarted, because /opt/etcd/etcd was replaced; upgraded on its machine: etcd 3.4.23-2'
 	reports b 'restarted by a package; upgraded on its machine: etcd 3.4.23-2'
 	reports c 'left running'
 	prints 'machine of node a, these other services still run replaced files.*: pooler.service$' cat "$work/report"
 
-	step 'a second roll does nothing'
+	step 'a second roll does nothing, and succeeds once no other service runs a replaced file'
 	before=$(for n in node-{a,b,c}; do main_pid $n; done)
+	exits 10 'the patch is not in effect for pooler.service' "${patch_etcd[@]}"
+	for n in node-{a,b,c}; do on $n systemctl stop pooler; done
 	keep_report "${patch_etcd[@]}"
 	! grep -E 'being patched|handed over' "$work/report" || fail 'the second roll has touched a machine'
 	[ "$(for n in node-{a,b,c}; do main_pid $n; done)" = "$before" ] || fail 'the second roll has restarted a member'

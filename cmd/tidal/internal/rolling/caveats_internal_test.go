@@ -35,3 +35,23 @@ func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
 		t.Errorf("with a route, the line is %q", got)
 	}
 }
+
+func TestLastLineOfAReportLeavesDroppedConnectionsOpen(t *testing.T) {
+	var notes strings.Builder
+	cluster := tidalCluster{app: &shell.App{Stdout: io.Discard, Stderr: &notes}}
+	if err := cluster.printReport(&roll.Report{Roll: 1, Status: "done", Dropped: 2}); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.HasSuffix(notes.String(), "; it is unknown whether requests failed on 2 dropped connections\n") {
+		t.Errorf("the report ends with\n%s", &notes)
+	}
+}
+
+func TestPatchFailsUnlessItIsKnownToBeInEffectForOtherServices(t *testing.T) {
+	for _, outcome := range []roll.Outcome{{OtherServices: []string{"pgbouncer.service"}}, {OtherServicesUnknown: "sudo refuses"}} {
+		err := checkPatchIsComplete(&roll.Report{Outcomes: []roll.Outcome{outcome}})
+		if shell.CodeOf(err) != shell.ExitDegraded {
+			t.Errorf("with %+v, the roll ends with %v", outcome, err)
+		}
+	}
+}

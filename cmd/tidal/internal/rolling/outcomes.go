@@ -80,12 +80,20 @@ func checkChangeIsInEffect(p *roll.Plan, report *roll.Report) error {
 	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), hint)
 }
 
-// checkPatchIsComplete fails a finished roll that has left upgrades out, or that cannot tell whether its patch is in effect.
+// checkPatchIsComplete fails a finished roll that has left upgrades out or other services unpatched, or that cannot tell
+// whether its patch is in effect.
 func checkPatchIsComplete(report *roll.Report) error {
 	var gaps []string
 	hint := "let the roll's login run `sudo sh`, and give a recipe the value unit; then repeat the roll"
 	for i := range report.Outcomes {
 		outcome := &report.Outcomes[i]
+		if len(outcome.OtherServices) > 0 {
+			gaps = append(gaps, fmt.Sprintf("on the machine of node %s, the patch is not in effect for %s", outcome.Node, strings.Join(outcome.OtherServices, ", ")))
+			hint = "restart those services when that is safe, or reboot their machines with --command reboot-ssh"
+		}
+		if outcome.OtherServicesUnknown != "" {
+			gaps = append(gaps, fmt.Sprintf("it is unknown whether other services beside node %s run replaced files: %s", outcome.Node, outcome.OtherServicesUnknown))
+		}
 		if outcome.KeptBack != "" {
 			gaps = append(gaps, fmt.Sprintf("on the machine of node %s, apt keeps back the upgrades of %s", outcome.Node, outcome.KeptBack))
 			hint = "`apt-get --simulate dist-upgrade` there shows what they need; install them, or put them on hold with `apt-mark hold`"
