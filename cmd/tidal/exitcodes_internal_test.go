@@ -117,3 +117,42 @@ func TestMisspeltNameOfWhatIsToBeTakenAwayFails(t *testing.T) {
 		s.expect("certs names remove 192.0.2.77", 1, "no node has the name")
 	})
 }
+
+func TestRevocationOfASerialFindsItsKeyOrIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		const mistyped = "00112233445566778899aabbccddeeff"
+		s.expect("certs revoke "+mistyped, 7, "knows the key of the serial")
+		s.do("certs revoke " + mistyped + " --serial-only")
+
+		// Without the directory's records, only the node to which the client has connected knows its key.
+		_, err := s.connect("audit").Tables(s.Context())
+		s.check(err)
+		path := pki.ClientFiles(filepath.Join(s.dir, "certs"), "audit").Cert
+		connected, err := pki.ReadCert(path)
+		s.check(err)
+		s.check(os.RemoveAll(filepath.Dir(path)))
+		s.check(os.Remove(filepath.Join(s.dir, "certs", "serials.jsonl")))
+		s.expect("certs revoke "+pki.Serial(connected), 0, "every other certificate of its key")
+	})
+}
+
+func TestNewKeyThatNobodyHasCopiedFailsTheCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		copied := filepath.Join(s.dir, "copied")
+		s.check(os.CopyFS(copied, os.DirFS(filepath.Join(s.dir, "certs"))))
+
+		s.expect("certs renew node/a --rekey --dir DIR/copied", 0, "next: copy")
+		s.expect("certs check DIR/copied", 10, "node a")
+	})
+}
+
+func TestSecretWithACertificateThatWouldBeRefusedIsNotExported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("certs export k8s audit --client audit --dir DIR/certs")
+		s.do("certs revoke audit")
+		s.expect("certs export k8s audit --client audit --dir DIR/certs", 7, "would be refused")
+	})
+}

@@ -229,7 +229,7 @@ func processChanges() []change {
 		{line: "node add d=$d,db.example.com", proof: "certs names list", shows: `\nd .*db.example.com`},
 		{line: reclaim, code: 7, says: "context x exists", undo: "context remove x"},
 		{line: reclaim + " c=$c d=$d", code: 4, says: "node c"},
-		{line: reclaim + " d=$d", says: "warning: node c is down", proof: "node list --cluster x", shows: `d +serving`},
+		{line: reclaim + " d=$d", code: 10, says: "node c is down and has not got the new root", proof: "node list --cluster x", shows: `d +serving`},
 		// Binaries change only while every member answers.
 		{line: "node remove c --dead --yes --cluster x", proof: "node list --cluster x", shows: `\nb .*\nd `},
 		{line: "roll rollback --only b --settle 1s --yes --cluster x", proof: "node list --cluster x", shows: `\nb .*release-A`},

@@ -61,15 +61,15 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	}
 }
 
-func TestRevocationBelowLevel3IsRememberedByTheDirectory(t *testing.T) {
+func TestRevocationBelowLevel3TakesOnlyTheSerial(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.Nodes[0].Program = filepath.Join(t.TempDir(), "tidal")
 	rig.MarkedBinary(t, c.Nodes[0].Program, rig.MarkedVersion, "1-2")
 	startWithCopies(t, c)
 	lost := c.NewClient(t, "lost")
-	c.Exits(t, 0, c.AsAdmin("certs", "revoke", lost.Cert), "at feature level 2 the nodes refuse only this serial", "never signs it again")
-	c.Exits(t, 7, []string{"certs", "renew", "client/lost", "--dir", c.Certs()}, "was revoked")
+	c.Exits(t, 7, c.AsAdmin("certs", "revoke", lost.Cert), "the key would stay valid, because the feature level is 2")
+	c.Exits(t, 0, c.AsAdmin("certs", "revoke", "--serial-only", lost.Cert), "is refused by every live node")
 	c.Exits(t, 1, c.AsAdmin("certs", "renew", "node/n1", "--dir", c.Certs()), "needs feature level 3", "by hand")
 }
 

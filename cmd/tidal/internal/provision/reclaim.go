@@ -139,7 +139,7 @@ printf '\n%%s' %s >>"$file"
 sync "$file"`, shell.Quote(file), shell.Quote(text))
 }
 
-// awaitTrust waits until every live member trusts a root, and warns of the members that were left out.
+// awaitTrust waits until every live member trusts a root, and fails if a member that is down was left out.
 func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, timeout time.Duration) error {
 	cl, err := cr.connect(cr.context)
 	if err != nil {
@@ -156,10 +156,15 @@ func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, time
 		}
 		return askErr
 	})
+	if err != nil {
+		return shell.WithHint(err, "name all nodes of the cluster; each must run this release")
+	}
+
 	for _, m := range all {
 		if m.Address == "" && !slices.ContainsFunc(cr.hosts, func(h *host) bool { return h.id == m.Node }) {
-			cr.Notef("warning: node %s is down and has not got the new root: repeat this command with its machine, or remove the node", m.Node)
+			err = fmt.Errorf("context %s is the admin of the cluster, but node %s is down and has not got the new root", cr.name, m.Node)
+			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "repeat this command with its machine, or remove the node and repeat it then")
 		}
 	}
-	return shell.WithHint(err, "name all nodes of the cluster; each must run this release")
+	return nil
 }

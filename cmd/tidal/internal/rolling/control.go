@@ -301,9 +301,10 @@ func (w *Session) Unlock(ctx context.Context, reason string) error {
 		return refused
 	})
 	if err != nil {
-		w.app.Notef("warning: a cluster on the same machines may still be locked, and needs its own `tidal roll unlock`: %v", err)
+		err = shell.WithCode(shell.ExitFailed, fmt.Errorf("a cluster on the same machines may still be locked: %w", err))
+		err = shell.WithHint(err, "run `tidal roll unlock` with that cluster too")
 	}
 
 	w.app.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)
-	return w.printRolls([]api.Roll{r})
+	return errors.Join(err, w.printRolls([]api.Roll{r}))
 }

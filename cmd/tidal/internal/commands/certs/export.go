@@ -1,6 +1,8 @@
 package certs
 
 import (
+	"fmt"
+
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
@@ -70,9 +72,17 @@ func (a *app) exportK8s(c *cli.Context, opts *exportK8sOptions, dir string) erro
 	for _, leaf := range leaves {
 		isExportedNode := leaf.Kind == "node" && (exportsAllNodes || leaf.Name == opts.node)
 		isExportedClient := leaf.Kind == "client" && leaf.Name == opts.client
-		if (isExportedNode || isExportedClient) && leaf.Problem != "" {
-			a.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
+		isExported := isExportedNode || isExportedClient
+		if !isExported || leaf.Problem == "" {
+			continue
 		}
+
+		// A revoked node is probably gone, and the other nodes still need their Secret.
+		if !exportsAllNodes || leaf.State != pki.StateRevoked {
+			err = fmt.Errorf("%s would be refused: %s", leaf.Path, leaf.Problem)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), leaf.Hint)
+		}
+		a.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
 	}
 
 	_, err = a.Stdout.Write(text)

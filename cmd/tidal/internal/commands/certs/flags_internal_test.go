@@ -42,16 +42,16 @@ func TestSigningRequestIsReplacedOnlyWithOverwrite(t *testing.T) {
 	}
 }
 
-func TestExportWarnsOfEachExpiredCertificateInTheSecret(t *testing.T) {
+func TestExportRefusesASecretWithAnExpiredCertificate(t *testing.T) {
 	t.Chdir(t.TempDir())
 	plan := pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}, {ID: "b"}}, Life: 24 * time.Hour}
 	if _, err := pki.Gen(t.Context(), "certs", plan, time.Now().Add(-2*plan.Life)); err != nil {
 		t.Fatal(err)
 	}
-	for selection, want := range map[string]int{"": 2, "--node a": 1, "--client admin": 1} {
+	for _, selection := range []string{"", "--node a", "--client admin"} {
 		messages, err := runCerts(t.Context(), "export k8s --dir certs "+selection+" secret")
-		if err != nil || strings.Count(messages, "would be refused") != want {
-			t.Errorf("%q: want %d warnings, got %v:\n%s", selection, want, err, messages)
+		if err == nil || !strings.Contains(err.Error(), "would be refused") {
+			t.Errorf("%q: want a refusal, got %v:\n%s", selection, err, messages)
 		}
 	}
 }

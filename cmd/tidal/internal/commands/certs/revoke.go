@@ -44,7 +44,7 @@ func (a *app) revokeCommand() *cli.Command {
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
 			"A name selects all valid certificates of that client or node, with its enrolled keys and tokens.\n\n" +
 			"The key is revoked too, and the directory of certificates never signs it again. If a renewed certificate\n" +
-			"has the same key, revoke that one, or give --serial-only. A SERIAL that the directory does not know leaves its key valid.\n" +
+			"has the same key, revoke that one, or give --serial-only. A SERIAL whose key is unknown needs that flag too.\n" +
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/cmd/tidal/internal/authority"
@@ -49,7 +50,7 @@ type keyRevocation struct {
 }
 
 // commit stores a revocation in the cluster. If withKey is set, it also revokes the certificate's
-// key and records that in the directory. It prints a note if either is not possible.
+// key and records that in the directory. It refuses if the key would stay valid.
 func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey bool) error {
 	var key string
 	var level api.ClusterLevel
@@ -64,9 +65,11 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 			return fmt.Errorf("ask for the feature level: %w", err)
 		}
 	}
-	if level.Level >= keyLevel {
-		r.Key = key
+	if key != "" && level.Level < keyLevel {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because the feature level is %d", level.Level)),
+			"run `tidal cluster finalize` first (it cannot be undone); --serial-only revokes this certificate now, and leaves the key valid")
 	}
+	r.Key = key
 
 	if err = k.cl.Revoke(ctx, *r); err != nil {
 		return fmt.Errorf("revoke %s: %w", r.Serial, err)
@@ -75,10 +78,6 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 		return nil
 	}
 
-	if r.Key == "" {
-		k.a.Notef("note: at feature level %d the nodes refuse only this serial, and would accept another certificate of its key; "+
-			"run the command again after `tidal cluster finalize` (it cannot be undone)", level.Level)
-	}
 	if k.dir == "" {
 		k.a.Notef("note: no directory of certificates has recorded the key: if you have one, run the command again with --dir")
 		return nil
@@ -91,8 +90,8 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 	return nil
 }
 
-// key returns the fingerprint of the key to revoke, or "" if that is unknown. It refuses a key that
-// another certificate in use has too.
+// key returns the fingerprint of the key to revoke, or "" if the serial is enough. It refuses a key
+// that is unknown, or that another certificate in use has too.
 func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
 		// Never revoke an authority's key. A renewed intermediate keeps its key, and the nodes do
@@ -109,6 +108,11 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 		return "", err
 	}
 
+	all, err := authority.AskMembers(ctx, k.cl)
+	if err != nil {
+		return "", fmt.Errorf("list the nodes: %w", err)
+	}
+
 	var key string
 	var end time.Time
 	if k.cert != nil {
@@ -121,19 +125,51 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 		key = issued.Key
 		end = issued.NotAfter
 	} else {
-		k.a.Notef("note: only this serial is revoked; to revoke its key too, name the file of the key's current certificate")
+		return k.keyKnownToCluster(ctx, leaves, all)
+	}
+	return key, k.checkKeyIsUnused(key, end, leaves, all)
+}
+
+// keyKnownToCluster is key for a serial of which the directory knows no key. It refuses one that the cluster does not know
+// either, because that may be mistyped, and would then revoke nothing.
+func (k *keyRevocation) keyKnownToCluster(ctx context.Context, leaves []pki.Entry, all []*authority.Member) (string, error) {
+	registry, err := authority.ReadRegistry(ctx, k.cl)
+	if err != nil {
+		return "", err
+	}
+	revoked, err := k.cl.Revoked(ctx)
+	if err != nil {
+		return "", fmt.Errorf("list the revoked certificates: %w", err)
+	}
+
+	// The serial of an automatic certificate names its key, so the nodes refuse the key with it.
+	digits := keyDigits(k.serial)
+	isAutomatic := digits != "" && slices.ContainsFunc(registry.Enrolled, func(e api.Enrolment) bool { return strings.HasPrefix(e.Key, digits) })
+	isRepeated := slices.ContainsFunc(revoked, func(r api.Revocation) bool { return r.Serial == k.serial })
+	if isAutomatic || isRepeated {
 		return "", nil
 	}
 
-	all, err := authority.AskMembers(ctx, k.cl)
-	if err != nil {
-		return "", fmt.Errorf("list the nodes: %w", err)
+	for _, m := range all {
+		for _, h := range m.Handshakes {
+			if h.Serial == k.serial && h.Key != "" {
+				return h.Key, k.checkKeyIsUnused(h.Key, h.NotAfter, leaves, all)
+			}
+		}
 	}
+
+	err = fmt.Errorf("neither a directory of certificates nor a running node knows the key of the serial %s", k.serial)
+	return "", shell.WithHint(shell.WithCode(shell.ExitRefused, err),
+		"check the number, or name the certificate's file or --dir; --serial-only revokes this number as it is, and leaves any key valid")
+}
+
+// checkKeyIsUnused refuses a key that another certificate in use has too. end is that of the revoked certificate.
+func (k *keyRevocation) checkKeyIsUnused(key string, end time.Time, leaves []pki.Entry, all []*authority.Member) error {
 	if user := k.otherUse(key, leaves, all); user != "" {
-		return "", shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),
 			"if the key is lost, revoke that certificate; --serial-only revokes this one, and leaves the key valid")
 	}
-	return key, k.refuseRenewed(key, end, all)
+	return k.refuseRenewed(key, end, all)
 }
 
 // otherUse looks for another certificate with the given key in the directory, on the nodes, and in
