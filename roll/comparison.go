@@ -98,6 +98,15 @@ func (c *comparison) systemFacts() facts.Source {
 // checked gets a new one, because the operator may have changed it on purpose since. With acceptsLosses, it accepts
 // what those runs have found to be lost. It must be called before any other method.
 func (c *comparison) adoptEarlierRuns(acceptsLosses bool) {
+	c.adoptRecords(acceptsLosses)
+
+	if listener, isListener := c.systemFacts().(toleranceListener); isListener {
+		listener.UseTolerance(c.tolerates)
+	}
+}
+
+// adoptRecords is the part of adoptEarlierRuns that leaves the cluster as it is.
+func (c *comparison) adoptRecords(acceptsLosses bool) {
 	c.mu.nodes = map[string]nodeComparison{}
 	for id, record := range c.records.earlierComparisons {
 		node := nodeComparison{record: record}
@@ -115,10 +124,6 @@ func (c *comparison) adoptEarlierRuns(acceptsLosses bool) {
 			}
 		}
 		c.store(id, node)
-	}
-
-	if listener, isListener := c.systemFacts().(toleranceListener); isListener {
-		listener.UseTolerance(c.tolerates)
 	}
 }
 

@@ -26,6 +26,15 @@ func (c *Cluster) Plan(ctx context.Context, v *roll.View, o roll.Options) (*roll
 	return p, nil
 }
 
+// CheckStops returns the checks of Plan and of CheckHandover. It leaves out the route, because a request there may write.
+func (c *Cluster) CheckStops(ctx context.Context, v *roll.View, o roll.Options) ([]roll.Check, error) {
+	p, err := c.planExactly(ctx, v, o)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(p.Checks, c.checkHold(ctx, p.Pick(v)), c.CheckHandover(ctx, p.Pick(v))), nil
+}
+
 func (c *Cluster) planSets(ctx context.Context, v *roll.View, o roll.Options) (*roll.Plan, error) {
 	wanted, err := c.planExactly(ctx, v, o)
 	if err != nil || !c.mayGainBySmallerSets(wanted) {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/unstable/checkname"
@@ -63,6 +64,7 @@ func (s *Survey) Snapshot() probed.Cluster {
 		default:
 			s.addSafeLocked(node, &s.mu.nodes[i].safe)
 		}
+		s.addPlanLocked(node, &s.mu.nodes[i].plan)
 	}
 
 	if failure := s.mu.route.err; failure != nil {
@@ -124,6 +126,8 @@ func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
 	at := slices.IndexFunc(all, func(other probed.Node) bool { return other.Node != node.Node && other.State != probed.Serving })
 	switch {
 	case at < 0 || check.Name == checkname.Groups:
+	case all[at].IsBarred: // A roll from this machine gets no answer either, and refuses.
+		node.WhyNotStop = "no answer from " + all[at].Node
 	case isUncertain(all[at].State):
 		node.MayStop = nil
 		node.WhyNotStop = "no answer about " + all[at].Node
@@ -155,6 +159,25 @@ func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[system.Effects])
 		node.NeedsConsent = true
 	default:
 		node.MayStop = new(true)
+	}
+}
+
+// addPlanLocked takes back the permission to stop a node unless its plan has passed. A refusal raises no alarm, because it
+// may concern only this machine, such as a monitor that has no key for ssh.
+func (s *Survey) addPlanLocked(node *probed.Node, plan *reading[[]roll.Check]) {
+	isPermitted := node.MayStop != nil && *node.MayStop
+	if s.CheckStop == nil || !isPermitted {
+		return
+	}
+
+	blocking := roll.Blocked(plan.value)
+	switch {
+	case plan.asked.Before(s.mu.changed):
+		node.MayStop = nil
+		node.WhyNotStop = "asking"
+	case len(blocking) > 0:
+		node.MayStop = new(false)
+		node.WhyNotStop = blocking[0].Detail
 	}
 }
 
@@ -205,9 +228,17 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 }
 
 // saysNothingOfNode reports whether a probe has failed in a way that a serving node can cause too: one side has refused the
-// other's TLS, or the node's name has no address here. It reads the text, because gRPC keeps nothing else of a cause.
+// other's TLS, the node's name has no address here, or nothing has come back, as behind a firewall. It reads the text,
+// because gRPC and the recipe's commands keep nothing else of a cause.
 func saysNothingOfNode(failure error) bool {
-	return regexp.MustCompile(`\b(tls|x509): |no such host`).MatchString(failure.Error())
+	text := failure.Error()
+	isBarred := regexp.MustCompile(`\b(tls|x509): |no such host`).MatchString(text)
+
+	silence := regexp.MustCompile(`(?i)did not answer in time|did not end within|i/o timeout|timed out|timeout expired|deadline exceeded|` +
+		`no route to host|network is unreachable`)
+	// A client that tries again until its deadline names the refusal too, which shows that nothing listens.
+	wasRefused := strings.Contains(strings.ToLower(text), "connection refused")
+	return isBarred || (silence.MatchString(text) && !wasRefused)
 }
 
 func (n *surveyedNode) addOutdated(out *probed.Node) {

@@ -17,6 +17,8 @@ const (
 	scheduleInterval    = 250 * time.Millisecond
 	safeInterval        = 10 * time.Second
 	certificateInterval = time.Minute
+	// planInterval is long, because a plan logs in to the machines.
+	planInterval = time.Minute
 )
 
 // Survey looks at a cluster without changing it. It runs only probes, and never a drain or a canary.
@@ -28,6 +30,9 @@ const (
 type Survey struct {
 	// Accepted is what a roll would accept without a flag. Set it before the first probe.
 	Accepted Consent
+	// CheckStop returns the checks of a plan that stops only one node. It is asked once all else permits that stop. If it is
+	// nil, the survey logs in to no machine, and MayStop leaves those checks out. Set it before the first probe.
+	CheckStop func(ctx context.Context, v *roll.View, node string) []roll.Check
 
 	cluster        *Cluster
 	interval       time.Duration
@@ -58,6 +63,7 @@ type surveyedNode struct {
 	memberPorts reading[memberCertificate]
 	safe        reading[system.Effects]
 	outdated    reading[roll.Outdated]
+	plan        reading[[]roll.Check]
 }
 
 // reading holds the latest answer to one of the survey's questions about a node, such as its lag.
@@ -105,6 +111,7 @@ func (s *Survey) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.beginStates(ctx, &tasks, s.interval, nil)
 		s.beginDetails(ctx, &tasks)
+		s.beginPlans(ctx, &tasks)
 		sleep.For(ctx, min(s.interval, scheduleInterval))
 	}
 }
@@ -123,6 +130,9 @@ func (s *Survey) AskAll(ctx context.Context) {
 	s.AskStates(ctx, nil)
 	var tasks sync.WaitGroup
 	s.beginDetails(ctx, &tasks)
+	tasks.Wait()
+
+	s.beginPlans(ctx, &tasks)
 	tasks.Wait()
 }
 
@@ -203,6 +213,30 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 			n.safe.refreshLocked(tasks, &s.mu, func() (system.Effects, error) {
 				return c.askSafe(ctx, n.member, system.Question{Nodes: []string{n.member.id}}, true)
 			})
+		}
+	}
+}
+
+// beginPlans starts CheckStop for the nodes whose stop nothing else forbids, if it is due.
+func (s *Survey) beginPlans(ctx context.Context, tasks *sync.WaitGroup) {
+	if s.CheckStop == nil {
+		return
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	view := s.viewLocked()
+	for i := range s.mu.nodes {
+		n := &s.mu.nodes[i]
+		pause := max(s.interval, planInterval)
+		if n.plan.asked.Before(s.mu.changed) {
+			pause = s.interval
+		}
+
+		isSafe := !s.cluster.Config.hasSafe() || (n.safe.err == nil && !n.safe.asked.Before(s.mu.changed))
+		if n.plan.isDue(pause) && isSafe && n.state.value.node.Live() && len(s.blockingChecks(view, n.member.id)) == 0 {
+			n.plan.refreshLocked(tasks, &s.mu, func() ([]roll.Check, error) { return s.CheckStop(ctx, view, n.member.id), nil })
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/unstable/probed"
 	"tidal/node/unstable/sleep"
+	"tidal/roll"
 	"tidal/roll/generic"
 )
 
@@ -67,7 +68,7 @@ func TestSurveyOfAHangingNodePilesNothingUpAndDelaysNoOther(t *testing.T) {
 		expectAfter(time.Second, probed.Serving, "yes")
 		pages.hangs.Store(true)
 		expectAfter(30*time.Second, probed.Stale, "? no answer about c")
-		expectAfter(time.Minute, probed.Down, "no: c is down")
+		expectAfter(time.Minute, probed.Unknown, "no: no answer from c")
 		pages.hangs.Store(false)
 		expectAfter(time.Minute, probed.Serving, "yes")
 	})
@@ -135,5 +136,37 @@ func TestSurveyExplainsAProbeThatOutlastsTheCallersDeadline(t *testing.T) {
 	survey.AskStates(ctx, nil)
 	if why := survey.Snapshot().Nodes[0].Why; why != "it did not answer in time" {
 		t.Errorf("the cause is %q", why)
+	}
+}
+
+func TestNodeIsDownOnlyWithEvidence(t *testing.T) {
+	for cause, want := range map[string]probed.State{
+		"dial: connect: connection refused":                     probed.Down,
+		"context deadline exceeded; latest: connection refused": probed.Down,
+		"the service is inactive":                               probed.Down,
+		"ssh: connect to host a port 22: Connection timed out":  probed.Unknown,
+		"dial: connect: no route to host":                       probed.Unknown,
+	} {
+		survey := surveyOf(t, &generic.Settings{Ready: "true", Incarnation: "echo '" + cause + "'; exit 1"}, nil)
+		survey.AskAll(t.Context())
+		if n := survey.Snapshot().Nodes[0]; n.State != want || !n.IsSilent() {
+			t.Errorf("after %q, the node is %s, want %s", cause, n.State, want)
+		}
+	}
+}
+
+func TestNodeMayStopOnlyIfItsPlanPasses(t *testing.T) {
+	survey := surveyOf(t, &generic.Settings{Ready: "true", Incarnation: "echo 1"}, nil)
+	survey.CheckStop = func(_ context.Context, _ *roll.View, node string) []roll.Check {
+		if node == "b" {
+			return []roll.Check{{Level: roll.Block, Detail: "sudo does not work"}}
+		}
+		return []roll.Check{{Level: roll.Unknown}}
+	}
+	survey.AskAll(t.Context())
+
+	nodes := survey.Snapshot().Nodes
+	if nodes[0].StopText() != "yes" || nodes[1].StopText() != "no: sudo does not work" {
+		t.Errorf("whether a may stop is %q, and b %q", nodes[0].StopText(), nodes[1].StopText())
 	}
 }

@@ -30,6 +30,7 @@ const (
 	Route     = "route"
 	Leader    = "leader"
 	Login     = "login"
+	Losses    = "losses"
 	Quorum    = "quorum"
 	Restart   = "restart"
 	Safe      = "safe"

@@ -13,9 +13,9 @@ type State string
 const (
 	Serving    State = "serving"
 	NotReady   State = "not-ready"
-	Down       State = "down"       // The probe incarnation fails.
+	Down       State = "down"       // The probe incarnation is refused, or gets a negative answer.
 	Stale      State = "stale"      // The next answer is overdue.
-	Unknown    State = "unknown"    // The probe incarnation or ready cannot run, or cannot reach the node for a cause such as TLS.
+	Unknown    State = "unknown"    // The probe incarnation or ready cannot run, or cannot reach the node for a cause such as TLS or a timeout.
 	Asking     State = "asking"     // The first answer has not come yet.
 	Restarting State = "restarting" // A running roll has taken it out of service.
 )
@@ -98,7 +98,7 @@ type Node struct {
 
 	// NeedsConsent is set if only an outage or a loss forbids the stop, which a flag of a roll can accept.
 	NeedsConsent bool `json:"-"`
-	// IsBarred is set if the state is Unknown because of TLS or of a name without an address.
+	// IsBarred is set if the state is Unknown because of TLS, a name without an address, or a timeout.
 	IsBarred bool `json:"-"`
 	// Unsupported says why the profile cannot judge the node at all.
 	Unsupported string `json:"-"`

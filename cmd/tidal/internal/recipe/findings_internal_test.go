@@ -70,3 +70,13 @@ func TestRouteThatFailsDegradesTheCluster(t *testing.T) {
 		t.Errorf("the findings are %+v", report.Findings)
 	}
 }
+
+func TestLossOfAnAbortedRollDegradesTheClusterAndLetsOnlyItsNodeStop(t *testing.T) {
+	report := Report{losses: []roll.EarlierLoss{{Node: "b", Text: "node b lacks a user"}}}
+	report.Nodes = []probed.Node{{Node: "a", State: probed.Serving, MayStop: new(true)}, {Node: "b", State: probed.Serving, MayStop: new(true)}}
+	report.forbidStopsBesideLosses()
+	report.addFindings()
+	if !report.Degraded || *report.Nodes[0].MayStop || !*report.Nodes[1].MayStop {
+		t.Errorf("the findings are %+v, and the nodes %+v", report.Findings, report.Nodes)
+	}
+}

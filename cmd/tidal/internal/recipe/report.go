@@ -40,6 +40,9 @@ const kindUnlisted = "unlisted"
 // kindRoute is the kind of the finding that a request through the applications' address fails.
 const kindRoute = "route"
 
+// kindLoss is the kind of the finding that a node still lacks what it has lost in an aborted roll.
+const kindLoss = "loss"
+
 // kindHold is the kind of the finding that a roll holds the clients of the poolers.
 const kindHold = "hold"
 
@@ -56,6 +59,7 @@ type Report struct {
 
 	journalErr    error
 	pausedPoolers []api.Finding
+	losses        []roll.EarlierLoss
 	recipeWarning string
 	target        shell.Target
 }
@@ -123,6 +127,19 @@ func (r *Report) forbidStopsAfterHarm() {
 	}
 }
 
+// forbidStopsBesideLosses does what roll.Plan.CheckEarlierLosses would do to a roll of each node.
+func (r *Report) forbidStopsBesideLosses() {
+	for i := range r.Nodes {
+		n := &r.Nodes[i]
+		alone := roll.Plan{Nodes: []roll.Planned{{Node: n.Node}}}
+		isBlocked := len(roll.Blocked(alone.CheckEarlierLosses(r.losses))) > 0
+		if isBlocked && n.MayStop != nil && *n.MayStop {
+			n.MayStop = new(false)
+			n.WhyNotStop = r.losses[0].Node + " has failed its comparison"
+		}
+	}
+}
+
 func wasDrained(record api.RollNode) bool {
 	return slices.ContainsFunc(record.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck })
 }
@@ -152,6 +169,9 @@ func (r *Report) addFindings() {
 	r.Findings = append(r.Findings, r.outdatedFindings()...)
 	r.Findings = append(r.Findings, r.rollFindings()...)
 	r.Findings = append(r.Findings, r.pausedPoolers...)
+	for _, loss := range r.losses {
+		r.Findings = append(r.Findings, api.Finding{Kind: kindLoss, Node: loss.Node, Text: loss.Text + "; " + roll.EarlierLossHint})
+	}
 	for _, warning := range UnlistedWarnings(r.target, r.Unlisted) {
 		r.Findings = append(r.Findings, api.Finding{Kind: kindUnlisted, Text: warning})
 	}

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/unstable/probed"
 	"tidal/node/unstable/sleep"
+	"tidal/roll"
 	"tidal/roll/generic"
 )
 
@@ -24,6 +26,7 @@ const (
 	journalTimeout  = 5 * time.Second
 	// poolerInterval is long, because each look at a pooler is a login.
 	poolerInterval = 30 * time.Second
+	lossInterval   = 10 * time.Second
 )
 
 // Watch joins the probes of a cluster with its journal, and changes neither. It implements tui.Prober.
@@ -39,6 +42,26 @@ type Watch struct {
 		openRoll      *api.Roll // It is nil unless a roll is running or paused.
 		journalErr    error
 		pausedPoolers []api.Finding
+		losses        []roll.EarlierLoss
+		lossesErr     error
+	}
+}
+
+// StopCheck returns the checks of a plan that stops only one node. It may log in to the machines, and changes nothing.
+type StopCheck func(ctx context.Context, nodes *generic.Cluster, v *roll.View, node string) []roll.Check
+
+// UseStopCheck makes the answers whether a node may stop depend on check too. Call it before the first look.
+func (w *Watch) UseStopCheck(check StopCheck) {
+	w.survey.CheckStop = func(ctx context.Context, v *roll.View, node string) []roll.Check {
+		w.mu.Lock()
+		open := w.mu.openRoll
+		w.mu.Unlock()
+
+		// A running roll forbids all stops anyway, and its hold would look like the pause of somebody else.
+		if open != nil && open.Status == api.RollRunning {
+			return nil
+		}
+		return check(ctx, w.cluster, v, node)
 	}
 }
 
@@ -63,6 +86,7 @@ func (w *Watch) Run(ctx context.Context) {
 	defer probes.Wait()
 	probes.Go(func() { w.survey.Run(ctx) })
 	probes.Go(func() { w.followPoolers(ctx) })
+	probes.Go(func() { w.followLosses(ctx) })
 	for ctx.Err() == nil {
 		w.readJournal(ctx)
 		sleep.For(ctx, journalInterval)
@@ -95,10 +119,33 @@ func (w *Watch) lookAtPoolers(ctx context.Context) {
 	w.mu.pausedPoolers = paused
 }
 
-func (w *Watch) readJournal(ctx context.Context) {
+func (w *Watch) followLosses(ctx context.Context) {
+	for ctx.Err() == nil {
+		w.lookAtLosses(ctx)
+		sleep.For(ctx, lossInterval)
+	}
+}
+
+func (w *Watch) lookAtLosses(ctx context.Context) {
+	losses, err := roll.EarlierLosses(ctx, timelyJournal{w.Journal}, w.cluster)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.losses = losses
+	w.mu.lossesErr = err
+}
+
+// timelyJournal keeps a journal in a cluster that is down from delaying a look.
+type timelyJournal struct{ Journal }
+
+// Roll implements roll.History.
+func (j timelyJournal) Roll(ctx context.Context, id uint64) (api.Roll, error) {
 	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 	defer cancel()
-	newest, err := w.Journal.Roll(ctx, 0)
+	return j.Journal.Roll(ctx, id)
+}
+
+func (w *Watch) readJournal(ctx context.Context) {
+	newest, err := timelyJournal{w.Journal}.Roll(ctx, 0)
 	if api.CodeOf(err) == api.CodeRollNotFound {
 		err = nil
 	}
@@ -123,28 +170,37 @@ func (w *Watch) newReport() *Report {
 	cluster := w.survey.Snapshot()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := &Report{Cluster: cluster, Kind: "generic", Roll: w.mu.openRoll, journalErr: w.mu.journalErr, recipeWarning: w.recipeWarning}
+	r := &Report{Cluster: cluster, Kind: "generic", Roll: w.mu.openRoll, recipeWarning: w.recipeWarning}
+	r.journalErr = cmp.Or(w.mu.journalErr, w.mu.lossesErr)
+	r.losses = w.mu.losses
 	r.target = w.target
 	r.pausedPoolers = w.mu.pausedPoolers
 	r.reserveForRoll()
 	r.forbidStopsAfterHarm()
+	r.forbidStopsBesideLosses()
 	return r
 }
 
-// Look runs every probe of a generic target once, and returns the result.
-func Look(ctx context.Context, a *shell.App, t shell.Target) (*Report, error) {
+// Look runs every probe of a generic target once, and returns the result. check is nil if the caller does not show which
+// nodes may stop.
+func Look(ctx context.Context, a *shell.App, t shell.Target, check StopCheck) (*Report, error) {
 	w, err := NewWatch(a, t, DefaultInterval)
 	if err != nil {
 		return nil, err
 	}
 	defer w.Journal.Close()
 
+	if check != nil {
+		w.UseStopCheck(check)
+	}
+	w.readJournal(ctx)
+
 	var asking sync.WaitGroup
 	asking.Go(func() { w.lookAtPoolers(ctx) })
+	asking.Go(func() { w.lookAtLosses(ctx) })
 	w.survey.AskAll(ctx)
 	asking.Wait()
 
-	w.readJournal(ctx)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}

@@ -129,6 +129,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		return err
 	}
 	part.Checks = append(part.Checks, h.machines.checkHosts(v, part.Pick(v)))
+	part.Checks = append(part.Checks, n.checkEarlierLosses(ctx, part)...)
 	// If one of the neighbour's nodes is down, the neighbour's plan assumes that this node stops
 	// first. But the main roll sets the order, so also check the node that really stops first.
 	if len(roll.Blocked(part.Checks)) == 0 {

@@ -16,8 +16,8 @@ import (
 
 // ShowProbed looks at a generic cluster once and prints the result, for `tidal status` and
 // `tidal top --once`. It fails if the cluster is degraded or unreachable.
-func ShowProbed(ctx context.Context, a shell.App, t shell.Target, format string) error {
-	r, err := recipe.Look(ctx, &a, t)
+func ShowProbed(ctx context.Context, a shell.App, t shell.Target, format string, check recipe.StopCheck) error {
+	r, err := recipe.Look(ctx, &a, t, check)
 	if err != nil {
 		return err
 	}

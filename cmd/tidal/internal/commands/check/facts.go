@@ -72,7 +72,7 @@ func maxLag(r *tui.Report, most int64) condition {
 }
 
 func (a *app) gatherByProbes(ctx context.Context, t shell.Target) (*facts, error) {
-	r, err := recipe.Look(ctx, &a.App, t)
+	r, err := recipe.Look(ctx, &a.App, t, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -113,6 +113,9 @@ func (a *app) pause(c *cli.Context) error {
 }
 
 func (a *app) abort(c *cli.Context) error {
+	if c.Bool("accept-loss") {
+		return a.inSession(c, func(session *rolling.Session) error { return session.AbortAndAcceptLosses(c.Context) })
+	}
 	return a.inSession(c, func(session *rolling.Session) error { return session.Abort(c.Context) })
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/rolling"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -58,7 +59,7 @@ func (a *app) status(c *cli.Context) error {
 		return err
 	}
 	if t.IsGeneric() {
-		return view.ShowProbed(c.Context, a.App, t, shell.Format(c))
+		return view.ShowProbed(c.Context, a.App, t, shell.Format(c), rolling.StopCheckOf(t))
 	}
 
 	return recipe.ExplainIfEtcd(c.Context, &a.App, t, a.statusOfTidal(c, t))

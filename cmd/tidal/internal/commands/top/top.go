@@ -192,7 +192,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, scre
 	}
 	if !screen {
 		a.FitToTerminal(c)
-		return view.ShowProbed(c.Context, a.App, t, shell.Format(c))
+		return view.ShowProbed(c.Context, a.App, t, shell.Format(c), rolling.StopCheckOf(t))
 	}
 
 	ctx, err := asScreen(c.Context)
@@ -209,6 +209,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, scre
 		return err
 	}
 	defer watch.Journal.Close()
+	watch.UseStopCheck(rolling.StopCheckOf(t))
 
 	roller, closeRoller, err := rolling.OpenTopRoller(a.App, t)
 	if err != nil {

@@ -1,0 +1,39 @@
+package rolling
+
+import (
+	"context"
+
+	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/checkname"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// StopCheckOf returns what `tidal roll --only NODE` would check with the defaults of a generic target. The column MAY STOP
+// then cannot promise a stop that the plan refuses.
+func StopCheckOf(t shell.Target) recipe.StopCheck {
+	return func(ctx context.Context, nodes *generic.Cluster, v *roll.View, id string) []roll.Check {
+		checks, err := genericCluster{Cluster: nodes, target: t}.checkStopOf(ctx, v, id)
+		if err != nil {
+			return []roll.Check{{Name: checkname.View, Level: roll.Block, Detail: err.Error()}}
+		}
+		return checks
+	}
+}
+
+func (g genericCluster) checkStopOf(ctx context.Context, v *roll.View, id string) ([]roll.Check, error) {
+	o, err := optionsOf(emptyRequest(g.target), g.target)
+	if err != nil {
+		return nil, err
+	}
+	o.Only = []string{id}
+
+	checks, err := g.CheckStops(ctx, v, o)
+	if err != nil {
+		return nil, err
+	}
+
+	node, _ := v.Node(id) // CheckStops has refused any other id.
+	return append(checks, g.checkLogins(ctx, o, []roll.Node{*node})...), nil
+}
