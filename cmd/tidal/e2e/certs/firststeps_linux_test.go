@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -102,4 +103,20 @@ func TestPrintedCommandsLeadFromAWildcardToARolledClusterWithAFourthHost(t *test
 		return s.command(workstation, "tidal rows put books k v --endpoint https://new.db.example.com:8433").Run()
 	})
 	t.Log(s.follow(t, "tidal status"))
+
+	s.requireNoWarning(t, "idle")
+	rig.StartBackground(t, s.command(workstation, "tidal bench --verify --rate 200 --duration 10m"))
+	s.requireNoWarning(t, "busy")
+}
+
+// requireNoWarning runs the commands of a monitor and of a timer. A warning that a healthy cluster earns teaches people to
+// ignore all warnings.
+func (s *site) requireNoWarning(t *testing.T, state string) {
+	t.Helper()
+	for _, line := range []string{"status", "check", "certs check", "certs renew", "certs renew --all", "roll --yes --settle 1s", "status"} {
+		output, err := s.command(workstation, "tidal "+line+" --cluster prod").CombinedOutput()
+		if err != nil || harness.FirstWarning(string(output)) != "" {
+			t.Errorf("%s: tidal %s: %v\n%s", state, line, err, output)
+		}
+	}
 }

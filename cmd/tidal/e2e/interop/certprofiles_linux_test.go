@@ -61,9 +61,8 @@ const patientBuiltInProfile = `
 probe_limit = "30s"
 canary = { every = "2s", around = "1s" }`
 
-// checkCertificates does not run in parallel: its programs keep two cores busy, and the canaries
-// of four clusters would time out.
-func checkCertificates(t *testing.T, profile string, start func(*testing.T) *foreignSystem) {
+// startCertified starts a cluster, and writes the recipe with which tidal delivers its certificates.
+func startCertified(t *testing.T, profile string, start func(*testing.T) *foreignSystem) *certifiedSystem {
 	t.Helper()
 	tier.SkipBelow(t, tier.Release)
 	c := &certifiedSystem{foreignSystem: start(t), t: t, profile: profile}
@@ -73,6 +72,14 @@ func checkCertificates(t *testing.T, profile string, start func(*testing.T) *for
 		c.flags = append(c.flags, "--set", "tls_owner="+strconv.Itoa(int(user.Uid)))
 	}
 	c.printFile(t, rig.Binary(t), profile)
+	return c
+}
+
+// checkCertificates does not run in parallel: its programs keep two cores busy, and the canaries
+// of four clusters would time out.
+func checkCertificates(t *testing.T, profile string, start func(*testing.T) *foreignSystem) {
+	t.Helper()
+	c := startCertified(t, profile, start)
 	c.editRecipe(`(?m)^stall =`, "settle = \"1s\"\nstall =")
 	c.editRecipe(`(?m)^every = .*`, "every = \"2s\"\naround = \"1s\"")
 	c.editRecipe(`(?m)^probe_limit = .*`, `probe_limit = "30s"`) // The machine may be loaded.

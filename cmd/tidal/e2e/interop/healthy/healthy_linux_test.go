@@ -178,7 +178,7 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 		}
 	}
 
-	if warning := firstWarning(report); warning != "" {
+	if warning := harness.FirstWarning(report); warning != "" {
 		t.Errorf("the roll of a healthy cluster prints %q:\n%s", warning, report)
 	}
 	awaitVerdictWithoutWarning(t, c)
@@ -196,18 +196,13 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 	}
 }
 
-// firstWarning returns the first line of an output that is a warning, or a check of the level warn.
-func firstWarning(output string) string {
-	return regexp.MustCompile(`(?im)^(.*warning:|\S+ +warn ).*$`).FindString(output)
-}
-
 // awaitVerdictWithoutWarning requires that the commands which look at the cluster succeed, and raise no false alarm.
 func awaitVerdictWithoutWarning(t *testing.T, c *foreign.Services) {
 	t.Helper()
 	for _, command := range []string{"status", "check", "top"} {
 		rig.Eventually(t, patience, func() error {
 			output, err := runTidal(t, c, command)
-			if err == nil && firstWarning(output) != "" {
+			if err == nil && harness.FirstWarning(output) != "" {
 				return fmt.Errorf("tidal %s warns:\n%s", command, output)
 			}
 			return err
