@@ -142,6 +142,13 @@ func TestNewKeyThatNobodyHasCopiedFailsTheCheck(t *testing.T) {
 		s := newSite(t)
 		copied := filepath.Join(s.dir, "copied")
 		s.check(os.CopyFS(copied, os.DirFS(filepath.Join(s.dir, "certs"))))
+		keys, err := filepath.Glob(filepath.Join(copied, "*", "*.key"))
+		s.check(err)
+		ofHolders, err := filepath.Glob(filepath.Join(copied, "*", "*", "*.key"))
+		s.check(err)
+		for _, key := range append(keys, ofHolders...) {
+			s.check(os.Chmod(key, 0o600))
+		}
 
 		s.expect("certs renew node/a --rekey --dir DIR/copied", 0, "next: copy")
 		s.expect("certs check DIR/copied", 10, "node a")

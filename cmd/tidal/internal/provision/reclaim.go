@@ -163,7 +163,7 @@ func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, time
 	for _, m := range all {
 		if m.Address == "" && !slices.ContainsFunc(cr.hosts, func(h *host) bool { return h.id == m.Node }) {
 			err = fmt.Errorf("context %s is the admin of the cluster, but node %s is down and has not got the new root", cr.name, m.Node)
-			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "repeat this command with its machine, or remove the node and repeat it then")
+			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "repeat this command with its machine, or remove the node; then run `tidal certs rotate`")
 		}
 	}
 	return nil

@@ -91,9 +91,6 @@ func checkPatchIsComplete(report *roll.Report) error {
 			gaps = append(gaps, fmt.Sprintf("on the machine of node %s, the patch is not in effect for %s", outcome.Node, strings.Join(outcome.OtherServices, ", ")))
 			hint = "restart those services when that is safe, or reboot their machines with --command reboot-ssh"
 		}
-		if outcome.OtherServicesUnknown != "" {
-			gaps = append(gaps, fmt.Sprintf("it is unknown whether other services beside node %s run replaced files: %s", outcome.Node, outcome.OtherServicesUnknown))
-		}
 		if outcome.KeptBack != "" {
 			gaps = append(gaps, fmt.Sprintf("on the machine of node %s, apt keeps back the upgrades of %s", outcome.Node, outcome.KeptBack))
 			hint = "`apt-get --simulate dist-upgrade` there shows what they need; install them, or put them on hold with `apt-mark hold`"
@@ -103,6 +100,9 @@ func checkPatchIsComplete(report *roll.Report) error {
 		}
 		if outcome.KeptBackUnknown != "" {
 			gaps = append(gaps, fmt.Sprintf("it is unknown whether the machine of node %s keeps upgrades back: %s", outcome.Node, outcome.KeptBackUnknown))
+		}
+		if outcome.OtherServicesUnknown != "" {
+			gaps = append(gaps, fmt.Sprintf("it is unknown whether other services beside node %s run replaced files: %s", outcome.Node, outcome.OtherServicesUnknown))
 		}
 	}
 	if len(gaps) == 0 {
