@@ -98,7 +98,7 @@ func checkView(t *testing.T, profile string, c *foreignSystem, freeze func(*fore
 	if err := replica.Process().Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	c.agreeOnLoss(screen, replica, "killed")
+	c.agreeOnLoss(screen, replica, "killed", probed.Down)
 	code, out, talk := c.tidal(t, "status", "-o", "json")
 	var cluster probed.Cluster
 	if err := json.Unmarshal(out, &cluster); err != nil || code != 10 {
@@ -140,9 +140,9 @@ func (c *foreignSystem) agreeOnHealth(screen *topScreen) (replica *service) {
 }
 
 // agreeOnLoss counts the time from the fault, because the system's own tool may be the later one.
-func (c *foreignSystem) agreeOnLoss(screen *topScreen, lost *service, how string) {
-	took := screen.shows(rowOf(lost.ID, "down"), "no: ")
-	tier.Goal(screen.t, "top shows a "+how+" node as down", took, agreementGoal)
+func (c *foreignSystem) agreeOnLoss(screen *topScreen, lost *service, how string, want probed.State) {
+	took := screen.shows(rowOf(lost.ID, string(want)), "no: ")
+	tier.Goal(screen.t, "top shows a "+how+" node as "+string(want), took, agreementGoal)
 	screen.t.Logf("%s after %s:\n%s", how, took, strings.TrimSpace(screen.text()))
 	c.awaitOwnView(screen.t, lost, func(v ownView) bool { return !v.up })
 }
@@ -157,7 +157,7 @@ func freezePID(t *testing.T, pid int) (thaw func()) {
 
 func freezeProcess(c *foreignSystem, screen *topScreen, replica *service) {
 	defer freezePID(screen.t, replica.PID())()
-	c.agreeOnLoss(screen, replica, "frozen")
+	c.agreeOnLoss(screen, replica, "frozen", probed.Unknown)
 }
 
 // freezeReplication freezes the process that receives a replica's log. The leader still lists the

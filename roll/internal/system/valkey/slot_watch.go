@@ -79,8 +79,8 @@ func (s *snapshot) checkSlotsStandStill(q *system.Question, primary *node) error
 	return nil
 }
 
-// needsLongerLookAtSlots reports whether it is too early to say that the slots stand still. Only a roll waits for the
-// whole time, and `tidal status` takes a second look.
+// needsLongerLookAtSlots reports whether it is too early to say that the slots stand still. Only a plan waits for the
+// whole time, and the search for damage takes a second look.
 func (s *snapshot) needsLongerLookAtSlots(q *system.Question) bool {
 	if s.stillness.isProven || q.IsLastLook || len(s.stoppingPrimaries(q)) == 0 {
 		return false
