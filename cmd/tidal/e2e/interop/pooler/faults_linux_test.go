@@ -6,6 +6,8 @@ package pooler_test
 import (
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness/foreign"
 )
 
 // fault is something that goes wrong in a scene.
