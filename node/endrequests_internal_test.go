@@ -139,7 +139,7 @@ func (f *front) left() map[api.Code]uint64 {
 	next := f.identity.Incarnation
 	next.Start++
 	counter := requests.New(next, f.o.Config.Node.Data, f.log)
-	counter.Load(func() uint64 { return 0 })
+	counter.Load(func() (abandoned, dropped uint64) { return 0, 0 })
 	before := counter.Report().Before
 	if before == nil {
 		f.t.Fatal("the next run finds no counts")
