@@ -17,7 +17,7 @@ func TestExpiredCertificateOfTheRecipeIsNotTakenForDeadNodes(t *testing.T) {
 	file, err := shell.ReadContexts(s.path("config.toml"))
 	s.must(err)
 	app := &shell.App{Env: func(name string) (string, bool) { return s.path("config.toml"), name == "TIDAL_CONFIG" }}
-	_, err = recipes.Look(t.Context(), app, shell.Target{Name: "db", ClusterContext: file.Clusters["db"]})
+	_, err = recipes.Look(t.Context(), app, shell.Target{Name: "db", ClusterContext: file.Clusters["db"]}, nil)
 
 	wantError(t, err, "so their state is unknown")
 	if shell.CodeOf(err) != shell.ExitAuth || !strings.HasPrefix(shell.HintOf(err), "replace that file") {
