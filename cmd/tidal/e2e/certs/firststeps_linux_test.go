@@ -1,14 +1,17 @@
 package certs_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -102,4 +105,31 @@ func TestPrintedCommandsLeadFromAWildcardToARolledClusterWithAFourthHost(t *test
 		return s.command(workstation, "tidal rows put books k v --endpoint https://new.db.example.com:8433").Run()
 	})
 	t.Log(s.follow(t, "tidal status"))
+
+	s.requireNoWarning(t, "idle")
+	rig.StartBackground(t, s.command(workstation, "tidal bench --verify --rate 200 --duration 10m"))
+	rig.Eventually(t, rig.Patience, func() error {
+		// The bench sends its first request once all its tables have owners.
+		traffic, err := s.command(workstation, "tidal clients").CombinedOutput()
+		if !strings.Contains(string(traffic), "bench-") {
+			return errors.Join(err, fmt.Errorf("the bench has not begun:\n%s", traffic))
+		}
+		return nil
+	})
+	s.requireNoWarning(t, "busy")
+}
+
+// requireNoWarning runs the commands of a monitor and of a timer. A warning that a healthy cluster earns teaches people to
+// ignore all warnings.
+func (s *site) requireNoWarning(t *testing.T, state string) {
+	t.Helper()
+	for _, line := range []string{"status", "check", "certs check", "certs renew", "certs renew --all", "roll --yes --settle 1s", "status"} {
+		output, err := s.command(workstation, "tidal "+line+" --cluster prod").CombinedOutput()
+
+		// This warning reports a measured time, so an overloaded machine earns it rightly.
+		judged := regexp.MustCompile(`(?m)^.*its restart held clients for.*$`).ReplaceAllString(string(output), "")
+		if err != nil || harness.FirstWarning(judged) != "" {
+			t.Errorf("%s: tidal %s: %v\n%s", state, line, err, output)
+		}
+	}
 }
