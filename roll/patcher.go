@@ -101,7 +101,7 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 	})
 
 	var refusal error
-	err := machineOf(n).Patch(ctx, machine.PatchOptions{
+	err := machine.New(nodeShell{node: n, mayStopNode: true}).Patch(ctx, machine.PatchOptions{
 		Limit:          p.driver.Limit,
 		RollBegan:      p.since,
 		ProtectedUnits: units,

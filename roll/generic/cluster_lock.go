@@ -166,6 +166,22 @@ func (c *Cluster) CheckNoOtherRoll(ctx context.Context, tell func(string)) error
 	return ctx.Err()
 }
 
+// CheckLock returns a check that blocks if a roll has the lock now. Unlike CheckNoOtherRoll, it does not wait.
+func (c *Cluster) CheckLock(ctx context.Context) []roll.Check {
+	lock := c.openLock("")
+	if lock == nil {
+		return nil
+	}
+
+	// Other checks report a cluster that does not answer.
+	other, _ := lock.findOther(ctx)
+	if other == nil {
+		return nil
+	}
+	detail := cmp.Or(other.Operator, "another operator") + " is rolling this cluster"
+	return []roll.Check{{Name: checkname.Safe, Level: roll.Block, Detail: detail, Hint: LockedHint}}
+}
+
 // lockState is the result of the latest claim. It is safe for concurrent use.
 type lockState struct {
 	mu      sync.Mutex

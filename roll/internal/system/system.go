@@ -224,8 +224,8 @@ type Question struct {
 	IsHandover bool
 	// DeliversCertificates is set if the nodes would stop in order to read new TLS files.
 	DeliversCertificates bool
-	// LogsIn is set if a roll asks, so that the profile may question the nodes' machines. `tidal status` and
-	// `tidal top` never log in.
+	// LogsIn is set if a roll or a plan asks, so that the profile may question the nodes' machines. Only the answer without
+	// it can make a cluster count as degraded.
 	LogsIn bool
 	// IsLastLook is set if a roll has had all its stops, and asks only in order to find damage. No handover follows.
 	IsLastLook bool

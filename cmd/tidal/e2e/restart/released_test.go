@@ -257,7 +257,7 @@ func useHistory(t *testing.T, c *rig.Cluster) {
 		"rows put etcd replaced after", "rows remove etcd deleted", "rows put etcd large " + strings.Repeat("apart", 100),
 		"rows put etcd expiring value --ttl 48h", "rows put etcd leased value --lease " + releasedLease.String(),
 		"access grant billing=writer --table etcd --etcd", "access grant billing=reader --table rows",
-		"access revoke shut-out --all",
+		"access revoke shut-out --all --force",
 	} {
 		c.Admin(t, 0, line)
 	}

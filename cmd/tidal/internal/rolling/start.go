@@ -145,6 +145,7 @@ func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options
 		return nil, err
 	}
 	p.Checks = append(p.Checks, checkCondition(&o)...)
+	p.Checks = append(p.Checks, w.checkEarlierLosses(ctx, p)...)
 	p.Checks = append(p.Checks, w.checkStore(ctx, v, p)...)
 	if !o.Reboots() {
 		return p, nil

@@ -23,6 +23,10 @@ func StopCheckOf(t shell.Target) recipe.StopCheck {
 }
 
 func (g genericCluster) checkStopOf(ctx context.Context, v *roll.View, id string) ([]roll.Check, error) {
+	if locked := g.CheckLock(ctx); len(locked) > 0 {
+		return locked, nil
+	}
+
 	o, err := optionsOf(emptyRequest(g.target), g.target)
 	if err != nil {
 		return nil, err

@@ -194,6 +194,8 @@ func checkRoll(t *testing.T, c *foreign.Services, flags ...string) {
 	if !hasHandedOver && !slices.Contains(flags, "--profile=nats") {
 		t.Errorf("the hooks around the handover have written %q", hookCalls)
 	}
+
+	checkLockOutlivesKilledRoll(t, c)
 }
 
 // awaitVerdictWithoutWarning requires that the commands which look at the cluster succeed, and raise no false alarm.
@@ -225,8 +227,7 @@ func copyOperatorsFile(t *testing.T, c *foreign.Services) string {
 	return copied
 }
 
-// checkRollIsLockedOut tries a second roll while the first one waits for its first restart.
-func checkRollIsLockedOut(t *testing.T, c *foreign.Services, operatorsFile string) {
+func awaitRestartRequest(t *testing.T, c *foreign.Services) {
 	t.Helper()
 	rig.Eventually(t, patience, func() error {
 		if requests, _ := filepath.Glob(filepath.Join(c.Dir, "*.restart")); len(requests) == 0 {
@@ -234,6 +235,12 @@ func checkRollIsLockedOut(t *testing.T, c *foreign.Services, operatorsFile strin
 		}
 		return nil
 	})
+}
+
+// checkRollIsLockedOut tries a second roll while the first one waits for its first restart.
+func checkRollIsLockedOut(t *testing.T, c *foreign.Services, operatorsFile string) {
+	t.Helper()
+	awaitRestartRequest(t, c)
 
 	const exitLocked = 9
 	output, err := runTidalWith(t, operatorsFile, "roll", "--yes", "--hook-before", "false")

@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -54,7 +55,8 @@ func Command(sh shell.App) *cli.Command {
 				Description: "The client's watches and exports of the table end. Without any grant it reaches no table.\n\n" + unconfirmedHelp,
 				Flags: flags(
 					&cli.StringSliceFlag{Name: "table", Usage: "revoke the grant on the table `NAME` (may be repeated)"},
-					&cli.BoolFlag{Name: "all", Usage: "leave the client without any table, also one that had no grants"}),
+					&cli.BoolFlag{Name: "all", Usage: "leave the client without any table, also one that had no grants"},
+					&cli.BoolFlag{Name: "force", Usage: "go on even if the client is unknown, so that a misspelt name goes unnoticed"}),
 				Action: a.accessRevoke,
 			},
 			{
@@ -136,6 +138,9 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
+		if unknown := a.checkRevokedClient(c, cl, name); unknown != nil {
+			return api.AccessResult{}, unknown
+		}
 		if unknown := checkRevokedTables(c.Context, cl, name, r.Tables); unknown != nil {
 			return api.AccessResult{}, unknown
 		}
@@ -146,6 +151,30 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
 		return cl.RevokeGrants(c.Context, name, r)
 	})
+}
+
+// checkRevokedClient refuses a name that has no grants and is no known client. If it is misspelt, the client that was
+// meant would keep its tables.
+func (a *app) checkRevokedClient(c *cli.Context, cl *client.Client, name string) error {
+	list, err := cl.Access(c.Context)
+	if err != nil {
+		return err
+	}
+	hasGrants := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == name })
+	if hasGrants || c.Bool("force") {
+		return nil
+	}
+
+	known, _, err := knownClients(c.Context, cl)
+	if err != nil {
+		return err
+	}
+	// A cluster without TLS knows no client.
+	if len(known) == 0 || isKnown(a.withIssued(c, known), name) {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New("the cluster knows no such client")),
+		"`tidal access list` has the names; --force closes out a client that has not connected yet")
 }
 
 // checkRevokedTables refuses a name that is neither a table nor a grant of the client. If it is misspelt, the client
