@@ -68,7 +68,7 @@ func startSecretSite(t *testing.T) *secretSite {
 	s.StartAll(t)
 
 	// The other roles get all that an operator can give them.
-	s.Admin(t, 0, "access default all")
+	s.Admin(t, 0, "access default all --yes")
 	s.Exits(t, 0, []string{"certs", "issue", "client", "reader=reader", "writer=writer", "--dir", s.Certs()})
 
 	keys, _ := filepath.Glob(filepath.Join(s.Certs(), "*", "*", "*.key")) // The pattern is valid.
