@@ -92,7 +92,11 @@ func TestFullTableIsNoSpaceForEtcdUntilAnAdminCompacts(t *testing.T) {
 	if got, failed := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); got.GetDbSize() < int64(api.MinSizeLimit) {
 		t.Errorf("the status of the full table: %v, %v", got, failed)
 	}
-	deleted, err := rows.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+
+	// Two deletes give each of the two compactions a revision of its own. The first delete alone would make room.
+	_, err = rows.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("fill1"), RangeEnd: []byte{0}})
+	c.must(err)
+	deleted, err := rows.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("fill0")})
 	c.must(err)
 
 	// A writer's compaction keeps the retention.

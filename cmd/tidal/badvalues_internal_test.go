@@ -315,6 +315,7 @@ func badTogether() []badLine {
 		{line: "rows revert t", says: "--to is missing"},
 		{line: "tables history --default", says: "needs --keep"},
 		{line: "backup run archive", says: "--recipient is missing"},
+		{line: "backup run archive --no-encryption=false", says: "--recipient is missing"},
 		{line: "backup restore archive --to=2-1f3", says: "a moment of one table"},
 		{line: "backup run archive --no-encryption --dir=certs --cluster=dev", says: "--dir excludes"},
 		{line: "rows revert t --to=1h -o json", says: "needs --yes or --dry-run"},

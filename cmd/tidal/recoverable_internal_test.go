@@ -175,6 +175,24 @@ func TestListShowsOneVersionAndWholeValues(t *testing.T) {
 	})
 }
 
+func TestListedRowExpiresAlsoIfItsLeaseEndsDuringTheList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.putRow(s.connectWriter(), "a", bytes.Repeat([]byte("v"), api.PageBytes))
+		s.do("rows put orders session ada --ttl 5s")
+
+		// The first row is printed before the next page is read, and the lease ends meanwhile.
+		var printed strings.Builder
+		a := s.app(&printed)
+		a.Stdout = interruptedOutput{&printed, func() { s.pass(10 * time.Second) }}
+		s.check(a.runLine(s.Context(), strings.Fields("tidal rows list orders -o ndjson")))
+
+		if last := lastWord(printed.String()); last != `{"key":"session","value":"ada","ttl":"1s"}` {
+			t.Errorf("the list ends with %.100s", last)
+		}
+	})
+}
+
 // interruptedOutput lets something happen before each write.
 type interruptedOutput struct {
 	text   *strings.Builder
