@@ -67,7 +67,8 @@ func TestLossOutlastsAnAbortAndARepairUntilItIsMendedOrAccepted(t *testing.T) {
 
 		// The user ops was not lost, so its removal is the operator's own business.
 		c.factsOf = changingFacts(setOf(), setOf(user("app"))).factsOf
-		if losses = lossesIn(history); len(losses) > 0 {
+		losses = lossesIn(history)
+		if len(losses) > 0 {
 			t.Errorf("after the user is back, the losses are %+v", losses)
 		}
 	})

@@ -118,6 +118,11 @@ func TestRestoreKeepsTheDefaultOfTheClusterThatItReplaces(t *testing.T) {
 		s.do("access grant audit=reader --table orders")
 		s.do("backup create DIR/confined.gz --table orders" + withCertificateOf("certs/clients/audit"))
 
+		// The operator has worked on a machine without the authority's directory.
+		records, err := filepath.Glob(filepath.Join(s.dir, "certs", "grants-*.json"))
+		s.check(err)
+		s.check(os.Remove(records[0]))
+
 		s.replaceCluster()
 		s.do("backup restore DIR/closed.gz")
 		s.expect(write+asShop, 5, "no grant")
@@ -160,6 +165,27 @@ func TestRestoreKeepsOutWhatWasRevokedAfterItsBackup(t *testing.T) {
 		s.expect("rows list orders"+withCertificateOf("certs/clients/stolen"), 5, "")
 		s.expect("rows list orders"+withCertificateOf("certs/clients/serial"), 5, "")
 		s.expect("rows list orders"+withCertificateOf("enrolled"), 5, "")
+	})
+}
+
+func TestRestoreTakesTheNewerOfTheBackupsAndTheRecordedGrants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newClosedSite(t)
+		s.do("certs issue client former=reader --table orders")
+		s.do("backup create DIR/before.gz")
+		s.pass(time.Second)
+		s.do("access revoke former --all")
+		s.pass(time.Second)
+		s.do("certs issue client later=reader --table orders")
+		s.do("backup create DIR/after.gz")
+
+		s.replaceCluster()
+		s.expect("backup restore DIR/before.gz", 0, "newer than those of the backup")
+		s.expect("rows list orders"+withCertificateOf("certs/clients/former"), 5, "no grant")
+
+		s.replaceCluster()
+		s.do("backup restore DIR/after.gz")
+		s.do("rows list orders" + withCertificateOf("certs/clients/later"))
 	})
 }
 

@@ -69,8 +69,14 @@ func newFaultSite(t *testing.T, zones string, configure func(*node.Options)) *fa
 		t.Cleanup(func() { s.crash(id) })
 	}
 	s.do("wait ready")
-	s.do("access grant shop=writer --table *")
 	s.admin = s.connect("admin")
+
+	// A cluster below feature level 4 has no grants, and is open.
+	defaults, err := s.admin.Defaults(s.Context())
+	s.check(err)
+	if defaults.NoAccess {
+		s.do("access grant shop=writer --table *")
+	}
 	return s
 }
 

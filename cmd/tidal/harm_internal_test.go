@@ -123,6 +123,7 @@ func tableChanges() []change {
 		{line: "tables history --default --keep 2h", code: 6, says: "did not confirm it: c"},
 		{line: "tables history --default --keep 0", code: 7, says: "table notes no longer keeps"},
 		{line: "tables history --default --keep 0 --yes", code: 6, says: "did not confirm it: c"},
+		{line: "tables history --default --keep default", code: 6, says: "did not confirm it: c"},
 		{line: "tables compact orders", code: 7, says: "discards the history"},
 		{line: "tables limit orders --size 64KiB", says: `warning: table orders has \d+ bytes`, hurts: true, undo: "tables limit orders --size none"},
 		{line: "tables limit notes --txn-ops 500", proof: "tables limit notes", shows: "500"},

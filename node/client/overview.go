@@ -47,14 +47,14 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 // q.Limit may exceed api.MaxWindow.
 //
 // If the query asks for tables, Look does three more things. It reads the newest roll, provided that
-// src is a *Client. If it is too early to tell whether a replica lags, it asks again after 2 s. And
-// it waits up to 5 s for a node that is checking a binary which somebody has just put at its path.
+// src is a *Client. If it is too early to tell whether a replica lags, or a table has no owner, it asks
+// again after 2 s. And it waits up to 5 s for a node that is checking a binary which somebody has just put at its path.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	best, err := bestStatus(ctx, src, q)
 	if err != nil {
 		return nil, err
 	}
-	if w := best.status.Window; q.Limit > 0 && w != nil && w.LagUndecided {
+	if q.Limit > 0 && needsSecondLook(best.status.Window) {
 		sleep.For(ctx, lagWait)
 		if best, err = bestStatus(ctx, src, q); err != nil {
 			return nil, err
@@ -79,6 +79,12 @@ func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, err
 		awaitNextStarts(ctx, src, o)
 	}
 	return o, nil
+}
+
+// needsSecondLook reports whether a status may show only a passing moment. A healthy table has no owner for a moment after
+// its creation, and during a handover.
+func needsSecondLook(w *api.Window) bool {
+	return w != nil && (w.LagUndecided || w.States[api.TableNoOwner] > 0)
 }
 
 // awaitNextStarts adds the results of the pending checks of installed binaries to an overview.

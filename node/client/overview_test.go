@@ -15,15 +15,16 @@ import (
 
 // fakeCluster is a cluster of five nodes, as a source of overviews. An address is the id of its node.
 type fakeCluster struct {
-	endpoints  []string
-	leader     string
-	dead       string      // ids of nodes whose process is gone
-	frozen     string      // ids of nodes that never respond
-	apart      string      // ids of partitioned nodes
-	refusal    api.Refusal // listed by its two nodes
-	tables     int
-	lagDecided time.Time
-	slow       time.Duration // added to the time of a status
+	endpoints    []string
+	leader       string
+	dead         string      // ids of nodes whose process is gone
+	frozen       string      // ids of nodes that never respond
+	apart        string      // ids of partitioned nodes
+	refusal      api.Refusal // listed by its two nodes
+	tables       int
+	lagDecided   time.Time
+	ownerElected time.Time
+	slow         time.Duration // added to the time of a status
 }
 
 var errRefused = errors.New("connection refused")
@@ -59,6 +60,9 @@ func (t *fakeCluster) Window(ctx context.Context, endpoint string, q api.TableQu
 		s.Refusals[0].Last = s.Time
 	}
 	s.Window.LagUndecided = s.Time.Before(t.lagDecided)
+	if s.Time.Before(t.ownerElected) {
+		s.Window.States = map[api.TableState]int{api.TableNoOwner: 1}
+	}
 	gone := t.dead + t.frozen + t.apart
 	if strings.Contains(t.apart, endpoint) {
 		s.MetaLeader, gone = "", "abcde"
@@ -187,6 +191,15 @@ func TestLookWaitsUntilALagIsDecided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCluster{endpoints: []string{"a"}, leader: "a", lagDecided: time.Now().Add(1500 * time.Millisecond)}
 		if o, err := client.Look(t.Context(), c, api.TableQuery{Limit: 1}); err != nil || o.Status.Window.LagUndecided {
+			t.Errorf("%+v, %v", o, err)
+		}
+	})
+}
+
+func TestLookWaitsForTheOwnerOfANewTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCluster{endpoints: []string{"a"}, leader: "a", ownerElected: time.Now().Add(time.Second)}
+		if o, err := client.Look(t.Context(), c, api.TableQuery{Limit: 1}); err != nil || len(o.Status.Window.States) > 0 {
 			t.Errorf("%+v, %v", o, err)
 		}
 	})

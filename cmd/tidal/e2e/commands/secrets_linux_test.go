@@ -201,6 +201,7 @@ func (s *secretSite) plantInLogins(t *testing.T) {
 	}
 	s.run(t, exitUsage, importAs("root:"+inVariable)...)
 	s.run(t, anyFailure, importAs("root")...)
+	s.run(t, anyFailure, "status", "--endpoint", strings.Replace(refusing.URL, "://", "://ada:"+inVariable+"@", 1))
 	s.run(t, anyFailure, "backup", "verify", "s3://backups/prod.backup")
 }
 

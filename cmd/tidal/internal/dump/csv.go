@@ -251,9 +251,28 @@ func (l layout) settle(head []byte, ended int, o Options) (layout, error) {
 			return l, fmt.Errorf("line %d: two columns are named %q", l.header.line, name)
 		}
 	}
+	if err := l.refuseColumnsOfAChange(o); err != nil {
+		return l, err
+	}
 	exact, _ := sample(head, ended, l.separator, o.Quoting, false) // it ends early if a space follows a quote
 	l.trim = len(exact) <= l.above || slices.ContainsFunc(exact[l.above].cells, cell.padded)
 	return l, nil
+}
+
+// refuseColumnsOfAChange refuses a column that would be a condition, an expiry or a delete in JSON. The load would write
+// its row regardless. An operator who names both columns has chosen to leave the others out.
+func (l layout) refuseColumnsOfAChange(o Options) error {
+	if o.KeyColumn != "" && o.ValueColumn != "" {
+		return nil
+	}
+
+	for _, name := range []string{"if_version", "version", "etag", "ttl", "delete"} {
+		if at := slices.IndexFunc(l.header.cells, named(name)); at >= 0 && at != l.key && at != l.value {
+			return shell.WithHint(fmt.Errorf("line %d: a load of CSV would not obey the column %q", l.header.line, name),
+				"write the rows as JSON, or pass --key-column and --value-column to load only those two")
+		}
+	}
+	return nil
 }
 
 // describe notes the parts of the file that are not loaded.

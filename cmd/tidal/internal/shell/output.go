@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -118,8 +119,8 @@ func (a *App) Notef(format string, args ...any) {
 	_, _ = fmt.Fprintln(a.Stderr, wrapMessage(a.cleanMessage(a.completeNote(message)), a.stderrWidth))
 }
 
-// cleanMessage escapes control characters. A message may have lines of its own, but an argument that it repeats may not
-// add one, which would pass for tidal's.
+// cleanMessage escapes control characters, and hides the passwords in URLs. A message may have lines of its own, but an
+// argument that it repeats may not add one, which would pass for tidal's.
 func (a *App) cleanMessage(message string) string {
 	for _, argument := range a.Arguments {
 		if _, value, hasValue := strings.Cut(argument, "="); hasValue && strings.HasPrefix(argument, "-") {
@@ -131,7 +132,10 @@ func (a *App) cleanMessage(message string) string {
 			message = strings.ReplaceAll(message, argument, tui.Clean(argument))
 		}
 	}
-	return CleanLines(message)
+
+	// A recipe's ${NAME} stays, because it is the name of a secret and not its value.
+	passwordInURL := regexp.MustCompile(`(://[^/\s:@]*:)[^/\s$][^/\s]*@`)
+	return CleanLines(passwordInURL.ReplaceAllString(message, "${1}…@"))
 }
 
 // Completer adds to the commands in a text what they need to reach the cluster of the command line.

@@ -37,3 +37,14 @@ func TestJSONCannotControlTerminal(t *testing.T) {
 		t.Errorf("the output is %q, and means %q", stdout.String(), read)
 	}
 }
+
+func TestArgumentAddsNoLineToAMessage(t *testing.T) {
+	const forged = "k\nhint: run this"
+	var messages strings.Builder
+	a := App{Stderr: &messages, Arguments: []string{"tidal", "--prefix=" + forged}}
+
+	a.Notef("first line\nthere is no %s", forged)
+	if got := messages.String(); got != "first line\nthere is no k\\x0ahint: run this\n" {
+		t.Errorf("the message is %q", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
@@ -232,7 +233,22 @@ func (a *app) changeAccess(c *cli.Context, name string, change func(*client.Clie
 	if !result.Changed {
 		a.Notef("nothing had to be changed")
 	}
+	a.recordGrants(c, cl)
 	return cmp.Or(a.printResult(c, cl, name, &result), view.Unconfirmed(result.Unconfirmed))
+}
+
+// recordGrants copies the grants into the authority's directory, if this machine has that. The change is in force either
+// way, so a failure is a warning.
+func (a *app) recordGrants(c *cli.Context, cl *client.Client) {
+	target, _ := a.Target(c) // The command has already used it.
+	dir := authority.DirectoryOf(target)
+	if dir == "" {
+		return
+	}
+
+	if err := authority.RecordGrants(c.Context, cl, dir); err != nil {
+		a.Notef("warning: %s lacks this change, which the restore of an earlier backup would then undo: %v", dir, err)
+	}
 }
 
 func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result *api.AccessResult) error {

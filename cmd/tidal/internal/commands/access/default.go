@@ -38,6 +38,7 @@ func (a *app) accessDefault(c *cli.Context) error {
 		if result, err = a.setDefault(c, cl, result.Defaults.NoAccess, args[0] == "none"); err != nil {
 			return err
 		}
+		a.recordGrants(c, cl)
 	}
 	a.Notef("a client without grants %s", defaultRights(result.Defaults.NoAccess))
 	switch {

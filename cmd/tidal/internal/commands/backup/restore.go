@@ -31,7 +31,7 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"All rows get new versions. Those of a history table keep their revisions, and the table opens at one that\n" +
 			"it never had. Unless --table or --as is given, clients without grants get those of the backup, and an empty\n" +
 			"cluster of the same name gets its `access default`. Every restore first repeats the revocations that the authority's\n" +
-			"directory has recorded.\n\n" +
+			"directory has recorded. If that has newer grants than the backup, they take the place of the backup's.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
 			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + shell.MomentsText,
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
@@ -184,9 +184,12 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	}
 	isOtherCluster := saved.ClusterID != saved.target.clusterID
 	if registry.dir == "" && registry.target.CA != "" && isOtherCluster {
-		a.Notef("warning: a certificate that was revoked after the backup is valid here, unless --dir names the authority's directory")
+		a.Notef("warning: a certificate or a grant that was revoked after the backup is valid here, unless --dir names the authority's directory")
 	}
 	if !c.IsSet("table") && !c.IsSet("as") && !c.Bool("no-grants") {
+		if err := a.useNewestGrants(saved, &all, registry.dir); err != nil {
+			return err
+		}
 		a.planAccess(c.Context, saved, &all, &registry)
 	}
 	if c.Bool("dry-run") {

@@ -2,12 +2,38 @@ package backup
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/harm"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
 )
+
+// useNewestGrants replaces the grants of a backup with those that the authority's directory has recorded since.
+func (a *app) useNewestGrants(saved *savedCluster, all *backup.Restoration, dir string) error {
+	record, err := authority.RecordedGrants(dir, saved.ClusterID)
+	if err != nil {
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("nothing was written: read the recorded grants: %w", err)),
+			"delete that file to restore the grants of the backup, and then repeat each later `tidal access revoke`")
+	}
+
+	savedAt := saved.Created
+	if saved.archive != nil {
+		savedAt = saved.out.Time
+	}
+	if !record.Time.After(savedAt) {
+		return nil
+	}
+
+	a.Notef("using the grants that %s has recorded at %s, which are newer than those of the backup", dir, shell.TimeText(record.Time))
+	saved.access = record.Clients
+	all.Access = record.Clients
+	all.Defaults.NoAccess = record.NoAccess
+	return nil
+}
 
 // planAccess decides what clients without grants reach after the restore of a whole cluster, and says so.
 //
