@@ -114,7 +114,7 @@ func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
 	}
 	runner := &roll.Runner{
 		Plan:   &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
-		Before: hook("true", &roll.Plan{}, 1),
+		Before: (&Session{}).hook("true", &roll.Plan{}, 1),
 	}
 	cluster.prepare(runner, nil)
 	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {
