@@ -76,6 +76,16 @@ func TestThreeSafeDrainsAtOnceKeepTheQuorum(t *testing.T) {
 	})
 }
 
+func TestDrainFailsIfItIsUnknownWhetherAQuorumNeedsTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		for _, m := range s.machines {
+			m.powerOff()
+		}
+		s.expect("node drain a", 4, "it is unknown whether a quorum needs node a")
+	})
+}
+
 func TestSafeDrainWaitsForARollAndForTheClaimOfADeadCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)

@@ -165,6 +165,7 @@ func TestVanishedRunFailsTheStatusUntilThePrintedCommandAcknowledgesIt(t *testin
 	if hint == nil {
 		t.Fatal(out)
 	}
+	expectText(t, 10, "nobody has acknowledged", site.command(t, "verify", site.location, "--identity", site.key))
 	expectText(t, 0, "acknowledged: run", site.command(t, strings.Fields(hint[1])...))
 	out = expectCode(t, 0, site.command(t, "status", site.location))
 	if strings.Contains(out, "warning") {

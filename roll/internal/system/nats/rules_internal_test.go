@@ -295,7 +295,7 @@ func TestConsumerWithOneReplicaCountsUnlessItIsOrdered(t *testing.T) {
 }
 
 func TestEphemeralConsumerCountsOnlyOnceAClientHasKeptItAlive(t *testing.T) {
-	for created, want := range map[string]string{"11:59:56": "yes", "11:50:00": "outage: consumer X .*"} {
+	for created, want := range map[string]string{"11:59:56": "yes", "11:58:57": "yes", "11:58:53": "outage: consumer X .*"} {
 		consumer := `{"name": "X", "created": "2026-01-01T` + created + `Z", "cluster": {"leader": "n-c"},
 			"config": {"ack_policy": "explicit", "inactive_threshold": 5000000000}}`
 		recording := systemtest.Load(t, "2.15.2/healthy")
