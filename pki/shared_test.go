@@ -42,7 +42,7 @@ func TestSharedLeafIsValidForEveryNodeOfItsClusterOnly(t *testing.T) {
 	mixed(t, dir, f)
 
 	found, err := pki.Lint(f.Cert, start())
-	if err != nil || len(found) != 1 || !strings.Contains(found[0].What, "it speaks for every node of cluster prod") {
+	if err != nil || len(found) > 0 {
 		t.Errorf("lint: %+v, %v", found, err)
 	}
 	text, err := pki.ExportSecret(dir, pki.Secret{Name: "x", Node: pki.Shared})

@@ -59,6 +59,7 @@ func TestCheckOfAFolderFailsUnlessEachNodeCouldStart(t *testing.T) {
 		s.check(os.Rename(key, key+".away"))
 		s.pass(10 * time.Second)
 		s.expect("certs check DIR/certs", 10, "node a: it cannot use its certificate files")
+		s.expect("check", 10, "node a: it cannot use its certificate files")
 
 		s.check(os.Rename(key+".away", key))
 		s.machines["c"].powerOff()

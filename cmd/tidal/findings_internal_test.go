@@ -171,7 +171,7 @@ func (*replacedBinary) RunningBinary() (string, error) { return "running", nil }
 
 func certificateCases() []findingCase {
 	return []findingCase{
-		{kinds: "node-cert client-cert cert-files", raise: func(s *faultSite) {
+		{kinds: "node-cert client-cert cert-files", degraded: true, raise: func(s *faultSite) {
 			due := pki.Renewal{What: []string{"node/b", "client/shop"}, Life: time.Hour}
 			_, err := pki.Renew(s.Context(), filepath.Join(s.dir, "certs"), due, time.Now().Add(-45*time.Minute))
 			s.check(err)

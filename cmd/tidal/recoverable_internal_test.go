@@ -155,7 +155,7 @@ func TestScannedVersionsInABatchAreObeyedOrRefused(t *testing.T) {
 		s.expect("rows get orders job", 0, "^copied$")
 
 		s.check(os.WriteFile(filepath.Join(s.dir, "rows.csv"), []byte("key,value,If_Version\njob,lost update,"+stale.String()+"\n"), 0o600))
-		s.expect("rows load orders DIR/rows.csv", 2, "would not obey the column")
+		s.expect("rows load orders DIR/rows.csv", 1, "would not obey the column")
 		s.do("rows load orders DIR/rows.csv --key-column key --value-column value")
 	})
 }

@@ -54,7 +54,9 @@ func (v *MemberView) expiryFindings(now time.Time) []Finding {
 func (c *Certificates) findings(node string) []Finding {
 	var out []Finding
 	if c.Problem != "" {
-		out = append(out, advice(finding.CertFiles, "node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem))
+		// This is no mere advice: the node could not start again, and a roll refuses to stop it.
+		text := fmt.Sprintf("node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem)
+		out = append(out, Finding{Kind: finding.CertFiles, Text: text})
 	}
 	for _, file := range c.OutdatedFiles() {
 		source := certrules.BundleFile

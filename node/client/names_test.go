@@ -26,13 +26,13 @@ type namedConn struct {
 
 func (c namedConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.target) }
 
-// namedClient returns a client for which a name such as n13 has the addresses of the nodes 1 and 3.
-// It reaches no node at its advertised address.
-func (s *site) namedClient(o client.Options, lookupTime time.Duration) *client.Client {
+// namedClient returns a client for which localhost, the only name that a node without TLS serves, has the addresses of
+// some nodes, such as "13". The port 2 stands for the node after that. It reaches no node at its advertised address.
+func (s *site) namedClient(o client.Options, nodes string, lookupTime time.Duration) *client.Client {
 	d := &dialer.Dialer{}
-	d.Lookup = func(_ context.Context, host string) (ips []string, _ error) {
+	d.Lookup = func(context.Context, string) (ips []string, _ error) {
 		sleep.For(s.Context(), lookupTime)
-		for _, digit := range host[1:] {
+		for _, digit := range nodes {
 			ips = append(ips, "127.0.1."+string(digit))
 		}
 		return ips, nil
@@ -43,7 +43,7 @@ func (s *site) namedClient(o client.Options, lookupTime time.Duration) *client.C
 		if ip[2] == 0 {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.EHOSTUNREACH}
 		}
-		conn, err := s.dialer(0)(ctx, network, addressOf(int(ip[3])))
+		conn, err := s.dialer(0)(ctx, network, addressOf(int(ip[3])+int(target.Port())-1))
 		return namedConn{conn, target}, err
 	}
 	c, err := client.NewWithDialer(o, d)
@@ -60,15 +60,16 @@ func TestFailoverByNamesIsAsFastAsByAddresses(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		endpoints  []string
+		nodes      string
 		lookupTime time.Duration
 		fault      func(*link) bool
 	}{
-		"one name, frozen":    {endpoints: []string{"http://n123:1"}, fault: freezesFirst},
-		"one name, cut off":   {endpoints: []string{"http://n123:1"}, fault: cutsFirstOff},
-		"a silent nameserver": {endpoints: []string{"http://n1:1", "http://n2:1"}, lookupTime: 5 * time.Second, fault: freezesFirst},
+		"one name, frozen":    {endpoints: []string{"http://localhost:1"}, nodes: "123", fault: freezesFirst},
+		"one name, cut off":   {endpoints: []string{"http://localhost:1"}, nodes: "123", fault: cutsFirstOff},
+		"a silent nameserver": {endpoints: []string{"http://localhost:1", "http://localhost:2"}, nodes: "1", lookupTime: 5 * time.Second, fault: freezesFirst},
 	} {
 		inSite(t, []int{1, 2, 3}, func(s *site) {
-			cl := s.namedClient(client.Options{Endpoints: c.endpoints}, c.lookupTime)
+			cl := s.namedClient(client.Options{Endpoints: c.endpoints}, c.nodes, c.lookupTime)
 			session, err := cl.NewSession(s.Context(), "t", 5*time.Second)
 			s.check(err)
 			defer session.Close(s.Context())
@@ -83,7 +84,7 @@ func TestFailoverByNamesIsAsFastAsByAddresses(t *testing.T) {
 			if !sleep.For(held, 10*time.Second) {
 				s.Errorf("%s: %v", name, context.Cause(held))
 			}
-			command := s.namedClient(client.Options{Endpoints: c.endpoints, Choose: true}, c.lookupTime)
+			command := s.namedClient(client.Options{Endpoints: c.endpoints, Choose: true}, c.nodes, c.lookupTime)
 			if status, failed := command.BestStatus(s.Context(), api.TableQuery{}); failed != nil || status.Node == "n1" {
 				s.Errorf("%s: a new client has the status of %q: %v", name, status.Node, failed)
 			}

@@ -21,6 +21,11 @@ func TestHookRunsThroughTheGuard(t *testing.T) {
 	if err := hook(ctx, "a"); !errors.Is(err, guarded) {
 		t.Errorf("the hook has passed the guard by, and ends with %v", err)
 	}
+
+	beforeHandover := (&Session{}).hookBeforeHandover(&roll.Plan{Options: roll.Options{HookBeforeHandover: "true"}}, 1)
+	if err := beforeHandover(ctx, "a", "b"); !errors.Is(err, guarded) {
+		t.Errorf("the hook before a handover has passed the guard by, and ends with %v", err)
+	}
 }
 
 // The lock of NATS consists of connections, so it ends with the guard.

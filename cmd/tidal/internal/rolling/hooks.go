@@ -21,15 +21,13 @@ func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Con
 		return nil
 	}
 	return func(ctx context.Context, node string) error {
-		process := w.hookProcess(p, hookVariables(p, id, node))
-		process.MayStopNode = true
-		return process.RunShell(ctx, command)
+		return w.hookProcess(p, hookVariables(p, id, node)).RunShell(ctx, command)
 	}
 }
 
 // hookProcess has what all hooks have in common.
 func (w *Session) hookProcess(p *roll.Plan, variables []string) roll.Process {
-	return roll.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.target.Secrets}
+	return roll.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.target.Secrets, MayStopNode: true}
 }
 
 // checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
