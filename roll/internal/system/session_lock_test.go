@@ -28,8 +28,8 @@ func (s *nodeSession) Close(context.Context) { s.hasEnded = true }
 func TestSessionLockReplacesASessionThatARestartHasEnded(t *testing.T) {
 	var latest *nodeSession
 	lock := &system.SessionLock{
-		Operator: "ada",
-		Nodes:    make([]system.Node, 1),
+		Holder: system.NewHolder("ada"),
+		Nodes:  make([]system.Node, 1),
 		Connect: func(context.Context, system.Node) (system.LockSession, error) {
 			latest = &nodeSession{}
 			return latest, nil
