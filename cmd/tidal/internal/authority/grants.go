@@ -60,7 +60,7 @@ func RecordedGrants(dir string, cluster api.ClusterID) (GrantsRecord, error) {
 	}
 
 	path := grantsFile(dir, cluster)
-	text, err := os.ReadFile(path) //nolint:gosec // It is the operator's own directory.
+	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return record, nil
 	}

@@ -41,7 +41,7 @@ func makeEntryPrivate(path string, entry fs.DirEntry, err error) error {
 		info, err = entry.Info()
 	}
 	if err == nil && info.Mode()&fs.ModeSymlink == 0 && info.Mode()&rightsOfOthers != 0 {
-		err = os.Chmod(path, info.Mode()&^rightsOfOthers)
+		err = os.Chmod(path, info.Mode()&^rightsOfOthers) //nolint:gosec // Even through a link, this only takes rights away.
 	}
 
 	// Only its owner can change a file's mode, and some file systems have no modes. A node that ran there before must

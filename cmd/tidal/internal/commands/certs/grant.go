@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -103,14 +104,14 @@ func connectForGrants(ctx context.Context, target shell.Target) (*client.Client,
 
 // grantCommand returns the command line that gives a client a grant.
 func grantCommand(holder pki.Client, grant api.AccessGrant) string {
-	line := "tidal access grant " + holder.Name + "=" + holder.Role
+	words := []string{"tidal access grant", holder.Name + "=" + holder.Role}
 	for _, table := range grant.Tables {
-		line += " --table " + shell.Quote(table)
+		words = append(words, "--table", shell.Quote(table))
 	}
 	if grant.Etcd {
-		line += " --etcd"
+		words = append(words, "--etcd")
 	}
-	return line
+	return strings.Join(words, " ")
 }
 
 // accessOf returns the grants of a client, or nil if the default holds for it.

@@ -47,7 +47,7 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	address, err := parseAddress(c.String("listen"))
+	listenAt, err := parseAddress(c.String("listen"))
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	l, err := users.listen(c.Context, address, log)
+	l, err := users.listen(c.Context, listenAt, log)
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
