@@ -193,7 +193,10 @@ patch_roll() {
 	local cluster
 	for cluster in pg etcd prod; do await 60 tidal check --cluster $cluster; done
 	processes >"$work/processes"
-	under_load keep_report tidal roll --cluster pg --command patch-ssh --if reboot-required --yes --shares-hosts etcd --shares-hosts prod --settle 2s
+
+	# The new libc has also outdated dbus and sshd there, which no roll restarts.
+	under_load exits 10 'node a, the patch is not in effect for .*ssh.service' \
+		keep_report tidal roll --cluster pg --command patch-ssh --if reboot-required --yes --shares-hosts etcd --shares-hosts prod --settle 2s
 }
 
 # reports NODE PATTERN: the report has the line "node NODE was PATTERN".
