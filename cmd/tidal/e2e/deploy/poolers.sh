@@ -20,13 +20,14 @@ patch_behind_pooler() {
 	await 60 through_pooler -c 'create table written (id int primary key)'
 
 	tidal context add pg --profile patroni --node={a=node-a,b=node-b,c=node-c}.example.com
+	await 60 tidal check --cluster pg
 	awk '/^```/ { is_wanted = ($0 == "```toml") } is_wanted && / = /' "$top/docs/operate/poolers.md" >"$work/values"
 	sed -i "/^\[clusters.pg.values\]/r $work/values" "$machines/operator/root/.config/tidal/config.toml"
-	await 60 tidal check --cluster pg
 
 	step 'the plan tries the password of the applications'
 	exits 7 'route +block.*TIDAL_CLIENT_PASSWORD' tidal roll --cluster pg --dry-run
 	echo '*:*:app:app:secret' | install -m 600 /dev/stdin "$machines/operator/root/.pgpass"
+	await 60 tidal check --cluster pg
 
 	step 'the plan refuses a pooler on a machine that reboots'
 	on operator sh -c 'sed "s/^poolers = .*/poolers = \"10.0.0.2\"/" .config/tidal/config.toml >on-node.toml'
