@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/binaries"
 	"tidal/cmd/tidal/internal/commands/access"
 	"tidal/cmd/tidal/internal/commands/backup"
 	"tidal/cmd/tidal/internal/commands/bench"
@@ -43,7 +42,7 @@ type app struct{ shell.App }
 // returns the process's exit code. It is main without the process.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) (code int) {
 	a := &app{shell.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
-	a.OwnProgram = binaries.OwnProgram()
+	a.OwnProgram = rolling.OwnProgram()
 	a.Arguments = args
 	if rolling.IsGuard(&a.App) {
 		return rolling.RunGuard(ctx, &a.App)

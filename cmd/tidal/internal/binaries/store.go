@@ -171,23 +171,13 @@ func (b *Store) running() (string, error) {
 	return sum, nil
 }
 
-// runningProgram names the binary of this process on Linux, also after an upgrade has replaced or deleted its file.
-const runningProgram = "/proc/self/exe"
-
-// OwnProgram returns a path of the running binary, or "" if there is none.
-func OwnProgram() string {
-	installed, _ := os.Executable() // It is empty after an error.
-	return runningProgramOr(installed)
-}
-
 // ownExecutable returns a path of the running binary.
-func (b *Store) ownExecutable() string { return runningProgramOr(b.path) }
-
-func runningProgramOr(installed string) string {
-	if _, err := os.Stat(runningProgram); err != nil {
-		return installed
+func (b *Store) ownExecutable() string {
+	const own = "/proc/self/exe" // works for a deleted file too
+	if _, err := os.Stat(own); err != nil {
+		return b.path
 	}
-	return runningProgram
+	return own
 }
 
 // find returns the path of the binary with that hash.

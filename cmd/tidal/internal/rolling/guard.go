@@ -36,6 +36,18 @@ type guardOrder struct {
 	Locks   []*generic.HeldLock `json:"locks"`
 }
 
+// OwnProgram returns a path of the running binary, or "" if there is none.
+func OwnProgram() string {
+	// On Linux, this path still leads to the same release after a patch has replaced the installed file.
+	const running = "/proc/self/exe"
+	if _, err := os.Stat(running); err == nil {
+		return running
+	}
+
+	installed, _ := os.Executable() // It is empty after an error.
+	return installed
+}
+
 // heldLocks returns the lock that the session's roll holds in its cluster, if there is one.
 func (w *Session) heldLocks() []*generic.HeldLock {
 	other, isOtherSystem := w.cluster.(genericCluster)
