@@ -46,5 +46,10 @@ func bindable(port int) bool {
 		return false
 	}
 	err = syscall.Bind(fd, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}})
+	if err == nil {
+		// Before its first child, Go clones a process to test for pidfds, and does not take that lock. With this option,
+		// the clone's copy of the socket is in no listener's way.
+		err = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
+	}
 	return syscall.Close(fd) == nil && err == nil
 }
