@@ -41,9 +41,25 @@ func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll
 	return roll.Checks(v, roll.Question{Nodes: nodes, AllowUnavailable: true}), nil
 }
 
+// settledStopChecks repeats the checks for a short while if a quorum seems to need the node. A replica that has just
+// started, or has just got a write, lags for a moment, and that is no reason for an alarm.
+func settledStopChecks(ctx context.Context, cl *client.Client, node string) ([]roll.Check, error) {
+	const lagPatience, askEvery = 3 * time.Second, 500 * time.Millisecond
+
+	for end := time.Now().Add(lagPatience); ; {
+		checks, err := stopChecks(ctx, cl, node)
+		if err != nil || !slices.ContainsFunc(checks, costsQuorum) || time.Now().After(end) {
+			return checks, err
+		}
+		if !sleep.For(ctx, askEvery) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
 // OfStop returns the warnings about a stop of a node, and whether a quorum needs the node.
 func OfStop(ctx context.Context, cl *client.Client, node string) (warnings []string, needed bool) {
-	checks, err := stopChecks(ctx, cl, node)
+	checks, err := settledStopChecks(ctx, cl, node)
 	if err != nil {
 		return []string{fmt.Sprintf("it is unknown whether a quorum needs node %s: %v", node, err)}, false
 	}
@@ -76,28 +92,17 @@ func costsQuorum(c roll.Check) bool {
 
 // CheckStop returns an error unless it is known that no quorum needs a node. Otherwise it prints the warnings of OfStop.
 func CheckStop(ctx context.Context, notes shell.Notes, cl *client.Client, node string) error {
-	// A replica that has just started, or has just got a write, lags for a moment.
-	const lagPatience, askEvery = 3 * time.Second, 500 * time.Millisecond
-
-	for end := time.Now().Add(lagPatience); ; {
-		checks, err := stopChecks(ctx, cl, node)
-		if err != nil {
-			return fmt.Errorf("it is unknown whether a quorum needs node %s: %w", node, err)
-		}
-		obstacle := slices.IndexFunc(checks, costsQuorum)
-		if obstacle < 0 {
-			warnings, _ := stopWarnings(node, checks)
-			warn(notes, warnings)
-			return nil
-		}
-
-		if time.Now().After(end) {
-			return shell.WithCode(shell.ExitRefused, fmt.Errorf("a quorum needs node %s: %s", node, checks[obstacle].Detail))
-		}
-		if !sleep.For(ctx, askEvery) {
-			return ctx.Err()
-		}
+	checks, err := settledStopChecks(ctx, cl, node)
+	if err != nil {
+		return fmt.Errorf("it is unknown whether a quorum needs node %s: %w", node, err)
 	}
+	if obstacle := slices.IndexFunc(checks, costsQuorum); obstacle >= 0 {
+		return shell.WithCode(shell.ExitRefused, fmt.Errorf("a quorum needs node %s: %s", node, checks[obstacle].Detail))
+	}
+
+	warnings, _ := stopWarnings(node, checks)
+	warn(notes, warnings)
+	return nil
 }
 
 // WarnOfStop prints the warnings of OfStop. It reports whether a quorum needs the node.
