@@ -34,7 +34,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // build creates and connects the node's parts without starting them.
@@ -65,7 +65,7 @@ func (n *node) build() error {
 		Prefer:       func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
 		LogBytes:     limits.LogBytes,
 		NodeLogBytes: limits.NodeLogBytes,
-		NeverQuiesce: faults.On(f.NeverQuiet),
+		NeverQuiesce: defects.On(f.NeverQuiet),
 		Defect:       defect,
 	})
 	if err != nil {
@@ -199,7 +199,7 @@ func (n *node) buildServices() {
 		Clients:     n.server,
 		Peers:       n.net,
 		Log:         n.log,
-		CutOnChange: faults.On(f.CertsCut),
+		CutOnChange: defects.On(f.CertsCut),
 		Handshakes:  &n.seenHandshakes,
 		Events:      n.events.Emit,
 	})

@@ -26,7 +26,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
 )
 

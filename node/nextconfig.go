@@ -14,9 +14,9 @@ import (
 	"tidal/node/config"
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/disk/store"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // addressTimeout limits the time for binding and dialling changed addresses to test them.

@@ -46,8 +46,8 @@ import (
 	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/watchdog"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
 )
 
@@ -354,13 +354,13 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		return fmt.Errorf("%w: %w", ErrSetup, err)
 	}
 
-	early := faults.On(n.o.Faults.LeaseBeforeListen) && n.cluster.Formed() // a new node must listen to form the cluster
+	early := defects.On(n.o.Faults.LeaseBeforeListen) && n.cluster.Formed() // a new node must listen to form the cluster
 	if early {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
 	n.certs.RefuseRevoked(run) // uses the revocations in the stored metadata
-	if faults.On(n.o.Faults.ListenDelay > 0) {
+	if defects.On(n.o.Faults.ListenDelay > 0) {
 		sleep.For(run, n.o.Faults.ListenDelay)
 	}
 

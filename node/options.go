@@ -13,7 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/rows/kv"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 )
 
 // Options configure a node and connect it to its environment.

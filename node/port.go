@@ -14,8 +14,8 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/socket"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 )
 
 // startupHold is the period after the node's start during which requests wait for the storage to
@@ -108,7 +108,7 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 // nil and leaves the retries to lifecycle. Another process of this same node may hold the port, and
 // then the start should fail at the directory lock instead of waiting here.
 func (n *node) listenEarly(ctx context.Context) error {
-	if faults.On(n.o.Faults.LeaseBeforeListen) {
+	if defects.On(n.o.Faults.LeaseBeforeListen) {
 		return nil
 	}
 	if err := n.listen(ctx); transientCause(err) == "" {

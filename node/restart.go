@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/ops/orders"
 	"tidal/node/internal/placement/ready"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 )
 
 // ErrPort means that a node withdrew its lease for a restart in place but could not keep its port.

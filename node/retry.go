@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -28,7 +29,7 @@ var errWaits = fmt.Errorf("%w now, and would wait", ErrSetup)
 // A port may become free, an address or DNS name may appear, a volume may be mounted, certificates
 // may be renewed or half written, and the clock may be corrected.
 func transientCause(err error) string {
-	if file, ok := errors.AsType[*pki.Error](err); ok && file.Kind == pki.KindFiles {
+	if file, ok := errors.AsType[*pki.Error](err); ok && file.Code == fault.Config {
 		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 			return "the dates of a certificate"
 		}

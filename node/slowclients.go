@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // A restart in place follows three rules for slow clients, in this order:

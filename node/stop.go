@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/rows/requests"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Timeouts of a graceful stop. The hand-over and all waits share drainBudget.

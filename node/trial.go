@@ -9,8 +9,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/placement/ready"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/trial"
 )
 
 // trialReportInterval is the time between two progress reports to the guard, which is the process

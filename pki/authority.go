@@ -20,7 +20,8 @@ import (
 	"github.com/smallstep/certificates/cas/softcas"
 	"go.step.sm/crypto/keyutil"
 
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // Certificate lifetimes and backdating. Backdating lets a machine with a slow clock accept a new
@@ -165,19 +166,19 @@ func clampExpiry(issuer *x509.Certificate, now time.Time, life time.Duration) (t
 	switch {
 	case now.Before(issuer.NotBefore):
 		return time.Time{}, &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now)),
 			Hint:    "check this machine's clock",
 		}
 	case left <= 0:
 		return time.Time{}, &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter)),
 			Hint:    issuerHint(issuer),
 		}
 	case left < life/minIssuerLifeDivisor:
 		return time.Time{}, &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour)),
 			Hint:    issuerHint(issuer),
 		}
@@ -241,7 +242,7 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName {
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Err:     err,
 			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, describeConstraints(a.root)),
 			Hint:    "an authority's name constraints are fixed: " + widenHint + "; without a running cluster, " + newDirHint,

@@ -8,8 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // Root is an authority in a trust bundle.
@@ -156,7 +157,7 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 
 func refusedTrust(path, format string, args ...any) error {
 	return &Error{
-		Kind:    KindRefused,
+		Code:    fault.Refused,
 		Message: path + ": the root stays: " + fmt.Sprintf(format, args...),
 		Hint:    "make certificates under another authority first",
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -29,13 +30,13 @@ func TestBundleAddsAndRemovesRoots(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		which string
-		kind  pki.Kind
+		kind  fault.Code
 		say   string
 	}{
-		{own, pki.KindRefused, "node/a, node/b, node/c, client/admin were signed under it"},
-		{"", pki.KindUsage, "0 roots"},
-		{own[:5], pki.KindUsage, "0 roots"},
-		{"abcdefabcdef", pki.KindUsage, "0 roots"},
+		{own, fault.Refused, "node/a, node/b, node/c, client/admin were signed under it"},
+		{"", fault.Usage, "0 roots"},
+		{own[:5], fault.Usage, "0 roots"},
+		{"abcdefabcdef", fault.Usage, "0 roots"},
 	} {
 		_, err = pki.RemoveRoot(t.Context(), dir, tt.which, start())
 		wantError(t, err, tt.kind, tt.say)
@@ -48,17 +49,17 @@ func TestBundleAddsAndRemovesRoots(t *testing.T) {
 		t.Error("adding and removing a root is not nothing")
 	}
 	_, err = pki.RemoveRoot(t.Context(), dir, own, start())
-	wantError(t, err, pki.KindRefused, "it is the only root")
+	wantError(t, err, fault.Refused, "it is the only root")
 	for _, tt := range []struct{ file, say string }{
 		{other + "/nodes/a/tls.crt", "not an authority's"},
 		{other + "/ca/intermediate.crt", "is an intermediate"},
 		{other + "/ca/root.key", "holds no certificate"},
 	} {
 		_, err = pki.AddRoots(t.Context(), dir, tt.file, start())
-		wantError(t, err, pki.KindFiles, tt.file, tt.say)
+		wantError(t, err, fault.Config, tt.file, tt.say)
 	}
 	_, err = pki.AddRoots(t.Context(), dir, other+"/ca/root.crt", start().Add(11*365*day))
-	wantError(t, err, pki.KindFiles, "expired at")
+	wantError(t, err, fault.Config, "expired at")
 }
 
 // The directory's own root cannot be removed, even without leaves.
@@ -71,5 +72,5 @@ func TestBundleKeepsItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = pki.RemoveRoot(t.Context(), dir, roots[0].Fingerprint, start())
-	wantError(t, err, pki.KindRefused, "the authority that signs here")
+	wantError(t, err, fault.Refused, "the authority that signs here")
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"syscall"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
+	"tidal/pki/certrules"
 )
 
 // ConfiguredFile is the state of a public file that a node's configuration names.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/pki/certrules"
 )
 
 // ReadCert returns the first leaf certificate in a file, or the first certificate if all are CAs.

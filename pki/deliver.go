@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki/internal/pemfile"
 )
 
@@ -116,7 +117,7 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 		return err
 	}
 	if kind == deliveredChain && slices.ContainsFunc(certs, k.refuses) {
-		return &Error{Kind: KindRefused, Message: what + " was revoked"}
+		return &Error{Code: fault.Refused, Message: what + " was revoked"}
 	}
 	configured, err := readPEM(configuredPath, anyMode)
 	if err != nil {
@@ -137,7 +138,7 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 	*tried = d.join(staged)
 	if _, err = k.read(trial, now); err != nil {
 		_ = os.Remove(*tried) // if this fails, the next delivery removes the file
-		return &Error{Kind: KindRefused, Message: strings.ReplaceAll(err.Error(), *tried, what), Err: err}
+		return &Error{Code: fault.Refused, Message: strings.ReplaceAll(err.Error(), *tried, what), Err: err}
 	}
 	if err = d.rename(staged, deliveredName(kind, configured)); err != nil {
 		return err
@@ -154,13 +155,13 @@ func (k *Keypair) deliver(kind string, text []byte, now time.Time) error {
 // refuseDelivery returns an error if a delivery must not override the given configured file.
 func (f Files) refuseDelivery(configured string) error {
 	if f.Delivered == "" {
-		return &Error{Kind: KindRefused, Message: "this process takes no delivered certificates"}
+		return &Error{Code: fault.Refused, Message: "this process takes no delivered certificates"}
 	}
 	// A ..data link marks a volume that Kubernetes has mounted. A delivery would not last there,
 	// because a new pod would start with the old Secret.
 	if _, err := os.Lstat(filepath.Join(filepath.Dir(configured), "..data")); err == nil {
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: configured + " is mounted from a Kubernetes Secret",
 			Hint:    "update the Secret: tidal certs export k8s",
 		}

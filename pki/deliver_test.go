@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -77,16 +78,16 @@ func TestUnusableDeliveryChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	renewed := pki.NodeFiles(dir, "a").Cert
-	wantError(t, k.Deliver(public(t, other+"/bundle.crt"), nil, start()), pki.KindRefused, "no root in the delivered bundle has signed it")
-	wantError(t, k.Deliver(nil, public(t, pki.NodeFiles(dir, "b").Cert), start()), pki.KindRefused, "the delivered certificate: no certificate in it fits")
-	wantError(t, k.Deliver(nil, public(t, renewed), start().Add(500*day)), pki.KindRefused, "expired")
-	wantError(t, k.Deliver([]byte("text"), nil, start()), pki.KindUsage, "the delivered bundle")
+	wantError(t, k.Deliver(public(t, other+"/bundle.crt"), nil, start()), fault.Refused, "no root in the delivered bundle has signed it")
+	wantError(t, k.Deliver(nil, public(t, pki.NodeFiles(dir, "b").Cert), start()), fault.Refused, "the delivered certificate: no certificate in it fits")
+	wantError(t, k.Deliver(nil, public(t, renewed), start().Add(500*day)), fault.Refused, "expired")
+	wantError(t, k.Deliver([]byte("text"), nil, start()), fault.Usage, "the delivered bundle")
 	k.Revoke([]string{pki.Serial(cert(t, renewed))})
-	wantError(t, k.Deliver(nil, public(t, renewed), start()), pki.KindRefused, "revoked")
+	wantError(t, k.Deliver(nil, public(t, renewed), start()), fault.Refused, "revoked")
 	if err := os.Mkdir(filepath.Join(filepath.Dir(f.Cert), "..data"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, k.Deliver(nil, public(t, renewed), start()), pki.KindRefused, "Kubernetes Secret")
+	wantError(t, k.Deliver(nil, public(t, renewed), start()), fault.Refused, "Kubernetes Secret")
 	if changed, err := k.Reload(start()); changed || err != nil || len(tree(t, f.Delivered)) > 0 {
 		t.Errorf("changed: %t, %v; files: %v", changed, err, tree(t, f.Delivered))
 	}

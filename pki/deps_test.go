@@ -23,7 +23,7 @@ func TestHeavySmallstepPackagesAreNotLinked(t *testing.T) {
 		if ours && name != "cas/softcas" && name != "cas/apiv1" {
 			t.Errorf("%s is linked", d)
 		}
-		isHelper := strings.HasPrefix(d, "tidal/node/unstable/") || d == "tidal/node/usertext" || d == "tidal/node/limited"
+		isHelper := strings.HasPrefix(d, "tidal/node/kit/")
 		if strings.HasPrefix(d, "tidal/") && !strings.HasPrefix(d+"/", "tidal/pki/") && !isHelper {
 			t.Errorf("%s is linked: this package knows nothing of tidal", d)
 		}

@@ -18,8 +18,8 @@ import (
 
 	"go.step.sm/crypto/pemutil"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
+	"tidal/pki/certrules"
 )
 
 // These are the paths within a certificate directory, and the permissions of its files.

@@ -3,22 +3,15 @@ package pki
 import (
 	"errors"
 	"fmt"
+
+	"tidal/node/kit/fault"
 )
 
-// Kind classifies an Error. Commands map it to an exit code.
-type Kind uint8
-
-// Error kinds.
-const (
-	KindUsage   Kind = iota + 1 // invalid request, such as a bad name or a missing argument
-	KindFiles                   // a file cannot be read, written or parsed
-	KindRefused                 // the operation would replace a file that may be in use
-	KindLocked                  // another process has locked the directory
-)
-
-// Error is a failure with a hint for the user.
+// Error is a failure that the user can mend. Its code is fault.Usage for an invalid request, fault.Config for a file that
+// cannot be read, written or parsed, fault.Refused if a file that may be in use would be replaced, and fault.Locked if
+// another process has locked the directory.
 type Error struct {
-	Kind    Kind
+	Code    fault.Code
 	Message string // the failure and its reason
 	Hint    string // the remedy; may be empty
 	Err     error  // the cause, already part of Message; may be nil
@@ -30,18 +23,24 @@ func (e *Error) Error() string { return e.Message }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
+// ExitCode implements fault.Coded.
+func (e *Error) ExitCode() fault.Code { return e.Code }
+
+// Advice implements fault.Advised.
+func (e *Error) Advice() string { return e.Hint }
+
 // ErrNoCertificate is returned by PeerNode and ClientRole when the peer presented no verified
 // certificate.
 var ErrNoCertificate = errors.New("no verified client certificate")
 
 func usage(hint, format string, args ...any) *Error {
-	return &Error{Kind: KindUsage, Message: fmt.Sprintf(format, args...), Hint: hint}
+	return &Error{Code: fault.Usage, Message: fmt.Sprintf(format, args...), Hint: hint}
 }
 
 func badFile(path, hint, format string, args ...any) *Error {
-	return &Error{Kind: KindFiles, Message: path + ": " + fmt.Sprintf(format, args...), Hint: hint}
+	return &Error{Code: fault.Config, Message: path + ": " + fmt.Sprintf(format, args...), Hint: hint}
 }
 
 func fileError(path string, err error) *Error {
-	return &Error{Kind: KindFiles, Message: path + ": " + reason(err), Err: err}
+	return &Error{Code: fault.Config, Message: path + ": " + reason(err), Err: err}
 }

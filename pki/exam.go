@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/pki/certrules"
 )
 
 // The sides of a connection that can be at fault.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Secret selects the certificates for ExportSecret and names the Kubernetes secret.

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // maxNodes is the largest number of nodes that can get certificates in one call. It is four times
@@ -85,7 +86,7 @@ func (r Report) Made() int {
 // Gen creates the missing files of a directory: the authority, the trust bundle, and a key and
 // certificate for each node and client of the plan and for the client admin. Unless p.Overwrite is
 // set, existing files are kept, so Gen is idempotent and completes an interrupted run. All
-// certificates are signed and verified before the first write, so only an error of KindFiles can
+// certificates are signed and verified before the first write, so only an error of fault.Config can
 // leave changes behind. Errors that the user can fix are of type *Error.
 func Gen(ctx context.Context, dir string, p Plan, now time.Time) (Report, error) {
 	return gen(ctx, directory{path: dir}, p, now)
@@ -181,7 +182,7 @@ func wrapUsage(what string, err error) error {
 	if !ok {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	return &Error{Kind: e.Kind, Message: what + ": " + e.Message, Hint: e.Hint, Err: err}
+	return &Error{Code: e.Code, Message: what + ": " + e.Message, Hint: e.Hint, Err: err}
 }
 
 // leafLifeOf validates a requested leaf lifetime; 0 selects the default.
@@ -362,7 +363,7 @@ func (r *run) prepareRoot() error {
 		}
 		if got := certrules.SignsFor(c); got != r.plan.Cluster {
 			return &Error{
-				Kind:    KindRefused,
+				Code:    fault.Refused,
 				Hint:    "give that cluster's name, or another --dir",
 				Message: fmt.Sprintf("%s is the authority of cluster %q, and certificates of cluster %q are asked for", r.dir.join(rootCert), got, r.plan.Cluster),
 			}
@@ -558,12 +559,12 @@ func (r *run) keepLeaf(l leaf) error {
 const overwriteHint = "--overwrite makes new keys and certificates for the nodes and clients named on the command line"
 
 func refused(path, format string, args ...any) error {
-	return &Error{Kind: KindRefused, Message: path + ": " + fmt.Sprintf(format, args...), Hint: overwriteHint}
+	return &Error{Code: fault.Refused, Message: path + ": " + fmt.Sprintf(format, args...), Hint: overwriteHint}
 }
 
 func withOverwriteHint(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
-		return &Error{Kind: KindRefused, Message: e.Message, Hint: overwriteHint, Err: err}
+		return &Error{Code: fault.Refused, Message: e.Message, Hint: overwriteHint, Err: err}
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -72,10 +73,10 @@ func cert(t *testing.T, path string) *x509.Certificate {
 	return c
 }
 
-func wantError(t *testing.T, err error, kind pki.Kind, parts ...string) {
+func wantError(t *testing.T, err error, kind fault.Code, parts ...string) {
 	t.Helper()
 	var e *pki.Error
-	if !errors.As(err, &e) || e.Kind != kind {
+	if !errors.As(err, &e) || e.Code != kind {
 		t.Errorf("error is %v, want one of kind %d", err, kind)
 		return
 	}
@@ -195,7 +196,7 @@ func TestGenOverwritesOnlyWhenAsked(t *testing.T) {
 	before := tree(t, dir)
 	other := plan(pki.Node{ID: "a", Names: []string{"10.0.0.9", "node-a.example.com"}})
 	_, err := pki.Gen(t.Context(), dir, other, start())
-	wantError(t, err, pki.KindRefused, "nodes", "not valid for 10.0.0.9", "--overwrite")
+	wantError(t, err, fault.Refused, "nodes", "not valid for 10.0.0.9", "--overwrite")
 	if !maps.Equal(before, tree(t, dir)) {
 		t.Error("a refused run changed something")
 	}
@@ -223,7 +224,7 @@ func TestGenOverwritesOnlyWhenAsked(t *testing.T) {
 	mustGen(t, dir, other, start())
 	other.Clients[0].Role = "admin"
 	_, err = pki.Gen(t.Context(), dir, other, start())
-	wantError(t, err, pki.KindRefused, "spiffe://prod/role/reader/x", "spiffe://prod/role/admin/x", "--overwrite")
+	wantError(t, err, fault.Refused, "spiffe://prod/role/reader/x", "spiffe://prod/role/admin/x", "--overwrite")
 }
 
 func TestRefusedGenCreatesNothing(t *testing.T) {
@@ -247,7 +248,7 @@ func TestRefusedGenCreatesNothing(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "new")
 		_, err := pki.Gen(t.Context(), dir, tt.plan, start())
 		t.Run(tt.name, func(t *testing.T) {
-			wantError(t, err, pki.KindUsage, tt.say)
+			wantError(t, err, fault.Usage, tt.say)
 			if _, err := os.Stat(dir); err == nil {
 				t.Error("a refused run made the directory")
 			}
@@ -283,7 +284,7 @@ func TestCertificatesNeverOutliveTheirIssuer(t *testing.T) {
 	}
 	again := plan(pki.Node{ID: "e"})
 	_, err := pki.Gen(t.Context(), dir, again, late)
-	wantError(t, err, pki.KindRefused, "expired at", "--overwrite") // the admin's
+	wantError(t, err, fault.Refused, "expired at", "--overwrite") // the admin's
 	again.Overwrite = true
 	mustGen(t, dir, again, late)
 	for _, tt := range []struct {
@@ -297,7 +298,7 @@ func TestCertificatesNeverOutliveTheirIssuer(t *testing.T) {
 	} {
 		again.Nodes[0].ID = "f"
 		_, err := pki.Gen(t.Context(), dir, again, tt.at)
-		wantError(t, err, pki.KindRefused, tt.say)
+		wantError(t, err, fault.Refused, tt.say)
 	}
 }
 
@@ -338,7 +339,7 @@ func TestNamesOutsideConstraintsAreRefused(t *testing.T) {
 			before := tree(t, dir)
 			for _, n := range tt.refuse {
 				_, err := pki.Gen(t.Context(), dir, plan(pki.Node{ID: "d", Names: []string{n}}), start())
-				wantError(t, err, pki.KindRefused, "node d", n, "another --dir")
+				wantError(t, err, fault.Refused, "node d", n, "another --dir")
 			}
 			if !maps.Equal(before, tree(t, dir)) {
 				t.Error("a refused run changed something")
@@ -355,9 +356,9 @@ func TestGenRefusesAForeignDirectory(t *testing.T) {
 		p := abc()
 		p.Cluster = "staging"
 		_, err := pki.Gen(t.Context(), dir, p, start())
-		wantError(t, err, pki.KindRefused, `"prod"`, `"staging"`)
+		wantError(t, err, fault.Refused, `"prod"`, `"staging"`)
 	})
-	change := func(name string, f func(dir string) error, kind pki.Kind, parts ...string) {
+	change := func(name string, f func(dir string) error, kind fault.Code, parts ...string) {
 		t.Run(name, func(t *testing.T) {
 			dir, other := t.TempDir(), t.TempDir()
 			mustGen(t, dir, abc(), start())
@@ -384,19 +385,19 @@ func TestGenRefusesAForeignDirectory(t *testing.T) {
 	gone := func(name string) func(string) error {
 		return func(dir string) error { return os.Remove(filepath.Join(dir, name)) }
 	}
-	change("root gone", gone("ca/root.crt"), pki.KindFiles, "root.crt", "is missing")
-	change("intermediate key gone", gone("ca/intermediate.key"), pki.KindFiles, "intermediate.key", "is missing")
+	change("root gone", gone("ca/root.crt"), fault.Config, "root.crt", "is missing")
+	change("intermediate key gone", gone("ca/intermediate.key"), fault.Config, "intermediate.key", "is missing")
 	change("other root", func(dir string) error {
 		return errors.Join(move("ca2/root.crt", "ca/root.crt")(dir), move("ca2/root.key", "ca/root.key")(dir))
-	}, pki.KindFiles, "intermediate.crt", "was not signed by")
-	change("other key", move("ca2/root.key", "ca/root.key"), pki.KindFiles, "root.key", "is not the key of")
+	}, fault.Config, "intermediate.crt", "was not signed by")
+	change("other key", move("ca2/root.key", "ca/root.key"), fault.Config, "root.key", "is not the key of")
 	change("other authority", func(dir string) error { return errors.Join(os.RemoveAll(dir+"/ca"), move("ca2", "ca")(dir)) },
-		pki.KindFiles, "bundle.crt", "does not hold the root")
+		fault.Config, "bundle.crt", "does not hold the root")
 	change("other bundle too", func(dir string) error {
 		return errors.Join(os.RemoveAll(dir+"/ca"), move("ca2", "ca")(dir), gone("bundle.crt")(dir))
-	}, pki.KindRefused, "nodes", "no root in", "--overwrite")
-	change("empty certificate", func(dir string) error { return os.Truncate(dir+"/nodes/b/tls.crt", 0) }, pki.KindFiles, "is empty")
-	change("key cut off", func(dir string) error { return os.Truncate(dir+"/ca/intermediate.key", 60) }, pki.KindFiles, "intermediate.key", "line 1")
+	}, fault.Refused, "nodes", "no root in", "--overwrite")
+	change("empty certificate", func(dir string) error { return os.Truncate(dir+"/nodes/b/tls.crt", 0) }, fault.Config, "is empty")
+	change("key cut off", func(dir string) error { return os.Truncate(dir+"/ca/intermediate.key", 60) }, fault.Config, "intermediate.key", "line 1")
 }
 
 // The root's key may be kept elsewhere, and a leaf's taken to its machine.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // Held is a node's certificate chain and roots in memory. The node can use them even if its disk is

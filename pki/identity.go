@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/pki/certrules"
 )
 
 // Identity is the subject of a certificate: a node of a cluster, or a client with a role in it.

@@ -6,7 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // Scope is the set of names that a new authority may sign, besides its cluster's identities,
@@ -110,7 +111,7 @@ func clusterOf(dir, asked string) (string, error) {
 	}
 	if asked != "" && asked != cluster {
 		return "", &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Hint:    "give that cluster's name, or another --dir",
 			Message: d.join(rootCert) + " is the authority of cluster " + cluster + ", and certificates of cluster " + asked + " are asked for",
 		}

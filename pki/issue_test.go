@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -30,11 +31,11 @@ func TestInitCACreatesAuthorityOnce(t *testing.T) {
 		t.Error("a second run changed something")
 	}
 	_, err := pki.InitCA(t.Context(), dir, "staging", pki.Scope{}, start())
-	wantError(t, err, pki.KindRefused, `"prod"`, `"staging"`)
+	wantError(t, err, fault.Refused, `"prod"`, `"staging"`)
 	_, err = pki.InitCA(t.Context(), dir, "prod", pki.Scope{AnyName: true, Allow: []string{"x.example"}}, start())
-	wantError(t, err, pki.KindUsage, "allow every name")
+	wantError(t, err, fault.Usage, "allow every name")
 	_, err = pki.InitCA(t.Context(), dir, "prod", pki.Scope{Allow: []string{"https://x"}}, start())
-	wantError(t, err, pki.KindUsage, "HTTPS")
+	wantError(t, err, fault.Usage, "HTTPS")
 	for name, ok := range map[string]bool{
 		"a.example.com": true, "x.y.example.com": true, "203.0.113.200": true, "198.51.100.9": true, "10.1.1.1": true,
 		"198.51.101.1": true, "a.example.org": false,
@@ -54,12 +55,12 @@ func TestInitCACreatesAuthorityOnce(t *testing.T) {
 func TestIssueCreatesLeafAndReplacesNone(t *testing.T) {
 	dir := t.TempDir()
 	_, err := pki.Issue(t.Context(), dir, plan(pki.Node{ID: "a"}), start())
-	wantError(t, err, pki.KindFiles, "there is no authority", "tidal certs ca init")
+	wantError(t, err, fault.Config, "there is no authority", "tidal certs ca init")
 	mustInit(t, dir, pki.Scope{})
 	_, err = pki.Issue(t.Context(), dir, pki.Plan{Cluster: "staging", Nodes: []pki.Node{{ID: "a"}}}, start())
-	wantError(t, err, pki.KindRefused, "staging")
+	wantError(t, err, fault.Refused, "staging")
 	_, err = pki.Issue(t.Context(), dir, pki.Plan{}, start())
-	wantError(t, err, pki.KindUsage, "0 certificates")
+	wantError(t, err, fault.Usage, "0 certificates")
 	p := pki.Plan{Nodes: []pki.Node{{ID: "a"}}, Clients: []pki.Client{{Name: "app", Role: "writer"}}, Life: 90 * time.Second}
 	r, err := pki.Issue(t.Context(), dir, p, start())
 	if err != nil || r.Made() != 2 || r.Cluster != "prod" {
@@ -75,13 +76,13 @@ func TestIssueCreatesLeafAndReplacesNone(t *testing.T) {
 	for _, life := range []time.Duration{-time.Hour, time.Second, 3 * 365 * day} {
 		p.Life = life
 		_, err = pki.Issue(t.Context(), dir, p, start())
-		wantError(t, err, pki.KindUsage, "a lifetime of")
+		wantError(t, err, fault.Usage, "a lifetime of")
 	}
 	// Even an expired certificate is not replaced without Overwrite.
 	p.Life = 0
 	before := tree(t, dir)
 	_, err = pki.Issue(t.Context(), dir, p, start().Add(time.Hour))
-	wantError(t, err, pki.KindRefused, "expired at", "--overwrite")
+	wantError(t, err, fault.Refused, "expired at", "--overwrite")
 	if !maps.Equal(before, tree(t, dir)) {
 		t.Error("a refused run changed something")
 	}
@@ -114,5 +115,5 @@ func TestClientWithoutACommonNameNeverGetsOne(t *testing.T) {
 
 	p.Clients = []pki.Client{{Name: "admin", Role: "admin", NoCommonName: true}}
 	_, err = pki.Issue(t.Context(), dir, p, start())
-	wantError(t, err, pki.KindRefused, "has a common name")
+	wantError(t, err, fault.Refused, "has a common name")
 }

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -236,7 +237,7 @@ func TestCoversAgreesWithGo(t *testing.T) {
 	}
 	for _, name := range []string{"a:1", "", "*.tidal-peers.ns"} {
 		_, err := pki.Covers(pod, name)
-		wantError(t, err, pki.KindUsage)
+		wantError(t, err, fault.Usage)
 	}
 }
 

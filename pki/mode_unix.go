@@ -10,7 +10,8 @@ import (
 	"slices"
 	"syscall"
 
-	"tidal/node/unstable/files"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 )
 
 // checkMode refuses a key that others can read. A group may read it if root or
@@ -59,7 +60,7 @@ func lock(dir string) (io.Closer, error) {
 	f.Close() //nolint:errcheck,gosec // nothing was written
 	if errors.Is(err, files.ErrLocked) {
 		return nil, &Error{
-			Kind:    KindLocked,
+			Code:    fault.Locked,
 			Message: dir + ": another tidal command is making certificates here",
 			Hint:    "wait for it to end, then run this again",
 		}

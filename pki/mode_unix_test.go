@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -63,7 +64,7 @@ func TestKeyReadableByOthersIsRefused(t *testing.T) {
 			t.Errorf("mode %04o: %v", mode, err)
 		}
 		if !ok {
-			wantError(t, err, pki.KindFiles, f.Key, "others than its owner", "chmod 600")
+			wantError(t, err, fault.Config, f.Key, "others than its owner", "chmod 600")
 		}
 	}
 	if os.Geteuid() != 0 {
@@ -77,7 +78,7 @@ func TestKeyReadableByOthersIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := pki.LoadServer(f, "prod", "a", start())
-	wantError(t, err, pki.KindFiles, "a group can use")
+	wantError(t, err, fault.Config, "a group can use")
 }
 
 func TestGenRespectsLockOfAnotherCommand(t *testing.T) {
@@ -91,7 +92,7 @@ func TestGenRespectsLockOfAnotherCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = pki.Gen(t.Context(), dir, abc(), start())
-	wantError(t, err, pki.KindLocked, "another tidal command")
+	wantError(t, err, fault.Locked, "another tidal command")
 	// Another command holds the lock between the two renames of a switch.
 	for _, name := range []string{"ca-old", "ca-next"} {
 		if err = os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
@@ -99,7 +100,7 @@ func TestGenRespectsLockOfAnotherCommand(t *testing.T) {
 		}
 	}
 	_, err = pki.SwitchAuthority(t.Context(), dir, start())
-	wantError(t, err, pki.KindLocked, "another tidal command")
+	wantError(t, err, fault.Locked, "another tidal command")
 	if _, err = os.Stat(dir + "/ca"); err == nil {
 		t.Error("it completed what the other one does")
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Name is one host name or address in a certificate.
@@ -32,7 +32,7 @@ func (n Name) same(o Name) bool { return o.DNS == n.DNS && o.IP == n.IP }
 
 // ParseName parses a host name, a wildcard name or an IP address. It accepts a DNS: or IP: prefix
 // and brackets around an IPv6 address. Input that no peer could match (a port, a zone, a network, a
-// wildcard that is not the whole first label) is an error of KindUsage with a hint.
+// wildcard that is not the whole first label) is an error of fault.Usage with a hint.
 func ParseName(s string) (Name, error) {
 	bare := s
 	if kind, rest, ok := strings.Cut(s, ":"); ok {

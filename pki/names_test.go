@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -84,7 +85,7 @@ func TestParseNameNormalizesOrExplains(t *testing.T) {
 			continue
 		}
 		var e *pki.Error
-		if !errors.As(err, &e) || e.Kind != pki.KindUsage || !strings.Contains(e.Message, tt.say) {
+		if !errors.As(err, &e) || e.Code != fault.Usage || !strings.Contains(e.Message, tt.say) {
 			t.Errorf("ParseName(%q) = %q, %v; want a usage error with %q", tt.in, n, err, tt.say)
 		}
 	}

@@ -14,8 +14,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // nodeIssuerUnit is the organizational unit that marks the certificate of a NodeIssuer. The root's
@@ -59,7 +60,7 @@ func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 		return &RootKey{dir: dir, ca: authority{root: root, rootKey: key}}, nil
 	}
 	return nil, &Error{
-		Kind:    KindRefused,
+		Code:    fault.Refused,
 		Message: fmt.Sprintf("%s does not have the root %.16s", dir, fingerprint),
 		Hint:    "name the directory of this cluster's authority",
 	}
@@ -156,7 +157,7 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	for _, n := range parsed {
 		if !permits(root, n) {
 			return nil, &Error{
-				Kind:    KindRefused,
+				Code:    fault.Refused,
 				Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, describeConstraints(root)),
 				Hint:    "use one of those names, or another authority: " + widenHint,
 			}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -77,9 +78,9 @@ func TestRekeyCompletesHalfAPair(t *testing.T) {
 	take(t, pki.NodeFiles(other, "a").Key, f.Key)
 	key := tree(t, dir)["nodes/a/tls.key"]
 	_, err := pki.Renew(t.Context(), dir, pki.Renewal{}, start())
-	wantError(t, err, pki.KindFiles, "nodes/a/tls.key", "renew --rekey")
+	wantError(t, err, fault.Config, "nodes/a/tls.key", "renew --rekey")
 	_, err = pki.Gen(t.Context(), dir, abc(), start())
-	wantError(t, err, pki.KindFiles, "not made for the private key", "--overwrite")
+	wantError(t, err, fault.Config, "not made for the private key", "--overwrite")
 	if _, err = pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"node/a"}, Rekey: true}, start()); err != nil {
 		t.Fatal(err)
 	}

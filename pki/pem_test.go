@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -108,7 +109,7 @@ func TestUsualPEMFormsLoadOrAreExplained(t *testing.T) {
 				}
 				return
 			}
-			wantError(t, err, pki.KindFiles, append(strings.Split(tt.say, "|"), filepath.Join(d, tt.file))...)
+			wantError(t, err, fault.Config, append(strings.Split(tt.say, "|"), filepath.Join(d, tt.file))...)
 		})
 	}
 }
@@ -163,14 +164,14 @@ func TestMissingFilesAreNamed(t *testing.T) {
 		f := good
 		tt.change(&f)
 		_, err := pki.LoadServer(f, "prod", "a", start())
-		wantError(t, err, pki.KindFiles, tt.say)
+		wantError(t, err, fault.Config, tt.say)
 	}
 	_, err := pki.LoadClient(pki.Files{CA: good.CA, Cert: good.Cert}, start())
-	wantError(t, err, pki.KindFiles, "together")
+	wantError(t, err, fault.Config, "together")
 	_, err = pki.LoadServer(good, "prod", "b", start())
-	wantError(t, err, pki.KindFiles, "spiffe://prod/node/a, and node b of cluster prod is wanted")
+	wantError(t, err, fault.Config, "spiffe://prod/node/a, and node b of cluster prod is wanted")
 	_, err = pki.LoadServer(good, "staging", "a", start())
-	wantError(t, err, pki.KindFiles, "node a of cluster staging is wanted")
+	wantError(t, err, fault.Config, "node a of cluster staging is wanted")
 	if _, err = pki.LoadServer(good, "", "", start()); err == nil {
 		t.Error("a server without a name was loaded")
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // Loads holds the results of a Keypair's reloads.

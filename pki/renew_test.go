@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -115,11 +116,11 @@ func TestExpiredCertificateIsRenewed(t *testing.T) {
 		t.Error(diff)
 	}
 	_, err = pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"node/b"}, Rekey: true}, late)
-	wantError(t, err, pki.KindFiles, "nodes/b/tls.key", "is not here", "tidal certs csr")
+	wantError(t, err, fault.Config, "nodes/b/tls.key", "is not here", "tidal certs csr")
 	_, err = pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"node/z"}}, late)
-	wantError(t, err, pki.KindUsage, `"node/z"`, "tidal certs check")
+	wantError(t, err, fault.Usage, `"node/z"`, "tidal certs check")
 	_, err = pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"node/a"}, All: true}, late)
-	wantError(t, err, pki.KindUsage, "some are named")
+	wantError(t, err, fault.Usage, "some are named")
 }
 
 func TestRekeyReplacesKeyAndCertificate(t *testing.T) {
@@ -147,7 +148,7 @@ func TestRenewedIntermediateKeepsItsKey(t *testing.T) {
 	mustGen(t, dir, abc(), start())
 	late := start().Add(640 * day)
 	_, err := pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"node/a"}}, late)
-	wantError(t, err, pki.KindRefused, "has 90 days left", "tidal certs renew ca")
+	wantError(t, err, fault.Refused, "has 90 days left", "tidal certs renew ca")
 	r, err := pki.Renew(t.Context(), dir, pki.Renewal{}, late)
 	if err != nil || len(renewed(r)) != 5 || renewed(r)[0] != "intermediate/" {
 		t.Fatalf("renewed %v, %v", renewed(r), err)
@@ -168,7 +169,7 @@ func TestRenewedIntermediateKeepsItsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = pki.Renew(t.Context(), early, pki.Renewal{What: []string{"ca"}}, start().Add(day))
-	wantError(t, err, pki.KindFiles, "root.key", "put it back")
+	wantError(t, err, fault.Config, "root.key", "put it back")
 	r, err = pki.Renew(t.Context(), early, pki.Renewal{}, start().Add(550*day))
 	if err != nil || len(r.Notes) != 1 || len(renewed(r)) != 5 {
 		t.Errorf("without the root's key: renewed %v, notes %v, %v", renewed(r), r.Notes, err)
@@ -183,7 +184,7 @@ func TestRenewRefusesForeignFolders(t *testing.T) {
 	}
 	before := tree(t, dir)
 	_, err := pki.Renew(t.Context(), dir, pki.Renewal{All: true}, start().Add(time.Hour))
-	wantError(t, err, pki.KindFiles, "nodes/a/tls.crt", "spiffe://prod/node/b", "folder of node/a")
+	wantError(t, err, fault.Config, "nodes/a/tls.crt", "spiffe://prod/node/b", "folder of node/a")
 	if !maps.Equal(before, tree(t, dir)) {
 		t.Error("a refused run changed something")
 	}

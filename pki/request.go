@@ -13,8 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // MakeRequest creates a certificate signing request, and a private key if there is none, for the
@@ -105,7 +106,7 @@ func (r *run) refuseIfKeyMoved(l leaf) error {
 		return nil
 	}
 	return &Error{
-		Kind:    KindRefused,
+		Code:    fault.Refused,
 		Hint:    "make the request on its machine, or with another --dir",
 		Message: fmt.Sprintf("%s: the key of %s is elsewhere, and its certificate is here: a new key beside it would not fit", r.dir.join(l.folder()), l),
 	}
@@ -123,7 +124,7 @@ func (r *run) checkSameRequest(path string, l leaf) error {
 	}
 	if ids, want := uriTexts(csr.URIs), l.id.String(); ids != want || !slices.Equal(nameTexts(have), nameTexts(l.names)) {
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Hint:    "--overwrite makes a new request; the key stays",
 			Message: fmt.Sprintf("%s: a request is there for %s with the names %s, and another is asked for", r.dir.join(path), ids, strings.Join(nameTexts(have), ", ")),
 		}
@@ -214,7 +215,7 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNames bool) ([]Name, error) {
 	if ids := uriTexts(csr.URIs); ids != "" && ids != l.id.String() {
 		return nil, &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),
 			Hint:    "sign it for the identity that it names, or create a new request",
 		}
@@ -235,7 +236,7 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 	for _, n := range names {
 		if planListsNames && !slices.Contains(nameTexts(l.names), n.String()) {
 			return nil, &Error{
-				Kind:    KindRefused,
+				Code:    fault.Refused,
 				Message: fmt.Sprintf("%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", ")),
 				Hint:    "allow it behind --node " + l.name() + "=, or have the request made again",
 			}
@@ -257,7 +258,7 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) error {
 	if err := r.refuseRevoked(subjectOf(l.id), csr.PublicKey); err != nil {
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: csrPath + ": " + err.Error(),
 			Hint:    "make the request with a new key: tidal certs csr with another --dir",
 		}
@@ -284,7 +285,7 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 			return nil
 		}
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("%s: a certificate of %s is there", r.dir.join(path), l),
 			Hint:    "--overwrite puts the one for this request in its place",
 		}
@@ -296,7 +297,7 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	}
 	if key != nil && !sameKey(key.Public(), csr.PublicKey) {
 		return &Error{
-			Kind:    KindRefused,
+			Code:    fault.Refused,
 			Message: fmt.Sprintf("%s: is not the key of the request %s", r.dir.join(l.folder()+"/tls.key"), csrPath),
 			Hint:    "take this key to its machine or delete it; the request has its own",
 		}
@@ -325,7 +326,7 @@ func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l l
 		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt"))
 		if other != subjectOf(l.id) && len(certs) > 0 && sameKey(certs[0].PublicKey, csr.PublicKey) {
 			return &Error{
-				Kind:    KindRefused,
+				Code:    fault.Refused,
 				Message: fmt.Sprintf("%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other),
 				Hint:    "delete that tls.key on the machine of " + l.String() + ", and make the request again with --overwrite",
 			}

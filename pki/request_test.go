@@ -15,6 +15,7 @@ import (
 	"slices"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -37,7 +38,7 @@ func TestKeyIsCertifiedWithoutLeavingItsMachine(t *testing.T) {
 		t.Errorf("files are %v", files)
 	}
 	_, err := pki.MakeRequest(t.Context(), host, nodeD("node-e.example.com"), start())
-	wantError(t, err, pki.KindRefused, "node-d.example.com", "--overwrite")
+	wantError(t, err, fault.Refused, "node-d.example.com", "--overwrite")
 	for i, want := range []int{1, 0} {
 		r, signErr := pki.SignRequest(t.Context(), ca, csr, pki.Plan{Nodes: []pki.Node{{ID: "d"}}}, start())
 		if signErr != nil || r.Made() != want {
@@ -46,7 +47,7 @@ func TestKeyIsCertifiedWithoutLeavingItsMachine(t *testing.T) {
 	}
 	before := tree(t, ca)
 	_, err = pki.MakeRequest(t.Context(), ca, nodeD("node-d.example.com"), start())
-	wantError(t, err, pki.KindRefused, "nodes/d: the key of node d is elsewhere", "another --dir")
+	wantError(t, err, fault.Refused, "nodes/d: the key of node d is elsewhere", "another --dir")
 	if !maps.Equal(before, tree(t, ca)) {
 		t.Error("there is a key where the authority is")
 	}
@@ -79,16 +80,16 @@ func TestSignRefusesInvalidRequestsWithoutEffect(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		p    pki.Plan
-		kind pki.Kind
+		kind fault.Code
 		say  []string
 	}{
-		{"nobody", pki.Plan{}, pki.KindUsage, []string{"0 nodes and clients", "--node ID"}},
-		{"two", plan(pki.Node{ID: "d"}, pki.Node{ID: "e"}), pki.KindUsage, []string{"2 nodes and clients"}},
-		{"another node", plan(pki.Node{ID: "e"}), pki.KindRefused, []string{csr, "asks to be spiffe://prod/node/d", "spiffe://prod/node/e"}},
-		{"a client", pki.Plan{Clients: []pki.Client{{Name: "d", Role: "admin"}}}, pki.KindRefused, []string{"asks to be spiffe://prod/node/d"}},
-		{"other names", nodeD("10.0.0.4"), pki.KindRefused, []string{"node-d.example.com", "not among those allowed"}},
-		{"one that is there", plan(pki.Node{ID: "a"}), pki.KindRefused, []string{"asks to be"}},
-		{"another cluster", pki.Plan{Cluster: "staging", Nodes: []pki.Node{{ID: "d"}}}, pki.KindRefused, []string{"staging"}},
+		{"nobody", pki.Plan{}, fault.Usage, []string{"0 nodes and clients", "--node ID"}},
+		{"two", plan(pki.Node{ID: "d"}, pki.Node{ID: "e"}), fault.Usage, []string{"2 nodes and clients"}},
+		{"another node", plan(pki.Node{ID: "e"}), fault.Refused, []string{csr, "asks to be spiffe://prod/node/d", "spiffe://prod/node/e"}},
+		{"a client", pki.Plan{Clients: []pki.Client{{Name: "d", Role: "admin"}}}, fault.Refused, []string{"asks to be spiffe://prod/node/d"}},
+		{"other names", nodeD("10.0.0.4"), fault.Refused, []string{"node-d.example.com", "not among those allowed"}},
+		{"one that is there", plan(pki.Node{ID: "a"}), fault.Refused, []string{"asks to be"}},
+		{"another cluster", pki.Plan{Cluster: "staging", Nodes: []pki.Node{{ID: "d"}}}, fault.Refused, []string{"staging"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := pki.SignRequest(t.Context(), ca, csr, tt.p, start())
@@ -146,18 +147,18 @@ func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := plan(pki.Node{ID: "e"})
-	wantError(t, sign(request(func(*x509.CertificateRequest) {}), e), pki.KindRefused, "its key is that of node/d")
+	wantError(t, sign(request(func(*x509.CertificateRequest) {}), e), fault.Refused, "its key is that of node/d")
 	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
 		t.Fatal(err)
 	}
 	client := pki.Plan{Clients: []pki.Client{{Name: "eve", Role: "reader"}}}
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.URIs = []*url.URL{admin} }), client), pki.KindRefused, "asks to be spiffe://prod/role/admin/eve", "spiffe://prod/role/reader/eve")
-	wantError(t, sign(request(func(*x509.CertificateRequest) {}), client), pki.KindFiles, "client certificates have no host names")
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"evil.example.org"} }), e), pki.KindRefused, "may not sign for it")
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"*.com"} }), e), pki.KindUsage, "wildcard")
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"10.0.0.1"} }), e), pki.KindFiles, "which is an address")
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.EmailAddresses = []string{"a@b.c"} }), e), pki.KindFiles, "mail addresses")
-	wantError(t, sign(ca+"/bundle.crt", e), pki.KindFiles, "0 certificate requests", "tidal certs csr")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.URIs = []*url.URL{admin} }), client), fault.Refused, "asks to be spiffe://prod/role/admin/eve", "spiffe://prod/role/reader/eve")
+	wantError(t, sign(request(func(*x509.CertificateRequest) {}), client), fault.Config, "client certificates have no host names")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"evil.example.org"} }), e), fault.Refused, "may not sign for it")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"*.com"} }), e), fault.Usage, "wildcard")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"10.0.0.1"} }), e), fault.Config, "which is an address")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.EmailAddresses = []string{"a@b.c"} }), e), fault.Config, "mail addresses")
+	wantError(t, sign(ca+"/bundle.crt", e), fault.Config, "0 certificate requests", "tidal certs csr")
 	bad := request(func(*x509.CertificateRequest) {})
 	data, err := os.ReadFile(bad)
 	if err != nil {
@@ -168,7 +169,7 @@ func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 	if err = os.WriteFile(bad, pem.EncodeToMemory(block), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, sign(bad, e), pki.KindFiles, "was not signed with the key")
+	wantError(t, sign(bad, e), fault.Config, "was not signed with the key")
 	// The target folder holds a different key.
 	if err = os.MkdirAll(ca+"/nodes/e", 0o700); err != nil {
 		t.Fatal(err)
@@ -176,5 +177,5 @@ func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 	if err = os.Rename(ca+"/nodes/c/tls.key", ca+"/nodes/e/tls.key"); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, sign(request(func(*x509.CertificateRequest) {}), e), pki.KindRefused, "nodes/e/tls.key", "not the key of the request")
+	wantError(t, sign(request(func(*x509.CertificateRequest) {}), e), fault.Refused, "nodes/e/tls.key", "not the key of the request")
 }

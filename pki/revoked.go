@@ -14,8 +14,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/usertext"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
+	"tidal/pki/internal/pemfile"
 )
 
 // KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo,
@@ -160,7 +161,7 @@ func readLog[T serialRecord | revokedRecord](path string) ([]T, error) {
 		return nil, err
 	}
 	var all []T
-	for line := range bytes.Lines(usertext.Decode(text)) {
+	for line := range bytes.Lines(pemfile.DecodeText(text)) {
 		var record T
 		if json.Unmarshal(line, &record) == nil {
 			all = append(all, record)
@@ -176,7 +177,7 @@ func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
 		return err
 	}
 	return &Error{
-		Kind:    KindRefused,
+		Code:    fault.Refused,
 		Message: "the key of " + o.String() + " was revoked, and gets no new certificate",
 		Hint:    rekeyHint(o),
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -30,15 +31,15 @@ func TestDirectoryNeverSignsRevokedKey(t *testing.T) {
 		t.Errorf("renewed %v, %v; want %v", renewed(r), err, want)
 	}
 	_, err = pki.Renew(t.Context(), dir, pki.Renewal{What: []string{"client/billing"}}, start())
-	wantError(t, err, pki.KindRefused, "was revoked", "--rekey")
+	wantError(t, err, fault.Refused, "was revoked", "--rekey")
 	_, err = pki.Gen(t.Context(), dir, p, start())
-	wantError(t, err, pki.KindRefused, "was revoked")
+	wantError(t, err, fault.Refused, "was revoked")
 	billing := pki.Plan{Cluster: "prod", Clients: p.Clients, Overwrite: true}
 	if _, err = pki.MakeRequest(t.Context(), dir, billing, start()); err != nil {
 		t.Fatal(err)
 	}
 	_, err = pki.SignRequest(t.Context(), dir, dir+"/clients/billing/tls.csr", billing, start())
-	wantError(t, err, pki.KindRefused, "was revoked")
+	wantError(t, err, fault.Refused, "was revoked")
 	if _, err = pki.StartRotation(t.Context(), dir, start()); err == nil {
 		_, err = pki.SwitchAuthority(t.Context(), dir, start())
 	}
@@ -49,7 +50,7 @@ func TestDirectoryNeverSignsRevokedKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = pki.Gen(t.Context(), dir, p, start())
-	wantError(t, err, pki.KindRefused, "was revoked")
+	wantError(t, err, fault.Refused, "was revoked")
 }
 
 func TestSurveyShowsRevokedUntilRekey(t *testing.T) {

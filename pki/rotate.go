@@ -12,7 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/files"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 )
 
 // Folders of the authorities during a rotation.
@@ -69,7 +70,7 @@ func StartWiderRotation(ctx context.Context, dir string, domains []string, now t
 			}
 			if r.next.root != nil && !permits(r.next.root, n) {
 				return &Error{
-					Kind:    KindRefused,
+					Code:    fault.Refused,
 					Message: "the new authority exists, and may not sign for " + n.String(),
 					Hint:    "complete this rotation, or roll it back, and rotate again",
 				}
@@ -195,7 +196,7 @@ func RetireAuthority(dir string) (string, error) {
 
 func noRotation(dir string) error {
 	return &Error{
-		Kind:    KindFiles,
+		Code:    fault.Config,
 		Err:     fs.ErrNotExist,
 		Message: dir + ": no rotation of the authority is under way here",
 		Hint:    "tidal certs rotate begins one; is this the directory in which it began?",

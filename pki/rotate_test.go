@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -71,7 +72,7 @@ func TestRotationStepsKeepTrustAndAreIdempotent(t *testing.T) {
 	}
 	for _, step := range rotated()[1:] {
 		_, err = step(t, dir, now)
-		wantError(t, err, pki.KindFiles, "no rotation of the authority is under way")
+		wantError(t, err, fault.Config, "no rotation of the authority is under way")
 	}
 	var first pki.Rotation
 	for i, step := range rotated() {
@@ -230,7 +231,7 @@ func TestGenLeavesARotationAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := pki.Gen(t.Context(), dir, abc(), start())
-	wantError(t, err, pki.KindFiles, "ca/root.crt: is missing, and a rotation", "tidal certs rotate")
+	wantError(t, err, fault.Config, "ca/root.crt: is missing, and a rotation", "tidal certs rotate")
 	if _, err = pki.SwitchAuthority(t.Context(), dir, start()); err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +248,7 @@ func TestHalfMadeAuthorityIsAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := pki.RotationIn(t.Context(), dir, start())
-	wantError(t, err, pki.KindFiles, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
+	wantError(t, err, fault.Config, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
 	_, err = pki.SwitchAuthority(t.Context(), dir, start())
-	wantError(t, err, pki.KindFiles, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
+	wantError(t, err, fault.Config, "ca-next/intermediate.crt: is missing", "tidal certs rotate")
 }

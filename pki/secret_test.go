@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -56,13 +57,13 @@ func TestExportSecretContainsFilesOfEachLeaf(t *testing.T) {
 	}
 	for _, s := range []pki.Secret{{Name: ""}, {Name: "X"}, {Name: "x", Namespace: "N"}, {Name: "x", Namespace: "a.b"}, {Name: "a..b"}, {Name: "a.-b"}, {Name: "x", Node: "z"}, {Name: "x", Node: "a", Client: "admin"}} {
 		_, err = pki.ExportSecret(dir, s)
-		wantError(t, err, pki.KindUsage)
+		wantError(t, err, fault.Usage)
 	}
 	if err = os.Remove(dir + "/nodes/b/tls.key"); err != nil {
 		t.Fatal(err)
 	}
 	_, err = pki.ExportSecret(dir, pki.Secret{Name: "x"})
-	wantError(t, err, pki.KindFiles, "nodes/b/tls.key: is not here", "--node")
+	wantError(t, err, fault.Config, "nodes/b/tls.key: is not here", "--node")
 }
 
 func TestSharedSecretHasOneNameForAllPods(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"net/url"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/pki/certrules"
 )
 
 // signerID returns the URI that binds an authority to its cluster: the SPIFFE id of the trust

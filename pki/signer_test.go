@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -162,27 +163,27 @@ func TestNoCommandSignsForAnotherCluster(t *testing.T) {
 			mustGen(t, dir, plan(pki.Node{ID: "a"}), time.Now())
 			mustGen(t, host, staging, time.Now())
 			_, err := pki.Gen(t.Context(), dir, staging, time.Now())
-			wantError(t, err, pki.KindRefused, `authority of cluster "prod"`)
+			wantError(t, err, fault.Refused, `authority of cluster "prod"`)
 			_, err = pki.Issue(t.Context(), dir, staging, time.Now())
-			wantError(t, err, pki.KindRefused, "authority of cluster prod")
+			wantError(t, err, fault.Refused, "authority of cluster prod")
 			_, err = pki.InitCA(t.Context(), dir, "staging", pki.Scope{}, time.Now())
-			wantError(t, err, pki.KindRefused, `authority of cluster "prod"`)
+			wantError(t, err, fault.Refused, `authority of cluster "prod"`)
 			if _, err = pki.MakeRequest(t.Context(), host, staging, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 			_, err = pki.SignRequest(t.Context(), dir, host+"/nodes/a/tls.csr", pki.Plan{Nodes: staging.Nodes, Overwrite: true}, time.Now())
-			wantError(t, err, pki.KindRefused, "asks to be spiffe://staging/node/a")
+			wantError(t, err, fault.Refused, "asks to be spiffe://staging/node/a")
 			take(t, host+"/nodes/a/tls.crt", dir+"/nodes/a/tls.crt")
 			take(t, host+"/nodes/a/tls.key", dir+"/nodes/a/tls.key")
 			for _, w := range []pki.Renewal{{All: true}, {All: true, Rekey: true}} {
 				_, err = pki.Renew(t.Context(), dir, w, time.Now())
-				wantError(t, err, pki.KindFiles, "nodes/a/tls.crt: is the certificate of spiffe://staging/node/a")
+				wantError(t, err, fault.Config, "nodes/a/tls.crt: is the certificate of spiffe://staging/node/a")
 			}
 			if _, err = pki.StartRotation(t.Context(), dir, time.Now()); err != nil {
 				t.Fatal(err)
 			}
 			_, err = pki.SwitchAuthority(t.Context(), dir, time.Now())
-			wantError(t, err, pki.KindFiles, "nodes/a/tls.crt: is the certificate of spiffe://staging/node/a")
+			wantError(t, err, fault.Config, "nodes/a/tls.crt: is the certificate of spiffe://staging/node/a")
 
 			roots := x509.NewCertPool()
 			roots.AddCert(cert(t, dir+"/ca/root.crt"))

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/pki/certrules"
 )
 
 // State is the health of a certificate.

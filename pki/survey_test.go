@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -66,7 +67,7 @@ func TestSurveyReportsStateOfEachCertificate(t *testing.T) {
 	}
 	for path, say := range map[string]string{"/nowhere/x": "no such file", t.TempDir(): "holds no certificates"} {
 		_, err = pki.Survey(path, start())
-		wantError(t, err, pki.KindFiles, say)
+		wantError(t, err, fault.Config, say)
 	}
 }
 

@@ -12,8 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
 )
 
 // Files holds the paths of a process's TLS files.
@@ -282,7 +283,7 @@ func loadRoots(path string) (*x509.CertPool, error) {
 func readRoots(path string) ([]*x509.Certificate, error) {
 	if path == "" {
 		return nil, &Error{
-			Kind:    KindFiles,
+			Code:    fault.Config,
 			Message: "no trust bundle is given",
 			Hint:    "name the bundle.crt that tidal certs gen made",
 		}
@@ -304,7 +305,7 @@ func readRoots(path string) ([]*x509.Certificate, error) {
 func loadPair(f Files, roots *x509.CertPool, now time.Time, uses []x509.ExtKeyUsage) (*tls.Certificate, []*x509.Certificate, error) {
 	if f.Cert == "" || f.Key == "" {
 		return nil, nil, &Error{
-			Kind:    KindFiles,
+			Code:    fault.Config,
 			Message: "a certificate and a key are given together or not at all",
 			Hint:    "name both tls.crt and tls.key",
 		}

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -288,7 +289,7 @@ func TestForeignCertificatesNeedBothUsagesAndAnIdentity(t *testing.T) {
 				}
 				return
 			}
-			wantError(t, err, pki.KindFiles, f.Cert, tt.say)
+			wantError(t, err, fault.Config, f.Cert, tt.say)
 		})
 	}
 }

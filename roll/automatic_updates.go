@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // CheckAutomaticUpdates warns of the machines that install updates by themselves. A package may then restart a node at

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // waitOptions holds the options of await. Its first two fields are used in messages, and say what

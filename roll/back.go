@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/trial"
 )
 
 // crashRetryPause is the time that a rollback waits before it tries a crashed node again.

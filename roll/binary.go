@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/limited"
-	"tidal/node/unstable/checkname"
+	"tidal/node/kit/files"
+	"tidal/roll/checkname"
 )
 
 // Binary is a tidal executable for the nodes to run.
@@ -30,7 +30,7 @@ type Binary struct {
 
 // ReadBinary reads a binary from a file.
 func ReadBinary(path string) (*Binary, error) {
-	content, err := limited.ReadFile(path, api.MaxProgram)
+	content, err := files.ReadLimited(path, api.MaxProgram)
 	if err != nil {
 		return nil, fmt.Errorf("read the binary: %w", err)
 	}

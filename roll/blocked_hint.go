@@ -3,7 +3,7 @@ package roll
 import (
 	"strings"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // newRollHint is the way on for a roll whose plan no longer fits the cluster. Not even a dry run works beside an open roll.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/roll/checkname"
 )
 
 // canaryInterval is the interval at which the runner wakes up while it waits for the canary, before

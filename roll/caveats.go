@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 )
 
 // noteCaveats adds notes to r.Caveats about what the request counts cannot show, so that nobody

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"tidal/node/kit/shelltext"
 )
 
 // Change is something that a roll applies to each node, such as new certificates. A node may be
@@ -35,7 +37,7 @@ func (r *Runner) workOnNode(ctx context.Context, id string, batch []string) erro
 	}
 	trouble.Why += "; " + outcome
 	trouble.Hint = fmt.Sprintf("the node's log may show the cause; fix it, then run the command again, "+
-		"or end the roll with `tidal roll abort --cluster %s`", Verbatim([]string{r.Plan.Cluster}))
+		"or end the roll with `tidal roll abort --cluster %s`", shelltext.Join([]string{r.Plan.Cluster}))
 	return errors.Join(err, r.record(ctx, id, StateCheck, nodeData{}, outcome))
 }
 

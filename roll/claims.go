@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // These are the timeout and the retry interval for undraining nodes when a roll pauses or is aborted.

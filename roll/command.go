@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/shelltext"
 )
 
 const (
@@ -44,7 +44,7 @@ func (e *CommandError) Exit() string {
 	if ended, ok := errors.AsType[*exec.ExitError](e.Err); ok && ended.Exited() {
 		how = fmt.Sprintf("exit %d", ended.ExitCode())
 	}
-	if last := LastLine(e.Output); last != "" {
+	if last := shelltext.LastLine(e.Output); last != "" {
 		how += ": " + last
 	}
 	return how
@@ -94,7 +94,7 @@ func (p Process) Run(ctx context.Context) (string, error) {
 
 	started, err := p.guarded(ctx)
 	if err != nil {
-		return "", &CommandError{Command: Verbatim(p.Argv), Err: err}
+		return "", &CommandError{Command: shelltext.Join(p.Argv), Err: err}
 	}
 
 	out := lastBytes{limit: cmp.Or(p.StdoutKept, outputKept)}
@@ -125,7 +125,7 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	}
 	// The order of the two pipes is unknown. Stderr goes last, since it usually has the cause.
 	return string(out.kept), &CommandError{
-		Command: Verbatim(p.Argv),
+		Command: shelltext.Join(p.Argv),
 		Output:  withNewline(out.without(p.Secrets)) + errOutput.without(p.Secrets),
 		Err:     err,
 	}
@@ -163,12 +163,6 @@ func (l *lastBytes) without(secrets Secrets) string {
 	}
 	return secrets.Hide(string(l.kept))
 }
-
-// LastLine returns the last non-empty line of a text.
-func LastLine(text string) string { return shelltext.LastLine(text) }
-
-// Verbatim formats a command with shell quoting.
-func Verbatim(argv []string) string { return shelltext.Join(argv) }
 
 // CheckWord returns an error if word is not safe to insert for a placeholder in a command. The
 // parameter what names the word in that error. Special characters are refused rather than quoted,

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 	"tidal/roll/internal/facts"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 	"tidal/roll/internal/machine"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 	"tidal/roll/internal/facts"
 )
 

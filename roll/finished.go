@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 )
 
 // checkNoneRestarted fails if a node has restarted again after the roll finished it. The roll may

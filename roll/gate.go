@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/quorum"
+	"tidal/node/kit/plural"
+	"tidal/node/rules/quorum"
+	"tidal/roll/checkname"
 )
 
 // Level is the severity of a check.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
+	"tidal/roll/checkname"
 )
 
 // Unknown is the level of a check that cannot be evaluated. It does not block, and is shown so

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"tidal/node/unstable/handover"
+	"tidal/roll/handover"
 	"tidal/roll/internal/system"
 )
 

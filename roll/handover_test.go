@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"tidal/node/unstable/handover"
 	"tidal/roll"
+	"tidal/roll/handover"
 	"tidal/roll/internal/system"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/handover"
+	"tidal/roll/handover"
 )
 
 // A wait is first recorded in the journal after publishAfter, and then at intervals of publishEvery.

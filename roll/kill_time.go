@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 )
 

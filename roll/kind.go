@@ -3,7 +3,7 @@ package roll
 import (
 	"fmt"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 )
 
 // KindGeneric is the kind of a cluster that is not tidal. A roll knows only the reachability,

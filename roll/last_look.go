@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // Each node is judged by the checks before the next stop. Nothing follows the last node, so a roll takes one more look

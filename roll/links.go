@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	silence "tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // linkProber is a Cluster whose View probes the links between its nodes. That costs one call for each pair of nodes,
@@ -74,7 +74,7 @@ func (c *Tidal) askLinksAgain(ctx context.Context, n *Node, peers []string) erro
 
 // askLinks asks node n which peers it can reach, and stores the remaining peers in n.unreached.
 func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
-	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	links, err := c.Client.Links(ctx, n.Address)
 	if err != nil {

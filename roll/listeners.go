@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // CheckListeners warns of the services that listen on a TCP port of the nodes' machines, and that nothing would start

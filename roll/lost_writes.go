@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/sleep"
+	"tidal/roll/systems"
 )
 
 const (

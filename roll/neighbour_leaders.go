@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/sleep"
+	"tidal/roll/checkname"
+	"tidal/roll/systems"
 )
 
 // A roll can harm a neighbour without stopping any of its nodes. For example, Patroni loses its leader if it

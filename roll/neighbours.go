@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // A reboot also stops the nodes that other clusters have on the machine. This file calls such a

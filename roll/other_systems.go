@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/systems"
+	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
+	"tidal/roll/systems"
 )
 
 // Covered names what a roll looks after on one machine, or may stop there unchecked.

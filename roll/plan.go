@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // planVersion is the format of a new plan. Stored plans may also have format 1, which has the same fields.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll"
 )
 

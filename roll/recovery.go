@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 )
 
 // failedCommandPatience is the time for which a node of another system may go on serving after its

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll"
 )
 

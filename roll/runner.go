@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/plural"
+	"tidal/node/rules/trial"
 )
 
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/quorum"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/quorum"
+	"tidal/roll/checkname"
+	"tidal/roll/systems"
 )
 
 // rollNode takes a node from its current state to done.

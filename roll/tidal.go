@@ -14,8 +14,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	silence "tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // Limits for querying the nodes.
@@ -149,7 +149,7 @@ func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 // confirmedStatus asks the endpoints for a status that a quorum confirms. An endpoint that is cut
 // off from the metadata leader cannot give one, so the leader is then asked at its own address.
 func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
-	ctx, cancel := silence.WithTimeout(ctx, quorumTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	var fromLeader *api.Status
 	var detour sync.WaitGroup
@@ -266,7 +266,7 @@ func (c *Tidal) queryNodes(ctx context.Context, v *View, s *api.Status) map[stri
 }
 
 func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
-	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	l, err := c.Client.LocalStatus(ctx, n.Address)
 	if err != nil {
@@ -426,7 +426,7 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 			continue
 		}
 		g.Go(func() error {
-			call, cancel := silence.WithTimeout(ctx, nodeTimeout)
+			call, cancel := progress.WithTimeout(ctx, nodeTimeout)
 			defer cancel()
 			now, err := c.Client.StatusOf(call, m.Lease.Address)
 			mu.Lock()

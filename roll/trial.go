@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/trial"
 )
 
 const (

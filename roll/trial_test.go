@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 	"tidal/roll"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 	"tidal/roll"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tidal/node/unstable/checkname"
+	"tidal/roll/checkname"
 )
 
 // CheckUnit checks that systemd would start the nodes again: their unit must exist, and it must be

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/quorum"
+	"tidal/node/rules/quorum"
 )
 
 // View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each

@@ -7,7 +7,8 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
 )
 
 // locksShown is the number of locks that the view of a table lists.
@@ -70,7 +71,7 @@ func (vs *viewState) shownTableColumns() []column {
 // activityLines renders a history table's retention, revision, watches, leases and locks.
 func activityLines(t *api.Table) (out []line) {
 	if t.History != "" {
-		out = append(out, fact("history", plain, "%s", clean(string(t.History))))
+		out = append(out, fact("history", plain, "%s", escape.Controls(string(t.History))))
 	}
 	a := t.Activity
 	switch {

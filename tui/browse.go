@@ -5,7 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
 )
 
 // browser is the state of the views of a table's rows and changes.
@@ -116,7 +117,7 @@ func (vs *viewState) selectedEntry() (entry, bool) {
 
 // excerpt returns the escaped beginning of a text, for a column of w cells. It cuts the text first,
 // so that a long value is not escaped in full.
-func excerpt(text string, w int) string { return clean(text[:min(len(text), 8*max(w, 1))]) }
+func excerpt(text string, w int) string { return escape.Controls(text[:min(len(text), 8*max(w, 1))]) }
 
 // entryList renders the rows or the changes of a table.
 func (rd renderer) entryList(w, h int) []string {
@@ -193,7 +194,7 @@ func (rd renderer) entryStatus(c *content, w int) []line {
 }
 
 func errorLines(err error, w int) (out []line) {
-	for _, part := range wrap(clean(err.Error()), w-4) {
+	for _, part := range wrap(escape.Controls(err.Error()), w-4) {
 		var l line
 		l.add(bad, "  %s", part)
 		out = append(out, l)
@@ -232,7 +233,7 @@ func (rd renderer) rowDetail(w int) []line {
 // every space.
 func breakLines(text string, w int) []string {
 	var out []string
-	text = clean(text)
+	text = escape.Controls(text)
 	start := 0
 	used := 0
 	for i, r := range text {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 // busiestFirst is the default order of clients.
@@ -77,7 +78,7 @@ func (vs *viewState) trafficNotes() []string {
 	if c.err == nil {
 		return nil
 	}
-	return []string{clean("without the clients of " + strings.Join(c.traffic.missing, ", ") + ": " + c.err.Error())}
+	return []string{escape.Controls("without the clients of " + strings.Join(c.traffic.missing, ", ") + ": " + c.err.Error())}
 }
 
 // selectedClient returns the client under the cursor, or nil.
@@ -96,8 +97,8 @@ func (rd renderer) clientList(w, h int) []string {
 	name := len("CLIENT") + 1
 	table := len("TABLE") + 1
 	for i := range rows {
-		name = max(name, width(clean(rows[i].Client)))
-		table = max(table, width(clean(rows[i].Table)))
+		name = max(name, width(escape.Controls(rows[i].Client)))
+		table = max(table, width(escape.Controls(rows[i].Table)))
 	}
 	cols[0].width = min(name+1, cols[0].width)
 	cols[1].width = min(table, max(cols[1].width, w/6))
@@ -139,18 +140,18 @@ func clientCells(c *api.ClientTraffic) []cell {
 
 	number := func(column string) float64 { return c.Field(column).Number }
 	return []cell{
-		{cmp.Or(clean(c.Client), "(others)"), strong},
-		{orNone(clean(c.Table)), rest},
+		{cmp.Or(escape.Controls(c.Client), "(others)"), strong},
+		{orNone(escape.Controls(c.Table)), rest},
 		{amount(c.Load), rest},
 		{amount(c.Requests), rest},
 		{amount(c.Writes), rest},
 		{bytesText(number("bytes")), rest},
 		{secondsText(number("p99")), rest},
 		{amount(number("refused")), refused},
-		{orNone(clean(string(c.MainRefusal()))), refused},
+		{orNone(escape.Controls(string(c.MainRefusal()))), refused},
 		{amount(number("watches")), rest},
 		{amount(number("behind")), behind},
-		{orNone(clean(c.Address)), faint},
+		{orNone(escape.Controls(c.Address)), faint},
 	}
 }
 
@@ -173,8 +174,8 @@ func (rd renderer) slowList(w, h int) []string {
 		{title: "KEY", width: max(10, w/5), rank: 4},
 	}
 	for i := range slow {
-		cols[1].width = min(max(cols[1].width, width(clean(slow[i].Client))), max(12, w/8))
-		cols[2].width = min(max(cols[2].width, width(clean(slow[i].Table))), max(12, w/8))
+		cols[1].width = min(max(cols[1].width, width(escape.Controls(slow[i].Client))), max(12, w/8))
+		cols[2].width = min(max(cols[2].width, width(escape.Controls(slow[i].Table))), max(12, w/8))
 	}
 
 	chosen, widths := chooseColumns(cols, w, cols[0].width)
@@ -183,13 +184,13 @@ func (rd renderer) slowList(w, h int) []string {
 		r := &slow[i]
 		cells := []cell{
 			{rd.p.clock(r.Time, time.TimeOnly), faint},
-			{clean(r.Client), strong},
-			{orNone(clean(r.Table)), plain},
-			{orNone(clean(r.Op)), plain},
+			{escape.Controls(r.Client), strong},
+			{orNone(escape.Controls(r.Table)), plain},
+			{orNone(escape.Controls(r.Op)), plain},
 			{span(time.Duration(r.Micros) * time.Microsecond), moving},
 			{stagesText(r.Stages), plain},
-			{clean(r.Node), faint},
-			{orNone(clean(r.Key)), faint},
+			{escape.Controls(r.Node), faint},
+			{orNone(escape.Controls(r.Key)), faint},
 		}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, false), w, false))
 	}
@@ -199,7 +200,7 @@ func (rd renderer) slowList(w, h int) []string {
 func stagesText(stages []api.Stage) string {
 	parts := make([]string, len(stages))
 	for i, s := range stages {
-		parts[i] = clean(s.Name) + " " + span(time.Duration(s.Micros)*time.Microsecond)
+		parts[i] = escape.Controls(s.Name) + " " + span(time.Duration(s.Micros)*time.Microsecond)
 	}
 	return strings.Join(parts, ", ")
 }

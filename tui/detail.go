@@ -11,7 +11,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/escape"
+	"tidal/pki/certrules"
 )
 
 // pane renders the selected item beside the list.
@@ -106,7 +107,7 @@ func (rd renderer) leaseText(r *nodeRow) string {
 func (rd renderer) localLines(r *nodeRow, w int) []line {
 	if r.local.At.IsZero() {
 		out := []line{fact("", faint, "nothing yet")}
-		for _, text := range wrap(clean(r.local.Err), w-17) {
+		for _, text := range wrap(escape.Controls(r.local.Err), w-17) {
 			out = append(out, fact("", faint, "%s", text))
 		}
 		return out
@@ -117,9 +118,9 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	var out []line
 	if !r.answered {
 		st = faint
-		out = append(out, fact("age", unsure, "%s old, as %s", span(rd.p.Now.Sub(r.local.At)), clean(s.Incarnation.String())))
+		out = append(out, fact("age", unsure, "%s old, as %s", span(rd.p.Now.Sub(r.local.At)), escape.Controls(s.Incarnation.String())))
 	}
-	out = append(out, fact("phase", st, "%s", clean(s.Phase)), fact("up", st, "%s", span(rd.p.Now.Sub(s.Started))))
+	out = append(out, fact("phase", st, "%s", escape.Controls(s.Phase)), fact("up", st, "%s", span(rd.p.Now.Sub(s.Started))))
 
 	ready := "yes"
 	if !s.Ready {
@@ -132,12 +133,12 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 			break
 		}
 		for _, text := range wrap(x.Code+": "+x.String(), w-17) {
-			out = append(out, fact("", joining, "%s", clean(text)))
+			out = append(out, fact("", joining, "%s", escape.Controls(text)))
 		}
 	}
 
 	if s.Claim != nil {
-		out = append(out, fact("drain", draining, "claimed by %s, epoch %d, ends in %s", clean(s.Claim.By), s.Claim.Epoch, clean(s.Claim.EndsIn)))
+		out = append(out, fact("drain", draining, "claimed by %s, epoch %d, ends in %s", escape.Controls(s.Claim.By), s.Claim.Epoch, escape.Controls(s.Claim.EndsIn)))
 	}
 	if s.Space != nil {
 		out = append(out, fact("disk", st, "%s free of %s", bytesText(float64(s.Space.Available)), bytesText(float64(s.Space.Total))))
@@ -163,16 +164,16 @@ func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []li
 		return nil
 	}
 	if r.IssuedBy != "" {
-		out = append(out, fact("renewal", st, "in %s, signed by %s", span(max(r.Next.Sub(rd.p.Now), 0)), clean(r.IssuedBy)))
+		out = append(out, fact("renewal", st, "in %s, signed by %s", span(max(r.Next.Sub(rd.p.Now), 0)), escape.Controls(r.IssuedBy)))
 	}
 	if r.Problem != "" {
 		for _, text := range wrap("not renewed: "+r.Problem, w-17) {
-			out = append(out, fact("", bad, "%s", clean(text)))
+			out = append(out, fact("", bad, "%s", escape.Controls(text)))
 		}
 	}
 	if r.Unsaved != "" {
 		for _, text := range wrap("only in memory: "+r.Unsaved, w-17) {
-			out = append(out, fact("", bad, "%s", clean(text)))
+			out = append(out, fact("", bad, "%s", escape.Controls(text)))
 		}
 	}
 	if r.Issuer {
@@ -200,7 +201,7 @@ func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 			end = "due, " + end
 		}
 		age := span(h.Age() + rd.p.Now.Sub(r.local.At))
-		out = append(out, fact(age+" ago", own, "%s, %s, from %s", clean(certrules.Holder(h.Identity)), end, clean(h.Issuer)))
+		out = append(out, fact(age+" ago", own, "%s, %s, from %s", escape.Controls(certrules.Holder(h.Identity)), end, escape.Controls(h.Issuer)))
 	}
 	return out
 }
@@ -246,17 +247,17 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 	reads, rows, size := usageTexts(t.Usage)
 
 	out := []line{
-		heading("table %s", clean(t.Name)),
+		heading("table %s", escape.Controls(t.Name)),
 		fact("state", st, "%s %s", symbol, word),
-		fact("owner", plain, "%s in term %d", orNone(clean(t.Owner)), t.Term),
-		fact("prefers node", plain, "%s", orNone(clean(t.Place))),
+		fact("owner", plain, "%s in term %d", orNone(escape.Controls(t.Owner)), t.Term),
+		fact("prefers node", plain, "%s", orNone(escape.Controls(t.Place))),
 		fact("id", plain, "%s", t.ID),
 		fact("committed", plain, "%s", committed),
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
 	}
 	if t.ZonesInForce != "" {
-		out = append(out, fact("prefers zone", plain, "%s", clean(string(t.ZonesInForce))))
+		out = append(out, fact("prefers zone", plain, "%s", escape.Controls(string(t.ZonesInForce))))
 	}
 	if t.ReadOnly {
 		out = append(out, fact("writes", draining, "refused: the table is read-only"))
@@ -311,7 +312,7 @@ func (rd renderer) replicaLine(t *api.Table, r *api.Replica) line {
 		}
 	}
 
-	l.add(strong, "  %s", fit(clean(r.Node), 12, false, rd.th.ellipsis()))
+	l.add(strong, "  %s", fit(escape.Controls(r.Node), 12, false, rd.th.ellipsis()))
 	l.add(plain, "  %s  %s  ", fit(lag, 6, true, ""), fit(late, 7, true, ""))
 	l.add(st, "%s", what)
 	return l

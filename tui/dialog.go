@@ -8,7 +8,8 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
 )
 
 // dialog is a confirmation prompt. It stays bound to the item that was selected when it opened,
@@ -52,7 +53,7 @@ func (m *model) askDrain() tea.Cmd {
 		if err != nil {
 			return "", fmt.Errorf("drain node %s: %w", node, err)
 		}
-		return fmt.Sprintf("node %s drains: %s left", clean(node), plural.Count(report.Owned, "table")), nil
+		return fmt.Sprintf("node %s drains: %s left", escape.Controls(node), plural.Count(report.Owned, "table")), nil
 	}
 	m.dialog = d
 	return m.checkStop(d, node)
@@ -71,14 +72,14 @@ func (m *model) askUndrain() {
 	d := m.nodeDialog(r, "undrain", "undrained")
 	d.text = append(d.text, "It takes tables again. Whoever claimed its drain loses the claim.")
 	if c := r.local.Status.Claim; r.answered && c != nil {
-		d.text = append(d.text, fmt.Sprintf("The drain is claimed by %s, and ends in %s.", clean(c.By), clean(c.EndsIn)))
+		d.text = append(d.text, fmt.Sprintf("The drain is claimed by %s, and ends in %s.", escape.Controls(c.By), escape.Controls(c.EndsIn)))
 	}
 	node := r.member.Node
 	d.do = func(ctx context.Context, _ int) (string, error) {
 		if _, err := m.o.Source.UndrainNode(ctx, node, api.NodeOrder{By: m.o.By}); err != nil {
 			return "", fmt.Errorf("undrain node %s: %w", node, err)
 		}
-		return "node " + clean(node) + " takes tables again", nil
+		return "node " + escape.Controls(node) + " takes tables again", nil
 	}
 	m.dialog = d
 }
@@ -110,7 +111,7 @@ func (p *Picture) incarnationChange(was api.Incarnation) string {
 	case now == nil:
 		return "it has no lease any more"
 	case now.Incarnation != was:
-		return "it has started again, as " + clean(now.Incarnation.String())
+		return "it has started again, as " + escape.Controls(now.Incarnation.String())
 	}
 	return ""
 }
@@ -163,7 +164,7 @@ func (m *model) dialogKey(name, text string) tea.Cmd {
 	case name == "backspace":
 		d.typed = cut(d.typed, width(d.typed)-1)
 	case text != "":
-		d.typed += clean(text)
+		d.typed += escape.Controls(text)
 	}
 	return nil
 }
@@ -273,30 +274,30 @@ func (m *model) askHandOver() {
 	case m.readOnly("handed over"):
 		return
 	case t.Owner == "":
-		m.notify(true, "table %s has no owner: it cannot be handed over", clean(t.Name))
+		m.notify(true, "table %s has no owner: it cannot be handed over", escape.Controls(t.Name))
 		return
 	}
 
 	owner := m.lease(t.Owner)
 	if owner == nil {
-		m.notify(true, "node %s has no lease: table %s cannot be handed over", clean(t.Owner), clean(t.Name))
+		m.notify(true, "node %s has no lease: table %s cannot be handed over", escape.Controls(t.Owner), escape.Controls(t.Name))
 		return
 	}
 	nodes := m.ownerCandidates(t)
 	if len(nodes) == 0 {
-		m.notify(true, "no other node can own table %s now", clean(t.Name))
+		m.notify(true, "no other node can own table %s now", escape.Controls(t.Name))
 		return
 	}
 
 	d := &dialog{
-		title:     "hand over table " + cut(clean(t.Name), 40),
+		title:     "hand over table " + cut(escape.Controls(t.Name), 40),
 		verb:      "hand over",
-		pending:   "asking node " + clean(t.Owner) + "…",
-		cancelled: "table " + clean(t.Name) + " was not handed over",
+		pending:   "asking node " + escape.Controls(t.Owner) + "…",
+		cancelled: "table " + escape.Controls(t.Name) + " was not handed over",
 		choices:   append([]string{"any"}, nodes...),
 		text: []string{
 			"id " + t.ID.String(),
-			"owned by " + clean(t.Owner) + ", incarnation " + clean(owner.Incarnation.String()),
+			"owned by " + escape.Controls(t.Owner) + ", incarnation " + escape.Controls(owner.Incarnation.String()),
 			fmt.Sprintf("It stays there for %s, and then returns to its preferred owner. Its requests wait during the hand-over.", span(api.DefaultStay)),
 		},
 	}
@@ -306,11 +307,11 @@ func (m *model) askHandOver() {
 	was := owner.Incarnation
 	d.recheck = func(p *Picture) string {
 		if why := p.incarnationChange(was); why != "" {
-			return "its owner " + clean(was.Node) + ": " + why
+			return "its owner " + escape.Controls(was.Node) + ": " + why
 		}
 		for i := range p.Status.Tables {
 			if x := &p.Status.Tables[i]; x.ID == id && x.Owner != was.Node {
-				return "its owner is " + orNone(clean(x.Owner)) + " now"
+				return "its owner is " + orNone(escape.Controls(x.Owner)) + " now"
 			}
 		}
 		return ""
@@ -325,7 +326,7 @@ func (m *model) askHandOver() {
 		if err != nil {
 			return "", fmt.Errorf("hand table %s over: %w", name, err)
 		}
-		return fmt.Sprintf("table %s is owned by %s", clean(name), clean(now.Owner)), nil
+		return fmt.Sprintf("table %s is owned by %s", escape.Controls(name), escape.Controls(now.Owner)), nil
 	}
 
 	m.dialog = d
@@ -369,7 +370,7 @@ func (m *model) quit() tea.Cmd {
 		verb:  "pause the roll and quit",
 		then:  tea.Quit,
 		text: []string{
-			fmt.Sprintf("This command is running roll %d: %s", id, strings.TrimSpace(clean(doing))),
+			fmt.Sprintf("This command is running roll %d: %s", id, strings.TrimSpace(escape.Controls(doing))),
 			"The roll pauses as soon as that is safe, and top then quits and prints how to resume it.",
 		},
 	}

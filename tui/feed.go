@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // minPollPause is the shortest pause between two polls. It keeps a loop from spinning when its

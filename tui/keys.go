@@ -7,6 +7,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 // keys handles a key message, which may hold several keys that arrived together.
@@ -27,7 +28,7 @@ func (m *model) keys(msg tea.KeyMsg) tea.Cmd {
 
 // paste inserts text into the active input field, if any.
 func (m *model) paste(text string) {
-	text = strings.Join(strings.Fields(clean(text)), " ")
+	text = strings.Join(strings.Fields(escape.Controls(text)), " ")
 	switch {
 	case m.dialog != nil:
 		m.dialog.typed += text
@@ -313,7 +314,7 @@ func (m *model) openEvent() {
 		}
 		return
 	}
-	m.node = clean(e.Member)
+	m.node = escape.Controls(e.Member)
 	m.enter(viewNode)
 }
 
@@ -333,13 +334,13 @@ func (m *model) copySelected() {
 		}
 	case viewRows, viewChanges, viewRow:
 		if e, ok := m.selectedEntry(); ok {
-			m.yank("key", clean(e.key)) // Escape the key, because the user may paste it into a terminal.
+			m.yank("key", escape.Controls(e.key)) // Escape the key, because the user may paste it into a terminal.
 		}
 	case viewRolls:
 		m.yank("roll", m.rollKey(m.rolls.index))
 	case viewClients:
 		if c := m.selectedClient(); c != nil {
-			m.yank("client", clean(c.Client))
+			m.yank("client", escape.Controls(c.Client))
 		}
 	case viewProblems:
 		if r := m.selectedProblem(); r != nil {
@@ -368,7 +369,7 @@ func (m *model) inputKey(name, text string) {
 		m.moveKey(name)
 	default:
 		if text != "" {
-			m.typeFilter(m.input.text + clean(text))
+			m.typeFilter(m.input.text + escape.Controls(text))
 		}
 	}
 }
@@ -399,7 +400,7 @@ func (m *model) typeFilter(text string) {
 	}
 
 	if err != nil {
-		m.notify(true, "%s", clean(err.Error()))
+		m.notify(true, "%s", escape.Controls(err.Error()))
 		return
 	}
 	l.filter = text

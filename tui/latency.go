@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 // A disk sync or a network round trip counts as slow if it takes this many seconds.
@@ -78,7 +79,7 @@ func (rd renderer) latencyLines(s *api.LocalStatus, st style) []line {
 		add("disk sync", s.Syncs)
 	}
 	for _, peer := range slices.Sorted(maps.Keys(s.RoundTrips)) {
-		add("to "+clean(peer), new(s.RoundTrips[peer]))
+		add("to "+escape.Controls(peer), new(s.RoundTrips[peer]))
 	}
 	return out
 }

@@ -11,7 +11,8 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/escape"
 )
 
 // Intervals and timeouts of the model.
@@ -65,11 +66,11 @@ func newModel(o Options, th theme, w pictureSource) *model {
 
 // Init implements tea.Model.
 func (m *model) Init() tea.Cmd {
-	if faults.On(m.o.Fault != "") {
+	if defects.On(m.o.Fault != "") {
 		injectCrashOutsideEventLoop(m.o.Fault)
 	}
 
-	if faults.On(m.o.Fault == "command") {
+	if defects.On(m.o.Fault == "command") {
 		return func() tea.Msg {
 			fail()
 			return nil
@@ -85,7 +86,7 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	var cmd tea.Cmd
 	switch msg := msg.(type) {
 	case tickMsg:
-		if faults.On(m.o.Fault == "update") {
+		if defects.On(m.o.Fault == "update") {
 			fail()
 		}
 		m.refresh()
@@ -103,7 +104,7 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		cmd = m.stopChecked(msg)
 	case doneMsg:
 		if msg.err != nil {
-			m.notify(true, "%s", clean(msg.err.Error()))
+			m.notify(true, "%s", escape.Controls(msg.err.Error()))
 		} else {
 			m.notify(false, "%s", msg.text)
 		}
@@ -221,5 +222,5 @@ func (m *model) yank(what, text string) {
 		m.notify(true, "cannot copy to the terminal's clipboard: %v", err)
 		return
 	}
-	m.notify(false, "copied %s %s, if the terminal allows it", what, clean(text))
+	m.notify(false, "copied %s %s, if the terminal allows it", what, escape.Controls(text))
 }

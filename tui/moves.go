@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 const (
@@ -59,7 +60,7 @@ func (p *Picture) moves() []api.Finding {
 
 	var out []api.Finding
 	add := func(node, format string, args ...any) {
-		out = append(out, api.Finding{Planned: true, Node: node, Text: clean(fmt.Sprintf(format, args...))})
+		out = append(out, api.Finding{Planned: true, Node: node, Text: escape.Controls(fmt.Sprintf(format, args...))})
 	}
 
 	for _, n := range b.Nodes {

@@ -11,7 +11,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/finding"
+	"tidal/node/kit/escape"
+	"tidal/node/rules/finding"
 )
 
 // Report is a snapshot of the cluster for non-interactive output. Names are not escaped.
@@ -76,7 +77,7 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 		r.Nodes = append(r.Nodes, NodeNow{
 			Node:      x.Node,
 			State:     string(x.State),
-			Why:       clean(x.Why),
+			Why:       escape.Controls(x.Why),
 			Error:     x.Error,
 			Reachable: x.Error == "",
 			Local:     x.Local,
@@ -111,8 +112,8 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	var b strings.Builder
 	s := &r.Status
 	ready, all := m.ready()
-	leader := api.Event{Kind: api.EventMetaLeader, To: clean(s.MetaLeader), Term: s.MetaTerm}
-	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", clean(s.Cluster), s.ClusterID, clean(s.Node), ready, all, leader)
+	leader := api.Event{Kind: api.EventMetaLeader, To: escape.Controls(s.MetaLeader), Term: s.MetaTerm}
+	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", escape.Controls(s.Cluster), s.ClusterID, escape.Controls(s.Node), ready, all, leader)
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "! %s\n", p)
 	}

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/probed"
+	"tidal/node/kit/escape"
+	"tidal/node/rules/finding"
+	"tidal/roll/probed"
 )
 
 // staleAfter is the age at which a status is shown as stale, at the default polling interval.
@@ -157,7 +158,7 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	m := &v.Member
 	nan := math.NaN()
 	r := nodeRow{
-		id:        clean(m.Node),
+		id:        escape.Controls(m.Node),
 		lease:     nan,
 		lag:       nan,
 		owned:     nan,
@@ -174,7 +175,7 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 		sync:      nan,
 		roundTrip: nan,
 		meta:      "learner",
-		address:   clean(m.Address),
+		address:   escape.Controls(m.Address),
 		member:    *m,
 		local:     p.Locals[m.Node],
 	}
@@ -192,15 +193,15 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	}
 
 	if l := m.Lease; l != nil {
-		r.zone = clean(l.Zone)
-		r.version = clean(l.Version)
-		r.incarnation = clean(l.Incarnation.String())
-		r.address = clean(l.Address)
+		r.zone = escape.Controls(l.Zone)
+		r.version = escape.Controls(l.Version)
+		r.incarnation = escape.Controls(l.Incarnation.String())
+		r.address = escape.Controls(l.Address)
 		if l.EndsIn != nil && !p.stale() {
 			r.lease = max(0, (time.Duration(*l.EndsIn)*time.Millisecond - p.age()).Seconds())
 		}
 	}
-	r.version = cmp.Or(r.version, clean(m.LastVersion), clean(r.local.Status.Version))
+	r.version = cmp.Or(r.version, escape.Controls(m.LastVersion), escape.Controls(r.local.Status.Version))
 
 	if v.State == api.MemberDown && m.Silent != nil && !p.stale() {
 		r.down = p.At.Add(-time.Duration(*m.Silent) * time.Millisecond)
@@ -241,7 +242,7 @@ func (r *nodeRow) fromLocal(now time.Time) {
 // setState sets the node's state, symbol and style.
 func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	r.state = v.State
-	r.why = clean(v.Why)
+	r.why = escape.Controls(v.Why)
 	if p.stale() {
 		r.state = api.MemberStale
 		r.why = "this is " + span(p.age()) + " old"
@@ -279,12 +280,12 @@ func (p *Picture) problems() []api.Finding {
 		return nil
 	}
 	if p.Status == nil {
-		return []api.Finding{{Severe: true, Text: fmt.Sprintf("no answer from any node yet (%d tries): %s", p.Tries, clean(p.Err))}}
+		return []api.Finding{{Severe: true, Text: fmt.Sprintf("no answer from any node yet (%d tries): %s", p.Tries, escape.Controls(p.Err))}}
 	}
 
 	var out []api.Finding
 	if p.stale() { // listed first, because the other findings are stale
-		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", span(p.age()), p.Tries, clean(p.Err))})
+		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", span(p.age()), p.Tries, escape.Controls(p.Err))})
 	}
 
 	o := p.overview()
@@ -299,13 +300,13 @@ func (p *Picture) problems() []api.Finding {
 				Kind:   finding.RequestsRefused,
 				Severe: true,
 				Node:   node,
-				Text:   "node " + clean(node) + " refuses " + amount(n) + " requests/s",
+				Text:   "node " + escape.Controls(node) + " refuses " + amount(n) + " requests/s",
 			})
 		}
 	}
 
 	for i := range found {
-		found[i].Text = clean(found[i].Text)
+		found[i].Text = escape.Controls(found[i].Text)
 		if slices.ContainsFunc(o.Members, func(m api.MemberView) bool { return m.Node == found[i].Node && justJoined(&m, p.Now) }) {
 			found[i].Planned = !found[i].Severe
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/probed"
+	"tidal/roll/probed"
 )
 
 // troubledProbes is a Prober whose texts would clear a terminal.

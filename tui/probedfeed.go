@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/probed"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/sleep"
+	"tidal/roll/probed"
 )
 
 // Prober provides the data of a cluster of another system, such as etcd, in place of a Source. The
@@ -53,7 +54,7 @@ func (p *Picture) setProbed(cluster *probed.Cluster, findings []api.Finding, now
 		}
 	}
 	for i := range findings {
-		findings[i].Text = clean(findings[i].Text)
+		findings[i].Text = escape.Controls(findings[i].Text)
 	}
 	p.probed = cluster
 	p.probedFindings = findings

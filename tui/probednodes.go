@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/probed"
+	"tidal/node/kit/escape"
+	"tidal/roll/probed"
 )
 
 // This file renders the list and the details of nodes for a cluster of another system, such as etcd.
@@ -21,14 +22,14 @@ func (p *Picture) probedRows(th *theme) []nodeRow {
 		n := &p.probed.Nodes[i]
 		row := nodeRow{
 			probed:      n,
-			id:          clean(n.Node),
+			id:          escape.Controls(n.Node),
 			state:       api.MemberState(n.State),
-			why:         clean(n.Why),
-			meta:        clean(n.RoleText()),
-			version:     clean(n.Version),
-			zone:        clean(n.Zone),
-			address:     clean(n.Address),
-			incarnation: clean(n.Incarnation),
+			why:         escape.Controls(n.Why),
+			meta:        escape.Controls(n.RoleText()),
+			version:     escape.Controls(n.Version),
+			zone:        escape.Controls(n.Zone),
+			address:     escape.Controls(n.Address),
+			incarnation: escape.Controls(n.Incarnation),
 			lag:         orNaN(n.Lag),
 			cert:        math.NaN(),
 		}
@@ -108,13 +109,13 @@ func (rd renderer) probedCells(r *nodeRow) []cell {
 		cert,
 	}
 	if rd.p.hasShards() {
-		cells = append(cells, value(probed.Group, clean(n.Group), plain))
+		cells = append(cells, value(probed.Group, escape.Controls(n.Group), plain))
 	}
 	if rd.p.hasDatabases() {
 		cells = append(cells, databaseCell(n.Database))
 	}
 
-	return append(cells, cell{clean(n.StopText()), stopStyle(n)})
+	return append(cells, cell{escape.Controls(n.StopText()), stopStyle(n)})
 }
 
 // hasShards reports whether the nodes are divided into groups that hold different data, as in Valkey Cluster.
@@ -152,7 +153,7 @@ func cutStopReasons(rows []nodeRow, columnWidth, w int) []line {
 	var reasons []string
 	nodesByReason := map[string][]string{}
 	for i := range rows {
-		reason := clean(rows[i].probed.StopText())
+		reason := escape.Controls(rows[i].probed.StopText())
 		if width(reason) <= columnWidth {
 			continue
 		}
@@ -192,7 +193,7 @@ func shortLag(lag float64, unit string) string {
 	case unit == "bytes":
 		return bytesText(lag)
 	}
-	return amount(lag) + " " + clean(unit)
+	return amount(lag) + " " + escape.Controls(unit)
 }
 
 func stopStyle(n *probed.Node) style {
@@ -211,7 +212,7 @@ func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	n := r.probed
 	out := []line{heading("node %s", r.id)}
 	add := func(name string, st style, text string) {
-		for _, part := range wrap(clean(text), w-17) {
+		for _, part := range wrap(escape.Controls(text), w-17) {
 			out = append(out, fact(name, st, "%s", part))
 			name = ""
 		}

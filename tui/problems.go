@@ -6,8 +6,9 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
+	"tidal/node/rules/finding"
 )
 
 const (
@@ -53,7 +54,7 @@ func (vs *viewState) problemRows() []problemRow {
 		case f.Tables != "":
 			out = append(out, vs.brokenTables(f)...)
 		case f.Node != "":
-			out = append(out, problemRow{Finding: f, subject: "node " + clean(f.Node), target: viewNode})
+			out = append(out, problemRow{Finding: f, subject: "node " + escape.Controls(f.Node), target: viewNode})
 		case f.Kind == finding.RollPaused, f.Kind == finding.RollAbandoned:
 			out = append(out, problemRow{Finding: f, subject: "roll", target: viewRolls})
 		default:
@@ -75,8 +76,8 @@ func (vs *viewState) brokenTables(f api.Finding) []problemRow {
 	var out []problemRow
 	for i := range vs.p.Status.Tables {
 		if t := &vs.p.Status.Tables[i]; t.State == f.Tables {
-			f.Text = fmt.Sprintf("%s: owner %s, replicas %s", t.State, cmp.Or(clean(t.Owner), "none"), vs.holders(t))
-			out = append(out, problemRow{Finding: f, subject: "table " + clean(t.Name), target: viewTable, table: t.ID})
+			f.Text = fmt.Sprintf("%s: owner %s, replicas %s", t.State, cmp.Or(escape.Controls(t.Owner), "none"), vs.holders(t))
+			out = append(out, problemRow{Finding: f, subject: "table " + escape.Controls(t.Name), target: viewTable, table: t.ID})
 		}
 	}
 	if rest := vs.p.Status.Window.States[f.Tables] - len(out); rest > 0 {
@@ -155,7 +156,7 @@ func (m *model) openProblem() {
 	}
 	switch r.target {
 	case viewNode:
-		m.node = clean(r.Node)
+		m.node = escape.Controls(r.Node)
 	case viewTable:
 		// Clear the filter, which could hide the table.
 		m.table = r.table

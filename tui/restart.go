@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 const (

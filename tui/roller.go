@@ -10,8 +10,9 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/progress"
 )
 
 // Roller runs rolls on behalf of the dashboard. The strings that it returns are shown to the user.
@@ -83,7 +84,7 @@ func resumable(r *api.Roll) bool {
 // abandonedText describes a roll whose operator has stopped responding.
 func abandonedText(r *api.Roll) string {
 	silent, _ := r.Alone()
-	return fmt.Sprintf("nobody has heard %s for %s", clean(r.By), span(silent))
+	return fmt.Sprintf("nobody has heard %s for %s", escape.Controls(r.By), span(silent))
 }
 
 // planned handles the result of Roller.Plan. If there are nodes to roll, it asks the user to
@@ -91,7 +92,7 @@ func abandonedText(r *api.Roll) string {
 func (m *model) planned(msg planMsg) {
 	switch {
 	case msg.err != nil:
-		m.notify(true, "no roll: %s", clean(msg.err.Error()))
+		m.notify(true, "no roll: %s", escape.Controls(msg.err.Error()))
 		return
 	case len(msg.plan.Nodes) == 0:
 		m.notify(false, "there is nothing to roll")
@@ -103,13 +104,13 @@ func (m *model) planned(msg planMsg) {
 	newest := m.newestRoll()
 	action := cmp.Or(msg.plan.Action, "restarted in place")
 	d := &dialog{
-		title:      "roll cluster " + cut(clean(m.p.Status.Cluster), 40),
+		title:      "roll cluster " + cut(escape.Controls(m.p.Status.Cluster), 40),
 		verb:       "roll",
-		textToType: clean(m.p.Status.Cluster),
+		textToType: escape.Controls(m.p.Status.Cluster),
 		cancelled:  "nothing was rolled",
 		pending:    "beginning the roll…",
 		text: []string{
-			fmt.Sprintf("%s are %s, one after the other: %s.", plural.Count(len(msg.plan.Nodes), "node"), action, clean(strings.Join(msg.plan.Nodes, ", "))),
+			fmt.Sprintf("%s are %s, one after the other: %s.", plural.Count(len(msg.plan.Nodes), "node"), action, escape.Controls(strings.Join(msg.plan.Nodes, ", "))),
 			"This command runs it, so quitting pauses it.",
 		},
 	}
@@ -117,12 +118,12 @@ func (m *model) planned(msg planMsg) {
 		d.text = append([]string{"id " + m.p.Status.ClusterID.String()}, d.text...)
 	}
 	for _, note := range msg.plan.Notes {
-		d.text = append(d.text, clean(note))
+		d.text = append(d.text, escape.Controls(note))
 	}
 
 	d.recheck = func(p *Picture) string {
 		if p.Roll != nil && p.Roll.ID != newest {
-			return fmt.Sprintf("%s has begun roll %d", clean(p.Roll.By), p.Roll.ID)
+			return fmt.Sprintf("%s has begun roll %d", escape.Controls(p.Roll.By), p.Roll.ID)
 		}
 		return ""
 	}
@@ -147,7 +148,7 @@ func (m *model) askPause(r *api.Roll) {
 		pending:   "asking for a pause…",
 		cancelled: fmt.Sprintf("roll %d was not paused", id),
 		recheck:   sameRoll(r),
-		text:      []string{"epoch " + strconv.FormatUint(r.Epoch, 10) + ", by " + clean(r.By), "It pauses as soon as the node that it has stopped is back."},
+		text:      []string{"epoch " + strconv.FormatUint(r.Epoch, 10) + ", by " + escape.Controls(r.By), "It pauses as soon as the node that it has stopped is back."},
 		do:        func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Pause(ctx, id) },
 	}
 }
@@ -162,13 +163,13 @@ func (m *model) askResume(r *api.Roll) {
 		pending:    "taking the roll…",
 		cancelled:  fmt.Sprintf("roll %d was not resumed", id),
 		recheck:    sameRoll(r),
-		text:       []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + clean(r.By)},
+		text:       []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + escape.Controls(r.By)},
 		do:         func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Resume(ctx, id, epoch) },
 	}
 	if _, alone := r.Alone(); alone {
 		d.text = append(d.text, "Nothing goes on: "+abandonedText(r)+".")
 	} else if r.Why != "" {
-		d.text = append(d.text, "It is paused: "+clean(r.Why)+".")
+		d.text = append(d.text, "It is paused: "+escape.Controls(r.Why)+".")
 	}
 	d.text = append(d.text, "This command runs it, so quitting pauses it.")
 	m.dialog = d
@@ -184,9 +185,9 @@ func sameRoll(was *api.Roll) func(*Picture) string {
 		case r == nil || r.ID != id:
 			return "there is another roll now"
 		case r.Status != status:
-			return "it is " + clean(string(r.Status)) + " now"
+			return "it is " + escape.Controls(string(r.Status)) + " now"
 		case r.Epoch != epoch:
-			return clean(r.By) + " has taken it"
+			return escape.Controls(r.By) + " has taken it"
 		}
 		return ""
 	}

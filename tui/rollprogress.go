@@ -8,7 +8,8 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
 	"tidal/roll"
 )
 
@@ -65,7 +66,7 @@ func (rd renderer) rollDetail(w int) []line {
 	}
 	if rd.o.Roller != nil {
 		if id, doing := rd.o.Roller.Running(); id == r.ID {
-			head.add(accent, "  from here: %s", clean(doing))
+			head.add(accent, "  from here: %s", escape.Controls(doing))
 		}
 	}
 
@@ -77,7 +78,7 @@ func (rd renderer) rollDetail(w int) []line {
 
 // rollHeadline returns the status of a roll and, while it runs, how far it is.
 func rollHeadline(r *api.Roll) string {
-	text := clean(string(r.Status))
+	text := escape.Controls(string(r.Status))
 	if r.Status != api.RollRunning {
 		return text
 	}
@@ -87,7 +88,7 @@ func rollHeadline(r *api.Roll) string {
 		if n := &r.Nodes[i]; n.State == "done" {
 			done++
 		} else if at == "" {
-			at = ", " + clean(n.Node) + ": " + stepText(n.State)
+			at = ", " + escape.Controls(n.Node) + ": " + stepText(n.State)
 		}
 	}
 	rolled := slices.DeleteFunc(plannedNodes(r), func(p plannedNode) bool { return p.Skip != "" })
@@ -95,7 +96,7 @@ func rollHeadline(r *api.Roll) string {
 }
 
 // stepText names a node's step for people.
-func stepText(state string) string { return clean(roll.State(state).Label()) }
+func stepText(state string) string { return escape.Controls(roll.State(state).Label()) }
 
 // plannedNodes returns the nodes of a roll in the order of its plan. If the roll has no readable
 // plan, it returns the nodes in the journal.
@@ -132,12 +133,12 @@ func (rd renderer) rollNodeLines(n *api.RollNode, w int) []line {
 	}
 
 	out := []line{{}}
-	out[0].add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
+	out[0].add(strong, "  %s", fit(escape.Controls(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
 	out[0].add(st, " %s", fit(stepText(n.State), 12, false, rd.th.ellipsis()))
 	out[0].add(faint, " %-10s", took)
 
 	indent := out[0].width()
-	for i, text := range wrap(clean(note), max(w-indent, 40)) {
+	for i, text := range wrap(escape.Controls(note), max(w-indent, 40)) {
 		if i > 0 {
 			out = append(out, line{})
 			out[i].add(plain, "%*s", indent, "")
@@ -196,17 +197,17 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 	}
 	for _, n := range append([]rollFigures{report.rollFigures}, report.Nodes...) {
 		var l line
-		l.add(strong, "  %s", fit(clean(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
+		l.add(strong, "  %s", fit(escape.Controls(n.Node), rollNodeWidth, false, rd.th.ellipsis()))
 		l.add(plain, " %8d", n.Requests)
 		l.add(refusedStyle(n.Refused), " %8d", n.Refused)
 		l.add(plain, " %8s %11s %11s", millisText(n.Longest), millisText(n.P99Before), millisText(n.P99During))
 		if n.Unknown != "" {
-			l.add(unsure, "  not counted: %s", clean(n.Unknown))
+			l.add(unsure, "  not counted: %s", escape.Controls(n.Unknown))
 		}
 		out = append(out, l)
 	}
 	for _, caveat := range report.Caveats {
-		for _, part := range wrap(clean(caveat), max(w-2, 1)) {
+		for _, part := range wrap(escape.Controls(caveat), max(w-2, 1)) {
 			var l line
 			l.add(unsure, "  %s", part)
 			out = append(out, l)
@@ -239,7 +240,7 @@ func canaryReport(r *api.Roll) []line {
 		add("route", report.Route.SinceFirstStep())
 	}
 	if report.Canary.Unknown != "" {
-		out = append(out, fact("not counted", unsure, "%s", clean(report.Canary.Unknown)))
+		out = append(out, fact("not counted", unsure, "%s", escape.Controls(report.Canary.Unknown)))
 	}
 	return out
 }

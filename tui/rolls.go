@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 func rollKey(r *api.Roll) string { return strconv.FormatUint(r.ID, 10) }
@@ -65,11 +66,11 @@ func (rd renderer) rollList(w, h int) []string {
 		}
 		cells := []cell{
 			{rollKey(r), strong},
-			{clean(string(r.Status)), rollStyle(r.Status)},
+			{escape.Controls(string(r.Status)), rollStyle(r.Status)},
 			{rd.p.clock(r.Began, time.DateTime), plain},
 			{span(last.Sub(r.Began)), plain},
-			{orNone(clean(r.Why)), plain},
-			{clean(r.By), faint},
+			{orNone(escape.Controls(r.Why)), plain},
+			{escape.Controls(r.By), faint},
 		}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, i == rd.rolls.index), w, false))
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 func nodeColumns() []column {
@@ -249,7 +250,7 @@ func (rd renderer) tableList(w, h int, fill bool) []string {
 		if rd.p.Status.Tables[i].InForce.Size > 0 {
 			limit.rank = 2
 		}
-		name = max(name, width(clean(rd.p.Status.Tables[i].Name)))
+		name = max(name, width(escape.Controls(rd.p.Status.Tables[i].Name)))
 	}
 
 	chosen, widths := chooseColumns(cols, w, min(name, max(10, w/4)))
@@ -310,9 +311,9 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		rest = faint
 	}
 
-	owner := cell{orNone(clean(t.Owner)), rest}
+	owner := cell{orNone(escape.Controls(t.Owner)), rest}
 	if t.State == api.TableUnsure || rd.p.stale() {
-		owner = cell{orNone(clean(t.Owner)) + "?", faint}
+		owner = cell{orNone(escape.Controls(t.Owner)) + "?", faint}
 	}
 	frontier := none
 	if t.Frontier != nil {
@@ -321,7 +322,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 	reads, rows, size := usageTexts(t.Usage)
 
 	return append([]cell{
-		{clean(t.Name), strong},
+		{escape.Controls(t.Name), strong},
 		{symbol + " " + string(t.State), st},
 		owner,
 		lagCell(worstLag(t), rest),
@@ -333,7 +334,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		limitCell(t, rest),
 		{bars(lastMinute(rd.p.Tables[t.ID].Writes, rd.o.Interval, 12), 12, rd.th.bars()), good},
 		{rd.holders(t), rest},
-		{orNone(clean(t.Place)), rest},
+		{orNone(escape.Controls(t.Place)), rest},
 		{amount(float64(t.Term)), rest},
 		{frontier, rest},
 		{t.ID.String(), faint},
@@ -382,7 +383,7 @@ func lagCell(entries float64, st style) cell {
 func (vs *viewState) holders(t *api.Table) string {
 	var out []string
 	for _, r := range t.Replicas {
-		name := clean(r.Node)
+		name := escape.Controls(r.Node)
 		switch {
 		case !r.Live:
 			name += vs.th.glyph("✗", "x")
@@ -431,7 +432,7 @@ func (rd renderer) eventList(w, h int) []string {
 			{sentence(e), eventStyle(e)},
 			{rd.p.clock(e.Time, "15:04:05.000"), faint},
 			{string(e.Kind), faint},
-			{clean(e.Node), faint},
+			{escape.Controls(e.Node), faint},
 		}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, i == rd.events.index), w, false))
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/kit/escape"
 )
 
 // sentence describes an event in words. For an administrative request it gives the purpose, such as
@@ -14,7 +15,7 @@ import (
 func sentence(e *api.Event) string {
 	purpose := purposeOf(e)
 	if purpose == "" {
-		return clean(eventText(e))
+		return escape.Controls(eventText(e))
 	}
 	text := cmp.Or(e.Client, "a client") + " asked to " + purpose
 	if e.Why != "" {
@@ -23,7 +24,7 @@ func sentence(e *api.Event) string {
 	if e.Count > 1 {
 		text += fmt.Sprintf(" (%d times)", e.Count)
 	}
-	return clean(text)
+	return escape.Controls(text)
 }
 
 func eventText(e *api.Event) string {

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	tea "github.com/charmbracelet/bubbletea"
+
+	"tidal/node/kit/escape"
 )
 
 // StopChecker tells whether a node may stop now.
@@ -42,7 +44,7 @@ func (m *model) stopChecked(msg stopCheckMsg) tea.Cmd {
 	}
 	var lines []string
 	for _, text := range msg.warnings {
-		lines = append(lines, "Warning: "+clean(text)+".")
+		lines = append(lines, "Warning: "+escape.Controls(text)+".")
 	}
 	// Put the warnings first, because a small screen shows only the first line.
 	d.text = append(lines, d.text...)

@@ -6,51 +6,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/charmbracelet/lipgloss"
 )
-
-// Clean escapes untrusted text for a terminal, as the dashboard does.
-func Clean(s string) string { return clean(s) }
-
-// clean escapes control characters, format characters and invalid UTF-8, so that untrusted text
-// cannot move the cursor, change colours or reverse the text direction.
-func clean(s string) string {
-	if !strings.ContainsFunc(s, harmful) && utf8.ValidString(s) {
-		return s
-	}
-	var b strings.Builder
-	for i := 0; i < len(s); {
-		r, n := utf8.DecodeRuneInString(s[i:])
-		switch {
-		case r == utf8.RuneError && n == 1:
-			fmt.Fprintf(&b, `\x%02x`, s[i])
-		case harmful(r) && r < 0x100:
-			fmt.Fprintf(&b, `\x%02x`, r)
-		case harmful(r):
-			fmt.Fprintf(&b, `\u%04x`, r)
-		default:
-			b.WriteRune(r)
-		}
-		i += n
-	}
-	return b.String()
-}
-
-// joiner is the zero-width joiner, which emoji need and which is harmless.
-const joiner = '\u200d'
-
-func harmful(r rune) bool {
-	if r < utf8.RuneSelf { // The search below would be a large part of the work of a long list.
-		return unicode.IsControl(r)
-	}
-
-	isFormat := unicode.Is(unicode.Cf, r) && r != joiner
-	isLineBreak := r == '\u2028' || r == '\u2029'
-	return unicode.IsControl(r) || isFormat || isLineBreak
-}
 
 // width returns the width of s in terminal cells.
 func width(s string) int {

@@ -3,6 +3,8 @@ package tui
 import (
 	"fmt"
 	"strings"
+
+	"tidal/node/kit/escape"
 )
 
 // style is the semantic role of a piece of text. The theme defines its appearance.
@@ -88,7 +90,7 @@ func newTheme(name string, ascii bool) (theme, error) {
 		t.selected = "7"
 	case "none":
 	default:
-		return t, fmt.Errorf("there is no theme %q: the themes are %s", clean(name), strings.Join(Themes(), ", "))
+		return t, fmt.Errorf("there is no theme %q: the themes are %s", escape.Controls(name), strings.Join(Themes(), ", "))
 	}
 	return t, nil
 }

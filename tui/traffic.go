@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // trafficEvery is the polling interval for the traffic of clients, while the screen shows it.

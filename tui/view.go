@@ -6,8 +6,9 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
+	"tidal/node/rules/finding"
 )
 
 // Screen size thresholds.
@@ -106,7 +107,7 @@ func (rd renderer) tiny(problems []api.Finding) []string {
 		if len(problems) > 0 {
 			second.add(bad, "%s", problems[0].Text)
 		} else {
-			second.add(faint, "%s", clean(rd.p.Cluster))
+			second.add(faint, "%s", escape.Controls(rd.p.Cluster))
 		}
 		out = append(out, rd.th.draw(second, rd.w, false))
 	}
@@ -164,7 +165,7 @@ func hasKind(problems []api.Finding, kinds ...string) bool {
 func (rd renderer) header(problems []api.Finding) line {
 	var l line
 	st, word := rd.verdict(problems)
-	l.add(title, " %s ", clean(rd.p.Cluster))
+	l.add(title, " %s ", escape.Controls(rd.p.Cluster))
 	l.add(st, " %s ", word)
 	if rd.p.Status == nil {
 		return l
@@ -194,7 +195,7 @@ func (rd renderer) headAge() (front, via, tail line) {
 		front.add(alarm, "%s ", rd.ageText())
 	}
 	if rd.p.probed == nil {
-		via.add(faint, " via %s", clean(rd.p.Status.Node))
+		via.add(faint, " via %s", escape.Controls(rd.p.Status.Node))
 	}
 	tail.add(plain, " %s", rd.ageText())
 	if rd.w >= clockWidth {
@@ -257,7 +258,7 @@ func (rd renderer) headPieces() []line {
 		piece("lag", plain, "%-5s", amount(float64(*w.MaxLag)))
 	}
 	if leader := rd.p.Status.MetaLeader; leader != "" {
-		piece("meta", plain, "%s", clean(leader)).add(faint, " term %d", rd.p.Status.MetaTerm)
+		piece("meta", plain, "%s", escape.Controls(leader)).add(faint, " term %d", rd.p.Status.MetaTerm)
 	}
 	if w.Writes != nil && rd.w >= 110 {
 		piece("", good, "%s", bars(lastMinute(rd.p.Writes, rd.o.Interval, 16), 16, rd.th.bars()))
@@ -332,17 +333,17 @@ func (rd renderer) breadcrumb() line {
 		l.add(faint, "  tables %s ", rd.th.glyph("›", ">"))
 		name := rd.table.String()
 		if t := rd.selectedTable(); t != nil {
-			name = clean(t.Name)
+			name = escape.Controls(t.Name)
 		}
 		l.add(strong, "%s", name)
 	case viewRows, viewChanges, viewRow:
 		l.add(faint, "  %s ", rd.th.glyph("›", ">"))
-		l.add(strong, "%s", clean(rd.browser.table))
+		l.add(strong, "%s", escape.Controls(rd.browser.table))
 	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems, viewClients:
 	}
 	if x := rd.list(); x != nil && x.filter != "" {
 		l.add(faint, "  filter ")
-		l.add(accent, "%s", clean(x.filter))
+		l.add(accent, "%s", escape.Controls(x.filter))
 		n, _ := rd.rows()
 		l.add(faint, "  (%d)", n)
 	}
@@ -528,10 +529,10 @@ func (rd renderer) lines(list []line, h int) []string {
 // waiting renders the body before the first response.
 func (rd renderer) waiting() []string {
 	var asking line
-	asking.add(plain, "  asking the nodes of %s", clean(rd.p.Cluster))
+	asking.add(plain, "  asking the nodes of %s", escape.Controls(rd.p.Cluster))
 	out := []string{"", rd.th.draw(asking, rd.w, false), ""}
 
-	for _, text := range wrap(clean(rd.p.Err), rd.w-2) {
+	for _, text := range wrap(escape.Controls(rd.p.Err), rd.w-2) {
 		var cause line
 		cause.add(faint, "  %s", text)
 		out = append(out, rd.th.draw(cause, rd.w, false))

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // badFile is a command line that reads FILE, with its expected result for invalid files.
 type badFile struct {
 	line string
-	code shell.ExitCode
-	but  map[string]shell.ExitCode // for some; exitOK: such a file is right
+	code fault.Code
+	but  map[string]fault.Code // for some; exitOK: such a file is right
 }
 
 func badFiles() []badFile {
@@ -23,27 +23,27 @@ func badFiles() []badFile {
 	)
 	instead := func(line, file string) string { return strings.Replace(line, file, "FILE", 1) }
 	// It lists them, broken or not.
-	judged := map[string]shell.ExitCode{"certs": shell.ExitOK, "empty": shell.ExitOK, "text": shell.ExitOK, "cut": shell.ExitOK, "/proc/self/mem": shell.ExitOK}
+	judged := map[string]fault.Code{"certs": fault.OK, "empty": fault.OK, "text": fault.OK, "cut": fault.OK, "/proc/self/mem": fault.OK}
 	lines := []badFile{
-		{line: "config explain --config=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"empty": shell.ExitOK}},
-		{line: "serve --check --config=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"empty": shell.ExitOK}},
-		{line: "rows load t FILE", code: shell.ExitFailed, but: map[string]shell.ExitCode{"nowhere": shell.ExitUsage, "text/x": shell.ExitUsage}},
-		{line: "backup list FILE", code: shell.ExitConfig},
-		{line: "backup verify FILE", code: shell.ExitConfig},
-		{line: "backup restore FILE", code: shell.ExitConfig},
-		{line: "roll --plan=FILE --yes", code: shell.ExitConfig},
-		{line: "roll stage --binary=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"text": shell.ExitOK, "cut": shell.ExitOK}}, // the nodes say whether it runs
-		{line: "roll --dry-run --binary=FILE", code: shell.ExitConfig, but: map[string]shell.ExitCode{"text": shell.ExitOK, "cut": shell.ExitOK}},
-		{line: "certs sign FILE --dir=certs --node=b", code: shell.ExitConfig},
-		{line: "certs check FILE", code: shell.ExitConfig, but: judged},
-		{line: "certs bundle add FILE --dir=certs", code: shell.ExitConfig},
-		{line: "certs revoke FILE", code: shell.ExitConfig},
+		{line: "config explain --config=FILE", code: fault.Config, but: map[string]fault.Code{"empty": fault.OK}},
+		{line: "serve --check --config=FILE", code: fault.Config, but: map[string]fault.Code{"empty": fault.OK}},
+		{line: "rows load t FILE", code: fault.Failed, but: map[string]fault.Code{"nowhere": fault.Usage, "text/x": fault.Usage}},
+		{line: "backup list FILE", code: fault.Config},
+		{line: "backup verify FILE", code: fault.Config},
+		{line: "backup restore FILE", code: fault.Config},
+		{line: "roll --plan=FILE --yes", code: fault.Config},
+		{line: "roll stage --binary=FILE", code: fault.Config, but: map[string]fault.Code{"text": fault.OK, "cut": fault.OK}}, // the nodes say whether it runs
+		{line: "roll --dry-run --binary=FILE", code: fault.Config, but: map[string]fault.Code{"text": fault.OK, "cut": fault.OK}},
+		{line: "certs sign FILE --dir=certs --node=b", code: fault.Config},
+		{line: "certs check FILE", code: fault.Config, but: judged},
+		{line: "certs bundle add FILE --dir=certs", code: fault.Config},
+		{line: "certs revoke FILE", code: fault.Config},
 	}
 	for _, file := range []string{"certs/bundle.crt", "certs/nodes/a/tls.crt", "certs/nodes/a/tls.key"} {
-		lines = append(lines, badFile{line: instead("serve --check --config=tls.toml"+node, file), code: shell.ExitConfig})
+		lines = append(lines, badFile{line: instead("serve --check --config=tls.toml"+node, file), code: fault.Config})
 	}
 	for _, file := range []string{"certs/bundle.crt", "certs/clients/admin/tls.crt", "certs/clients/admin/tls.key"} {
-		lines = append(lines, badFile{line: instead("status "+client, file), code: shell.ExitConfig})
+		lines = append(lines, badFile{line: instead("status "+client, file), code: fault.Config})
 	}
 	return lines
 }
@@ -59,7 +59,7 @@ func TestCommandsExplainUnusableFiles(t *testing.T) {
 	for _, b := range badFiles() {
 		for _, file := range bad {
 			code, ok := b.but[file]
-			if ok && code == shell.ExitOK {
+			if ok && code == fault.OK {
 				continue
 			}
 			if !ok {
@@ -74,7 +74,7 @@ func TestCommandsExplainUnusableFiles(t *testing.T) {
 			continue // it is filled at first use, or there cannot be one
 		}
 		g.env["TIDAL_CONFIG"] = file
-		g.refuses(shell.ExitConfig, file, "status")
+		g.refuses(fault.Config, file, "status")
 	}
 	g.unchanged("contexts")
 }
@@ -130,7 +130,7 @@ func TestTOMLErrorsNameLineAndColumn(t *testing.T) {
 			t.Run(f.name+" "+name, func(t *testing.T) {
 				old := g.t
 				g.t = t
-				g.refuses(shell.ExitConfig, c.says, f.with(f.name)...)
+				g.refuses(fault.Config, c.says, f.with(f.name)...)
 				g.unchanged(name)
 				g.t = old
 			})

@@ -16,9 +16,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/contexts"
 )
 
 // badInputs is a directory of input files and a fake cluster that records requests. Neither may change.
@@ -85,7 +87,7 @@ func (g *badInputs) look() string {
 
 // refuses runs a command line that must exit with the code, print one error and one hint, and
 // change nothing.
-func (g *badInputs) refuses(code shell.ExitCode, says string, words ...string) {
+func (g *badInputs) refuses(code fault.Code, says string, words ...string) {
 	g.t.Helper()
 	g.refusesAll(wrong{says: says, code: code}, words...)
 }
@@ -113,7 +115,7 @@ func (g *badInputs) refusesAll(w wrong, words ...string) {
 			what++
 		case strings.HasPrefix(line, "hint: "):
 			hints++
-		case (code == shell.ExitUsage && !w.asks) || !strings.HasPrefix(line, "cluster "):
+		case (code == fault.Usage && !w.asks) || !strings.HasPrefix(line, "cluster "):
 			g.t.Errorf("%q: a line that is neither the error nor its hint: %s", words, line)
 		}
 	}
@@ -124,7 +126,7 @@ func (g *badInputs) refusesAll(w wrong, words ...string) {
 		g.t.Errorf("%q: not for users: %s", words, text)
 	}
 	for _, asked := range g.node.asked {
-		if (code == shell.ExitUsage && !w.asks) || !strings.HasPrefix(asked, "GET ") {
+		if (code == fault.Usage && !w.asks) || !strings.HasPrefix(asked, "GET ") {
 			g.t.Errorf("%q: asked for %s", words, asked)
 		}
 	}
@@ -169,8 +171,8 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 	refuses := func(says, hint string, words ...string) {
 		t.Helper()
 		_, err := parse(root, words)
-		if shell.CodeOf(err) != shell.ExitUsage || err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(shell.HintOf(err), hint) {
-			t.Errorf("%q: %v (%s), want %q (%s)", words, err, shell.HintOf(err), says, hint)
+		if fault.CodeOf(err) != fault.Usage || err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(contexts.HintOf(err), hint) {
+			t.Errorf("%q: %v (%s), want %q (%s)", words, err, contexts.HintOf(err), says, hint)
 		}
 	}
 	eachCommand(func(called string, c *cli.Command) {
@@ -185,8 +187,8 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 			refuses("no command `tidal "+strings.Join(typo, " ")+"`", "did you mean `"+parent+" "+c.Name+"`?", typo...)
 		}
 		for _, f := range c.VisibleFlags() {
-			name := shell.NamesOf(f)[0]
-			if !slices.Contains(shell.FlagNames(c.Flags), name+"z") {
+			name := console.NamesOf(f)[0]
+			if !slices.Contains(console.FlagNames(c.Flags), name+"z") {
 				refuses("unknown flag --"+name+"z of `tidal "+called+"`", "did you mean --"+name+"?", append(words, "--"+name+"z=1")...)
 			}
 			if _, isBool := f.(*cli.BoolFlag); isBool {
@@ -202,8 +204,8 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 type wrong struct {
 	value string
 	says  string
-	code  shell.ExitCode // 0: exitUsage
-	asks  bool           // only the cluster can tell
+	code  fault.Code // 0: exitUsage
+	asks  bool       // only the cluster can tell
 }
 
 // This test gives each flag the invalid values of its type and of badValues. Each flag
@@ -222,7 +224,7 @@ func TestEveryFlagRefusesInvalidValues(t *testing.T) {
 			return
 		}
 		for _, f := range c.Flags {
-			name := shell.NamesOf(f)[0]
+			name := console.NamesOf(f)[0]
 			row := called + " --" + name
 			if _, own := values[row]; !own {
 				row = "--" + name
@@ -254,7 +256,7 @@ func TestEveryFlagRefusesInvalidValues(t *testing.T) {
 
 // wrongForType returns the invalid values for a type of flag.
 func wrongForType(called string, c *cli.Command, f cli.Flag) []wrong {
-	name := shell.NamesOf(f)[0]
+	name := console.NamesOf(f)[0]
 	is := func(kind string, values ...string) (all []wrong) {
 		for _, v := range values {
 			all = append(all, wrong{value: v, says: fmt.Sprintf("--%s: %q is not %s", name, v, kind)})
@@ -286,7 +288,7 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 		case c.Hidden:
 			return
 		case c.Action == nil:
-			g.refuses(shell.ExitUsage, "`tidal "+called+"` needs one of the commands ", strings.Fields(called)...)
+			g.refuses(fault.Usage, "`tidal "+called+"` needs one of the commands ", strings.Fields(called)...)
 			return
 		}
 		var args, flags []string
@@ -305,7 +307,7 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 				says = called + ": argument "
 			}
 			if says != "" {
-				g.refuses(shell.ExitUsage, says, line(args[:len(args)-1]...)...)
+				g.refuses(fault.Usage, says, line(args[:len(args)-1]...)...)
 			}
 		}
 		if !variadic {
@@ -313,7 +315,7 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 			if len(c.Subcommands) > 0 {
 				says = "there is no command `tidal " + called + " -more`"
 			}
-			g.refuses(shell.ExitUsage, says, line(append(append([]string{"--"}, args...), "-more")...)...)
+			g.refuses(fault.Usage, says, line(append(append([]string{"--"}, args...), "-more")...)...)
 		}
 	})
 	for _, tt := range badArguments() {
@@ -326,9 +328,9 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 	g.unchanged("arguments")
 }
 
-func cmpCode(code shell.ExitCode) shell.ExitCode {
-	if code == shell.ExitOK {
-		return shell.ExitUsage
+func cmpCode(code fault.Code) fault.Code {
+	if code == fault.OK {
+		return fault.Usage
 	}
 	return code
 }
@@ -337,12 +339,12 @@ func cmpCode(code shell.ExitCode) shell.ExitCode {
 func TestCommandsRefuseInvalidFlagCombinations(t *testing.T) {
 	g := newBadInputs(t)
 	eachCommand(func(called string, c *cli.Command) {
-		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" || called == "proxy" {
+		if c.Action == nil || !slices.Contains(console.FlagNames(c.Flags), "endpoint") || called == "context add" || called == "proxy" {
 			return
 		}
 		line := strings.Fields(called + " " + goodLines()[called])
 		line = slices.Clip(line)
-		g.refuses(shell.ExitUsage, "--cluster and --endpoint exclude each other", append(line, "--cluster=dev", "--endpoint=https://127.0.0.1:1")...)
+		g.refuses(fault.Usage, "--cluster and --endpoint exclude each other", append(line, "--cluster=dev", "--endpoint=https://127.0.0.1:1")...)
 	})
 	for _, tt := range badTogether() {
 		g.refusesAll(wrong{says: tt.says, asks: tt.asks}, strings.Fields(tt.line)...)
@@ -371,8 +373,8 @@ func TestEveryConfigurationKeyRefusesInvalidValues(t *testing.T) {
 				}
 				talk.Reset()
 				code := run(t.Context(), words, strings.NewReader(""), &out, &talk, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
-				if code != int(shell.ExitConfig) || !strings.Contains(talk.String(), says) || (strings.Count(talk.String(), "hint: ") != 1 && !ofSystem(talk.String())) {
-					t.Errorf("%s=%q: exit code %d, want %d with %q and a hint:\n%s", by, value, code, shell.ExitConfig, says, talk.String())
+				if code != int(fault.Config) || !strings.Contains(talk.String(), says) || (strings.Count(talk.String(), "hint: ") != 1 && !ofSystem(talk.String())) {
+					t.Errorf("%s=%q: exit code %d, want %d with %q and a hint:\n%s", by, value, code, fault.Config, says, talk.String())
 				}
 			}
 			if out.Len() > 0 {

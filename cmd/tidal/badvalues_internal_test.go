@@ -3,7 +3,7 @@ package main
 import (
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // goodLines returns valid arguments and flags for each command. The tests spoil one at a time.
@@ -84,7 +84,7 @@ func badValues() map[string][]wrong {
 	}
 	moments := func(flag string) []wrong { return each("--"+flag, "0", "0-7", "25:00", "2027-13-01", "yesterday") }
 	var text []wrong
-	dir := []wrong{{value: "text", says: "text", code: shell.ExitConfig}, {value: "text/x", says: "text", code: shell.ExitConfig}}
+	dir := []wrong{{value: "text", says: "text", code: fault.Config}, {value: "text/x", says: "text", code: fault.Config}}
 	nodes := each("node", "B", "b_", "-b", "b c", strings.Repeat("b", 64))
 	names := each("cluster", "Prod", "pr od", "-p", "p/q", strings.Repeat("p", 300))
 	rows := map[string][]wrong{
@@ -115,16 +115,16 @@ func badValues() map[string][]wrong {
 		"certs gen --namespace": each("no --statefulset", "n"), "--cluster-domain": each("no --statefulset", "d"),
 		"certs gen --nodes":       each("no --statefulset", "3"),
 		"certs export pem --node": each("exclude each other", "a"), "certs export pkcs12 --node": each("exclude each other", "a"),
-		"--password-file": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}}, "--truststore": text, "--replaced": text,
+		"--password-file": {{value: "nowhere", says: "nowhere", code: fault.Config}}, "--truststore": text, "--replaced": text,
 		"certs export k8s --node": each("no certificate of node/", "b", "../a"), "certs export k8s --client": each("no certificate of client/", "b", "../a"),
 		"--clients-ready": each("--clients-ready", "soon"),
 		"--soak":          durations("soak"),
 		"--reason":        text,
 
 		// a node and its configuration: see badKeys
-		"--config": {{value: "nowhere.toml", says: "nowhere.toml: no such file", code: shell.ExitConfig}}, "--single": text, "--file-only": text, "--check": text,
+		"--config": {{value: "nowhere.toml", says: "nowhere.toml: no such file", code: fault.Config}}, "--single": text, "--file-only": text, "--check": text,
 		"--log-format": each("unknown --log-format", "xml", "JSON"), "--log-level": each("unknown --log-level", "loud", "INFO"),
-		"--data":  {{value: "nowhere", says: "nowhere is no data directory", code: shell.ExitConfig}, {value: "text", says: "text", code: shell.ExitConfig}, {value: "certs", says: "certs is no data directory", code: shell.ExitConfig}},
+		"--data":  {{value: "nowhere", says: "nowhere is no data directory", code: fault.Config}, {value: "text", says: "text", code: fault.Config}, {value: "certs", says: "certs is no data directory", code: fault.Config}},
 		"--group": text, "debug log --from": text, "debug log --limit": each("--limit", "0", "-1"),
 		"dev --nodes": each("want 1 to 5", "0", "-1", "6"), "--detach": text,
 
@@ -147,8 +147,8 @@ func badValues() map[string][]wrong {
 		"tables history --keep": durations("keep", "366d", "1ms"), "backup run --keep": durations("keep", "59m"), "backup run --every": durations("every", "1ms", "2h"),
 		"--base-every": durations("base-every", "1s"), "--max-age": durations("max-age", "0s"), "backup run --rate": each("--rate", "0", "fast"),
 		"backup create --recipient": each("--recipient", "age1", "AGE-SECRET-KEY-1X"), "backup run --recipient": each("exclude each other", "age1"), "--no-encryption": text,
-		"--identity":                  {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no private key", code: shell.ExitConfig}},
-		"backup run --metrics-listen": {{value: "x", says: "--metrics-listen", code: shell.ExitConfig}}, "--s3-endpoint": text, "--instance-credentials": text,
+		"--identity":                  {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "text", says: "no private key", code: fault.Config}},
+		"backup run --metrics-listen": {{value: "x", says: "--metrics-listen", code: fault.Config}}, "--s3-endpoint": text, "--instance-credentials": text,
 		"--acknowledge": text, "--continue": text,
 		"--keys-only": text, "--count": text, "--no-history": text, "--previous": text,
 		"--txn-ops": each("--txn-ops", "0", "127", "16385", "many"), "--request-size": each("--request-size", "1MiB", "17MiB", "large"),
@@ -165,15 +165,15 @@ func badValues() map[string][]wrong {
 		"rows load --format": each("unknown --format", "xml", "CSV"), "--quoting": each("unknown --quoting", "excel"), "--separator": each("--separator", ";;", `"`), "--encoding": each("unknown --encoding", "utf-7"),
 		"--key-column": each("are both", "Value"), "--value-column": each("are both", "key"), "--no-header": text, "--stop-writers": text, "--allow-lower-revision": text, "--leave-writable": text,
 		"etcd import --from": each("--from", "etcd", "ftp://a:1", "http://a:1/v3", "http://u:p@a:1", "http://a:1,https://b:1"), "etcd export --to": each("--to", "etcd"),
-		"--etcd-cacert": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no certificate", code: shell.ExitConfig}},
+		"--etcd-cacert": {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "text", says: "no certificate", code: fault.Config}},
 		"--etcd-cert":   each("go together", "text"), "--etcd-key": each("go together", "text"), "--etcd-user": each("no password", "root"),
 
 		// backups
-		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: shell.ExitConfig}}, "--use": nil,
+		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: fault.Config}}, "--use": nil,
 
 		"--table": each("--table", "T", "a b"), "--as": each("--as", "T", "a,b"), "backup create --rate": each("--rate", "0", "63KiB", "1MBit", "fast"),
 		"--exclude": each("--exclude", "T", "a b"), "--allow-stale": text,
-		"--since": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "not a tidal backup", code: shell.ExitConfig}},
+		"--since": {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "text", says: "not a tidal backup", code: fault.Config}},
 
 		// rolls
 		"--only": {{value: "nowhere", says: "nowhere", asks: true}}, "--skip": {{value: "nowhere", says: "nowhere", asks: true}},
@@ -186,12 +186,12 @@ func badValues() map[string][]wrong {
 		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"), "roll init --shares-hosts": text, "roll init --append": text,
 		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
 		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
-		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
+		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "certs", says: "certs", code: fault.Config}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,
 		"--hook-undo":            text,
 		"--hook-before-handover": text,
 		"--hook-after-handover":  text,
-		"--plan":                 {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "text is not a plan", code: shell.ExitConfig}}, "--out": text,
+		"--plan":                 {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "text", says: "text is not a plan", code: fault.Config}}, "--out": text,
 
 		"roll init --profile": each("there is no profile", "redis", "Etcd", "file"), "roll init --cluster": names,
 		"roll init --node": each("node", "a", "A=h", "a=", "a=h;id", "a=$(id)", "a=-oProxyCommand=x", "a=h\"\n", "a=https://h", "a=:::1", "a=h:0", "a=h:x"),

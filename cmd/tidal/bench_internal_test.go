@@ -16,8 +16,9 @@ import (
 
 	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/cmd/tidal/internal/commands/bench"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 )
 
 // benchNode is a fake node that counts the requests of a bench.
@@ -80,15 +81,15 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code shell.ExitCode, out bench.Result, stdout, stderr string) { //nolint:revive // all belong together
+func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code fault.Code, out bench.Result, stdout, stderr string) { //nolint:revive // all belong together
 	t.Helper()
 	var printed, talk bytes.Buffer
 	args := append([]string{"tidal", "bench", "--endpoint", n.port.URL()}, strings.Fields(line)...)
 	noEnv := func(string) (string, bool) { return "", false }
-	a := &app{shell.App{Stdin: strings.NewReader(""), Stdout: &printed, Stderr: &talk, Env: noEnv, Dial: n.port.Dial}}
+	a := &app{console.App{Stdin: strings.NewReader(""), Stdout: &printed, Stderr: &talk, Env: noEnv, Dial: n.port.Dial}}
 	if err := a.runLine(ctx, args); err != nil {
-		(&shell.App{Stderr: &talk}).ReportError(err)
-		code = shell.CodeOf(err)
+		(&console.App{Stderr: &talk}).ReportError(err)
+		code = fault.CodeOf(err)
 	}
 	if strings.Contains(line, "json") && printed.Len() > 0 {
 		if err := json.Unmarshal(printed.Bytes(), &out); err != nil {
@@ -105,7 +106,7 @@ func TestBenchCountsItsReadsAndWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBenchNode(t)
 		code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --duration 100ms --warmup 0s -o json")
-		if code != shell.ExitOK || out.Write == nil || out.Read == nil {
+		if code != fault.OK || out.Write == nil || out.Read == nil {
 			t.Fatalf("exit code %d, %+v, stderr %s", code, out, stderr)
 		}
 		if len(n.made) != 2 || n.keyed > 0 {
@@ -140,7 +141,7 @@ func TestBenchCountsRefusals(t *testing.T) {
 			}
 		}
 		code, out, _, stderr := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 100ms --warmup 0s -o json")
-		if code != shell.ExitOK || out.Write == nil {
+		if code != fault.OK || out.Write == nil {
 			t.Fatalf("exit code %d, stderr %s", code, stderr)
 		}
 		many, lost := out.Write.Reasons["too-many-requests"], out.Write.Reasons["outcome-unknown"]
@@ -202,7 +203,7 @@ func TestInterruptedBenchPrintsResultsAndDropsTables(t *testing.T) {
 			cancel()
 		}()
 		code, out, _, stderr := n.bench(ctx, t, "--writers 2 --tables 1 --duration 1h --warmup 0s -o json")
-		if code != shell.ExitInterrupted || out.Write == nil || out.Write.Requests == 0 || out.Seconds > 60 {
+		if code != fault.Interrupted || out.Write == nil || out.Write.Requests == 0 || out.Seconds > 60 {
 			t.Errorf("exit code %d, %+v, stderr %s", code, out, stderr)
 		}
 	})
@@ -224,7 +225,7 @@ func TestBenchRefusesInvalidOptions(t *testing.T) {
 	} {
 		n := newBenchNode(t)
 		code, _, _, stderr := n.bench(t.Context(), t, line)
-		if code != shell.ExitUsage || !strings.Contains(stderr, want) || len(n.made) > 0 {
+		if code != fault.Usage || !strings.Contains(stderr, want) || len(n.made) > 0 {
 			t.Errorf("%s: exit code %d, stderr %s", line, code, stderr)
 		}
 	}

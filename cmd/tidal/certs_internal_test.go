@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -98,9 +98,9 @@ func TestCertsGenPrintsCommandsThatSuitItsNodes(t *testing.T) {
 func TestCertsCheckHasExitCodesForDueAndExpired(t *testing.T) {
 	for _, tt := range []struct {
 		days int
-		code shell.ExitCode
+		code fault.Code
 		say  string
-	}{{1, shell.ExitOK, ""}, {300, shell.ExitDegraded, "certificates: 1 due"}, {400, shell.ExitFailed, "certificates: 1 expired"}} {
+	}{{1, fault.OK, ""}, {300, fault.Degraded, "certificates: 1 due"}, {400, fault.Failed, "certificates: 1 expired"}} {
 		dir, own := t.TempDir(), t.TempDir()
 		made := time.Now().Add(-time.Duration(tt.days) * 24 * time.Hour)
 		if _, err := pki.Gen(t.Context(), dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, made); err != nil {
@@ -127,26 +127,26 @@ func TestCertsGenErrorsHaveExitCodeAndCause(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		line string
-		code shell.ExitCode
+		code fault.Code
 		say  string
 	}{
-		{"--node a", shell.ExitUsage, "--cluster is missing"},
-		{"--cluster prod", shell.ExitUsage, "0 nodes"},
-		{"--cluster prod --node a=", shell.ExitUsage, "has no name or address"},
-		{"--cluster prod --node a=,", shell.ExitUsage, "empty"},
-		{"--cluster prod --node a=x:1", shell.ExitUsage, "has a port"},
-		{"--cluster prod --node A", shell.ExitUsage, `node id "A"`},
-		{"--cluster prod --node a --client x", shell.ExitUsage, "has no role"},
-		{"--cluster prod --node a --client x=root", shell.ExitUsage, `no role "root"`},
-		{"--cluster prod --node a --nodes 3", shell.ExitUsage, "--nodes is for pods"},
-		{"--cluster prod --node a --statefulset s", shell.ExitUsage, "exclude each other"},
-		{"--cluster prod --statefulset s --service t --nodes 3", shell.ExitUsage, `namespace ""`},
-		{"--cluster prod --node a extra", shell.ExitUsage, `"extra"`},
-		{"--cluster prod --node a -o xml", shell.ExitUsage, "xml"},
-		{"--cluster prod --node a=10.0.0.7", shell.ExitRefused, "hint: --overwrite"},
-		{"--cluster other --node a", shell.ExitRefused, `cluster "prod"`},
-		{"--cluster prod --node d=d.example.com", shell.ExitRefused, "may not sign for it"},
-		{"--cluster prod --node a --dir /dev/null", shell.ExitConfig, "not a directory"},
+		{"--node a", fault.Usage, "--cluster is missing"},
+		{"--cluster prod", fault.Usage, "0 nodes"},
+		{"--cluster prod --node a=", fault.Usage, "has no name or address"},
+		{"--cluster prod --node a=,", fault.Usage, "empty"},
+		{"--cluster prod --node a=x:1", fault.Usage, "has a port"},
+		{"--cluster prod --node A", fault.Usage, `node id "A"`},
+		{"--cluster prod --node a --client x", fault.Usage, "has no role"},
+		{"--cluster prod --node a --client x=root", fault.Usage, `no role "root"`},
+		{"--cluster prod --node a --nodes 3", fault.Usage, "--nodes is for pods"},
+		{"--cluster prod --node a --statefulset s", fault.Usage, "exclude each other"},
+		{"--cluster prod --statefulset s --service t --nodes 3", fault.Usage, `namespace ""`},
+		{"--cluster prod --node a extra", fault.Usage, `"extra"`},
+		{"--cluster prod --node a -o xml", fault.Usage, "xml"},
+		{"--cluster prod --node a=10.0.0.7", fault.Refused, "hint: --overwrite"},
+		{"--cluster other --node a", fault.Refused, `cluster "prod"`},
+		{"--cluster prod --node d=d.example.com", fault.Refused, "may not sign for it"},
+		{"--cluster prod --node a --dir /dev/null", fault.Config, "not a directory"},
 	} {
 		code, stdout, stderr := certsRun(t, dir, strings.Fields(tt.line)...)
 		if code != int(tt.code) || !strings.Contains(stderr, tt.say) || stdout != "" {

@@ -11,8 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // fakeNode answers like a node that has one table, and one row in it.
@@ -165,7 +166,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 	tests := []struct {
 		line, stdin string
 		asks        string // "": nothing is asked
-		code        shell.ExitCode
+		code        fault.Code
 		stdout      string // exactly, if it ends with a newline or is empty; else a part
 		stderr      string // a part
 	}{
@@ -174,9 +175,9 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "tables create t --replicas 2", asks: `PUT /v1/tables/t {"replicas":2}`, stdout: "t      moving  a      b      4     a,b", stderr: says},
 		{line: "tables create t", asks: `PUT /v1/tables/t {}`, stdout: "TABLE", stderr: "table t is created"},
 		{line: "tables create t -o json", asks: `PUT /v1/tables/t {}`, stdout: `"owner": "a"`, stderr: says},
-		{line: "tables create T", code: shell.ExitUsage, stderr: `table name "T"`},
-		{line: "tables create t --replicas 8", code: shell.ExitUsage, stderr: "want 1 to 7"},
-		{line: "tables create", code: shell.ExitUsage, stderr: "argument NAME is missing"},
+		{line: "tables create T", code: fault.Usage, stderr: `table name "T"`},
+		{line: "tables create t --replicas 8", code: fault.Usage, stderr: "want 1 to 7"},
+		{line: "tables create", code: fault.Usage, stderr: "argument NAME is missing"},
 		{line: "tables show t", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: "\n12       b     false  true  3"},
 		{line: "tables show t -o json", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: `"term": 4`},
 		{
@@ -189,15 +190,15 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		},
 		{
 			line: "tables move t --from a --to b --timeout 1ms", asks: `POST /v1/tables/t/replicas {"from":"a","to":"b"}`,
-			code: shell.ExitNotReady, stderr: "is not on b within 1ms: the replica on b lacks 3 entries\nhint: the move continues: tidal tables show t",
+			code: fault.NotReady, stderr: "is not on b within 1ms: the replica on b lacks 3 entries\nhint: the move continues: tidal tables show t",
 		},
-		{line: "tables move t --from a", code: shell.ExitUsage, stderr: `--to is "": want a node id`},
+		{line: "tables move t --from a", code: fault.Usage, stderr: `--to is "": want a node id`},
 
 		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: `first set cluster.join = [`},
-		{line: "node replace b", stdin: "y\n", code: shell.ExitRefused, stderr: "not confirmed"},
+		{line: "node replace b", stdin: "y\n", code: fault.Refused, stderr: "not confirmed"},
 		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: says},
-		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace\nGET /cluster/status", code: shell.ExitRefused, stderr: "node c is alive (conflict)"},
-		{line: "node replace B", code: shell.ExitUsage, stderr: `"B" is not a node id`},
+		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace\nGET /cluster/status", code: fault.Refused, stderr: "node c is alive (conflict)"},
+		{line: "node replace B", code: fault.Usage, stderr: `"B" is not a node id`},
 
 		{
 			line: "tables check same", asks: "POST /v1/tables/same/check",
@@ -206,37 +207,37 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "tables check same -o json", asks: "POST /v1/tables/same/check", stdout: `"position": "2-12"`},
 		{
 			line: "tables check differs", asks: "POST /v1/tables/differs/check", stdout: "b     2        differs  0123456789abcdef",
-			code: shell.ExitFailed, stderr: "tidal: 1 of the 2 replicas of table differs differ at 2-12\nhint: a replica that differs",
+			code: fault.Failed, stderr: "tidal: 1 of the 2 replicas of table differs differ at 2-12\nhint: a replica that differs",
 		},
 		{
 			line: "tables check unchecked", asks: "POST /v1/tables/unchecked/check", stdout: "b     2        unchecked  -                 it cannot be reached",
-			code: shell.ExitDegraded, stderr: "tidal: 1 of the 2 replicas of table unchecked could not be compared",
+			code: fault.Degraded, stderr: "tidal: 1 of the 2 replicas of table unchecked could not be compared",
 		},
-		{line: "tables check T", code: shell.ExitUsage, stderr: `table name "T"`},
+		{line: "tables check T", code: fault.Usage, stderr: `table name "T"`},
 
 		{line: "tables remove t", stdin: "t\n", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: "table t is dropped"},
-		{line: "tables remove t", stdin: "yes\n", code: shell.ExitRefused, stderr: "not confirmed"},
-		{line: "tables remove t", code: shell.ExitRefused, stderr: "hint: --yes"},
+		{line: "tables remove t", stdin: "yes\n", code: fault.Refused, stderr: "not confirmed"},
+		{line: "tables remove t", code: fault.Refused, stderr: "hint: --yes"},
 		{line: "tables remove t --yes", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: says},
 
 		{line: "rows put t k v", asks: "PUT /v1/tables/t/rows/k v", stdout: "\"2-12\"\n", stderr: says},
 		{line: "rows put t a/b -", stdin: "\x00 v", asks: "PUT /v1/tables/t/rows/a%2Fb \x00 v", stdout: "\"2-12\"\n"},
 		{line: "rows put t k v -o json", asks: "PUT /v1/tables/t/rows/k v", stdout: `"etag": "\"2-12\""`},
-		{line: "rows put t k -", stdin: strings.Repeat("v", api.MaxValue+1), code: shell.ExitFailed, stderr: "the limit is 1048576 bytes"},
-		{line: "rows put t k", code: shell.ExitUsage, stderr: "argument VALUE|- is missing"},
+		{line: "rows put t k -", stdin: strings.Repeat("v", api.MaxValue+1), code: fault.Failed, stderr: "the limit is 1048576 bytes"},
+		{line: "rows put t k", code: fault.Usage, stderr: "argument VALUE|- is missing"},
 		{line: "rows get t k", asks: "GET /v1/tables/t/rows/k", stdout: "\x00\xff\n"},
 		{line: "rows get t k --consistency local", asks: "GET /v1/tables/t/rows/k?consistency=local", stdout: "\x00\xff\n", stderr: "node a lacks 5 entries"},
 		{line: "rows get t k -o wide", asks: "GET /v1/tables/t/rows/k", stdout: "VERSION  SIZE  NODE  OWNER  LAG  VALUE\n2-12     3     a     -      5    \"\\x00\\xff\\n\"\n"},
 		{line: "rows get t text -o wide", asks: "GET /v1/tables/t/rows/text", stdout: "5    hé llo"},
 		{line: "rows get t k -o json", asks: "GET /v1/tables/t/rows/k", stdout: `"value_base64": "AP8K"`},
 		{line: "rows get t text -o json", asks: "GET /v1/tables/t/rows/text", stdout: `"value": "hé llo"`},
-		{line: "rows get t k -o yaml", code: shell.ExitUsage, stderr: "hint: use table, wide or json"},
-		{line: "rows get t k --consistency=some", code: shell.ExitUsage, stderr: "use linearizable or local"},
-		{line: "rows get t none", asks: "GET /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "tidal: get t/none: there is no row (row-not-found)\n"},
-		{line: "rows get t " + strings.Repeat("k", 16385), code: shell.ExitUsage, stderr: "16385 bytes"},
+		{line: "rows get t k -o yaml", code: fault.Usage, stderr: "hint: use table, wide or json"},
+		{line: "rows get t k --consistency=some", code: fault.Usage, stderr: "use linearizable or local"},
+		{line: "rows get t none", asks: "GET /v1/tables/t/rows/none", code: fault.Failed, stderr: "tidal: get t/none: there is no row (row-not-found)\n"},
+		{line: "rows get t " + strings.Repeat("k", 16385), code: fault.Usage, stderr: "16385 bytes"},
 		{line: "rows show t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "VERSION  SIZE  NODE  OWNER  LAG\n2-12     77    a     b      -\n"},
 		{line: "rows show t k -o json", asks: "HEAD /v1/tables/t/rows/k", stdout: `"size": 77`},
-		{line: "rows show t none", asks: "HEAD /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "row-not-found"},
+		{line: "rows show t none", asks: "HEAD /v1/tables/t/rows/none", code: fault.Failed, stderr: "row-not-found"},
 		{line: "rows remove t k", asks: "DELETE /v1/tables/t/rows/k", stderr: says},
 		{line: `rows put t k v --if-match "2-12" --if-match 2-13`, asks: `PUT /v1/tables/t/rows/k v if-match "2-12","2-13"`, stdout: "\"2-12\"\n"},
 		{line: "rows put t k v --if-match *", asks: "PUT /v1/tables/t/rows/k v if-match *", stdout: "\"2-12\"\n"},
@@ -244,32 +245,32 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows remove t k --if-match 2-12", asks: `DELETE /v1/tables/t/rows/k if-match "2-12"`},
 		{
 			line: "rows put t other v --if-match 2-11", asks: `PUT /v1/tables/t/rows/other v if-match "2-11"`,
-			code: shell.ExitRefused, stderr: `tidal: put t/other: the row's version is "2-12" (precondition-failed)`,
+			code: fault.Refused, stderr: `tidal: put t/other: the row's version is "2-12" (precondition-failed)`,
 		},
-		{line: "rows put t k v --if-match 2.12", code: shell.ExitUsage, stderr: "hint: `tidal rows show TABLE KEY` prints the version"},
-		{line: "rows put t k v --if-none-match 2-12", code: shell.ExitUsage, stderr: `--if-none-match: "2-12" is not *`},
-		{line: "rows put t k v --if-none-match * --if-match 2-12", code: shell.ExitUsage, stderr: "exclude each other"},
-		{line: "rows remove t k --idempotency-key " + strings.Repeat("k", 257), code: shell.ExitUsage, stderr: "1 to 256 bytes"},
+		{line: "rows put t k v --if-match 2.12", code: fault.Usage, stderr: "hint: `tidal rows show TABLE KEY` prints the version"},
+		{line: "rows put t k v --if-none-match 2-12", code: fault.Usage, stderr: `--if-none-match: "2-12" is not *`},
+		{line: "rows put t k v --if-none-match * --if-match 2-12", code: fault.Usage, stderr: "exclude each other"},
+		{line: "rows remove t k --idempotency-key " + strings.Repeat("k", 257), code: fault.Usage, stderr: "1 to 256 bytes"},
 
 		{line: "node list", asks: members + "\n" + local, stdout: "a     serving   serving  1       leader   -      http://127.0.0.1:"},
 		{line: "node list", asks: members + "\n" + local, stdout: "b     draining  -        0       learner  -      -"},
 		{line: "node list -o json", asks: members + "\n" + local, stdout: `"tables_owned": 1`},
-		{line: "node drain a --ttl 5m --allow-unavailable", stdout: "me, epoch 3, 10m0s left", stderr: says, asks: `POST /v1/nodes/a/drain {"ttl":"5m","by":"` + shell.Claimant() + `"}`},
+		{line: "node drain a --ttl 5m --allow-unavailable", stdout: "me, epoch 3, 10m0s left", stderr: says, asks: `POST /v1/nodes/a/drain {"ttl":"5m","by":"` + contexts.Claimant() + `"}`},
 		{
 			line: "node drain a --wait -o json --allow-unavailable", stdout: `"draining": true`, stderr: "node a owns nothing",
-			asks: `POST /v1/nodes/a/drain {"ttl":"10m","by":"` + shell.Claimant() + `"}` + "\n" + `POST /v1/nodes/a/drain {"ttl":"10m","epoch":3,"by":"` + shell.Claimant() + `"}`,
+			asks: `POST /v1/nodes/a/drain {"ttl":"10m","by":"` + contexts.Claimant() + `"}` + "\n" + `POST /v1/nodes/a/drain {"ttl":"10m","epoch":3,"by":"` + contexts.Claimant() + `"}`,
 		},
-		{line: "node drain a --ttl 0s", code: shell.ExitUsage, stderr: "want 1s to 24h"},
-		{line: "node drain a --timeout x", code: shell.ExitUsage, stderr: `--timeout is "x"`},
-		{line: "node drain A", code: shell.ExitUsage, stderr: `node id "A"`},
-		{line: "node drain b --allow-unavailable", code: shell.ExitLocked, stderr: "(claimed)", asks: `POST /v1/nodes/b/drain {"ttl":"10m","by":"` + shell.Claimant() + `"}`},
-		{line: "node undrain a", stdout: "serving", stderr: "takes tables again", asks: `POST /v1/nodes/a/undrain {"by":"` + shell.Claimant() + `"}`},
-		{line: "node restart a", stdout: "a.17.00000000", stderr: says, asks: `POST /v1/nodes/a/restart {"by":"` + shell.Claimant() + `"}`},
-		{line: "node restart b", code: shell.ExitRefused, stderr: "(check-failed)", asks: `POST /v1/nodes/b/restart {"by":"` + shell.Claimant() + `"}`},
-		{line: "node restart", code: shell.ExitUsage, stderr: "argument NODE is missing"},
-		{line: "wait ready --timeout 1ns", code: shell.ExitNotReady, stderr: "not within 1ns"},
-		{line: "wait ready --timeout 0s", code: shell.ExitUsage, stderr: "--timeout"},
-		{line: "wait caught-up --node A", code: shell.ExitUsage, stderr: `node id "A"`},
+		{line: "node drain a --ttl 0s", code: fault.Usage, stderr: "want 1s to 24h"},
+		{line: "node drain a --timeout x", code: fault.Usage, stderr: `--timeout is "x"`},
+		{line: "node drain A", code: fault.Usage, stderr: `node id "A"`},
+		{line: "node drain b --allow-unavailable", code: fault.Locked, stderr: "(claimed)", asks: `POST /v1/nodes/b/drain {"ttl":"10m","by":"` + contexts.Claimant() + `"}`},
+		{line: "node undrain a", stdout: "serving", stderr: "takes tables again", asks: `POST /v1/nodes/a/undrain {"by":"` + contexts.Claimant() + `"}`},
+		{line: "node restart a", stdout: "a.17.00000000", stderr: says, asks: `POST /v1/nodes/a/restart {"by":"` + contexts.Claimant() + `"}`},
+		{line: "node restart b", code: fault.Refused, stderr: "(check-failed)", asks: `POST /v1/nodes/b/restart {"by":"` + contexts.Claimant() + `"}`},
+		{line: "node restart", code: fault.Usage, stderr: "argument NODE is missing"},
+		{line: "wait ready --timeout 1ns", code: fault.NotReady, stderr: "not within 1ns"},
+		{line: "wait ready --timeout 0s", code: fault.Usage, stderr: "--timeout"},
+		{line: "wait caught-up --node A", code: fault.Usage, stderr: `node id "A"`},
 
 		{line: "status", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: "a     serving   1       leader   http://127.0.0.1:"},
 		{line: "status", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: "b     draining  0       learner"},
@@ -317,7 +318,7 @@ func TestDegradedClusterListsProblemsWithOwnExitCode(t *testing.T) {
 			n := newFakeNode(t)
 			spoil(&n.status)
 			code, stdout, stderr := n.tidal(t, "", "status", "-o", form)
-			if code != int(shell.ExitDegraded) || !strings.Contains(stderr, "tidal: degraded: ") || !strings.Contains(stderr, want) || stdout == "" {
+			if code != int(fault.Degraded) || !strings.Contains(stderr, "tidal: degraded: ") || !strings.Contains(stderr, want) || stdout == "" {
 				t.Errorf("%s: exit code %d, stdout %q, stderr %q", want, code, stdout, stderr)
 			}
 		}

@@ -14,9 +14,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
-	"tidal/roll/generic"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 )
 
 const noContextHint = "there is no context, so this was the address of `tidal serve --single`. " +
@@ -29,17 +32,17 @@ func (a *app) withClusterInHint(err error, l *commandLine) error {
 	}
 
 	if l.valueOf("cluster") == "" && isWrongAddress(err) && a.lacksContexts() {
-		return shell.WithHint(err, noContextHint)
+		return fault.WithHint(err, noContextHint)
 	}
 
-	hint := shell.HintOf(err)
+	hint := contexts.HintOf(err)
 	if hint == "" {
 		return err
 	}
-	if _, areAllNodesSilent := errors.AsType[*generic.SilentError](err); areAllNodesSilent {
+	if _, areAllNodesSilent := errors.AsType[*recipe.SilentError](err); areAllNodesSilent {
 		hint = fillInContextName(hint, cmp.Or(l.valueOf("cluster"), a.defaultCluster()))
 	}
-	return shell.WithHint(err, hintCompleter{a, l}.CompleteAdvice(hint))
+	return fault.WithHint(err, hintCompleter{a, l}.CompleteAdvice(hint))
 }
 
 // fillInContextName replaces the placeholder in commands such as `tidal context show NAME`, so that they can be pasted.
@@ -49,7 +52,7 @@ func fillInContextName(hint, name string) string {
 		return hint
 	}
 
-	quotedName := shell.Quote(name)
+	quotedName := shelltext.Quote(name)
 	replacer := strings.NewReplacer(
 		"tidal context add NAME", "tidal context add "+quotedName,
 		"tidal context show NAME", "tidal context show "+quotedName,
@@ -113,7 +116,7 @@ func usesContext(l *commandLine) bool {
 
 // selectsCluster tells the flag --cluster of most commands from that of `certs gen`, which names a new cluster.
 func selectsCluster(c *cli.Command) bool {
-	names := shell.FlagNames(c.Flags)
+	names := console.FlagNames(c.Flags)
 	return slices.Contains(names, "cluster") && slices.Contains(names, "endpoint") && slices.Contains(names, "ca")
 }
 
@@ -124,7 +127,7 @@ func isWrongAddress(err error) bool {
 
 // lacksContexts reports whether the operator's file does not exist.
 func (a *app) lacksContexts() bool {
-	path, err := a.ContextsPath()
+	path, err := a.Selector().ContextsPath()
 	if err == nil {
 		_, err = os.Stat(path)
 	}
@@ -137,11 +140,11 @@ func (a *app) defaultCluster() string {
 		return name
 	}
 
-	path, err := a.ContextsPath()
-	if err != nil || !shell.IsContexts(path) { // A pipe cannot be read again.
+	path, err := a.Selector().ContextsPath()
+	if err != nil || !contexts.IsContexts(path) { // A pipe cannot be read again.
 		return ""
 	}
-	file, _ := shell.ReadContexts(path) // A file with an error selects no cluster.
+	file, _ := contexts.ReadContexts(path) // A file with an error selects no cluster.
 	return file.Current
 }
 
@@ -160,7 +163,7 @@ func addClusterToQuotedCommands(hint string, root *cli.App, cluster string) stri
 		if namesCluster || endsWithOtherProgram {
 			return quoted
 		}
-		return "`" + line + " --cluster " + shell.Quote(cluster) + "`"
+		return "`" + line + " --cluster " + shelltext.Quote(cluster) + "`"
 	})
 }
 
@@ -179,7 +182,7 @@ func addClusterToBareCommands(advice string, root *cli.App, cluster string) stri
 		}
 
 		endOfName := start + len(name)
-		completed.WriteString(advice[copied:endOfName] + " --cluster " + shell.Quote(cluster))
+		completed.WriteString(advice[copied:endOfName] + " --cluster " + shelltext.Quote(cluster))
 		copied = endOfName
 	}
 	return completed.String() + advice[copied:]

@@ -12,12 +12,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/plural"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/systems"
 )
 
 const (
@@ -40,7 +41,7 @@ func (a *app) completionCommand() *cli.Command {
 			Usage:       "print the script for " + name,
 			Description: "To use it now:\n\n   " + completionUse(name),
 			Action: func(c *cli.Context) error {
-				if _, err := shell.Args(c); err != nil {
+				if _, err := console.Args(c); err != nil {
 					return err
 				}
 				_, err := io.WriteString(a.Stdout, scripts[name])
@@ -276,7 +277,7 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 	case "only", "skip":
 		return a.nodeNames(ctx, u)
 	case "output", "o":
-		return choices(shell.FormatTable, shell.FormatJSON)
+		return choices(console.FormatTable, console.FormatJSON)
 	case "consistency":
 		return choices("linearizable", "local")
 	case "table":
@@ -346,11 +347,11 @@ func (a *app) argument(ctx context.Context, u *partialLine) []candidate {
 
 // contextNames returns the clusters in the operator's file.
 func (a *app) contextNames() (all []candidate) {
-	path, err := a.ContextsPath()
+	path, err := a.Selector().ContextsPath()
 	if err != nil {
 		return nil
 	}
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return nil
 	}
@@ -415,13 +416,13 @@ func (a *app) quickStatus(ctx context.Context, u *partialLine, q api.TableQuery)
 func askQuickly[T any](ctx context.Context, a *app, u *partialLine, ask func(context.Context, *client.Client, string) (T, error)) (s T, ok bool) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
-	known := shell.ConnectFlags()
+	known := console.ConnectFlags()
 	for _, f := range known {
 		if err := f.Apply(set); err != nil {
 			return s, false
 		}
 	}
-	if err := set.Parse(filterFlags(u.flags, shell.FlagNames(known))); err != nil {
+	if err := set.Parse(filterFlags(u.flags, console.FlagNames(known))); err != nil {
 		return s, false
 	}
 	t, err := a.Target(cli.NewContext(nil, set, nil))

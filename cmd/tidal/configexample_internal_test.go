@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
+	"tidal/roll/contexts"
 )
 
 // The printed file names every key, and can be used as it is and with its
@@ -48,7 +48,7 @@ func TestConfigExampleNamesEveryKeyAndLoads(t *testing.T) {
 	if err := os.WriteFile(path, []byte(printed("--operator")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shell.ReadContexts(path); err != nil {
+	if _, err := contexts.ReadContexts(path); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // cancelAtPrompt is a writer that cancels a context when it receives the confirmation prompt.
@@ -51,7 +51,7 @@ func TestSignalAtPromptChangesNothing(t *testing.T) {
 		}()
 		select {
 		case got := <-code:
-			if got != int(shell.ExitInterrupted) || !strings.Contains(talk.String(), "tidal: interrupted before it was confirmed: nothing was done\n") {
+			if got != int(fault.Interrupted) || !strings.Contains(talk.String(), "tidal: interrupted before it was confirmed: nothing was done\n") {
 				t.Errorf("%s: exit code %d:\n%s", name, got, talk)
 			}
 		case <-time.After(20 * time.Second):

@@ -13,7 +13,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/contexts"
 )
 
 // recipeFile is an operator's file with a recipe of an earlier release.
@@ -48,7 +50,7 @@ func releasedRecipe(t *testing.T, release, fileName string) string {
 }
 
 // run runs tidal with the file as the operator's, and returns its messages.
-func (f recipeFile) run(want shell.ExitCode, words ...string) string {
+func (f recipeFile) run(want fault.Code, words ...string) string {
 	f.t.Helper()
 	env := func(name string) (string, bool) {
 		if name == "TIDAL_CONFIG" {
@@ -67,7 +69,7 @@ func (f recipeFile) run(want shell.ExitCode, words ...string) string {
 
 func (f recipeFile) check() string {
 	f.t.Helper()
-	return f.run(shell.ExitOK, "config", "check", "--file-only", f.path)
+	return f.run(fault.OK, "config", "check", "--file-only", f.path)
 }
 
 func (f recipeFile) text(suffix string) string {
@@ -79,9 +81,9 @@ func (f recipeFile) text(suffix string) string {
 	return string(text)
 }
 
-func (f recipeFile) context(name string) shell.ClusterContext {
+func (f recipeFile) context(name string) contexts.ClusterContext {
 	f.t.Helper()
-	file, err := shell.ReadContexts(f.path)
+	file, err := contexts.ReadContexts(f.path)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -126,12 +128,12 @@ func checkConversion(t *testing.T, text, profile string) {
 		if before.CA != "" { // The recorded paths lead nowhere, which a roll reports first.
 			break
 		}
-		if refusal := file.run(shell.ExitRefused, "roll", flag); !strings.Contains(refusal, "`tidal "+command+"`") {
+		if refusal := file.run(fault.Refused, "roll", flag); !strings.Contains(refusal, "`tidal "+command+"`") {
 			t.Fatalf("roll %s says: %s", flag, refusal)
 		}
 	}
 
-	report := file.run(shell.ExitOK, strings.Fields(command)...)
+	report := file.run(fault.OK, strings.Fields(command)...)
 	if !strings.Contains(report, "removed these keys: ready, incarnation, ") || !strings.Contains(report, "config.toml.old-1") {
 		t.Errorf("the conversion says: %s", report)
 	}
@@ -171,7 +173,7 @@ func TestConversionKeepsWhatTheOperatorHasChosen(t *testing.T) {
 	text = strings.Replace(text, "quorum = 2", "quorum = 3\nundrain = '{leads}'", 1)
 	file := newRecipeFile(t, text)
 
-	file.run(shell.ExitOK, "context", "add", "patroni", "--profile", "patroni", "--force")
+	file.run(fault.OK, "context", "add", "patroni", "--profile", "patroni", "--force")
 
 	after := file.context("patroni")
 	if after.Quorum != 3 || !slices.Contains(after.Keys(), "undrain") {
@@ -190,9 +192,9 @@ func TestConversionMovesAPresetOutOfTheRestartCommand(t *testing.T) {
 
 	for _, text := range []string{copied, withProfile} {
 		file := newRecipeFile(t, text)
-		file.run(shell.ExitRefused, "roll", "--dry-run")
+		file.run(fault.Refused, "roll", "--dry-run")
 
-		file.run(shell.ExitOK, "context", "add", "etcd", "--profile", "etcd", "--force")
+		file.run(fault.OK, "context", "add", "etcd", "--profile", "etcd", "--force")
 
 		after := file.context("etcd")
 		if after.Profile != "etcd" || after.Restart != "false" || after.Roll.Command != "patch-ssh" || file.check() != "" {
@@ -205,7 +207,7 @@ func TestConversionKeepsTheUserOfValkey(t *testing.T) {
 	text := strings.Replace(releasedRecipe(t, "0.6.0", "valkey.toml"), "valkey-cli -e", "valkey-cli -e --user ops", 1)
 	file := newRecipeFile(t, text)
 
-	file.run(shell.ExitOK, "context", "add", "valkey", "--profile", "valkey", "--force")
+	file.run(fault.OK, "context", "add", "valkey", "--profile", "valkey", "--force")
 
 	if user := file.context("valkey").Values["user"]; user != "ops" {
 		t.Errorf("the user is %v in:\n%s", user, file.text(""))
@@ -216,8 +218,8 @@ func TestConversionNeedsForceAndTheMatchingProfile(t *testing.T) {
 	text := releasedRecipe(t, "0.6.0", "etcd.toml")
 	file := newRecipeFile(t, text)
 
-	file.run(shell.ExitRefused, "context", "add", "etcd", "--profile", "etcd")
-	refusal := file.run(shell.ExitRefused, "context", "add", "etcd", "--profile", "patroni", "--force")
+	file.run(fault.Refused, "context", "add", "etcd", "--profile", "etcd")
+	refusal := file.run(fault.Refused, "context", "add", "etcd", "--profile", "patroni", "--force")
 
 	if !strings.Contains(refusal, "has the rules for etcd, not for patroni") {
 		t.Errorf("the refusal is: %s", refusal)
@@ -251,8 +253,8 @@ func TestWarningNamesAFileThatIsNotTheUsualOne(t *testing.T) {
 	checked := newRecipeFile(t, releasedRecipe(t, "0.6.0", "etcd.toml"))
 	usual := newRecipeFile(t, "")
 
-	warning := usual.run(shell.ExitOK, "config", "check", checked.path)
-	if !strings.Contains(warning, "with TIDAL_CONFIG="+shell.Quote(checked.path)) {
+	warning := usual.run(fault.OK, "config", "check", checked.path)
+	if !strings.Contains(warning, "with TIDAL_CONFIG="+shelltext.Quote(checked.path)) {
 		t.Errorf("config check says: %s", warning)
 	}
 }

@@ -12,9 +12,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 )
 
 func readDoc(t *testing.T, name string) string {
@@ -44,7 +45,7 @@ func cells(page, first string) [][]string {
 
 func TestExitCodesAreDocumented(t *testing.T) {
 	var want [][]string
-	for _, m := range shell.ExitMeanings() {
+	for _, m := range fault.Meanings() {
 		want = append(want, []string{strconv.Itoa(int(m.Code)), m.Meaning})
 	}
 	if diff := cmp.Diff(want, cells(readDoc(t, "docs/reference/commands.md"), `\d+`)); diff != "" {
@@ -84,7 +85,7 @@ func TestKeysAreDocumented(t *testing.T) {
 // Each key is a flag of the commands that read
 // the configuration.
 func TestEveryConfigurationKeyIsAFlag(t *testing.T) {
-	names := shell.FlagNames(find((&app{}).commands(), "serve").Flags)
+	names := console.FlagNames(find((&app{}).commands(), "serve").Flags)
 	for _, k := range config.Keys() {
 		if !slices.Contains(names, k.Flag()) {
 			t.Errorf("there is no flag --%s", k.Flag())

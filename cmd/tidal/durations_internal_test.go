@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
 )
 
 // Each flag for a duration treats days as it does the same time in seconds, and names the units if one is missing.
@@ -27,7 +27,7 @@ func TestEveryDurationFlagTakesTheSameUnits(t *testing.T) {
 			ctx = t.Context()
 		}
 		code := run(ctx, strings.Fields(line), strings.NewReader(""), &out, &out, func(name string) (string, bool) { v, ok := g.env[name]; return v, ok })
-		return code == int(shell.ExitUsage) || strings.Contains(out.String(), duration.Units), out.String()
+		return code == int(fault.Usage) || strings.Contains(out.String(), duration.Units), out.String()
 	}
 	eachCommand(func(called string, c *cli.Command) {
 		for _, f := range c.Flags {

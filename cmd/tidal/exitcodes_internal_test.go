@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // This file holds the commands that must not exit with 0 unless they have done what their names say.

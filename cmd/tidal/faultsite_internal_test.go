@@ -20,12 +20,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tidal/cmd/tidal/e2e/inmemory"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/roll/contexts"
 )
 
 // faultSite is a site of any size, whose links and disks can fail. Besides the context x with all
@@ -83,7 +83,7 @@ func newFaultSite(t *testing.T, zones string, configure func(*node.Options)) *fa
 func (s *faultSite) addContext(name string, endpoints ...string) {
 	c := s.contextOf("admin")
 	c.Endpoints = endpoints
-	_, err := shell.WriteContext(filepath.Join(s.dir, "config.toml"), name, c)
+	_, err := contexts.WriteContext(filepath.Join(s.dir, "config.toml"), name, c)
 	s.check(err)
 }
 
@@ -147,7 +147,7 @@ func (s *faultSite) breakLink(from, to string) {
 func (s *faultSite) put(through, table string, patience time.Duration) error {
 	c := s.contextOf("shop")
 	c.Endpoints = []string{s.members[through]}
-	cl, err := s.app(&strings.Builder{}).TargetAt(c).Connect()
+	cl, err := s.app(&strings.Builder{}).Selector().TargetAt(c).Connect()
 	s.check(err)
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(s.Context(), patience)

@@ -23,9 +23,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/finding"
+	"tidal/node/rules/trial"
 	"tidal/pki"
 )
 
@@ -360,7 +360,7 @@ func TestEachKindOfFindingHasACaseAndIsDocumented(t *testing.T) {
 		raised = append(raised, strings.Fields(tc.kinds)...)
 	}
 	kinds := finding.Kinds()
-	if declared := strings.Count(fileText(t, "../../node/unstable/finding/kinds.go"), ` = "`); declared != len(kinds) {
+	if declared := strings.Count(fileText(t, "../../node/rules/finding/kinds.go"), ` = "`); declared != len(kinds) {
 		t.Errorf("%d kinds are declared, and %d are listed", declared, len(kinds))
 	}
 	manual := fileText(t, "../../docs/reference/monitoring.md")

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 func expectAllParts(t *testing.T, text string, parts ...string) {
@@ -32,7 +32,7 @@ func expectAllParts(t *testing.T, text string, parts ...string) {
 	}
 }
 
-func (f recipeFile) runLine(want shell.ExitCode, line string) string {
+func (f recipeFile) runLine(want fault.Code, line string) string {
 	f.t.Helper()
 
 	return f.run(want, strings.Fields(line)...)
@@ -47,7 +47,7 @@ func TestEveryClusterCanBeDescribedForLooking(t *testing.T) {
 		{"--profile patroni --node a=db:1 --node b=db:2 --set b.pg_port=5433 --unit patroni@{node}", `port = "2", pg_port = "5433" }`, ""},
 	} {
 		file := newRecipeFile(t, "")
-		notes := file.runLine(shell.ExitOK, "context add trial "+c.flags)
+		notes := file.runLine(fault.OK, "context add trial "+c.flags)
 
 		expectAllParts(t, notes, c.warning)
 		expectAllParts(t, file.text(""), c.inFile)
@@ -56,7 +56,7 @@ func TestEveryClusterCanBeDescribedForLooking(t *testing.T) {
 		}
 	}
 
-	refusal := newRecipeFile(t, "").runLine(shell.ExitUsage, "context add trial --profile patroni --node a=db:1 --node b=db:2")
+	refusal := newRecipeFile(t, "").runLine(fault.Usage, "context add trial --profile patroni --node a=db:1 --node b=db:2")
 	expectAllParts(t, refusal, "--set b.pg_port=PORT")
 }
 
@@ -64,22 +64,22 @@ func TestOneSettingOfARecipeChangesAndTheRestStays(t *testing.T) {
 	certificates := filepath.Join(t.TempDir(), "certs")
 	authority := filepath.Join(certificates, "bundle.crt")
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "certs gen --cluster prod --wildcard *.example.com --dir "+certificates)
-	file.runLine(shell.ExitOK, "context add etcd --profile etcd --node a=one --node b=two --node c=three --unit mine --set port=2479")
+	file.runLine(fault.OK, "certs gen --cluster prod --wildcard *.example.com --dir "+certificates)
+	file.runLine(fault.OK, "context add etcd --profile etcd --node a=one --node b=two --node c=three --unit mine --set port=2479")
 
 	edited := strings.Replace(file.text(""), `stall = "5m"`, `stall = "9m" # by hand`, 1)
 	file = newRecipeFile(t, edited)
 
-	file.runLine(shell.ExitRefused, "context add etcd --ca "+authority)
-	file.runLine(shell.ExitConfig, "context add etcd --force --ca "+authority+".absent")
-	file.runLine(shell.ExitUsage, "context add etcd --force --set http_prot=1")
-	file.runLine(shell.ExitConfig, "context add etcd --force --set client_address=no-port")
+	file.runLine(fault.Refused, "context add etcd --ca "+authority)
+	file.runLine(fault.Config, "context add etcd --force --ca "+authority+".absent")
+	file.runLine(fault.Usage, "context add etcd --force --set http_prot=1")
+	file.runLine(fault.Config, "context add etcd --force --set client_address=no-port")
 	if file.text("") != edited {
 		t.Errorf("a refused command has changed the file:\n%s", file.text(""))
 	}
 
-	file.runLine(shell.ExitOK, "context add etcd --force --ca "+authority)
-	file.runLine(shell.ExitOK, "context add etcd --force --set port=2579 --secret ETCDCTL_PASSWORD")
+	file.runLine(fault.OK, "context add etcd --force --ca "+authority)
+	file.runLine(fault.OK, "context add etcd --force --set port=2579 --secret ETCDCTL_PASSWORD")
 	file.check()
 	expectAllParts(t, file.text(""),
 		fmt.Sprintf("ca = %q", authority), `scheme = "https"`, `served = ["{host}:{port}"]`, `port = "2579"`, `secrets = ["ETCDCTL_PASSWORD"]`,
@@ -88,17 +88,17 @@ func TestOneSettingOfARecipeChangesAndTheRestStays(t *testing.T) {
 
 func TestChangeOfARecipeThatCannotWorkNamesTheWayOn(t *testing.T) {
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add etcd --profile etcd a=one:1 b=two:2")
+	file.runLine(fault.OK, "context add etcd --profile etcd a=one:1 b=two:2")
 
-	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force --set port=3"), "each node has its own port")
-	expectAllParts(t, file.runLine(shell.ExitUsage, "context add etcd --force c=three"), "c=three", "--profile etcd, --force and every node")
-	expectAllParts(t, file.runLine(shell.ExitUsage, "context add ectd --force --set port=3"), "there is no context ectd")
+	expectAllParts(t, file.runLine(fault.Usage, "context add etcd --force --set port=3"), "each node has its own port")
+	expectAllParts(t, file.runLine(fault.Usage, "context add etcd --force c=three"), "c=three", "--profile etcd, --force and every node")
+	expectAllParts(t, file.runLine(fault.Usage, "context add ectd --force --set port=3"), "there is no context ectd")
 }
 
 func TestOneSettingOfAContextForTidalChangesAndItsEndpointsStay(t *testing.T) {
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add prod --endpoint http://one:8433")
-	file.runLine(shell.ExitOK, "context add prod --force --kube-context east")
+	file.runLine(fault.OK, "context add prod --endpoint http://one:8433")
+	file.runLine(fault.OK, "context add prod --force --kube-context east")
 
 	expectAllParts(t, file.text(""), `"http://one:8433"`, `kube_context = "east"`)
 }
@@ -107,52 +107,52 @@ func TestNewAuthorityOfAContextForTidalReplacesTheFormerOne(t *testing.T) {
 	file := newRecipeFile(t, "")
 	newAuthority := func() string {
 		certificates := filepath.Join(t.TempDir(), "certs")
-		file.runLine(shell.ExitOK, "certs gen --cluster prod --wildcard *.example.com --dir "+certificates)
+		file.runLine(fault.OK, "certs gen --cluster prod --wildcard *.example.com --dir "+certificates)
 		return filepath.Join(certificates, "bundle.crt")
 	}
-	file.runLine(shell.ExitOK, "context add prod --endpoint https://one:8433 --ca "+newAuthority())
+	file.runLine(fault.OK, "context add prod --endpoint https://one:8433 --ca "+newAuthority())
 
 	next := newAuthority()
-	file.runLine(shell.ExitOK, "context add prod --force --ca "+next)
+	file.runLine(fault.OK, "context add prod --force --ca "+next)
 
 	expectAllParts(t, file.text(""), fmt.Sprintf("ca = %q", next), `"https://one:8433"`)
 }
 
 func TestFurtherSecretOfARecipeJoinsTheFormerOnes(t *testing.T) {
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add etcd --profile etcd --node a=one --secret FIRST --secret SECOND")
+	file.runLine(fault.OK, "context add etcd --profile etcd --node a=one --secret FIRST --secret SECOND")
 
-	file.runLine(shell.ExitOK, "context add etcd --force --secret SECOND --secret THIRD")
+	file.runLine(fault.OK, "context add etcd --force --secret SECOND --secret THIRD")
 
 	expectAllParts(t, file.text(""), `secrets = ["FIRST", "SECOND", "THIRD"]`)
 }
 
 func TestChangeOfOneSettingKeepsRelativePaths(t *testing.T) {
 	file := newRecipeFile(t, "version = 1\n\n[clusters.prod]\nendpoints = [\"https://one:8433\"]\nca = \"certs/bundle.crt\"\n")
-	file.runLine(shell.ExitOK, "certs gen --cluster prod --wildcard *.example.com --dir "+filepath.Join(filepath.Dir(file.path), "certs"))
+	file.runLine(fault.OK, "certs gen --cluster prod --wildcard *.example.com --dir "+filepath.Join(filepath.Dir(file.path), "certs"))
 
-	file.runLine(shell.ExitOK, "context add prod --force --kube-context east")
+	file.runLine(fault.OK, "context add prod --force --kube-context east")
 
 	expectAllParts(t, file.text(""), `ca = "certs/bundle.crt"`, `kube_context = "east"`)
 }
 
 func TestNodesOfARecipeMayBeArguments(t *testing.T) {
 	withFlags := newRecipeFile(t, "")
-	withFlags.runLine(shell.ExitOK, "context add etcd --profile etcd --node a=one --node b=two:2479")
+	withFlags.runLine(fault.OK, "context add etcd --profile etcd --node a=one --node b=two:2479")
 	withArguments := newRecipeFile(t, "")
-	withArguments.runLine(shell.ExitOK, "context add etcd a=one b=two:2479 --profile etcd")
+	withArguments.runLine(fault.OK, "context add etcd a=one b=two:2479 --profile etcd")
 
 	if withArguments.text("") != withFlags.text("") {
 		t.Errorf("the arguments give another recipe than the flags:\n%s", withArguments.text(""))
 	}
 
-	refusal := withArguments.runLine(shell.ExitUsage, "context add other --profile etcd a=one two")
+	refusal := withArguments.runLine(fault.Usage, "context add other --profile etcd a=one two")
 	expectAllParts(t, refusal, `unexpected argument "two"`)
 }
 
 func TestMisspeltValueIsNamedAndASwitchNeedsNoQuotes(t *testing.T) {
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add etcd --profile etcd --node a=one")
+	file.runLine(fault.OK, "context add etcd --profile etcd --node a=one")
 	file = newRecipeFile(t, strings.Replace(file.text(""), "\nport =", "\nhttp_prot = 2381\ncheck_member_ports = false\nport =", 1))
 
 	warnings := file.check()
@@ -188,13 +188,13 @@ func TestEtcdBehindAnEndpointIsRecognised(t *testing.T) {
 			defer server.Close()
 
 			for _, command := range []string{"status", "top --once"} {
-				expectAllParts(t, newRecipeFile(t, "").runLine(shell.ExitFailed, command+" --endpoint "+server.URL), c.want)
+				expectAllParts(t, newRecipeFile(t, "").runLine(fault.Failed, command+" --endpoint "+server.URL), c.want)
 			}
 
 			withContext := newRecipeFile(t, "")
-			withContext.runLine(shell.ExitOK, "context add etcd --profile etcd a=one")
+			withContext.runLine(fault.OK, "context add etcd --profile etcd a=one")
 			withFreeName := strings.Replace(c.want, "add etcd ", "add etcd-2 ", 1)
-			expectAllParts(t, withContext.runLine(shell.ExitFailed, "status --endpoint "+server.URL), withFreeName)
+			expectAllParts(t, withContext.runLine(fault.Failed, "status --endpoint "+server.URL), withFreeName)
 		})
 	}
 }
@@ -212,13 +212,13 @@ func TestContextForTidalThatNamesAnEtcdIsReplacedByTheHint(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(answerAsEtcdWithoutALogin))
 	defer server.Close()
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add mine --endpoint "+server.URL)
+	file.runLine(fault.OK, "context add mine --endpoint "+server.URL)
 
-	refusal := file.runLine(shell.ExitFailed, "status --cluster mine")
+	refusal := file.runLine(fault.Failed, "status --cluster mine")
 
 	_, commands, _ := strings.Cut(refusal, "replace it with one for etcd: ")
 	for command := range strings.SplitSeq(commands, " && ") {
-		file.runLine(shell.ExitOK, strings.TrimPrefix(command, "tidal "))
+		file.runLine(fault.OK, strings.TrimPrefix(command, "tidal "))
 	}
 	expectAllParts(t, file.text(""), "[clusters.mine]", `profile = "etcd"`)
 }
@@ -231,19 +231,19 @@ func TestNewContextWithTheCertificatesOfAnEtcdIsSentToItsProfile(t *testing.T) {
 	certificate, key := writeCertificateOf(t, server)
 	tlsFlags := fmt.Sprintf("--ca %s --cert %s --key %s", certificate, certificate, key)
 
-	refusal := newRecipeFile(t, "").runLine(shell.ExitConfig, "context add mine --endpoint "+server.URL+" "+tlsFlags)
+	refusal := newRecipeFile(t, "").runLine(fault.Config, "context add mine --endpoint "+server.URL+" "+tlsFlags)
 
 	expectAllParts(t, refusal, "is a member of etcd", "tidal context add mine --profile etcd --node member-1=127.0.0.1:", tlsFlags)
 }
 
 func TestHintsForANewContextFitOtherSystems(t *testing.T) {
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, "context add prod --endpoint http://one:8433")
+	file.runLine(fault.OK, "context add prod --endpoint http://one:8433")
 
-	unknownContext := file.runLine(shell.ExitUsage, "status --cluster kubernetes")
+	unknownContext := file.runLine(fault.Usage, "status --cluster kubernetes")
 	expectAllParts(t, unknownContext, "tidal context add kubernetes --profile SYSTEM")
 
-	nodeAsURL := file.runLine(shell.ExitUsage, "context add etcd --profile etcd a=https://one:2379")
+	nodeAsURL := file.runLine(fault.Usage, "context add etcd --profile etcd a=https://one:2379")
 	expectAllParts(t, nodeAsURL, "without a scheme")
 }
 
@@ -273,9 +273,9 @@ func TestEndpointDoesNotBlameTheCertificateOfAnotherSystem(t *testing.T) {
 	defer server.Close()
 	certificate, key := writeCertificateOf(t, server)
 	file := newRecipeFile(t, "")
-	file.runLine(shell.ExitOK, fmt.Sprintf("context add mine --profile etcd a=one --use --ca %s --cert %s --key %s", certificate, certificate, key))
+	file.runLine(fault.OK, fmt.Sprintf("context add mine --profile etcd a=one --use --ca %s --cert %s --key %s", certificate, certificate, key))
 
-	refusal := file.runLine(shell.ExitConfig, "status --endpoint "+server.URL)
+	refusal := file.runLine(fault.Config, "status --endpoint "+server.URL)
 
 	expectAllParts(t, refusal, "the current context mine, which is no tidal cluster", "--profile SYSTEM --node ID=HOST", "under TLS it also needs --ca")
 }
@@ -316,13 +316,13 @@ func TestMistakesWithTLSBehindAnEndpointGetHintsThatFitAnySystem(t *testing.T) {
 	status := "status --endpoint " + server.URL
 	file := newRecipeFile(t, "")
 
-	withoutFlags := file.runLine(shell.ExitAuth, status)
+	withoutFlags := file.runLine(fault.Auth, status)
 	expectAllParts(t, withoutFlags, "hint: for a node of tidal, ", "--profile SYSTEM")
 
-	withoutAuthority := file.runLine(shell.ExitConfig, status+clientFlags)
+	withoutAuthority := file.runLine(fault.Config, status+clientFlags)
 	expectAllParts(t, withoutAuthority, "hint: add --ca")
 
-	withWrongAuthority := file.runLine(shell.ExitConfig, status+clientFlags+" --ca "+writeUnrelatedAuthority(t))
+	withWrongAuthority := file.runLine(fault.Config, status+clientFlags+" --ca "+writeUnrelatedAuthority(t))
 	expectAllParts(t, withWrongAuthority, "hint: --ca and --cert must be of the same authority")
 }
 
@@ -331,7 +331,7 @@ func TestServerThatClosesTheConnectionGetsAHintAboutTheScheme(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer server.Close()
 
-	refusal := newRecipeFile(t, "").runLine(shell.ExitUnreachable, "status --endpoint "+server.URL)
+	refusal := newRecipeFile(t, "").runLine(fault.Unreachable, "status --endpoint "+server.URL)
 
 	expectAllParts(t, refusal, "https:// for http://")
 }

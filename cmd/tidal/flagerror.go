@@ -5,18 +5,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // flagError rewords an error of the flag library for the user.
 func flagError(c *cli.Context, err error) error {
 	m := regexp.MustCompile(`^(?:Incorrect Usage: )?invalid (?:boolean )?value "(.*)" for (?:flag )?-+([a-z-]+): `).FindStringSubmatch(err.Error())
 	if m == nil {
-		return shell.Usagef("%s: %w", c.Command.HelpName, err)
+		return fault.Usagef("%s: %w", c.Command.HelpName, err)
 	}
 	value := m[1]
 	name := m[2]
-	return shell.WithHint(shell.Usagef("%s: %s: %q is not %s", c.Command.HelpName, dashed(name), value, flagType(c.Command.Flags, name)),
+	return fault.WithHint(fault.Usagef("%s: %s: %q is not %s", c.Command.HelpName, dashed(name), value, flagType(c.Command.Flags, name)),
 		"`"+c.Command.HelpName+" --help` lists the flags and their values")
 }
 

@@ -19,7 +19,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // change is a command line that runs while node c is down, and while the client shop writes.

@@ -12,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // said runs a command line that contacts no cluster, and returns all its output.
@@ -106,9 +106,9 @@ func TestExamplesOfAGroupBeginWithItsMostCommonCommand(t *testing.T) {
 }
 
 func TestConnectionFlagsComeLast(t *testing.T) {
-	last := shell.FlagNames(shell.ConnectFlags())
+	last := console.FlagNames(console.ConnectFlags())
 	eachCommand(func(called string, c *cli.Command) {
-		names := shell.FlagNames(c.Flags)
+		names := console.FlagNames(c.Flags)
 		if slices.Contains(names, "endpoint") && slices.Contains(names, "cluster") && !slices.Equal(names[len(names)-len(last):], last) {
 			t.Errorf("tidal %s: %v", called, names)
 		}

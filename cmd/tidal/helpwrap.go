@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 const (
@@ -33,7 +33,7 @@ func fillLines(parts []string, firstPrefix, laterPrefix string, width int) []str
 	}
 	var lines []string
 	prefix := firstPrefix
-	for _, line := range shell.Wrap(strings.Join(words, " "), width-len(laterPrefix)) {
+	for _, line := range console.Wrap(strings.Join(words, " "), width-len(laterPrefix)) {
 		lines = append(lines, prefix+strings.ReplaceAll(line, noBreakSpace, " "))
 		prefix = laterPrefix
 	}

@@ -18,9 +18,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // unknownPart stands for what a program inserts into a text.
@@ -187,7 +189,7 @@ func TestHintsKeepTheClusterOfTheCommandLine(t *testing.T) {
 func TestAdviceWithoutBackquotesKeepsTheClusterToo(t *testing.T) {
 	env := operatorFile(t, recipeWithOneNode)
 	var stderr strings.Builder
-	a := &app{shell.App{Stderr: &stderr, Env: func(name string) (string, bool) { return env[name], true }}}
+	a := &app{console.App{Stderr: &stderr, Env: func(name string) (string, bool) { return env[name], true }}}
 	line, _ := parse(a.root(), []string{"status", "--cluster", "db"})
 	a.Completer = hintCompleter{a, &line}
 
@@ -203,11 +205,11 @@ func TestAdviceWithoutBackquotesKeepsTheClusterToo(t *testing.T) {
 		want := strings.ReplaceAll(marked, "*", " --cluster db")
 
 		stderr.Reset()
-		view.NoteFindings(a.App, []api.Finding{{Text: advice}}, "")
+		listing.NoteFindings(a.App, []api.Finding{{Text: advice}}, "")
 		if got := stderr.String(); got != "warning: "+want+"\n" {
 			t.Errorf("the finding became %q, want %q", got, want)
 		}
-		if got := shell.HintOf(a.withClusterInHint(shell.WithHint(fs.ErrClosed, advice), &line)); got != want {
+		if got := contexts.HintOf(a.withClusterInHint(fault.WithHint(fs.ErrClosed, advice), &line)); got != want {
 			t.Errorf("the hint became %q, want %q", got, want)
 		}
 	}
@@ -252,8 +254,8 @@ func TestWrongAddressWithoutAnyContextGetsTheHintOnContexts(t *testing.T) {
 			if hasContexts {
 				env = operatorFile(t, "")
 			}
-			a := &app{shell.App{Env: func(name string) (string, bool) { return env[name], true }}}
-			cl, err := a.TargetAt(shell.ClusterContext{Endpoints: []string{endpoint}}).Connect()
+			a := &app{console.App{Env: func(name string) (string, bool) { return env[name], true }}}
+			cl, err := a.Selector().TargetAt(contexts.ClusterContext{Endpoints: []string{endpoint}}).Connect()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -261,7 +263,7 @@ func TestWrongAddressWithoutAnyContextGetsTheHintOnContexts(t *testing.T) {
 			cl.Close()
 
 			l, _ := parse(a.root(), []string{"status"})
-			if hint := shell.HintOf(a.withClusterInHint(err, &l)); (hint == noContextHint) == hasContexts {
+			if hint := contexts.HintOf(a.withClusterInHint(err, &l)); (hint == noContextHint) == hasContexts {
 				t.Errorf("%s, with contexts %t: %v has the hint %q", endpoint, hasContexts, err, hint)
 			}
 		}

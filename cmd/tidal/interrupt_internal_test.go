@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 func TestSignalEndsTheReadOfASilentPipe(t *testing.T) {
@@ -34,7 +34,7 @@ func TestSignalEndsTheReadOfASilentPipe(t *testing.T) {
 			return map[string]string{"TIDAL_CONFIG": pipe}[name], name == "TIDAL_CONFIG"
 		}
 		args := strings.Fields("tidal " + strings.ReplaceAll(line, "PIPE", pipe))
-		if code := run(ctx, args, strings.NewReader(""), io.Discard, io.Discard, env); code != int(shell.ExitInterrupted) {
+		if code := run(ctx, args, strings.NewReader(""), io.Discard, io.Discard, env); code != int(fault.Interrupted) {
 			t.Errorf("%s: exit code %d", line, code)
 		}
 		(<-writer).Close()

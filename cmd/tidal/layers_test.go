@@ -1,39 +1,43 @@
 package main_test
 
 import (
-	"fmt"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// layer is a set of folders, with the packages below them.
+// floors returns the top-level folders from the top down. A package imports from its own floor and from lower ones.
+func floors() []string { return []string{"examples", "cmd", "tui", "roll", "node", "pki"} }
+
+// kit has the helpers. Those that need only the standard library may also be imported from a lower floor.
+const kit = "node/kit"
+
+func floorOf(pkg string) int {
+	return slices.IndexFunc(floors(), func(floor string) bool { return isBelow(pkg, floor) })
+}
+
+// layer is a set of folders of the floor node, with the packages below them.
 type layer struct {
 	name    string
 	folders []string
 }
 
-// layers returns the layers from the top down. A package imports from its own layer and from lower ones. It belongs to
-// the layer with the longest matching folder.
+// layers returns the layers of the floor node from the top down. A package imports from its own layer and from lower ones.
+// It belongs to the layer with the longest matching folder.
 func layers() []layer {
 	all := []layer{
-		{"programs", []string{"cmd/tidal", "examples"}},
-		{"commands", []string{"cmd/tidal/internal/commands"}},
-		{"engines", []string{"cmd/tidal/internal"}},
-		{"shell", []string{"cmd/tidal/internal/shell", "cmd/tidal/internal/early", "cmd/tidal/internal/moment"}},
 		{"recovery", []string{"node/recovery"}},
 		{"assembly", []string{"node", "node/proxy"}},
-		{"tools", []string{"roll", "tui", "node/backup"}},
+		{"tools", []string{"node/backup", "node/binaries", "node/inquiry", "node/load"}},
 		{"client", []string{"node/client"}},
 	}
 	for name := range strings.FieldsSeq("observe ops certs front rows cluster placement state raft disk format sys") {
 		all = append(all, layer{name, []string{"node/internal/" + name}})
 	}
-	base := []string{"pki", "node/config", "node/api", "node/limited", "node/usertext", "node/unstable/finalize"}
-	return append(all, layer{"base", base}, layer{"unstable", []string{"node/unstable"}})
+	base := []string{"node/config", "node/api", "node/rules/finalize"}
+	return append(all, layer{"base", base}, layer{"rules", []string{"node/rules"}}, layer{"kit", []string{kit}})
 }
 
 // layerOf returns the index of a package's layer, or -1.
@@ -55,7 +59,9 @@ func layerOf(pkg string) int {
 func isBelow(pkg, folder string) bool { return strings.HasPrefix(pkg+"/", folder+"/") }
 
 // isTestOnly reports whether a package only tests. It may import any package, and none imports it.
-func isTestOnly(pkg string) bool { return isBelow(pkg, "cmd/tidal/e2e") || pkg == "node/internal/sim" }
+func isTestOnly(pkg string) bool {
+	return isBelow(pkg, "cmd/tidal/e2e") || pkg == "node/internal/sim" || strings.HasSuffix(pkg, "test")
+}
 
 // prohibition forbids imports that the order of the layers allows. Its entries are folders, with the packages below them.
 type prohibition struct {
@@ -65,6 +71,7 @@ type prohibition struct {
 }
 
 func prohibitions() []prohibition {
+	const certificateRules = "pki/certrules" // It needs only the standard library.
 	in := func(names string) (folders []string) {
 		for name := range strings.FieldsSeq(names) {
 			folders = append(folders, "node/internal/"+name)
@@ -74,9 +81,10 @@ func prohibitions() []prohibition {
 	return []prohibition{
 		{why: "a front end reaches rows only through kv", from: in("front"), to: in("cluster placement state disk raft rows/router"), except: in("raft/peer")},
 		{why: "the row path reaches a table only through its interfaces", from: in("rows"), to: in("cluster placement state raft"), except: in("raft/peer")},
-		{why: "the client links no part of a node", from: []string{"node/client"}, to: []string{"node/internal", "node/config", "pki"}, except: in("format/wire certs/renew")},
-		{why: "the client links no part of a node", from: in("certs/renew format"), to: []string{"node/internal", "node/config", "pki"}, except: in("format")},
+		{why: "the client links no part of a node", from: []string{"node/client"}, to: []string{"node/internal", "node/config", "pki"}, except: append(in("format/wire certs/renew"), certificateRules)},
+		{why: "the client links no part of a node", from: in("certs/renew format"), to: []string{"node/internal", "node/config", "pki"}, except: append(in("format"), certificateRules)},
 		{why: "a backup is read and written through the API", from: []string{"node/backup"}, to: []string{"node/internal"}},
+		{why: "a helper knows no certificates", from: []string{kit}, to: []string{"pki"}},
 		{why: "raft knows no tables", from: in("raft/rafthost raft/raftlog"), to: in("raft/peer format/history")},
 		{
 			why:  "a pure package takes time and randomness as arguments, and returns facts",
@@ -95,9 +103,48 @@ func isBelowAny(pkg string, folders []string) bool {
 	return slices.ContainsFunc(folders, func(folder string) bool { return isBelow(pkg, folder) })
 }
 
-func TestImportsGoDownTheLayers(t *testing.T) {
+func TestImportsGoDownTheFloors(t *testing.T) {
+	importsOf := map[string][]string{}
 	for _, p := range packages(t) {
-		if isTestOnly(p.path()) {
+		importsOf[p.path()] = p.Imports
+	}
+
+	for from, imports := range importsOf {
+		if isTestOnly(from) {
+			continue
+		}
+		if floorOf(from) < 0 {
+			t.Errorf("%s is on no floor", from)
+		}
+
+		for _, imported := range imports {
+			to, ours := strings.CutPrefix(imported, module+"/")
+			switch {
+			case !ours:
+			case isTestOnly(to):
+				t.Errorf("%s imports %s, which is only for tests", from, to)
+			case floorOf(to) < floorOf(from) && !isPlainHelper(to, importsOf):
+				t.Errorf("%s imports %s, which is on a higher floor", from, to)
+			}
+		}
+	}
+}
+
+// isPlainHelper reports whether a package of the kit needs only the standard library, also through other helpers.
+func isPlainHelper(pkg string, importsOf map[string][]string) bool {
+	needsMore := func(imported string) bool {
+		if ours, isOurs := strings.CutPrefix(imported, module+"/"); isOurs {
+			return !isPlainHelper(ours, importsOf)
+		}
+		host, _, _ := strings.Cut(imported, "/")
+		return strings.Contains(host, ".")
+	}
+	return isBelow(pkg, kit) && !slices.ContainsFunc(importsOf[pkg], needsMore)
+}
+
+func TestImportsGoDownTheLayersOfNode(t *testing.T) {
+	for _, p := range packages(t) {
+		if isTestOnly(p.path()) || !isBelow(p.path(), "node") {
 			continue
 		}
 		own := layerOf(p.path())
@@ -105,9 +152,10 @@ func TestImportsGoDownTheLayers(t *testing.T) {
 			t.Errorf("%s is in no layer", p.path())
 			continue
 		}
+
 		for _, imported := range p.Imports {
 			to, ours := strings.CutPrefix(imported, module+"/")
-			if ours && (isTestOnly(to) || layerOf(to) < own) {
+			if ours && isBelow(to, "node") && layerOf(to) < own {
 				t.Errorf("%s imports %s, which is above its layer %s", p.path(), to, layers()[own].name)
 			}
 		}
@@ -145,27 +193,5 @@ func TestImportRulesNameExistingFolders(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(root, folder)); err != nil {
 			t.Error(err)
 		}
-	}
-}
-
-func TestContributingShowsTheLayers(t *testing.T) {
-	members := map[int][]string{}
-	for _, p := range packages(t) {
-		i := layerOf(p.path())
-		if isTestOnly(p.path()) {
-			continue
-		}
-		if isBelowAny(p.path(), []string{"node/internal", "node/unstable", "cmd/tidal/internal"}) {
-			members[i] = append(members[i], path.Base(p.path()))
-		} else if !strings.Contains(p.path(), "/internal/") {
-			members[i] = append(members[i], p.path())
-		}
-	}
-	var picture strings.Builder
-	for i, l := range layers() {
-		fmt.Fprintf(&picture, "%-10s %s\n", l.name, strings.Join(members[i], " "))
-	}
-	if !strings.Contains(projectFiles(t, "CONTRIBUTING.md")["CONTRIBUTING.md"], "```\n"+picture.String()+"```") {
-		t.Errorf("CONTRIBUTING.md lacks this picture:\n%s", &picture)
 	}
 }

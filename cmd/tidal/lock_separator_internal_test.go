@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 func TestLockRefusesALineWhoseCommandWouldLoseOrGainWords(t *testing.T) {
@@ -18,7 +18,7 @@ func TestLockRefusesALineWhoseCommandWouldLoseOrGainWords(t *testing.T) {
 		"lock jobs nightly migrate --timeout 5m":  `-- is missing before the command "migrate"`,
 	} {
 		_, err := parse((&app{}).root(), strings.Fields(line))
-		if shell.CodeOf(err) != shell.ExitUsage || !strings.Contains(err.Error(), want) {
+		if fault.CodeOf(err) != fault.Usage || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want a usage error with %q", line, err, want)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/looking"
 )
 
 // largeRowBytes is the size of the rows that a lossyConn cannot carry. All other messages of these tests are far smaller.
@@ -124,7 +124,7 @@ func TestCommandThatReadsRowsCannotBlockAnApplication(t *testing.T) {
 func (s *faultSite) connectToNodeA() *client.Client {
 	c := s.contextOf("admin")
 	c.Endpoints = []string{s.members["a"]}
-	cl, err := s.app(&strings.Builder{}).TargetAt(c).ConnectWith(client.Options{Timeout: time.Second})
+	cl, err := s.app(&strings.Builder{}).Selector().TargetAt(c).ConnectWith(client.Options{Timeout: time.Second})
 	s.check(err)
 	s.Cleanup(cl.Close)
 	return cl

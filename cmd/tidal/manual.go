@@ -9,7 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 )
 
 // manualCommand writes tidal.1, and tidal-COMMAND.1 for each command, from the texts of --help.
@@ -20,13 +21,13 @@ func (a *app) manualCommand() *cli.Command {
 		Usage:     "write the man pages, for packages",
 		UsageText: "tidal __manual DIR",
 		Action: func(c *cli.Context) error {
-			args, err := shell.Args(c, "DIR")
+			args, err := console.Args(c, "DIR")
 			if err != nil {
 				return err
 			}
 			for name, page := range manPages(a.root()) {
 				if err = os.WriteFile(filepath.Join(args[0], name+".1"), []byte(page), 0o644); err != nil { //nolint:gosec // public text
-					return shell.WithCode(shell.ExitConfig, err)
+					return fault.WithCode(fault.Config, err)
 				}
 			}
 			return nil
@@ -46,7 +47,7 @@ func manPages(root *cli.App) map[string]string {
 		pages[name] = manHead(name, c.Usage) + manCommand(c) + ".SH SEE ALSO\n.BR tidal (1)\n"
 	}
 	index.WriteString(".SH EXIT STATUS\n")
-	for _, m := range shell.ExitMeanings() {
+	for _, m := range fault.Meanings() {
 		fmt.Fprintf(&index, ".TP\n.B %d\n%s\n", m.Code, roff(m.Meaning))
 	}
 	index.WriteString(".SH FILES\n.TP\n.I /etc/tidal/tidal.toml\nconfiguration of the service\n" +

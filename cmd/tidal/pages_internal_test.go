@@ -15,7 +15,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/manual"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // page is a page of the docs whose commands run in order in one shell.

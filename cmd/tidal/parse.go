@@ -9,8 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/lock"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 )
 
 // The flag package stops at the first argument, so it would take the flag in `rows put t k -o
@@ -95,7 +96,7 @@ func (l *commandLine) addFlag(words []string, takesValue map[string]bool) (int, 
 	}
 	// A value that looks like a flag is nearly always a forgotten value.
 	if len(words) == 1 || (len(words[1]) > 1 && words[1][0] == '-') {
-		return 0, shell.WithHint(shell.Usagef("flag %s needs a value", words[0]),
+		return 0, fault.WithHint(fault.Usagef("flag %s needs a value", words[0]),
 			fmt.Sprintf("a value that begins with a dash is written %s=VALUE", words[0]))
 	}
 	l.flags = append(l.flags, words[0], words[1])
@@ -110,7 +111,7 @@ func (l *commandLine) addFlag(words []string, takesValue map[string]bool) (int, 
 func unexpandedHome(flag, value string) error {
 	paths := []string{"binary", "ca", "cert", "config", "data", "dir", "key", "out", "plan"}
 	if slices.Contains(paths, flag) && (value == "~" || strings.HasPrefix(value, "~/")) {
-		return shell.WithHint(shell.Usagef("flag --%s: %s begins with ~, which the shell has not replaced", flag, value), "write $HOME, or the whole path")
+		return fault.WithHint(fault.Usagef("flag --%s: %s begins with ~, which the shell has not replaced", flag, value), "write $HOME, or the whole path")
 	}
 	return nil
 }
@@ -141,26 +142,26 @@ func (l *commandLine) check(app *cli.App) error {
 
 	hasUnknownCommand := len(commands) > 0 && len(l.args) > 0
 	if hasUnknownCommand && !l.beginsWithFlagValue {
-		return shell.WithHint(shell.Usagef("there is no command `%s %s`", called, l.args[0]), commandHint(called, l.args, commands))
+		return fault.WithHint(fault.Usagef("there is no command `%s %s`", called, l.args[0]), commandHint(called, l.args, commands))
 	}
 	if l.help {
 		return nil
 	}
 
-	known := shell.FlagNames(flags)
+	known := console.FlagNames(flags)
 	for _, n := range l.names {
 		if !slices.Contains(known, n) {
-			return shell.WithHint(shell.Usagef("unknown flag %s of `%s`", dashed(n), called), flagHint(called, n, shownFlagNames(flags)))
+			return fault.WithHint(fault.Usagef("unknown flag %s of `%s`", dashed(n), called), flagHint(called, n, shownFlagNames(flags)))
 		}
 	}
 	for _, n := range l.empty {
 		// The usual cause is an unset variable in a script, which would silently select the default.
 		if !mayBeEmpty(l.path[len(l.path)-1], n) {
-			return shell.WithHint(shell.Usagef("flag %s of `%s` has an empty value", dashed(n), called), "give a value, or omit the flag")
+			return fault.WithHint(fault.Usagef("flag %s of `%s` has an empty value", dashed(n), called), "give a value, or omit the flag")
 		}
 	}
 	if len(commands) > 0 && len(l.path) > 0 && l.path[len(l.path)-1].Action == nil {
-		return shell.WithHint(shell.Usagef("`%s` needs one of the commands %s", called, strings.Join(commandNames(commands), ", ")),
+		return fault.WithHint(fault.Usagef("`%s` needs one of the commands %s", called, strings.Join(commandNames(commands), ", ")),
 			fmt.Sprintf("`%s --help` describes the commands", called))
 	}
 
@@ -181,7 +182,7 @@ func (l *commandLine) repeatedFlags() (repeated []string) {
 		return nil
 	}
 	for _, f := range l.path[len(l.path)-1].Flags {
-		names := shell.NamesOf(f)
+		names := console.NamesOf(f)
 		given := slices.DeleteFunc(slices.Clone(l.names), func(n string) bool { return !slices.Contains(names, n) })
 		_, isString := f.(*cli.StringFlag)
 		if isString && len(given) > 1 {
@@ -244,7 +245,7 @@ func flagArity(commands []*cli.Command) map[string]bool {
 	for _, c := range commands {
 		for _, f := range c.Flags {
 			_, isBool := f.(*cli.BoolFlag)
-			for _, n := range shell.NamesOf(f) {
+			for _, n := range console.NamesOf(f) {
 				all[n] = !isBool
 			}
 		}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 )
 
@@ -13,11 +13,11 @@ import (
 
 func (a *app) serverCommands() serverCommands {
 	return serverCommands{
-		serve:  shell.Unavailable("serve"),
-		proxy:  shell.Unavailable("proxy"),
-		dev:    shell.Unavailable("dev"),
-		config: shell.Unavailable("config"),
-		debug:  []*cli.Command{shell.Unavailable("identity"), shell.Unavailable("state"), shell.Unavailable("log")},
+		serve:  console.Unavailable("serve"),
+		proxy:  console.Unavailable("proxy"),
+		dev:    console.Unavailable("dev"),
+		config: console.Unavailable("config"),
+		debug:  []*cli.Command{console.Unavailable("identity"), console.Unavailable("state"), console.Unavailable("log")},
 	}
 }
 

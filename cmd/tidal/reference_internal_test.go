@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the generated part of docs/reference/commands.md anew")
@@ -36,7 +36,7 @@ func flagTable(flags []cli.Flag) string {
 // commandReference describes the visible commands.
 func commandReference() string {
 	var b strings.Builder
-	connect := shell.ConnectFlags()
+	connect := console.ConnectFlags()
 	b.WriteString("\n## Flags that select a cluster\n\nEvery command that talks to a cluster has these flags.\n" + flagTable(connect))
 	eachCommand(func(called string, c *cli.Command) {
 		if c.Hidden {

@@ -9,10 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // This test works with the files that commands of each release have left with an
@@ -48,7 +49,7 @@ func TestReleasedOperatorFilesStillWork(t *testing.T) {
 
 func releasedContexts(t *testing.T) {
 	t.Helper()
-	file, err := shell.ReadContexts("config.toml")
+	file, err := contexts.ReadContexts("config.toml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,7 @@ func releasedRolls(t *testing.T) {
 		t.Helper()
 		var stdout, stderr bytes.Buffer
 		env := func(name string) (string, bool) { return "config.toml", name == "TIDAL_CONFIG" }
-		if code := run(t.Context(), append([]string{"tidal", "roll"}, args...), nil, &stdout, &stderr, env); code != int(shell.ExitOK) {
+		if code := run(t.Context(), append([]string{"tidal", "roll"}, args...), nil, &stdout, &stderr, env); code != int(fault.OK) {
 			t.Fatalf("tidal roll %v: exit %d\n%s%s", args, code, stdout.Bytes(), stderr.Bytes())
 		}
 		return stdout.Bytes()

@@ -22,7 +22,7 @@ func tablesInSource(t *testing.T) (lines []string) {
 	for _, file := range p.files {
 		path := filepath.ToSlash(p.fset.Position(file.Pos()).Filename)
 		aligns := slices.ContainsFunc(file.Imports, func(i *ast.ImportSpec) bool { return i.Path.Value == `"text/tabwriter"` })
-		if aligns && path != "help.go" && path != "internal/shell/output.go" {
+		if aligns && path != "help.go" && path != "internal/console/output.go" {
 			t.Errorf("%s aligns columns by itself: use WriteTable", path)
 		}
 		for _, d := range file.Decls {
@@ -44,8 +44,11 @@ func tablesInSource(t *testing.T) (lines []string) {
 
 // recordedName returns the name under which the records of releases list the tables of a package.
 func recordedName(packageName string) string {
-	if packageName == "rolling" {
+	switch packageName {
+	case "rolling":
 		return "roll"
+	case "listing":
+		return "view"
 	}
 	return packageName
 }

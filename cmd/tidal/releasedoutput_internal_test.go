@@ -17,7 +17,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // program is the syntax of the commands with their types.
@@ -95,7 +95,7 @@ func outputToday(t *testing.T) releasedFacts {
 	actions := p.actions()
 	closures := p.closures()
 	eachDocumentedCommand(func(called string, c *cli.Command) {
-		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "output") {
+		if c.Action == nil || !slices.Contains(console.FlagNames(c.Flags), "output") {
 			return
 		}
 		under, before := "tidal "+called+" ", len(o)

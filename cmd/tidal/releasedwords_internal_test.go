@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -11,9 +12,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // eachDocumentedCommand is eachCommand without the hidden commands, which the manual does not show.
@@ -61,10 +63,17 @@ func configurationToday(t *testing.T) releasedFacts {
 		o[name] = append(o[name], "default "+strconv.Quote(k.Value(config.Default())))
 		o["environment "+k.Env()] = []string{k.Name}
 	}
-	tomlKeys(o, "operator's file ", reflect.TypeFor[shell.Contexts]())
+	tomlKeys(o, "operator's file ", reflect.TypeFor[contexts.Contexts]())
 	manual := readDoc(t, "docs/reference/commands.md") + readDoc(t, "docs/reference/configuration.md")
 	asked := regexp.MustCompile(`\b(?:env|Env|LookupEnv)\("([A-Z_]+)"\)`)
-	for _, path := range slices.Concat(commandSources(t)...) {
+	ofContexts, err := filepath.Glob("../../roll/contexts/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range slices.Concat(append(commandSources(t), ofContexts)...) {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
+		}
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +127,7 @@ func tomlForm(of reflect.Type) string {
 
 func exitCodesToday(*testing.T) releasedFacts {
 	o := releasedFacts{}
-	for _, m := range shell.ExitMeanings() {
+	for _, m := range fault.Meanings() {
 		o["exit code "+strconv.Itoa(int(m.Code))] = []string{m.Meaning}
 	}
 	return o

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll/contexts"
 )
 
 func TestInterruptedRotationSaysHowToContinue(t *testing.T) {
@@ -21,8 +21,8 @@ func TestInterruptedRotationSaysHowToContinue(t *testing.T) {
 
 		var out strings.Builder
 		err := s.app(&out).runLine(ctx, []string{"tidal", "certs", "rotate", "--soak", "1h"})
-		if !strings.Contains(shell.HintOf(err), "run the same command again") {
-			t.Errorf("the error %v has the hint %q", err, shell.HintOf(err))
+		if !strings.Contains(contexts.HintOf(err), "run the same command again") {
+			t.Errorf("the error %v has the hint %q", err, contexts.HintOf(err))
 		}
 		if strings.Contains(out.String(), "context canceled") {
 			t.Errorf("the interrupt is printed as an obstacle:\n%s", &out)

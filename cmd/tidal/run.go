@@ -18,7 +18,7 @@ import (
 	"tidal/cmd/tidal/internal/commands/check"
 	"tidal/cmd/tidal/internal/commands/clients"
 	"tidal/cmd/tidal/internal/commands/cluster"
-	"tidal/cmd/tidal/internal/commands/contexts"
+	contextcommand "tidal/cmd/tidal/internal/commands/contexts"
 	"tidal/cmd/tidal/internal/commands/etcd"
 	"tidal/cmd/tidal/internal/commands/events"
 	"tidal/cmd/tidal/internal/commands/leases"
@@ -30,18 +30,20 @@ import (
 	"tidal/cmd/tidal/internal/commands/tables"
 	"tidal/cmd/tidal/internal/commands/top"
 	"tidal/cmd/tidal/internal/commands/wait"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/looking"
+	"tidal/roll/contexts"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // run runs the command line args, whose first word is the program's name, and
 // returns the process's exit code. It is main without the process.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) (code int) {
-	a := &app{shell.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
+	a := &app{console.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
 	a.OwnProgram = rolling.OwnProgram()
 	a.Arguments = args
 	if rolling.IsGuard(&a.App) {
@@ -54,14 +56,14 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 				panic(p) //nolint:forbidigo // the parent prints it after restoring the terminal
 			}
 			_, _ = fmt.Fprintf(stderr, "tidal: internal error: %v\n%s", p, debug.Stack())
-			code = int(shell.ExitInternal)
+			code = int(fault.Internal)
 		}
 	}()
 	err := a.runLine(ctx, args)
-	if err != nil && !errors.Is(err, shell.ErrReported) {
+	if err != nil && !errors.Is(err, console.ErrReported) {
 		a.ReportError(err)
 	}
-	return int(shell.CodeOf(err))
+	return int(fault.CodeOf(err))
 }
 
 func (a *app) runLine(ctx context.Context, args []string) error {
@@ -91,8 +93,8 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 		ctx = looking.Mark(ctx)
 	}
 	err = root.RunContext(ctx, l.words(root))
-	if _, file := errors.AsType[*fs.PathError](err); !file && shell.CodeOf(err) == shell.ExitUsage && shell.HintOf(err) == "" {
-		err = shell.WithHint(err, usageHint(err, &l, root.Name))
+	if _, file := errors.AsType[*fs.PathError](err); !file && fault.CodeOf(err) == fault.Usage && contexts.HintOf(err) == "" {
+		err = fault.WithHint(err, usageHint(err, &l, root.Name))
 	}
 	return a.withClusterInHint(err, &l) //nolint:contextcheck,nolintlint // It runs no command.
 }
@@ -177,7 +179,7 @@ func (a *app) commands() []*cli.Command {
 		bench.Command(a.App),
 		wait.Command(a.App),
 		certs.Command(a.App),
-		contexts.Command(a.App),
+		contextcommand.Command(a.App),
 		server.config,
 		a.debugCommand(server.debug),
 		a.completionCommand(),
@@ -205,7 +207,7 @@ func prepare(c *cli.Command, under string) {
 	default:
 		c.UsageText = path
 	}
-	c.Flags = shell.OwnFlagsFirst(c.Flags)
+	c.Flags = console.OwnFlagsFirst(c.Flags)
 	c.HideHelp = true
 	c.OnUsageError = func(c *cli.Context, err error, _ bool) error {
 		return flagError(c, err)

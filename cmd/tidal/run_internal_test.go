@@ -8,15 +8,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 func TestParseFindsCommandOrExplainsError(t *testing.T) {
 	root := &cli.App{Name: "tidal", Commands: []*cli.Command{
-		{Name: "top", Aliases: []string{"t"}, Flags: []cli.Flag{&cli.BoolFlag{Name: "once"}, shell.OutputFlag()}},
+		{Name: "top", Aliases: []string{"t"}, Flags: []cli.Flag{&cli.BoolFlag{Name: "once"}, console.OutputFlag()}},
 		{Name: "rows", Subcommands: []*cli.Command{
-			{Name: "put", Flags: []cli.Flag{&cli.StringFlag{Name: "cluster"}, &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}}, shell.OutputFlag()}},
-			{Name: "get", Flags: []cli.Flag{shell.OutputFlag()}},
+			{Name: "put", Flags: []cli.Flag{&cli.StringFlag{Name: "cluster"}, &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}}, console.OutputFlag()}},
+			{Name: "get", Flags: []cli.Flag{console.OutputFlag()}},
 		}},
 		{Name: "version"},
 	}}
@@ -65,10 +67,10 @@ func TestParseFindsCommandOrExplainsError(t *testing.T) {
 		t.Run(tt.line, func(t *testing.T) {
 			l, err := parse(root, strings.Fields(tt.line))
 			if err != nil {
-				if shell.CodeOf(err) != shell.ExitUsage {
-					t.Errorf("code %d, want %d", shell.CodeOf(err), shell.ExitUsage)
+				if fault.CodeOf(err) != fault.Usage {
+					t.Errorf("code %d, want %d", fault.CodeOf(err), fault.Usage)
 				}
-				if shell.HintOf(err) == "" {
+				if contexts.HintOf(err) == "" {
 					t.Errorf("no hint with %q", err)
 				}
 				if !strings.Contains(err.Error(), tt.want) {
@@ -127,7 +129,7 @@ func TestFlagTakesAValueInAllCommandsOrNone(t *testing.T) {
 func TestPanicExitsAsInternalError(t *testing.T) {
 	var stderr bytes.Buffer
 	code := run(t.Context(), []string{"tidal", "version"}, nil, panicking{}, &stderr, os.LookupEnv)
-	if code != int(shell.ExitInternal) || !strings.Contains(stderr.String(), "internal error: no paper") {
+	if code != int(fault.Internal) || !strings.Contains(stderr.String(), "internal error: no paper") {
 		t.Errorf("code %d, stderr %s", code, stderr.String())
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/manual"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // pagesIn returns the pages that match patterns below docs, by their paths there.
@@ -198,7 +198,7 @@ func readsTerminal(root *cli.App, pipeline string) bool {
 		if err != nil || len(l.path) == 0 {
 			return false // TestDocsShowRealCommands reports it
 		}
-		asks := slices.Contains(shell.FlagNames(l.path[len(l.path)-1].Flags), "yes")
+		asks := slices.Contains(console.FlagNames(l.path[len(l.path)-1].Flags), "yes")
 		if len(l.path) > 1 && l.path[len(l.path)-2].Name == "rows" && l.path[len(l.path)-1].Name == "remove" {
 			asks = slices.Contains(l.names, "prefix") // The delete of a single row never asks.
 		}

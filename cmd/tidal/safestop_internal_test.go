@@ -16,7 +16,7 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Each seed draws a cluster and its faults, and asks a command through every node whether a node may

@@ -16,7 +16,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 func TestMain(m *testing.M) {
@@ -67,7 +67,7 @@ func stopFleets(t *testing.T, dir string) {
 	for _, state := range states {
 		cmd := exec.Command("tidal", "dev", "stop", "--dir", filepath.Dir(state))
 		// A script may have damaged dev.json on purpose.
-		if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.ExitCode() != int(shell.ExitConfig) {
+		if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.ExitCode() != int(fault.Config) {
 			t.Errorf("%v: %v\n%s", cmd, err, out)
 		}
 	}

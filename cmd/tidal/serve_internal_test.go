@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // This test changes the file while serve reads it. The final content counts.
@@ -29,7 +29,7 @@ func TestServeReadsFinalContentOfChangingConfiguration(t *testing.T) {
 	var said bytes.Buffer
 	begun := time.Now()
 	code := run(t.Context(), []string{"tidal", "serve", "--config", path}, nil, t.Output(), &said, env)
-	if code != int(shell.ExitConfig) || strings.Contains(said.String(), "node.id") || !strings.Contains(said.String(), "node.zone") {
+	if code != int(fault.Config) || strings.Contains(said.String(), "node.id") || !strings.Contains(said.String(), "node.zone") {
 		t.Errorf("exit code %d after %v:\n%s", code, time.Since(begun), said.String())
 	}
 }

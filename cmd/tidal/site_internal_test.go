@@ -18,14 +18,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/cmd/tidal/e2e/inmemory"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // site is a cluster of the nodes a, b and c. Its client shop writes to the table orders.
@@ -69,7 +71,7 @@ func newClosedSite(t *testing.T) *site {
 		s.boot(id)
 		t.Cleanup(func() { s.machines[id].powerOff() })
 	}
-	_, err := shell.WriteContext(filepath.Join(s.dir, "config.toml"), "x", s.contextOf("admin"))
+	_, err := contexts.WriteContext(filepath.Join(s.dir, "config.toml"), "x", s.contextOf("admin"))
 	s.check(err)
 	s.do("wait ready")
 	s.do("tables create orders --history 1h")
@@ -109,14 +111,14 @@ func (s *site) boot(id string) {
 	})
 }
 
-func (s *site) contextOf(name string) shell.ClusterContext {
+func (s *site) contextOf(name string) contexts.ClusterContext {
 	files, members := pki.ClientFiles(filepath.Join(s.dir, "certs"), name), s.members
-	return shell.ClusterContext{Endpoints: []string{members["a"], members["b"], members["c"]}, CA: files.CA, Cert: files.Cert, Key: files.Key}
+	return contexts.ClusterContext{Endpoints: []string{members["a"], members["b"], members["c"]}, CA: files.CA, Cert: files.Cert, Key: files.Key}
 }
 
 func (s *site) connect(name string) *client.Client {
 	sh := s.app(&strings.Builder{})
-	cl, err := sh.TargetAt(s.contextOf(name)).Connect()
+	cl, err := sh.Selector().TargetAt(s.contextOf(name)).Connect()
 	s.check(err)
 	s.Cleanup(cl.Close)
 	return cl
@@ -141,7 +143,7 @@ func (s *site) work() {
 
 func (s *site) app(out *strings.Builder) *app {
 	variables := map[string]string{"TIDAL_CONFIG": filepath.Join(s.dir, "config.toml")}
-	a := &app{shell.App{
+	a := &app{console.App{
 		Stdin: strings.NewReader(""), Stdout: out, Stderr: out, Version: "test", Levels: levels,
 		Env: func(name string) (string, bool) { return variables[name], variables[name] != "" },
 	}}
@@ -160,9 +162,9 @@ func (s *site) runInMemory(args []string) (code int, said string) {
 	var out strings.Builder
 	err := s.app(&out).runLine(s.Context(), append([]string{"tidal"}, args...))
 	if err != nil {
-		(&shell.App{Stderr: &out}).ReportError(err)
+		(&console.App{Stderr: &out}).ReportError(err)
 	}
-	return int(shell.CodeOf(err)), out.String()
+	return int(fault.CodeOf(err)), out.String()
 }
 
 // do runs a command line that must succeed.

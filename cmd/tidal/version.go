@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 )
 
@@ -63,9 +63,9 @@ func (a *app) versionCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "version",
 		Usage: "print the version of this binary",
-		Flags: []cli.Flag{shell.OutputFlag()},
+		Flags: []cli.Flag{console.OutputFlag()},
 		Action: func(c *cli.Context) error {
-			if _, err := shell.Args(c); err != nil {
+			if _, err := console.Args(c); err != nil {
 				return err
 			}
 			levels, err := a.Levels()
@@ -73,7 +73,7 @@ func (a *app) versionCommand() *cli.Command {
 				return err
 			}
 			v := api.Release{Version: version(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: levels, Trials: true}
-			if shell.Format(c) == shell.FormatJSON {
+			if console.Format(c) == console.FormatJSON {
 				return a.WriteJSON(v)
 			}
 			runs := "feature " + levels.String()

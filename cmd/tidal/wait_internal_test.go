@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 )
 
 // startReadyPair starts two ready nodes with a table, of which the owner a has committed 9 entries. It returns node a.
@@ -56,7 +56,7 @@ func TestWaitCaughtUpSeesReplicaThatIsBehindOnAReadyNode(t *testing.T) {
 	for timeout := time.Second; ; timeout *= 2 {
 		code, _, stderr := behind.tidal(t, "", "wait", "caught-up", "--timeout", timeout.String())
 		namesReplica := strings.Contains(stderr, "node b: its replica of table orders is behind")
-		if code != int(shell.ExitNotReady) || (!namesReplica && timeout > 30*time.Second) {
+		if code != int(fault.NotReady) || (!namesReplica && timeout > 30*time.Second) {
 			t.Fatalf("wait caught-up, with a replica that is behind: exit code %d: %s", code, stderr)
 		}
 		if namesReplica {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Limits of grants.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // binaryFindings reports the nodes whose next start would fail, or would run another binary.

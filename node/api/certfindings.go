@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
+	"tidal/pki/certrules"
 )
 
 // certificateFindings reports the certificates, keys and issuers that need an operator's attention.

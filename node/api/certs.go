@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Length limits of a certificate's serial number, in hex digits. Shorter serials are padded with

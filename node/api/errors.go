@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/http"
 	"time"
+
+	"tidal/node/kit/fault"
 )
 
 // Code names a kind of failure. It is part of the API: codes are only ever added.
@@ -156,6 +158,20 @@ func (e *Error) Error() string {
 		s += ": " + e.Hint
 	}
 	return s
+}
+
+// ExitCode is the status with which the command tidal exits after this error. It is 0 if the code implies none.
+func (e *Error) ExitCode() fault.Code {
+	switch e.Code {
+	case CodeUnauthorized, CodeForbidden:
+		return fault.Auth
+	case CodeConflict, CodePreconditionFailed:
+		return fault.Refused
+	case CodeNotReady:
+		return fault.NotReady
+	default:
+		return fault.OK
+	}
 }
 
 // Outcome returns the effect of the failed request.

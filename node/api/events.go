@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/plural"
 )
 
 // EventKind is the type of an event.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Filter selects rows of a list. All of its terms must match.

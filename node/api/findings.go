@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // Finding is a current or impending fault of a cluster, or work that an operator has yet to finish.

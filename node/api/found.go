@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Founding is the body of POST /v1/cluster/init: the subset of the configured members that forms

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // History is a table's history setting: a retention such as "1h", HistoryManual, or "" for a table
@@ -92,4 +92,11 @@ type Compaction struct {
 	Version Version `json:"version"`
 	// KeepsReplaced is set below feature level 4: the rows that this version deleted or replaced keep their space.
 	KeepsReplaced bool `json:"keeps_replaced,omitempty"`
+}
+
+// ShortensRetention reports whether a table's next retention is shorter than its present one.
+func ShortensRetention(present, next History) bool {
+	from, _ := present.Retention() // It is 0 without history.
+	to, _ := next.Retention()
+	return to > 0 && (to < from || present == HistoryManual)
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // LeaseID identifies a lease in its table. It is the number that etcd's API has for the lease. 0 is no lease.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // maxTTL is the longest time to live, which is etcd's.

@@ -5,7 +5,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Limits of API version 1. A request that exceeds one gets an error that names the limit.

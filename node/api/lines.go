@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // batchParser parses a batch: one JSON object per line. It handles only the fields of a change,

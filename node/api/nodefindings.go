@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // findings returns what is wrong with one node, except for its certificates.

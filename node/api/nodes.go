@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // Lifetimes of a claim on a node's drain.

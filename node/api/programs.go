@@ -1,6 +1,6 @@
 package api
 
-import "tidal/node/unstable/clip"
+import "tidal/node/kit/clip"
 
 // MaxProgram is the size limit of an uploaded binary, in bytes.
 const MaxProgram = 256 << 20

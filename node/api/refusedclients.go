@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
+	"tidal/pki/certrules"
 )
 
 // RefusalMemory is the time for which a node reports a refused handshake.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 func findingsOfKind(kind string, nodes ...*api.LocalStatus) (found []api.Finding) {

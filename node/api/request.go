@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Op is a request's operation on a row.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/finding"
+	"tidal/node/rules/trial"
 )
 
 // rolling reports whether an operator is carrying out a roll.

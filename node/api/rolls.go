@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Size limits of a roll's journal, in bytes.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // Bounds of the time for which a node may be down before its replicas are rebuilt elsewhere.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // toleranceFindings reports tables that refuse writes for lack of space, or would after one more failure.

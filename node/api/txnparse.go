@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const txnHint = `a transaction is like {"if":[{"key":"a","exists":false}],"then":[{"key":"a","value":"1"}],"else":[{"key":"a","get":true}]}`

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // MaxWindow is the maximum number of tables in a window.

@@ -6,7 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // accessLine is a line with the grants of one client.

@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // ErrOtherAuthority is returned by Certificates.Restore for a cluster to which the backup's certificates mean nothing.

@@ -11,7 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // Errors of a backup that lacks tables. They are wrapped by a *GapError.

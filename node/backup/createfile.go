@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"tidal/node/client"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // CreateFile is Create into a new file that only its owner can read. The file appears once it is synced, and is kept

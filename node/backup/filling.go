@@ -17,7 +17,7 @@ import (
 	"sync"
 
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 )
 
 const (

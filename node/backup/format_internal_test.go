@@ -16,7 +16,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 func must[T any](v T, err error) T {

@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // unnamedRestore is the id in the marks of a Restoration without an ID.

@@ -9,7 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // Marks are the facts that a cluster knows of its tables besides their contents.

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/inflight"
+	"tidal/node/kit/inflight"
 )
 
 // links names the way of a table's rows from its owner to its replicas.

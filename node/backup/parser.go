@@ -17,7 +17,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 
 	"tidal/node/api"
-	"tidal/node/unstable/readahead"
+	"tidal/node/kit/readahead"
 )
 
 const (

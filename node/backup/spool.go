@@ -6,7 +6,7 @@ import (
 	"io"
 	"os"
 
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 const (

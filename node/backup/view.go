@@ -10,8 +10,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // silentLimit is the time after which a member that its peers do not hear counts as down, in milliseconds.

@@ -6,6 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
+	"tidal/node/kit/fault"
 )
 
 // MixedClustersError reports that the endpoints of a client belong to two clusters.
@@ -16,6 +17,9 @@ type MixedClustersError struct {
 
 // Error names both endpoints with their clusters.
 func (e *MixedClustersError) Error() string { return (*chooser.MixedClustersError)(e).Error() }
+
+// ExitCode is the status with which the command tidal exits after this error.
+func (*MixedClustersError) ExitCode() fault.Code { return fault.Config }
 
 // ChangedClusterError reports that an endpoint answers for another cluster than the client expects.
 type ChangedClusterError struct {
@@ -29,6 +33,9 @@ type ChangedClusterError struct {
 
 // Error names the endpoint and both ids.
 func (e *ChangedClusterError) Error() string { return (*chooser.ChangedClusterError)(e).Error() }
+
+// ExitCode is the status with which the command tidal exits after this error.
+func (*ChangedClusterError) ExitCode() fault.Code { return fault.Refused }
 
 // Choose probes the endpoints and orders them, ready nodes first. Calls run it automatically. It
 // has an effect only if Options.Choose or Options.Follow is set, or if the endpoints come from the

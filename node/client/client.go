@@ -13,7 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // DefaultTimeout is the time without progress after which a call fails, unless Options.Timeout is set.

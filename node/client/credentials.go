@@ -12,9 +12,9 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/dialer"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/dialer"
+	"tidal/node/kit/sleep"
+	"tidal/pki/certrules"
 )
 
 // Credentials describe the automatically renewed certificate in a folder. Its files are tls.crt,

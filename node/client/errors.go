@@ -10,14 +10,24 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 )
 
 // ErrUnreachable is wrapped by the error of a call that no endpoint answered.
-var ErrUnreachable = errors.New("no node could be reached")
+var ErrUnreachable error = &kindError{"no node could be reached", fault.Unreachable}
 
 // ErrTLS is wrapped in addition to ErrUnreachable if an endpoint was reachable but TLS failed,
 // usually over a certificate.
-var ErrTLS = errors.New("tls")
+var ErrTLS error = &kindError{"tls", fault.Auth}
+
+// kindError marks a kind of failure, for errors.Is and for the exit code of a command.
+type kindError struct {
+	text string
+	code fault.Code
+}
+
+func (e *kindError) Error() string        { return e.text }
+func (e *kindError) ExitCode() fault.Code { return e.code }
 
 // EndpointError is the failure of one endpoint to answer.
 type EndpointError struct {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

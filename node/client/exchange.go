@@ -18,8 +18,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/looking"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/looking"
+	"tidal/node/kit/progress"
 )
 
 // sendVerified is like send, but first verifies that the endpoint's release is not too old.

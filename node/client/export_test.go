@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // NewOver returns a client that connects with dial.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // hedgeResult is the outcome of one of the concurrent attempts that hedge makes.

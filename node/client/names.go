@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/client/internal/chooser"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // nextAddressAfter applies to a host name with several IP addresses. If a probe of one address

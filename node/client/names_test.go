@@ -13,8 +13,8 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/dialer"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/dialer"
+	"tidal/node/kit/sleep"
 )
 
 // namedConn is a connection to 127.0.1.N:1, which stands for the node at the port N.

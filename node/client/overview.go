@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // These are the timeouts of an overview. A timeout for a request counts only the time without

@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // ErrSessionEnded reports that a session is over. When that cancels the context of a Session or a

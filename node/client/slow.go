@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // slowAfter is the duration of a call at which Options.Slow is notified.

@@ -20,7 +20,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // largeUpload is the size from which a request's body may take long on a slow link.

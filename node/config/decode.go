@@ -9,7 +9,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // MaxFile is the size limit of a TOML file, in bytes.

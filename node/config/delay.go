@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
 )
 
 // MostDrainDelay is the maximum Node.DrainDelay. It leaves enough of the shutdown timeout for the stop request and the

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"tidal/node/usertext"
+	"tidal/node/kit/usertext"
 )
 
 // readFile loads the values of a tidal.toml.

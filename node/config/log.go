@@ -3,7 +3,7 @@ package config
 import (
 	"time"
 
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
 )
 
 // Log configures what a node logs.

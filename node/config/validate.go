@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // KeyError is a problem with one configuration key.

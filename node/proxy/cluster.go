@@ -16,8 +16,8 @@ import (
 	"tidal/node/client"
 	"tidal/node/internal/front/etcd"
 	"tidal/node/internal/front/server"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 const (

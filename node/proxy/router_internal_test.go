@@ -16,7 +16,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 func TestAnswerIsReadOnlyWithMemory(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"tidal/node"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // The databases are swapped inside the data directory, because it may be a mount point. The swap takes two renames:

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"tidal/node/limited"
+	"tidal/node/kit/files"
 	"tidal/roll"
 )
 
@@ -49,11 +49,11 @@ const maxCredential = 4 << 20
 // call sends a request about a pod to the API server. It reads the token each time, because the
 // kubelet rotates it.
 func (a account) call(ctx context.Context, method string, o object, query string) ([]byte, error) {
-	token, err := limited.ReadFile(filepath.Join(a.dir, "token"), maxCredential)
+	token, err := files.ReadLimited(filepath.Join(a.dir, "token"), maxCredential)
 	if err != nil {
 		return nil, fmt.Errorf("this pod has no service account: %w", err)
 	}
-	authority, err := limited.ReadFile(filepath.Join(a.dir, "ca.crt"), maxCredential)
+	authority, err := files.ReadLimited(filepath.Join(a.dir, "ca.crt"), maxCredential)
 	if err != nil {
 		return nil, err
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 // pods is the part of the Kubernetes API that the driver uses.

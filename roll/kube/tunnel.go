@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // Forwarded reports whether every endpoint is an https URL on a loopback address, and so could be

@@ -10,8 +10,8 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 )
 
 // Backoff between rounds of roster requests.
@@ -25,7 +25,7 @@ const followCheck = time.Second
 
 // noteFrontier records the commit index that the metadata leader announced.
 func (md *Metadata) noteFrontier(f ready.Frontier) {
-	if faults.On(md.o.NoFrontier) {
+	if defects.On(md.o.NoFrontier) {
 		return
 	}
 	md.mu.Lock()

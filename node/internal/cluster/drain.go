@@ -7,8 +7,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/cluster/claims"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/quorum"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/quorum"
 )
 
 // Drain takes this node out of service: for a claim, a full disk, a stop or its removal.

@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Gate admits or refuses the nodes that connect or ask to join.
@@ -55,7 +55,7 @@ func (gt *Gate) Admit(remote wire.Hello) error {
 	case node == gt.o.Node:
 		return nil // the node dials its own address to prove it
 	}
-	if err := gt.checkDiskAge(remote); err != nil && !faults.On(gt.o.AdmitOlder) {
+	if err := gt.checkDiskAge(remote); err != nil && !defects.On(gt.o.AdmitOlder) {
 		return err
 	}
 	if f != nil && (remote.ClusterID.IsZero() || remote.ClusterID == f.ClusterID) {

@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // renewals holds each lease's last renewal, on the meta leader's monotonic clock and in memory only.
@@ -146,7 +146,7 @@ func (ls *Lease) closeNewCluster(ctx context.Context) error {
 // prove verifies that a lease's incarnation answers at its address. The leader dials the address, or
 // asks a peer to do so for the leader's own lease.
 func (ls *Lease) prove(ctx context.Context, l wire.Lease) error {
-	if faults.On(ls.o.NoAddressProof) {
+	if defects.On(ls.o.NoAddressProof) {
 		return nil
 	}
 	if l.Incarnation.Node != ls.o.Node || len(ls.View().Members) == 1 {

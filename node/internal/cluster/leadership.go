@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // A link that stays broken for linkBrokenAfter moves the metadata's leadership. That is before a lease expires.

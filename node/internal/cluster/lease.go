@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Default times of leases.

@@ -10,9 +10,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/quorum"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/quorum"
 )
 
 // Both timeouts fit into the 2 s for which a stopping node waits for its approval. Outside of

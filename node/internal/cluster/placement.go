@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Delays between hand-overs.

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // newID returns a random request id.

@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // readTimeout limits a linearizable read of the metadata.

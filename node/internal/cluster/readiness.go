@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // updateLatches advances the readiness latches, and reports whether all are set. Only maintain calls
@@ -27,7 +27,7 @@ func (rp *Replicas) updateLatches() bool {
 		latch := rp.mu.latches[id]
 		frontier := rp.frontierLocked(&l)
 		latch.Heard(frontier)
-		if l.State.Owns || (faults.On(rp.o.UnsetFrontier) && frontier == (ready.Frontier{})) {
+		if l.State.Owns || (defects.On(rp.o.UnsetFrontier) && frontier == (ready.Frontier{})) {
 			latch.Lead()
 		}
 		if latch.Applied(l.Applied) && !rp.unpromoted(id) {
@@ -57,7 +57,7 @@ func (rp *Replicas) unpromoted(id api.TableID) bool {
 // has its lease, because an earlier frontier may be stale by then.
 func (rp *Replicas) frontierLocked(l *owner.Local) ready.Frontier {
 	f := rp.directory.Announcement(l.ID).Frontier
-	if !rp.lease.granted() || faults.On(rp.o.NoFrontier) || f.Index == 0 {
+	if !rp.lease.granted() || defects.On(rp.o.NoFrontier) || f.Index == 0 {
 		return ready.Frontier{}
 	}
 	f.Index = max(f.Index, l.Frontier) // raft heartbeats update it, the directory gets it only once

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/placement/place"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const rejoinHint = "disable its service first, then delete its data directory: founders that start empty can found a second cluster; " +

@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Replicas opens and drops this node's replicas of tables, and tracks whether they have caught up.

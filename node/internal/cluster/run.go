@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Run forms or rejoins the cluster, then renews the lease and places tables until ctx ends. The node

@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/placement/directory"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // shared is the state that every part of a Cluster reads.
@@ -51,7 +51,7 @@ func (sh *shared) Directory() *directory.Directory { return sh.directory }
 
 // advertised returns this node's own address.
 func (sh *shared) advertised() string {
-	if faults.On(sh.o.AdvertiseMember) {
+	if defects.On(sh.o.AdvertiseMember) {
 		return sh.o.Members[sh.o.Node]
 	}
 	return sh.o.Advertise

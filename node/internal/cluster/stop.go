@@ -13,8 +13,8 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/quorum"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/quorum"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/quorum"
+	"tidal/node/rules/quorum"
 )
 
 // A node stops without approval only if no group has a quorum with it. Groups that can

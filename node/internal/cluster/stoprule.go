@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/quorum"
+	"tidal/node/rules/quorum"
 )
 
 // stopFacts holds the facts that the metadata leader knows when a node asks to stop.

@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"tidal/node/unstable/quorum"
+	"tidal/node/rules/quorum"
 )
 
 // A group of one or two voters can never do without the node, so a wait would only cancel its restart.

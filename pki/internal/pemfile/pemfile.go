@@ -9,7 +9,8 @@ import (
 	"fmt"
 	"strings"
 
-	"tidal/node/usertext"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Error describes unusable content. All errors of this package have this type.
@@ -156,7 +157,7 @@ func decode(data []byte) ([]*pem.Block, error) {
 		return nil, diagnose(data)
 	}
 
-	data = usertext.Decode(data)
+	data = DecodeText(data)
 	if !bytes.Contains(data, []byte("\n")) {
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n")) // CR line endings
 	}
@@ -184,4 +185,11 @@ func decode(data []byte) ([]*pem.Block, error) {
 		}
 		blocks = append(blocks, b)
 	}
+}
+
+// DecodeText returns a text as UTF-8 without a byte order mark, because editors on Windows save files with one, or as UTF-16.
+func DecodeText(content []byte) []byte {
+	// The decoders report no errors. They replace half a character of UTF-16 with U+FFFD.
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
+	return text
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/itchyny/gojq"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

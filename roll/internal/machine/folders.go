@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/shelltext"
 )
 
 // This file asks a machine about the folders in which a node keeps its data.
@@ -128,7 +128,7 @@ func (m Machine) SettingThatErases(ctx context.Context, folder string) (string, 
 	}
 
 	const properties = "LoadState,PrivateTmp,RuntimeDirectory,RuntimeDirectoryPreserve,TemporaryFileSystem,BindPaths"
-	output, err := m.askSystemd(ctx, "show --property="+properties+" "+shelltext.Quote(shelltext.Join([]string{m.unit})))
+	output, err := m.askSystemd(ctx, "show --property="+properties+" "+shelltext.QuoteAlways(shelltext.Join([]string{m.unit})))
 	if err != nil {
 		return "", errors.New("systemctl has failed on its machine")
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"tidal/node/unstable/sshopts"
+	"tidal/roll/remote"
 )
 
 // These are the beginnings of the commands that reach a machine. No placeholder is passed to the remote shell, and
@@ -16,7 +16,7 @@ const (
 )
 
 // PresetLogin begins a command on a machine, as the presets reach it.
-const PresetLogin = "ssh " + sshopts.Unattended + " -- {host}"
+const PresetLogin = "ssh " + remote.Unattended + " -- {host}"
 
 var (
 	errNoLogin = errors.New("tidal knows no ssh login to the nodes, because the recipe restarts them in a way of its own")

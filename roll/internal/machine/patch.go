@@ -2,7 +2,7 @@ package machine
 
 import (
 	"context"
-	_ "embed" // for the script
+	_ "embed"
 	"errors"
 	"os/exec"
 	"regexp"
@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/sleep"
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/shelltext"
+	"tidal/node/kit/sleep"
 )
 
 // PatchCommand says in one line what Patch does, and identifies the preset in plans. Patch itself runs patch.sh.
@@ -134,7 +134,7 @@ func (m Machine) Patch(ctx context.Context, options PatchOptions) error {
 // downloadAndInstall returns the result of the last stage that it has run. It sets hasBegun once the machine is known to
 // have started a package manager.
 func (m Machine) downloadAndInstall(ctx context.Context, options *PatchOptions, hasBegun *bool) (Result, error) {
-	script := packageDefinitions + "dnf_definition=" + shelltext.Quote(dnfDefinition) + "\n" + patchScript
+	script := packageDefinitions + "dnf_definition=" + shelltext.QuoteAlways(dnfDefinition) + "\n" + patchScript
 
 	runStage := func(stage string) (Result, error) {
 		ageInSeconds := int(time.Since(options.RollBegan).Seconds())

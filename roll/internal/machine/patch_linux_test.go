@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/machine"
 )
 

@@ -2,14 +2,14 @@ package machine
 
 import (
 	"context"
-	_ "embed" // for the script
+	_ "embed"
 	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/shelltext"
 )
 
 // These are the parts of the script for poolers.

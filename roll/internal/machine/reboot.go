@@ -6,7 +6,7 @@ import (
 	"regexp"
 
 	"tidal/node/api"
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/shelltext"
 )
 
 // RebootCommand reboots a machine. RebootError interprets its error.
@@ -32,8 +32,8 @@ const rebootRequiredScript = `if ` + usesApt + `; then ` +
 // RebootRequiredCommand returns a command that exits with 0 if a machine needs a reboot, and with 1 if it needs
 // none. Any other exit code is a failure.
 func RebootRequiredCommand() string {
-	remoteCommand := "sh -c " + shelltext.Quote(rebootRequiredScript)
-	return sshAsRoot + shelltext.Quote(remoteCommand) +
+	remoteCommand := "sh -c " + shelltext.QuoteAlways(rebootRequiredScript)
+	return sshAsRoot + shelltext.QuoteAlways(remoteCommand) +
 		`; case $? in 10) exit 0;; 11) exit 1;; 255) exit 255;; *) exit 2;; esac`
 }
 

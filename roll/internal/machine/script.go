@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll/internal/shelltext"
+	"tidal/node/kit/shelltext"
 )
 
 // The scripts answer with these exit codes, because sudo and the package managers also exit with 1 when
@@ -89,5 +89,5 @@ func (m Machine) scriptLine(script string, arguments []string) (string, error) {
 	}
 
 	remoteCommand := shelltext.Join(slices.Concat([]string{"sh", "-c", script, "sh"}, arguments))
-	return login + shelltext.Quote(remoteCommand), nil
+	return login + shelltext.QuoteAlways(remoteCommand), nil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/systems"
+	"tidal/roll/systems"
 )
 
 // This file recognises the systems that tidal can roll among the listeners of a machine.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/probed"
-	"tidal/node/unstable/systems"
 	"tidal/roll/internal/facts"
+	"tidal/roll/probed"
+	"tidal/roll/systems"
 )
 
 // Profile holds what tidal knows of a system before it has contacted a cluster.

@@ -18,7 +18,7 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // applications keep using tables, and record each answer that only an incomplete table would give.

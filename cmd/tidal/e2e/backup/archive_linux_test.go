@@ -18,8 +18,8 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/bucket"
 	"tidal/node/backup"
+	"tidal/node/backup/bucket"
 	"tidal/node/client"
 )
 

@@ -23,7 +23,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/backup/bucket"
 )
 
 // archiveSite is the storage of an archive, with its key.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/inmemory"
-	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/backup/bucket"
 )
 
 // expectFailure checks the text of an error, and that it has exactly some marks.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/inmemory"
-	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/backup/bucket"
 )
 
 // s3Fault reports whether it has answered a request in the server's place.

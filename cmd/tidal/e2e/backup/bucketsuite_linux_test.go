@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/backup/bucket"
 )
 
 // twoParts returns content that needs a multipart upload.

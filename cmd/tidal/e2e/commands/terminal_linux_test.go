@@ -156,12 +156,22 @@ func (x *terminal) keys(text string) {
 func (x *terminal) sees(since int, what string) time.Duration {
 	x.t.Helper()
 	begun := time.Now()
-	for !strings.Contains(x.text(since), what) {
-		if time.Since(begun) > rig.Patience {
-			text := x.text(since)
-			x.t.Fatalf("%q is not on the screen within %v:\n%s", what, rig.Patience, text[max(0, len(text)-4000):])
-		}
-		rig.Pause(20 * time.Millisecond)
-	}
+	x.seesOneOf(since, what)
 	return time.Since(begun)
+}
+
+// seesOneOf waits until the screen has one of some texts, and returns the first of those that it has.
+func (x *terminal) seesOneOf(since int, wanted ...string) string {
+	x.t.Helper()
+	for begun := time.Now(); ; rig.Pause(20 * time.Millisecond) {
+		text := x.text(since)
+		for _, what := range wanted {
+			if strings.Contains(text, what) {
+				return what
+			}
+		}
+		if time.Since(begun) > rig.Patience {
+			x.t.Fatalf("%q is not on the screen within %v:\n%s", wanted, rig.Patience, text[max(0, len(text)-4000):])
+		}
+	}
 }

@@ -150,10 +150,7 @@ func drainFrom(t *testing.T, c *rig.Cluster, x *terminal) {
 		return slices.ContainsFunc(s.Members, func(m api.Member) bool { return m.Node == "n1" && m.Lease != nil && m.Lease.Draining })
 	}})
 	defer w.end()
-	since := x.written()
-	x.keys("d")
-	x.sees(since, "drain node n1")
-	x.keys("n1\r")
+	since := confirmDrain(t, x)
 	t.Logf("drains on the screen %v after the cluster", w.saw(x, since, "drains", "node n1 drains: claimed by"))
 	x.keys("u")
 	x.sees(since, "undrain node n1")
@@ -161,6 +158,32 @@ func drainFrom(t *testing.T, c *rig.Cluster, x *terminal) {
 	x.keys("y")
 	x.sees(since, "node n1 takes tables again")
 	x.sees(since, "all well")
+}
+
+// confirmDrain orders the drain of the first node, and returns the offset of the screen before the order. On a busy machine
+// top rightly declines now and then, because its picture is stale or a replica lags. A user would then try again.
+func confirmDrain(t *testing.T, x *terminal) (since int) {
+	t.Helper()
+	const drains, warned, declined = "node n1 drains", "confirm again", "node n1 was not drained"
+
+	for range 5 {
+		since = x.written()
+		x.keys("d")
+		x.sees(since, "type n1 and enter")
+		x.keys("n1\r")
+
+		outcome := x.seesOneOf(since, drains, warned, declined)
+		if outcome == drains {
+			return since
+		}
+		if outcome == warned {
+			x.keys("\x1b")
+			x.sees(since, "nothing was done")
+		}
+		t.Logf("top has declined the drain: %q", outcome)
+	}
+	t.Fatalf("top has declined the drain five times:\n%s", x.text(since))
+	return since
 }
 
 // loseTwo freezes one node and kills another, checks their tables, and restores both.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // measureIdle measures a cluster with 10,000 tables that nobody uses.

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"tidal/cmd/tidal/e2e/harness"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // measureLeases grants 50,000 leases with one row each, and measures the memory once the load is over.

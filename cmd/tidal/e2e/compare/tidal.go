@@ -13,7 +13,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // tidalCluster is tidal, or its last release, with default settings.

@@ -14,7 +14,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Parameters of the applications.

@@ -11,7 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // library is the client library of an application. It works on appTable.

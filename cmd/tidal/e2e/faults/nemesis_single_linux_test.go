@@ -12,7 +12,7 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // This test aims one fault at a time at the node that the applications use, in a cluster of three. That node is the

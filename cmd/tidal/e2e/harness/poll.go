@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Poll calls try, with a pause between the calls, until it succeeds. After patience or the end of ctx it returns the

@@ -8,14 +8,14 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // This test runs the go command in a small checkout, whose only test builds the product with this package.
 func TestChangedProductFailsATestThatGoHasCached(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	root := t.TempDir()
-	for from, to := range map[string]string{".": "harness", "../../../../node/unstable/sleep": "node/unstable/sleep"} {
+	for from, to := range map[string]string{".": "harness", "../../../../node/kit/sleep": "node/kit/sleep"} {
 		if err := os.CopyFS(filepath.Join(root, to), os.DirFS(from)); err != nil {
 			t.Fatal(err)
 		}

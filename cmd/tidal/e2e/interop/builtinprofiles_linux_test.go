@@ -12,7 +12,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 // checkLossFailsRoll rolls the first node of the plan, and runs erase afterwards.
@@ -20,7 +20,7 @@ func (c *foreignSystem) checkLossFailsRoll(t *testing.T, erase []string) {
 	t.Helper()
 	first := c.awaitPlan(t).Nodes[0].Node
 
-	code, out, talk := c.tidal(t, "roll", "--yes", "--settle", "1s", "--only", first, "--hook-after", roll.Verbatim(erase))
+	code, out, talk := c.tidal(t, "roll", "--yes", "--settle", "1s", "--only", first, "--hook-after", shelltext.Join(erase))
 	if code != foreign.ExitOfPausedRoll || !bytes.Contains(talk, []byte("of the writes that it had acknowledged to the canary")) {
 		t.Errorf("exit %d\n%s%s", code, out, talk)
 	}

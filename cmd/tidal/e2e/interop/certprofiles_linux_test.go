@@ -22,6 +22,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
 	"tidal/roll"
 )
@@ -136,7 +137,7 @@ func (c *certifiedSystem) certsCommand(want int, args ...string) (messages strin
 	if code != want {
 		c.t.Fatalf("%q: exit %d, want %d\n%s%s", args, code, want, out, talk)
 	}
-	c.t.Logf("%s took %s: %s", args[0], time.Since(began).Round(time.Second), roll.LastLine(string(talk)))
+	c.t.Logf("%s took %s: %s", args[0], time.Since(began).Round(time.Second), shelltext.LastLine(string(talk)))
 	return string(talk)
 }
 

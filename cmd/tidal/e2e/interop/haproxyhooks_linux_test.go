@@ -21,7 +21,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/manual"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // The manual's hooks take each node out of the real HAProxy, and put it back however the roll ends.

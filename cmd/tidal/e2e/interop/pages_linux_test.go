@@ -8,7 +8,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 func TestPageOnNATSCanBeFollowed(t *testing.T) {
@@ -17,7 +17,7 @@ func TestPageOnNATSCanBeFollowed(t *testing.T) {
 	c.awaitPlan(t)
 
 	ca, cert, key := c.Files(c.All[0])
-	ownFlags := roll.Verbatim(slices.Concat([]string{"--ca", ca, "--cert", cert, "--key", key}, c.flags))
+	ownFlags := shelltext.Join(slices.Concat([]string{"--ca", ca, "--cert", cert, "--key", key}, c.flags))
 	reader := foreign.PageReader{
 		T:           t,
 		Docs:        "../../../../docs",

@@ -22,10 +22,10 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/monitor"
 )
 
 // These are the things that a team does to its authority before a renewal.
@@ -145,7 +145,7 @@ func (h *hierarchy) trustRootInClients() {
 	h.appendTo(files.CA, h.root.Leaf)
 
 	var err error
-	h.TLS, err = recipe.ClientTLS(files)
+	h.TLS, err = monitor.ClientTLS(files)
 	h.must(err)
 }
 

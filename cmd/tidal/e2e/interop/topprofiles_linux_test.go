@@ -17,7 +17,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/probed"
+	"tidal/roll/probed"
 )
 
 const agreementGoal = 10 * time.Second

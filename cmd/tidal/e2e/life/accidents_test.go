@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
+	"tidal/roll/provision"
 )
 
 // This file holds the accidents, each with the manual's way back.
@@ -98,7 +98,7 @@ func (w *world) loseLaptop() {
 	w.home = w.t.TempDir()
 	w.logf("tidal cluster reclaim")
 	if _, err := provision.Reclaim(w.t.Context(), w.installer(w.machines...)); err != nil {
-		w.t.Fatalf("cluster reclaim: %v; %s", err, shell.HintOf(err))
+		w.t.Fatalf("cluster reclaim: %v; %s", err, contexts.HintOf(err))
 	}
 	w.completeRotation()
 	w.keepOut(old)

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // This file holds the rule for each `tidal certs` command: a key that the cluster accepts is current

@@ -16,8 +16,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/pki/certrules"
 )
 
 const (

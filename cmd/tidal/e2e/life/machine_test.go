@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/provision"
 	"tidal/node"
 	"tidal/node/config"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/roll/provision"
 )
 
 // restartDelay is the pause of the package's unit before it starts a node that has failed.

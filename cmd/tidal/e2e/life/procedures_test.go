@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
+	"tidal/roll/provision"
 )
 
 // This file holds the planned changes.
@@ -43,7 +43,7 @@ func (w *world) completeRotation(flags ...string) {
 		if o.err == nil {
 			return
 		}
-		if shell.CodeOf(o.err) != shell.ExitPaused {
+		if fault.CodeOf(o.err) != fault.Paused {
 			w.t.Fatalf("the rotation fails: %s", o.said)
 		}
 		for _, a := range w.apps {

@@ -23,13 +23,15 @@ import (
 	"tidal/cmd/tidal/internal/commands/cluster"
 	"tidal/cmd/tidal/internal/commands/nodes"
 	"tidal/cmd/tidal/internal/commands/status"
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/roll/contexts"
+	"tidal/roll/provision"
 )
 
 const (
@@ -139,7 +141,7 @@ func (w *world) endpoints() (urls []string) {
 // updateContext gives the operator's file the members' addresses.
 func (w *world) updateContext() {
 	admin := pki.ClientFiles(w.dir(), "admin")
-	must(shell.WriteContext(w.contexts(), clusterName, shell.ClusterContext{Endpoints: w.endpoints(), CA: admin.CA, Cert: admin.Cert, Key: admin.Key}))
+	must(contexts.WriteContext(w.contexts(), clusterName, contexts.ClusterContext{Endpoints: w.endpoints(), CA: admin.CA, Cert: admin.Cert, Key: admin.Key}))
 }
 
 func (w *world) switchOff() {
@@ -158,11 +160,11 @@ type outcome struct {
 }
 
 func (o outcome) refused() bool {
-	return shell.CodeOf(o.err) == shell.ExitRefused || api.CodeOf(o.err) == api.CodeConflict
+	return fault.CodeOf(o.err) == fault.Refused || api.CodeOf(o.err) == api.CodeConflict
 }
 
-func (w *world) app(stdout, stderr io.Writer) shell.App {
-	return shell.App{
+func (w *world) app(stdout, stderr io.Writer) console.App {
+	return console.App{
 		Stdin: strings.NewReader(""), Stdout: stdout, Stderr: stderr, Version: "test", Dial: w.net.DialFrom(operatorHost),
 		Levels: func() (api.Levels, error) { return w.levels, nil },
 		Env: func(name string) (string, bool) {
@@ -196,7 +198,7 @@ func (w *world) execute(args []string) outcome {
 	}
 	err := root.RunContext(w.t.Context(), append([]string{"tidal"}, args...))
 	if err != nil {
-		(&shell.App{Stderr: io.MultiWriter(&said, w.log)}).ReportError(err)
+		(&console.App{Stderr: io.MultiWriter(&said, w.log)}).ReportError(err)
 	}
 	return outcome{strings.TrimSpace(stdout.String()), said.String(), err}
 }
@@ -212,10 +214,10 @@ func (w *world) do(args ...string) outcome {
 }
 
 // admin returns a client as the operator's commands make it. The caller closes it.
-func (w *world) admin() (*client.Client, shell.Target) {
+func (w *world) admin() (*client.Client, contexts.Target) {
 	w.t.Helper()
 	sh := w.app(io.Discard, w.log)
-	target := must(sh.ContextTarget(w.contexts(), must(shell.ReadContexts(w.contexts())), clusterName))
+	target := must(sh.Selector().ContextTarget(w.contexts(), must(contexts.ReadContexts(w.contexts())), clusterName))
 	cl, err := target.Connect()
 	if err != nil {
 		w.t.Fatalf("the admin cannot connect: %v", err)
@@ -240,7 +242,7 @@ func (w *world) installer(on ...*machine) provision.CreateOptions {
 			Resolve: func(_ context.Context, host string) ([]string, error) { return []string{host}, nil },
 		},
 		Name: clusterName, Automatic: true, Contexts: w.contexts(),
-		Connect: func(c shell.ClusterContext) (provision.Cluster, error) { return sh.TargetAt(c).Connect() },
+		Connect: func(c contexts.ClusterContext) (provision.Cluster, error) { return sh.Selector().TargetAt(c).Connect() },
 	}
 }
 
@@ -249,7 +251,7 @@ func (w *world) create() {
 	w.t.Helper()
 	w.logf("tidal cluster create")
 	if _, err := provision.Create(w.t.Context(), w.installer(w.machines...)); err != nil {
-		w.t.Fatalf("cluster create: %v; %s", err, shell.HintOf(err))
+		w.t.Fatalf("cluster create: %v; %s", err, contexts.HintOf(err))
 	}
 }
 
@@ -260,7 +262,7 @@ func (w *world) add(m *machine) {
 	cl, target := w.admin()
 	defer cl.Close()
 	if _, err := provision.Add(w.t.Context(), cl, target, w.installer(m).Options); err != nil {
-		w.t.Fatalf("node add %s: %v; %s", m.id, err, shell.HintOf(err))
+		w.t.Fatalf("node add %s: %v; %s", m.id, err, contexts.HintOf(err))
 	}
 }
 

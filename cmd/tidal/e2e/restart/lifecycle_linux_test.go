@@ -16,7 +16,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // This test draws upgrades, rollbacks, aborts, crashes, added nodes, mixed builds and replaced

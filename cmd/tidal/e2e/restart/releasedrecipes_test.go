@@ -16,11 +16,11 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/duration"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/duration"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
+	"tidal/roll/systems"
 )
 
 // recipeHosts are the hosts of the nodes a, b and c in the recorded recipes.
@@ -100,12 +100,12 @@ func writeRecipeWithContextAdd(t *testing.T, path string, flags []string) {
 }
 
 // deliverySettingsOf returns the places to which a recipe delivers certificates, which no plan shows.
-func deliverySettingsOf(t *testing.T, path string) []generic.NodeTLS {
+func deliverySettingsOf(t *testing.T, path string) []recipe.NodeTLS {
 	t.Helper()
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	must(t, err)
 	settings := file.Clusters[file.Current].Settings
-	config, err := generic.Read(file.Current, &settings)
+	config, err := recipe.Read(file.Current, &settings)
 	must(t, err)
 	return config.TLS()
 }
@@ -158,17 +158,17 @@ func checkRecipes(t *testing.T, path string) {
 
 func hasBuiltInProfile(t *testing.T, recipe string) bool {
 	t.Helper()
-	file, err := shell.ReadContexts(recipe)
+	file, err := contexts.ReadContexts(recipe)
 	must(t, err)
 	return file.Clusters[file.Current].Profile != ""
 }
 
-func checkDeliverySettings(t *testing.T, recipe string) {
+func checkDeliverySettings(t *testing.T, path string) {
 	t.Helper()
-	var recorded []generic.NodeTLS
-	readJSON(t, recipe+".delivery", &recorded)
-	if diff := cmp.Diff(recorded, deliverySettingsOf(t, recipe)); diff != "" {
-		t.Errorf("%s delivers certificates differently (-recorded +today):\n%s", filepath.Base(recipe), diff)
+	var recorded []recipe.NodeTLS
+	readJSON(t, path+".delivery", &recorded)
+	if diff := cmp.Diff(recorded, deliverySettingsOf(t, path)); diff != "" {
+		t.Errorf("%s delivers certificates differently (-recorded +today):\n%s", filepath.Base(path), diff)
 	}
 }
 
@@ -177,10 +177,10 @@ func checkDeliverySettings(t *testing.T, recipe string) {
 // TestReleasedRollsResumeOnRealServers uses such recipes on the real systems.
 func planFromBuiltInProfile(t *testing.T, path string) json.RawMessage {
 	t.Helper()
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	must(t, err)
 	cluster := file.Clusters[file.Current]
-	config, err := generic.Read(file.Current, &cluster.Settings)
+	config, err := recipe.Read(file.Current, &cluster.Settings)
 	must(t, err)
 
 	plan := recipePlan{Profile: cluster.Profile, ValuesByNode: map[string]map[string]string{}}

@@ -29,13 +29,16 @@ func assignments() []assignment {
 		{"node/internal/front node/internal/rows node/client node/proxy", "random restart faults load etcd"},
 		{"node/internal/front/listener node/internal/raft/peer", "random restart scale certs faults load etcd"},
 		{"node/internal/observe node/api", "random restart faults commands"},
-		{"node/backup node/recovery " + in + "archive " + in + "bucket " + in + "revert " + command + "backup", "random backup"},
-		{"pki node/internal/certs " + in + "authority " + in + "rotation " + command + "certs", "random certs interop"},
-		{"roll " + in + "binaries " + in + "rolling " + command + "roll " + command + "serve", "random restart commands interop deploy"},
-		{in + "recipe " + in + "delivery", "random interop deploy"},
-		{in + "etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
-		{in + "provision " + in + "nodefile " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
-		{in + "harm " + command + "nodes " + command + "cluster", "random restart scale commands"},
+		{"node/kit node/rules", everyPart},
+		{"node/backup node/recovery " + command + "backup", "random backup"},
+		{"pki node/internal/certs roll/certs " + command + "certs", "random certs interop"},
+		{"pki/certrules", everyPart},
+		{"roll node/binaries " + in + "rolling " + command + "roll " + command + "serve", "random restart commands interop deploy"},
+		{"roll/monitor roll/certs/delivery", "random interop deploy"},
+		{"node/load/etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
+		{"node/load/rowfile", "random commands"},
+		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
+		{"roll/impact " + command + "nodes " + command + "cluster", "random restart scale commands"},
 		{"cmd/tidal tui", "random commands"},
 
 		// Tests run the examples, and follow the commands on the manual's pages.
@@ -50,7 +53,7 @@ func assignments() []assignment {
 
 		// A subject's own folder repeats that subject.
 		{e2eFolder, everyPart},
-		{e2eFolder + "/life " + e2eFolder + "/compare " + e2eFolder + "/runner", "random"},
+		{e2eFolder + "/life " + e2eFolder + "/delivery " + e2eFolder + "/compare " + e2eFolder + "/runner", "random"},
 		{e2eFolder + "/inmemory", "random backup"},
 		{"cmd/tidal/testdata", "random restart"},
 		{".ci .github .gitignore .golangci.yml LICENSE", ""},

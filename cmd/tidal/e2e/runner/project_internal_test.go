@@ -14,7 +14,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 const sampleTests = e2eFolder + "/load/load_test.go"

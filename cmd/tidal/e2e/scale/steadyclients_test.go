@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Tier is an amount of testing.
@@ -67,7 +67,7 @@ func SkipBelow(tb testing.TB, lowest Tier) {
 // SkipWithoutFaults skips a control test in a build that lacks the deliberate defects. The targets of make have them.
 func SkipWithoutFaults(tb testing.TB) {
 	tb.Helper()
-	if !faults.Enabled {
+	if !defects.Enabled {
 		tb.Skip("this test needs a deliberate defect: pass -tags faults")
 	}
 }

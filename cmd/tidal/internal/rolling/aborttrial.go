@@ -6,11 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/rules/trial"
 	"tidal/roll"
+	"tidal/roll/impact"
 )
 
 // installWait is the time that the nodes get after an abort to install the binary that they keep.
@@ -112,7 +113,7 @@ func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 			continue
 		}
 		if err = t.awaitNextStart(ctx, node, !trial.Withheld(r.Report)); err != nil {
-			return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d has ended, but %w", r.ID, err)),
+			return fault.WithHint(fault.WithCode(fault.Failed, fmt.Errorf("roll %d has ended, but %w", r.ID, err)),
 				"the node's log shows why it cannot install a binary, and `tidal status` shows what is wrong with its files")
 		}
 	}
@@ -127,7 +128,7 @@ func (t tidalCluster) awaitNextStart(ctx context.Context, node roll.Node, confir
 		return nil
 	}
 
-	return shell.WaitFor(ctx, installWait, retryInterval, func(ctx context.Context) error {
+	return poll.Until(ctx, installWait, retryInterval, func(ctx context.Context) error {
 		status, err := t.Client.Brief(ctx, node.Address)
 		if err != nil {
 			return fmt.Errorf("node %s does not answer: %w", node.ID, err)
@@ -136,7 +137,7 @@ func (t tidalCluster) awaitNextStart(ctx context.Context, node roll.Node, confir
 			return fmt.Errorf("node %s is on trial: its next start would run its old binary", node.ID)
 		}
 
-		next, err := harm.NextStart(ctx, t.Client, node.Address)
+		next, err := impact.NextStart(ctx, t.Client, node.Address)
 		switch {
 		case err != nil:
 			return fmt.Errorf("it is unknown whether node %s can start again: %w", node.ID, err)

@@ -6,15 +6,16 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/roll"
 )
 
 // ReadBinary reads the file of a new release.
 func ReadBinary(ctx context.Context, path string) (*roll.Binary, error) {
-	return shell.Interruptible(ctx, func() (*roll.Binary, error) {
+	return files.Interruptible(ctx, func() (*roll.Binary, error) {
 		b, err := roll.ReadBinary(path)
-		return b, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--binary takes the tidal executable of the new release")
+		return b, fault.WithHint(fault.WithCode(fault.Config, err), "--binary takes the tidal executable of the new release")
 	})
 }
 
@@ -25,7 +26,7 @@ func requestedBinary(ctx context.Context, request Request, o *roll.Options) (*ro
 		return nil, nil
 	}
 	if o.Driver != roll.DriverInPlace {
-		return nil, shell.WithHint(shell.Usagef("%s: --binary goes with --driver inplace, and not with %s", request.Origin, o.Driver),
+		return nil, fault.WithHint(fault.Usagef("%s: --binary goes with --driver inplace, and not with %s", request.Origin, o.Driver),
 			"install the new binary on every node, and roll with --upgrade-to")
 	}
 	b, err := ReadBinary(ctx, request.binaryFile())
@@ -49,7 +50,7 @@ func (w *Session) Stage(ctx context.Context, b *roll.Binary) error {
 	}
 	var all []roll.Staged
 	if err = nodes.Stage(ctx, v.IDs(), b.SHA256, b, func(s roll.Staged) { all = append(all, s) }); err != nil {
-		return shell.WithCode(shell.ExitRefused, err)
+		return fault.WithCode(fault.Refused, err)
 	}
 	slices.SortFunc(all, func(x, y roll.Staged) int { return strings.Compare(x.Node, y.Node) })
 	if w.printsJSON() {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
@@ -63,7 +63,7 @@ func clusterOf(t *testing.T, m *machine) tidalCluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	return tidalCluster{&roll.Tidal{Client: cl}, &shell.App{}}
+	return tidalCluster{&roll.Tidal{Client: cl}, &console.App{}}
 }
 
 // upgradeTo plans a roll of a machine to version 1.1, and returns its checks.

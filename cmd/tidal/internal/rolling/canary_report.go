@@ -6,16 +6,16 @@ import (
 	"io"
 	"strconv"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/plural"
 	"tidal/roll"
+	"tidal/roll/systems"
 )
 
 // printReport prints the canary's results, since the nodes count no requests.
 func (g genericCluster) printReport(r *roll.Report) error {
 	if r.Canary == nil {
-		_, err := fmt.Fprintln(g.app.Stdout, shell.CleanLines(r.Unknown))
+		_, err := fmt.Fprintln(g.app.Stdout, escape.Lines(r.Unknown))
 		g.app.Notef("roll %d is %s; refusals were not counted: there was no canary", r.Roll, r.Status)
 		return err
 	}

@@ -5,14 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/roll"
 )
 
 // Scripts read the last line of a report, so the caveats must come before it.
 func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 	var notes strings.Builder
-	cluster := tidalCluster{app: &shell.App{Stdout: io.Discard, Stderr: &notes}}
+	cluster := tidalCluster{app: &console.App{Stdout: io.Discard, Stderr: &notes}}
 	report := roll.Report{Roll: 1, Status: "done", Caveats: []string{"no client sent a request"}}
 	if err := cluster.printReport(&report); err != nil {
 		t.Fatal(err)
@@ -38,7 +39,7 @@ func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
 
 func TestLastLineOfAReportLeavesDroppedConnectionsOpen(t *testing.T) {
 	var notes strings.Builder
-	cluster := tidalCluster{app: &shell.App{Stdout: io.Discard, Stderr: &notes}}
+	cluster := tidalCluster{app: &console.App{Stdout: io.Discard, Stderr: &notes}}
 	if err := cluster.printReport(&roll.Report{Roll: 1, Status: "done", Dropped: 2}); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +51,7 @@ func TestLastLineOfAReportLeavesDroppedConnectionsOpen(t *testing.T) {
 func TestPatchFailsUnlessItIsKnownToBeInEffectForOtherServices(t *testing.T) {
 	for _, outcome := range []roll.Outcome{{OtherServices: []string{"pgbouncer.service"}}, {OtherServicesUnknown: "sudo refuses"}} {
 		err := checkPatchIsComplete(&roll.Report{Outcomes: []roll.Outcome{outcome}})
-		if shell.CodeOf(err) != shell.ExitDegraded {
+		if fault.CodeOf(err) != fault.Degraded {
 			t.Errorf("with %+v, the roll ends with %v", outcome, err)
 		}
 	}

@@ -5,25 +5,26 @@ import (
 	"errors"
 	"fmt"
 
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/contexts"
 )
 
 // CertificateRolls implements delivery.Rolls. It runs the rolls with which `tidal certs` delivers
 // certificates to a generic cluster, such as etcd. Each call opens the cluster anew, because the
 // operator's own certificate and trust bundle change between the rolls of one command.
 type CertificateRolls struct {
-	App    shell.App
-	Target shell.Target
+	App    console.App
+	Target contexts.Target
 }
 
 func (c CertificateRolls) open() (*Session, error) {
 	app := c.App
 	// The roll prints to stderr, because `tidal certs` keeps stdout for its list of certificates.
 	app.Stdout = app.Stderr
-	w, err := openGeneric(&app, c.Target, Invocation{Format: shell.FormatTable})
+	w, err := openGeneric(&app, c.Target, Invocation{Format: console.FormatTable})
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
 )
 
@@ -79,7 +80,7 @@ func (g genericCluster) checkHasPlannedNodes(id uint64, p *roll.Plan) error {
 		return nil
 	}
 
-	err := fmt.Errorf("the recipe has other nodes than the plan of roll %d: %s", id, shell.FirstFew(changes))
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, err),
+	err := fmt.Errorf("the recipe has other nodes than the plan of roll %d: %s", id, phrase.FirstFew(changes))
+	return fault.WithHint(fault.WithCode(fault.Refused, err),
 		"put the former nodes back into the recipe, and resume; or end the roll with `tidal roll abort`, and start a new one")
 }

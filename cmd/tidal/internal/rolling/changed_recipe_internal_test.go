@@ -4,18 +4,18 @@ import (
 	"testing"
 
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/recipe"
 )
 
 func TestResumedUpgradeWantsTheVersionAsTheConvertedRecipeReportsIt(t *testing.T) {
-	settings := &generic.Settings{Profile: "patroni", Nodes: map[string]map[string]any{"a": {"host": "localhost"}}, Restart: "true"}
-	config, err := generic.Read("db", settings)
+	settings := &recipe.Settings{Profile: "patroni", Nodes: map[string]map[string]any{"a": {"host": "localhost"}}, Restart: "true"}
+	config, err := recipe.Read("db", settings)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	runner := &roll.Runner{Plan: &roll.Plan{Kind: roll.KindGeneric, Options: roll.Options{Version: "150018"}}}
-	genericCluster{Cluster: &generic.Cluster{Config: config}}.prepare(runner, func(string) {})
+	genericCluster{Cluster: &recipe.Cluster{Config: config}}.prepare(runner, func(string) {})
 	if got := runner.Plan.Options.Version; got != "15.18" {
 		t.Errorf("the roll wants version %s", got)
 	}

@@ -1,14 +1,15 @@
 package rolling
 
 import (
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // CheckContext validates the settings that a roll would use for the context t, which comes from the
 // operator's file at path. It contacts no node. If fileOnly is set, it does not read the
 // certificates either.
-func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) error {
+func CheckContext(sh console.App, path string, t contexts.Target, fileOnly bool) error {
 	o, err := optionsOf(emptyRequest(t), t)
 	if err != nil {
 		return err
@@ -21,7 +22,7 @@ func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) erro
 	if !t.IsGeneric() {
 		return nil
 	}
-	conf, err := recipe.Read(path, t)
+	conf, err := monitor.Read(path, t)
 	if err != nil {
 		return err
 	}
@@ -31,5 +32,5 @@ func CheckContext(sh shell.App, path string, t shell.Target, fileOnly bool) erro
 	if err = checkPlaceholders(conf, o); err != nil {
 		return err
 	}
-	return recipe.CheckReferences(&sh, path, t, fileOnly)
+	return monitor.CheckReferences(sh.Selector(), path, t, fileOnly)
 }

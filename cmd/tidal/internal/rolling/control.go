@@ -8,10 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/rules/trial"
 	"tidal/roll"
 )
 
@@ -42,7 +43,7 @@ func nothingTo(verb string, r api.Roll) error {
 	if verb == "resume" && wasRolledBack {
 		return rolledBackError(p)
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("there is nothing to %s: roll %d is %s", verb, r.ID, r.Status)), "`tidal roll history` lists the last rolls")
+	return fault.WithHint(fault.WithCode(fault.Failed, fmt.Errorf("there is nothing to %s: roll %d is %s", verb, r.ID, r.Status)), "`tidal roll history` lists the last rolls")
 }
 
 // ResumeOptions are the flags of a resume.
@@ -73,7 +74,7 @@ func (w *Session) Resume(ctx context.Context, options ResumeOptions) error {
 	if err != nil {
 		err = lockError(fmt.Errorf("resume the roll: %w", err))
 		if api.CodeOf(err) == api.CodeRollLocked {
-			err = shell.WithHint(err, "`tidal roll watch` follows the roll, `tidal roll pause` pauses it, and `tidal roll resume --force` takes over at once")
+			err = fault.WithHint(err, "`tidal roll watch` follows the roll, `tidal roll pause` pauses it, and `tidal roll resume --force` takes over at once")
 		}
 		return w.notBegun(err)
 	}
@@ -88,7 +89,7 @@ func (w *Session) Resume(ctx context.Context, options ResumeOptions) error {
 func (w *Session) resumable(r *api.Roll) (*roll.Plan, error) {
 	p, err := planOf(r)
 	if err != nil {
-		return nil, shell.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
+		return nil, fault.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
 	}
 	if err = refusePart("resume", r); err != nil {
 		return p, err
@@ -164,7 +165,7 @@ func (w *Session) askToStop(ctx context.Context, r api.Roll, ask string) (api.Ro
 		return r, fmt.Errorf("ask %s to %s: %w", r.By, ask, err)
 	}
 	w.app.Notef("%s is asked to %s, and finishes its current node first", r.By, ask)
-	err := shell.WaitFor(ctx, 10*time.Minute, time.Second, func(ctx context.Context) error {
+	err := poll.Until(ctx, 10*time.Minute, time.Second, func(ctx context.Context) error {
 		now, err := w.journal.Roll(ctx, r.ID)
 		if err != nil {
 			return err
@@ -208,22 +209,22 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 	if stillDrained != "" && !w.cluster.claims().expire {
 		r.Status = api.RollPaused
 		r.Why = "asked to abort by " + by + "; still drained: " + stillDrained
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", stillDrained)), "fix the undrain command, "+abortAgain)
+		err = fault.WithHint(fault.WithCode(fault.Paused, fmt.Errorf("the roll is paused; still drained: %s", stillDrained)), "fix the undrain command, "+abortAgain)
 	}
 	if hookErr := w.finishHandovers(ctx, &r); hookErr != nil {
 		r.Status = api.RollPaused
 		r.Why = clip.To("asked to abort by "+by+"; "+hookErr.Error(), api.MaxRollText)
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; %w", hookErr)), "mend the cause, "+abortAgain)
+		err = fault.WithHint(fault.WithCode(fault.Paused, fmt.Errorf("the roll is paused; %w", hookErr)), "mend the cause, "+abortAgain)
 	}
 	if notUndone := strings.Join(w.undoHooks(ctx, &r), ", "); notUndone != "" {
 		r.Status = api.RollPaused
 		r.Why = "asked to abort by " + by + "; the hook undo has failed for " + notUndone
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; the hook undo has failed for %s", notUndone)), "mend the cause, "+abortAgain)
+		err = fault.WithHint(fault.WithCode(fault.Paused, fmt.Errorf("the roll is paused; the hook undo has failed for %s", notUndone)), "mend the cause, "+abortAgain)
 	}
 	if stuck := w.endParts(ctx, &r, func(n *Session, part api.Roll) error { return n.abortPart(ctx, part) }); stuck != nil {
 		r.Status = api.RollPaused
 		r.Why = clip.To("asked to abort by "+by+"; "+stuck.Error(), api.MaxRollText)
-		err = shell.WithHint(shell.WithCode(shell.ExitPaused, stuck), "fix the cause, "+abortAgain)
+		err = fault.WithHint(fault.WithCode(fault.Paused, stuck), "fix the cause, "+abortAgain)
 	}
 	if lost := reconcileReport(&r); lost != nil { // a damaged report must not prevent the abort
 		w.app.Notef("the report of the last pause is lost: %v", lost)
@@ -252,7 +253,7 @@ func (w *Session) releaseClaims(ctx context.Context, r *api.Roll, by string) []s
 	// These claims expire anyway, so limit the time for which a node that is down can delay the abort.
 	if w.cluster.claims().expire {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, 2*shell.AnswerTime)
+		ctx, cancel = context.WithTimeout(ctx, 2*poll.AnswerTime)
 		defer cancel()
 	}
 	var stillDrained []string
@@ -301,8 +302,8 @@ func (w *Session) Unlock(ctx context.Context, reason string) error {
 		return refused
 	})
 	if err != nil {
-		err = shell.WithCode(shell.ExitFailed, fmt.Errorf("a cluster on the same machines may still be locked: %w", err))
-		err = shell.WithHint(err, "run `tidal roll unlock` with that cluster too")
+		err = fault.WithCode(fault.Failed, fmt.Errorf("a cluster on the same machines may still be locked: %w", err))
+		err = fault.WithHint(err, "run `tidal roll unlock` with that cluster too")
 	}
 
 	w.app.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)

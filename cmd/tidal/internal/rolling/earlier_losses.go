@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 // checkEarlierLosses returns a check if a node of another system still lacks what it has lost in an aborted roll.
@@ -51,7 +51,7 @@ func (w *Session) AbortAndAcceptLosses(ctx context.Context) error {
 	case newest.Status.Open():
 		return nil
 	}
-	return shell.WithCode(shell.ExitFailed, errors.New("there is nothing to abort, and no loss to accept"))
+	return fault.WithCode(fault.Failed, errors.New("there is nothing to abort, and no loss to accept"))
 }
 
 // recordAcceptance adds a roll of no node to the journal, because one that has ended cannot be changed. roll.EarlierLosses

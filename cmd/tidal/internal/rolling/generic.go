@@ -6,24 +6,26 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
+	"tidal/roll/recipe"
 )
 
 // genericCluster implements cluster for another system, with the commands and probes of its recipe.
 type genericCluster struct {
-	*generic.Cluster
+	*recipe.Cluster
 
-	app    *shell.App
-	target shell.Target
+	app    *console.App
+	target contexts.Target
 }
 
 // openGeneric opens a session for a generic cluster.
-func openGeneric(app *shell.App, t shell.Target, invocation Invocation) (*Session, error) {
-	nodes, journal, err := recipe.Open(app, t)
+func openGeneric(app *console.App, t contexts.Target, invocation Invocation) (*Session, error) {
+	nodes, journal, err := monitor.Open(app.Selector(), t)
 	if err != nil {
 		return nil, err
 	}
@@ -34,12 +36,12 @@ func openGeneric(app *shell.App, t shell.Target, invocation Invocation) (*Sessio
 
 func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
 	// This comes before the first probe, so that the refusal does not depend on the tools of such a recipe.
-	if err := recipe.CheckConverted(g.target); err != nil {
+	if err := monitor.CheckConverted(g.target); err != nil {
 		return o, err
 	}
 
 	onlyForTidal := func(flag string) error {
-		return shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", request.Origin, flag), "the commands of "+g.Config.Name+" are in the operator's file")
+		return fault.WithHint(fault.Usagef("%s: --%s is only for tidal clusters", request.Origin, flag), "the commands of "+g.Config.Name+" are in the operator's file")
 	}
 
 	if request.BinaryFile != nil {
@@ -49,17 +51,17 @@ func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Option
 		return o, onlyForTidal("allow-config-change")
 	}
 	if o.Version != "" && !g.Config.HasVersion() {
-		return o, shell.WithHint(shell.Usagef("%s: --upgrade-to: the version of a node of %s is not known", request.Origin, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
+		return o, fault.WithHint(fault.Usagef("%s: --upgrade-to: the version of a node of %s is not known", request.Origin, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
 	}
 	if o.If == roll.ConditionOutdated && !g.KnowsOutdated() {
-		return o, shell.WithHint(shell.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
+		return o, fault.WithHint(fault.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
 	}
 	o.Version = g.Config.NormalVersion(o.Version)
 
 	switch {
 	case g.Canary() != nil:
 	case request.MaxRefusals != nil:
-		return o, shell.WithHint(shell.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", request.Origin, g.Config.Name), canaryHint)
+		return o, fault.WithHint(fault.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", request.Origin, g.Config.Name), canaryHint)
 	case o.MaxRefusals > 0:
 		return o, noCanary(g.Config.Name)
 	}
@@ -67,23 +69,23 @@ func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Option
 	if err := checkPlaceholders(g.Config, o); err != nil {
 		return o, err
 	}
-	return o, recipe.CheckSecrets(g.Config)
+	return o, monitor.CheckSecrets(g.Config)
 }
 
-const canaryHint = "give the cluster a canary: " + shell.ContextsHint
+const canaryHint = "give the cluster a canary: " + contexts.ContextsHint
 
 func noCanary(name string) error {
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", name)), canaryHint)
+	return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", name)), canaryHint)
 }
 
 // checkPlaceholders fails if a node lacks a value that the preset or the condition needs.
-func checkPlaceholders(conf *generic.Config, o roll.Options) error {
+func checkPlaceholders(conf *recipe.Config, o roll.Options) error {
 	usesSSH := o.Reboots() || o.If == roll.ConditionRebootRequired
 	if err := conf.CheckCommand("{host}"); err != nil && usesSSH {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: the preset %w", conf.Name, err)), "give each node the key host")
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("cluster %s: the preset %w", conf.Name, err)), "give each node the key host")
 	}
 	if err := conf.CheckCommand(o.If); err != nil {
-		return shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: the condition %w", conf.Name, err))
+		return fault.WithCode(fault.Config, fmt.Errorf("cluster %s: the condition %w", conf.Name, err))
 	}
 	return nil
 }
@@ -141,14 +143,14 @@ func canaryChange(was, now string) string {
 }
 
 func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
-	if err := recipe.CheckConverted(g.target); err != nil {
+	if err := monitor.CheckConverted(g.target); err != nil {
 		return nil, err
 	}
 
 	g.markSharedMachines(ctx, v, o)
 	p, err := g.Plan(ctx, v, o)
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitUsage, err)
+		return nil, fault.WithCode(fault.Usage, err)
 	}
 
 	p.Notes = append(p.Notes, g.procedureNotes(ctx, v.Nodes)...)
@@ -168,23 +170,23 @@ func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, 
 func (genericCluster) stage(context.Context, *roll.Plan, *roll.Binary) error { return nil }
 
 func (genericCluster) binaries(command string) (*roll.Tidal, error) {
-	return nil, shell.WithHint(shell.Usagef("%s: only tidal nodes accept binaries", command), "install the binary yourself, then roll")
+	return nil, fault.WithHint(fault.Usagef("%s: only tidal nodes accept binaries", command), "install the binary yourself, then roll")
 }
 
 // checkResume refuses a plan that has another cluster's name, which can happen if two clusters are
 // configured with the same journal. It also refuses a plan for other nodes.
 func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 	if p.Cluster != g.Config.Name {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
 			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
 	}
 	if err := g.checkHasPlannedNodes(id, p); err != nil {
 		return err
 	}
-	if err := recipe.CheckConverted(g.target); err != nil {
+	if err := monitor.CheckConverted(g.target); err != nil {
 		return err
 	}
-	return recipe.CheckSecrets(g.Config)
+	return monitor.CheckSecrets(g.Config)
 }
 
 // binaryFailure returns "", because tidal installs no binaries on other systems.
@@ -206,7 +208,7 @@ func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 
 	v, err := g.View(ctx)
 	if err != nil {
-		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d may have left node %s down: %w", r.ID, strings.Join(touched, ", "), err))
+		return fault.WithCode(fault.Failed, fmt.Errorf("roll %d may have left node %s down: %w", r.ID, strings.Join(touched, ", "), err))
 	}
 
 	var down, only []string
@@ -220,7 +222,7 @@ func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 		return nil
 	}
 
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d has left %s", r.ID, strings.Join(down, ", and "))),
+	return fault.WithHint(fault.WithCode(fault.Failed, fmt.Errorf("roll %d has left %s", r.ID, strings.Join(down, ", and "))),
 		fmt.Sprintf("start it, or have its restart command run: tidal roll --cluster %s %s", g.Config.Name, strings.Join(only, " ")))
 }
 

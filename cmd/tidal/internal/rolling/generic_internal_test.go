@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/recipe"
 )
 
 // A resumed roll runs and counts the canary of the current operator's file.
@@ -19,18 +19,18 @@ func TestResumedRollUsesCurrentCanary(t *testing.T) {
 		"it is new":  {now: "ask", says: "the plan had none, and its failures count"},
 		"another":    {was: "ask", now: "other", says: "the plan had another"},
 	} {
-		s := &generic.Settings{
+		s := &recipe.Settings{
 			Nodes: map[string]map[string]any{"a": {"host": "x"}}, Ready: "true", Incarnation: "true", Restart: "true",
 		}
 		if x.now != "" {
-			s.Canary = &generic.CanarySettings{Command: x.now}
+			s.Canary = &recipe.CanarySettings{Command: x.now}
 		}
-		conf, err := generic.Read("db", s)
+		conf, err := recipe.Read("db", s)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var talk bytes.Buffer
-		g := genericCluster{Cluster: &generic.Cluster{Config: conf}}
+		g := genericCluster{Cluster: &recipe.Cluster{Config: conf}}
 		r := &roll.Runner{Plan: &roll.Plan{Kind: roll.KindGeneric, Canary: x.was}, Roll: api.Roll{}}
 		g.prepare(r, func(text string) { talk.WriteString(text) })
 		if (r.Canary != nil) != (x.now != "") || (r.Plan.Canary != "") != (x.now != "") {

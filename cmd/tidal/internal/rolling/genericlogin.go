@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/sshopts"
 	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/remote"
 )
 
 // These limits apply to the questions that a plan asks the nodes' machines over ssh.
@@ -24,7 +24,7 @@ const (
 )
 
 // presetSSH begins a command that runs on a node's machine, as the presets for reboots reach it.
-const presetSSH = "ssh " + sshopts.Unattended + " -- {host}"
+const presetSSH = "ssh " + remote.Unattended + " -- {host}"
 
 // These exit codes show that a command has not run on the machine.
 const (

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 // checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the

@@ -11,12 +11,13 @@ import (
 	"syscall"
 	"time"
 
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/sleep"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/monitor"
+	"tidal/roll/recipe"
 )
 
 // This file starts and runs the guard of a command, whose purpose roll/guard.go explains.
@@ -30,10 +31,10 @@ const (
 
 // guardOrder is what a roll tells a guard.
 type guardOrder struct {
-	Argv    []string            `json:"argv"`
-	Limit   time.Duration       `json:"limit"`
-	RollPID int                 `json:"roll_pid"`
-	Locks   []*generic.HeldLock `json:"locks"`
+	Argv    []string           `json:"argv"`
+	Limit   time.Duration      `json:"limit"`
+	RollPID int                `json:"roll_pid"`
+	Locks   []*recipe.HeldLock `json:"locks"`
 }
 
 // OwnProgram returns a path of the running binary, or "" if there is none.
@@ -49,16 +50,16 @@ func OwnProgram() string {
 }
 
 // heldLocks returns the lock that the session's roll holds in its cluster, if there is one.
-func (w *Session) heldLocks() []*generic.HeldLock {
+func (w *Session) heldLocks() []*recipe.HeldLock {
 	other, isOtherSystem := w.cluster.(genericCluster)
 	if !isOtherSystem || other.HeldLock() == nil {
 		return nil
 	}
-	return []*generic.HeldLock{other.HeldLock()}
+	return []*recipe.HeldLock{other.HeldLock()}
 }
 
 // withGuard returns a context whose commands keep up the given locks.
-func (w *Session) withGuard(ctx context.Context, locks []*generic.HeldLock) context.Context {
+func (w *Session) withGuard(ctx context.Context, locks []*recipe.HeldLock) context.Context {
 	if len(locks) == 0 || w.app.OwnProgram == "" {
 		return ctx
 	}
@@ -75,13 +76,13 @@ func (w *Session) withGuard(ctx context.Context, locks []*generic.HeldLock) cont
 }
 
 // IsGuard reports whether a roll has started this process as the guard of a command.
-func IsGuard(a *shell.App) bool {
+func IsGuard(a *console.App) bool {
 	_, isSet := a.Env(guardVariable)
 	return isSet
 }
 
 // RunGuard is the main function of a guard. It returns the exit code of the command.
-func RunGuard(ctx context.Context, a *shell.App) int {
+func RunGuard(ctx context.Context, a *console.App) int {
 	exitCode, err := guardCommand(ctx, a)
 	if err != nil {
 		a.Notef("%v", err)
@@ -89,15 +90,15 @@ func RunGuard(ctx context.Context, a *shell.App) int {
 	return exitCode
 }
 
-func guardCommand(ctx context.Context, a *shell.App) (exitCode int, _ error) {
+func guardCommand(ctx context.Context, a *console.App) (exitCode int, _ error) {
 	var order guardOrder
 	text, _ := a.Env(guardVariable)
 	if json.Unmarshal([]byte(text), &order) != nil || len(order.Argv) == 0 {
-		return int(shell.ExitUsage), fmt.Errorf("%s is set, and only tidal may set it", guardVariable)
+		return int(fault.Usage), fmt.Errorf("%s is set, and only tidal may set it", guardVariable)
 	}
 	// The command may call tidal.
 	if err := os.Unsetenv(guardVariable); err != nil {
-		return int(shell.ExitFailed), err
+		return int(fault.Failed), err
 	}
 	// The output goes to the roll, whose death must not end this process.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -114,8 +115,8 @@ func guardCommand(ctx context.Context, a *shell.App) (exitCode int, _ error) {
 }
 
 // keepUpLock renews a lock until ctx ends.
-func keepUpLock(ctx context.Context, lock *generic.HeldLock, rollPID int) {
-	client, err := recipe.ProbeClient(pki.Files{CA: lock.CA, Cert: lock.Cert, Key: lock.Key})
+func keepUpLock(ctx context.Context, lock *recipe.HeldLock, rollPID int) {
+	client, err := monitor.ProbeClient(pki.Files{CA: lock.CA, Cert: lock.Cert, Key: lock.Key})
 	if err != nil {
 		return // The roll has read these files, and still holds the lock.
 	}
@@ -126,6 +127,6 @@ func keepUpLock(ctx context.Context, lock *generic.HeldLock, rollPID int) {
 	// A command such as a reboot ends before its node stops. A lock that consists of connections would end with this
 	// process, so it stays for as long as the other kind does.
 	if rollIsDead := os.Getppid() != rollPID; rollIsDead {
-		sleep.For(context.WithoutCancel(ctx), generic.LockLife)
+		sleep.For(context.WithoutCancel(ctx), recipe.LockLife)
 	}
 }

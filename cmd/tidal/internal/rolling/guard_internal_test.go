@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/recipe"
 )
 
 // A hook may stop its node, so the lock must last as long as the hook of a killed roll does.
@@ -31,13 +31,13 @@ func TestHookRunsThroughTheGuard(t *testing.T) {
 // The lock of NATS consists of connections, so it ends with the guard.
 func TestGuardOutlivesItsCommandOnlyIfTheRollIsDead(t *testing.T) {
 	const deadRoll = -1
-	for rollPID, want := range map[int]time.Duration{os.Getppid(): 0, deadRoll: generic.LockLife} {
+	for rollPID, want := range map[int]time.Duration{os.Getppid(): 0, deadRoll: recipe.LockLife} {
 		synctest.Test(t, func(t *testing.T) {
 			command, end := context.WithCancel(t.Context())
 			end()
 
 			ended := time.Now()
-			keepUpLock(command, &generic.HeldLock{Profile: "nats"}, rollPID)
+			keepUpLock(command, &recipe.HeldLock{Profile: "nats"}, rollPID)
 			if kept := time.Since(ended); kept != want {
 				t.Errorf("for the roll with pid %d, the lock is kept for %s after the command, want %s", rollPID, kept, want)
 			}

@@ -4,22 +4,23 @@ import (
 	"context"
 	"fmt"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/handover"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/handover"
 )
 
 // This file deals with the hooks around the handover of a leader of another system.
 
 // checkHandoverHooks refuses hooks that would never run.
-func checkHandoverHooks(origin string, t shell.Target, o *roll.Options) error {
+func checkHandoverHooks(origin string, t contexts.Target, o *roll.Options) error {
 	hasHooks := o.HookBeforeHandover != "" || o.HookAfterHandover != ""
 	profileHandsOver := t.Profile != "" && (t.Drain == nil || t.DrainStops)
 	if !hasHooks || profileHandsOver {
 		return nil
 	}
-	return shell.WithHint(shell.Usagef("%s: the hooks around a handover need a recipe with a built-in profile, and without a drain of its own", origin),
+	return fault.WithHint(fault.Usagef("%s: the hooks around a handover need a recipe with a built-in profile, and without a drain of its own", origin),
 		"use --hook-before and --hook-after")
 }
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // hangupWatcher detects a closed terminal or a broken output pipe, so that a roll can pause
@@ -21,7 +21,7 @@ type hangupWatcher struct {
 
 // watch starts watching. It returns a copy of the app whose stdout and stderr report failed writes
 // to the watcher.
-func (l *hangupWatcher) watch(a *shell.App) *shell.App {
+func (l *hangupWatcher) watch(a *console.App) *console.App {
 	// Catch the signals instead of ignoring them, because child processes would ignore them too.
 	// SIGPIPE is caught but not acted on: network connections raise it as well, so only a failed
 	// write proves that the output is broken.

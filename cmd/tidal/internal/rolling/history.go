@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
 )
 
@@ -61,7 +61,7 @@ func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
 
 func (p purpose) String() string {
 	if p.To == "" {
-		return shell.OrDash(p.What)
+		return phrase.OrDash(p.What)
 	}
 	if p.RolledBackBy != 0 {
 		return p.What + " to " + p.To + ", rolled back"

@@ -6,11 +6,12 @@ import (
 	"regexp"
 	"slices"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/handover"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/handover"
 )
 
 // This file deals with the commands that the operator adds to a roll: the hooks and the condition.
@@ -32,12 +33,12 @@ func (w *Session) hookProcess(p *roll.Plan, variables []string) roll.Process {
 
 // checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
 // journal would store it, and the roll would pass it on as an argument.
-func checkHasNoSecret(origin string, t shell.Target, o *roll.Options) error {
+func checkHasNoSecret(origin string, t contexts.Target, o *roll.Options) error {
 	secrets := roll.Secrets(t.Secrets).WithThoseOfEnvironment()
 
 	for _, command := range []string{o.Command, o.If, o.HookBefore, o.HookAfter, o.HookUndo, o.HookBeforeHandover, o.HookAfterHandover} {
 		if name := secrets.SpeltOutIn(command); name != "" {
-			return shell.WithHint(shell.Usagef("%s: a command contains the value of %s, which the journal would store", origin, name),
+			return fault.WithHint(fault.Usagef("%s: a command contains the value of %s, which the journal would store", origin, name),
 				"write $"+name+" within single quotes, so that the command reads the variable when it runs")
 		}
 	}

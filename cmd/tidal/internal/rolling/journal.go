@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/roll"
 )
 
@@ -63,7 +63,7 @@ func (w *Session) checkOperatorAlive(r *api.Roll) error {
 	if w.seesProcess() {
 		why = fmt.Sprintf("the process of %s has ended", r.By)
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("no operator is running to pause roll %d: %s", r.ID, why)),
+	return fault.WithHint(fault.WithCode(fault.Failed, fmt.Errorf("no operator is running to pause roll %d: %s", r.ID, why)),
 		"`tidal roll resume` takes the roll over, `tidal roll abort` ends it")
 }
 

@@ -8,12 +8,14 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/config"
-	"tidal/node/unstable/checkname"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 )
 
 // hostPlanner extends the plan of a roll that reboots machines. It adds the neighbours, which are
@@ -110,7 +112,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		return fmt.Errorf("get the state of cluster %s: %w", name, err)
 	}
 	if slices.ContainsFunc(h.views, func(known *roll.View) bool { return known.ClusterID == v.ClusterID }) {
-		return shell.WithCode(shell.ExitConfig, fmt.Errorf("shares_hosts names %s, which is another name of a cluster in this roll", name))
+		return fault.WithCode(fault.Config, fmt.Errorf("shares_hosts names %s, which is another name of a cluster in this roll", name))
 	}
 	h.views = append(h.views, v)
 
@@ -189,7 +191,7 @@ func neighbourPrefix(name string) string { return "in cluster " + name + ", " }
 
 func neighbourLockedError(name string, open *api.Roll) error {
 	err := fmt.Errorf("cluster %s shares the machines, and its roll %d of %s is %s", name, open.ID, open.By, open.Status)
-	return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "let that roll end first: tidal roll status --cluster "+shell.Quote(name))
+	return fault.WithHint(fault.WithCode(fault.Locked, err), "let that roll end first: tidal roll status --cluster "+shelltext.Quote(name))
 }
 
 // pairNodes finds the nodes that a neighbour has on the rebooted machines, and adds them to the
@@ -223,11 +225,11 @@ func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) 
 // checkUndeclared blocks the plan if, according to the operator's file, a rebooted machine also
 // runs a cluster that is missing from Options.SharesHosts. It contacts no cluster.
 func (h *hostPlanner) checkUndeclared(ctx context.Context) error {
-	path, err := h.main.app.ContextsPath()
+	path, err := h.main.app.Selector().ContextsPath()
 	if err != nil {
 		return nil //nolint:nilerr // Without a home there are no contexts.
 	}
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
 	}
@@ -250,19 +252,19 @@ func (h *hostPlanner) checkUndeclared(ctx context.Context) error {
 			Name:   checkname.SharedHosts,
 			Level:  roll.Block,
 			Detail: fmt.Sprintf("a reboot of %s would also stop a node of cluster %s", hostOf(rebooted[at].Address), name),
-			Hint:   fmt.Sprintf("add --shares-hosts %s, or shares_hosts = [%q] to the cluster's roll in the operator's file", shell.Quote(name), name),
+			Hint:   fmt.Sprintf("add --shares-hosts %s, or shares_hosts = [%q] to the cluster's roll in the operator's file", shelltext.Quote(name), name),
 		})
 	}
 	return nil
 }
 
 // addressesInFile returns the endpoints of a tidal cluster, or the hosts of a generic one.
-func addressesInFile(name string, c *shell.ClusterContext) []string {
+func addressesInFile(name string, c *contexts.ClusterContext) []string {
 	if !c.IsGeneric() {
 		return c.Endpoints
 	}
 	// Ignore the error, because Read returns the hosts even if the recipe has mistakes.
-	conf, _ := generic.Read(name, &c.Settings)
+	conf, _ := recipe.Read(name, &c.Settings)
 	var hosts []string
 	for id := range c.Nodes {
 		if host := conf.Value(id, "host"); host != "" {
@@ -275,7 +277,7 @@ func addressesInFile(name string, c *shell.ClusterContext) []string {
 // isKnownByAnotherName reports whether the context c is only another name for a tidal cluster that
 // the plan already covers. For example, an operator may have one context as an admin and another as
 // a reader.
-func (h *hostPlanner) isKnownByAnotherName(c *shell.ClusterContext) bool {
+func (h *hostPlanner) isKnownByAnotherName(c *contexts.ClusterContext) bool {
 	portOf := func(address string) string {
 		_, port, _ := net.SplitHostPort(config.HostPort(address)) // An invalid address has no port.
 		return port

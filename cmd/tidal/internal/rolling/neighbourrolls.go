@@ -8,10 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // A roll that reboots shared machines must also lock each neighbour, that is, each other cluster on
@@ -20,15 +23,15 @@ import (
 
 // neighbourTarget looks up name, an entry of shares_hosts, in the operator's file at path. It fails
 // if the file has no such cluster, or if name is the main cluster itself.
-func neighbourTarget(a *shell.App, path string, main shell.Target, name string) (shell.Target, error) {
-	file, err := shell.ReadContexts(path)
+func neighbourTarget(a *console.App, path string, main contexts.Target, name string) (contexts.Target, error) {
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
-		return shell.Target{}, err
+		return contexts.Target{}, err
 	}
-	t, err := a.ContextTarget(path, file, name)
+	t, err := a.Selector().ContextTarget(path, file, name)
 	if err != nil || name == main.Name {
 		unknown := fmt.Errorf("cluster %s shares its hosts with %q, and %s has no other cluster of that name", main, name, path)
-		return t, shell.WithHint(shell.WithCode(shell.ExitConfig, unknown), "`tidal context list` shows the clusters")
+		return t, fault.WithHint(fault.WithCode(fault.Config, unknown), "`tidal context list` shows the clusters")
 	}
 	return t, t.CheckKind(name, path)
 }
@@ -36,7 +39,7 @@ func neighbourTarget(a *shell.App, path string, main shell.Target, name string) 
 // openNeighbour opens a session for a cluster that is listed in shares_hosts. The caller closes the
 // session's journal.
 func (w *Session) openNeighbour(name string) (*Session, error) {
-	path, err := w.app.ContextsPath()
+	path, err := w.app.Selector().ContextsPath()
 	if err != nil {
 		return nil, err
 	}
@@ -240,8 +243,8 @@ func refusePart(verb string, r *api.Roll) error {
 		return nil
 	}
 	err := fmt.Errorf("roll %d is a part of roll %d of cluster %s, which reboots the shared machines", r.ID, p.PartOf.Roll, p.PartOf.Cluster)
-	hint := fmt.Sprintf("tidal roll %s --cluster %s; if that roll is gone, `tidal roll unlock` releases this cluster", verb, shell.Quote(p.PartOf.Cluster))
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
+	hint := fmt.Sprintf("tidal roll %s --cluster %s; if that roll is gone, `tidal roll unlock` releases this cluster", verb, shelltext.Quote(p.PartOf.Cluster))
+	return fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 }
 
 // endParts takes over each open part of the main roll, and calls end for it.

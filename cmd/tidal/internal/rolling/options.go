@@ -6,9 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // These are the values of a roll for which neither the request nor the operator's file has one.
@@ -56,7 +57,7 @@ type Request struct {
 }
 
 // emptyRequest returns the request that leaves everything to the operator's file and the defaults.
-func emptyRequest(t shell.Target) Request {
+func emptyRequest(t contexts.Target) Request {
 	return Request{Origin: "[clusters." + t.Name + ".roll]"}
 }
 
@@ -72,7 +73,7 @@ func givenOr[T comparable](given *T, fallbacks ...T) T {
 }
 
 // optionsOf merges a request with the file's defaults, and validates the result.
-func optionsOf(request Request, t shell.Target) (roll.Options, error) {
+func optionsOf(request Request, t contexts.Target) (roll.Options, error) {
 	file := t.Roll
 	if !t.IsGeneric() && request.Driver != nil && *request.Driver != file.Driver {
 		file.Command = "" // The file's command belongs to another driver.
@@ -125,12 +126,12 @@ func optionsOf(request Request, t shell.Target) (roll.Options, error) {
 		return o, err
 	}
 	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
-		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", request.Origin, o.MaxUnavailable, o.PauseAfter)
+		return o, fault.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", request.Origin, o.MaxUnavailable, o.PauseAfter)
 	}
 	// Refuse only the flag --by-zone here. The key by_zone in the operator's file is accepted,
 	// because it is a default for those rolls that do stop several nodes at once.
 	if givenOr(request.ByZone) && o.MaxUnavailable < 2 {
-		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", request.Origin), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
+		return o, fault.WithHint(fault.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", request.Origin), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
 	}
 
 	if err = readMachineOptions(request, file, &o); err != nil {
@@ -146,7 +147,7 @@ const generatedStall = "5m"
 func parseDuration(origin, name, text string, minimum time.Duration) (time.Duration, error) {
 	value, err := duration.Parse(text)
 	if err != nil || value < minimum {
-		return value, shell.WithHint(shell.Usagef("%s: --%s is %q", origin, name, text), duration.Units+"; --stall is at least 1s")
+		return value, fault.WithHint(fault.Usagef("%s: --%s is %q", origin, name, text), duration.Units+"; --stall is at least 1s")
 	}
 	return value, nil
 }
@@ -160,24 +161,24 @@ func useRecipe(o *roll.Options) {
 	}
 }
 
-func checkDriver(request Request, t shell.Target, o roll.Options) error {
+func checkDriver(request Request, t contexts.Target, o roll.Options) error {
 	name := request.Origin
 	if t.IsGeneric() {
 		hint := "the commands of " + t.Name + " are in the operator's file; --command patch-ssh or reboot-ssh replaces its restart"
 		if o.Command != "" && !o.Reboots() {
-			return shell.WithHint(shell.Usagef("%s: this --command is only for tidal clusters", name), hint)
+			return fault.WithHint(fault.Usagef("%s: this --command is only for tidal clusters", name), hint)
 		}
 		driver := givenOr(request.Driver, t.Roll.Driver, roll.DriverExec)
 		if driver != roll.DriverExec || (request.Driver != nil && !o.Reboots()) {
-			return shell.WithHint(shell.Usagef("%s: --driver is only for tidal clusters", name), hint)
+			return fault.WithHint(fault.Usagef("%s: --driver is only for tidal clusters", name), hint)
 		}
 		return nil
 	}
 	if !slices.Contains([]string{roll.DriverInPlace, roll.DriverExec, roll.DriverKubernetes, roll.DriverManual}, o.Driver) {
-		return shell.WithHint(shell.Usagef("%s: unknown driver %q", name, o.Driver), "use inplace, exec, kubernetes or manual")
+		return fault.WithHint(fault.Usagef("%s: unknown driver %q", name, o.Driver), "use inplace, exec, kubernetes or manual")
 	}
 	if (o.Driver == roll.DriverExec) != (o.Command != "") {
-		return shell.WithHint(shell.Usagef("%s: --driver exec and --command go together", name), "as in --driver exec --command systemd-ssh")
+		return fault.WithHint(fault.Usagef("%s: --driver exec and --command go together", name), "as in --driver exec --command systemd-ssh")
 	}
 	return nil
 }
@@ -185,7 +186,7 @@ func checkDriver(request Request, t shell.Target, o roll.Options) error {
 // readMachineOptions sets o.If, o.SharesHosts and o.StopUnchecked from the request and the operator's file. Unless the
 // roll reboots machines, it ignores the file's shares_hosts and its condition reboot-required, so
 // that a plain restart still restarts every node.
-func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Options) error {
+func readMachineOptions(request Request, file contexts.RollDefaults, o *roll.Options) error {
 	name := request.Origin
 	if o.Reboots() {
 		named := slices.Concat(file.SharesHosts, request.SharesHosts)
@@ -198,17 +199,17 @@ func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Option
 
 	for _, system := range o.StopUnchecked {
 		if !slices.Contains(roll.SystemNames(), system) {
-			return shell.Usagef("%s: --stop-unchecked is %q: want one of %s", name, system, strings.Join(roll.SystemNames(), ", "))
+			return fault.Usagef("%s: --stop-unchecked is %q: want one of %s", name, system, strings.Join(roll.SystemNames(), ", "))
 		}
 	}
 
 	switch {
 	case len(request.StopUnchecked) > 0 && !o.Reboots():
-		return shell.Usagef("%s: --stop-unchecked goes with --command patch-ssh or reboot-ssh", name)
+		return fault.Usagef("%s: --stop-unchecked goes with --command patch-ssh or reboot-ssh", name)
 	case len(request.SharesHosts) > 0 && !o.Reboots():
-		return shell.Usagef("%s: --shares-hosts goes with --command patch-ssh or reboot-ssh", name)
+		return fault.Usagef("%s: --shares-hosts goes with --command patch-ssh or reboot-ssh", name)
 	case len(o.SharesHosts) > 0 && o.MaxUnavailable > 1:
-		return shell.WithHint(shell.Usagef("%s: machines that several clusters share are rebooted one at a time", name), "add --max-unavailable 1")
+		return fault.WithHint(fault.Usagef("%s: machines that several clusters share are rebooted one at a time", name), "add --max-unavailable 1")
 	case request.binaryFile() != "" || o.Version != "":
 		return dropCondition(request, o)
 	}
@@ -220,7 +221,7 @@ func readMachineOptions(request Request, file shell.RollDefaults, o *roll.Option
 // release.
 func dropCondition(request Request, o *roll.Options) error {
 	if request.If != nil {
-		return shell.WithHint(shell.Usagef("%s: an upgrade or a rollback takes no --if", request.Origin), "select its nodes with --only or --skip")
+		return fault.WithHint(fault.Usagef("%s: an upgrade or a rollback takes no --if", request.Origin), "select its nodes with --only or --skip")
 	}
 	o.If = ""
 	return nil

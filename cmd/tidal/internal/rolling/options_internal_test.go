@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // mergedOptions returns the options that result from a request and the operator's file.
-func mergedOptions(t *testing.T, request Request, file shell.RollDefaults) roll.Options {
+func mergedOptions(t *testing.T, request Request, file contexts.RollDefaults) roll.Options {
 	t.Helper()
-	var target shell.Target
+	var target contexts.Target
 	target.Roll = file
 	options, err := optionsOf(request, target)
 	if err != nil {
@@ -42,7 +42,7 @@ func TestEachFieldOfARequestChangesOnlyItsOwnOption(t *testing.T) {
 	} {
 		want := roll.Options{MaxUnavailable: 1, Settle: 10 * time.Second, Stall: time.Minute, Driver: roll.DriverInPlace}
 		tc.change(&want)
-		if got := mergedOptions(t, tc.request, shell.RollDefaults{}); !reflect.DeepEqual(got, want) {
+		if got := mergedOptions(t, tc.request, contexts.RollDefaults{}); !reflect.DeepEqual(got, want) {
 			t.Errorf("\n got %+v\nwant %+v", got, want)
 		}
 	}
@@ -51,19 +51,19 @@ func TestEachFieldOfARequestChangesOnlyItsOwnOption(t *testing.T) {
 func TestKeysOfTheOperatorsFileActLikeARequest(t *testing.T) {
 	for _, tc := range []struct {
 		request Request
-		file    shell.RollDefaults
+		file    contexts.RollDefaults
 	}{
-		{Request{Driver: new(roll.DriverExec), Command: new("true")}, shell.RollDefaults{Driver: roll.DriverExec, Command: "true"}},
-		{Request{MaxUnavailable: new(2), ByZone: new(true)}, shell.RollDefaults{MaxUnavailable: 2, ByZone: true}},
-		{Request{PauseAfter: new(2)}, shell.RollDefaults{PauseAfter: 2}},
-		{Request{MaxRefusals: new(uint64(2))}, shell.RollDefaults{MaxRefusals: 2}},
-		{Request{Settle: new("1h")}, shell.RollDefaults{Settle: "1h"}},
-		{Request{Stall: new("1h")}, shell.RollDefaults{Stall: "1h"}},
-		{Request{AllowUnavailable: new(true)}, shell.RollDefaults{AllowUnavailable: true}},
-		{Request{HookBefore: new("true")}, shell.RollDefaults{HookBefore: "true"}},
-		{Request{HookAfter: new("true")}, shell.RollDefaults{HookAfter: "true"}},
+		{Request{Driver: new(roll.DriverExec), Command: new("true")}, contexts.RollDefaults{Driver: roll.DriverExec, Command: "true"}},
+		{Request{MaxUnavailable: new(2), ByZone: new(true)}, contexts.RollDefaults{MaxUnavailable: 2, ByZone: true}},
+		{Request{PauseAfter: new(2)}, contexts.RollDefaults{PauseAfter: 2}},
+		{Request{MaxRefusals: new(uint64(2))}, contexts.RollDefaults{MaxRefusals: 2}},
+		{Request{Settle: new("1h")}, contexts.RollDefaults{Settle: "1h"}},
+		{Request{Stall: new("1h")}, contexts.RollDefaults{Stall: "1h"}},
+		{Request{AllowUnavailable: new(true)}, contexts.RollDefaults{AllowUnavailable: true}},
+		{Request{HookBefore: new("true")}, contexts.RollDefaults{HookBefore: "true"}},
+		{Request{HookAfter: new("true")}, contexts.RollDefaults{HookAfter: "true"}},
 	} {
-		want := mergedOptions(t, tc.request, shell.RollDefaults{})
+		want := mergedOptions(t, tc.request, contexts.RollDefaults{})
 		if got := mergedOptions(t, Request{}, tc.file); !reflect.DeepEqual(got, want) {
 			t.Errorf("the keys %+v:\n got %+v\nwant %+v", tc.file, got, want)
 		}
@@ -72,8 +72,8 @@ func TestKeysOfTheOperatorsFileActLikeARequest(t *testing.T) {
 
 func TestRequestOverridesTheOperatorsFileEvenWithAnEmptyValue(t *testing.T) {
 	request := Request{AllowUnavailable: new(false), MaxRefusals: new(uint64(0)), HookBefore: new("")}
-	got := mergedOptions(t, request, shell.RollDefaults{AllowUnavailable: true, MaxRefusals: 5, HookBefore: "true"})
-	if want := mergedOptions(t, Request{}, shell.RollDefaults{}); !reflect.DeepEqual(got, want) {
+	got := mergedOptions(t, request, contexts.RollDefaults{AllowUnavailable: true, MaxRefusals: 5, HookBefore: "true"})
+	if want := mergedOptions(t, Request{}, contexts.RollDefaults{}); !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)
 	}
 }
@@ -88,9 +88,9 @@ func TestGeneratedStallDoesNotShortenAReboot(t *testing.T) {
 		{roll.PresetPatch, "3m", 3 * time.Minute},
 		{"", generatedStall, 5 * time.Minute},
 	} {
-		var target shell.Target
+		var target contexts.Target
 		target.Kind = roll.KindGeneric
-		target.Roll = shell.RollDefaults{Command: c.command, Stall: c.stallInFile}
+		target.Roll = contexts.RollDefaults{Command: c.command, Stall: c.stallInFile}
 
 		if options, err := optionsOf(Request{}, target); err != nil || options.Stall != c.want {
 			t.Errorf("%+v: the stall is %s: %v", c, options.Stall, err)
@@ -99,7 +99,7 @@ func TestGeneratedStallDoesNotShortenAReboot(t *testing.T) {
 }
 
 func TestHooksAroundAHandoverNeedAProfileThatHandsOver(t *testing.T) {
-	var ownCluster, withProfile, withDrain shell.Target
+	var ownCluster, withProfile, withDrain contexts.Target
 	withProfile.Kind, withProfile.Profile = roll.KindGeneric, "patroni"
 	withDrain.Kind, withDrain.Profile, withDrain.Drain = roll.KindGeneric, "patroni", "true"
 
@@ -109,7 +109,7 @@ func TestHooksAroundAHandoverNeedAProfileThatHandsOver(t *testing.T) {
 		t.Errorf("got %+v, %v", options, err)
 	}
 
-	for _, target := range []shell.Target{ownCluster, withDrain} {
+	for _, target := range []contexts.Target{ownCluster, withDrain} {
 		if _, err := optionsOf(request, target); err == nil {
 			t.Errorf("a hook that would never run is accepted for %+v", target)
 		}

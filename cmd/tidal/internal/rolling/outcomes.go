@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/recipe"
 )
 
 // tidalService implements roll.Service for the unit that tidal's package installs.
@@ -16,7 +16,7 @@ type tidalService struct{ *roll.Exec }
 func (tidalService) Unit(string) string { return "tidal" }
 
 // recipeService implements roll.Service with the command restart of a recipe.
-type recipeService struct{ *generic.Cluster }
+type recipeService struct{ *recipe.Cluster }
 
 func (s recipeService) Unit(node string) string { return s.Config.Value(node, "unit") }
 
@@ -77,7 +77,7 @@ func checkChangeIsInEffect(p *roll.Plan, report *roll.Report) error {
 
 	err := fmt.Errorf("roll %d is done, but the patch is not in effect on %s", report.Roll, strings.Join(names, ", "))
 	hint := "let the recipe's restart end all processes of the node's unit, or reboot those machines with --command reboot-ssh"
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), hint)
+	return fault.WithHint(fault.WithCode(fault.Failed, err), hint)
 }
 
 // checkPatchIsComplete fails a finished roll that has left upgrades out or other services unpatched, or that cannot tell
@@ -110,7 +110,7 @@ func checkPatchIsComplete(report *roll.Report) error {
 	}
 
 	err := fmt.Errorf("roll %d is done, but %s", report.Roll, strings.Join(gaps, "; "))
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), hint)
 }
 
 func packagesText(outcome *roll.Outcome) string {

@@ -7,15 +7,17 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
+	"tidal/roll/impact"
 )
 
 // outdated tells whether the file or the installed binary of a tidal node differs from what it runs.
 // isUpgrade leaves the binary out, because a node installs that of an upgrade only after the roll.
 func (t tidalCluster) outdated(ctx context.Context, node string, isUpgrade bool) (roll.Outdated, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*shell.AnswerTime)
+	ctx, cancel := context.WithTimeout(ctx, 2*poll.AnswerTime)
 	defer cancel()
 
 	address, err := t.addressOf(ctx, node)
@@ -36,7 +38,7 @@ func (t tidalCluster) outdated(ctx context.Context, node string, isUpgrade bool)
 
 	next := local.NextStart
 	if next == nil || next.Pending {
-		checked, checkErr := harm.NextStart(ctx, t.Client, address)
+		checked, checkErr := impact.NextStart(ctx, t.Client, address)
 		if checkErr != nil {
 			return roll.Outdated{}, checkErr
 		}
@@ -129,5 +131,5 @@ func checkNoneOutdated(p *roll.Plan, report *roll.Report) error {
 		return nil
 	}
 	err := fmt.Errorf("roll %d is done, but the change is not known to be in effect on %s", report.Roll, strings.Join(names, ", "))
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "`tidal status --cluster "+shell.Quote(p.Cluster)+"` shows why these nodes are outdated")
+	return fault.WithHint(fault.WithCode(fault.Failed, err), "`tidal status --cluster "+shelltext.Quote(p.Cluster)+"` shows why these nodes are outdated")
 }

@@ -4,8 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // Without a local journal, `roll pause` reports the operator's silence, and
@@ -16,16 +17,16 @@ func TestPauseReportsSilentOperator(t *testing.T) {
 	for _, x := range []struct {
 		silent      *int64
 		heard, says string
-		code        shell.ExitCode
+		code        fault.Code
 	}{
 		{silent: ms(1000)},
 		{silent: ms(8200), heard: "its operator has been silent for 8s"},
-		{silent: ms(15_000), says: "no operator is running to pause roll 3: ann has been silent for 15s", code: shell.ExitFailed},
+		{silent: ms(15_000), says: "no operator is running to pause roll 3: ann has been silent for 15s", code: fault.Failed},
 		{heard: "the state of its operator is unknown"},
 	} {
 		r := &api.Roll{ID: 3, By: "ann", Status: api.RollRunning, Silent: x.silent}
 		err := w.checkOperatorAlive(r)
-		if shell.CodeOf(err) != x.code || (err != nil && (!strings.Contains(err.Error(), x.says) || !strings.Contains(shell.HintOf(err), "tidal roll resume"))) {
+		if fault.CodeOf(err) != x.code || (err != nil && (!strings.Contains(err.Error(), x.says) || !strings.Contains(contexts.HintOf(err), "tidal roll resume"))) {
 			t.Errorf("of %v: %v", x, err)
 		}
 		if got := w.livenessNote(r); err == nil && (!strings.Contains(got, x.heard) || (x.heard == "" && got != "")) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll"
 )
 

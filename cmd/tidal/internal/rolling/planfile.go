@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tidal/node/usertext"
+	"tidal/node/kit/usertext"
 	"tidal/roll"
 )
 

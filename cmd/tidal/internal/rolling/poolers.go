@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 // This file deals with the poolers that hold their clients during a switchover.

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 // machines maps hosts to their IP addresses, to tell whether two addresses lead to the same

@@ -9,10 +9,12 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 )
 
 // undrainingCluster is a cluster whose Undrain always succeeds.
@@ -23,7 +25,7 @@ func (undrainingCluster) Undrain(context.Context, string, roll.Hold) error { ret
 // rollPausedWith returns a session with a roll that paused after three refused requests.
 func rollPausedWith(t *testing.T, format string) (*Session, api.Roll, *bytes.Buffer) {
 	t.Helper()
-	f, err := generic.OpenFile(filepath.Join(t.TempDir(), "rolls.json"))
+	f, err := recipe.OpenFile(filepath.Join(t.TempDir(), "rolls.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,13 +47,13 @@ func rollPausedWith(t *testing.T, format string) (*Session, api.Roll, *bytes.Buf
 		}
 	}
 	var out bytes.Buffer
-	a := &shell.App{Stdout: &out, Stderr: t.Output()}
+	a := &console.App{Stdout: &out, Stderr: t.Output()}
 	return &Session{app: a, invocation: Invocation{Format: format}, journal: f, cluster: undrainingCluster{tidalCluster{app: a}}}, r, &out
 }
 
 // TestAbortKeepsTheReport: aborting a paused roll keeps its figures.
 func TestAbortKeepsTheReport(t *testing.T) {
-	w, r, _ := rollPausedWith(t, shell.FormatTable)
+	w, r, _ := rollPausedWith(t, console.FormatTable)
 	if err := w.undo(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +73,7 @@ func TestAbortKeepsTheReport(t *testing.T) {
 // A resumed roll does not show the report of its last pause as its own,
 // in any output.
 func TestResumedRollHidesReportOfLastPause(t *testing.T) {
-	for _, format := range []string{shell.FormatTable, shell.FormatJSON} {
+	for _, format := range []string{console.FormatTable, console.FormatJSON} {
 		w, r, out := rollPausedWith(t, format)
 		reports := func() bool { return strings.Contains(strings.ToLower(out.String()), "p99") }
 		if err := w.Show(t.Context(), 0); err != nil || !reports() {
@@ -89,10 +91,10 @@ func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 			t.Fatal(err)
 		}
 		out.Reset()
-		if err = w.reportEnd(&r); shell.CodeOf(err) != shell.ExitAborted {
+		if err = w.reportEnd(&r); fault.CodeOf(err) != fault.Aborted {
 			t.Errorf("watched it ends with %v", err)
 		}
-		if format == shell.FormatJSON {
+		if format == console.FormatJSON {
 			var last roll.Report
 			if err = json.Unmarshal(out.Bytes(), &last); err != nil || last.Status != "aborted" || last.Refused != 3 || !strings.Contains(last.Nodes[0].Unknown, "from the last pause to epoch 3") {
 				t.Errorf("unlocked its last line is %s, %v", out, err)
@@ -107,11 +109,11 @@ func TestUnrecordedEndKeepsExitCodeAndHintsAtLock(t *testing.T) {
 	untold := &roll.UntoldError{Err: errors.New("no quorum"), Hint: "resume it"}
 	for _, tc := range []struct {
 		err  error
-		code shell.ExitCode
-	}{{untold, shell.ExitFailed}, {errors.Join(roll.ErrAborted, untold), shell.ExitAborted}, {errors.Join(&roll.TroubleError{Why: "stuck", Hint: untold.Hint}, untold), shell.ExitPaused}} {
+		code fault.Code
+	}{{untold, fault.Failed}, {errors.Join(roll.ErrAborted, untold), fault.Aborted}, {errors.Join(&roll.TroubleError{Why: "stuck", Hint: untold.Hint}, untold), fault.Paused}} {
 		err := rollError(1, tc.err)
-		if shell.CodeOf(err) != tc.code || shell.HintOf(err) != untold.Hint {
-			t.Errorf("%v ends with %d, and the hint %q", err, shell.CodeOf(err), shell.HintOf(err))
+		if fault.CodeOf(err) != tc.code || contexts.HintOf(err) != untold.Hint {
+			t.Errorf("%v ends with %d, and the hint %q", err, fault.CodeOf(err), contexts.HintOf(err))
 		}
 	}
 }

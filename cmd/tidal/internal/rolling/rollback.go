@@ -10,10 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/rules/trial"
 	"tidal/roll"
 )
 
@@ -52,7 +53,7 @@ func (w *Session) requestedRollback(request Request) (*pendingRollback, error) {
 	}
 	// A generic cluster is let through here, because newRollback refuses it with an error of its own.
 	if o.Driver != roll.DriverInPlace && !w.target.IsGeneric() {
-		return nil, shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", request.Origin, o.Driver),
+		return nil, fault.WithHint(fault.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", request.Origin, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}
 
@@ -93,7 +94,7 @@ func checkNoOpenRestart(last *api.Roll) error {
 	p, unreadable := planOf(last)
 	if last.Status.Open() && unreadable == nil && p.Options.Binary == "" {
 		err := fmt.Errorf("roll %d is %s, and has sent no binary that a rollback could take back", last.ID, last.Status)
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary")
+		return fault.WithHint(fault.WithCode(fault.Locked, err), "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary")
 	}
 	return nil
 }
@@ -235,17 +236,17 @@ func (b *pendingRollback) approve(ctx context.Context, p *roll.Plan, confirm fun
 func (b *pendingRollback) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	var last api.Roll
 	var longestSilence time.Duration
-	err := shell.WaitFor(ctx, api.RollSilence+b.options.Stall, retryInterval, func(ctx context.Context) (err error) {
+	err := poll.Until(ctx, api.RollSilence+b.options.Stall, retryInterval, func(ctx context.Context) (err error) {
 		if last, err = b.newestRoll(ctx); err != nil {
-			return &shell.FinalError{Err: err}
+			return &poll.FinalError{Err: err}
 		}
 		silence, gone := last.Alone()
 		if last.Status != api.RollRunning || gone || last.By == b.operator {
 			return nil
 		}
-		running := shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d of %s is running", last.ID, last.By))
+		running := fault.WithCode(fault.Locked, fmt.Errorf("roll %d of %s is running", last.ID, last.By))
 		if silence < longestSilence {
-			return &shell.FinalError{Err: shell.WithHint(running, "stop it with `tidal roll pause`, and repeat this command")}
+			return &poll.FinalError{Err: fault.WithHint(running, "stop it with `tidal roll pause`, and repeat this command")}
 		}
 		longestSilence = silence
 		return running
@@ -341,12 +342,12 @@ func (w *Session) goBackAfterFailure(ctx context.Context, failure *roll.Report, 
 	if err == nil { // The history has this rollback already.
 		return rolledBackError(&roll.Plan{Options: roll.Options{Undoes: failure.Roll}})
 	}
-	if shell.CodeOf(err) == shell.ExitAborted {
+	if fault.CodeOf(err) == fault.Aborted {
 		return err
 	}
 	// Replace the rollback's exit code. A refused rollback has the code 7, which means that nothing
 	// has changed, but the failed upgrade may have changed nodes.
-	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
+	return fault.WithCode(fault.Paused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
 }
 
 // isAutomaticRollback reports whether --rollback-on-failure has made this plan.
@@ -360,9 +361,9 @@ func rolledBackError(rollback *roll.Plan) error {
 	upgrade := rollback.Options.Undoes
 	if stuck := nodesSkippedFor(rollback, skipCannotGoBack); len(stuck) > 0 {
 		err := fmt.Errorf("node %s could not go back to the binary from before roll %d", strings.Join(stuck, ", "), upgrade)
-		return shell.WithHint(shell.WithCode(shell.ExitPaused, err), sendOldBinaryHint)
+		return fault.WithHint(fault.WithCode(fault.Paused, err), sendOldBinaryHint)
 	}
 
 	err := fmt.Errorf("roll %d has failed and was rolled back: its nodes run their old binary", upgrade)
-	return shell.WithHint(shell.WithCode(shell.ExitAborted, err), fmt.Sprintf("`tidal roll show %d` has the cause", upgrade))
+	return fault.WithHint(fault.WithCode(fault.Aborted, err), fmt.Sprintf("`tidal roll show %d` has the cause", upgrade))
 }

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/fault"
+	"tidal/node/rules/trial"
 	"tidal/roll"
 )
 
@@ -49,7 +49,7 @@ func (w *Session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		newest = false
 	}
 
-	return upgrade{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("there is nothing to roll back: no roll in the history changed the binary")),
+	return upgrade{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("there is nothing to roll back: no roll in the history changed the binary")),
 		"`tidal roll history` lists them; roll to the binary that you want with `tidal roll --binary FILE`")
 }
 
@@ -138,7 +138,7 @@ func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string
 		version := answers[id].Running.Version
 		if version != p.Options.Version && slices.Contains(laterVersions, version) {
 			err := fmt.Errorf("node %s got %s by --upgrade-to, which keeps no previous binary", id, version)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end an open roll with `tidal roll abort`, then go back with `tidal roll --binary OLD-FILE`")
+			return fault.WithHint(fault.WithCode(fault.Refused, err), "end an open roll with `tidal roll abort`, then go back with `tidal roll --binary OLD-FILE`")
 		}
 	}
 	return nil

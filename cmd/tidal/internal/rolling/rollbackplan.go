@@ -9,11 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
 )
 
 const (
@@ -136,8 +138,8 @@ func (b *pendingRollback) findUpgrade(ctx context.Context) (last upgrade, _ erro
 		}
 		for _, id := range b.unanswered() {
 			if last.reached(id) {
-				unknown := shell.WithCode(shell.ExitRefused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, b.problems[id]))
-				return shell.WithHint(unknown, last.startHint(id))
+				unknown := fault.WithCode(fault.Refused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, b.problems[id]))
+				return fault.WithHint(unknown, last.startHint(id))
 			}
 		}
 		return nil
@@ -198,8 +200,8 @@ func (b *pendingRollback) checkTargets(ctx context.Context, p *roll.Plan) error 
 	for _, id := range p.Rolled() {
 		target := p.Options.TargetOf(id)
 		if err := b.checkTarget(ctx, id, target); err != nil {
-			problems = append(problems, "node "+id+": "+harm.RefusalText(err))
-			hint = shell.HintOf(err)
+			problems = append(problems, "node "+id+": "+impact.RefusalText(err))
+			hint = contexts.HintOf(err)
 			continue
 		}
 		b.app.Notef("node %s: %s is already present, and passed the check", id, target.Version)
@@ -211,7 +213,7 @@ func (b *pendingRollback) checkTargets(ctx context.Context, p *roll.Plan) error 
 	if len(problems) < len(p.Rolled()) {
 		hint = "fix the cause and try again, or leave that node out with --skip"
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("no node was stopped: "+strings.Join(problems, "; "))), hint)
+	return fault.WithHint(fault.WithCode(fault.Refused, errors.New("no node was stopped: "+strings.Join(problems, "; "))), hint)
 }
 
 // checkTarget has one node check a binary.
@@ -233,7 +235,7 @@ func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 	deadline := time.Now().Add(b.options.Stall)
 	for attempt := 0; ; attempt++ {
 		err := step()
-		if final, ok := errors.AsType[*shell.FinalError](err); ok {
+		if final, ok := errors.AsType[*poll.FinalError](err); ok {
 			return final.Err
 		}
 		if err == nil || slices.Contains(refusals, api.CodeOf(err)) || time.Now().After(deadline) {
@@ -242,7 +244,7 @@ func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 		if attempt == 0 {
 			b.app.Notef("waiting up to %s: %v", b.options.Stall, err)
 			// The wait may be for the operator, for example if no supervisor starts a node.
-			if hint := shell.HintOf(err); hint != "" {
+			if hint := contexts.HintOf(err); hint != "" {
 				b.app.Notef("hint: %s", hint)
 			}
 		}
@@ -255,12 +257,12 @@ func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 // finalUnlessOutage marks an error as final, so that retry gives up, unless crashing nodes could
 // have caused it.
 func finalUnlessOutage(err error) error {
-	noNodeServes := shell.CodeOf(err) == shell.ExitUnreachable || api.CodeOf(err) == api.CodeNotReady
+	noNodeServes := fault.CodeOf(err) == fault.Unreachable || api.CodeOf(err) == api.CodeNotReady
 	answerIsLost := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
 	if err == nil || noNodeServes || answerIsLost {
 		return err
 	}
-	return &shell.FinalError{Err: err}
+	return &poll.FinalError{Err: err}
 }
 
 // optionsToUndo returns the options for a roll that undoes the given upgrade. It starts from the

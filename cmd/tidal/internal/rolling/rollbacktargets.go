@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/impact"
 )
 
 // These are the reasons for which a rollback leaves a node out, as its plan shows them.
@@ -62,14 +62,14 @@ func (b *pendingRollback) explainMissingWayBack(ctx context.Context, cause error
 	level, err := b.nodes.Client.Level(ctx)
 	if err == nil && lackLevel(former, b.answers, level.Level) {
 		closed := fmt.Errorf("there is no way back: the cluster has feature level %d, whose data the former release cannot read", level.Level)
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, closed),
+		return fault.WithHint(fault.WithCode(fault.Refused, closed),
 			"go forward to a mended release, or restore a backup from before the upgrade into a new cluster")
 	}
 
 	if b.checkNoOpenRoll(ctx) != nil {
-		return shell.WithHint(cause, "end the open roll with `tidal roll abort`; then "+sendOldBinaryHint)
+		return fault.WithHint(cause, "end the open roll with `tidal roll abort`; then "+sendOldBinaryHint)
 	}
-	return shell.WithHint(cause, sendOldBinaryHint)
+	return fault.WithHint(cause, sendOldBinaryHint)
 }
 
 // lackLevel reports whether nodes have kept a former binary, and none of those supports a feature level.
@@ -181,8 +181,8 @@ func (b *pendingRollback) leaveOutUnusable(ctx context.Context, last upgrade, wa
 
 		// checkTargets reports any other error.
 		err := b.checkTarget(ctx, id, target)
-		if harm.CannotStart(err) || api.CodeOf(err) == api.CodeNotFound {
-			b.app.Notef("node %s: %s", id, harm.RefusalText(err))
+		if impact.CannotStart(err) || api.CodeOf(err) == api.CodeNotFound {
+			b.app.Notef("node %s: %s", id, impact.RefusalText(err))
 			delete(way.targets, id)
 			way.leftOut[id] = last.skipReason(id)
 		}
@@ -211,7 +211,7 @@ func (way wayBack) checkUseful(last upgrade, answers map[string]api.Programs) er
 		return fmt.Errorf("there is nothing to roll back: no node runs %s (%.12s), the binary of the last upgrade", last.Options.Version, last.Options.Binary)
 	}
 	err := fmt.Errorf("no node that runs %s has a former binary to go back to", last.Options.Version)
-	return shell.WithCode(shell.ExitRefused, err)
+	return fault.WithCode(fault.Refused, err)
 }
 
 // commonTarget returns the binary to which most nodes return. The plan and the report show that one.
@@ -260,5 +260,5 @@ func checkAllWentBack(p *roll.Plan) error {
 
 	err := fmt.Errorf("the rollback is done, but these nodes have not gone back: %s", strings.Join(leftOut, ", "))
 	hint := fmt.Sprintf("`tidal roll --only %s --binary OLD-FILE` installs the release that you want", strings.Join(leftOut, ","))
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), hint)
 }

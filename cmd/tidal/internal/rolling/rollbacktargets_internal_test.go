@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/roll"
 )
 
@@ -96,7 +96,7 @@ func TestRollbackThatChangesNothingSucceedsOnlyIfAllAreBack(t *testing.T) {
 func TestAutomaticRollbackClaimsSuccessOnlyForAllChangedNodes(t *testing.T) {
 	for reason, isComplete := range map[string]bool{skipNoFormerBinary: true, skipCannotGoBack: false} {
 		err := rolledBackError(&roll.Plan{Nodes: []roll.Planned{{Node: "a", Skip: reason}}})
-		if (shell.CodeOf(err) == shell.ExitAborted) != isComplete {
+		if (fault.CodeOf(err) == fault.Aborted) != isComplete {
 			t.Errorf("%s: %v", reason, err)
 		}
 	}

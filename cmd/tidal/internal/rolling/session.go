@@ -4,10 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/contexts"
 )
 
 // Invocation describes the command that uses a Session.
@@ -27,7 +29,7 @@ type Invocation struct {
 // A Session has no mutex, and the method run changes its fields, so no other goroutine may use the
 // Session during that call.
 type Session struct {
-	app        *shell.App
+	app        *console.App
 	invocation Invocation
 	// acceptsLoss is set for a resume with --accept-loss.
 	acceptsLoss bool
@@ -35,14 +37,14 @@ type Session struct {
 	brief    bool
 	title    string // the cluster's name, as announce prints it
 	operator string // the name of this process in the journal
-	target   shell.Target
+	target   contexts.Target
 	journal  rollJournal
 	cluster  cluster
 }
 
 // Open opens a session for the target t, which may be a tidal cluster or a generic one. The caller
 // closes it.
-func Open(app *shell.App, t shell.Target, invocation Invocation) (*Session, error) {
+func Open(app *console.App, t contexts.Target, invocation Invocation) (*Session, error) {
 	if t.Kind == roll.KindGeneric {
 		return openGeneric(app, t, invocation)
 	}
@@ -53,7 +55,7 @@ func Open(app *shell.App, t shell.Target, invocation Invocation) (*Session, erro
 	return newSession(app, t, invocation, cl, tidalCluster{&roll.Tidal{Client: cl}, app}), nil
 }
 
-func newSession(app *shell.App, t shell.Target, invocation Invocation, journal rollJournal, c cluster) *Session {
+func newSession(app *console.App, t contexts.Target, invocation Invocation, journal rollJournal, c cluster) *Session {
 	return &Session{
 		app:        app,
 		invocation: invocation,
@@ -69,7 +71,7 @@ func newSession(app *shell.App, t shell.Target, invocation Invocation, journal r
 func (w *Session) Close() { w.journal.Close() }
 
 // printsJSON reports whether the command's output is JSON.
-func (w *Session) printsJSON() bool { return w.invocation.Format == shell.FormatJSON }
+func (w *Session) printsJSON() bool { return w.invocation.Format == console.FormatJSON }
 
 // announce prints the cluster that the command is about to change.
 func (w *Session) announce() { w.app.Notef("cluster %s", w.title) }
@@ -77,13 +79,13 @@ func (w *Session) announce() { w.app.Notef("cluster %s", w.title) }
 // lockError attaches the exit code and hint to an error about the roll's lock.
 func lockError(err error) error {
 	if api.CodeOf(err) == api.CodeRollLocked {
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "`tidal roll status` shows its progress, `tidal status` shows how to go on if it stands still, and `tidal roll abort` ends it")
+		return fault.WithHint(fault.WithCode(fault.Locked, err), "`tidal roll status` shows its progress, `tidal status` shows how to go on if it stands still, and `tidal roll abort` ends it")
 	}
 	if api.CodeOf(err) == api.CodeStaleEpoch {
-		return shell.WithCode(shell.ExitLocked, err)
+		return fault.WithCode(fault.Locked, err)
 	}
 	if api.CodeOf(err) == api.CodeConflict { // the roll has just ended
-		return shell.WithCode(shell.ExitFailed, err)
+		return fault.WithCode(fault.Failed, err)
 	}
 	return err
 }

@@ -12,8 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
 )
 
@@ -179,7 +181,7 @@ func (w *Session) printRolls(list []api.Roll) error {
 		}
 		rows = append(rows, []string{
 			strconv.FormatUint(r.ID, 10), status, r.By, strconv.FormatUint(r.Epoch, 10),
-			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r, list...).String(), shell.OrDash(r.Why),
+			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r, list...).String(), phrase.OrDash(r.Why),
 		})
 	}
 	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows, "EPOCH", "CHANGED", "BY", "BEGAN")
@@ -238,7 +240,7 @@ func (w *Session) Show(ctx context.Context, id uint64) error {
 	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
 		return err
 	}
-	rows := journalRows(&r, p, shell.IsTerminal(w.app.Stdout))
+	rows := journalRows(&r, p, console.IsTerminal(w.app.Stdout))
 	if err = w.app.WriteTable([]string{"NODE", "STATE", "SINCE", "NOTE"}, rows); err != nil {
 		return err
 	}
@@ -274,7 +276,7 @@ func hintOfPause(r *api.Roll) string {
 // rollNotFound adds a hint to the error for an unknown roll id.
 func rollNotFound(id uint64, err error) error {
 	if id != 0 && api.CodeOf(err) == api.CodeRollNotFound {
-		return shell.WithHint(err, "`tidal roll history` lists the last rolls")
+		return fault.WithHint(err, "`tidal roll history` lists the last rolls")
 	}
 	return err
 }
@@ -291,7 +293,7 @@ func journalRows(r *api.Roll, p *roll.Plan, isForTerminal bool) [][]string {
 			if x.Node == n.Node && len(x.Steps) > 0 {
 				state := stateText(roll.State(x.State), isForTerminal)
 				since := x.Steps[len(x.Steps)-1].At.Local().Format(time.TimeOnly)
-				row = []string{n.Node, state, since, shell.OrDash(x.Note)}
+				row = []string{n.Node, state, since, phrase.OrDash(x.Note)}
 			}
 		}
 		rows = append(rows, row)
@@ -306,7 +308,7 @@ func (w *Session) Watch(ctx context.Context) error {
 		return fmt.Errorf("read the roll: %w", err)
 	}
 
-	shown := &display{Session: w, terminal: shell.IsTerminal(w.app.Stderr)}
+	shown := &display{Session: w, terminal: console.IsTerminal(w.app.Stderr)}
 	seen := map[string]api.RollStep{}
 	operatorWasGone := false
 	journalUnreachable := false
@@ -385,7 +387,7 @@ func (w *Session) reportEnd(r *api.Roll) error {
 	case api.RollPaused:
 		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: hintOfPause(r)})
 	case api.RollAborted:
-		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d was aborted: %s", r.ID, r.Why))
+		return fault.WithCode(fault.Aborted, fmt.Errorf("roll %d was aborted: %s", r.ID, r.Why))
 	case api.RollDone:
 		if p, unreadable := planOf(r); unreadable == nil {
 			return checkChangeIsInEffect(p, report)

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/roll"
 )
@@ -64,7 +64,7 @@ func (a *askedTerminal) Write(p []byte) (int, error) {
 // A driver's message gets its own line while another goroutine prints an event.
 func TestDriverMessageGetsItsOwnLine(t *testing.T) {
 	screen := &askedTerminal{}
-	shown := &display{Session: &Session{app: &shell.App{Stderr: screen}}, terminal: true}
+	shown := &display{Session: &Session{app: &console.App{Stderr: screen}}, terminal: true}
 	told := make(chan struct{})
 	screen.meanwhile = func() {
 		go func() {
@@ -94,7 +94,7 @@ func TestPlanPrintsIncarnationsWithoutExponents(t *testing.T) {
 
 func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
 	var out bytes.Buffer
-	shown := &display{Session: &Session{app: &shell.App{Stderr: &out}, brief: true}}
+	shown := &display{Session: &Session{app: &console.App{Stderr: &out}, brief: true}}
 	began := time.Now()
 	for _, state := range roll.States() {
 		shown.event(roll.Event{Event: "state", Time: began, State: state})
@@ -126,7 +126,7 @@ func TestAbortDoesNotWaitForANodeThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		w := &Session{app: &shell.App{Stderr: &bytes.Buffer{}}, cluster: silentCluster{}}
+		w := &Session{app: &console.App{Stderr: &bytes.Buffer{}}, cluster: silentCluster{}}
 		w.releaseClaims(ctx, &api.Roll{Nodes: []api.RollNode{{Node: "a"}}}, "ann")
 		if ctx.Err() != nil {
 			t.Error("the abort has waited for the node")
@@ -156,7 +156,7 @@ func TestTerminalGetsTheLabelOfAStateAndAPipeItsName(t *testing.T) {
 		}
 
 		var screen bytes.Buffer
-		shown := &display{Session: &Session{app: &shell.App{Stderr: &screen}}, terminal: c.isForTerminal}
+		shown := &display{Session: &Session{app: &console.App{Stderr: &screen}}, terminal: c.isForTerminal}
 		shown.event(roll.Event{Event: "state", Node: "a", State: c.state})
 		if !strings.HasSuffix(screen.String(), " "+c.want+"\n") {
 			t.Errorf("%+v: the event is %q", c, &screen)

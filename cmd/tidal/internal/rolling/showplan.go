@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
-	"tidal/tui"
 )
 
 // printPlan prints a plan. The commands come first because they are long, and the steps and checks
@@ -89,7 +89,7 @@ func versionNote(p *roll.Plan) string {
 	distinct := func(versions []string) string {
 		return strings.Join(slices.Compact(slices.Sorted(slices.Values(versions))), " and ")
 	}
-	return tui.Clean(fmt.Sprintf("The nodes go from %s to %s.", distinct(before), distinct(after)))
+	return escape.Controls(fmt.Sprintf("The nodes go from %s to %s.", distinct(before), distinct(after)))
 }
 
 // printHarms lists what the roll would make unavailable, and what it would erase. It never shortens the
@@ -124,7 +124,7 @@ func (w *Session) printHarms(p *roll.Plan) error {
 func harmLines(harms []roll.Harm) []string {
 	var lines []string
 	for _, harm := range harms {
-		lines = append(lines, "  "+tui.Clean(harm.Subject+" "+harm.Detail))
+		lines = append(lines, "  "+escape.Controls(harm.Subject+" "+harm.Detail))
 	}
 	return lines
 }
@@ -199,10 +199,10 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 			ready = "yes"
 		}
 		if p.Kind == roll.KindGeneric {
-			holds = shell.OrDash(n.Group)
+			holds = phrase.OrDash(n.Group)
 		}
 		role := cmp.Or(n.SystemRole, n.Role)
-		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), incarnationText(n.Incarnation)})
+		rows = append(rows, []string{n.Node, step, ready, phrase.OrDash(role), holds, phrase.OrDash(n.Zone), phrase.OrDash(n.Version), incarnationText(n.Incarnation)})
 	}
 	return headings, rows
 }
@@ -212,7 +212,7 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 func incarnationText(incarnation string) string {
 	number, err := strconv.ParseFloat(incarnation, 64)
 	if err != nil || !strings.Contains(incarnation, "e+") {
-		return shell.OrDash(incarnation)
+		return phrase.OrDash(incarnation)
 	}
 	return strconv.FormatFloat(number, 'f', -1, 64)
 }

@@ -10,14 +10,17 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/limited"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/files"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 )
 
 // options returns the options of a new plan, and the binary to upload or nil.
@@ -75,7 +78,7 @@ func (w *Session) stageForPreview(ctx context.Context, p *roll.Plan, b *roll.Bin
 	err := w.cluster.stage(ctx, p, b)
 	if err != nil && blocked(p) == nil {
 		detail := strings.Join(strings.Fields(err.Error()), " ")
-		replaceCheck(p, roll.Check{Name: checkname.Binary, Level: roll.Block, Detail: detail, Hint: shell.HintOf(err)})
+		replaceCheck(p, roll.Check{Name: checkname.Binary, Level: roll.Block, Detail: detail, Hint: contexts.HintOf(err)})
 	}
 }
 
@@ -99,8 +102,8 @@ func (w *Session) checkNoOpenRoll(ctx context.Context) error {
 	}
 
 	err := w.cluster.CheckNoOtherRoll(ctx, func(text string) { w.app.Notef("%s", text) })
-	if _, isLocked := errors.AsType[*generic.LockedError](err); isLocked {
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), generic.LockedHint)
+	if _, isLocked := errors.AsType[*recipe.LockedError](err); isLocked {
+		return fault.WithHint(fault.WithCode(fault.Locked, err), recipe.LockedHint)
 	}
 	return err
 }
@@ -114,7 +117,7 @@ func (w *Session) preview(p *roll.Plan, outFile string) (err error) {
 			return err
 		}
 		if err = files.Replace(outFile, append(text, '\n'), files.Private); err != nil {
-			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the plan: %w", err))
+			return fault.WithCode(fault.Config, fmt.Errorf("write the plan: %w", err))
 		}
 	}
 	if w.printsJSON() {
@@ -160,7 +163,7 @@ func blocked(p *roll.Plan) error {
 		return nil
 	}
 	first := all[0]
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("check %s blocks the roll: %s", first.Name, first.Detail)), first.Hint)
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("check %s blocks the roll: %s", first.Name, first.Detail)), first.Hint)
 }
 
 // Start makes and prints a plan, asks for confirmation, stages the binary and runs the roll. Unless
@@ -262,16 +265,16 @@ func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b
 		return w.plan(ctx, o, b)
 	}
 
-	text, err := shell.Interruptible(ctx, func() ([]byte, error) {
-		text, err := limited.ReadFile(path, maxPlan)
-		return text, shell.WithCode(shell.ExitConfig, err)
+	text, err := files.Interruptible(ctx, func() ([]byte, error) {
+		text, err := files.ReadLimited(path, maxPlan)
+		return text, fault.WithCode(fault.Config, err)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read the plan: %w", err)
 	}
 	saved, err := parsePlan(text)
 	if err != nil {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s is not a plan: %w", path, err)), "`tidal roll --dry-run --out FILE` writes one")
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s is not a plan: %w", path, err)), "`tidal roll --dry-run --out FILE` writes one")
 	}
 
 	v, err := w.cluster.View(ctx)
@@ -279,7 +282,7 @@ func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
 	}
 	if changes := saved.Changes(v); len(changes) > 0 {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s", shell.FirstFew(changes))),
+		return nil, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster has changed since the plan was made: %s", phrase.FirstFew(changes))),
 			newPlanHint(path))
 	}
 
@@ -295,7 +298,7 @@ func checkLosses(saved, now *roll.Plan, path string) error {
 	for _, loss := range now.Losses {
 		if !saved.ListsLoss(loss.Subject) {
 			change := fmt.Errorf("the cluster has changed since the plan was made: %s %s", loss.Subject, loss.Detail)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, change), newPlanHint(path))
+			return fault.WithHint(fault.WithCode(fault.Refused, change), newPlanHint(path))
 		}
 	}
 	return nil
@@ -307,7 +310,7 @@ func checkSets(saved, now *roll.Plan, path string) error {
 	for _, id := range now.Rolled() {
 		for _, other := range now.StopsWith(id) {
 			if !slices.Contains(saved.StopsWith(id), other) {
-				return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s and %s would stop together", id, other)),
+				return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster has changed since the plan was made: %s and %s would stop together", id, other)),
 					newPlanHint(path))
 			}
 		}
@@ -317,7 +320,7 @@ func checkSets(saved, now *roll.Plan, path string) error {
 
 // run executes a roll, and prints its events and its report. The report may be nil.
 func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Report, error) {
-	terminal := shell.IsTerminal(w.app.Stderr)
+	terminal := console.IsTerminal(w.app.Stderr)
 	hangups := &hangupWatcher{}
 	unwatched := w.app
 	w.app = hangups.watch(unwatched)
@@ -391,23 +394,23 @@ func rollError(id uint64, err error) error {
 	case err == nil:
 		return nil
 	case paused:
-		return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d is paused: %w", id, err)), trouble.Hint)
+		return fault.WithHint(fault.WithCode(fault.Paused, fmt.Errorf("roll %d is paused: %w", id, err)), trouble.Hint)
 	case isUntold && errors.Is(err, roll.ErrAborted):
-		return shell.WithHint(shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err)), untold.Hint)
+		return fault.WithHint(fault.WithCode(fault.Aborted, fmt.Errorf("roll %d: %w", id, err)), untold.Hint)
 	case isUntold:
-		return shell.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
+		return fault.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
 	case errors.Is(err, roll.ErrAborted):
-		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err))
+		return fault.WithCode(fault.Aborted, fmt.Errorf("roll %d: %w", id, err))
 	// A node has not installed its binary. The usual exit code 7 would wrongly say that nothing has
 	// changed.
 	case api.CodeOf(err) == api.CodeCheckFailed:
-		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d: %w", id, err))
+		return fault.WithCode(fault.Failed, fmt.Errorf("roll %d: %w", id, err))
 	case errors.Is(err, roll.ErrTaken):
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "`tidal roll status` shows who has the roll now")
+		return fault.WithHint(fault.WithCode(fault.Locked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "`tidal roll status` shows who has the roll now")
 	}
 	return fmt.Errorf("roll %d: %w", id, err)
 }
 
 func newPlanHint(path string) string {
-	return "make a new plan with `tidal roll --dry-run --out " + shell.Quote(path) + "`"
+	return "make a new plan with `tidal roll --dry-run --out " + shelltext.Quote(path) + "`"
 }

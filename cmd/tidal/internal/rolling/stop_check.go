@@ -3,17 +3,17 @@ package rolling
 import (
 	"context"
 
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/checkname"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
+	"tidal/roll/recipe"
 )
 
 // StopCheckOf returns what `tidal roll --only NODE` would check with the defaults of a generic target. The column MAY STOP
 // then cannot promise a stop that the plan refuses.
-func StopCheckOf(t shell.Target) recipe.StopCheck {
-	return func(ctx context.Context, nodes *generic.Cluster, v *roll.View, id string) []roll.Check {
+func StopCheckOf(t contexts.Target) monitor.StopCheck {
+	return func(ctx context.Context, nodes *recipe.Cluster, v *roll.View, id string) []roll.Check {
 		checks, err := genericCluster{Cluster: nodes, target: t}.checkStopOf(ctx, v, id)
 		if err != nil {
 			return []roll.Check{{Name: checkname.View, Level: roll.Block, Detail: err.Error()}}

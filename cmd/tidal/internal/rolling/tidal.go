@@ -9,14 +9,15 @@ import (
 	"sync"
 	"time"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/finding"
 	"tidal/roll"
+	"tidal/roll/await"
+	"tidal/roll/impact"
 	"tidal/roll/kube"
 )
 
@@ -28,13 +29,13 @@ const recheckPause = 2 * time.Second
 type tidalCluster struct {
 	*roll.Tidal
 
-	app *shell.App
+	app *console.App
 }
 
 func (tidalCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
 	if o.AllowConfigChange && o.Driver == roll.DriverInPlace {
-		err := shell.Usagef("%s: --allow-config-change needs a driver that stops the node, because a restart in place keeps its data directory and its port", request.Origin)
-		return o, shell.WithHint(err, "add --driver exec --command systemd-ssh, or --driver manual")
+		err := fault.Usagef("%s: --allow-config-change needs a driver that stops the node, because a restart in place keeps its data directory and its port", request.Origin)
+		return o, fault.WithHint(err, "add --driver exec --command systemd-ssh, or --driver manual")
 	}
 	return o, nil
 }
@@ -51,7 +52,7 @@ func (tidalCluster) checkResume(id uint64, p *roll.Plan) error {
 	for _, node := range p.Nodes {
 		if api.IsTooOld(node.Version) {
 			err := fmt.Errorf("roll %d began when node %s ran %s, so this release cannot tell what its command does", id, node.Node, node.Version)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end it with `tidal roll abort`, and begin a new roll")
+			return fault.WithHint(fault.WithCode(fault.Refused, err), "end it with `tidal roll abort`, and begin a new roll")
 		}
 	}
 	return nil
@@ -87,7 +88,7 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	if o.Driver == roll.DriverExec {
 		p.Checks = append(p.Checks, t.execDriver(&o).CheckUnit(ctx, p.Pick(v))...)
 	}
-	p.Checks = append(p.Checks, harm.CheckStart(ctx, t.Tidal, p.Pick(v), o))
+	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Tidal, p.Pick(v), o))
 	return p, nil
 }
 
@@ -107,10 +108,10 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 		t.app.Notef("node %s: %s", s.Node, stagedText(s))
 	})
 	if err != nil {
-		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: %w", err))
+		return fault.WithCode(fault.Refused, fmt.Errorf("no node was stopped: %w", err))
 	}
 	if want := p.Options.Version; want != "" && want != release.Version {
-		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
+		return fault.WithCode(fault.Refused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
 
 	p.Options.Version = release.Version
@@ -166,7 +167,7 @@ func (t tidalCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 		if _, hookHasRun := nodesAfterHook.Load(nodes[0].ID); hookHasRun {
 			options.HookBefore = ""
 		}
-		c := harm.CheckStart(ctx, t.Tidal, nodes, options)
+		c := impact.CheckStart(ctx, t.Tidal, nodes, options)
 		if c.Level == roll.Block {
 			sleep.For(ctx, recheckPause)
 		}

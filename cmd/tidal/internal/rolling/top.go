@@ -7,10 +7,12 @@ import (
 	"strings"
 	"sync"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/contexts"
 	"tidal/tui"
 )
 
@@ -40,14 +42,14 @@ type topRun struct {
 }
 
 // NewTopRoller returns a roller for a tidal cluster, which uses the screen's client.
-func NewTopRoller(sh shell.App, t shell.Target, cl *client.Client) *TopRoller {
-	w := newSession(&sh, t, Invocation{Format: shell.FormatTable}, cl, tidalCluster{&roll.Tidal{Client: cl}, &sh})
+func NewTopRoller(sh console.App, t contexts.Target, cl *client.Client) *TopRoller {
+	w := newSession(&sh, t, Invocation{Format: console.FormatTable}, cl, tidalCluster{&roll.Tidal{Client: cl}, &sh})
 	return &TopRoller{w: w, options: w.defaultOptions}
 }
 
 // OpenTopRoller returns a roller for a generic cluster, and a function that closes its journal.
-func OpenTopRoller(sh shell.App, t shell.Target) (*TopRoller, func(), error) {
-	w, err := openGeneric(&sh, t, Invocation{Format: shell.FormatTable})
+func OpenTopRoller(sh console.App, t contexts.Target) (*TopRoller, func(), error) {
+	w, err := openGeneric(&sh, t, Invocation{Format: console.FormatTable})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -225,7 +227,7 @@ func (t *TopRoller) Leave(ctx context.Context) error {
 		select {
 		case <-run.done:
 		case <-signal:
-			return shell.WithHint(shell.WithCode(shell.ExitInterrupted, fmt.Errorf("roll %d was interrupted before it could pause", run.id)), "continue with `tidal roll resume`")
+			return fault.WithHint(fault.WithCode(fault.Interrupted, fmt.Errorf("roll %d was interrupted before it could pause", run.id)), "continue with `tidal roll resume`")
 		}
 	}
 

@@ -6,13 +6,14 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/impact"
 )
 
 // The default trial period is a multiple of --settle, so that a short --settle also shortens the
@@ -31,8 +32,8 @@ func readUpgradeOptions(request Request, o *roll.Options) error {
 	sendsBinary := request.binaryFile() != ""
 	o.RollbackOnFailure = request.RollbackOnFailure
 	if o.RollbackOnFailure && !sendsBinary {
-		err := shell.Usagef("%s: --rollback-on-failure needs --binary, because tidal can only take back a binary that it has sent", request.Origin)
-		return shell.WithHint(err, "without the flag a failure pauses the roll; to go back, run `tidal roll abort`, put the former release back, and roll again")
+		err := fault.Usagef("%s: --rollback-on-failure needs --binary, because tidal can only take back a binary that it has sent", request.Origin)
+		return fault.WithHint(err, "without the flag a failure pauses the roll; to go back, run `tidal roll abort`, put the former release back, and roll again")
 	}
 	upgrades := sendsBinary || o.Version != ""
 	if request.Trial == nil {
@@ -43,7 +44,7 @@ func readUpgradeOptions(request Request, o *roll.Options) error {
 	}
 	period, err := duration.Parse(*request.Trial)
 	if err != nil || period < 0 {
-		return shell.WithHint(shell.Usagef("%s: --trial is %q", request.Origin, *request.Trial), duration.Units)
+		return fault.WithHint(fault.Usagef("%s: --trial is %q", request.Origin, *request.Trial), duration.Units)
 	}
 	// The flag applies even without an upgrade, because a restart command may install a new release.
 	o.Trial = period
@@ -57,7 +58,7 @@ func checkTrial(ctx context.Context, cl *client.Client, p *roll.Plan, v *roll.Vi
 	for _, node := range p.Pick(v) {
 		obstacle := "it does not answer"
 		if answer, answered := binaries[node.ID]; answered {
-			next, err := harm.NextStart(ctx, cl, node.Address)
+			next, err := impact.NextStart(ctx, cl, node.Address)
 			obstacle = trialObstacle(&answer, p.Options.TargetOf(node.ID).Binary, next, err)
 		}
 		if obstacle != "" {
@@ -74,7 +75,7 @@ func checkTrial(ctx context.Context, cl *client.Client, p *roll.Plan, v *roll.Vi
 		obstacles = append(obstacles, "node "+strings.Join(nodes, ", ")+": "+obstacle)
 	}
 	slices.Sort(obstacles)
-	return failedTrialCheck(&p.Options, shell.FirstFew(obstacles))
+	return failedTrialCheck(&p.Options, phrase.FirstFew(obstacles))
 }
 
 // trialObstacle returns the reason why a crash of the wanted binary would not return a node to its
@@ -123,7 +124,7 @@ func planBinaries(v *roll.View, o roll.Options, binaries map[string]api.Programs
 
 	p, err := roll.NewPlan(&masked, o)
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitUsage, err)
+		return nil, fault.WithCode(fault.Usage, err)
 	}
 
 	// A rollback learns from the plan what each node ran.

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 	"tidal/roll"
+	"tidal/roll/checkname"
 )
 
 func TestTrialIsOKOnlyWithAWayBack(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/probed"
 	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
+	"tidal/roll/probed"
 )
 
 // This file deals with the members of a cluster that its recipe lacks. A reboot would stop such a member without a
@@ -36,9 +36,9 @@ func (g genericCluster) checkUnlisted(ctx context.Context, rebooted []roll.Node)
 }
 
 // judgeUnlisted blocks for a member on a machine that reboots, and warns of any other.
-func judgeUnlisted(ctx context.Context, t shell.Target, members []probed.Member, rebooted []roll.Node) []roll.Check {
+func judgeUnlisted(ctx context.Context, t contexts.Target, members []probed.Member, rebooted []roll.Node) []roll.Check {
 	var checks []roll.Check
-	for _, unlisted := range recipe.DescribeUnlisted(t, members) {
+	for _, unlisted := range monitor.DescribeUnlisted(t, members) {
 		check := roll.Check{Name: checkname.Unlisted, Level: roll.Warn, Detail: unlisted.Warning()}
 
 		if unlisted.Host == "" && len(rebooted) > 0 {

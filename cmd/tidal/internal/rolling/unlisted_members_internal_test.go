@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/probed"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/probed"
 )
 
 // staleCluster has one member that its recipe lacks.
@@ -18,7 +18,7 @@ type staleCluster struct {
 }
 
 func (c staleCluster) checkBystanders(ctx context.Context, rebooted []roll.Node) []roll.Check {
-	return judgeUnlisted(ctx, shell.Target{Name: "cache"}, []probed.Member{{Name: "g", Host: c.host}}, rebooted)
+	return judgeUnlisted(ctx, contexts.Target{Name: "cache"}, []probed.Member{{Name: "g", Host: c.host}}, rebooted)
 }
 
 func TestUnlistedMemberBlocksOnlyTheRebootOfItsMachine(t *testing.T) {

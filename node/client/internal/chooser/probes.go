@@ -9,8 +9,8 @@ import (
 	"weak"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // ProbeGap is the least time between two probes of an address.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

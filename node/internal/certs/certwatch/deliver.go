@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -25,7 +26,7 @@ func (w *Watcher) Deliver(ctx context.Context, d api.Delivery) (*api.Certificate
 	refusal := &api.Error{Code: api.CodeConflict, Message: err.Error()}
 	if known, ok := errors.AsType[*pki.Error](err); ok {
 		refusal.Hint = known.Hint
-		if known.Kind == pki.KindUsage {
+		if known.Code == fault.Usage {
 			refusal.Code = api.CodeBadRequest
 		}
 	}

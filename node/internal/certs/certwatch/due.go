@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 const (

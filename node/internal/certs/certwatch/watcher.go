@@ -17,8 +17,8 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // maxRelays is the number of requests that a node passes on to the issuers at one time.

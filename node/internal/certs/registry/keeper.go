@@ -11,8 +11,8 @@ import (
 
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // maxBackoff is the longest pause of a node whose renewal fails, or that has no lease: its certificate may be the cause.

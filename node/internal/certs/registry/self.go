@@ -10,8 +10,8 @@ import (
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // This file holds the chores that record the node's own key, names and certificate.

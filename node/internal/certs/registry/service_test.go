@@ -23,8 +23,8 @@ import (
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 const (

@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"tidal/node/internal/certs/renew"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // Setup locates the certificates of a node.
@@ -78,7 +79,7 @@ func (s *Setup) loadAfter(renewal func(*renew.Holder) error) (*pki.Keypair, erro
 	tokenHint := fmt.Sprintf("run `tidal certs token node %s=HOST`, and `tidal join` on this machine", s.Node)
 	if !renew.Enrolled(s.Folder.Dir) {
 		if s.Files.Cert == "" {
-			return nil, &pki.Error{Kind: pki.KindFiles, Message: s.Folder.Dir + " has no certificate that this user can read", Hint: tokenHint}
+			return nil, &pki.Error{Code: fault.Config, Message: s.Folder.Dir + " has no certificate that this user can read", Hint: tokenHint}
 		}
 		return s.load(s.Files)
 	}
@@ -96,11 +97,11 @@ func (s *Setup) loadAfter(renewal func(*renew.Holder) error) (*pki.Keypair, erro
 	if filesErr == nil && (h == nil || !slices.ContainsFunc(configured.Roots(), h.Record().Supersedes)) {
 		return configured, nil
 	}
-	failure := &pki.Error{Kind: pki.KindFiles, Message: err.Error(), Err: err, Hint: "for a new key, " + tokenHint}
+	failure := &pki.Error{Code: fault.Config, Message: err.Error(), Err: err, Hint: "for a new key, " + tokenHint}
 	if renewErr != nil {
 		failure.Message += "; it cannot be renewed: " + renewErr.Error()
 	}
-	if refused, ok := errors.AsType[*pki.Error](renewErr); ok && refused.Kind == pki.KindRefused {
+	if refused, ok := errors.AsType[*pki.Error](renewErr); ok && refused.Code == fault.Refused {
 		failure.Hint = refused.Hint
 	} else if errors.Is(renewErr, renew.ErrNoAnswer) {
 		failure.Hint = "start a node that is an issuer; if the addresses have changed, correct cluster.members or cluster.join"

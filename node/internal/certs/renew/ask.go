@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
+	"tidal/pki/certrules"
 )
 
 const (

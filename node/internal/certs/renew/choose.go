@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 func lifetime(leaf *x509.Certificate) time.Duration {

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
+	"tidal/pki/certrules"
 )
 
 const (

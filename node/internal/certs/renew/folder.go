@@ -16,9 +16,8 @@ import (
 	"path/filepath"
 
 	"tidal/node/api"
-	"tidal/node/limited"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
+	"tidal/pki/certrules"
 )
 
 // The files of a holder's folder, besides those of package certrules.
@@ -122,7 +121,7 @@ func readFile(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, &fs.PathError{Op: "read", Path: path, Err: files.ErrNotRegular}
 	}
-	return limited.ReadFile(path, maxFile)
+	return files.ReadLimited(path, maxFile)
 }
 
 // writeFile replaces a file, unless it has that content.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // Options connect a Holder to its environment.

@@ -22,8 +22,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 const (

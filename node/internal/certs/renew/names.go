@@ -9,7 +9,7 @@ import (
 	"net"
 	"slices"
 
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // Covers reports whether a certificate with the names is valid for a host.

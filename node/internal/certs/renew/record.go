@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // ErrUntrusted is wrapped by errors about a trust record or a server that does not belong to the holder's cluster.

@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"path/filepath"
 
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // A node replaces its key in three steps: it stores the next key, enrols it, and switches once it has its certificate.

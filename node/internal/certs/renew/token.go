@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 // tokenPrefix names the format, and lets scanners for leaked secrets find a token.

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Net calls nodes by their addresses.

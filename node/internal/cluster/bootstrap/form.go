@@ -11,8 +11,8 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 )
 
 // probeTimeout limits a probe or the delivery of a proposal.
@@ -123,7 +123,7 @@ func (bs *Bootstrap) Accept(from wire.Hello, payload []byte) error {
 			return apierr.Forbidden("node %s has another member list: %s", bs.o.Node, bs.list())
 		}
 	}
-	if (len(f.Members) != len(bs.o.Members) && !faults.On(bs.o.PartVoters)) || f.Cluster != bs.o.Name {
+	if (len(f.Members) != len(bs.o.Members) && !defects.On(bs.o.PartVoters)) || f.Cluster != bs.o.Name {
 		return apierr.Forbidden("node %s has another member list: %s", bs.o.Node, bs.list())
 	}
 	return bs.becomeMember(&f, 0)

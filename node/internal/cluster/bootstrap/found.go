@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // An operator can form a cluster while some listed members are absent. This cannot create two
@@ -102,7 +102,7 @@ func (bs *Bootstrap) mayFound(named []string) error {
 			return apierr.Conflict("node %s is not in the member list of node %s: %s", id, bs.o.Node, strings.Join(slices.Sorted(maps.Keys(bs.o.Members)), ", "))
 		}
 	}
-	if all := len(bs.o.Members); 2*len(named) <= all && !faults.On(bs.o.PartVoters) {
+	if all := len(bs.o.Members); 2*len(named) <= all && !defects.On(bs.o.PartVoters) {
 		return apierr.Conflict("%d of the %d listed members are named, and a cluster forms with %d or more: else two could form", len(named), all, all/2+1)
 	}
 	return nil
@@ -125,10 +125,10 @@ func (bs *Bootstrap) proposeCluster(ctx context.Context, named []string) (*wire.
 			missing = append(missing, p.err.Error())
 		case isNamed:
 			m.Disk = p.hello.Disk
-		case p.err == nil && !faults.On(bs.o.PartVoters):
+		case p.err == nil && !defects.On(bs.o.PartVoters):
 			return nil, apierr.Conflict("member %s, which was left out, is running and can take part: name it too, or stop it", id)
 		}
-		if isNamed || !faults.On(bs.o.PartVoters) {
+		if isNamed || !defects.On(bs.o.PartVoters) {
 			f.Members = append(f.Members, m)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Founders that the old cluster cannot reach in listenTime do form a second cluster. They notice when

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Pebble frees obsolete data as a side effect of further writes: it flushes a full memtable, and compacts a full level.

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -146,7 +146,7 @@ func (d *DB) Sweep() error {
 		}
 	}
 	// A crash would bring back the references whose deletion is not synced yet.
-	if len(unreferenced) > 0 && !faults.On(d.side.defect == SideloadFreedEarly) {
+	if len(unreferenced) > 0 && !defects.On(d.side.defect == SideloadFreedEarly) {
 		if err := d.db.LogData(nil, pebble.Sync); err != nil {
 			return fmt.Errorf("sync before sideloaded files are reused: %w", err)
 		}

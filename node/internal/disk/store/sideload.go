@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // A large log entry lives for about a second, yet pebble would write it to its WAL, flush it and compact it. From
@@ -84,7 +84,7 @@ func (b *Batch) Sideload(key, prefix, payload []byte) bool {
 // open opens a file for writing, with a durable directory entry.
 func (s *sideFiles) open(file *sideFile) (vfs.File, error) {
 	f, err := s.fs.OpenReadWrite(s.path(file.number), vfs.WriteCategoryUnspecified)
-	if err != nil || file.linked || faults.On(s.defect == SideloadNotLinked) {
+	if err != nil || file.linked || defects.On(s.defect == SideloadNotLinked) {
 		return f, err
 	}
 	if err := syncFolder(s.fs, s.dir); err != nil {
@@ -99,7 +99,7 @@ func (s *sideFiles) write(f vfs.File, key, payload []byte) error {
 	if _, err := f.WriteAt(header, 0); err != nil {
 		return err
 	}
-	if _, err := f.WriteAt(payload, int64(len(header))); err != nil || faults.On(s.defect == SideloadNotSynced) {
+	if _, err := f.WriteAt(payload, int64(len(header))); err != nil || defects.On(s.defect == SideloadNotSynced) {
 		return err
 	}
 	return f.SyncData()

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

@@ -3,7 +3,7 @@ package wire
 import (
 	"time"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // lastStampTime is the end of the year 9999, which is the last that RFC 3339 can write.

@@ -23,7 +23,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
-	"tidal/node/usertext"
+	"tidal/node/kit/usertext"
 )
 
 const (

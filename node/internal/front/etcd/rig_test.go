@@ -25,7 +25,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const revision = 7 // of the rig's table

@@ -23,7 +23,7 @@ import (
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

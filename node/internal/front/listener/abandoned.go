@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/sys/socket"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // shortestPatience is the time for which a client must have waited before its leaving counts. A client such as netcat

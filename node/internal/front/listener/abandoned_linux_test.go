@@ -9,7 +9,7 @@ import (
 
 	"tidal/node/internal/front/listener"
 	"tidal/node/internal/raft/peer"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
 )
 
 // patience is the time for which a client of these tests waits for the server.

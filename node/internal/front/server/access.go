@@ -6,7 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Access stores the grants of clients. Its errors are *api.Error.

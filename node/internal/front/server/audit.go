@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 	"tidal/pki"
 )
 

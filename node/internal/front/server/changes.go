@@ -17,7 +17,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/watch"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

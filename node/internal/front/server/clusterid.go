@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // clusterHeader returns the value of Tidal-Cluster. It is nil for a proxy, and while a node belongs to no cluster.

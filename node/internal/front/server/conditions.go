@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // withoutIgnoredConditions makes a handler refuse whatever looks like a condition and is none. Otherwise a client would

@@ -12,8 +12,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/sleep"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // readJSON reads a request without query parameters whose body is a JSON object of type T, of at

@@ -10,8 +10,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/duration"
 )
 
 // readLog answers GET /v1/tables/{table}/log.

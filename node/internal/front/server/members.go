@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Members changes membership, replica placement and ownership. Its errors are *api.Error.

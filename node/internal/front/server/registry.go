@@ -12,7 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Registry administers automatic certificates. Its errors are *api.Error.

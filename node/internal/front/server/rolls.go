@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Rolls keeps the lock and the journal of rolls. Its errors are *api.Error.

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // readRow answers a GET or a HEAD of a row.

@@ -15,7 +15,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // ndjson is the type of a body that has a JSON object on each line.

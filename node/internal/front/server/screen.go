@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // screenWebPages returns an error for a request that a web page could have sent. A server without TLS asks for no

@@ -15,8 +15,8 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/looking"
 )
 
 // Tables creates, drops and describes tables.

@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // health returns the handler of a health probe.

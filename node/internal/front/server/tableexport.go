@@ -16,7 +16,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

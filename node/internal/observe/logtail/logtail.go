@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 // Limits of a Tail. The longest lines are the dumps of goroutines after a stall.

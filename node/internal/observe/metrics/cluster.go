@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/observe/overview"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 )
 
 // clusterMeters describe the whole cluster as this node sees it, and from the same sample its own history tables.

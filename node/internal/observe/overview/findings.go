@@ -9,8 +9,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
+	"tidal/node/rules/finding"
 )
 
 // farBehind is the number of entries that a voter may lack of those that were committed rateWindow ago. Newer entries do not

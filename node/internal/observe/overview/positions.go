@@ -17,7 +17,7 @@ import (
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Settings for sampling the positions of replicas. Sampling runs only while there are queries.

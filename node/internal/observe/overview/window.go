@@ -12,9 +12,9 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/finding"
 )
 
 const (

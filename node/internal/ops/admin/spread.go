@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // spreadTimeout is the time that a member has to confirm a change of the metadata.

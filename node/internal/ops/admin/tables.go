@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // CreateTable creates a table, or finds an existing one with the same settings. It returns once the

@@ -18,7 +18,7 @@ import (
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

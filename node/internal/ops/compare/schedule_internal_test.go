@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Each owned table is due once an hour at its own offset, unless it had no

@@ -14,8 +14,8 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/raft/rafthost"
-	"tidal/node/unstable/looking"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/looking"
+	"tidal/node/kit/sleep"
 )
 
 // ownerPoll is the pause before an export asks the replicas again while their table changes its owner.

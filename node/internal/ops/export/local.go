@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/raftlog"
 	"tidal/node/internal/state/table"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

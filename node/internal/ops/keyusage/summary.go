@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/mvcc"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

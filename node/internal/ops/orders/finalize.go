@@ -8,8 +8,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/finalize"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/finalize"
 )
 
 // Times of the wait for the members. Nodes install their binary moments after a roll has ended, and

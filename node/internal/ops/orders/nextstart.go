@@ -10,8 +10,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/clip"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/clip"
+	"tidal/node/rules/trial"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/trial"
 )
 
 // nodePath is the path of a node that runs the new binary.

@@ -6,7 +6,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 )
 
 // A plain restart continues a trial, but not once a rollback has installed the old binary.

@@ -12,8 +12,8 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/trial"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/trial"
 )
 
 // installRetry is the pause after a binary could not be installed.

@@ -13,7 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/trial"
+	"tidal/node/rules/trial"
 )
 
 var (

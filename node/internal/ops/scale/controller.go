@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/placement/balance"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

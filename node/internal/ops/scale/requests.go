@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/balance"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Balance reports the load of the nodes and the moves. Errors: not-ready.

@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Input is the cluster at one moment.
@@ -70,7 +70,7 @@ func (in *Input) downFor(node string, d time.Duration) bool {
 func (in *Input) usable(m *wire.Member) bool {
 	l, live := in.View.Lease(m.Node)
 	if m.Leaving {
-		return live && faults.On(in.Defect == LeaverAsTarget)
+		return live && defects.On(in.Defect == LeaverAsTarget)
 	}
 	return live && !l.Draining && !in.Nodes[m.Node].Full
 }

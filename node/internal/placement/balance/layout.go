@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // headroom is the room that a replica needs, by its size: it grows while it is copied.
@@ -116,7 +116,7 @@ func (l *layout) add(t *table, byName map[string]*node) {
 		if counts && !r.Voter && copying {
 			l.countCopy(t, n, t.Reason)
 		}
-		if faults.On(l.in.Defect == MovesNotCounted) {
+		if defects.On(l.in.Defect == MovesNotCounted) {
 			counts = r.Voter
 		}
 		if counts {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // After a move for load, the source must have been ahead of the target by the replica and a
@@ -140,7 +140,7 @@ func (l *layout) spread(t *table) bool {
 }
 
 func (l *layout) margin(t *table) float64 {
-	if faults.On(l.in.Defect == NoMargin) {
+	if defects.On(l.in.Defect == NoMargin) {
 		return 0
 	}
 	return max(marginOfReplica, marginOfMean*l.mean.count) + t.size*max(marginOfReplica*t.size, marginOfMean*l.mean.size)

@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // exchangeAfter is the time without a lease after which a metadata voter is exchanged. It is
@@ -41,7 +41,7 @@ func (in *Input) voters(s scope) (nodes []string, blocked string) {
 	})
 	n := min(meta.VoterCount(len(candidates)), len(candidates))
 	fewest := v.FewestVoters()
-	if faults.On(in.Defect == DeadVoterDropped) {
+	if defects.On(in.Defect == DeadVoterDropped) {
 		n = min(n, meta.VoterCount(len(v.Leases)))
 		fewest = 0
 	}

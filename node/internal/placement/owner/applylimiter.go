@@ -10,8 +10,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 )
 
 const (
@@ -56,7 +56,7 @@ func (t *Tables) late(r *replica) bool {
 // admitApply waits until a write may be proposed, in order of arrival. Admins alternate with the other clients.
 // The caller passes the proposal's error to done.
 func (t *Tables) admitApply(ctx context.Context, r *replica, client api.Principal, wide bool) (done func(error), err error) {
-	if faults.On(t.o.NoTurns) || (!wide && !t.late(r)) {
+	if defects.On(t.o.NoTurns) || (!wide && !t.late(r)) {
 		return func(error) {}, nil
 	}
 	decided := r.apply.decided.Load()

@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Execute serves a request as the table's owner, or a local read on any replica. Besides the table's own
@@ -93,7 +93,7 @@ func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.
 
 // confirm returns once this replica has applied every write that was acknowledged before the call.
 func (t *Tables) confirm(ctx context.Context, r *replica) error {
-	if faults.On(t.o.StaleReads) {
+	if defects.On(t.o.StaleReads) {
 		return nil
 	}
 	trace.From(ctx).Enter(trace.Quorum)
@@ -184,7 +184,7 @@ func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, do
 	if r.history() != nil {
 		c.Stamp = t.stamp(req.Principal.Name)
 	}
-	if faults.On(t.o.NoIDs) {
+	if defects.On(t.o.NoIDs) {
 		c.ID = api.RequestID{}
 	}
 	answer, err := t.propose(ctx, r, &c, req.Changes)

@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

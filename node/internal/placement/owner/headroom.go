@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // A small entry can make each replica of a history table write hundreds of megabytes: see mvcc.Growth. A replica cannot

@@ -14,8 +14,8 @@ import (
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 // pollMargin is the time before its deadline at which a poll stops waiting, so that its answer arrives in time.

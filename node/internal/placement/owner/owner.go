@@ -18,8 +18,8 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/faults"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/defects"
+	"tidal/node/kit/sleep"
 )
 
 // Reach is the maximum lag, in entries, of the target of a hand-over: the rest is sent while the
@@ -447,7 +447,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 		return err
 	}
 	t.saveClock(ctx, r)
-	if faults.On(t.o.Hold > 0) {
+	if defects.On(t.o.Hold > 0) {
 		r.held.Store(true)
 		defer r.held.Store(false)
 		sleep.For(ctx, t.o.Hold)
@@ -457,7 +457,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 
 // target returns the id of node's replica, or ErrBehind if it cannot take the table over.
 func (t *Tables) target(ctx context.Context, r *replica, node string) (uint64, error) {
-	if faults.On(t.o.AnyTarget) {
+	if defects.On(t.o.AnyTarget) {
 		for id, n := range r.placement.Load().nodes {
 			if n == node {
 				return id, nil

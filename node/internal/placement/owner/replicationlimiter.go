@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // A table's size limit counts keys and values, and not files: those are compressed, and keep deleted rows for a time that

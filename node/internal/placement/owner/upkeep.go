@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

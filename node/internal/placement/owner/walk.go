@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // sliceRows is the work of a walk between two rests, as a store.Meter counts it. It takes a few milliseconds.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // States of a call. The writer moves a queued call to sent, or the caller moves it to dropped.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // SetPeers gives one address for each peer. While the peer does not answer there, the

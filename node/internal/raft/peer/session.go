@@ -16,7 +16,7 @@ import (
 
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/notify"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/peer"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 func TestLargeFramesPassASlowLink(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/looking"
 )
 
 var (

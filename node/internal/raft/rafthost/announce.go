@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/internal/format/raftwire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // announceState spreads the commit index between appends, so that the reads of followers are recent. Raft's own empty
@@ -72,7 +72,7 @@ func (g *group) takeAnnounced() {
 	}
 	last, _ := g.log.LastIndex() // never fails
 	index := min(g.announced, last)
-	if term, err := g.log.Term(index); index <= commit || err != nil || (term != g.announcer.term && !faults.On(g.defect == AnnouncedAnyTerm)) {
+	if term, err := g.log.Term(index); index <= commit || err != nil || (term != g.announcer.term && !defects.On(g.defect == AnnouncedAnyTerm)) {
 		return
 	}
 	g.dropResponse = true

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/internal/disk/store"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // committed is the entries of one Ready that are not applied yet.
@@ -147,9 +147,9 @@ func (s *Stepper) finish(g *group, a *application) error {
 	}
 	record := g.log.Apply
 	switch {
-	case faults.On(g.defect == CommitNotWithRows):
+	case defects.On(g.defect == CommitNotWithRows):
 		record = g.log.ApplyWithoutCommit
-	case faults.On(g.defect == ConfNotWithRows):
+	case defects.On(g.defect == ConfNotWithRows):
 		record = g.log.ApplyWithoutConf
 	}
 	a.batch.SetMeter(nil)

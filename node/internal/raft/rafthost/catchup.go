@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Limits of a catch-up.
@@ -35,7 +35,7 @@ type catchUp struct {
 // replica's catch-up.
 func (s *Stepper) SnapshotProgress(sh Shipment, index uint64, sent int64) {
 	g := s.groups[sh.Group]
-	if g == nil || !g.ownsShipment(sh) || index < g.log.Start() || faults.On(s.o.Defect == CutBehindSnapshot) {
+	if g == nil || !g.ownsShipment(sh) || index < g.log.Start() || defects.On(s.o.Defect == CutBehindSnapshot) {
 		return
 	}
 	c := g.catchUps[sh.To]

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/internal/raft/raftlog"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // ErrConfRefused reports a configuration change that had no effect, because another was in progress or
@@ -172,7 +172,7 @@ func (g *group) retryReads() {
 // commit index. Every later append carries that index into the follower's synced batch, so the commit of a
 // later entry is the proof.
 func (g *group) settled(conf *pb.ConfState, applied uint64) bool {
-	return len(conf.GetVotersOutgoing()) == 0 && (applied > g.settleAfter || faults.On(g.defect == LeadersWord))
+	return len(conf.GetVotersOutgoing()) == 0 && (applied > g.settleAfter || defects.On(g.defect == LeadersWord))
 }
 
 // finishConf proposes the next entry that a configuration change needs, unless other entries are in
@@ -187,7 +187,7 @@ func (g *group) finishConf(rd *raft.Ready) bool {
 	}
 	e := &pb.Entry{}
 	if len(a.Conf.GetVotersOutgoing()) > 0 {
-		if faults.On(g.defect == JointLeftByRaft) {
+		if defects.On(g.defect == JointLeftByRaft) {
 			return false
 		}
 		e.Type = pb.EntryConfChangeV2.Enum() // an empty change leaves the joint configuration

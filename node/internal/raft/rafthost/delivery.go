@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // Both ends keep an interrupted snapshot for resumeWindow, or for resumeGrace if other snapshots wait.

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -72,7 +72,7 @@ func (s *Stepper) deferPreVote(g *group, m *pb.Message) {
 
 // forgetsLeader is always true in production. Tests inject the two defects to prove that they are found.
 func (s *Stepper) forgetsLeader() bool {
-	return !faults.On(s.o.Defect == CampaignOnly) && !faults.On(s.o.Defect == TimeoutNowFromAnyone)
+	return !defects.On(s.o.Defect == CampaignOnly) && !defects.On(s.o.Defect == TimeoutNowFromAnyone)
 }
 
 // NextCampaign returns the time of the earliest scheduled campaign, or false if there is none.
@@ -117,7 +117,7 @@ func (s *Stepper) runCampaign(g *group, now time.Duration) bool {
 	if r.at > now {
 		return false
 	}
-	if faults.On(s.o.Defect == TimeoutNowFromAnyone) {
+	if defects.On(s.o.Defect == TimeoutNowFromAnyone) {
 		_ = g.rn.Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum(), From: &r.suspect, To: &g.state.Replica, Term: &g.state.Term})
 	} else {
 		_ = g.rn.Campaign() // starts with a pre-vote, and returns no error
@@ -213,7 +213,7 @@ func (s *Stepper) resendTimeoutNow(g *group) {
 // acceptsTimeoutNow reports whether a MsgTimeoutNow is for this term and from its leader, if one is known.
 // From another replica it would depose a healthy leader and inflate the term.
 func (s *Stepper) acceptsTimeoutNow(g *group, m *pb.Message) bool {
-	if faults.On(s.o.Defect == TimeoutNowFromAnyone) {
+	if defects.On(s.o.Defect == TimeoutNowFromAnyone) {
 		return true
 	}
 	st := g.rn.BasicStatus()

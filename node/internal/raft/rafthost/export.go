@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/raft/raftlog"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Shipment is a request to send a snapshot to a replica whose next entry the leader has truncated.
@@ -132,7 +132,7 @@ func (e *Export) advance() bool { return e.skip(e.view.Next()) }
 
 // skip omits a keyspace under the defect LossySnapshot.
 func (e *Export) skip(ok bool) bool {
-	for ok && faults.On(e.o.Defect == LossySnapshot) && e.key()[0] == store.SubState+1 {
+	for ok && defects.On(e.o.Defect == LossySnapshot) && e.key()[0] == store.SubState+1 {
 		ok = e.view.Next()
 	}
 	return ok

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"tidal/node/internal/format/raftwire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // followerReads is a follower's state for linearizable reads. It asks its leader for the commit index, once for all
@@ -90,11 +90,11 @@ func (s *Stepper) handleQuestion(g *group, m *pb.Message) {
 	}
 	s.markActive(g)
 	switch {
-	case faults.On(s.o.Defect == AnyReplicaAnswers):
+	case defects.On(s.o.Defect == AnyReplicaAnswers):
 		answer(nil)
 	case g.leadership() != mine || g.progressOf(m.GetFrom()).State != tracker.StateReplicate:
 		answer(ErrNotLeader)
-	case g.log.Applied().Term == mine.term && (g.isQuorumWith(m.GetFrom()) || faults.On(s.o.Defect == TwoAreAlwaysAQuorum)):
+	case g.log.Applied().Term == mine.term && (g.isQuorumWith(m.GetFrom()) || defects.On(s.o.Defect == TwoAreAlwaysAQuorum)):
 		// The follower was in this term after its reads had begun, so its question is worth a response to a heartbeat.
 		answer(nil)
 	default:
@@ -139,7 +139,7 @@ func (g *group) releaseFollowerReads() {
 		last, _ := g.log.LastIndex() // never fails
 		var err error
 		switch {
-		case first.index <= g.log.Applied().Index || faults.On(g.defect == FollowerReadsUnapplied):
+		case first.index <= g.log.Applied().Index || defects.On(g.defect == FollowerReadsUnapplied):
 		case first.index > max(last, g.lastAppended):
 			err = ErrNotFollowing
 		default:

@@ -17,7 +17,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/raftlog"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // proposal is a pending entry. It moves from group.queued to group.appended, and ends when applied.
@@ -175,7 +175,7 @@ func openGroup(o Options, cache *raftlog.Cache, g GroupOptions, sync func(*store
 		g.Frees = func([]byte) bool { return false }
 	}
 	lostAs := ErrUnknown
-	if faults.On(o.Defect == StaleAppended) {
+	if defects.On(o.Defect == StaleAppended) {
 		lostAs = ErrNotLeader
 	}
 	return &group{
@@ -441,7 +441,7 @@ func (g *group) reconfigure(e *pb.Entry) (*pb.ConfState, error) {
 	} else {
 		v2 := &pb.ConfChangeV2{}
 		cc, err = v2, proto.Unmarshal(e.GetData(), v2)
-		if faults.On(g.defect == VotersAtOnce) && err == nil && len(v2.GetChanges()) > 1 {
+		if defects.On(g.defect == VotersAtOnce) && err == nil && len(v2.GetChanges()) > 1 {
 			var conf *pb.ConfState
 			for _, one := range v2.GetChanges() {
 				conf = g.rn.ApplyConfChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{one}})

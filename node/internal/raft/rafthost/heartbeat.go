@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // heartbeatState is a replica's state for coalesced heartbeats. Once a tick, a node sends each peer one
@@ -140,7 +140,7 @@ func (s *Stepper) coalesce(g *group, m *pb.Message) bool {
 		}
 		s.sendHeartbeat(g, m)
 		// A lagging follower also gets raft's heartbeat: the immediate response triggers a probe.
-		return g.progressOf(m.GetTo()).State == tracker.StateReplicate || faults.On(s.o.Defect == CommitNotCapped)
+		return g.progressOf(m.GetTo()).State == tracker.StateReplicate || defects.On(s.o.Defect == CommitNotCapped)
 	case pb.MsgHeartbeatResp:
 		return len(m.GetContext()) == 0 && g.dropResponse
 	case pb.MsgApp:
@@ -182,7 +182,7 @@ func (s *Stepper) sendHeartbeat(g *group, m *pb.Message) {
 	if g.state.Owns {
 		w.Frontier = g.rn.BasicStatus().GetCommit()
 	}
-	if faults.On(s.o.Defect == CommitNotCapped) {
+	if defects.On(s.o.Defect == CommitNotCapped) {
 		commit := g.rn.BasicStatus().GetCommit()
 		m.Commit = &commit
 	}

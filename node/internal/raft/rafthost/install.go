@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/internal/raft/raftlog"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // ErrUnwanted reports that raft rejected a snapshot: the replica already has its contents, or the sender
@@ -80,7 +80,7 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 	}
 	h.Commit = max(h.Commit, a.Index)
 	stored := h
-	if faults.On(s.o.Defect == VoteNotInIngest) {
+	if defects.On(s.o.Defect == VoteNotInIngest) {
 		stored.Vote = raft.None
 	}
 	s.activity.begin(Writing, 0, s.o.Clock())

@@ -1,6 +1,6 @@
 package rafthost
 
-import "tidal/node/unstable/faults"
+import "tidal/node/kit/defects"
 
 // peerState is the liveness of another node.
 type peerState struct {
@@ -80,7 +80,7 @@ func (s *Stepper) Unreachable(node string) {
 // however briefly: its followers forget it and campaign.
 func (s *Stepper) Alive(node string, start uint64) {
 	changed, restarted := s.peers.markUp(node, start)
-	if !changed || (restarted && faults.On(s.o.Defect == IncarnationNoDeath)) {
+	if !changed || (restarted && defects.On(s.o.Defect == IncarnationNoDeath)) {
 		return
 	}
 	s.forEachShared(node, func(g *group, id uint64) {
@@ -121,7 +121,7 @@ func (s *Stepper) Replaced(node string) {
 // PeerConnected reports a new connection to a node. Messages on the previous connection may be lost, so every
 // group led here, even a quiesced one, probes its replica on that node.
 func (s *Stepper) PeerConnected(node string) {
-	if faults.On(s.o.Defect == NoWordToReturning) {
+	if defects.On(s.o.Defect == NoWordToReturning) {
 		return
 	}
 	s.forEachShared(node, func(g *group, id uint64) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tidal/node/internal/disk/store"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // ErrInterrupted marks the error of a Carrier whose connection failed.

@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // quiesceState is a replica's quiescence state. A quiesced replica is not ticked and sends no heartbeats.
@@ -211,5 +211,5 @@ func (g *group) follows(m *pb.Message) bool {
 
 // quiescesLeaderless implements the defect QuietWithoutLeader.
 func (s *Stepper) quiescesLeaderless(g *group, rd *raft.Ready) bool {
-	return faults.On(s.o.Defect == QuietWithoutLeader) && g.ticked && g.state.Lead == raft.None && s.isIdle(g, rd)
+	return defects.On(s.o.Defect == QuietWithoutLeader) && g.ticked && g.state.Lead == raft.None && s.isIdle(g, rd)
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tidal/node/internal/sys/pace"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const reviewInterval = time.Second

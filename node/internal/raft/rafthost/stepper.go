@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/raftlog"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Stepper runs the groups of a node without starting a goroutine. Its methods queue work, and Pass
@@ -205,7 +205,7 @@ func (s *Stepper) tombstone(group uint64) (uint64, error) {
 // start, and of a node that is considered down: replicas that have forgotten that leader would follow it
 // again. A malformed batch is an error; the messages before the damage take effect.
 func (s *Stepper) Deliver(from string, start uint64, batch []byte) error {
-	if s.peers.isStale(from, start) && !faults.On(s.o.Defect == DeadFrames) {
+	if s.peers.isStale(from, start) && !defects.On(s.o.Defect == DeadFrames) {
 		return nil
 	}
 	return raftwire.DecodeRaft(batch, func(m raftwire.RaftMessage) { s.Receive(from, m) })
@@ -493,7 +493,7 @@ func (s *Stepper) write(works []work) error {
 		return b.Close()
 	}
 	s.o.Memo(b)
-	if !sync || faults.On(s.o.Defect == AckBeforeSync) {
+	if !sync || defects.On(s.o.Defect == AckBeforeSync) {
 		return s.commit(b, false)
 	}
 	return s.sync(b)
@@ -510,7 +510,7 @@ func (s *Stepper) writeGroup(b *store.Batch, w work) error {
 		return err
 	}
 	if arrives {
-		if faults.On(s.o.Defect == AckBeforeIngest) {
+		if defects.On(s.o.Defect == AckBeforeIngest) {
 			s.step(w.g, w.appendResps[:len(w.appendResps)-1]) // all but raft's local response
 			s.out.flush()
 		}
@@ -550,7 +550,7 @@ func (s *Stepper) commit(b *store.Batch, sync bool) error {
 }
 
 func (s *Stepper) vote(m *pb.Message) uint64 {
-	if faults.On(s.o.Defect == VoteNotPersisted) {
+	if defects.On(s.o.Defect == VoteNotPersisted) {
 		return raft.None
 	}
 	return m.GetVote()

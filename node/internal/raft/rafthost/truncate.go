@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/raftwire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Parameters of log truncation.
@@ -159,7 +159,7 @@ func (g *group) writeTruncation(b *store.Batch, defect Defect) error {
 	switch {
 	case at == 0:
 		return nil
-	case faults.On(defect == CutAboveApplied):
+	case defects.On(defect == CutAboveApplied):
 		return g.log.CutUnchecked(b, max(at, g.log.Last()))
 	}
 	return g.log.Cut(b, at)

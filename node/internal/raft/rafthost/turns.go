@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // A pass's budget for applying entries. Rows keep the simulator deterministic. Time covers the work that rows do not
@@ -64,7 +64,7 @@ func (s *Stepper) apply(works []work) error {
 			number: s.turn.number + 1, clock: s.o.Clock, begun: s.o.Clock(),
 			rows: max(rows/shares, s.o.PassRows/maxShares, 1), time: max(left/time.Duration(shares), passTime/maxShares),
 		}
-		if g.vital || faults.On(s.o.Defect == NoTurns) {
+		if g.vital || defects.On(s.o.Defect == NoTurns) {
 			s.turn.rows = math.MaxInt
 			s.turn.time = math.MaxInt64
 		}

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/looking"
 )
 
 // Client forwards row requests to the Server of other nodes. It implements router.Remote.

@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // The pauses between the attempts of a request double from FirstPause to LastPause.

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // overhead is the memory of a waiting request besides its key and value.
@@ -226,7 +226,7 @@ func (d *delivery) retryable(to target, e *api.Error) bool {
 	if kind.Route && kind.Outcome == api.OutcomeUnknown && d.req.Op.Writes() {
 		d.unknown = e
 	}
-	if faults.On(d.r.o.NoPatience) {
+	if defects.On(d.r.o.NoPatience) {
 		return false
 	}
 	if e.Code == api.CodeBehind {
@@ -269,7 +269,7 @@ func (d *delivery) markUnknown() {
 // wait blocks until the directory changes, the next round begins, or ctx ends. It returns an error
 // if too many requests are waiting.
 func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
-	if faults.On(d.r.o.NoPatience) {
+	if defects.On(d.r.o.NoPatience) {
 		return d.last
 	}
 	if d.roundTimer == nil {

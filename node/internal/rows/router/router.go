@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 // Route is this node's view of a table's owner.

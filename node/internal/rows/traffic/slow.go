@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/sys/recent"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 )
 
 const (

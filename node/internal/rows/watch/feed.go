@@ -9,8 +9,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/progress"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/progress"
+	"tidal/node/kit/sleep"
 )
 
 const (

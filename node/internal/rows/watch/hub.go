@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/sys/quota"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/looking"
 )
 
 // maxWatches is the number of watches that a node serves at the nominal memory limit. The share of

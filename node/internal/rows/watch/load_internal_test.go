@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/looking"
+	"tidal/node/kit/looking"
 )
 
 func TestLagCountsOnlyWatchesWithUndeliveredEvents(t *testing.T) {

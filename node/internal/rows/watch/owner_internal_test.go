@@ -11,7 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // fakeOwner answers polls from a list of events, in short pages that end anywhere.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // round brings a stream's pending watches up to one revision. No watch is sent a later one meanwhile, so progress

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // scan reads a table's history for all its watches that no page serves. It passes over the revisions without events of

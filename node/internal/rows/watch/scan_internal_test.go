@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // backlogPolls is the number of polls that read the history of withBacklog once.

@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Keyspaces of a table inside its group's. Package table has the two after SubRow. The numbers are on disk: append only.
@@ -76,7 +76,7 @@ const (
 func (k *keys) pastBound(key string) []byte {
 	b := k.start(SubPast)
 	for i := range len(key) {
-		if key[i] == 0 && !faults.On(k.defect == PastNotEscaped) {
+		if key[i] == 0 && !defects.On(k.defect == PastNotEscaped) {
 			b = append(b, escapedZero...)
 		} else {
 			b = append(b, key[i])

@@ -15,7 +15,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // leaseFormat is the first byte of a stored lease, and of its value in SubDue.
@@ -246,7 +246,7 @@ func (w *Writer) expire(request []byte) error {
 			return err
 		}
 		// The clock is up to a millisecond behind an entry's proposal, so reaching the deadline is not enough.
-		due := (l.deadline == deadline || faults.On(w.defect == ExpiryIgnoresRenewal)) && w.state.Clock.Milliseconds() > deadline
+		due := (l.deadline == deadline || defects.On(w.defect == ExpiryIgnoresRenewal)) && w.state.Clock.Milliseconds() > deadline
 		if !found || !due || rows >= expiryRows {
 			continue
 		}

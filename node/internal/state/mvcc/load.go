@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // load applies a step of a restore or an import.
@@ -46,7 +46,7 @@ func (w *Writer) endLoad(revision int64) error {
 		return refusalError(NotClosed)
 	case !s.Closed:
 		return nil
-	case !faults.On(w.defect == OpenKeepsRevision):
+	case !defects.On(w.defect == OpenKeepsRevision):
 		s.Revision = max(s.Revision, revision)
 	}
 	s.Closed = false

@@ -6,7 +6,7 @@ import (
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // pollEvents is the number of events that one poll looks at, whether they are in its span or not.
@@ -79,9 +79,9 @@ func (r *Reader) addLabel(a *history.Answer, at history.Cursor, label history.La
 // resumeAt returns the cursor of a poll that ends before a cursor.
 func (r *Reader) resumeAt(at history.Cursor) history.Cursor {
 	switch {
-	case faults.On(r.defect == PollSkipsEvent):
+	case defects.On(r.defect == PollSkipsEvent):
 		at.N++
-	case faults.On(r.defect == PollOvertakes) && at.N > 0:
+	case defects.On(r.defect == PollOvertakes) && at.N > 0:
 		return after(at.Revision)
 	}
 	return at

@@ -7,7 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidal/node/internal/disk/store"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -175,10 +175,10 @@ func (r *records) fillCache() {
 	}
 	for _, u := range r.used {
 		hash := r.hash(xxhash.Sum64String(u.key))
-		if u.value != nil || !faults.On(r.defect == CacheMissesDelete) {
+		if u.value != nil || !defects.On(r.defect == CacheMissesDelete) {
 			r.cache.put(hash, u.key, u.value)
 		}
-		if u.value != nil && u.key[store.GroupPrefix] == SubRow && !faults.On(r.defect == FilterMissesPut) {
+		if u.value != nil && u.key[store.GroupPrefix] == SubRow && !defects.On(r.defect == FilterMissesPut) {
 			r.cache.addRow(hash)
 		}
 	}

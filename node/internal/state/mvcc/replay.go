@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Replay returns the result of a transaction that a Writer has applied, from the history before and within its
@@ -114,7 +114,7 @@ func (x *replay) readable(at history.Cursor) (_ history.Cursor, ok bool, err err
 			return at, false, err
 		}
 	}
-	if faults.On(x.reader.defect == ReplayReadsCurrent) && x.open != nil {
+	if defects.On(x.reader.defect == ReplayReadsCurrent) && x.open != nil {
 		return latest(), true, nil
 	}
 	x.lost = x.lost || x.reader.state.lacksPast(at)

@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -83,7 +83,7 @@ func (w *Writer) scheduleTrim() {
 	if s.nextKept == 0 && s.Floor > s.kept {
 		s.nextKept = s.Floor
 		s.keptAt = s.Clock + TrimDelay
-		if faults.On(w.defect == TrimAtOnce) {
+		if defects.On(w.defect == TrimAtOnce) {
 			s.keptAt = s.Clock
 		}
 	}
@@ -161,7 +161,7 @@ func (w *Writer) advanceKept() error {
 // trim deletes the oldest events before State.kept, with the heads that they replaced and those heads' values.
 func (w *Writer) trim() error {
 	end := history.Cursor{Revision: w.state.kept}
-	if faults.On(w.defect == TrimTakesFloor) {
+	if defects.On(w.defect == TrimTakesFloor) {
 		end.Revision++
 	}
 	var first []byte

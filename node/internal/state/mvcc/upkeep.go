@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -64,7 +64,7 @@ func (u *Upkeep) InjectDefect(d Defect) { u.defect = d }
 
 // Pause holds expiries back, because renewals may have been held up until now.
 func (u *Upkeep) Pause(now time.Duration) {
-	if !faults.On(u.defect == NoPause) {
+	if !defects.On(u.defect == NoPause) {
 		u.resumeAt = now + ExpiryPause
 	}
 }
@@ -78,7 +78,7 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 	switch {
 	case o.Term != u.term:
 		u.term = o.Term
-		u.started = faults.On(u.defect == NoClockEntries)
+		u.started = defects.On(u.defect == NoClockEntries)
 		u.clock = o.State.Clock
 		u.clockAt = o.Now
 		u.lookAt = 0
@@ -86,7 +86,7 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 		u.clock = o.State.Clock
 		u.clockAt = min(o.Applied, o.Now)
 	}
-	if (o.State != u.looked || o.Applied != u.applied) && !faults.On(u.defect == KeepsFirstDeadline) {
+	if (o.State != u.looked || o.Applied != u.applied) && !defects.On(u.defect == KeepsFirstDeadline) {
 		u.lookAt = min(u.lookAt, (u.looked.Clock + history.MinTTL*time.Second).Milliseconds())
 	}
 	u.calledAt = o.Now

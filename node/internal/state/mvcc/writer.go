@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Change is the effect of a command on one row. A put that keeps a value stored apart has no Value.
@@ -197,7 +197,7 @@ func (w *Writer) txn(t *history.Txn, b budget, o *Outcome) error {
 	}
 	o.Branches = p.branches
 	o.Changes = w.n
-	if faults.On(w.defect == EmptyTakesRevision) && w.n == 0 {
+	if defects.On(w.defect == EmptyTakesRevision) && w.n == 0 {
 		w.state.Revision++
 	}
 	return w.endRevision()
@@ -277,7 +277,7 @@ func (w *Writer) storeValue(h *Head, value []byte) {
 func (w *Writer) deleteSpan(span history.Span) error {
 	return w.each(span, latest(), func(key, stored []byte) error {
 		h, err := DecodeHead(stored)
-		if err != nil || (faults.On(w.defect == DeleteMissesBatch) && !span.Single() && h.Modified > w.committed) {
+		if err != nil || (defects.On(w.defect == DeleteMissesBatch) && !span.Single() && h.Modified > w.committed) {
 			return err
 		}
 		w.write(api.Change{Key: string(key), Delete: true}, &previous{h, stored}, nil, 0)
@@ -294,7 +294,7 @@ func (w *Writer) write(c api.Change, old *previous, h *Head, ttl int64) {
 	if at.N == 0 {
 		e.label.Stamp = w.stamp
 	}
-	if h == nil || h.number != old.number || faults.On(w.defect == TrimFreesKeptValue) {
+	if h == nil || h.number != old.number || defects.On(w.defect == TrimFreesKeptValue) {
 		e.frees = old.number
 	}
 	if e.replaced {

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Keyspaces of a table inside its group's. Those of package mvcc follow. The numbers are on disk: append only.
@@ -124,7 +124,7 @@ const (
 // InjectDefect gives the machine a defect, before its first entry.
 func (m *Machine) InjectDefect(d Defect) {
 	m.defect = d
-	if faults.On(d == ForgottenEarly) {
+	if defects.On(d == ForgottenEarly) {
 		m.generated.early = GeneratedTTL - GeneratedTTL/100
 		m.keyed.early = KeyedTTL - KeyedTTL/100
 	}
@@ -306,19 +306,19 @@ func (m *Machine) Knows(id api.RequestID) bool {
 
 func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Answer, error) {
 	at, known := m.ids.find(c.ID)
-	if c.Op == api.OpRenew || (known && faults.On(m.defect == TxnAgain) && c.Op == api.OpTxn) { // a repeated renewal does no harm
+	if c.Op == api.OpRenew || (known && defects.On(m.defect == TxnAgain) && c.Op == api.OpTxn) { // a repeated renewal does no harm
 		r, err := m.execute(b, index, c)
 		return m.answer(r, index), err
 	}
 	if known {
-		if faults.On(m.defect == BatchAgain) && c.Op == api.OpBatch {
+		if defects.On(m.defect == BatchAgain) && c.Op == api.OpBatch {
 			if err := m.batch(b, index, c.Value); err != nil {
 				return nil, err
 			}
 		}
 		return m.replay(c, at)
 	}
-	if !c.ID.IsZero() && c.Born < m.class(c.Keyed).evicted && !faults.On(m.defect == BornNotCompared) {
+	if !c.ID.IsZero() && c.Born < m.class(c.Keyed).evicted && !defects.On(m.defect == BornNotCompared) {
 		// This entry has no effect. Only the sending router knows whether an earlier attempt may have been
 		// applied. Born = 0 (no known position) precedes every record.
 		return &Answer{
@@ -330,7 +330,7 @@ func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Ans
 	if err != nil {
 		return nil, err
 	}
-	if !c.ID.IsZero() && (r.outcome != outcomeFailed || !faults.On(m.defect == AnswerNotKept)) {
+	if !c.ID.IsZero() && (r.outcome != outcomeFailed || !defects.On(m.defect == AnswerNotKept)) {
 		m.storeRecord(b, dedupRecord{id: c.ID, keyed: c.Keyed, hash: c.Hash, at: m.clock, index: index, result: r})
 	}
 	return m.answer(r, index), nil
@@ -342,7 +342,7 @@ func (m *Machine) replay(c *wire.Command, at uint64) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if before.hash != c.Hash && !faults.On(m.defect == HashNotCompared) {
+	if before.hash != c.Hash && !defects.On(m.defect == HashNotCompared) {
 		return &Answer{
 			Code: api.CodeIDReused, Index: at,
 			Message: "this request id was already used for a different request",
@@ -422,15 +422,15 @@ func (m *Machine) checkVersions(b *store.Batch, c *wire.Command) (result, error)
 func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
 	each := wire.ReadChanges(changes)
 	for first := true; each.Next(); first = false {
-		if faults.On(m.defect == BatchShort) && each.Len() == 0 && !first {
+		if defects.On(m.defect == BatchShort) && each.Len() == 0 && !first {
 			break
 		}
 		key := string(each.Key)
 		m.write(b, Change{Change: api.Change{Key: key, Value: each.Value, Delete: each.Delete}, Version: index})
-		if faults.On(m.defect == BatchUnseen) {
+		if defects.On(m.defect == BatchUnseen) {
 			delete(m.pending, key)
 		}
-		if faults.On(m.defect == BatchInParts) && each.Len() == 1 {
+		if defects.On(m.defect == BatchInParts) && each.Len() == 1 {
 			if err := b.Cut(); err != nil {
 				return err
 			}
@@ -447,7 +447,7 @@ func (m *Machine) write(b *store.Batch, c Change) {
 		m.pending[c.Key] = 0
 	} else {
 		m.row = mvcc.AppendPlain(slices.Grow(m.row[:0], 1+binary.MaxVarintLen64+len(c.Value)), c.Version, c.Value)
-		if faults.On(m.defect == ValueFlipped) {
+		if defects.On(m.defect == ValueFlipped) {
 			m.row[len(m.row)-1] ^= 1
 		}
 		b.Set(m.key, m.row)

@@ -5,7 +5,7 @@ import (
 
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 // Reservation is one answer's share of a Budget. It has one user at a time, and may be used again after Release. The methods of
@@ -65,7 +65,7 @@ func (r *Reservation) Try(bytes int) bool {
 		return true
 	}
 	p := &b.shared
-	if !p.admits(r, bytes) && !faults.On(b.o.NoRoom) {
+	if !p.admits(r, bytes) && !defects.On(b.o.NoRoom) {
 		p = &b.reserve
 		if bytes > smallBytes || !p.admits(r, bytes) {
 			return false
@@ -83,7 +83,7 @@ func (r *Reservation) Shrink(bytes int) { r.Try(min(bytes, r.Bytes())) }
 
 // Wait gives back what the reservation holds, and waits until it has memory of a size. It fails only with the cause of ctx.
 func (r *Reservation) Wait(ctx context.Context, bytes int) error {
-	if r == nil || bytes <= FreeBytes || faults.On(r.budget.o.NoRoom) {
+	if r == nil || bytes <= FreeBytes || defects.On(r.budget.o.NoRoom) {
 		r.Try(bytes)
 		return nil
 	}

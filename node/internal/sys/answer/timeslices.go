@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
-	"tidal/node/unstable/faults"
+	"tidal/node/kit/defects"
 )
 
 const (
@@ -105,7 +105,7 @@ func (r *Reservation) needsSlice(rows int) bool {
 	before := r.rows
 	r.rows += rows
 	switch {
-	case r.rows <= freeRows || faults.On(r.budget.o.NoTurns):
+	case r.rows <= freeRows || defects.On(r.budget.o.NoTurns):
 		return false
 	case r.slice == nil:
 		return true

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 

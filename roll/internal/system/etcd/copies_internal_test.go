@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )

@@ -11,8 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"tidal/node/unstable/systems"
 	"tidal/roll/internal/system"
+	"tidal/roll/systems"
 )
 
 // observe asks every node of the recipe, and then every member that the recipe lacks. If one of the

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"tidal/node/unstable/probed"
-	"tidal/node/unstable/systems"
 	"tidal/roll/internal/system"
+	"tidal/roll/probed"
+	"tidal/roll/systems"
 )
 
 // Profile returns the profile for etcd.

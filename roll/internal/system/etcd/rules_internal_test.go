@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/node/unstable/probed"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
+	"tidal/roll/probed"
 )
 
 // In each recording, a leads if any member does. The patterns are for the nodes a, b, c and so on.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 	"tidal/roll/internal/system"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	natsclient "github.com/nats-io/nats.go"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 

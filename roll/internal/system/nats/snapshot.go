@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
 	"tidal/roll/internal/system"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 

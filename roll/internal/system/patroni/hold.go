@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
 )

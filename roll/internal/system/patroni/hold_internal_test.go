@@ -16,11 +16,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
+	"tidal/roll/systems"
 )
 
 const startOfLeader = "1700000000.5"

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
 	"tidal/roll/internal/machine"
-	"tidal/roll/internal/shelltext"
 	"tidal/roll/internal/system"
+	"tidal/roll/systems"
 )
 
 // This file decides whether a hold can work.

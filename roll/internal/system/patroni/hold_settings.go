@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/duration"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/duration"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
+	"tidal/roll/systems"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/duration"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 

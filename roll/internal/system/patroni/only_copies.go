@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"sync"
 
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/plural"
 	"tidal/roll/internal/system"
 )
 

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/unstable/duration"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/duration"
 	"tidal/roll/internal/system"
+	"tidal/roll/systems"
 )
 
 // Profile returns the profile for Patroni.

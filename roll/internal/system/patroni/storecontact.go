@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

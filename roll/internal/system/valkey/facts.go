@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 )

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/unstable/sleep"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
+	"tidal/roll/systems"
 )
 
 // These are the keys of a recipe's values that have more than one reader.

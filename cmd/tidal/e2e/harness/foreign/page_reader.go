@@ -11,7 +11,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/manual"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 // PageReader is an operator who follows a page of the manual.
@@ -37,7 +37,7 @@ func (r PageReader) FollowPage(name, heading string) {
 	}
 
 	changes := slices.Concat(r.Changes, []string{"--yes", "--yes --settle 2s"})
-	defineTidal := "tidal() { " + roll.Verbatim([]string{rig.Binary(r.T)}) + ` "$@"; }` + "\n"
+	defineTidal := "tidal() { " + shelltext.Join([]string{rig.Binary(r.T)}) + ` "$@"; }` + "\n"
 	for _, step := range steps {
 		shell := exec.CommandContext(r.T.Context(), "bash", "-ec", defineTidal+strings.NewReplacer(changes...).Replace(step.Commands))
 		shell.Env = r.Environment

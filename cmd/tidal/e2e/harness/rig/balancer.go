@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // The name of a load balancer, which only its Dial resolves, and the settings of the manual's haproxy.cfg.

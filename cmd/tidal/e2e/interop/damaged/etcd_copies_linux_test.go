@@ -23,7 +23,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // etcdDivergence is a member whose database lacks the test's earlier writes.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // changeUntilRepair changes what each node will read at its next start. The repair undoes that, and restarts the

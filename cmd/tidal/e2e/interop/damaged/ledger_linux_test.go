@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

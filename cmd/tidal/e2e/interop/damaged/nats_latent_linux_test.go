@@ -21,7 +21,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
 )
 
 // editFiles replaces a text in the file of each server. The servers notice that only at a reload or a restart.

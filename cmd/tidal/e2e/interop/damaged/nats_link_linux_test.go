@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // A slow link carries 64 KiB a second on each connection.

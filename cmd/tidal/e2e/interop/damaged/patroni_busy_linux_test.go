@@ -10,7 +10,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 func TestBusyPatroniRaisesNoFalseAlarm(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 // laboratory is a Patroni cluster with the machines around it. The test's own clients run outside all of them.
@@ -163,8 +163,8 @@ func (l *laboratory) startRewrittenPooler(t *testing.T) *pooler {
 
 	// The callback runs as PgBouncer's own user, whom the console asks for no password.
 	console := rewritten.processes[0].consoleAddress() + " user=pgbouncer"
-	reload := roll.Verbatim([]string{"psql", "--no-psqlrc", "--command", "RELOAD", console})
-	callback := fmt.Sprintf(rewritingCallback, roll.Verbatim([]string{rewritten.databasesPath()}), reload)
+	reload := shelltext.Join([]string{"psql", "--no-psqlrc", "--command", "RELOAD", console})
+	callback := fmt.Sprintf(rewritingCallback, shelltext.Join([]string{rewritten.databasesPath()}), reload)
 	foreign.WriteFile(t, l.callbackPath(), callback, 0o755)
 
 	return rewritten

@@ -17,7 +17,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 // bootScript takes the machine's folder and the command of sshd. That becomes process 1, so its end ends all others.
@@ -125,7 +125,7 @@ func (r *machineRoom) prepareSSH(t *testing.T) {
 	foreign.WriteFile(t, r.path("ssh/sshd_config"), fmt.Sprintf(serverSettingsOfSSH, r.path("ssh"), r.searchPathOfServers()), 0o600)
 	foreign.WriteFile(t, r.path("ssh/ssh_config"), fmt.Sprintf(clientSettingsOfSSH, r.path("ssh")), 0o600)
 
-	realClient := roll.Verbatim([]string{foreign.Tool(t, "ssh"), "-F", r.path("ssh/ssh_config")})
+	realClient := shelltext.Join([]string{foreign.Tool(t, "ssh"), "-F", r.path("ssh/ssh_config")})
 	foreign.WriteFile(t, r.path("operator-programs/ssh"), "#!/bin/sh\nexec "+realClient+" \"$@\"\n", 0o755)
 }
 
@@ -241,7 +241,7 @@ func (m *machine) signal(t *testing.T, signalName string, pids ...string) {
 func (m *machine) startService(t *testing.T, name string, words ...string) {
 	t.Helper()
 
-	foreign.WriteFile(t, m.path(name+".service"), "exec "+roll.Verbatim(words)+"\n", 0o644)
+	foreign.WriteFile(t, m.path(name+".service"), "exec "+shelltext.Join(words)+"\n", 0o644)
 	m.mustRun(t, "service-manager", "start", name)
 }
 

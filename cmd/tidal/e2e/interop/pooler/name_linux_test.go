@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 const (

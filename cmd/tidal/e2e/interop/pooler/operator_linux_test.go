@@ -16,7 +16,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/node/kit/shelltext"
 )
 
 // commandPatience is the time in which a command of tidal must end, also on a busy machine.
@@ -227,7 +227,7 @@ func newHookGate(t *testing.T) hookGate {
 
 // hook returns the command for the hook. It also ends when the test's folder is removed.
 func (g hookGate) hook() string {
-	return fmt.Sprintf("touch %s; while [ -e %s ]; do sleep 0.05; done", roll.Verbatim([]string{g.reachedPath}), roll.Verbatim([]string{g.closedPath}))
+	return fmt.Sprintf("touch %s; while [ -e %s ]; do sleep 0.05; done", shelltext.Join([]string{g.reachedPath}), shelltext.Join([]string{g.closedPath}))
 }
 
 func (g hookGate) awaitRoll(t *testing.T) {

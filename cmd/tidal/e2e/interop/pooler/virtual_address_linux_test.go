@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // virtualAddressInterval is the time between two looks at the leader lock. It is vip-manager's default.

@@ -10,25 +10,27 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 const unconfirmedHelp = "Every node enforces the change when the command returns. If one does not confirm that, the command names it and\n" +
 	"exits with 6."
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal access`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	flags := func(own ...cli.Flag) []cli.Flag {
-		return append(append(shell.ConnectFlags(), shell.OutputFlag()), own...)
+		return append(append(console.ConnectFlags(), console.OutputFlag()), own...)
 	}
 	return &cli.Command{
 		Name:  "access",
@@ -80,7 +82,7 @@ func Command(sh shell.App) *cli.Command {
 
 // clientArg returns the only argument, a client's name.
 func clientArg(c *cli.Context) (string, error) {
-	args, err := shell.Args(c, "CLIENT")
+	args, err := console.Args(c, "CLIENT")
 	if err != nil {
 		return "", err
 	}
@@ -88,15 +90,15 @@ func clientArg(c *cli.Context) (string, error) {
 }
 
 func checkClient(name string) error {
-	err := shell.WithCode(shell.ExitUsage, api.CheckClient(name))
+	err := fault.WithCode(fault.Usage, api.CheckClient(name))
 	if strings.ContainsAny(name, "/=") {
-		return shell.WithHint(err, "write the client's name alone, as `tidal access list` shows it")
+		return fault.WithHint(err, "write the client's name alone, as `tidal access list` shows it")
 	}
 	return err
 }
 
 func (a *app) accessGrant(c *cli.Context) error {
-	args, err := shell.Args(c, "CLIENT=ROLE")
+	args, err := console.Args(c, "CLIENT=ROLE")
 	if err != nil {
 		return err
 	}
@@ -105,14 +107,14 @@ func (a *app) accessGrant(c *cli.Context) error {
 		return err
 	}
 	if !c.IsSet("table") || role == "" {
-		return shell.WithHint(shell.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"="+cmp.Or(role, "writer")+" --table invoices`")
+		return fault.WithHint(fault.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"="+cmp.Or(role, "writer")+" --table invoices`")
 	}
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: role, Etcd: c.Bool("etcd")}
 	if err = g.Check(); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
-		harm.WarnOfGrant(c.Context, a.App, cl, name, g)
+		impact.WarnOfGrant(c.Context, a, cl, name, g)
 		known, _, _ := knownClients(c.Context, cl) // the grant reports a failure
 		reads := func(k knownClient) bool { return k.Client == name && k.lowest == api.RoleReader }
 		if role == api.RoleWriter.String() && slices.ContainsFunc(known, reads) {
@@ -120,7 +122,7 @@ func (a *app) accessGrant(c *cli.Context) error {
 		}
 		result, failed := cl.Grant(c.Context, name, g)
 		if failed == nil {
-			harm.WarnOfAbsentTables(c.Context, a, cl, name, g.Tables)
+			impact.WarnOfAbsentTables(c.Context, a, cl, name, g.Tables)
 		}
 		return result, failed
 	})
@@ -133,10 +135,10 @@ func (a *app) accessRevoke(c *cli.Context) error {
 	}
 	r := api.AccessRevocation{Tables: c.StringSlice("table"), All: c.Bool("all")}
 	if r.All == (len(r.Tables) > 0) {
-		return shell.Usagef("access revoke: give either --table or --all")
+		return fault.Usagef("access revoke: give either --table or --all")
 	}
 	if err = r.Check(); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		if unknown := a.checkRevokedClient(c, cl, name); unknown != nil {
@@ -147,9 +149,9 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		}
 		all := r.All || slices.Contains(r.Tables, api.AllTables)
 		if all {
-			harm.WarnOfConfinement(c.Context, a, cl, name)
+			impact.WarnOfConfinement(c.Context, a, cl, name)
 		}
-		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
+		impact.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
 		return cl.RevokeGrants(c.Context, name, r)
 	})
 }
@@ -174,7 +176,7 @@ func (a *app) checkRevokedClient(c *cli.Context, cl *client.Client, name string)
 	if len(known) == 0 || isKnown(a.withIssued(c, known), name) {
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New("the cluster knows no such client")),
+	return fault.WithHint(fault.WithCode(fault.Failed, errors.New("the cluster knows no such client")),
 		"`tidal access list` has the names; --force closes out a client that has not connected yet")
 }
 
@@ -206,8 +208,8 @@ func (a *app) accessReset(c *cli.Context) error {
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		list, failed := cl.Access(c.Context)
 		if list.NoAccess {
-			harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name })
-			harm.WarnOfConfinement(c.Context, a, cl, name)
+			impact.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name })
+			impact.WarnOfConfinement(c.Context, a, cl, name)
 		}
 		if failed == nil {
 			failed = a.Confirm(c, "Without grants, client "+name+" "+defaultRights(list.NoAccess)+".", name)
@@ -234,7 +236,7 @@ func (a *app) changeAccess(c *cli.Context, name string, change func(*client.Clie
 		a.Notef("nothing had to be changed")
 	}
 	a.recordGrants(c, cl)
-	return cmp.Or(a.printResult(c, cl, name, &result), view.Unconfirmed(result.Unconfirmed))
+	return cmp.Or(a.printResult(c, cl, name, &result), listing.Unconfirmed(result.Unconfirmed))
 }
 
 // recordGrants copies the grants into the authority's directory, if this machine has that. The change is in force either
@@ -260,7 +262,7 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 		defer a.noteUnknown(name, known, &list)
 	}
 	switch {
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(result)
 	case result.Access == nil:
 		a.Notef("client %s %s", name, defaultRights(list.NoAccess))
@@ -273,7 +275,7 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 	default:
 		a.Notef("client %s reaches only these tables", name)
 	}
-	return a.writeListing(c, cl, &listing{AccessList: api.AccessList{Clients: []api.Access{*result.Access}}}, known)
+	return a.writeListing(c, cl, &accessList{AccessList: api.AccessList{Clients: []api.Access{*result.Access}}}, known)
 }
 
 // noteUnknown warns of a name that may be a typing error, which leaves the client that was meant as it is.
@@ -281,6 +283,6 @@ func (a *app) noteUnknown(name string, known []knownClient, list *api.AccessList
 	a.Notef("warning: client %s is unknown: it is not enrolled, was not issued here, and has not connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
 	open := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
 	if len(open) > 0 && !list.NoAccess {
-		a.Notef("these clients have no grants, and reach every table: %s", shell.FirstFew(namesOf(open)))
+		a.Notef("these clients have no grants, and reach every table: %s", phrase.FirstFew(namesOf(open)))
 	}
 }

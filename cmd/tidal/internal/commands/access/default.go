@@ -7,19 +7,21 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 func (a *app) accessDefault(c *cli.Context) error {
-	args, err := shell.Args(c, "[none|all]")
+	args, err := console.Args(c, "[none|all]")
 	if err != nil {
 		return err
 	}
 	if len(args) > 0 && args[0] != "none" && args[0] != "all" {
-		return shell.Usagef("access default: %q is neither none nor all", args[0])
+		return fault.Usagef("access default: %q is neither none nor all", args[0])
 	}
 	connect := a.ConnectToChange
 	if len(args) == 0 {
@@ -42,14 +44,14 @@ func (a *app) accessDefault(c *cli.Context) error {
 	}
 	a.Notef("a client without grants %s", defaultRights(result.Defaults.NoAccess))
 	switch {
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		err = a.WriteJSON(result)
 	case result.Defaults.NoAccess:
 		_, err = fmt.Fprintln(a.Stdout, "none")
 	default:
 		_, err = fmt.Fprintln(a.Stdout, "all")
 	}
-	return cmp.Or(err, view.Unconfirmed(result.Unconfirmed))
+	return cmp.Or(err, listing.Unconfirmed(result.Unconfirmed))
 }
 
 func (a *app) setDefault(c *cli.Context, cl *client.Client, was, noAccess bool) (result api.DefaultsResult, err error) {
@@ -83,11 +85,11 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 	for _, k := range open {
 		if k.lowest.String() != k.Role {
 			err = fmt.Errorf("the default is unchanged: client %s has certificates as %s and as %s, and a grant has one role", k.Client, k.lowest, k.Role)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose the role with `tidal access grant "+k.Client+"=ROLE --table '*'`")
+			return fault.WithHint(fault.WithCode(fault.Refused, err), "choose the role with `tidal access grant "+k.Client+"=ROLE --table '*'`")
 		}
 	}
 	if len(silent) > 0 {
-		a.Notef("warning: this closes out the clients that have connected only to nodes that do not answer: %s", shell.FirstFew(silent))
+		a.Notef("warning: this closes out the clients that have connected only to nodes that do not answer: %s", phrase.FirstFew(silent))
 		if err = a.Confirm(c, "To keep those clients, start the nodes first.", "none"); err != nil {
 			return err
 		}
@@ -100,7 +102,7 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 		}
 	}
 	if len(kept) > 0 {
-		a.Notef("these clients keep every table, by a grant on %q: %s", api.AllTables, shell.FirstFew(namesOf(kept)))
+		a.Notef("these clients keep every table, by a grant on %q: %s", api.AllTables, phrase.FirstFew(namesOf(kept)))
 		a.Notef("`tidal access grant` confines each of them, and `tidal access revoke CLIENT --all` closes one out")
 	}
 	return nil

@@ -8,10 +8,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // knownClient is a client that has enrolled, has an open token, or has connected to a node.

@@ -6,13 +6,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
-// listing is the output of `tidal access list -o json`.
-type listing struct {
+// accessList is the output of `tidal access list -o json`.
+type accessList struct {
 	api.AccessList
 
 	// WithoutGrants are the other clients that the cluster knows of.
@@ -27,7 +29,7 @@ func (a *app) accessList(c *cli.Context) error {
 	defer o.Client.Close()
 	name := c.Args().First()
 	if err = api.CheckClient(name); err != nil && len(o.Args) > 0 {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	list, err := o.Client.Access(c.Context)
 	if err != nil {
@@ -38,15 +40,15 @@ func (a *app) accessList(c *cli.Context) error {
 		return err
 	}
 	if len(silent) > 0 {
-		a.Notef("warning: the list may lack clients of the nodes that do not answer: %s", shell.FirstFew(silent))
+		a.Notef("warning: the list may lack clients of the nodes that do not answer: %s", phrase.FirstFew(silent))
 	}
-	all := listing{list, withoutGrants(known, list.Clients)}
+	all := accessList{list, withoutGrants(known, list.Clients)}
 	confined := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == list.Caller })
 	if name != "" {
 		all.Clients = slices.DeleteFunc(all.Clients, func(x api.Access) bool { return x.Client != name })
 		all.WithoutGrants = slices.DeleteFunc(all.WithoutGrants, func(k knownClient) bool { return k.Client != name })
 	}
-	if o.Format == shell.FormatJSON {
+	if o.Format == console.FormatJSON {
 		return a.WriteJSON(all)
 	}
 	if len(all.Clients)+len(all.WithoutGrants) > 0 {
@@ -73,7 +75,7 @@ func defaultRights(noAccess bool) string {
 }
 
 // writeListing prints clients, and marks the grants that cannot be used as they are meant.
-func (a *app) writeListing(c *cli.Context, cl *client.Client, all *listing, known []knownClient) error {
+func (a *app) writeListing(c *cli.Context, cl *client.Client, all *accessList, known []knownClient) error {
 	tables, err := cl.Tables(c.Context)
 	if err != nil {
 		return fmt.Errorf("list the tables: %w", err)

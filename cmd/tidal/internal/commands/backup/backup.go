@@ -8,16 +8,20 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal backup`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "backup",
@@ -30,7 +34,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
 				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.",
-				Flags:       append(readFlags(), shell.OutputFlag()), Action: a.backupList,
+				Flags:       append(readFlags(), console.OutputFlag()), Action: a.backupList,
 			},
 			{
 				Name: "verify", Usage: "check that a backup or an archive is complete and undamaged",
@@ -39,7 +43,7 @@ func Command(sh shell.App) *cli.Command {
 					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
 					"lacks a table with 10. Of an archive it reads every object, and prints the periods that can be restored\n" +
 					"and the tables that were dropped.",
-				Flags: append(readFlags(), shell.OutputFlag(), newestFlag()), Action: a.backupVerify,
+				Flags: append(readFlags(), console.OutputFlag(), newestFlag()), Action: a.backupVerify,
 			},
 			a.backupRestoreCommand(),
 		},
@@ -47,7 +51,7 @@ func Command(sh shell.App) *cli.Command {
 }
 
 func (a *app) backupList(c *cli.Context) error {
-	paths, err := shell.Args(c, "FILE|-")
+	paths, err := console.Args(c, "FILE|-")
 	if err != nil {
 		return err
 	}
@@ -56,7 +60,7 @@ func (a *app) backupList(c *cli.Context) error {
 		return err
 	}
 	if found != nil {
-		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`"+commandLineOf(c).forCommand("status").String()+"` lists its runs")
+		return fault.WithHint(fault.Usagef("backup list: %s is an archive", paths[0]), "`"+commandLineOf(c).forCommand("status").String()+"` lists its runs")
 	}
 	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
@@ -64,7 +68,7 @@ func (a *app) backupList(c *cli.Context) error {
 	}
 	defer files.Close()
 	f := files[0]
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(f)
 	}
 	a.Notef("%s", describeBackup(&f.Contents))
@@ -81,8 +85,8 @@ func (a *app) backupList(c *cli.Context) error {
 			replicas = strconv.Itoa(t.Replicas)
 		}
 		rows = append(rows, []string{
-			t.Name, shell.Number(uint64(t.Rows)), shell.Number(uint64(t.Deleted)), shell.ByteSize(t.Bytes), replicas, t.Position.String(), t.Node, t.Time.Format(time.RFC3339),
-			shell.OrDash(string(t.History)), revisionText(t.Revision), strconv.Itoa(t.Leases),
+			t.Name, phrase.Number(uint64(t.Rows)), phrase.Number(uint64(t.Deleted)), bytesize.Text(t.Bytes), replicas, t.Position.String(), t.Node, t.Time.Format(time.RFC3339),
+			phrase.OrDash(string(t.History)), revisionText(t.Revision), strconv.Itoa(t.Leases),
 		}[:len(headings)])
 	}
 	return a.WriteTable(headings, rows)
@@ -109,7 +113,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 		return a.verifyArchive(c, from, found)
 	}
 	if c.Bool("newest") {
-		return shell.Usagef("backup verify: --newest needs an archive, and %s is none", paths[0])
+		return fault.Usagef("backup verify: --newest needs an archive, and %s is none", paths[0])
 	}
 	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
@@ -119,7 +123,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if err = files.Check(); err != nil && len(files) > 1 {
 		return backupError(err)
 	}
-	if err = a.writeVerified(files, shell.Format(c)); err != nil {
+	if err = a.writeVerified(files, console.Format(c)); err != nil {
 		return err
 	}
 	a.noteLimits(files, selection{})
@@ -130,12 +134,12 @@ func (a *app) backupVerify(c *cli.Context) error {
 }
 
 func (a *app) writeVerified(files backup.Chain, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(map[string]backup.Chain{"backups": files})
 	}
 	for _, f := range files {
 		verdict := ": " + verdictOn(&f.Contents) + ": "
-		if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
+		if _, err := fmt.Fprintln(a.Stdout, escape.Lines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
 			return err
 		}
 	}
@@ -144,7 +148,7 @@ func (a *app) writeVerified(files backup.Chain, format string) error {
 
 // backupPaths returns the arguments of a command that takes a chain of backups.
 func backupPaths(c *cli.Context) ([]string, error) {
-	return shell.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
+	return console.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
 }
 
 // selection is the tables that --table and --exclude select. The zero value selects all.
@@ -154,14 +158,14 @@ func readSelection(c *cli.Context) (selection, error) {
 	for _, flag := range []string{"table", "exclude"} {
 		for _, name := range c.StringSlice(flag) {
 			if err := api.CheckTable(name); err != nil {
-				return selection{}, shell.Usagef("--%s: %w", flag, err)
+				return selection{}, fault.Usagef("--%s: %w", flag, err)
 			}
 		}
 	}
 	s := selection{c.StringSlice("table"), c.StringSlice("exclude")}
 	for _, name := range s.only {
 		if !s.has(name) {
-			return selection{}, shell.Usagef("--table and --exclude both name table %s", name)
+			return selection{}, fault.Usagef("--table and --exclude both name table %s", name)
 		}
 	}
 	return s, nil
@@ -175,7 +179,7 @@ func (s selection) has(table string) bool {
 func (s selection) checkExcluded(isKnown func(table string) bool) error {
 	for _, name := range s.except {
 		if !isKnown(name) {
-			return shell.WithHint(fmt.Errorf("nothing was written: the backup has no table %s to exclude", name), "--dry-run without --exclude lists its tables")
+			return fault.WithHint(fmt.Errorf("nothing was written: the backup has no table %s to exclude", name), "--dry-run without --exclude lists its tables")
 		}
 	}
 	return nil

@@ -9,20 +9,22 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // registryRestore restores the revocations and the enrolled keys of a backup, and the revocations that came after it.
 type registryRestore struct {
 	cl     *client.Client
-	target shell.Target
+	target contexts.Target
 
 	past    *backup.Certificates // nil: there is nothing to restore
 	skipped error                // why the cluster has no use for past
@@ -44,7 +46,7 @@ func (r *registryRestore) choose(h *backup.Header) {
 func (r *registryRestore) readRecorded(c *cli.Context) error {
 	r.dir = cmp.Or(c.String("dir"), authority.DirectoryOf(r.target))
 	if c.IsSet("dir") && !authority.IsIn(r.dir) {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("nothing was written: %q has no authority", r.dir)),
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("nothing was written: %q has no authority", r.dir)),
 			"name the directory from tidal certs gen, which contains the authority")
 	}
 
@@ -125,12 +127,12 @@ func (r *registryRestore) spareOwnKey() error {
 	default:
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: %s revokes %s, the certificate of this command", revoker, r.target.Cert)),
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("nothing was written: %s revokes %s, the certificate of this command", revoker, r.target.Cert)),
 		"give it a new key with `tidal certs renew CLIENT --rekey --dir DIR`, or restore as another admin")
 }
 
 // report says what was restored, and what the operator must still do.
-func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
+func (r *registryRestore) report(ctx context.Context, notes phrase.Notes) {
 	if r.repeated > 0 {
 		notes.Notef("repeated %s that %s has recorded", plural.Count(r.repeated, "revocation"), r.dir)
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/shelltext"
 )
 
 // commandLine is a command of `tidal backup` for a hint. It begins as the command that the user gave,
@@ -67,14 +67,14 @@ func (l commandLine) String() string {
 		if argument != "-" && strings.HasPrefix(argument, "-") {
 			argument = "./" + argument
 		}
-		words = append(words, shell.Quote(argument))
+		words = append(words, shelltext.Quote(argument))
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.flags)) {
 		if len(l.flags[name]) == 0 {
 			words = append(words, "--"+name)
 		}
 		for _, value := range l.flags[name] {
-			words = append(words, "--"+name, shell.Quote(value))
+			words = append(words, "--"+name, shelltext.Quote(value))
 		}
 	}
 	return strings.Join(words, " ")

@@ -12,13 +12,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/bucket"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/bucket"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/inquiry"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) backupCreateCommand() *cli.Command {
@@ -34,7 +35,7 @@ func (a *app) backupCreateCommand() *cli.Command {
 			"table fails the command. Give a schedule --table '*': it exits with 7 for a cluster without tables, and writes no file.\n\n" +
 			"With --recipient the backup is encrypted, as the program age does it. FILE may be s3://BUCKET/NAME, and then\n" +
 			"needs --recipient or --no-encryption.",
-		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(), noEncryptionFlag(),
+		Flags: append(slices.Concat(console.ConnectFlags(), readFlags()), console.OutputFlag(), recipientFlag(), noEncryptionFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated), or demand all tables with '*'"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.BoolFlag{Name: "allow-stale", Usage: "read a table without a quorum from its newest reachable replica, and mark it as possibly stale"},
@@ -51,7 +52,7 @@ func rateFlag() cli.Flag {
 func readRate(c *cli.Context) (int64, error) {
 	rate, err := config.ParseSize(c.String("rate"))
 	if err != nil || rate < api.MinExportRate {
-		return 0, shell.Usagef("backup %s: --rate is %q: want a size such as 32MiB, at least %dKiB", c.Command.Name, c.String("rate"), api.MinExportRate>>10)
+		return 0, fault.Usagef("backup %s: --rate is %q: want a size such as 32MiB, at least %dKiB", c.Command.Name, c.String("rate"), api.MinExportRate>>10)
 	}
 	return rate, nil
 }
@@ -73,10 +74,10 @@ func (a *app) createBackup(c *cli.Context) error {
 	path := cmd.Args[0]
 	toStdout := namesStream(path, 1)
 	switch {
-	case toStdout && cmd.Format == shell.FormatJSON:
-		return shell.Usagef("backup create: the backup and --output json cannot share stdout")
-	case toStdout && shell.IsTerminal(a.Stdout):
-		return shell.Usagef("backup create: stdout is a terminal: redirect it, or name a file")
+	case toStdout && cmd.Format == console.FormatJSON:
+		return fault.Usagef("backup create: the backup and --output json cannot share stdout")
+	case toStdout && console.IsTerminal(a.Stdout):
+		return fault.Usagef("backup create: stdout is a terminal: redirect it, or name a file")
 	}
 	to := destination{location: path, client: cmd.Client, stdout: a.Stdout}
 	if to.recipients, err = recipients(c, bucket.IsURL(path)); err != nil {
@@ -98,7 +99,7 @@ func (a *app) createBackup(c *cli.Context) error {
 	if err != nil && !errors.Is(err, backup.ErrPartial) {
 		return createError(err, &o)
 	}
-	if cmd.Format == shell.FormatJSON {
+	if cmd.Format == console.FormatJSON {
 		if failed := a.WriteJSON(contents); failed != nil {
 			return failed
 		}
@@ -110,7 +111,7 @@ func (a *app) createBackup(c *cli.Context) error {
 }
 
 // withTotals shows the progress of a backup. Once that takes a while, it asks for the owners' counts of rows.
-func withTotals(ctx context.Context, cl *client.Client, progress *shell.ProgressLine) backup.Progress {
+func withTotals(ctx context.Context, cl *client.Client, progress *console.ProgressLine) backup.Progress {
 	const askEvery, patience = 2 * time.Second, 500 * time.Millisecond
 	asked := time.Now()
 	counted := map[string]bool{}
@@ -118,7 +119,7 @@ func withTotals(ctx context.Context, cl *client.Client, progress *shell.Progress
 		if !counted[table] && time.Since(asked) >= askEvery {
 			limited, cancel := context.WithTimeout(ctx, patience)
 			defer cancel()
-			status, _ := cl.BestStatus(limited, view.AllTables()) // without an answer there is no total
+			status, _ := cl.BestStatus(limited, inquiry.AllTables()) // without an answer there is no total
 			for _, t := range status.Tables {
 				if t.Usage != nil && !t.Usage.Partial {
 					counted[t.Name] = true
@@ -144,11 +145,11 @@ func createError(err error, o *backup.CreateOptions) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, backup.ErrPartial):
-		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
+		return fault.WithHint(fault.WithCode(fault.Degraded, err), hint)
 	case errors.Is(err, backup.ErrNothingRead):
-		return shell.WithHint(fmt.Errorf("create the backup: %w", err), hint)
+		return fault.WithHint(fmt.Errorf("create the backup: %w", err), hint)
 	case errors.Is(err, fs.ErrExist):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "a backup overwrites no file: choose another name")
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "a backup overwrites no file: choose another name")
 	}
 	return backupError(fmt.Errorf("create the backup: %w", err))
 }
@@ -179,11 +180,11 @@ func selectionToCreate(c *cli.Context) (selection, error) {
 		return readSelection(c)
 	}
 	if len(s.only) > 1 {
-		return s, shell.Usagef("--table: %q stands for all tables, and excludes other names", api.AllTables)
+		return s, fault.Usagef("--table: %q stands for all tables, and excludes other names", api.AllTables)
 	}
 	for _, name := range s.except {
 		if err := api.CheckTable(name); err != nil {
-			return s, shell.Usagef("--exclude: %w", err)
+			return s, fault.Usagef("--exclude: %w", err)
 		}
 	}
 	return s, nil

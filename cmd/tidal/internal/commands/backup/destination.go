@@ -8,11 +8,12 @@ import (
 	"os"
 	"path/filepath"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/bucket"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/bucket"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 // errAbandoned ends the upload of a backup that has failed.
@@ -70,8 +71,8 @@ func (d *destination) createInto(ctx context.Context, o backup.CreateOptions) (b
 	if err != nil {
 		return backup.Contents{}, err
 	}
-	if shell.IsTerminal(out) {
-		return backup.Contents{}, errors.Join(shell.Usagef("%s is a terminal", d.location), out.Close())
+	if console.IsTerminal(out) {
+		return backup.Contents{}, errors.Join(fault.Usagef("%s is a terminal", d.location), out.Close())
 	}
 	contents, err := d.write(ctx, out, o)
 	return contents, cmp.Or(out.Close(), err)

@@ -11,10 +11,12 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/bucket"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/bucket"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/fault"
 )
 
 // interruptGrace is the time in which work that does not wait for a pipe notices an interrupt.
@@ -89,9 +91,9 @@ func (a *app) openBackups(ctx context.Context, from *storage, paths []string, ne
 	switch i := slices.IndexFunc(paths, isStdin); {
 	case i < 0:
 	case slices.ContainsFunc(paths[i+1:], isStdin):
-		return nil, shell.WithHint(shell.Usagef("stdin is named twice, and holds one backup"), "give the others as files, or as <(COMMAND)")
-	case shell.IsTerminal(a.Stdin):
-		return nil, shell.WithCode(shell.ExitConfig, errors.New("stdin is a terminal: pipe a backup into it, or name a file"))
+		return nil, fault.WithHint(fault.Usagef("stdin is named twice, and holds one backup"), "give the others as files, or as <(COMMAND)")
+	case console.IsTerminal(a.Stdin):
+		return nil, fault.WithCode(fault.Config, errors.New("stdin is a terminal: pipe a backup into it, or name a file"))
 	}
 	var files backup.Chain
 	for _, path := range paths {
@@ -105,10 +107,10 @@ func (a *app) openBackups(ctx context.Context, from *storage, paths []string, ne
 			if ctx.Err() != nil || errors.Is(err, backup.ErrNoRoom) {
 				return nil, backupError(err)
 			}
-			return nil, shell.WithCode(shell.ExitConfig, backupError(err))
+			return nil, fault.WithCode(fault.Config, backupError(err))
 		}
 		if f.Trailing > 0 {
-			a.Notef("%s: the backup is whole; the %s after its end are ignored", f.Name, shell.ByteSize(f.Trailing))
+			a.Notef("%s: the backup is whole; the %s after its end are ignored", f.Name, bytesize.Text(f.Trailing))
 		}
 		files = append(files, f)
 	}
@@ -122,15 +124,15 @@ func backupError(err error) error {
 	}
 	switch {
 	case errors.Is(err, backup.ErrChain):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the full backup first, then its incremental backups, oldest first; `tidal backup list` shows checksums")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "name the full backup first, then its incremental backups, oldest first; `tidal backup list` shows checksums")
 	case errors.Is(err, backup.ErrNotBackup):
-		return shell.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if another program has stored it")
+		return fault.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if another program has stored it")
 	case errors.Is(err, backup.ErrTruncated), errors.Is(err, backup.ErrDamaged):
-		return shell.WithHint(err, "fetch the file again, or use another backup")
+		return fault.WithHint(err, "fetch the file again, or use another backup")
 	case errors.Is(err, backup.ErrSeveral):
-		return shell.WithHint(err, "give each backup as an argument of its own; `gzip -dc FILE | csplit -z - '/^{\"tidal_backup\"/' '{*}'` splits a file")
+		return fault.WithHint(err, "give each backup as an argument of its own; `gzip -dc FILE | csplit -z - '/^{\"tidal_backup\"/' '{*}'` splits a file")
 	case errors.Is(err, backup.ErrNoRoom):
-		return shell.WithHint(err, "set TMPDIR to a directory with room for it, or give the backup as a file")
+		return fault.WithHint(err, "set TMPDIR to a directory with room for it, or give the backup as a file")
 	}
 	return err
 }

@@ -8,8 +8,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/backup/archive"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) backupKeygenCommand() *cli.Command {
@@ -24,19 +25,19 @@ func (a *app) backupKeygenCommand() *cli.Command {
 }
 
 func (a *app) backupKeygen(c *cli.Context) error {
-	args, err := shell.Args(c, "FILE")
+	args, err := console.Args(c, "FILE")
 	if err != nil {
 		return err
 	}
 	if args[0] == "-" {
-		return shell.Usagef("backup keygen: stdout gets the public key: name a file for the private one")
+		return fault.Usagef("backup keygen: stdout gets the public key: name a file for the private one")
 	}
 	public, err := archive.GenerateKey(args[0], time.Now())
 	if errors.Is(err, fs.ErrExist) {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "a key is never replaced, because backups may need it; its public key is in the file's comment")
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "a key is never replaced, because backups may need it; its public key is in the file's comment")
 	}
 	if err != nil {
-		return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the key: %w", err))
+		return fault.WithCode(fault.Config, fmt.Errorf("write the key: %w", err))
 	}
 	a.Notef("wrote the private key to %s; without it nothing can be restored, so keep a copy in another place", args[0])
 	_, err = fmt.Fprintln(a.Stdout, public)

@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup/archive"
+	"tidal/node/kit/fault"
 )
 
 const metricsTimeout = 10 * time.Second
@@ -22,7 +22,7 @@ const metricsTimeout = 10 * time.Second
 func serveMetrics(ctx context.Context, address string, health func() archive.Health) (stop func(), _ error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--metrics-listen: %w", err)), "give a free HOST:PORT, as 127.0.0.1:9434")
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("--metrics-listen: %w", err)), "give a free HOST:PORT, as 127.0.0.1:9434")
 	}
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", promhttp.HandlerFor(archiveMetrics(health), promhttp.HandlerOpts{}))

@@ -12,7 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"tidal/cmd/tidal/internal/archive"
+	"tidal/node/backup/archive"
 )
 
 func TestArchiverMetricsShowTheVerdictAndAreThoseOfTheManual(t *testing.T) {

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/backup"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
 )
 
 func describeBackup(c *backup.Contents) string {
@@ -33,7 +34,7 @@ func describeBackup(c *backup.Contents) string {
 		grants = ", grants of " + plural.Count(len(c.Access), "client")
 	}
 	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s%s, %s, checksum %.12s%s",
-		kind, c.Cluster, c.Created.Format(time.RFC3339), plural.Count(len(c.Tables), "table"), plural.Count(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
+		kind, c.Cluster, c.Created.Format(time.RFC3339), plural.Count(len(c.Tables), "table"), plural.Count(rows, unit), grants, bytesize.Text(c.Size), c.SHA256, base)
 }
 
 // verdictOn returns what `backup verify` calls a backup whose checksum is right.
@@ -75,5 +76,5 @@ func (a *app) noteGaps(label string, gaps []backup.Gap) {
 // partialError is the result of a command that has done its work with a partial backup.
 func partialError(file string, missing []backup.Gap) error {
 	err := fmt.Errorf("%s: %w", file, &backup.GapError{Err: backup.ErrPartial, Missing: missing})
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "another backup may have these tables: `tidal backup restore FILE --table NAME` restores one")
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), "another backup may have these tables: `tidal backup restore FILE --table NAME` restores one")
 }

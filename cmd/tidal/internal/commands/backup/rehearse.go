@@ -8,12 +8,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/moment"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 )
 
 // errRehearsed stops a restore between its checks and its first write.
@@ -31,7 +32,7 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 		saved.out.Tables[i].Table = source.Name
 		saved.out.Tables[i].Rows = rows
 	}
-	if err := a.writeRehearsal(saved, shell.Format(c)); err != nil {
+	if err := a.writeRehearsal(saved, console.Format(c)); err != nil {
 		return err
 	}
 	_, _, err := backup.Restore(c.Context, registry.cl, all, nil, func(ctx context.Context) error {
@@ -68,12 +69,12 @@ func checkAdmin(ctx context.Context, cl *client.Client) error {
 }
 
 func (a *app) writeRehearsal(saved *savedCluster, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(&saved.out)
 	}
 	var rows [][]string
 	for i, t := range saved.out.Tables {
-		rows = append(rows, []string{t.Table, shell.Number(uint64(t.Rows)), shell.OrDash(string(saved.sources[i].History)), moment.Text(t.AsOf), t.ageText()})
+		rows = append(rows, []string{t.Table, phrase.Number(uint64(t.Rows)), phrase.OrDash(string(saved.sources[i].History)), moment.Text(t.AsOf), t.ageText()})
 	}
 	return a.WriteTable([]string{"TABLE", "ROWS", "HISTORY", "AS OF", "AGE"}, rows)
 }

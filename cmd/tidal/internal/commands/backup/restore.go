@@ -9,13 +9,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/moment"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 )
 
 func (a *app) backupRestoreCommand() *cli.Command {
@@ -33,8 +35,8 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"cluster of the same name gets its `access default`. Every restore first repeats the revocations that the authority's\n" +
 			"directory has recorded. If that has newer grants than the backup, they take the place of the backup's.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
-			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + shell.MomentsText,
-		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
+			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + console.MomentsText,
+		Flags: append(slices.Concat(console.ConnectFlags(), readFlags()), console.OutputFlag(),
 			&cli.StringFlag{Name: "to", Usage: "restore an archive's tables as they were at this `MOMENT`", DefaultText: "the archive's end"},
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
@@ -84,7 +86,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 		earlier, clusterErr = readRestoreTarget(c, cl, selected)
 		saved, err = a.readArchive(c, from, found, a.resumedTarget(c, found, &earlier, wanted), selected)
 	case c.IsSet("to"):
-		err = shell.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
+		err = fault.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
 	default:
 		saved, err = a.readFiles(c, from, paths, selected)
 		if err == nil {
@@ -129,7 +131,7 @@ func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected 
 	sources, err := files.Sources(selected.only)
 	if err != nil {
 		files.Close()
-		return nil, backupError(shell.WithHint(err, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"))
+		return nil, backupError(fault.WithHint(err, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"))
 	}
 	if err = selected.checkExcluded(files.Knows); err != nil {
 		files.Close()
@@ -214,7 +216,7 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	registry.report(c.Context, a)
 	saved.setTables(restored)
 	saved.out.Grants = granted
-	return cmp.Or(a.writeRestored(&saved.out, shell.Format(c)), saved.result)
+	return cmp.Or(a.writeRestored(&saved.out, console.Format(c)), saved.result)
 }
 
 // restoreOut is the JSON output of restore.
@@ -260,14 +262,14 @@ func (a *app) noteGrants(g *backup.RestoredAccess) {
 }
 
 func (a *app) writeRestored(out *restoreOut, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(out)
 	}
 	headings := []string{"TABLE", "ROWS WRITTEN", "ALREADY PRESENT", "REVISION", "AS OF", "AGE"}
 	var rows [][]string
 	for _, r := range out.Tables {
 		rows = append(rows, []string{
-			r.Table, shell.Number(uint64(r.Written)), shell.Number(uint64(r.Present)), revisionText(r.Revision), moment.Text(r.AsOf), r.ageText(),
+			r.Table, phrase.Number(uint64(r.Written)), phrase.Number(uint64(r.Present)), revisionText(r.Revision), moment.Text(r.AsOf), r.ageText(),
 		})
 	}
 	return a.WriteTable(headings, rows)
@@ -275,10 +277,10 @@ func (a *app) writeRestored(out *restoreOut, format string) error {
 
 func checkRestoreFlags(c *cli.Context) error {
 	if n := c.Int("replicas"); c.IsSet("replicas") && (n < 1 || n > api.MaxReplicas) {
-		return shell.Usagef("backup restore: --replicas is %d: want 1 to %d", n, api.MaxReplicas)
+		return fault.Usagef("backup restore: --replicas is %d: want 1 to %d", n, api.MaxReplicas)
 	}
 	if err := api.CheckTable(c.String("as")); c.IsSet("as") && err != nil {
-		return shell.Usagef("--as: %w", err)
+		return fault.Usagef("--as: %w", err)
 	}
 	return nil
 }
@@ -286,7 +288,7 @@ func checkRestoreFlags(c *cli.Context) error {
 // renameSources applies --as and --replicas.
 func renameSources(c *cli.Context, sources []backup.Source) error {
 	if c.IsSet("as") && len(sources) != 1 {
-		return shell.WithHint(shell.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
+		return fault.WithHint(fault.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
 	}
 	for i, s := range sources {
 		sources[i].Name = cmp.Or(c.String("as"), s.Name)

@@ -5,18 +5,19 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 // useNewestGrants replaces the grants of a backup with those that the authority's directory has recorded since.
 func (a *app) useNewestGrants(saved *savedCluster, all *backup.Restoration, dir string) error {
 	record, err := authority.RecordedGrants(dir, saved.ClusterID)
 	if err != nil {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("nothing was written: read the recorded grants: %w", err)),
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("nothing was written: read the recorded grants: %w", err)),
 			"delete that file to restore the grants of the backup, and then repeat each later `tidal access revoke`")
 	}
 
@@ -28,7 +29,7 @@ func (a *app) useNewestGrants(saved *savedCluster, all *backup.Restoration, dir 
 		return nil
 	}
 
-	a.Notef("using the grants that %s has recorded at %s, which are newer than those of the backup", dir, shell.TimeText(record.Time))
+	a.Notef("using the grants that %s has recorded at %s, which are newer than those of the backup", dir, phrase.TimeText(record.Time))
 	saved.access = record.Clients
 	all.Access = record.Clients
 	all.Defaults.NoAccess = record.NoAccess
@@ -41,7 +42,7 @@ func (a *app) useNewestGrants(saved *savedCluster, all *backup.Restoration, dir 
 // cluster have no grants. Any other cluster stays closed, so that a restore exposes no table that was protected.
 func (a *app) planAccess(ctx context.Context, saved *savedCluster, all *backup.Restoration, registry *registryRestore) {
 	if len(all.Access) > 0 || all.Defaults.NoAccess {
-		harm.WarnOfRestore(ctx, a, registry.cl, all.Access, all.Defaults.NoAccess)
+		impact.WarnOfRestore(ctx, a, registry.cl, all.Access, all.Defaults.NoAccess)
 	}
 	if !saved.target.isClosed {
 		if all.Defaults.NoAccess {

@@ -11,10 +11,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/moment"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/moment"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 // readTarget reads --to.
@@ -22,7 +24,7 @@ func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
 	if point, ok := archive.ParsePoint(c.String("to")); ok {
 		return archive.Target{Point: point, Time: point.Time, Has: selected.has}, nil
 	}
-	m, err := shell.Moment(c, "to")
+	m, err := console.Moment(c, "to")
 	target := archive.Target{Time: m.Time, Version: m.Version, Has: selected.has}
 	if m.Age != 0 {
 		target.Time = time.Now().Add(-m.Age).Truncate(time.Millisecond)
@@ -31,10 +33,10 @@ func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
 		target.Version.Index = uint64(m.Revision)
 	}
 	if err == nil && target.Version.Index != 0 && len(selected.only) != 1 {
-		err = shell.WithHint(shell.Usagef("backup restore: --to %s is a moment of one table", c.String("to")), "name that table with --table, or give a time")
+		err = fault.WithHint(fault.Usagef("backup restore: --to %s is a moment of one table", c.String("to")), "name that table with --table, or give a time")
 	}
 	if err == nil && m.Version.Table != 0 && m.Version.Index == 0 {
-		err = shell.Usagef("backup restore: no table has had version %s", m.Version)
+		err = fault.Usagef("backup restore: no table has had version %s", m.Version)
 	}
 	return target, err
 }
@@ -50,7 +52,7 @@ func (a *app) resumedTarget(c *cli.Context, found *archive.Archive, earlier *res
 	return wanted
 }
 
-func (a *app) readOptions(from *storage, progress *shell.ProgressLine) archive.ReadOptions {
+func (a *app) readOptions(from *storage, progress *console.ProgressLine) archive.ReadOptions {
 	return archive.ReadOptions{Identities: from.identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
 }
 
@@ -112,11 +114,11 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 // resultOf returns the result of a restore that has written all of a snapshot.
 func resultOf(s *archive.Snapshot) error {
 	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale())); len(gaps) > 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
+		return fault.WithHint(fault.WithCode(fault.Degraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
 			"a restore gives all that it has; --table with --to and that table's time gives an exact state")
 	}
 	if s.Doubt != "" {
-		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
+		return fault.WithHint(fault.WithCode(fault.Degraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
 			"check this machine's clock, and the restored rows; `tidal backup status` lists the runs")
 	}
 	return nil
@@ -140,10 +142,10 @@ func checkTables(s *archive.Snapshot, names []string, line commandLine) error {
 		if i := slices.IndexFunc(s.Dropped, func(d archive.Dropped) bool { return d.Table == name }); i >= 0 {
 			hint = droppedHint(s.Dropped[i], line)
 		}
-		return shell.WithHint(errors.New(text), hint)
+		return fault.WithHint(errors.New(text), hint)
 	}
 	if len(s.Tables) == 0 {
-		return shell.WithHint(errors.New("the archive has no table to restore at "+moment.Text(s.Time)), hint)
+		return fault.WithHint(errors.New("the archive has no table to restore at "+moment.Text(s.Time)), hint)
 	}
 	return nil
 }
@@ -157,23 +159,23 @@ func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target
 	unreachable, damaged := errors.AsType[*archive.UnreachableError](err)
 	switch {
 	case damaged && unreachable.Last.IsZero():
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "no earlier moment can be restored; put the object back, if the bucket keeps versions")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "no earlier moment can be restored; put the object back, if the bucket keeps versions")
 	case damaged:
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
+		return fault.WithHint(fault.WithCode(fault.Config, err),
 			"for the last moment that can be restored, run `"+commandLineOf(c).with("to", moment.Text(unreachable.Last)).String()+"`")
 	case !errors.Is(err, archive.ErrNoMoment):
 		return backupError(err)
 	case target.Version.Index != 0:
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
+		return fault.WithHint(fault.WithCode(fault.Config, err),
 			"no history table "+c.StringSlice("table")[0]+" in it has had that version; check the name and the version with `tidal rows log`, or give a time")
 	}
 	status, failed := found.Status()
 	if failed != nil || len(status.Periods) == 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `"+commandLineOf(c).forCommand("status").String()+"` shows more")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "it has no complete run: `"+commandLineOf(c).forCommand("status").String()+"` shows more")
 	}
-	hint := "it has the moments " + shell.FirstFew(describePeriods(status.Periods)) + "; without --to, it is restored up to its end"
+	hint := "it has the moments " + phrase.FirstFew(describePeriods(status.Periods)) + "; without --to, it is restored up to its end"
 	if last := status.Runs[len(status.Runs)-1]; !last.Closed && target.Time.After(last.To) {
 		hint += "; a running archiver stores that moment within a minute"
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), hint)
+	return fault.WithHint(fault.WithCode(fault.Config, err), hint)
 }

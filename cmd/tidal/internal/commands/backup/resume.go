@@ -9,11 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // restoreTarget is the cluster's record of earlier restores.
@@ -111,12 +112,12 @@ func (s *savedCluster) occupiedHint(c *cli.Context) string {
 func (s *savedCluster) restoreError(c *cli.Context, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrOccupied):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), s.occupiedHint(c))
+		return fault.WithHint(fault.WithCode(fault.Refused, err), s.occupiedHint(c))
 	case errors.Is(err, backup.ErrLevel):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "run `tidal cluster finalize` first (it cannot be undone)")
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "run `tidal cluster finalize` first (it cannot be undone)")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
-		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
-	case c.Bool("dry-run"), shell.CodeOf(err) == shell.ExitAuth, shell.CodeOf(err) == shell.ExitRefused:
+		return fault.WithHint(err, "start more nodes, or lower the count with --replicas")
+	case c.Bool("dry-run"), fault.CodeOf(err) == fault.Auth, fault.CodeOf(err) == fault.Refused:
 		return err
 	}
 	hint := "to continue, run `" + s.continuation(c).String() + "`"
@@ -124,8 +125,8 @@ func (s *savedCluster) restoreError(c *cli.Context, err error) error {
 	if slices.ContainsFunc(slices.Concat(c.Args().Slice(), c.StringSlice("identity")), isPipe) {
 		hint += " with the same input in its pipes"
 	}
-	if remedy := shell.HintOf(err); remedy != "" && api.CodeOf(err) != api.CodeOutcomeUnknown {
+	if remedy := contexts.HintOf(err); remedy != "" && api.CodeOf(err) != api.CodeOutcomeUnknown {
 		hint = remedy + "; " + hint
 	}
-	return shell.WithHint(err, hint)
+	return fault.WithHint(err, hint)
 }

@@ -9,10 +9,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/bucket"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/bucket"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) backupRunCommand() *cli.Command {
@@ -26,23 +27,23 @@ func (a *app) backupRunCommand() *cli.Command {
 			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n" +
 			"At a stop it tries for 15 s to store the last changes, and exits with 10 if it could not.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
-		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
+		Flags: append(slices.Concat(console.ConnectFlags(), bucketFlags()), recipientFlag(), console.FolderFlag(),
 			noEncryptionFlag(),
 			&cli.StringFlag{Name: "keep", Usage: "delete the runs that ended more than `DURATION` ago, as 14d", DefaultText: "delete none"},
 			&cli.StringFlag{Name: "every", Usage: "`DURATION` between two segments of changes", Value: "10s"},
 			&cli.StringFlag{Name: "base-every", Usage: "`DURATION` between two full backups", Value: "24h"},
 			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics and /health at `ADDRESS`, without TLS"},
-			rateFlag(), shell.LogFormatFlag(), shell.LogLevelFlag()),
+			rateFlag(), console.LogFormatFlag(), console.LogLevelFlag()),
 		Action: a.backupRun,
 	}
 }
 
 func (a *app) backupRun(c *cli.Context) error {
-	args, err := shell.Args(c, "ARCHIVE")
+	args, err := console.Args(c, "ARCHIVE")
 	if err != nil {
 		return err
 	}
-	if err = shell.RefuseEmptyArgs(c, "ARCHIVE"); err != nil {
+	if err = console.RefuseEmptyArgs(c, "ARCHIVE"); err != nil {
 		return err
 	}
 	o, err := a.runOptions(c)
@@ -82,7 +83,7 @@ func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client,
 		return target.ConnectWith(client.Options{Follow: true})
 	}
 	if slices.ContainsFunc([]string{"cluster", "ca", "cert", "key"}, c.IsSet) {
-		return nil, shell.Usagef("backup run: --dir excludes --cluster, --ca, --cert and --key")
+		return nil, fault.Usagef("backup run: --dir excludes --cluster, --ca, --cert and --key")
 	}
 	o, err := a.FolderOptions(c, log)
 	if err != nil {
@@ -90,23 +91,23 @@ func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client,
 	}
 	o.Follow = true
 	cl, err := client.New(o)
-	return cl, shell.WithCode(shell.ExitConfig, err)
+	return cl, fault.WithCode(fault.Config, err)
 }
 
 func (a *app) runOptions(c *cli.Context) (o archive.Options, err error) {
 	if o.Recipients, err = recipients(c, true); err != nil {
 		return o, err
 	}
-	o.Every = shell.Duration(c, "every")
-	o.BaseEvery = shell.Duration(c, "base-every")
-	o.Keep = shell.Duration(c, "keep")
+	o.Every = console.Duration(c, "every")
+	o.BaseEvery = console.Duration(c, "base-every")
+	o.Keep = console.Duration(c, "keep")
 	switch {
 	case o.Every < 100*time.Millisecond || o.Every > time.Hour:
-		return o, shell.BadDuration(c, "every", "a duration from 100ms to 1h")
+		return o, console.BadDuration(c, "every", "a duration from 100ms to 1h")
 	case o.BaseEvery < 10*time.Second:
-		return o, shell.BadDuration(c, "base-every", "a duration of at least 10s")
+		return o, console.BadDuration(c, "base-every", "a duration of at least 10s")
 	case c.IsSet("keep") && o.Keep < time.Hour:
-		return o, shell.BadDuration(c, "keep", "a duration of at least 1h, such as 14d")
+		return o, console.BadDuration(c, "keep", "a duration of at least 1h, such as 14d")
 	}
 	if o.Rate, err = readRate(c); err != nil {
 		return o, err
@@ -122,14 +123,14 @@ func runError(location string, err error) error {
 	err = fmt.Errorf("archive to %s: %w", location, err)
 	switch {
 	case errors.Is(err, archive.ErrUnstored):
-		return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "start the archiver again while the cluster runs: its next base has those changes")
+		return fault.WithHint(fault.WithCode(fault.Degraded, err), "start the archiver again while the cluster runs: its next base has those changes")
 	case errors.Is(err, archive.ErrOtherCluster):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err),
+		return fault.WithHint(fault.WithCode(fault.Refused, err),
 			"the archive is untouched; if the cluster was wiped, restore it from there; a restored or recovered cluster needs a prefix or a directory of its own")
 	case errors.Is(err, archive.ErrConfined):
-		return shell.WithCode(shell.ExitAuth, err)
+		return fault.WithCode(fault.Auth, err)
 	case errors.Is(err, archive.ErrLevel):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); `tidal backup create` works at any level")
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); `tidal backup create` works at any level")
 	}
 	return backupError(err)
 }

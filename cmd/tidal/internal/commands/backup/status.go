@@ -11,9 +11,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/moment"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/moment"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
 )
 
 // defaultMaxAge is the age from which an archive counts as dead.
@@ -29,7 +32,7 @@ func (a *app) backupStatusCommand() *cli.Command {
 			"a fault, or if the restore would lack writes that are older than --max-age. It is also 10 if an earlier run is\n" +
 			"damaged, unless you give --newest.\n\n" +
 			"After a run has vanished, or the cluster went back in time, the exit code is 10 until you give --acknowledge.",
-		Flags: append(bucketFlags(), shell.OutputFlag(), newestFlag(),
+		Flags: append(bucketFlags(), console.OutputFlag(), newestFlag(),
 			&cli.BoolFlag{Name: "acknowledge", Usage: "record in the archive that you have seen its losses, which ends the exit code 10 and the alert"},
 			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`", Value: defaultMaxAge}),
 		Action: a.backupStatus,
@@ -41,13 +44,13 @@ func newestFlag() cli.Flag {
 }
 
 func (a *app) backupStatus(c *cli.Context) error {
-	args, err := shell.Args(c, "ARCHIVE")
+	args, err := console.Args(c, "ARCHIVE")
 	if err != nil {
 		return err
 	}
-	maxAge := shell.Duration(c, "max-age")
+	maxAge := console.Duration(c, "max-age")
 	if maxAge <= 0 {
-		return shell.BadDuration(c, "max-age", "a positive duration such as 5m")
+		return console.BadDuration(c, "max-age", "a positive duration such as 5m")
 	}
 	from, err := a.storage(c)
 	if err != nil {
@@ -61,7 +64,7 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if err != nil {
 		return backupError(err)
 	}
-	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
+	if err = a.writeStatus(&status, console.Format(c)); err != nil {
 		return err
 	}
 	if err = a.reportLosses(c, found, &status); err != nil {
@@ -81,7 +84,7 @@ func earlierRunsError(status *archive.Status) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n"))), "--newest leaves earlier runs out")
+	return fault.WithHint(fault.WithCode(fault.Degraded, errors.New(strings.Join(problems, "\n"))), "--newest leaves earlier runs out")
 }
 
 // noScansError fails for an archiver that is too old to store all writes. Its archive is sound, so verify accepts it.
@@ -90,7 +93,7 @@ func noScansError(status *archive.Status) error {
 		return nil
 	}
 	err := errors.New("the newest run is of release 0.4.0, and lacks the changes of all tables without history")
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "upgrade the archiver")
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), "upgrade the archiver")
 }
 
 // lossError fails for what a healthy archive lacks, unless the operator has acknowledged it.
@@ -98,7 +101,7 @@ func lossError(c *cli.Context, status *archive.Status) error {
 	if len(status.Losses) == 0 || c.Bool("acknowledge") {
 		return nil
 	}
-	return shell.WithCode(shell.ExitDegraded, errors.New("the archive has a loss that nobody has acknowledged"))
+	return fault.WithCode(fault.Degraded, errors.New("the archive has a loss that nobody has acknowledged"))
 }
 
 // reportLosses names the losses of an archive, and carries --acknowledge out.
@@ -118,7 +121,7 @@ func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archi
 	}
 	acknowledge := commandLineOf(c).forCommand("status").with("acknowledge")
 	// Notef would wrap the command on a terminal.
-	_, err := fmt.Fprintln(a.Stderr, shell.CleanLines("see docs/reference/backups.md#losses, and then run `"+acknowledge.String()+"`"))
+	_, err := fmt.Fprintln(a.Stderr, escape.Lines("see docs/reference/backups.md#losses, and then run `"+acknowledge.String()+"`"))
 	return err
 }
 
@@ -138,7 +141,7 @@ func healthError(v *archive.Verdict, maxAge time.Duration) error {
 	default:
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), hint)
 }
 
 // runsError names the runs that verify has not found whole.
@@ -160,7 +163,7 @@ func runsError(s *archive.Status, onlyNewest bool) error {
 	if !onlyNewest {
 		hint += "; --newest leaves earlier runs out"
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New(title+"\n"+strings.Join(all, "\n"))), hint)
+	return fault.WithHint(fault.WithCode(fault.Config, errors.New(title+"\n"+strings.Join(all, "\n"))), hint)
 }
 
 func (a *app) noteDropped(t archive.Dropped) {
@@ -174,7 +177,7 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 	if err != nil {
 		return backupError(err)
 	}
-	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
+	if err = a.writeStatus(&status, console.Format(c)); err != nil {
 		return err
 	}
 	if err = a.reportLosses(c, found, &status); err != nil {
@@ -184,7 +187,7 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 }
 
 func (a *app) writeStatus(s *archive.Status, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(s)
 	}
 	if !s.Stored.IsZero() {
@@ -204,7 +207,7 @@ func (a *app) writeStatus(s *archive.Status, format string) error {
 		for _, loss := range r.Losses {
 			a.Notef("run %s has a gap in table %s from %s to %s", r.Name, loss.Table, moment.Text(loss.From), moment.Text(loss.To))
 		}
-		rows = append(rows, []string{r.Name, runState(&r), moment.Text(r.From), moment.Text(r.To), strconv.Itoa(r.Segments), shell.ByteSize(r.Size)})
+		rows = append(rows, []string{r.Name, runState(&r), moment.Text(r.From), moment.Text(r.To), strconv.Itoa(r.Segments), bytesize.Text(r.Size)})
 	}
 	return a.WriteTable([]string{"RUN", "STATE", "FROM", "TO", "SEGMENTS", "SIZE"}, rows)
 }

@@ -14,9 +14,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/archive"
-	"tidal/cmd/tidal/internal/bucket"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup/archive"
+	"tidal/node/backup/bucket"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 )
 
 const credentialsHint = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_SHARED_CREDENTIALS_FILE or AWS_WEB_IDENTITY_TOKEN_FILE; " +
@@ -48,18 +49,18 @@ func noEncryptionFlag() cli.Flag {
 func recipients(c *cli.Context, needsChoice bool) (archive.Recipients, error) {
 	switch encrypts := c.IsSet("recipient"); {
 	case encrypts && c.Bool("no-encryption"):
-		return nil, shell.Usagef("--recipient and --no-encryption exclude each other")
+		return nil, fault.Usagef("--recipient and --no-encryption exclude each other")
 	case needsChoice && !encrypts && !c.Bool("no-encryption"):
-		return nil, shell.WithHint(shell.Usagef("backup %s: --recipient is missing", c.Command.Name),
+		return nil, fault.WithHint(fault.Usagef("backup %s: --recipient is missing", c.Command.Name),
 			"`tidal backup keygen FILE` prints one; --no-encryption stores the rows as they are")
 	}
 
 	all, err := archive.ParseRecipients(c.StringSlice("recipient"))
 	if err != nil {
-		return nil, shell.WithHint(shell.Usagef("--recipient: %w", err), "`tidal backup keygen FILE` prints the public key, and FILE has it in a comment")
+		return nil, fault.WithHint(fault.Usagef("--recipient: %w", err), "`tidal backup keygen FILE` prints the public key, and FILE has it in a comment")
 	}
 	if c.IsSet("recipient") && len(all) == 0 {
-		return nil, shell.Usagef("--recipient is empty")
+		return nil, fault.Usagef("--recipient is empty")
 	}
 	return all, nil
 }
@@ -72,9 +73,9 @@ type storage struct {
 }
 
 func (a *app) storage(c *cli.Context) (*storage, error) {
-	identities, err := shell.Interruptible(c.Context, func() (archive.Identities, error) { return archive.ReadIdentities(c.StringSlice("identity")) })
+	identities, err := files.Interruptible(c.Context, func() (archive.Identities, error) { return archive.ReadIdentities(c.StringSlice("identity")) })
 	if err != nil && !errors.Is(err, context.Canceled) {
-		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--identity: %w", err)), "name the file that `tidal backup keygen` has written")
+		err = fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("--identity: %w", err)), "name the file that `tidal backup keygen` has written")
 	}
 	return &storage{bucket.Options{Env: a.Env, Endpoint: c.String("s3-endpoint"), Instance: c.Bool("instance-credentials")}, identities, c.Bool("newest")}, err
 }
@@ -89,7 +90,7 @@ func (s *storage) openObject(location string) (bucket.Store, string, error) {
 	scheme, rest, _ := strings.Cut(location, "://")
 	folder, name := path.Split(rest)
 	if folder == "" || name == "" {
-		return nil, "", shell.Usagef("%s names no object, as s3://BUCKET/full.gz does", location)
+		return nil, "", fault.Usagef("%s names no object, as s3://BUCKET/full.gz does", location)
 	}
 	store, err := bucket.Open(scheme+"://"+folder, s.buckets)
 	return store, name, err
@@ -116,11 +117,11 @@ func (s *storage) listArchive(ctx context.Context, location string) (*archive.Ar
 	found, err := archive.Open(ctx, store, archive.OpenOptions{Now: time.Now(), Newest: s.newest})
 	switch {
 	case errors.Is(err, archive.ErrNoArchive) && bucket.IsDeleted(ctx, store, archive.IsObjectName):
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, errDeleted)), "remove the markers before the old versions expire; docs/reference/backups.md#get-a-deleted-archive-back has the commands")
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: %w", location, errDeleted)), "remove the markers before the old versions expire; docs/reference/backups.md#get-a-deleted-archive-back has the commands")
 	case errors.Is(err, archive.ErrNoArchive):
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "`tidal backup run` writes one; name the same bucket and prefix, or the same directory")
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: %w", location, err)), "`tidal backup run` writes one; name the same bucket and prefix, or the same directory")
 	case errors.Is(err, archive.ErrSeveralClusters):
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "name one of them, as "+strings.TrimSuffix(location, "/")+"/ID")
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: %w", location, err)), "name one of them, as "+strings.TrimSuffix(location, "/")+"/ID")
 	}
 	return found, backupError(err)
 }
@@ -159,25 +160,25 @@ func (s *storage) namesObject(ctx context.Context, location string, listed error
 func storageError(err error) error {
 	switch {
 	case errors.Is(err, bucket.ErrURL):
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	case errors.Is(err, bucket.ErrSettings):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), credentialsHint)
+		return fault.WithHint(fault.WithCode(fault.Config, err), credentialsHint)
 	case errors.Is(err, bucket.ErrCold):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "thaw it with `aws s3api restore-object`, in an archive with the rest of its run, and try again; see docs/reference/backups.md#cold-storage")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "thaw it with `aws s3api restore-object`, in an archive with the rest of its run, and try again; see docs/reference/backups.md#cold-storage")
 	case errors.Is(err, bucket.ErrFull):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "make room, or give an archiver a shorter --keep; see docs/reference/backups.md#a-full-bucket")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "make room, or give an archiver a shorter --keep; see docs/reference/backups.md#a-full-bucket")
 	case errors.Is(err, bucket.ErrTooLarge):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "in nginx that limit is client_max_body_size")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "in nginx that limit is client_max_body_size")
 	case errors.Is(err, bucket.ErrRefused):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "check the location, the credentials and their permissions, and for a bucket AWS_REGION")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "check the location, the credentials and their permissions, and for a bucket AWS_REGION")
 	case errors.Is(err, archive.ErrEncrypted):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the file of its private key with --identity")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "name the file of its private key with --identity")
 	case errors.Is(err, archive.ErrWrongIdentity):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--identity needs the file whose public key was the --recipient; it may be repeated")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "--identity needs the file whose public key was the --recipient; it may be repeated")
 	case errors.Is(err, archive.ErrNoRoom):
-		return shell.WithHint(err, "set TMPDIR to a directory with room for the archive's base and a day's changes")
+		return fault.WithHint(err, "set TMPDIR to a directory with room for the archive's base and a day's changes")
 	case errors.Is(err, archive.ErrNewer):
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	return nil
 }

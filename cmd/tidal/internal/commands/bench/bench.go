@@ -10,12 +10,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/duration"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
 )
 
 const (
@@ -25,10 +26,10 @@ const (
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal bench`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "bench",
@@ -42,7 +43,7 @@ func Command(sh shell.App) *cli.Command {
 			"--verify tests a change such as a roll. Each request then writes a new row, and at the end all rows are\n" +
 			"read back. The exit code is 1 if a write failed or an acknowledged row is lost, and otherwise 0, also\n" +
 			"if Ctrl-C has ended the writes early. A refused connection counts as a failure, so a reboot fails this test.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.IntFlag{Name: "clients", Usage: "run `N` clients that both write and read", DefaultText: "64"},
 			&cli.Float64Flag{Name: "reads", Usage: "`PERCENT` of the clients' requests that are reads", DefaultText: "0"},
 			&cli.IntFlag{Name: "writers", Usage: "run `N` clients that only write, instead of --clients"},
@@ -57,7 +58,7 @@ func Command(sh shell.App) *cli.Command {
 			&cli.BoolFlag{Name: "direct", Usage: "send each HTTP request to its table's owner, instead of to the nodes in turn"},
 			&cli.BoolFlag{Name: "native", Usage: "use one stream per node, routed to the owners, instead of one HTTP connection per client and node"},
 			&cli.BoolFlag{Name: "verify", Usage: "fail unless every write succeeds and every acknowledged row can be read back"},
-			shell.ConsistencyFlag(),
+			console.ConsistencyFlag(),
 		),
 		Action: a.bench,
 	}
@@ -97,7 +98,7 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 	}
 	roles := c.IsSet("writers") || c.IsSet("readers")
 	if roles && (c.IsSet("clients") || c.IsSet("reads")) {
-		return p, shell.WithHint(shell.Usagef("bench: --writers and --readers do not go with --clients and --reads"),
+		return p, fault.WithHint(fault.Usagef("bench: --writers and --readers do not go with --clients and --reads"),
 			"use --writers and --readers for separate clients, or --clients and --reads for mixed clients")
 	}
 	if !roles && !c.IsSet("clients") {
@@ -116,16 +117,16 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 		{"keys", p.Keys, 1, 1_000_000_000},
 	} {
 		if f.n < f.least || f.n > f.most {
-			return p, shell.Usagef("bench: --%s is %d: want %d to %d", f.name, f.n, f.least, f.most)
+			return p, fault.Usagef("bench: --%s is %d: want %d to %d", f.name, f.n, f.least, f.most)
 		}
 	}
 	switch {
 	case p.workers() == 0:
-		return p, shell.Usagef("bench: no clients: there is nothing to do")
+		return p, fault.Usagef("bench: no clients: there is nothing to do")
 	case !within(p.Reads, 0, 100):
-		return p, shell.Usagef("bench: --reads is %g: want a percentage", p.Reads)
+		return p, fault.Usagef("bench: --reads is %g: want a percentage", p.Reads)
 	case !within(p.Rate, 0, maxRate) || (c.IsSet("rate") && p.Rate == 0):
-		return p, shell.Usagef("bench: --rate is %g: want requests a second, up to %g", p.Rate, maxRate)
+		return p, fault.Usagef("bench: --rate is %g: want requests a second, up to %g", p.Rate, maxRate)
 	}
 	if err := p.parseTextFlags(c); err != nil {
 		return p, err
@@ -141,7 +142,7 @@ func (p *benchPlan) fitToVerify(c *cli.Context) error {
 	}
 	for _, flag := range []string{"reads", "readers", "consistency", "keys", "warmup"} {
 		if c.IsSet(flag) {
-			return shell.WithHint(shell.Usagef("bench: --verify does not go with --%s", flag),
+			return fault.WithHint(fault.Usagef("bench: --verify does not go with --%s", flag),
 				"with --verify, every request writes a new row and is counted")
 		}
 	}
@@ -157,21 +158,21 @@ func within(x, least, most float64) bool { return x >= least && x <= most }
 func (p *benchPlan) parseTextFlags(c *cli.Context) error {
 	size, err := config.ParseSize(c.String("size"))
 	if err != nil || size > api.MaxValue {
-		return shell.WithHint(shell.Usagef("bench: --size is %q: want 0 to %d bytes", c.String("size"), api.MaxValue), "use a size such as 128 or 4KiB")
+		return fault.WithHint(fault.Usagef("bench: --size is %q: want 0 to %d bytes", c.String("size"), api.MaxValue), "use a size such as 128 or 4KiB")
 	}
 	p.Size = int(size)
 	for flag, to := range map[string]*time.Duration{"duration": &p.length, "warmup": &p.warmup} {
 		if *to, err = duration.Parse(c.String(flag)); err != nil || *to < 0 || (flag == "duration" && *to == 0) {
-			return shell.BadDuration(c, flag, "a duration above 0; --warmup may be 0s")
+			return console.BadDuration(c, flag, "a duration above 0; --warmup may be 0s")
 		}
 	}
-	o, err := shell.ReadOptions(c)
+	o, err := console.ReadOptions(c)
 	p.Local = o.Local
 	return err
 }
 
 func (a *app) bench(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	plan, err := benchPlanOf(c)
@@ -212,7 +213,7 @@ func (a *app) bench(c *cli.Context) error {
 	if b.out.Unsent > 0 {
 		a.Notef("%d requests were due and not sent: every client was busy; raise --clients", b.out.Unsent)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = errors.Join(err, a.WriteJSON(b.out))
 	} else {
 		err = errors.Join(err, a.writeBench(&b.out))
@@ -252,7 +253,7 @@ func (a *app) benchClean(ctx context.Context, cl *client.Client, b *bench) error
 	for _, name := range b.tables {
 		err := cl.DropTable(ctx, name)
 		if err != nil && api.CodeOf(err) != api.CodeTableNotFound {
-			all = errors.Join(all, shell.WithHint(fmt.Errorf("drop table %s: %w", name, err), "tidal tables remove "+name+" --yes"))
+			all = errors.Join(all, fault.WithHint(fmt.Errorf("drop table %s: %w", name, err), "tidal tables remove "+name+" --yes"))
 		}
 	}
 	return all

@@ -12,7 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/sleep"
 )
 
 // benchBackoff is a client's pause after a request that reached no node. Such requests fail at

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 // ledger knows which rows of a run with --verify were acknowledged. Rows are numbered from 0, and
@@ -86,7 +86,7 @@ func (a *app) reportVerdict(v *verification) error {
 	writes := fmt.Sprintf("%d of %d writes failed", v.Failed, v.Failed+v.Acknowledged)
 	rows := fmt.Sprintf("%d of %d acknowledged rows are missing or wrong", v.Lost, v.Acknowledged)
 	if v.Failed > 0 || v.Lost > 0 || v.Acknowledged == 0 {
-		return shell.WithCode(shell.ExitFailed, fmt.Errorf("not verified: %s, and %s", writes, rows))
+		return fault.WithCode(fault.Failed, fmt.Errorf("not verified: %s, and %s", writes, rows))
 	}
 	a.Notef("verified: %s, and every acknowledged row is there", writes)
 	return nil

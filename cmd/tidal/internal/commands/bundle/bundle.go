@@ -17,12 +17,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/files"
-	"tidal/node/unstable/plural"
+	"tidal/node/inquiry"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 )
 
 // collectTime is the time for the whole cluster, whatever its nodes do.
@@ -32,10 +35,10 @@ const collectTime = 25 * time.Second
 const folder = "tidal-bundle/"
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal debug bundle`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "bundle",
@@ -44,7 +47,7 @@ func Command(sh shell.App) *cli.Command {
 		Description: "FILE is a new .tar.gz, or - for stdout. It names nodes, tables, clients and their addresses. It has no keys or values\n" +
 			"of rows, no tokens and no private keys. The command needs the role admin, and ends within 30 seconds. If something\n" +
 			"is missing, the file says what, and the exit code is 10.",
-		Flags:  shell.ConnectFlags(),
+		Flags:  console.ConnectFlags(),
 		Action: a.bundle,
 	}
 }
@@ -69,7 +72,7 @@ func (a *app) bundle(c *cli.Context) error {
 	}
 	a.Notef("the bundle has %s; read its README.txt before you send it", plural.Count(len(contents), "file"))
 	if len(missing) > 0 {
-		return shell.WithCode(shell.ExitDegraded, fmt.Errorf("the bundle lacks %s, which README.txt lists; the first is of %s", plural.Count(len(missing), "part"), missing[0]))
+		return fault.WithCode(fault.Degraded, fmt.Errorf("the bundle lacks %s, which README.txt lists; the first is of %s", plural.Count(len(missing), "part"), missing[0]))
 	}
 	return nil
 }
@@ -80,11 +83,11 @@ func (a *app) create(path string) (_ io.Writer, finish func(failure error) error
 		return a.Stdout, func(failure error) error { return failure }, nil
 	}
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, shell.WithHint(shell.WithCode(shell.ExitRefused, cmp.Or(err, fmt.Errorf("%s exists", path))), "name a new file")
+		return nil, nil, fault.WithHint(fault.WithCode(fault.Refused, cmp.Or(err, fmt.Errorf("%s exists", path))), "name a new file")
 	}
 	draft, err := files.NewDraft(filepath.Dir(path), ".tidal-bundle-*")
 	if err != nil {
-		return nil, nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("create %s: %w", path, err))
+		return nil, nil, fault.WithCode(fault.Config, fmt.Errorf("create %s: %w", path, err))
 	}
 	return draft, func(failure error) error {
 		if failure == nil {
@@ -97,7 +100,7 @@ func (a *app) create(path string) (_ io.Writer, finish func(failure error) error
 // collect returns the files of the bundle, and a line for each thing that it lacks.
 func (a *app) collect(ctx context.Context, cl *client.Client) (contents []file, missing []string, _ error) {
 	end := time.Now().Add(collectTime)
-	overview, err := cl.Overview(ctx, view.AllTables())
+	overview, err := cl.Overview(ctx, inquiry.AllTables())
 	if err != nil {
 		return nil, nil, fmt.Errorf("ask for the status: %w", err)
 	}
@@ -110,7 +113,7 @@ func (a *app) collect(ctx context.Context, cl *client.Client) (contents []file, 
 		members = []api.Member{{Node: overview.Status.Node, Address: cl.Endpoints()[0]}}
 	}
 	a.Notef("profiling %s for %d s", plural.Count(len(members), "node"), profileSeconds)
-	answers := view.AskEach(ctx, members, time.Until(end), func(ctx context.Context, node, address string) ([]file, error) {
+	answers := inquiry.AskEach(ctx, members, time.Until(end), func(ctx context.Context, node, address string) ([]file, error) {
 		return collectNode(ctx, cl, node, address)
 	})
 	for _, answer := range answers {
@@ -131,7 +134,7 @@ func (a *app) collect(ctx context.Context, cl *client.Client) (contents []file, 
 
 func (a *app) readme(o *api.Overview, missing []string) []byte {
 	var text strings.Builder
-	fmt.Fprintf(&text, "Bundle of cluster %s, made by tidal %s at %s.\n\n", o.Status.Cluster, a.Version, shell.TimeText(o.At))
+	fmt.Fprintf(&text, "Bundle of cluster %s, made by tidal %s at %s.\n\n", o.Status.Cluster, a.Version, phrase.TimeText(o.At))
 	text.WriteString("It names nodes, tables, clients, addresses, certificates and the paths of files.\n" +
 		"It has no keys or values of rows, no tokens and no private keys. `go tool pprof FILE` opens a profile.\n")
 	section := func(heading string, lines []string) {
@@ -151,7 +154,7 @@ func (a *app) readme(o *api.Overview, missing []string) []byte {
 	}
 	section("Problems", problems)
 	section("Missing from this bundle", missing)
-	return []byte(shell.CleanLines(text.String()))
+	return []byte(escape.Lines(text.String()))
 }
 
 func writeArchive(out io.Writer, contents []file) error {

@@ -9,7 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/progress"
+	"tidal/node/kit/progress"
 )
 
 const (

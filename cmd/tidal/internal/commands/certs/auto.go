@@ -3,8 +3,8 @@ package certs
 import (
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll/certs/authority"
 )
 
 // autoOptions holds the flags of `certs auto on`.
@@ -13,7 +13,7 @@ type autoOptions struct {
 }
 
 func followTimeoutFlag() cli.Flag {
-	return shell.TimeoutFlag("time limit for the nodes to follow", authority.FollowTimeout)
+	return console.TimeoutFlag("time limit for the nodes to follow", authority.FollowTimeout)
 }
 
 func (a *app) autoCommand() *cli.Command {
@@ -29,7 +29,7 @@ func (a *app) autoCommand() *cli.Command {
 				"Some nodes create issuer keys, which the root in DIR certifies. Each node keeps its key and its names, and renews its\n" +
 				"certificate by itself from then on. No request is refused, and clients with files keep working. Run it again to change\n" +
 				"the lifetime, or to publish a changed bundle.crt.",
-			Flags: append(shell.ConnectFlags(), authorityFlag(), lifeFlag("30d, or as before"), followTimeoutFlag(), yesOnTerminalFlag(),
+			Flags: append(console.ConnectFlags(), authorityFlag(), lifeFlag("30d, or as before"), followTimeoutFlag(), yesOnTerminalFlag(),
 				&cli.StringSliceFlag{
 					Name:        "issuer",
 					Usage:       "make `NODE` an issuer (may be repeated)",
@@ -42,7 +42,7 @@ func (a *app) autoCommand() *cli.Command {
 }
 
 func (a *app) autoOn(c *cli.Context, opts *autoOptions, dir string) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	life, err := lifeOf(c)
@@ -64,7 +64,7 @@ func (a *app) autoOn(c *cli.Context, opts *autoOptions, dir string) error {
 		return err
 	}
 
-	if err = authority.MakeAutomatic(c.Context, a, cl, dir, authority.Conversion{Life: life, Issuers: opts.issuers.Value(), Timeout: shell.Timeout(c)}); err != nil {
+	if err = authority.MakeAutomatic(c.Context, a, cl, dir, authority.Conversion{Life: life, Issuers: opts.issuers.Value(), Timeout: console.Timeout(c)}); err != nil {
 		return err
 	}
 	a.noteStanding(c, a.clusterOf(c, dir), dir, (*standing).noteRisky)

@@ -6,13 +6,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 func (a *app) bundleCommand() *cli.Command {
-	flags := []cli.Flag{authorityFlag(), shell.OutputFlag()}
+	flags := []cli.Flag{authorityFlag(), console.OutputFlag()}
 	return &cli.Command{
 		Name:  "bundle",
 		Usage: "manage the authorities that nodes and clients trust",
@@ -43,7 +44,7 @@ func (a *app) bundleCommand() *cli.Command {
 }
 
 func (a *app) bundleShow(c *cli.Context, dir string) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	roots, err := pki.Bundle(dir, time.Now())
@@ -54,7 +55,7 @@ func (a *app) bundleShow(c *cli.Context, dir string) error {
 }
 
 func (a *app) bundleAdd(c *cli.Context, dir string) error {
-	args, err := shell.Args(c, "FILE")
+	args, err := console.Args(c, "FILE")
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func (a *app) bundleAdd(c *cli.Context, dir string) error {
 }
 
 func (a *app) bundleRemove(c *cli.Context, dir string) error {
-	args, err := shell.Args(c, "FINGERPRINT")
+	args, err := console.Args(c, "FINGERPRINT")
 	if err != nil {
 		return err
 	}
@@ -96,14 +97,14 @@ func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
 }
 
 func (a *app) printRoots(c *cli.Context, roots []pki.Root) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(struct {
 			Roots []pki.Root `json:"roots"`
 		}{roots})
 	}
 	rows := make([][]string, 0, len(roots))
 	for _, r := range roots {
-		rows = append(rows, []string{r.Subject, r.State, r.NotAfter.Format(time.DateOnly), r.Fingerprint[:16], shell.OrDash(strings.Join(r.Use, ","))})
+		rows = append(rows, []string{r.Subject, r.State, r.NotAfter.Format(time.DateOnly), r.Fingerprint[:16], phrase.OrDash(strings.Join(r.Use, ","))})
 	}
 	return a.WriteTable([]string{"AUTHORITY", "STATE", "EXPIRES", "FINGERPRINT", "NEEDED BY"}, rows)
 }

@@ -5,7 +5,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
 )
 
@@ -40,7 +42,7 @@ func (a *app) caCommand() *cli.Command {
 					Destination: &opts.allow,
 				},
 				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name", Destination: &opts.anyName},
-				shell.OutputFlag(),
+				console.OutputFlag(),
 			},
 			Action: inDir(func(c *cli.Context, dir string) error { return a.caInit(c, opts, dir) }),
 		}},
@@ -48,18 +50,18 @@ func (a *app) caCommand() *cli.Command {
 }
 
 func (a *app) caInit(c *cli.Context, opts *caInitOptions, dir string) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	if opts.cluster == "" {
-		return shell.WithHint(shell.Usagef("certs ca init: --cluster is missing"), "tidal certs ca init --dir certs --cluster prod --allow example.com")
+		return fault.WithHint(fault.Usagef("certs ca init: --cluster is missing"), "tidal certs ca init --dir certs --cluster prod --allow example.com")
 	}
 	r, err := pki.InitCA(c.Context, dir, opts.cluster, pki.Scope{Allow: opts.allow.Value(), AnyName: opts.anyName}, time.Now())
 	if err != nil {
 		return err
 	}
-	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
-		a.Notef("next: issue a certificate for each node:\n  tidal certs issue node ID=HOST --dir %s", shell.Quote(dir))
+	if err = a.printCerts(r, console.Format(c)); err == nil && console.Format(c) != console.FormatJSON {
+		a.Notef("next: issue a certificate for each node:\n  tidal certs issue node ID=HOST --dir %s", shelltext.Quote(dir))
 	}
 	return err
 }

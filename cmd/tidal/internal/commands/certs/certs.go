@@ -7,18 +7,20 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/duration"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal certs`. The result stores the values of its flags, so it may run only once.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "certs",
@@ -70,7 +72,7 @@ func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		dir := c.String(flagDir)
 		if dir == "" {
-			return shell.WithHint(shell.Usagef("%s: --dir is missing", c.Command.HelpName), "name the directory of certificates, as in --dir certs")
+			return fault.WithHint(fault.Usagef("%s: --dir is missing", c.Command.HelpName), "name the directory of certificates, as in --dir certs")
 		}
 		return action(c, dir)
 	}
@@ -128,7 +130,7 @@ func lifeOf(c *cli.Context) (time.Duration, error) {
 	}
 	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
-		return 0, shell.BadDuration(c, flagCertTTL, "a duration above 0")
+		return 0, console.BadDuration(c, flagCertTTL, "a duration above 0")
 	}
 	return d, nil
 }
@@ -141,7 +143,7 @@ func (a *app) noteRemarks(r pki.Report) {
 
 // printCerts prints the files that a command created, renewed or kept.
 func (a *app) printCerts(r pki.Report, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		a.noteRemarks(r)
 		return a.WriteJSON(r)
 	}
@@ -184,7 +186,7 @@ func (a *app) printCertsTable(r pki.Report, inUse []usage) error {
 	for _, f := range r.Files {
 		if f.State == string(pki.StateRevoked) {
 			holder := certrules.RenewalName(f.Kind, f.Name)
-			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey --dir %s` gives it a new key", f.Kind, f.Name, holder, shell.Quote(r.Dir))
+			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey --dir %s` gives it a new key", f.Kind, f.Name, holder, shelltext.Quote(r.Dir))
 		}
 	}
 	return nil

@@ -13,12 +13,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/contexts"
 )
 
 // shownSerial is the number of digits to which serial numbers are shortened in the output.
@@ -46,7 +49,7 @@ func (a *app) checkCommand() *cli.Command {
 			"if no node answers, and 1 if a certificate is expired, revoked or unusable, or lacks a --name.\n\n" +
 			"--server examines one connection step by step, and names the side at fault and the fix. The exit code is 5 if\n" +
 			"a step fails. To examine a connection between nodes, pass a node's certificate.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.StringSliceFlag{
 				Name:        flagName,
 				Usage:       "the certificate of each node must be valid for this `NAME-OR-IP` (may be repeated)",
@@ -97,7 +100,7 @@ func (a *app) check(c *cli.Context, opts *checkOptions) error {
 	if c.IsSet(flagDir) {
 		paths = append(paths, opts.dir)
 	}
-	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
+	if err := console.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
 		return err
 	}
 	names, err := wantedNames(opts)
@@ -125,7 +128,7 @@ func (a *app) check(c *cli.Context, opts *checkOptions) error {
 		return err
 	}
 
-	if err = a.printChecked(&report, shell.Format(c)); err != nil {
+	if err = a.printChecked(&report, console.Format(c)); err != nil {
 		return err
 	}
 	a.noteFindings(report.Findings)
@@ -204,7 +207,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	defer cl.Close()
 
 	if t.CA == "" {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New("no cluster with TLS is selected, so there is no certificate to check")),
+		return fault.WithHint(fault.WithCode(fault.Config, errors.New("no cluster with TLS is selected, so there is no certificate to check")),
 			"name a context with --cluster, or files as in `tidal certs check DIR`")
 	}
 	pair, err := pki.LoadClient(t.Files(), time.Now())
@@ -295,7 +298,7 @@ func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files
 	if err != nil {
 		e.Silent = true
 		e.Problem = err.Error()
-		e.Hint = shell.HintOf(err)
+		e.Hint = contexts.HintOf(err)
 		return
 	}
 
@@ -340,7 +343,7 @@ func shortSerial(serial string) string {
 func endOfSerial(serial string) string { return serial[max(0, len(serial)-shownSerial):] }
 
 func (a *app) printChecked(report *checkReport, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(report)
 	}
 
@@ -364,7 +367,7 @@ func (a *app) printChecked(report *checkReport, format string) error {
 		case e.Unused && e.State == pki.StateOK:
 			state = "unused"
 		}
-		rows = append(rows, []string{e.Kind, shell.OrDash(e.Name), state, expires, left, shell.OrDash(shortSerial(e.Serial)), e.Path})
+		rows = append(rows, []string{e.Kind, phrase.OrDash(e.Name), state, expires, left, phrase.OrDash(shortSerial(e.Serial)), e.Path})
 	}
 	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE"}, rows); err != nil {
 		return err
@@ -455,11 +458,11 @@ func checkedVerdict(all []checkEntry) error {
 	err := errors.New("certificates: " + strings.Join(parts, ", "))
 	switch worst := pki.Worst(entries); {
 	case worst != pki.StateOK && worst != pki.StateDue:
-		return shell.WithCode(shell.ExitFailed, err)
+		return fault.WithCode(fault.Failed, err)
 	case served > 0 && silent == served:
-		return shell.WithCode(shell.ExitUnreachable, err)
+		return fault.WithCode(fault.Unreachable, err)
 	case worst == pki.StateDue:
-		err = shell.WithHint(err, "tidal certs renew --cluster NAME renews and delivers the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
+		err = fault.WithHint(err, "tidal certs renew --cluster NAME renews and delivers the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
 	}
-	return shell.WithCode(shell.ExitDegraded, err)
+	return fault.WithCode(fault.Degraded, err)
 }

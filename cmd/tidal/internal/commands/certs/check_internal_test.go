@@ -10,9 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/certs/delivery"
 )
 
 // The certificate of a silent server is unknown, not broken.
@@ -63,22 +64,22 @@ func TestCheckReportsSilentServerAsUnknown(t *testing.T) {
 	expired := checkEntry{Entry: pki.Entry{State: pki.StateExpired}}
 	for _, tt := range []struct {
 		all  []checkEntry
-		code shell.ExitCode
+		code fault.Code
 		say  string
 	}{
-		{[]checkEntry{good}, shell.ExitOK, ""},
-		{[]checkEntry{good, b, c}, shell.ExitDegraded, "certificates: 2 not known, since the server does not answer"},
-		{[]checkEntry{b, c}, shell.ExitUnreachable, "2 not known"},
-		{[]checkEntry{expired, b}, shell.ExitFailed, "1 expired, 1 not known"},
+		{[]checkEntry{good}, fault.OK, ""},
+		{[]checkEntry{good, b, c}, fault.Degraded, "certificates: 2 not known, since the server does not answer"},
+		{[]checkEntry{b, c}, fault.Unreachable, "2 not known"},
+		{[]checkEntry{expired, b}, fault.Failed, "1 expired, 1 not known"},
 	} {
 		err := checkedVerdict(tt.all)
-		if shell.CodeOf(err) != tt.code || (err != nil && !strings.Contains(err.Error(), tt.say)) {
-			t.Errorf("%v, exit %d; want %q, exit %d", err, shell.CodeOf(err), tt.say, tt.code)
+		if fault.CodeOf(err) != tt.code || (err != nil && !strings.Contains(err.Error(), tt.say)) {
+			t.Errorf("%v, exit %d; want %q, exit %d", err, fault.CodeOf(err), tt.say, tt.code)
 		}
 	}
 	var stdout, stderr bytes.Buffer
-	a := &app{shell.App{Stdout: &stdout, Stderr: &stderr}}
-	if err := a.printChecked(&checkReport{Certificates: []checkEntry{c}}, shell.FormatTable); err != nil || !strings.Contains(stdout.String(), "served  c     no answer  -") {
+	a := &app{console.App{Stdout: &stdout, Stderr: &stderr}}
+	if err := a.printChecked(&checkReport{Certificates: []checkEntry{c}}, console.FormatTable); err != nil || !strings.Contains(stdout.String(), "served  c     no answer  -") {
 		t.Errorf("%v\n%s", err, stdout.String())
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"net"
 	"slices"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -51,7 +51,7 @@ func (a *app) checkNames(ctx context.Context, report *checkReport, names []strin
 		}
 	}
 	if len(names) > 0 && servers == 0 {
-		return nil, shell.Usagef("certs check: --name needs the certificate of a node, and the files have none")
+		return nil, fault.Usagef("certs check: --name needs the certificate of a node, and the files have none")
 	}
 	return all, nil
 }
@@ -113,6 +113,6 @@ func namesVerdict(all []checkedName) error {
 	if i < 0 {
 		return nil
 	}
-	err := shell.WithCode(shell.ExitFailed, fmt.Errorf("not every certificate is valid for %s", all[i].Name))
-	return shell.WithHint(err, "`tidal certs names add` gives automatic certificates a name; for files, run `tidal certs issue node` with --name and --overwrite")
+	err := fault.WithCode(fault.Failed, fmt.Errorf("not every certificate is valid for %s", all[i].Name))
+	return fault.WithHint(err, "`tidal certs names add` gives automatic certificates a name; for files, run `tidal certs issue node` with --name and --overwrite")
 }

@@ -14,10 +14,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -29,10 +30,10 @@ const (
 // checkServer is certs check with --server. It prints each step of a connection to that server.
 func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	if !c.IsSet(flagServer) {
-		return shell.Usagef("certs check: --node goes with --server")
+		return fault.Usagef("certs check: --node goes with --server")
 	}
 	if c.NArg() > 0 || c.IsSet(flagName) || c.IsSet(flagEndpoint) {
-		return shell.Usagef("certs check: --server takes neither files nor --name or --endpoint")
+		return fault.Usagef("certs check: --server takes neither files nor --name or --endpoint")
 	}
 
 	address, err := serverAddress(opts.server)
@@ -54,7 +55,7 @@ func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	if files == (pki.Files{}) {
 		t, targetErr := a.Target(c)
 		if targetErr != nil {
-			return shell.WithHint(targetErr, "give --ca, --cert and --key, or a context with --cluster")
+			return fault.WithHint(targetErr, "give --ca, --cert and --key, or a context with --cluster")
 		}
 		files = t.Files()
 	}
@@ -64,7 +65,7 @@ func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 		return err
 	}
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(exam)
 	} else {
 		err = a.printExam(exam)
@@ -74,7 +75,7 @@ func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	}
 
 	if bad := exam.Failed(); bad != nil {
-		return shell.WithHint(shell.WithCode(shell.ExitAuth, fmt.Errorf("%s: %s is at fault: %s", address.Host, bad.Side, bad.Detail)), bad.Hint)
+		return fault.WithHint(fault.WithCode(fault.Auth, fmt.Errorf("%s: %s is at fault: %s", address.Host, bad.Side, bad.Detail)), bad.Hint)
 	}
 	return nil
 }
@@ -84,14 +85,14 @@ func checkServerFlags(c *cli.Context, opts *checkOptions) error {
 	own := c.IsSet(flagCert) || c.IsSet(flagKey)
 	switch {
 	case c.IsSet(flagCluster) && (own || c.IsSet(flagCA)):
-		return shell.Usagef("certs check: --cluster cannot be combined with --ca, --cert or --key")
+		return fault.Usagef("certs check: --cluster cannot be combined with --ca, --cert or --key")
 	case c.IsSet(flagDir) && (own || c.IsSet(flagCA) || c.IsSet(flagCluster)):
-		return shell.Usagef("certs check: --dir cannot be combined with --cluster, --ca, --cert or --key")
+		return fault.Usagef("certs check: --dir cannot be combined with --cluster, --ca, --cert or --key")
 	case own && !c.IsSet(flagCA):
-		return shell.Usagef("certs check: --cert and --key go with --ca")
+		return fault.Usagef("certs check: --cert and --key go with --ca")
 	}
 	if node := opts.node; node != "" {
-		return shell.WithCode(shell.ExitUsage, api.CheckNode(node))
+		return fault.WithCode(fault.Usage, api.CheckNode(node))
 	}
 	return nil
 }
@@ -110,11 +111,11 @@ func (a *app) examine(ctx context.Context, address, host, node string, pair *pki
 		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err
 		}
-		return pki.Exam{}, shell.WithHint(fmt.Errorf("%w: %s: %w", client.ErrUnreachable, address, err), "is the node running, and is this its address?")
+		return pki.Exam{}, fault.WithHint(fmt.Errorf("%w: %s: %w", client.ErrUnreachable, address, err), "is the node running, and is this its address?")
 	}
 	exam := pki.Examine(ctx, conn, host, node, pair, time.Now())
 	if exam.Serial == "" && ctx.Err() != nil {
-		return pki.Exam{}, shell.WithHint(fmt.Errorf("%w: %s accepts the connection but sends nothing for %s", client.ErrUnreachable, address, verifyTimeout), "the server's process is frozen, or its machine is overloaded")
+		return pki.Exam{}, fault.WithHint(fmt.Errorf("%w: %s accepts the connection but sends nothing for %s", client.ErrUnreachable, address, verifyTimeout), "the server's process is frozen, or its machine is overloaded")
 	}
 	return exam, nil
 }
@@ -124,7 +125,7 @@ func hostPort(text string) (host, port string, err error) {
 	if strings.Contains(text, "://") {
 		u, urlErr := url.Parse(text)
 		if urlErr != nil || u.Hostname() == "" {
-			return "", "", shell.Usagef("%q is not a server address", text)
+			return "", "", fault.Usagef("%q is not a server address", text)
 		}
 		text = u.Host
 	}
@@ -138,7 +139,7 @@ func hostPort(text string) (host, port string, err error) {
 	isMalformedIPv6 := strings.Contains(host, ":") && notIP != nil
 	hasBadPort := err != nil || n == 0
 	if host == "" || isMalformedIPv6 || hasBadPort {
-		return "", "", shell.WithHint(shell.Usagef("%q is not a server address", text), "write HOST or HOST:PORT")
+		return "", "", fault.WithHint(fault.Usagef("%q is not a server address", text), "write HOST or HOST:PORT")
 	}
 	return host, port, nil
 }

@@ -7,10 +7,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/finding"
+	"tidal/node/rules/finding"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // compareWithClusters asks the clusters to which the report's certificates belong, and marks each
@@ -37,7 +37,7 @@ func (a *app) compareWithClusters(c *cli.Context, paths []string, report *checkR
 }
 
 // issuingDirectories returns the directories whose authorities have signed the checked files.
-func issuingDirectories(paths []string, selected shell.Target, report *checkReport) []string {
+func issuingDirectories(paths []string, selected contexts.Target, report *checkReport) []string {
 	candidates := slices.Clone(paths)
 	own := authority.DirectoryOf(selected)
 	ownInventory, err := authority.ReadInventory(own)

@@ -9,12 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 // issuerRevoke implements `certs issuer remove --compromised`, which is used, for example, after a
@@ -34,13 +34,13 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	}
 	issuers, own := d.KeysOf(node)
 	if len(issuers)+len(own) == 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
 	}
 
 	if err = refuseLossOfQuorum(ctx, cl, node, d.Registry.CutOff); err != nil {
 		return err
 	}
-	harm.WarnOfStop(ctx, a, cl, node)
+	impact.WarnOfStop(ctx, a, cl, node)
 	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cut
 	if len(voters) > all/2 {
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster would lose its quorum without node %s", node)),
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster would lose its quorum without node %s", node)),
 		"first bring it to three nodes that serve, with `tidal node add`; nothing was done")
 }
 

@@ -3,7 +3,7 @@ package certs
 import (
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // yesOnTerminalFlag returns the --yes of a command that calls confirmPermanent.
@@ -16,7 +16,7 @@ func yesOnTerminalFlag() cli.Flag {
 // releases do not pass --yes.
 func (a *app) confirmPermanent(c *cli.Context, change, word string) error {
 	announcement := change + " This cannot be undone."
-	if shell.IsTerminal(a.Stdin) && !c.Bool(flagYes) {
+	if console.IsTerminal(a.Stdin) && !c.Bool(flagYes) {
 		return a.Confirm(c, announcement, word)
 	}
 	a.Notef("%s", announcement)

@@ -5,7 +5,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
 )
 
@@ -36,7 +38,7 @@ func (a *app) csrCommand() *cli.Command {
 				Usage:       "replace an existing request; the key is kept",
 				Destination: &opts.overwrite,
 			},
-			shell.OutputFlag(),
+			console.OutputFlag(),
 		),
 		Action: inDir(func(c *cli.Context, dir string) error { return a.csr(c, opts, dir) }),
 	}
@@ -71,7 +73,7 @@ func requestPlan(opts *requestOptions) (plan pki.Plan, err error) {
 }
 
 func (a *app) csr(c *cli.Context, opts *requestOptions, dir string) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	plan, err := requestPlan(opts)
@@ -79,7 +81,7 @@ func (a *app) csr(c *cli.Context, opts *requestOptions, dir string) error {
 		return err
 	}
 	if plan.Cluster == "" {
-		return shell.WithHint(shell.Usagef("certs csr: --cluster is missing"), "tidal certs csr --dir certs --cluster prod --node a=node-a.example.com")
+		return fault.WithHint(fault.Usagef("certs csr: --cluster is missing"), "tidal certs csr --dir certs --cluster prod --node a=node-a.example.com")
 	}
 
 	r, err := pki.MakeRequest(c.Context, dir, plan, time.Now())
@@ -87,7 +89,7 @@ func (a *app) csr(c *cli.Context, opts *requestOptions, dir string) error {
 		return err
 	}
 
-	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
+	if err = a.printCerts(r, console.Format(c)); err == nil && console.Format(c) != console.FormatJSON {
 		subject := flagNode
 		values := opts.nodes.Value()
 		if len(plan.Nodes) == 0 {
@@ -95,7 +97,7 @@ func (a *app) csr(c *cli.Context, opts *requestOptions, dir string) error {
 			values = opts.clients.Value()
 		}
 		a.Notef("next: take the request to the machine with the authority, and sign it there; add --dir unless the context finds the authority:\n"+
-			"  tidal certs sign %s --%s %s", shell.Quote(r.Files[0].Path), subject, shell.Quote(values[0]))
+			"  tidal certs sign %s --%s %s", shelltext.Quote(r.Files[0].Path), subject, shelltext.Quote(values[0]))
 	}
 	return err
 }

@@ -10,10 +10,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/usertext"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/usertext"
 )
 
 const maxTokenInput = 16 << 10
@@ -51,7 +54,7 @@ func (a *app) enrolCommand() *cli.Command {
 				Usage:       "also renew at this `URL`, after all addresses have changed (may be repeated)",
 				Destination: &opts.via,
 			},
-			shell.OutputFlag(),
+			console.OutputFlag(),
 		},
 		Action: inDir(func(c *cli.Context, dir string) error { return a.enrol(c, opts, dir) }),
 	}
@@ -60,23 +63,23 @@ func (a *app) enrolCommand() *cli.Command {
 // tokenArgument returns the token in the command's only argument, as text and decoded. If the
 // argument is "-", it reads the token from stdin.
 func (a *app) tokenArgument(c *cli.Context) (string, api.TokenOrder, error) {
-	args, err := shell.Args(c, "TOKEN|-")
+	args, err := console.Args(c, "TOKEN|-")
 	if err != nil {
 		return "", api.TokenOrder{}, err
 	}
 	text := args[0]
 	if text == "-" {
-		if text, err = shell.Interruptible(c.Context, a.readToken); err != nil {
+		if text, err = files.Interruptible(c.Context, a.readToken); err != nil {
 			return "", api.TokenOrder{}, fmt.Errorf("read the token: %w", err)
 		}
 	}
 	o, err := client.ReadToken(text)
-	return text, o, shell.WithHint(shell.WithCode(shell.ExitUsage, err), "give the whole line that `tidal certs token` prints, or - to read it from stdin")
+	return text, o, fault.WithHint(fault.WithCode(fault.Usage, err), "give the whole line that `tidal certs token` prints, or - to read it from stdin")
 }
 
 func (a *app) readToken() (string, error) {
 	in := io.LimitReader(a.Stdin, maxTokenInput)
-	if !shell.IsTerminal(a.Stdin) {
+	if !console.IsTerminal(a.Stdin) {
 		text, err := io.ReadAll(in)
 		return string(usertext.Decode(text)), err
 	}
@@ -92,7 +95,7 @@ func (a *app) readToken() (string, error) {
 // unchanged.
 func folderError(err error) error {
 	if _, file := errors.AsType[*fs.PathError](err); file {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	return err
 }
@@ -101,7 +104,7 @@ func (a *app) enrol(c *cli.Context, opts *enrolOptions, dir string) error {
 	folder := client.Folder{Dir: dir, Endpoints: opts.via.Value(), Dial: a.Dial}
 	for _, endpoint := range folder.Endpoints {
 		if u, err := url.Parse(endpoint); err != nil || u.Scheme != "https" || u.Port() == "" {
-			return shell.WithHint(shell.Usagef("certs enrol: --via is %q", endpoint), "write it as https://HOST:PORT")
+			return fault.WithHint(fault.Usagef("certs enrol: --via is %q", endpoint), "write it as https://HOST:PORT")
 		}
 	}
 	f := newFolderWatch(a, folder, opts.exec)
@@ -115,7 +118,7 @@ func (a *app) enrol(c *cli.Context, opts *enrolOptions, dir string) error {
 	if opts.daemon {
 		return f.run(c.Context, held, err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(held)
 	} else {
 		a.Notef("%s", heldText(dir, &held))
@@ -127,14 +130,14 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 	if !c.Args().Present() {
 		held, err := folder.Renew(c.Context)
 		if held.Identity == "" && errors.Is(err, fs.ErrNotExist) {
-			err = shell.WithHint(err, "the first run needs a token: `tidal certs token client NAME=ROLE` prints one")
+			err = fault.WithHint(err, "the first run needs a token: `tidal certs token client NAME=ROLE` prints one")
 		}
 		if err == nil && held.Unanswered {
 			a.Notef("warning: no node has confirmed the key, so the folder is as it was; if the cluster has other addresses, name one with --via; " +
 				"after a recovery or a restore, a key that `tidal certs enrolled` does not list needs a new token")
 		}
 		if errors.Is(err, client.ErrUnreachable) {
-			err = shell.WithHint(err, "if the cluster has other addresses, name one with --via")
+			err = fault.WithHint(err, "if the cluster has other addresses, name one with --via")
 		}
 		return held, err
 	}
@@ -144,7 +147,7 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 		return client.Credentials{}, err
 	}
 	if api.NodeOf(o.Identity) != "" {
-		return client.Credentials{}, shell.WithHint(shell.Usagef("the token is for %s, a node", o.Identity), "give it to `tidal join`")
+		return client.Credentials{}, fault.WithHint(fault.Usagef("the token is for %s, a node", o.Identity), "give it to `tidal join`")
 	}
 
 	held, err := folder.Enrol(c.Context, token)
@@ -155,5 +158,5 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 }
 
 func heldText(dir string, held *client.Credentials) string {
-	return fmt.Sprintf("%s holds %s: valid until %s, next renewal at %s", dir, held.Identity, shell.TimeText(held.NotAfter), shell.TimeText(held.RenewAt))
+	return fmt.Sprintf("%s holds %s: valid until %s, next renewal at %s", dir, held.Identity, phrase.TimeText(held.NotAfter), phrase.TimeText(held.RenewAt))
 }

@@ -8,13 +8,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 // minIDPrefix is the minimum length of an abbreviated id of a key or token.
@@ -25,7 +27,7 @@ func (a *app) enrolledCommand() *cli.Command {
 		Name:      "enrolled",
 		Usage:     "list the keys that get automatic certificates, and the open tokens",
 		UsageText: "tidal certs enrolled [--cluster NAME]",
-		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 		Action:    a.enrolled,
 	}
 }
@@ -67,14 +69,14 @@ func (a *app) enrolled(c *cli.Context) error {
 	for _, e := range r.Enrolled {
 		state := "enrolled"
 		if e.Key == "" {
-			state = "token until " + shell.TimeText(e.Expires)
+			state = "token until " + phrase.TimeText(e.Expires)
 		}
 		id, _ := pki.ParseIdentity(e.Identity)
 		keys = append(keys, enrolledKey{e, last[e.Key]})
-		rows = append(rows, []string{certrules.Holder(e.Identity), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, shell.TimeText(last[e.Key])})
+		rows = append(rows, []string{certrules.Holder(e.Identity), phrase.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, phrase.TimeText(last[e.Key])})
 	}
 
-	if q.Format == shell.FormatJSON {
+	if q.Format == console.FormatJSON {
 		return a.WriteJSON(keys)
 	}
 	return a.WriteTable([]string{"HOLDER", "ROLE", "ID", "STATE", "LAST HANDSHAKE"}, rows)
@@ -87,13 +89,13 @@ func (a *app) forgetCommand() *cli.Command {
 		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
-		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
+		Flags:  append(console.ConnectFlags(), &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
 		Action: a.forget,
 	}
 }
 
 func (a *app) forget(c *cli.Context) error {
-	args, err := shell.Args(c, "HOLDER")
+	args, err := console.Args(c, "HOLDER")
 	if err != nil {
 		return err
 	}
@@ -109,20 +111,20 @@ func (a *app) forget(c *cli.Context) error {
 	}
 	selected := selectEnrolled(r.Enrolled, args[0])
 	if len(selected) == 0 {
-		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID; `tidal certs revoke NAME` also covers certificates in files")
+		return fault.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID; `tidal certs revoke NAME` also covers certificates in files")
 	}
 
 	isNodeKey := func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }
 	if i := slices.IndexFunc(selected, isNodeKey); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
-		harm.WarnOfStop(c.Context, a, cl, node)
-		harm.WarnOfLastIssuer(c.Context, a, cl, node)
+		impact.WarnOfStop(c.Context, a, cl, node)
+		impact.WarnOfLastIssuer(c.Context, a, cl, node)
 		if err = a.Confirm(c, "The key of node "+node+" is revoked permanently, and the node is cut off.", node); err != nil {
 			return err
 		}
 	}
 
-	harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == strings.TrimPrefix(args[0], "client/") })
+	impact.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == strings.TrimPrefix(args[0], "client/") })
 	holder := authority.HolderOf(selected[0].Identity)
 	if !holder.IsNode() && slices.ContainsFunc(selected, func(e api.Enrolment) bool { return e.Key != "" }) {
 		if err = a.confirmPermanent(c, "The selected keys of "+holder.String()+" will be revoked.", holder.Name); err != nil {

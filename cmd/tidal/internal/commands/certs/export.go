@@ -5,9 +5,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // exportK8sOptions holds the flags of `certs export k8s`.
@@ -50,7 +51,7 @@ func (a *app) exportCommand() *cli.Command {
 }
 
 func (a *app) exportK8s(c *cli.Context, opts *exportK8sOptions, dir string) error {
-	args, err := shell.Args(c, "SECRET")
+	args, err := console.Args(c, "SECRET")
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ func (a *app) exportK8s(c *cli.Context, opts *exportK8sOptions, dir string) erro
 		// A revoked node is probably gone, and the other nodes still need their Secret.
 		if !exportsAllNodes || leaf.State != pki.StateRevoked {
 			err = fmt.Errorf("%s would be refused: %s", leaf.Path, leaf.Problem)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), leaf.Hint)
+			return fault.WithHint(fault.WithCode(fault.Refused, err), leaf.Hint)
 		}
 		a.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
 	}

@@ -16,11 +16,13 @@ import (
 	"github.com/urfave/cli/v2"
 	"software.sslmate.com/src/go-pkcs12"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
 )
 
 // exportFileOptions holds the flags of `certs export pem` and `certs export pkcs12`.
@@ -87,13 +89,13 @@ type exportEncoder func(c *cli.Context, opts *exportFileOptions, dir string) ([]
 // named on the command line.
 func (a *app) exportingFile(opts *exportFileOptions, encode exportEncoder) cli.ActionFunc {
 	return a.inAuthority(func(c *cli.Context, dir string) error {
-		args, err := shell.Args(c, "FILE")
+		args, err := console.Args(c, "FILE")
 		if err != nil {
 			return err
 		}
 		path := args[0]
 		if path == "" || path == "-" {
-			return shell.Usagef("%s: FILE is %q, and must name a file", c.Command.HelpName, path)
+			return fault.Usagef("%s: FILE is %q, and must name a file", c.Command.HelpName, path)
 		}
 		content, err := encode(c, opts, dir)
 		if err != nil {
@@ -101,10 +103,10 @@ func (a *app) exportingFile(opts *exportFileOptions, encode exportEncoder) cli.A
 		}
 		err = writePrivate(path, content, opts.overwrite)
 		if errors.Is(err, fs.ErrExist) {
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s exists", path)), "--overwrite replaces it")
+			return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s exists", path)), "--overwrite replaces it")
 		}
 		if err != nil {
-			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write %s: %w", path, err))
+			return fault.WithCode(fault.Config, fmt.Errorf("write %s: %w", path, err))
 		}
 		a.Notef("wrote %s, which only its owner can read; export it again after a renewal or a rotation", path)
 		return nil
@@ -151,7 +153,7 @@ func exportedFiles(c *cli.Context, opts *exportFileOptions, dir string) (pki.Fil
 	var name string
 	switch {
 	case c.IsSet(flagNode) && c.IsSet(flagClient):
-		return selected, shell.Usagef("%s: --node and --client exclude each other", c.Command.HelpName)
+		return selected, fault.Usagef("%s: --node and --client exclude each other", c.Command.HelpName)
 	case c.IsSet(flagNode):
 		name = "node/" + opts.node
 		selected = pki.NodeFiles(dir, opts.node)
@@ -161,11 +163,11 @@ func exportedFiles(c *cli.Context, opts *exportFileOptions, dir string) (pki.Fil
 	case isFile(selected.Cert):
 		return selected, nil
 	default:
-		return selected, shell.Usagef("%s: --node or --client is missing", c.Command.HelpName)
+		return selected, fault.Usagef("%s: --node or --client is missing", c.Command.HelpName)
 	}
 
 	if _, isName := parseHolder(name); !isName || !isFile(selected.Cert) {
-		return selected, shell.WithHint(shell.Usagef("there is no certificate of %s in %s", name, dir), "`tidal certs check "+shell.Quote(dir)+"` lists the certificates")
+		return selected, fault.WithHint(fault.Usagef("there is no certificate of %s in %s", name, dir), "`tidal certs check "+shelltext.Quote(dir)+"` lists the certificates")
 	}
 	return selected, nil
 }
@@ -187,7 +189,7 @@ func (a *app) loadExported(c *cli.Context, opts *exportFileOptions, dir string) 
 		return nil, nil, err
 	}
 	if s.Refuses(pki.Serial(pair.Leaf()), certrules.KeyOf(pair.Leaf())) {
-		return nil, nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s was revoked", selected.Cert)), "`tidal certs renew NAME --rekey` makes a new key")
+		return nil, nil, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s was revoked", selected.Cert)), "`tidal certs renew NAME --rekey` makes a new key")
 	}
 	presented, err := pair.NodeTLS("").GetClientCertificate(&tls.CertificateRequestInfo{})
 	if err != nil {
@@ -225,7 +227,7 @@ func (a *app) encodePKCS12(c *cli.Context, opts *exportFileOptions, dir string) 
 
 func (a *app) encodeTrustStore(c *cli.Context, opts *exportFileOptions, dir string) ([]byte, error) {
 	if c.IsSet(flagNode) || c.IsSet(flagClient) {
-		return nil, shell.Usagef("%s: --truststore takes neither --node nor --client", c.Command.HelpName)
+		return nil, fault.Usagef("%s: --truststore takes neither --node nor --client", c.Command.HelpName)
 	}
 	trust, err := pki.LoadClient(pki.Files{CA: authority.BundleFile(dir)}, time.Now())
 	if err != nil {

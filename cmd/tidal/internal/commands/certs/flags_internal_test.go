@@ -11,14 +11,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/pki"
 )
 
 // runCerts runs a subcommand of `tidal certs`, and returns its messages.
 func runCerts(ctx context.Context, line string) (string, error) {
 	var messages strings.Builder
-	sh := shell.App{
+	sh := console.App{
 		Stdout: io.Discard,
 		Stderr: &messages,
 		Env:    func(string) (string, bool) { return "", false },

@@ -14,10 +14,9 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/limited"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/files"
+	"tidal/node/kit/sleep"
+	"tidal/pki/certrules"
 )
 
 // execTimeout keeps a command that hangs from stopping the renewals.
@@ -71,7 +70,7 @@ func readRegular(path string) []byte {
 		return nil
 	}
 	// The error is ignored, because the renewal reports unreadable files.
-	text, _ := limited.ReadFile(path, api.MaxTrust)
+	text, _ := files.ReadLimited(path, api.MaxTrust)
 	return text
 }
 

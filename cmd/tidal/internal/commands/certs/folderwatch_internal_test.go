@@ -6,14 +6,14 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
+	"tidal/pki/certrules"
 )
 
 func TestFailedCommandIsRepeatedByTheNextRunUntilItSucceeds(t *testing.T) {
 	t.Chdir(t.TempDir())
-	folder, a := client.Folder{Dir: t.TempDir()}, &app{shell.App{Stderr: io.Discard}}
+	folder, a := client.Folder{Dir: t.TempDir()}, &app{console.App{Stderr: io.Discard}}
 	const failsOnce = "echo >>runs; [ $(wc -l <runs) -gt 1 ]"
 	first := newFolderWatch(a, folder, failsOnce)
 	if err := os.WriteFile(filepath.Join(folder.Dir, certrules.CertFile), []byte("renewed"), 0o600); err != nil {

@@ -7,7 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -106,20 +107,20 @@ func genFlags(opts *genOptions) []cli.Flag {
 			Destination: &opts.overwrite,
 		},
 		lifeFlag("397d"),
-		shell.OutputFlag(),
+		console.OutputFlag(),
 	}
 }
 
 func (a *app) gen(c *cli.Context, opts *genOptions) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	const example = "tidal certs gen --dir certs --cluster prod --node a=node-a.example.com --node b=… --node c=…"
 	if opts.dir == "" {
-		return shell.WithHint(shell.Usagef("certs gen: --dir is missing"), example)
+		return fault.WithHint(fault.Usagef("certs gen: --dir is missing"), example)
 	}
 	if opts.cluster == "" {
-		return shell.WithHint(shell.Usagef("certs gen: --cluster is missing"), example)
+		return fault.WithHint(fault.Usagef("certs gen: --cluster is missing"), example)
 	}
 
 	plan, err := genPlan(c, opts)
@@ -138,7 +139,7 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	if err != nil {
 		return err
 	}
-	if shell.Format(c) != shell.FormatJSON {
+	if console.Format(c) != console.FormatJSON {
 		a.noteNextSteps(c, opts, s, plan, report)
 	}
 	a.noteAccessOfIssued(c, report.Dir, plan.Clients)
@@ -154,7 +155,7 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 	plan := pki.Plan{Cluster: opts.cluster, Overwrite: opts.overwrite, Life: life, SharedLeaf: opts.sharedLeaf}
 	switch set := opts.statefulSet; {
 	case set != "" && len(opts.nodes.Value()) > 0:
-		return plan, shell.Usagef("certs gen: --node and --statefulset exclude each other")
+		return plan, fault.Usagef("certs gen: --node and --statefulset exclude each other")
 	case set != "":
 		plan.Nodes, err = pki.StatefulSet{
 			Name:      set,
@@ -166,7 +167,7 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 	default:
 		for _, name := range []string{flagService, flagNamespace, flagClusterDomain, flagNodes} {
 			if c.IsSet(name) {
-				return plan, shell.WithHint(shell.Usagef("certs gen: --%s is for pods, and no --statefulset is given", name), "name nodes with --node, or the StatefulSet with --statefulset")
+				return plan, fault.WithHint(fault.Usagef("certs gen: --%s is for pods, and no --statefulset is given", name), "name nodes with --node, or the StatefulSet with --statefulset")
 			}
 		}
 		plan.Nodes, err = parseNodes(opts.nodes.Value())
@@ -192,7 +193,7 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 // certificate's names.
 func addWildcard(plan *pki.Plan, wildcard string) error {
 	if !strings.HasPrefix(wildcard, "*.") {
-		return shell.WithHint(shell.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")
+		return fault.WithHint(fault.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")
 	}
 	pattern, err := pki.ParseName(wildcard)
 	if err != nil {
@@ -220,7 +221,7 @@ func parseClients(words []string) ([]pki.Client, error) {
 	for _, s := range words {
 		name, role, ok := strings.Cut(s, "=")
 		if !ok {
-			return nil, shell.WithHint(shell.Usagef("client %s has no role", s), "write it as "+s+"=writer; the roles are "+strings.Join(pki.Roles(), ", "))
+			return nil, fault.WithHint(fault.Usagef("client %s has no role", s), "write it as "+s+"=writer; the roles are "+strings.Join(pki.Roles(), ", "))
 		}
 		clients = append(clients, pki.Client{Name: name, Role: role})
 	}
@@ -235,7 +236,7 @@ func parseNodes(flags []string) ([]pki.Node, error) {
 		n := pki.Node{ID: id}
 		if ok {
 			if names == "" {
-				return nil, shell.WithHint(shell.Usagef("node %s has no name or address after the =", s), "write "+id+"=NAME-OR-IP, or "+id+" for this machine alone")
+				return nil, fault.WithHint(fault.Usagef("node %s has no name or address after the =", s), "write "+id+"=NAME-OR-IP, or "+id+" for this machine alone")
 			}
 			n.Names = strings.Split(names, ",")
 		}

@@ -9,11 +9,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
 )
 
 // grantFlags returns the flags that name the tables of a new client.
@@ -30,9 +33,9 @@ func grantOf(c *cli.Context) (api.AccessGrant, error) {
 	grant := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
 	switch {
 	case len(grant.Tables) > 0:
-		return grant, shell.WithCode(shell.ExitUsage, grant.Check())
+		return grant, fault.WithCode(fault.Usage, grant.Check())
 	case grant.Etcd:
-		return grant, shell.Usagef("%s: --etcd needs --table", c.Command.HelpName)
+		return grant, fault.Usagef("%s: --etcd needs --table", c.Command.HelpName)
 	}
 	return grant, nil
 }
@@ -53,12 +56,12 @@ func (a *app) signAndGrant(c *cli.Context, dir string, plan pki.Plan, sign func(
 
 	isAdmin := func(holder pki.Client) bool { return holder.Role == api.RoleAdmin.String() }
 	if len(plan.Clients) == 0 || slices.ContainsFunc(plan.Clients, isAdmin) {
-		return shell.Usagef("%s: --table is for readers and writers; an admin reaches every table, and a node none", c.Command.HelpName)
+		return fault.Usagef("%s: --table is for readers and writers; an admin reaches every table, and a node none", c.Command.HelpName)
 	}
 
 	cl, list, err := connectForGrants(c.Context, a.clusterOf(c, dir))
 	if err != nil {
-		return shell.WithHint(fmt.Errorf("nothing was written, because --table needs the running cluster of %s: %w", dir, err),
+		return fault.WithHint(fmt.Errorf("nothing was written, because --table needs the running cluster of %s: %w", dir, err),
 			"start the cluster and add its context; or leave out --table, and later run `"+grantCommand(plan.Clients[0], grant)+"`")
 	}
 	defer cl.Close()
@@ -73,19 +76,19 @@ func (a *app) signAndGrant(c *cli.Context, dir string, plan pki.Plan, sign func(
 	}
 	for _, holder := range plan.Clients {
 		if err = a.grantTables(c.Context, cl, &list, holder, grant); err != nil {
-			return shell.WithHint(fmt.Errorf("the certificate is written, but not its grant: %w", err), "run `"+grantCommand(holder, grant)+"`")
+			return fault.WithHint(fmt.Errorf("the certificate is written, but not its grant: %w", err), "run `"+grantCommand(holder, grant)+"`")
 		}
 	}
 	return nil
 }
 
 // connectForGrants returns a client of a directory's cluster, and the present grants. The caller closes the client.
-func connectForGrants(ctx context.Context, target shell.Target) (*client.Client, api.AccessList, error) {
+func connectForGrants(ctx context.Context, target contexts.Target) (*client.Client, api.AccessList, error) {
 	switch {
 	case target.IsGeneric():
-		return nil, api.AccessList{}, shell.Usagef("cluster %s is another system, which has no grants", target)
+		return nil, api.AccessList{}, fault.Usagef("cluster %s is another system, which has no grants", target)
 	case len(target.Endpoints) == 0:
-		return nil, api.AccessList{}, shell.WithCode(shell.ExitConfig, errors.New("no context has a certificate of this authority"))
+		return nil, api.AccessList{}, fault.WithCode(fault.Config, errors.New("no context has a certificate of this authority"))
 	}
 
 	cl, err := target.Connect()
@@ -106,7 +109,7 @@ func connectForGrants(ctx context.Context, target shell.Target) (*client.Client,
 func grantCommand(holder pki.Client, grant api.AccessGrant) string {
 	words := []string{"tidal access grant", holder.Name + "=" + holder.Role}
 	for _, table := range grant.Tables {
-		words = append(words, "--table", shell.Quote(table))
+		words = append(words, "--table", shelltext.Quote(table))
 	}
 	if grant.Etcd {
 		words = append(words, "--etcd")
@@ -138,14 +141,14 @@ func checkKeepsRights(list *api.AccessList, holder pki.Client, grant api.AccessG
 		return nil
 	}
 	err := fmt.Errorf("--table would take rights from client %s, for all of its certificates", has.Client)
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose another name, or leave out --table; `tidal access grant` changes the rights of an existing client")
+	return fault.WithHint(fault.WithCode(fault.Refused, err), "choose another name, or leave out --table; `tidal access grant` changes the rights of an existing client")
 }
 
 // grantTables gives a client its role on the tables of a grant. list has the grants from before.
 func (a *app) grantTables(ctx context.Context, cl *client.Client, list *api.AccessList, holder pki.Client, grant api.AccessGrant) error {
 	grant.Role = holder.Role
 	a.warnOfWritingReader(list, holder)
-	harm.WarnOfGrant(ctx, a.App, cl, holder.Name, grant)
+	impact.WarnOfGrant(ctx, a, cl, holder.Name, grant)
 	result, err := cl.Grant(ctx, holder.Name, grant)
 	if err != nil {
 		return fmt.Errorf("grant client %s its tables: %w", holder.Name, err)
@@ -158,13 +161,13 @@ func (a *app) grantTables(ctx context.Context, cl *client.Client, list *api.Acce
 	if result.Access.HasAllTables() {
 		a.Notef("client %s reaches every table, with all of its certificates", holder.Name)
 	} else {
-		a.Notef("client %s reaches only these tables, with all of its certificates: %s", holder.Name, shell.FirstFew(tables))
+		a.Notef("client %s reaches only these tables, with all of its certificates: %s", holder.Name, phrase.FirstFew(tables))
 	}
 	if len(result.Unconfirmed) > 0 {
-		a.Notef("warning: these nodes enforce that once they have caught up: %s", shell.FirstFew(result.Unconfirmed))
+		a.Notef("warning: these nodes enforce that once they have caught up: %s", phrase.FirstFew(result.Unconfirmed))
 	}
 
-	harm.WarnOfAbsentTables(ctx, a, cl, holder.Name, grant.Tables)
+	impact.WarnOfAbsentTables(ctx, a, cl, holder.Name, grant.Tables)
 	return nil
 }
 

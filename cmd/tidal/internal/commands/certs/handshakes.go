@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/finding"
+	"tidal/node/kit/fault"
+	"tidal/node/rules/finding"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
 )
 
 // checkHandshakes adds the members' handshakes to a report, and what they say about their clients and files.
@@ -74,7 +74,7 @@ func unreadyVerdict(causes []string) error {
 	if len(causes) == 0 {
 		return nil
 	}
-	return shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(causes, "\n")))
+	return fault.WithCode(fault.Degraded, errors.New(strings.Join(causes, "\n")))
 }
 
 // dueClientsVerdict returns an error with an exit code if any client's certificate is due for renewal.
@@ -82,6 +82,6 @@ func dueClientsVerdict(due []string) error {
 	if len(due) == 0 {
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(due, "\n"))),
+	return fault.WithHint(fault.WithCode(fault.Degraded, errors.New(strings.Join(due, "\n"))),
 		"renew these certificates, and have the clients load them")
 }

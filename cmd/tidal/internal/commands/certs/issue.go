@@ -6,7 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -27,7 +28,7 @@ func (a *app) issueCommand() *cli.Command {
 				Usage:       "replace existing keys and certificates",
 				Destination: &opts.overwrite,
 			},
-			lifeFlag("397d"), shell.OutputFlag(),
+			lifeFlag("397d"), console.OutputFlag(),
 		}
 	}
 	name := &cli.StringSliceFlag{
@@ -89,7 +90,7 @@ func (a *app) issueClient(c *cli.Context, opts *issueOptions, dir string) error 
 
 func (a *app) issue(c *cli.Context, opts *issueOptions, dir string, plan pki.Plan) error {
 	if len(plan.Nodes)+len(plan.Clients) == 0 {
-		return shell.WithHint(shell.Usagef("%s: no node or client is named", c.Command.HelpName), "usage: "+c.Command.UsageText)
+		return fault.WithHint(fault.Usagef("%s: no node or client is named", c.Command.HelpName), "usage: "+c.Command.UsageText)
 	}
 	life, err := lifeOf(c)
 	if err != nil {
@@ -109,7 +110,7 @@ func (a *app) writeIssued(c *cli.Context, dir string, plan pki.Plan) error {
 	if err != nil {
 		return err
 	}
-	if s.Answered() && !s.runsOnKubernetes() && shell.Format(c) != shell.FormatJSON {
+	if s.Answered() && !s.runsOnKubernetes() && console.Format(c) != console.FormatJSON {
 		s.noteJoins(s.newcomers(plan.Nodes, plan, r), plan, r.Cluster)
 	}
 	return nil

@@ -5,11 +5,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 // issuerRemoveOptions holds the flags of `certs issuer remove`.
@@ -27,7 +29,7 @@ func (a *app) issuerCommand() *cli.Command {
 				Name:      "list",
 				Usage:     "list the issuers",
 				UsageText: "tidal certs issuer list [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 				Action:    a.issuerList,
 			},
 			{
@@ -36,7 +38,7 @@ func (a *app) issuerCommand() *cli.Command {
 				UsageText: "tidal certs issuer add NODE [--dir DIR] [--cluster NAME]",
 				Description: "The node creates an issuer key, and the root in DIR certifies it. The key never leaves the node.\n" +
 					"DIR defaults to the directory of the context's bundle.",
-				Flags:  append(shell.ConnectFlags(), authorityFlag(), followTimeoutFlag()),
+				Flags:  append(console.ConnectFlags(), authorityFlag(), followTimeoutFlag()),
 				Action: a.inClusterDir(a.issuerAdd),
 			},
 			{
@@ -45,7 +47,7 @@ func (a *app) issuerCommand() *cli.Command {
 				UsageText: "tidal certs issuer remove NODE [--cluster NAME] [--compromised [--dir DIR] [--yes]]",
 				Description: "The node deletes its issuer key, and all nodes and clients renew elsewhere. The key is revoked when its last\n" +
 					"certificate has expired. --compromised revokes it at once, together with the node's own key, which cuts the node off.",
-				Flags: append(shell.ConnectFlags(), authorityFlag(),
+				Flags: append(console.ConnectFlags(), authorityFlag(),
 					&cli.BoolFlag{
 						Name:        "compromised",
 						Usage:       "the node's disk was stolen or read",
@@ -68,24 +70,24 @@ func (a *app) issuerList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if q.Format == shell.FormatJSON {
+	if q.Format == console.FormatJSON {
 		return a.WriteJSON(r.Issuers)
 	}
 	var rows [][]string
 	for _, i := range r.Issuers {
-		rows = append(rows, []string{i.Node, i.State, fmt.Sprintf("%.16s", i.Key), shell.TimeText(i.RevokeAt)})
+		rows = append(rows, []string{i.Node, i.State, fmt.Sprintf("%.16s", i.Key), phrase.TimeText(i.RevokeAt)})
 	}
 	return a.WriteTable([]string{"NODE", "STATE", "KEY", "REVOKED AT"}, rows)
 }
 
 // connectForNode reads the argument NODE and connects to the cluster.
 func (a *app) connectForNode(c *cli.Context) (string, *client.Client, error) {
-	args, err := shell.Args(c, "NODE")
+	args, err := console.Args(c, "NODE")
 	if err != nil {
 		return "", nil, err
 	}
 	if api.CheckNode(args[0]) != nil {
-		return "", nil, shell.Usagef("%s: %q is not a node id", c.Command.HelpName, args[0])
+		return "", nil, fault.Usagef("%s: %q is not a node id", c.Command.HelpName, args[0])
 	}
 	cl, err := a.ConnectToChange(c)
 	return args[0], cl, err
@@ -111,7 +113,7 @@ func (a *app) issuerAdd(c *cli.Context, dir string) error {
 	if err = d.Publish(c.Context, rotation); err != nil {
 		return err
 	}
-	return d.Report(c.Context, a, shell.Timeout(c))
+	return d.Report(c.Context, a, console.Timeout(c))
 }
 
 func (a *app) issuerRemove(c *cli.Context, opts *issuerRemoveOptions) error {
@@ -126,7 +128,7 @@ func (a *app) issuerRemove(c *cli.Context, opts *issuerRemoveOptions) error {
 	if _, err = authority.AutomaticRegistry(c.Context, cl); err != nil {
 		return err
 	}
-	harm.WarnOfLastIssuer(c.Context, a, cl, node)
+	impact.WarnOfLastIssuer(c.Context, a, cl, node)
 	if err = cl.RetireIssuer(c.Context, node); err != nil {
 		return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 	}

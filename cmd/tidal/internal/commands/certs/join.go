@@ -12,12 +12,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/nodefile"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/pki"
 )
 
@@ -35,7 +35,7 @@ type joinOptions struct {
 }
 
 // JoinCommand returns `tidal join`.
-func JoinCommand(sh shell.App) *cli.Command {
+func JoinCommand(sh console.App) *cli.Command {
 	opts := &joinOptions{}
 	a := &app{sh}
 	return &cli.Command{
@@ -70,26 +70,26 @@ func (a *app) join(c *cli.Context, opts *joinOptions) error {
 	}
 	id, err := pki.ParseIdentity(o.Identity)
 	if err != nil || id.Node == "" {
-		return shell.WithHint(shell.Usagef("the token is for %s, which is not a node", o.Identity), "give it to `tidal certs enrol`")
+		return fault.WithHint(fault.Usagef("the token is for %s, which is not a node", o.Identity), "give it to `tidal certs enrol`")
 	}
 
 	path := opts.config
 	if path == "" || opts.data == "" {
-		return shell.Usagef("join: --config and --data must not be empty")
+		return fault.Usagef("join: --config and --data must not be empty")
 	}
 
 	conf, keep, err := a.existingConfig(path, id, o.Advertise)
 	if err == nil && !keep {
 		prepared := conf
 		if conf, err = joinConfig(id, &o, opts.data); err == nil {
-			nodefile.KeepTuning(&conf, &prepared)
+			config.KeepTuning(&conf, &prepared)
 			// Write the file before enrolling, so that the token is not spent on a machine that
 			// cannot be set up.
 			err = writeConfig(path, conf)
 		}
 	}
 	if err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 
 	if _, err = (client.Folder{Dir: conf.TLSDir(), Dial: a.Dial}).Enrol(c.Context, token); err != nil {
@@ -113,7 +113,7 @@ func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c 
 	}
 	e, err := config.Load(config.Sources{File: path, Env: a.Env})
 	if err != nil {
-		return c, false, shell.WithHint(err, "correct or delete that file")
+		return c, false, fault.WithHint(err, "correct or delete that file")
 	}
 	c = e.Config
 	sameIdentity := c.Node.ID == id.Node && c.Cluster.Name == id.Cluster
@@ -122,7 +122,7 @@ func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c 
 		return c, true, nil
 	}
 	if _, err = os.Stat(filepath.Join(c.Node.Data, "db")); c.Node.Data != "" && !errors.Is(err, fs.ErrNotExist) {
-		return c, false, shell.WithHint(
+		return c, false, fault.WithHint(
 			fmt.Errorf("%s is for node %s of cluster %s at %s, which has data in %s, and the token is for node %s of cluster %s at %s",
 				path, c.Node.ID, c.Cluster.Name, c.Node.Advertise, c.Node.Data, id.Node, id.Cluster, advertise),
 			"correct that file, or name another with --config; the token is still valid")
@@ -176,10 +176,10 @@ func writeConfig(path string, c config.Config) error {
 		err = makePublicDir(filepath.Dir(path))
 	}
 	if err == nil {
-		err = files.Replace(path, []byte(nodefile.Text(&c)), files.Public)
+		err = files.Replace(path, []byte(config.NodeFileText(&c)), files.Public)
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return shell.WithHint(err, "run it with sudo, or name another file with --config; the token is still valid")
+		return fault.WithHint(err, "run it with sudo, or name another file with --config; the token is still valid")
 	}
 	return err
 }

@@ -8,12 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
-	"tidal/node/limited"
-	"tidal/node/unstable/files"
+	"tidal/node/kit/files"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // addressesFile is the file that remembers each node's URL from the printed instructions, so that a
@@ -27,7 +26,7 @@ const unknownMemberURL = "MEMBER-URL"
 
 func readAddresses(dir string) map[string]string {
 	var addresses map[string]string
-	text, err := limited.ReadFile(filepath.Join(dir, addressesFile), config.MaxFile)
+	text, err := files.ReadLimited(filepath.Join(dir, addressesFile), config.MaxFile)
 	if err != nil || json.Unmarshal(text, &addresses) != nil || addresses == nil {
 		return map[string]string{}
 	}
@@ -118,7 +117,7 @@ func (s *standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
 		switch {
 		case s.Automatic():
 			s.next("the cluster's certificates are automatic, so node "+n.ID+" joins with a token",
-				"tidal certs token node "+shell.Quote(n.ID+"="+config.HostPort(node.url))+" "+s.clusterFlags())
+				"tidal certs token node "+shelltext.Quote(n.ID+"="+config.HostPort(node.url))+" "+s.clusterFlags())
 		case s.Answered() && node.host == "" && !membersAreLocal:
 			s.notes.Notef("warning: the members run on other hosts, and cannot reach a node without a name; repeat this command for %s=HOST alone, with --overwrite", n.ID)
 		case node.host != "" && mayBeTunnel:
@@ -132,7 +131,7 @@ func (s *standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
 }
 
 func (s *standing) noteJoin(node newNode, cluster string, members []string) {
-	flags := "--cluster-join " + shell.Quote(strings.Join(members, ",")) + " --node-advertise " + shell.Quote(node.url)
+	flags := "--cluster-join " + shelltext.Quote(strings.Join(members, ",")) + " --node-advertise " + shelltext.Quote(node.url)
 	s.notes.Notef("next: %s", node.start(cluster, flags))
 	rememberAddresses(s.Dir, node)
 }
@@ -148,7 +147,7 @@ func (s *standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
 	node := placeNode(n, index, plan, s.Dir)
 	if node.host == "" && isLoopbackURL(remembered[n.ID]) {
 		node.url = remembered[n.ID]
-		node.listen = shell.Quote(config.HostPort(node.url))
+		node.listen = shelltext.Quote(config.HostPort(node.url))
 		return node
 	}
 	taken := slices.Concat(s.memberURLs(), s.target.Endpoints, slices.Collect(maps.Values(remembered)))

@@ -7,10 +7,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // namesOptions holds the flags of `certs names add` and `certs names remove`.
@@ -21,7 +22,7 @@ type namesOptions struct {
 func (a *app) namesCommand() *cli.Command {
 	opts := &namesOptions{}
 	flags := func() []cli.Flag {
-		return append(shell.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{
+		return append(console.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{
 			Name:        flagNode,
 			Usage:       "change only the node with this `ID`",
 			DefaultText: "all nodes",
@@ -36,7 +37,7 @@ func (a *app) namesCommand() *cli.Command {
 				Name:      "list",
 				Usage:     "list the names of each node",
 				UsageText: "tidal certs names list [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 				Action:    a.namesList,
 			},
 			{
@@ -83,7 +84,7 @@ func (a *app) namesList(c *cli.Context) error {
 			rows = append(rows, []string{node, strings.Join(e.Names, ",")})
 		}
 	}
-	if q.Format == shell.FormatJSON {
+	if q.Format == console.FormatJSON {
 		return a.WriteJSON(all)
 	}
 	return a.WriteTable([]string{"NODE", "NAMES"}, rows)
@@ -100,7 +101,7 @@ func (a *app) changeNames(opts *namesOptions, changeOf func(names []string) api.
 		change := changeOf(names)
 		change.Node = opts.node
 		if c.IsSet(flagNode) && api.CheckNode(change.Node) != nil {
-			return shell.Usagef("%s: %q is not a node id", c.Command.HelpName, change.Node)
+			return fault.Usagef("%s: %q is not a node id", c.Command.HelpName, change.Node)
 		}
 		cl, err := a.ConnectToChange(c)
 		if err != nil {
@@ -113,11 +114,11 @@ func (a *app) changeNames(opts *namesOptions, changeOf func(names []string) api.
 		}
 		for _, name := range change.Remove {
 			if !slices.ContainsFunc(r.Enrolled, func(e api.Enrolment) bool { return slices.Contains(e.Names, name) }) {
-				return shell.WithHint(fmt.Errorf("no node has the name %s", name), "`tidal certs names list` shows the names")
+				return fault.WithHint(fmt.Errorf("no node has the name %s", name), "`tidal certs names list` shows the names")
 			}
 			a.Notef("warning: clients that connect to %s will reject the new certificates", name)
 		}
-		down, err := authority.ChangeNames(c.Context, cl, change, shell.Timeout(c))
+		down, err := authority.ChangeNames(c.Context, cl, change, console.Timeout(c))
 		if err != nil {
 			return err
 		}
@@ -132,7 +133,7 @@ func (a *app) changeNames(opts *namesOptions, changeOf func(names []string) api.
 // nameArguments returns the command's arguments as normalized host names and addresses.
 func nameArguments(c *cli.Context) (names []string, _ error) {
 	if !c.Args().Present() {
-		return nil, shell.WithHint(shell.Usagef("%s: NAME-OR-IP is missing", c.Command.HelpName), "usage: "+c.Command.UsageText)
+		return nil, fault.WithHint(fault.Usagef("%s: NAME-OR-IP is missing", c.Command.HelpName), "usage: "+c.Command.UsageText)
 	}
 	for _, text := range c.Args().Slice() {
 		name, err := pki.ParseName(text)

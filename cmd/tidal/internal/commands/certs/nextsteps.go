@@ -9,10 +9,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 const firstPort = 8433
@@ -28,7 +28,7 @@ type newNode struct {
 // nodes to an existing one.
 func (a *app) noteNextSteps(c *cli.Context, opts *genOptions, s *standing, plan pki.Plan, r pki.Report) {
 	if set := opts.statefulSet; set != "" {
-		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shell.Quote(r.Dir), opts.namespace)
+		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shelltext.Quote(r.Dir), opts.namespace)
 		return
 	}
 	named, _ := parseNodes(opts.nodes.Value()) // genPlan has already validated them
@@ -90,25 +90,25 @@ func (a *app) noteFounding(c *cli.Context, opts *genOptions, named []pki.Node, p
 		rememberAddresses(r.Dir, nodes...)
 	}
 
-	join := "--cluster-join " + shell.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
+	join := "--cluster-join " + shelltext.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
 	for i, node := range nodes {
-		entry := "--cluster-members " + shell.Quote(strings.Join(members, ","))
+		entry := "--cluster-members " + shelltext.Quote(strings.Join(members, ","))
 		if i >= config.MaxMembers {
-			entry = join + shell.Quote(node.url)
+			entry = join + shelltext.Quote(node.url)
 		}
 		a.Notef("next: %s", node.start(r.Cluster, entry))
 	}
 
 	admin := pki.ClientFiles(r.Dir, "admin")
 	a.Notef("next: name the cluster on this machine:\n  tidal context add %s --endpoint %s --ca %s --cert %s --key %s",
-		r.Cluster, shell.Quote(strings.Join(endpoints, ",")), shell.Quote(admin.CA), shell.Quote(admin.Cert), shell.Quote(admin.Key))
+		r.Cluster, shelltext.Quote(strings.Join(endpoints, ",")), shelltext.Quote(admin.CA), shelltext.Quote(admin.Cert), shelltext.Quote(admin.Key))
 	if c.IsSet(flagWildcard) && nodes[0].host != "" {
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}
 	a.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal context add NAME --profile SYSTEM`. %s. "+
 		"Otherwise run `tidal certs renew --cluster %s --dir %s`",
-		otherAuthorityAdvice, r.Cluster, shell.Quote(r.Dir))
+		otherAuthorityAdvice, r.Cluster, shelltext.Quote(r.Dir))
 }
 
 // placeNode chooses a node's address for the printed commands. The host is the node's first name,
@@ -137,12 +137,12 @@ func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 // make the node create or join the cluster.
 func (n newNode) start(cluster, entry string) string {
 	serve := fmt.Sprintf("tidal serve --node-id %s --node-data data-%[1]s --node-listen %s --cluster-name %s %s", n.id, n.listen, cluster, entry)
-	ca := shell.Quote(n.files.CA)
-	cert := shell.Quote(n.files.Cert)
-	key := shell.Quote(n.files.Key)
+	ca := shelltext.Quote(n.files.CA)
+	cert := shelltext.Quote(n.files.Cert)
+	key := shelltext.Quote(n.files.Key)
 	if n.host == "" {
 		return fmt.Sprintf("start node %s in a terminal of its own:\n  %s --tls-ca %s --tls-cert %s --tls-key %s", n.id, serve, ca, cert, key)
 	}
 	return fmt.Sprintf("copy the files to %s, and start node %s there:\n  scp %s %s %s %s\n  %s --tls-ca bundle.crt --tls-cert tls.crt --tls-key tls.key",
-		n.host, n.id, ca, cert, key, shell.Quote(n.host+":"), serve)
+		n.host, n.id, ca, cert, key, shelltext.Quote(n.host+":"), serve)
 }

@@ -8,10 +8,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/certs/delivery"
 )
 
 // checkAnySystem is the action of `certs check`.
@@ -31,7 +34,7 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	if c.NArg() > 0 {
 		o.system.Dir = c.Args().First()
 		if c.NArg() > 1 || o.hasSigner() || !authority.IsIn(o.system.Dir) {
-			return shell.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`, and with none under tls.sign")
+			return fault.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`, and with none under tls.sign")
 		}
 	}
 	names, err := wantedNames(opts)
@@ -45,7 +48,7 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 	}
 	if !slices.ContainsFunc(all, func(checked *delivery.Checked) bool { return checked.Kind == delivery.KindServed }) {
 		err = fmt.Errorf("the recipe of cluster %s names no address with a certificate", o.target.Name)
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "list them in tls.served")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "list them in tls.served")
 	}
 	if err = o.printChecked(c, all); err != nil {
 		return err
@@ -75,7 +78,7 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 			isUnusable: checked.IsUnusable,
 		})
 	}
-	return cmp.Or(shell.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress)), incomplete)
+	return cmp.Or(fault.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress)), incomplete)
 }
 
 // hintAfterCheck returns the next step for the first certificate that needs one.
@@ -85,7 +88,7 @@ func (o *otherSystem) hintAfterCheck(all []*delivery.Checked, progress delivery.
 	case at < 0:
 		return ""
 	case all[at].Silent:
-		return cmp.Or(all[at].Hint, "this shows which nodes are down: tidal status --cluster "+shell.Quote(o.target.Name))
+		return cmp.Or(all[at].Hint, "this shows which nodes are down: tidal status --cluster "+shelltext.Quote(o.target.Name))
 	case o.system.Dir == "":
 		return signerAdvice
 	case progress.KeepsCertificates():
@@ -97,7 +100,7 @@ func (o *otherSystem) hintAfterCheck(all []*delivery.Checked, progress delivery.
 }
 
 func (o *otherSystem) printChecked(c *cli.Context, all []*delivery.Checked) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return o.WriteJSON(map[string][]*delivery.Checked{"certificates": all})
 	}
 
@@ -146,16 +149,16 @@ func checkedRow(s *delivery.Checked, shorten func(serial string) string) []strin
 		state = "unusable"
 	}
 	if s.Serial == "" {
-		return []string{s.Kind, shell.OrDash(s.Name), state, "-", "-", "-", shell.OrDash(s.Path), "-"}
+		return []string{s.Kind, phrase.OrDash(s.Name), state, "-", "-", "-", phrase.OrDash(s.Path), "-"}
 	}
 	return []string{
 		s.Kind,
-		shell.OrDash(s.Name),
+		phrase.OrDash(s.Name),
 		state,
 		s.NotAfter.Format(time.DateOnly),
 		leftText(time.Until(s.NotAfter)),
 		shorten(s.Serial),
 		s.Path,
-		shell.OrDash(shorten(s.Issued)),
+		phrase.OrDash(shorten(s.Issued)),
 	}
 }

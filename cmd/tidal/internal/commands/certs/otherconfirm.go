@@ -5,7 +5,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 )
 
@@ -21,7 +22,7 @@ func (a *app) confirmCopyCommand() *cli.Command {
 		if _, err := a.Target(c); err != nil {
 			return err
 		}
-		return shell.WithHint(shell.Usagef("certs confirm: this is only for clusters of other systems"), "a tidal cluster sees its clients: tidal clients list")
+		return fault.WithHint(fault.Usagef("certs confirm: this is only for clusters of other systems"), "a tidal cluster sees its clients: tidal clients list")
 	}
 	forOther := func(o *otherSystem, c *cli.Context) error { return o.confirmCopy(c, opts) }
 
@@ -43,11 +44,11 @@ func (a *app) confirmCopyCommand() *cli.Command {
 			&cli.BoolFlag{Name: "retired", Usage: "the client no longer exists, so stop watching it", Destination: &opts.retired},
 		},
 		Action: func(c *cli.Context) error {
-			if _, err := shell.Args(c, "CLIENT"); err != nil {
+			if _, err := console.Args(c, "CLIENT"); err != nil {
 				return err
 			}
 			if opts.retired && opts.file != "" {
-				return shell.Usagef("certs confirm: --file and --retired exclude each other")
+				return fault.Usagef("certs confirm: --file and --retired exclude each other")
 			}
 			return a.bySystem(forTidal, forOther)(c)
 		},

@@ -7,9 +7,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/certs/authority"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/contexts"
 )
 
 func clientsReadyFlag(opts *rotateOptions) cli.Flag {
@@ -54,13 +57,13 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 		if slices.Contains(opts.clientsReady.Value(), string(next)) {
 			return true
 		}
-		return shell.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
+		return console.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
 	}
 
 	if o.hasSigner() {
 		err := fmt.Errorf("tidal cannot replace the authority of cluster %s, because it has none of its keys: tls.sign signs the certificates", o.target.Name)
-		hint := "this replaces all certificates and their keys: tidal certs renew --all --rekey --cluster " + shell.Quote(o.target.Name)
-		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
+		hint := "this replaces all certificates and their keys: tidal certs renew --all --rekey --cluster " + shelltext.Quote(o.target.Name)
+		return choices, fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 	}
 	if err := checkOtherRotationFlags(c, opts); err != nil {
 		return choices, err
@@ -77,7 +80,7 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 	}
 	if progress.Phase == "" && c.IsSet(flagClientsReady) { // No client can be ready for an authority that does not exist yet.
 		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.target.Name)
-		return choices, shell.WithHint(shell.WithCode(shell.ExitRefused, err), "this begins one: "+o.system.NextCommand(progress))
+		return choices, fault.WithHint(fault.WithCode(fault.Refused, err), "this begins one: "+o.system.NextCommand(progress))
 	}
 	return choices, o.checkSoleUserOfFolder()
 }
@@ -85,21 +88,21 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 func checkOtherRotationFlags(c *cli.Context, opts *rotateOptions) error {
 	for _, name := range []string{flagSoak, flagForce, flagTimeout} {
 		if c.IsSet(name) {
-			return shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
+			return fault.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, name)
 		}
 	}
 	// The rotation asks whether the clients are ready before the phase issue, and again before the
 	// phase drop. --yes would confirm both phases before any client could have received its new
 	// files.
 	if c.Bool(flagYes) {
-		return shell.Usagef("%s: --yes cannot vouch for the clients of another system; confirm each phase with --clients-ready", c.Command.HelpName)
+		return fault.Usagef("%s: --yes cannot vouch for the clients of another system; confirm each phase with --clients-ready", c.Command.HelpName)
 	}
 	for _, text := range opts.clientsReady.Value() {
 		if phase := delivery.Phase(text); phase != delivery.PhaseIssue && phase != delivery.PhaseDrop {
-			return shell.Usagef("%s: --clients-ready is %q: want issue or drop", c.Command.HelpName, text)
+			return fault.Usagef("%s: --clients-ready is %q: want issue or drop", c.Command.HelpName, text)
 		}
 	}
-	_, err := shell.Args(c)
+	_, err := console.Args(c)
 	return err
 }
 
@@ -114,11 +117,11 @@ func (o *otherSystem) checkSoleUserOfFolder() error {
 		return err
 	}
 
-	path, err := o.ContextsPath()
+	path, err := o.Selector().ContextsPath()
 	if err != nil {
 		return err
 	}
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
 	}
@@ -128,11 +131,11 @@ func (o *otherSystem) checkSoleUserOfFolder() error {
 		usesBundle := unreadable == nil && os.SameFile(trusted, bundle)
 		if name == o.target.Name && !usesBundle {
 			err = fmt.Errorf("the probes of cluster %s would not trust the new authority", name)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), fmt.Sprintf("set ca = %q in its recipe", bundlePath))
+			return fault.WithHint(fault.WithCode(fault.Refused, err), fmt.Sprintf("set ca = %q in its recipe", bundlePath))
 		}
 		if name != o.target.Name && usesBundle {
 			err = fmt.Errorf("cluster %s uses %s too, and a rotation would lock you out of it", name, o.system.Dir)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "copy the folder with `cp -a`, and point that cluster's ca, cert and key at the copy")
+			return fault.WithHint(fault.WithCode(fault.Refused, err), "copy the folder with `cp -a`, and point that cluster's ca, cert and key at the copy")
 		}
 	}
 	return nil
@@ -166,7 +169,7 @@ func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation)
 		},
 	}
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return o.WriteJSON(map[string][]rotationStep{"steps": steps})
 	}
 	for i, step := range steps {
@@ -183,7 +186,7 @@ func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation)
 }
 
 func (o *otherSystem) rotationStatus(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	if err := o.checkDeliverable(); err != nil {
@@ -193,7 +196,7 @@ func (o *otherSystem) rotationStatus(c *cli.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return o.WriteJSON(map[string]delivery.Phase{"phase": progress.Phase})
 	case progress.Phase == "":
 		return o.WriteTextf("no rotation is under way\n")

@@ -13,14 +13,14 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/handshake"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/pki/handshake"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/monitor"
+	"tidal/roll/systems"
 )
 
 // examineAnyServer checks the connection to a server. A tidal node gets all of tidal's checks, and
@@ -30,12 +30,12 @@ func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node strin
 	pair, unfitForTidal := pki.LoadClient(files, time.Now())
 	examineNode := func() (pki.Exam, error) {
 		if unfitForTidal != nil {
-			return pki.Exam{}, shell.WithCode(shell.ExitAuth, fmt.Errorf("this side: %w", unfitForTidal))
+			return pki.Exam{}, fault.WithCode(fault.Auth, fmt.Errorf("this side: %w", unfitForTidal))
 		}
 		return a.examine(ctx, address.Host, address.Hostname(), node, pair)
 	}
 
-	config, err := recipe.ClientTLS(files)
+	config, err := monitor.ClientTLS(files)
 	if err != nil || node != "" {
 		// If the files are unreadable, examineNode gives a better explanation than err does.
 		return examineNode()
@@ -46,7 +46,7 @@ func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node strin
 	result, err := handshake.Try(limited, address, config.Certificates)
 	if errors.Is(err, handshake.ErrTimeout) {
 		err = fmt.Errorf("%w: %s sends nothing for %s", client.ErrUnreachable, address.Host, verifyTimeout)
-		return pki.Exam{}, shell.WithHint(err, "the server's process is frozen, its machine is overloaded, or a firewall drops the connection")
+		return pki.Exam{}, fault.WithHint(err, "the server's process is frozen, its machine is overloaded, or a firewall drops the connection")
 	}
 	if err != nil {
 		return failedHandshake(address, err)
@@ -61,7 +61,7 @@ func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node strin
 func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
 	if failure, ok := errors.AsType[*net.OpError](cause); ok && failure.Op == "dial" {
 		err := fmt.Errorf("%w: %s: %w", client.ErrUnreachable, address.Host, failure.Err)
-		return pki.Exam{}, shell.WithHint(err, "is the server running, and is this its address?")
+		return pki.Exam{}, fault.WithHint(err, "is the server running, and is this its address?")
 	}
 	check := pki.Check{
 		Name:   "handshake",

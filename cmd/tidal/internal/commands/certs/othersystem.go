@@ -11,13 +11,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/recipe"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // otherSystem holds the state of a command that works on a cluster of another system, such as etcd.
@@ -25,7 +27,7 @@ import (
 type otherSystem struct {
 	*app
 
-	target shell.Target
+	target contexts.Target
 	system *delivery.System
 	began  time.Time
 }
@@ -38,14 +40,14 @@ func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli
 			return a.runOnOtherSystem(c, t, forOther)
 		}
 		if c.IsSet(flagClientsReady) {
-			return shell.Usagef("%s: --clients-ready is only for clusters of other systems", c.Command.HelpName)
+			return fault.Usagef("%s: --clients-ready is only for clusters of other systems", c.Command.HelpName)
 		}
 		return forTidal(c)
 	}
 }
 
-func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*otherSystem, *cli.Context) error) error {
-	cluster, journal, err := recipe.Open(&a.App, t)
+func (a *app) runOnOtherSystem(c *cli.Context, t contexts.Target, action func(*otherSystem, *cli.Context) error) error {
+	cluster, journal, err := monitor.Open(a.Selector(), t)
 	if err != nil {
 		return err
 	}
@@ -63,7 +65,7 @@ func (a *app) runOnOtherSystem(c *cli.Context, t shell.Target, action func(*othe
 }
 
 // folderOfOtherSystem returns the absolute path of a cluster's folder of certificates, or "" if it has none.
-func (a *app) folderOfOtherSystem(c *cli.Context, t shell.Target, hasSigner bool) (string, error) {
+func (a *app) folderOfOtherSystem(c *cli.Context, t contexts.Target, hasSigner bool) (string, error) {
 	if !hasSigner {
 		if dir := cmp.Or(c.String(flagDir), folderOfRecipe(t)); dir != "" {
 			return filepath.Abs(dir)
@@ -72,9 +74,9 @@ func (a *app) folderOfOtherSystem(c *cli.Context, t shell.Target, hasSigner bool
 	}
 
 	if c.IsSet(flagDir) {
-		return "", shell.Usagef("%s: --dir names an authority of tidal's, and cluster %s has its own in tls.sign", c.Command.HelpName, t.Name)
+		return "", fault.Usagef("%s: --dir names an authority of tidal's, and cluster %s has its own in tls.sign", c.Command.HelpName, t.Name)
 	}
-	operatorFile, err := a.ContextsPath()
+	operatorFile, err := a.Selector().ContextsPath()
 	if err != nil {
 		return "", err
 	}
@@ -86,7 +88,7 @@ func (o *otherSystem) hasSigner() bool { return o.system.Cluster.Config.HasSigne
 // folderOfRecipe returns the certificate directory that holds a recipe's trust bundle, or "" if
 // tidal does not manage that bundle. It first looks for a rotation in progress, because an
 // interrupted one can leave the directory without an active authority.
-func folderOfRecipe(t shell.Target) string {
+func folderOfRecipe(t contexts.Target) string {
 	dir := filepath.Dir(t.CA)
 	if progress, _ := delivery.ReadProgress(dir); t.CA != "" && progress.Phase != "" {
 		return dir
@@ -100,7 +102,7 @@ const signerAdvice = "let tidal renew under your own authority with the recipe's
 // checkDeliverable checks that the recipe says how to install certificates, and who signs them.
 func (o *otherSystem) checkDeliverable() error {
 	if o.target.TLS == nil || o.target.TLS.Install == nil {
-		return shell.WithHint(shell.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),
+		return fault.WithHint(fault.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),
 			"repeat `tidal context add` with --force, --ca and --set tls_dir=DIR; see docs/operate/certificates.md#name-the-files-and-the-signer")
 	}
 	if err := o.checkHasAuthority(); err != nil {
@@ -112,7 +114,7 @@ func (o *otherSystem) checkDeliverable() error {
 	} else {
 		o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
 	}
-	return recipe.CheckSecrets(o.system.Cluster.Config)
+	return monitor.CheckSecrets(o.system.Cluster.Config)
 }
 
 // warnOfUnlistedMembers names the members that the recipe lacks, whose certificates nothing replaces. It returns
@@ -120,14 +122,14 @@ func (o *otherSystem) checkDeliverable() error {
 func (o *otherSystem) warnOfUnlistedMembers(c *cli.Context) (incomplete error) {
 	// An expired certificate may hide the list, and must not keep the command from renewing it.
 	members, _ := o.system.Cluster.UnlistedMembers(c.Context)
-	for _, warning := range recipe.UnlistedWarnings(o.target, members) {
+	for _, warning := range monitor.UnlistedWarnings(o.target, members) {
 		o.Notef("warning: %s", warning)
 	}
 	if len(members) == 0 {
 		return nil
 	}
 	err := fmt.Errorf("the recipe of cluster %s lacks %s, so not every certificate is renewed", o.target.Name, plural.Count(len(members), "member"))
-	return shell.WithCode(shell.ExitDegraded, err)
+	return fault.WithCode(fault.Degraded, err)
 }
 
 func (o *otherSystem) checkHasAuthority() error {
@@ -138,7 +140,7 @@ func (o *otherSystem) checkHasAuthority() error {
 	}
 
 	err := fmt.Errorf("nothing signs for cluster %s: its recipe has no tls.sign, and its ca is in no folder of `tidal certs gen`", o.target.Name)
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), signerAdvice)
+	return fault.WithHint(fault.WithCode(fault.Config, err), signerAdvice)
 }
 
 func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts *renewOptions) error {
@@ -180,13 +182,13 @@ func (o *otherSystem) reportDelivered(c *cli.Context) error {
 
 	for _, checked := range inUse {
 		if err = o.checkLasts(checked); err != nil {
-			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), cmp.Or(checked.Hint, o.renewalHint()))
+			return fault.WithHint(fault.WithCode(fault.Degraded, err), cmp.Or(checked.Hint, o.renewalHint()))
 		}
 	}
 	for _, checked := range inUse {
 		if checked.Problem != "" {
 			err = fmt.Errorf("the files are delivered, but not every certificate is known to work: %s: %s", checked.Name, checked.Problem)
-			return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), checked.Hint)
+			return fault.WithHint(fault.WithCode(fault.Degraded, err), checked.Hint)
 		}
 	}
 	o.Notef("cluster %s: every node serves the certificate that was last issued to it", o.target.Name)
@@ -228,5 +230,5 @@ func (o *otherSystem) checkLasts(checked *delivery.Checked) error {
 }
 
 func (o *otherSystem) renewalHint() string {
-	return "this renews what is due, and delivers it: tidal certs renew --cluster " + shell.Quote(o.target.Name)
+	return "this renews what is due, and delivers it: tidal certs renew --cluster " + shelltext.Quote(o.target.Name)
 }

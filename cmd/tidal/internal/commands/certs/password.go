@@ -9,8 +9,10 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/usertext"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/usertext"
 )
 
 const maxPasswordFile = 4 << 10
@@ -24,18 +26,18 @@ func (a *app) exportPassword(c *cli.Context, opts *exportFileOptions) (string, e
 	switch {
 	case c.IsSet(flagPasswordFile):
 		password, err = readPasswordFile(c.Context, opts.passwordFile)
-	case shell.IsTerminal(a.Stdin):
+	case console.IsTerminal(a.Stdin):
 		password, err = a.askForPassword(c.Context, int(terminal.Fd()))
 	default:
-		err = shell.Usagef("%s: --password-file is missing, and there is no terminal to ask on", c.Command.HelpName)
+		err = fault.Usagef("%s: --password-file is missing, and there is no terminal to ask on", c.Command.HelpName)
 	}
 	switch {
 	case err != nil:
 		return "", err
 	case password == "":
-		return "", shell.Usagef("%s: the password is empty", c.Command.HelpName)
+		return "", fault.Usagef("%s: the password is empty", c.Command.HelpName)
 	case strings.ContainsFunc(password, func(r rune) bool { return r < ' ' || r > '~' }):
-		return "", shell.Usagef("%s: the password must be printable ASCII, or Java may not open the file", c.Command.HelpName)
+		return "", fault.Usagef("%s: the password must be printable ASCII, or Java may not open the file", c.Command.HelpName)
 	case password != strings.TrimSpace(password):
 		// The password is not trimmed, because keytool and OpenSSL keep the space when they read
 		// the same password file.
@@ -45,10 +47,10 @@ func (a *app) exportPassword(c *cli.Context, opts *exportFileOptions) (string, e
 }
 
 func readPasswordFile(ctx context.Context, path string) (string, error) {
-	return shell.Interruptible(ctx, func() (string, error) {
+	return files.Interruptible(ctx, func() (string, error) {
 		text, err := usertext.ReadFile(path, maxPasswordFile)
 		if err != nil {
-			return "", shell.WithCode(shell.ExitConfig, fmt.Errorf("read the password: %w", err))
+			return "", fault.WithCode(fault.Config, fmt.Errorf("read the password: %w", err))
 		}
 		line, _, _ := strings.Cut(string(text), "\n")
 		return strings.TrimSuffix(line, "\r"), nil
@@ -65,14 +67,14 @@ func (a *app) askForPassword(ctx context.Context, terminal int) (string, error) 
 	var answers []string
 	for _, prompt := range []string{"Type a password for the file:", "Type it again:"} {
 		a.Notef("%s", prompt)
-		answer, readErr := shell.Interruptible(ctx, func() ([]byte, error) { return term.ReadPassword(terminal) })
+		answer, readErr := files.Interruptible(ctx, func() ([]byte, error) { return term.ReadPassword(terminal) })
 		if readErr != nil {
 			return "", fmt.Errorf("read the password: %w", readErr)
 		}
 		answers = append(answers, string(answer))
 	}
 	if answers[0] != answers[1] {
-		return "", shell.Usagef("the two passwords differ, so nothing was written")
+		return "", fault.Usagef("the two passwords differ, so nothing was written")
 	}
 	return answers[0], nil
 }

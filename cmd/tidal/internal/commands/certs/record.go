@@ -8,9 +8,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // recordingRevocations makes a command that revokes end by copying the cluster's list into the authority's directory.
@@ -19,7 +22,7 @@ func (a *app) recordingRevocations(command *cli.Command) *cli.Command {
 	revoke := command.Action
 	command.Action = func(c *cli.Context) error {
 		err := revoke(c)
-		mayBeCommitted := err == nil || shell.CodeOf(err) == shell.ExitNotReady
+		mayBeCommitted := err == nil || fault.CodeOf(err) == fault.NotReady
 		if !mayBeCommitted {
 			return err
 		}
@@ -35,7 +38,7 @@ func (a *app) recordingRevocations(command *cli.Command) *cli.Command {
 
 // recordRevocations copies the revocations of a cluster into its directory, if this machine has that. The revocations
 // are in force either way, so a failure is a warning.
-func (a *app) recordRevocations(ctx context.Context, target shell.Target, dir string) {
+func (a *app) recordRevocations(ctx context.Context, target contexts.Target, dir string) {
 	if dir == "" {
 		return
 	}
@@ -58,7 +61,7 @@ func (a *app) recordRevocations(ctx context.Context, target shell.Target, dir st
 //
 // formerMembers are those of the nodes that were members when the command began. The others are spared, because they may
 // have got a new key since their removal, with which they are to join again.
-func ShutOutRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, nodes, formerMembers []string) error {
+func ShutOutRemovedNodes(c *cli.Context, sh console.App, target contexts.Target, nodes, formerMembers []string) error {
 	if target.CA == "" {
 		return nil // A plaintext cluster has no certificates.
 	}
@@ -67,7 +70,7 @@ func ShutOutRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, node
 
 	for _, node := range formerMembers {
 		if err := a.revokeRemovedNode(c.Context, target, dir, node); err != nil {
-			return shell.WithHint(fmt.Errorf("node %s is removed, but may keep a valid certificate: %w", node, err),
+			return fault.WithHint(fmt.Errorf("node %s is removed, but may keep a valid certificate: %w", node, err),
 				"`tidal certs revoke node/"+node+" "+authority.ClusterFlags(target)+"` revokes them all")
 		}
 	}
@@ -83,7 +86,7 @@ func ShutOutRemovedNodes(c *cli.Context, sh shell.App, target shell.Target, node
 }
 
 // revokeRemovedNode revokes the valid certificates of a removed node, unless a member depends on one of them.
-func (a *app) revokeRemovedNode(ctx context.Context, target shell.Target, dir, node string) error {
+func (a *app) revokeRemovedNode(ctx context.Context, target contexts.Target, dir, node string) error {
 	s, err := a.standingIn(ctx, target, dir)
 	if err != nil {
 		return err
@@ -107,7 +110,7 @@ func (a *app) revokeRemovedNode(ctx context.Context, target shell.Target, dir, n
 }
 
 // NoteUnfinishedRemoval tells the user what remains to be done about the keys of nodes that are still leaving.
-func NoteUnfinishedRemoval(c *cli.Context, sh shell.App) {
+func NoteUnfinishedRemoval(c *cli.Context, sh console.App) {
 	a := &app{sh}
 	a.noteOwnStanding(c, func(s *standing) {
 		if s.Dir != "" {
@@ -125,5 +128,5 @@ func (s *standing) noteSharedKey() {
 	}
 
 	s.notes.Notef("warning: a removed host that has the shared key can still act as any node. "+
-		"`tidal certs renew node/%s --rekey --dir %s` makes a new key, and prints the steps that revoke this one", pki.Shared, shell.Quote(cmp.Or(s.Dir, "DIR")))
+		"`tidal certs renew node/%s --rekey --dir %s` makes a new key, and prints the steps that revoke this one", pki.Shared, shelltext.Quote(cmp.Or(s.Dir, "DIR")))
 }

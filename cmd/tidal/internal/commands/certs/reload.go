@@ -9,8 +9,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) reloadCommand() *cli.Command {
@@ -20,7 +21,7 @@ func (a *app) reloadCommand() *cli.Command {
 		UsageText: "tidal certs reload [NODE …] [--cluster NAME]",
 		Description: "Without NODE, reloads all nodes. Nodes also reload every few seconds and on SIGHUP. A node with unusable\n" +
 			"files keeps its previous certificates; the command then prints the cause and exits with code 1.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:  append(console.ConnectFlags(), console.OutputFlag()),
 		Action: a.reload,
 	}
 }
@@ -36,7 +37,7 @@ func (a *app) reload(c *cli.Context) error {
 	names := c.Args().Slice()
 	for _, name := range names {
 		if err := api.CheckNode(name); err != nil {
-			return shell.WithCode(shell.ExitUsage, err)
+			return fault.WithCode(fault.Usage, err)
 		}
 	}
 
@@ -75,21 +76,21 @@ func (a *app) reload(c *cli.Context) error {
 		all = append(all, one)
 	}
 
-	if err = a.printReloaded(all, shell.Format(c)); err != nil {
+	if err = a.printReloaded(all, console.Format(c)); err != nil {
 		return err
 	}
 	if len(wrong) == 0 && !c.Args().Present() {
 		a.noteOwnStanding(c, (*standing).noteBacklog)
 	}
 	if len(wrong) > 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(wrong, "\n"))),
+		return fault.WithHint(fault.WithCode(fault.Failed, errors.New(strings.Join(wrong, "\n"))),
 			"a node with unusable files keeps its previous certificate; each running node reads its files again every few seconds")
 	}
 	return nil
 }
 
 func (a *app) printReloaded(all []reloadResult, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(struct {
 			Nodes []reloadResult `json:"nodes"`
 		}{all})

@@ -6,9 +6,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // usage says whether a node or client uses its file. It is a cell of the column IN USE.
@@ -62,7 +64,7 @@ func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing, error
 		return !isConcerned
 	})
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		a.noteRemarks(report)
 		err = a.WriteJSON(output)
 	} else {
@@ -211,7 +213,7 @@ func (s *standing) noteBacklog() {
 		s.notes.Notef("note: node %s does not answer, so it may lack the files in %s", m.Node, s.Dir)
 	}
 	for _, m := range outdated {
-		s.notes.Notef("node %s still serves %s, which expires at %s", m.Node, m.Certificates.Serial, shell.TimeText(m.Certificates.NotAfter))
+		s.notes.Notef("node %s still serves %s, which expires at %s", m.Node, m.Certificates.Serial, phrase.TimeText(m.Certificates.NotAfter))
 	}
 	for _, m := range backlog.Bundle {
 		s.notes.Notef("node %s still trusts other roots than those in %s", m.Node, authority.BundleFile(s.Dir))
@@ -262,7 +264,7 @@ func (s *standing) noteFormer(all []authority.Former) {
 			continue
 		}
 		which, purpose := s.wordsFor(&former)
-		s.notes.Notef("warning: the %s certificate %s of %s %s until %s: %s", which, former.Serial, holder, validity, shell.TimeText(former.NotAfter), former.Risk)
+		s.notes.Notef("warning: the %s certificate %s of %s %s until %s: %s", which, former.Serial, holder, validity, phrase.TimeText(former.NotAfter), former.Risk)
 		if !slices.Contains(holders, holder) {
 			holders = append(holders, holder)
 			purposes[holder] = purpose
@@ -270,7 +272,7 @@ func (s *standing) noteFormer(all []authority.Former) {
 	}
 
 	if len(harmless) > 0 {
-		s.notes.Notef("note: earlier certificates of the same keys stay valid until they expire: %s", shell.FirstFew(harmless))
+		s.notes.Notef("note: earlier certificates of the same keys stay valid until they expire: %s", phrase.FirstFew(harmless))
 	}
 	if s.isOtherSystem() && len(holders) > 0 {
 		s.next("this system does not know tidal's revocations, so only a new authority ends them sooner", s.command("rotate"))
@@ -318,7 +320,7 @@ func (a *app) noteOwnStanding(c *cli.Context, note func(*standing)) {
 }
 
 // noteStanding is like noteOwnStanding, for a given cluster and directory.
-func (a *app) noteStanding(c *cli.Context, target shell.Target, dir string, note func(*standing)) {
+func (a *app) noteStanding(c *cli.Context, target contexts.Target, dir string, note func(*standing)) {
 	if target.CA == "" && !target.IsGeneric() {
 		return // A plaintext cluster has no certificates.
 	}

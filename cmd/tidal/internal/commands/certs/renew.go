@@ -10,10 +10,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // renewOptions holds the flags of `certs renew`.
@@ -46,7 +48,7 @@ func (a *app) renewCommand() *cli.Command {
 			"For another system, it installs the files as its recipe says, reloads or restarts each node, and checks what it serves.\n" +
 			"If the recipe has tls.sign, that command signs under your own authority, and each certificate gets a new key\n" +
 			"unless tls.keep_key is set.",
-		Flags: append(shell.ConnectFlags(),
+		Flags: append(console.ConnectFlags(),
 			authorityFlag(),
 			&cli.BoolFlag{
 				Name:        "all",
@@ -61,7 +63,7 @@ func (a *app) renewCommand() *cli.Command {
 			},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be renewed, try the logins, and change nothing", Destination: &opts.dryRun},
 			&cli.BoolFlag{Name: "no-delivery", Usage: "only write the files in DIR; the nodes expire unless you copy them", Destination: &opts.noDelivery},
-			lifeFlag("that of the old ones"), shell.OutputFlag()),
+			lifeFlag("that of the old ones"), console.OutputFlag()),
 		Action: func(c *cli.Context) error { return a.renew(c, opts) },
 	}
 }
@@ -118,7 +120,7 @@ func (r *renewalJob) renewFiles(c *cli.Context, dir string) (pki.Report, error) 
 // onlyInFolder renews the files, and prints the steps that remain.
 func (r *renewalJob) onlyInFolder(c *cli.Context, dir string) error {
 	if r.opts.force {
-		return shell.WithHint(shell.Usagef("certs renew: --force concerns the delivery, and nothing is delivered"), "omit it, or add --cluster NAME")
+		return fault.WithHint(fault.Usagef("certs renew: --force concerns the delivery, and nothing is delivered"), "omit it, or add --cluster NAME")
 	}
 	if r.opts.dryRun {
 		return r.previewRenewalInDir(c, r.renewal, dir)
@@ -184,7 +186,7 @@ func (r *renewalJob) forClusterOfFolder(c *cli.Context, dir string) error {
 }
 
 // hasFilesToDeliver reports whether target uses the authority in dir, and tidal can deliver what the renewal selects.
-func (r *renewalJob) hasFilesToDeliver(target shell.Target, dir string) bool {
+func (r *renewalJob) hasFilesToDeliver(target contexts.Target, dir string) bool {
 	root, err := pki.ReadCert(authority.RootFile(dir))
 	if err != nil || !trusts(target, root) || authority.IsAutomatic(dir) {
 		return false
@@ -205,7 +207,7 @@ func (r *renewalJob) hasFilesToDeliver(target shell.Target, dir string) bool {
 }
 
 // connectWithAuthority returns a client for a cluster that uses the authority in dir. The caller closes it.
-func (a *app) connectWithAuthority(c *cli.Context, target shell.Target, dir string) (*client.Client, error) {
+func (a *app) connectWithAuthority(c *cli.Context, target contexts.Target, dir string) (*client.Client, error) {
 	cl, err := target.ConnectWith(client.Options{Slow: a.NoteSlow})
 	if err != nil {
 		return nil, offlineHint(err)
@@ -236,8 +238,8 @@ func (a *app) deliverToMembers(c *cli.Context, opts *renewOptions, cl authority.
 // to renew an application's automatic certificate.
 func enrolledHint(err error, dir string) error {
 	_, ownErr := os.Stat(filepath.Join(dir, "tls.crt"))
-	if ownErr == nil || (authority.IsAutomatic(dir) && shell.CodeOf(err) == shell.ExitUsage) {
-		return shell.WithHint(err, "an enrolled application renews its certificate on its own machine: `tidal certs enrol --dir DIR`")
+	if ownErr == nil || (authority.IsAutomatic(dir) && fault.CodeOf(err) == fault.Usage) {
+		return fault.WithHint(err, "an enrolled application renews its certificate on its own machine: `tidal certs enrol --dir DIR`")
 	}
 	return err
 }
@@ -245,8 +247,8 @@ func enrolledHint(err error, dir string) error {
 // offlineHint adds a hint to copy the files by hand, if the error may come from an expired
 // certificate.
 func offlineHint(err error) error {
-	if shell.Expired(err) {
-		return shell.WithHint(err, "renew with --no-delivery, and copy the files to the nodes whose certificates have expired")
+	if contexts.Expired(err) {
+		return fault.WithHint(err, "renew with --no-delivery, and copy the files to the nodes whose certificates have expired")
 	}
 	return err
 }

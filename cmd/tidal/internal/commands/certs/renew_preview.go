@@ -7,9 +7,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/delivery"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/contexts"
 )
 
 // previewRenewal implements `certs renew --dry-run` for another system.
@@ -36,14 +38,14 @@ func (a *app) previewRenewalInDir(c *cli.Context, renewal pki.Renewal, dir strin
 	}
 	for _, name := range renewal.What {
 		if !slices.ContainsFunc(plan, func(planned delivery.Planned) bool { return planned.Name == name }) {
-			return shell.WithHint(shell.Usagef("certs renew: there is no certificate of %q in %s", name, dir), "tidal certs check lists the certificates")
+			return fault.WithHint(fault.Usagef("certs renew: there is no certificate of %q in %s", name, dir), "tidal certs check lists the certificates")
 		}
 	}
 	return a.printPlanned(c, plan)
 }
 
 // previewDelivery implements `certs renew --dry-run` for a tidal cluster.
-func (r *renewalJob) previewDelivery(c *cli.Context, target shell.Target, dir string) error {
+func (r *renewalJob) previewDelivery(c *cli.Context, target contexts.Target, dir string) error {
 	if err := r.previewRenewalInDir(c, r.renewal, dir); err != nil {
 		return err
 	}
@@ -78,7 +80,7 @@ func planForEntry(entry pki.Entry, renewal pki.Renewal) (planned delivery.Planne
 }
 
 func (a *app) printPlanned(c *cli.Context, plan []delivery.Planned) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(map[string][]delivery.Planned{"certificates": plan})
 	}
 

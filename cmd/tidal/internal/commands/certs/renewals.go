@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"strings"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/finding"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/rules/finding"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // renewal is the state of a node's automatic certificate in `certs check`.
@@ -54,7 +55,7 @@ func (a *app) printRenewals(all []renewal) error {
 		if r.Issuer {
 			signs = "yes"
 		}
-		rows = append(rows, []string{r.Node, signs, cmp.Or(r.IssuedBy, "the operator"), shell.TimeText(r.Next)})
+		rows = append(rows, []string{r.Node, signs, cmp.Or(r.IssuedBy, "the operator"), phrase.TimeText(r.Next)})
 	}
 	if _, err := fmt.Fprintln(a.Stdout); err != nil {
 		return err
@@ -68,7 +69,7 @@ func renewalsVerdict(all []renewal) error {
 		nodes = append(nodes, &api.LocalStatus{Node: r.Node, Renewal: &r.RenewalStatus})
 	}
 	if problems := findingTexts(finding.Renewal, nodes); len(problems) > 0 {
-		return shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n")))
+		return fault.WithCode(fault.Degraded, errors.New(strings.Join(problems, "\n")))
 	}
 	return nil
 }

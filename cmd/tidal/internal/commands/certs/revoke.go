@@ -13,13 +13,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
 )
 
 // revokeTimeout is the time limit for a node to learn of a revocation.
@@ -48,7 +50,7 @@ func (a *app) revokeCommand() *cli.Command {
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",
-		Flags: append(shell.ConnectFlags(),
+		Flags: append(console.ConnectFlags(),
 			&cli.StringFlag{Name: flagReason, Usage: "`TEXT` to store with the revocation", Destination: &opts.reason},
 			&cli.BoolFlag{
 				Name:        flagSerialOnly,
@@ -72,13 +74,13 @@ func (a *app) revokeCommand() *cli.Command {
 				Destination: &opts.replaced,
 			},
 			yesOnTerminalFlag(),
-			shell.OutputFlag()),
+			console.OutputFlag()),
 		Action: func(c *cli.Context) error { return a.revoke(c, opts) },
 	}
 }
 
 func (a *app) revoke(c *cli.Context, opts *revokeOptions) error {
-	args, err := shell.Args(c, "FILE-OR-SERIAL")
+	args, err := console.Args(c, "FILE-OR-SERIAL")
 	if err != nil {
 		return err
 	}
@@ -90,7 +92,7 @@ func (a *app) revoke(c *cli.Context, opts *revokeOptions) error {
 	case err != nil:
 		return err
 	case opts.replaced:
-		return shell.Usagef("certs revoke: --replaced needs a client or node/ID, not a file or a serial number")
+		return fault.Usagef("certs revoke: --replaced needs a client or node/ID, not a file or a serial number")
 	}
 	return a.revokeCertificate(c, opts, serial, cert)
 }
@@ -135,7 +137,7 @@ func (a *app) revokeCertificate(c *cli.Context, opts *revokeOptions, serial stri
 		return err
 	}
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
 		err = a.WriteTextf("%s\n", refusalText(&r))
@@ -162,7 +164,7 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}
 	if _, err := os.Stat(arg); errors.Is(err, fs.ErrNotExist) && r.Check() == nil {
 		if len(serial) < api.MinSerial-droppedZeros {
-			return "", nil, shell.WithHint(shell.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
+			return "", nil, fault.WithHint(fault.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
 				"name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
 		}
 		return r.Serial, nil, nil
@@ -172,7 +174,7 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 		return pki.Serial(cert), cert, nil
 	}
 	if holder, isName := parseHolder(arg); isName && !isFile(arg) && !strings.Contains(arg, ".") {
-		return "", nil, shell.WithHint(err, "the selected cluster has no certificate of "+holder.String()+" either; `tidal certs check DIR` and `tidal certs enrolled` list them")
+		return "", nil, fault.WithHint(err, "the selected cluster has no certificate of "+holder.String()+" either; `tidal certs check DIR` and `tidal certs enrolled` list them")
 	}
 	return "", nil, err
 }
@@ -180,7 +182,7 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 // refuseForeign returns an error if the certificate at path belongs to another cluster or
 // authority. The cluster rejects such a certificate anyway, so the operator has probably named the
 // wrong file or cluster.
-func refuseForeign(t shell.Target, path string) error {
+func refuseForeign(t contexts.Target, path string) error {
 	if t.CA == "" {
 		return nil // a cluster without TLS checks no certificates
 	}
@@ -192,20 +194,20 @@ func refuseForeign(t shell.Target, path string) error {
 	if err != nil || why == "" {
 		return err
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: %s: the nodes refuse it already", path, why)),
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s: %s: the nodes refuse it already", path, why)),
 		"--cluster selects another cluster; --force revokes the certificate here anyway")
 }
 
 // inUseError returns the error for an attempt to revoke a certificate that is in use. Its hint
 // mentions that --force overrides the check.
 func inUseError(format string, args ...any) error {
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
 }
 
 // mayRevoke returns an error if this command or a live node depends on the certificate with the
 // given serial number. If other clients have connected with the certificate, it only prints
 // warnings.
-func (a *app) mayRevoke(c *cli.Context, opts *revokeOptions, cl *client.Client, t shell.Target, serial string) error {
+func (a *app) mayRevoke(c *cli.Context, opts *revokeOptions, cl *client.Client, t contexts.Target, serial string) error {
 	force := opts.force
 	if t.Cert != "" {
 		own, err := pki.LoadClient(t.Files(), time.Now())
@@ -234,7 +236,7 @@ func (a *app) mayRevoke(c *cli.Context, opts *revokeOptions, cl *client.Client, 
 		case sameKey(serial, n.Certificates.Serial) && !force:
 			return inUseError("this is an automatic certificate of node %s, which is live: revoking one revokes its key", n.Node)
 		case sameKey(serial, n.Certificates.Serial):
-			harm.WarnOfStop(c.Context, a, cl, n.Node)
+			impact.WarnOfStop(c.Context, a, cl, n.Node)
 		}
 	}
 
@@ -251,7 +253,7 @@ func sameKey(a, b string) bool { return a == b || (keyDigits(a) != "" && keyDigi
 // issuerError returns the error for an attempt to revoke an authority that is in use. --force does
 // not override it, because the nodes would reject each other, and a revocation is permanent.
 func issuerError(what string) error {
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("this is an authority under which "+what+" was signed: all that it signed would be refused for ever")),
+	return fault.WithHint(fault.WithCode(fault.Refused, errors.New("this is an authority under which "+what+" was signed: all that it signed would be refused for ever")),
 		"tidal certs rotate puts another authority in its place while the cluster serves; --force does not help here")
 }
 
@@ -273,7 +275,7 @@ func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) e
 			return nil
 		}
 		if time.Now().After(end) {
-			return shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("the revocation is committed, but not yet confirmed by %s", strings.Join(behind, ", "))),
+			return fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("the revocation is committed, but not yet confirmed by %s", strings.Join(behind, ", "))),
 				"nodes apply the revocation when they catch up; run the command again to check")
 		}
 		if !sleep.For(ctx, 100*time.Millisecond) {

@@ -5,8 +5,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/phrase"
 )
 
 func (a *app) revokedCommand() *cli.Command {
@@ -14,13 +15,13 @@ func (a *app) revokedCommand() *cli.Command {
 		Name:      "revoked",
 		Usage:     "list the revoked certificates and keys",
 		UsageText: "tidal certs revoked [--cluster NAME]",
-		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 		Action:    a.listRevoked,
 	}
 }
 
 func (a *app) listRevoked(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	cl, err := a.Connect(c)
@@ -32,12 +33,12 @@ func (a *app) listRevoked(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the revoked certificates: %w", err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(api.RevocationList{Revoked: append([]api.Revocation{}, list...)})
 	}
 	rows := make([][]string, 0, len(list))
 	for _, r := range list {
-		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key)), revocationState(&r)})
+		rows = append(rows, []string{phrase.OrDash(r.Serial), phrase.OrDash(r.By), phrase.OrDash(r.Reason), phrase.OrDash(fmt.Sprintf("%.16s", r.Key)), revocationState(&r)})
 	}
 	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY", "STATE"}, rows)
 }
@@ -47,7 +48,7 @@ func revocationState(r *api.Revocation) string {
 	case r.Deferred:
 		return "deferred: a node depends on it"
 	case !r.Until.IsZero():
-		return "refused; listed until " + shell.TimeText(r.Until)
+		return "refused; listed until " + phrase.TimeText(r.Until)
 	}
 	return "refused"
 }

@@ -10,14 +10,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 func isFile(path string) bool {
@@ -98,7 +99,7 @@ func (a *app) revokeHolder(c *cli.Context, opts *revokeOptions, holder authority
 		onlyReplaced: opts.replaced,
 	}
 	if dir == "" && (r.onlyReplaced || !opts.force) {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s is no file, and only the authority's directory knows all certificates of %s", c.Args().First(), holder)),
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s is no file, and only the authority's directory knows all certificates of %s", c.Args().First(), holder)),
 			"name it with --dir; without it, --force revokes those that are enrolled or that the nodes have seen")
 	}
 	r.choose(opts.reason, opts.serialOnly)
@@ -154,12 +155,12 @@ func (a *app) approve(c *cli.Context, opts *revokeOptions, r *holderRevocation) 
 		return nil
 	}
 	if obstacle := r.obstacle(); obstacle != "" && !opts.force {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was revoked: %s", obstacle)),
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("nothing was revoked: %s", obstacle)),
 			"first put a new key into use, and then revoke with --replaced; --force revokes anyway")
 	}
 	for _, m := range r.Members {
 		if m.Answered() && r.covers(m.Certificates.Serial, m.Certificates.Key) {
-			harm.WarnOfStop(c.Context, a, r.cl, m.Node)
+			impact.WarnOfStop(c.Context, a, r.cl, m.Node)
 		}
 	}
 	for _, last := range api.LastHandshakes(authority.Statuses(r.Members)...) {
@@ -302,7 +303,7 @@ func (a *app) printRevoked(c *cli.Context, r *holderRevocation) error {
 		a.Notef("note: %s keeps %s", r.holder, description)
 	}
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(api.RevocationList{Revoked: r.committed()})
 	}
 

@@ -10,12 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // keyLevel is the feature level from which a cluster stores revoked keys.
@@ -24,10 +25,10 @@ const keyLevel = 3
 // renewingDir returns the certificate directory in which a certificate would be renewed. Its first
 // choice is given, the value of --dir. Next is the certificate directory that contains file, and
 // last the one with the trust bundle of t. It returns "" if there is none on this machine.
-func renewingDir(given, file string, t shell.Target) (string, error) {
+func renewingDir(given, file string, t contexts.Target) (string, error) {
 	if given != "" {
 		_, err := pki.ReadCert(authority.RootFile(given))
-		return given, shell.WithHint(err, "name the directory from tidal certs gen, which contains the authority")
+		return given, fault.WithHint(err, "name the directory from tidal certs gen, which contains the authority")
 	}
 	if _, err := os.Stat(file); err == nil {
 		if dir := filepath.Join(filepath.Dir(file), "..", ".."); authority.IsIn(dir) {
@@ -42,7 +43,7 @@ func renewingDir(given, file string, t shell.Target) (string, error) {
 type keyRevocation struct {
 	a      *app
 	cl     *client.Client
-	target shell.Target
+	target contexts.Target
 	dir    string // "" if there is none
 	serial string
 	cert   *x509.Certificate // nil if only the serial is known
@@ -66,7 +67,7 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 		}
 	}
 	if key != "" && level.Level < keyLevel {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because the feature level is %d", level.Level)),
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the key would stay valid, because the feature level is %d", level.Level)),
 			"run `tidal cluster finalize` first (it cannot be undone); --serial-only revokes this certificate now, and leaves the key valid")
 	}
 	r.Key = key
@@ -159,14 +160,14 @@ func (k *keyRevocation) keyKnownToCluster(ctx context.Context, leaves []pki.Entr
 	}
 
 	err = fmt.Errorf("neither a directory of certificates nor a running node knows the key of the serial %s", k.serial)
-	return "", shell.WithHint(shell.WithCode(shell.ExitRefused, err),
+	return "", fault.WithHint(fault.WithCode(fault.Refused, err),
 		"check the number, or name the certificate's file or --dir; --serial-only revokes this number as it is, and leaves any key valid")
 }
 
 // checkKeyIsUnused refuses a key that another certificate in use has too. end is that of the revoked certificate.
 func (k *keyRevocation) checkKeyIsUnused(key string, end time.Time, leaves []pki.Entry, all []*authority.Member) error {
 	if user := k.otherUse(key, leaves, all); user != "" {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),
 			"if the key is lost, revoke that certificate; --serial-only revokes this one, and leaves the key valid")
 	}
 	return k.refuseRenewed(key, end, all)
@@ -206,7 +207,7 @@ func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*authorit
 		for _, h := range m.Handshakes {
 			isLaterCertOfKey := h.Key == key && h.Serial != k.serial && h.NotAfter.After(end)
 			if isLaterCertOfKey && !k.force {
-				return shell.WithHint(shell.WithCode(shell.ExitRefused,
+				return fault.WithHint(fault.WithCode(fault.Refused,
 					fmt.Errorf("%s has connected to node %s with a later certificate of the same key, serial %s", h.Identity, m.Node, h.Serial)),
 					"--serial-only revokes only the old certificate; --force revokes the key, and so both")
 			}

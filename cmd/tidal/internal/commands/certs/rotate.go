@@ -10,12 +10,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/rotation"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
+	"tidal/roll/certs/rotation"
 )
 
 // rotateOptions holds the flags of `certs rotate` and its subcommands. They can share it, because
@@ -36,7 +38,7 @@ func (a *app) rotateCommand() *cli.Command {
 		Usage:       "do not wait for members that are down, nor for clients that are not connected; they will need new files by hand",
 		Destination: &opts.force,
 	}
-	timeout := shell.TimeoutFlag("time limit of each phase, not counting the soak", 10*time.Minute)
+	timeout := console.TimeoutFlag("time limit of each phase, not counting the soak", 10*time.Minute)
 	rotateOther := func(o *otherSystem, c *cli.Context) error { return o.rotate(c, opts) }
 	rollBackOther := func(o *otherSystem, c *cli.Context) error { return o.rollBack(c, opts) }
 
@@ -50,7 +52,7 @@ func (a *app) rotateCommand() *cli.Command {
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
 			"the context's bundle.\n" +
 			"For another system, the files go as its recipe says. The command names what the clients need, and waits for --clients-ready.",
-		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), yesOnTerminalFlag(),
+		Flags: append(console.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), yesOnTerminalFlag(),
 			&cli.BoolFlag{
 				Name:        "dry-run",
 				Usage:       "show the phases and current obstacles, and change nothing",
@@ -72,21 +74,21 @@ func (a *app) rotateCommand() *cli.Command {
 				Value:       "0s",
 				Destination: &opts.soak,
 			},
-			shell.OutputFlag()),
+			console.OutputFlag()),
 		Action: a.bySystem(a.rotating(opts, (*rotateRun).forward), rotateOther),
 		Subcommands: []*cli.Command{
 			{
 				Name:      "status",
 				Usage:     "show the phase of a rotation and its obstacles",
 				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), authorityFlag(), console.OutputFlag()),
 				Action:    a.bySystem(a.rotating(opts, (*rotateRun).status), (*otherSystem).rotationStatus),
 			},
 			{
 				Name:      "rollback",
 				Usage:     "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), authorityFlag(), force, timeout, clientsReadyFlag(opts), console.OutputFlag()),
 				Action:    a.bySystem(a.rotating(opts, (*rotateRun).rollback), rollBackOther),
 			},
 		},
@@ -109,18 +111,18 @@ type rotateRun struct {
 // rotating returns the action of a rotate command.
 func (a *app) rotating(opts *rotateOptions, do func(*rotateRun, context.Context) error) cli.ActionFunc {
 	return a.inClusterDir(func(c *cli.Context, dir string) error {
-		if _, err := shell.Args(c); err != nil {
+		if _, err := console.Args(c); err != nil {
 			return err
 		}
-		r := &rotateRun{app: a, dir: dir, dry: opts.dryRun, rekey: opts.rekey, format: shell.Format(c), command: c}
+		r := &rotateRun{app: a, dir: dir, dry: opts.dryRun, rekey: opts.rekey, format: console.Format(c), command: c}
 		var err error
 		if text := opts.soak; text != "" {
 			if r.soak, err = duration.Parse(text); err != nil || r.soak < 0 {
-				return shell.BadDuration(c, flagSoak, "a duration of 0s or more")
+				return console.BadDuration(c, flagSoak, "a duration of 0s or more")
 			}
 		}
 		if info, statErr := os.Stat(dir); statErr != nil || !info.IsDir() {
-			return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s is not a directory of certificates", dir)), "name the directory from tidal certs gen, which contains the authority")
+			return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s is not a directory of certificates", dir)), "name the directory from tidal certs gen, which contains the authority")
 		}
 		cl, err := a.ConnectToChange(c)
 		if err != nil {
@@ -132,7 +134,7 @@ func (a *app) rotating(opts *rotateOptions, do func(*rotateRun, context.Context)
 			Dir:     dir,
 			Notes:   a,
 			Force:   opts.force,
-			Timeout: shell.Timeout(c),
+			Timeout: console.Timeout(c),
 			Soak:    r.soak,
 			Rekey:   opts.rekey,
 			Allow:   opts.allow.Value(),
@@ -142,8 +144,8 @@ func (a *app) rotating(opts *rotateOptions, do func(*rotateRun, context.Context)
 		}
 		err = do(r, c.Context)
 		state := r.rotation.State()
-		if shell.CodeOf(err) == shell.ExitInterrupted && state.Active() {
-			return shell.WithHint(err, "the rotation is not finished; run the same command again to continue")
+		if fault.CodeOf(err) == fault.Interrupted && state.Active() {
+			return fault.WithHint(err, "the rotation is not finished; run the same command again to continue")
 		}
 		return err
 	})
@@ -179,7 +181,7 @@ func (r *rotateRun) rollback(ctx context.Context) error {
 
 func (r *rotateRun) printResult(result rotation.Result) error {
 	state := r.rotation.State()
-	if r.format == shell.FormatJSON {
+	if r.format == console.FormatJSON {
 		return r.WriteJSON(state)
 	}
 	if result.Abandoned {
@@ -243,7 +245,7 @@ func (r *rotateRun) plan(ctx context.Context) error {
 		{api.RotateSoak, "nothing", "no connection is open or made with a certificate of the old authority, for " + r.soak.String()},
 		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it, or has outdated files in its configuration"},
 	}
-	if r.format == shell.FormatJSON {
+	if r.format == console.FormatJSON {
 		err = r.WriteJSON(struct {
 			api.Rotation
 
@@ -254,7 +256,7 @@ func (r *rotateRun) plan(ctx context.Context) error {
 		err = r.printPlan(steps, obstacles)
 	}
 	if err == nil && len(obstacles) > 0 {
-		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("the rotation is blocked; obstacles: %d", len(obstacles)))
+		err = fault.WithCode(fault.Refused, fmt.Errorf("the rotation is blocked; obstacles: %d", len(obstacles)))
 	}
 	return err
 }
@@ -284,7 +286,7 @@ func (r *rotateRun) status(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.format == shell.FormatJSON {
+	if r.format == console.FormatJSON {
 		return r.WriteJSON(struct {
 			api.Rotation
 
@@ -295,7 +297,7 @@ func (r *rotateRun) status(ctx context.Context) error {
 		_, err := fmt.Fprintln(r.Stdout, "there never was a rotation")
 		return err
 	}
-	if _, err := fmt.Fprintf(r.Stdout, "phase %s, from root %.16s to root %.16s, by %s\n", state.Phase, state.Old, state.New, shell.OrDash(state.By)); err != nil {
+	if _, err := fmt.Fprintf(r.Stdout, "phase %s, from root %.16s to root %.16s, by %s\n", state.Phase, state.Old, state.New, phrase.OrDash(state.By)); err != nil {
 		return err
 	}
 	for _, o := range obstacles {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/certs/authority"
 )
 
 // podAddress extracts the StatefulSet and the namespace from a pod's URL. For
@@ -35,8 +35,8 @@ func (s *standing) noteSecret() {
 	}
 	kubectl := "kubectl"
 	if s.target.KubeContext != "" {
-		kubectl += " --context " + shell.Quote(s.target.KubeContext)
+		kubectl += " --context " + shelltext.Quote(s.target.KubeContext)
 	}
 	s.next("update the Secret of the pods, with your own name for it if that differs",
-		fmt.Sprintf("tidal certs export k8s %s --dir %s --namespace %s | %s apply -f -", secret, shell.Quote(s.Dir), namespace, kubectl))
+		fmt.Sprintf("tidal certs export k8s %s --dir %s --namespace %s | %s apply -f -", secret, shelltext.Quote(s.Dir), namespace, kubectl))
 }

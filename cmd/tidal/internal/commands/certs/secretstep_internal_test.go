@@ -10,10 +10,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 func TestStepForPodsExportsTheirSecret(t *testing.T) {
@@ -30,7 +30,7 @@ func TestStepForPodsExportsTheirSecret(t *testing.T) {
 		Address:     "https://my-db-0.peers.shop.svc.cluster.local:8433",
 	}}
 	var secret, said strings.Builder
-	sh := shell.App{Stdout: &secret, Stderr: &said, Env: func(string) (string, bool) { return "", false }}
+	sh := console.App{Stdout: &secret, Stderr: &said, Env: func(string) (string, bool) { return "", false }}
 	s := &standing{Inventory: inventory, notes: &sh}
 	s.target.KubeContext = "east"
 	s.noteBacklog()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/pki"
 )
 
@@ -20,14 +20,14 @@ func (a *app) signCommand() *cli.Command {
 			"limited to those of --node if it lists any. All other contents of the request are ignored.",
 		Flags: append(slices.Concat(requestFlags(opts), grantFlags()),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate", Destination: &opts.overwrite},
-			lifeFlag("397d"), shell.OutputFlag(),
+			lifeFlag("397d"), console.OutputFlag(),
 		),
 		Action: a.inAuthority(func(c *cli.Context, dir string) error { return a.sign(c, opts, dir) }),
 	}
 }
 
 func (a *app) sign(c *cli.Context, opts *requestOptions, dir string) error {
-	args, err := shell.Args(c, "FILE.csr")
+	args, err := console.Args(c, "FILE.csr")
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (a *app) writeSigned(c *cli.Context, dir, requestFile string, plan pki.Plan
 	}
 	s, err := a.reportWritten(c, r)
 	last := r.Files[len(r.Files)-1]
-	if err == nil && shell.Format(c) != shell.FormatJSON && !s.replacesAnother(&last) {
+	if err == nil && console.Format(c) != console.FormatJSON && !s.replacesAnother(&last) {
 		a.Notef("next: take %s and bundle.crt to its machine, beside the key", last.Path)
 	}
 	return err

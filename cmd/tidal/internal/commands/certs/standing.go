@@ -12,10 +12,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/certrules"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
 )
 
 // askTimeout limits the wait for the cluster's answer in commands that can also work without it.
@@ -32,9 +34,9 @@ const askTimeout = 5 * time.Second
 type standing struct {
 	*authority.Inventory
 
-	notes  shell.Notes
-	target shell.Target // zero if no context belongs to the directory
-	askErr error        // the reason why the cluster has not answered
+	notes  phrase.Notes
+	target contexts.Target // zero if no context belongs to the directory
+	askErr error           // the reason why the cluster has not answered
 }
 
 // standingOf looks through the user's contexts for the cluster that uses dir, and compares dir with
@@ -45,7 +47,7 @@ func (a *app) standingOf(c *cli.Context, dir string) (*standing, error) {
 
 // standingIn compares the directory dir with the cluster target. If the cluster does not answer, it
 // records the reason in askErr and still succeeds.
-func (a *app) standingIn(ctx context.Context, target shell.Target, dir string) (*standing, error) {
+func (a *app) standingIn(ctx context.Context, target contexts.Target, dir string) (*standing, error) {
 	inventory, err := authority.ReadInventory(dir)
 	if err != nil {
 		return nil, err
@@ -79,18 +81,18 @@ func (s *standing) isOtherSystem() bool { return s.target.IsGeneric() }
 // clusterOf returns the cluster that uses the authority in dir, or the zero Target. If several
 // contexts match, it prefers the selected one. It reads only local files, so that no unrelated
 // cluster gets a request.
-func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
+func (a *app) clusterOf(c *cli.Context, dir string) contexts.Target {
 	root, err := pki.ReadCert(authority.RootFile(dir))
 	if err != nil {
-		return shell.Target{}
+		return contexts.Target{}
 	}
 	cluster := certrules.SignsFor(root)
 	selected, _ := a.Target(c) // The commands that work on files need no context.
-	candidates := []shell.Target{selected}
-	path, _ := a.ContextsPath()
-	file, _ := shell.ReadContexts(path)
+	candidates := []contexts.Target{selected}
+	path, _ := a.Selector().ContextsPath()
+	file, _ := contexts.ReadContexts(path)
 	for _, name := range append([]string{cluster}, slices.Sorted(maps.Keys(file.Clusters))...) {
-		if target, missing := a.ContextTarget(path, file, name); missing == nil {
+		if target, missing := a.Selector().ContextTarget(path, file, name); missing == nil {
 			candidates = append(candidates, target)
 		}
 	}
@@ -103,11 +105,11 @@ func (a *app) clusterOf(c *cli.Context, dir string) shell.Target {
 			return target
 		}
 	}
-	return shell.Target{}
+	return contexts.Target{}
 }
 
 // trusts reports whether the trust bundle of a context contains root.
-func trusts(target shell.Target, root *x509.Certificate) bool {
+func trusts(target contexts.Target, root *x509.Certificate) bool {
 	bundle, _ := pki.PublicPEM(target.CA) // A context without a readable bundle trusts nothing.
 	return bytes.Contains(bundle, certrules.EncodePEM(root))
 }
@@ -135,7 +137,7 @@ func (s *standing) clusterFlags() string { return authority.ClusterFlags(s.targe
 func (s *standing) command(words string) string {
 	line := "tidal certs " + words + " " + s.clusterFlags()
 	if s.Dir != "" && !isSameFile(s.Dir, authority.DirectoryOf(s.target)) {
-		line += " --dir " + shell.Quote(s.Dir)
+		line += " --dir " + shelltext.Quote(s.Dir)
 	}
 	return line
 }

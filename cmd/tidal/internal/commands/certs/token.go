@@ -13,12 +13,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 )
 
 // tokenOptions holds the flags of `certs token node` and `certs token client`.
@@ -29,7 +31,7 @@ type tokenOptions struct {
 func (a *app) tokenCommand() *cli.Command {
 	opts := &tokenOptions{}
 	flags := func(more ...cli.Flag) []cli.Flag {
-		return slices.Concat(shell.ConnectFlags(), more, []cli.Flag{
+		return slices.Concat(console.ConnectFlags(), more, []cli.Flag{
 			&cli.StringFlag{Name: flagTTL, Usage: "the token expires after this `DURATION`", Value: "1h"},
 			&cli.StringSliceFlag{
 				Name:        "via",
@@ -37,7 +39,7 @@ func (a *app) tokenCommand() *cli.Command {
 				DefaultText: "the members' addresses",
 				Destination: &opts.via,
 			},
-			shell.OutputFlag(),
+			console.OutputFlag(),
 		})
 	}
 	return &cli.Command{
@@ -72,7 +74,7 @@ type orderFunc func(arg string, s *api.Status, r *api.Registry) (api.TokenOrder,
 
 func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem string) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		args, err := shell.Args(c, argument)
+		args, err := console.Args(c, argument)
 		if err != nil {
 			return err
 		}
@@ -80,8 +82,8 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 		if err != nil {
 			return err
 		}
-		if shell.Duration(c, flagTTL) < time.Second {
-			return shell.BadDuration(c, flagTTL, "1s or more")
+		if console.Duration(c, flagTTL) < time.Second {
+			return console.BadDuration(c, flagTTL, "1s or more")
 		}
 		grant, err := grantOf(c)
 		if err != nil {
@@ -100,7 +102,7 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 				retired = node
 			}
 			o.Life = wholeSeconds(life)
-			o.TTL = wholeSeconds(shell.Duration(c, flagTTL))
+			o.TTL = wholeSeconds(console.Duration(c, flagTTL))
 			o.Endpoints = opts.via.Value()
 			return o, orderErr
 		})
@@ -136,10 +138,10 @@ func (s *standing) noteOutlastsToken(identity string) {
 }
 
 func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(t)
 	}
-	a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, shell.TimeText(t.Expires), redeem)
+	a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, phrase.TimeText(t.Expires), redeem)
 	_, err := fmt.Fprintln(a.Stdout, t.Token)
 	return err
 }
@@ -196,7 +198,7 @@ func createToken(ctx context.Context, cl *client.Client, order func(*api.Status,
 	}
 	t, err := cl.CreateToken(ctx, o)
 	if api.CodeOf(err) == api.CodeBadRequest {
-		err = shell.WithCode(shell.ExitUsage, err)
+		err = fault.WithCode(fault.Usage, err)
 	}
 	return t, err
 }
@@ -221,7 +223,7 @@ func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, erro
 	id := nodes[0].ID
 	names := nodes[0].Names
 	if api.CheckNode(id) != nil {
-		return api.TokenOrder{}, shell.Usagef("%q is not a node id", id)
+		return api.TokenOrder{}, fault.Usagef("%q is not a node id", id)
 	}
 
 	o := api.TokenOrder{Identity: pki.Identity{Cluster: s.Cluster, Node: id}.String()}
@@ -238,7 +240,7 @@ func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, erro
 
 	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == id })
 	if i < 0 {
-		return o, shell.WithHint(shell.Usagef("node %s is not a member, so its host is needed", id), "write it as "+id+"=HOST")
+		return o, fault.WithHint(fault.Usagef("node %s is not a member, so its host is needed", id), "write it as "+id+"=HOST")
 	}
 	o.Advertise = s.Members[i].Address
 	if e := slices.IndexFunc(r.Enrolled, func(e api.Enrolment) bool { return e.Identity == o.Identity }); e >= 0 {
@@ -258,7 +260,7 @@ func membersPort(s *api.Status) string {
 }
 
 // OfferToken tells the user how a member gets a new key, if certificates are automatic.
-func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
+func OfferToken(ctx context.Context, sh console.App, cl *client.Client, node string) {
 	r, err := cl.Registry(ctx)
 	if err != nil || r.Trust == nil {
 		return

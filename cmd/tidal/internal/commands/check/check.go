@@ -9,17 +9,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal check`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "check",
@@ -27,7 +28,7 @@ func Command(sh shell.App) *cli.Command {
 		Description: "Prints the result of each condition. The exit code is 10 if a condition fails or cannot be evaluated.\n" +
 			"One condition is always that nothing is degraded, as in `tidal status`. The flags add to it.",
 		UsageText: "tidal check [--max-lag N] [--min-ready N] [--min-cert-ttl DURATION]",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries, or units of a recipe's probe lag", Value: -1, DefaultText: "not checked"},
 			&cli.IntFlag{Name: "min-ready", Usage: "at least `N` nodes must be ready", Value: -1, DefaultText: "not checked"},
 			&cli.StringFlag{Name: "min-cert-ttl", Usage: "every node's certificate must stay valid for this `DURATION`", DefaultText: "not checked"},
@@ -51,20 +52,20 @@ type checkReport struct {
 }
 
 func (a *app) check(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	for name, n := range map[string]int64{"max-lag": c.Int64("max-lag"), "min-ready": int64(c.Int("min-ready"))} {
 		if c.IsSet(name) && n < 0 { // a negative value would switch the check off
-			return shell.Usagef("check: --%s is %d: want 0 or more", name, n)
+			return fault.Usagef("check: --%s is %d: want 0 or more", name, n)
 		}
 	}
 	if d, err := duration.Parse(c.String("min-cert-ttl")); c.IsSet("min-cert-ttl") && (err != nil || d < 0) {
-		return shell.BadDuration(c, "min-cert-ttl", "a duration of 0 or more")
+		return console.BadDuration(c, "min-cert-ttl", "a duration of 0 or more")
 	}
 	hasCondition := c.IsSet("max-lag") || c.IsSet("min-ready") || c.IsSet("min-cert-ttl")
 	if c.Bool("ignore-degraded") && !hasCondition {
-		return shell.Usagef("check: --ignore-degraded goes with --max-lag, --min-ready or --min-cert-ttl")
+		return fault.Usagef("check: --ignore-degraded goes with --max-lag, --min-ready or --min-cert-ttl")
 	}
 	t, err := a.Target(c)
 	if err != nil {
@@ -75,7 +76,7 @@ func (a *app) check(c *cli.Context) error {
 		return err
 	}
 	list := conditions(c, r)
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.findings})
 	} else {
 		rows := make([][]string, 0, len(list))
@@ -94,9 +95,9 @@ func (a *app) check(c *cli.Context) error {
 		}
 	}
 	reasons := strings.Join(failed, "; ")
-	view.NoteFindings(a.App, r.findings, reasons)
+	listing.NoteFindings(a.App, r.findings, reasons)
 	if len(failed) > 0 {
-		return shell.WithCode(shell.ExitDegraded, errors.New("check failed: "+reasons))
+		return fault.WithCode(fault.Degraded, errors.New("check failed: "+reasons))
 	}
 	return nil
 }
@@ -111,7 +112,7 @@ func conditions(c *cli.Context, r *facts) []condition {
 		out = append(out, minReady(r, n))
 	}
 	if c.IsSet("min-cert-ttl") {
-		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), shell.Duration(c, "min-cert-ttl").Hours()/24))
+		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), console.Duration(c, "min-cert-ttl").Hours()/24))
 	}
 	if c.Bool("ignore-degraded") {
 		return out
@@ -119,7 +120,7 @@ func conditions(c *cli.Context, r *facts) []condition {
 	found := "nothing"
 	degraded := api.Degraded(r.findings)
 	if degraded {
-		found = strings.Join(view.Degrading(r.findings), "; ")
+		found = strings.Join(listing.Degrading(r.findings), "; ")
 	}
 	return append(out, condition{"degraded", !degraded, found})
 }

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/probed"
+	"tidal/node/kit/plural"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
+	"tidal/roll/probed"
 	"tidal/tui"
 )
 
@@ -28,7 +28,7 @@ type nodeFacts struct {
 	certificateEnd     *time.Time // It is nil if the node has no certificate.
 }
 
-func (a *app) gather(ctx context.Context, t shell.Target) (*facts, error) {
+func (a *app) gather(ctx context.Context, t contexts.Target) (*facts, error) {
 	if t.IsGeneric() {
 		return a.gatherByProbes(ctx, t)
 	}
@@ -71,8 +71,8 @@ func maxLag(r *tui.Report, most int64) condition {
 	return x
 }
 
-func (a *app) gatherByProbes(ctx context.Context, t shell.Target) (*facts, error) {
-	r, err := recipe.Look(ctx, &a.App, t, nil)
+func (a *app) gatherByProbes(ctx context.Context, t contexts.Target) (*facts, error) {
+	r, err := monitor.Look(ctx, a.Selector(), t, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -12,10 +12,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/inquiry"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 )
 
 const (
@@ -25,10 +29,10 @@ const (
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal clients`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "clients",
@@ -39,7 +43,7 @@ func Command(sh shell.App) *cli.Command {
 			"CONNS counts the client's connections, whatever their tables. With --slow, ROWS measures work: each stored key\n" +
 			"that a request reads or writes counts once, and once more for each KiB.\n" +
 			"If a node does not answer, its clients are missing, and the exit code is 10.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.StringFlag{Name: "sort", Usage: "sort by `COLUMN`, or by -COLUMN in reverse: " + strings.Join(api.TrafficColumns(), ", "), Value: "-load"},
 			&cli.StringFlag{Name: "filter", Usage: "show the clients that match `TEXT`: a part of the name, or a condition such as table=orders or refused>0"},
 			&cli.IntFlag{Name: "limit", Usage: "show at most `N` rows; 0 shows all", Value: 30},
@@ -54,11 +58,11 @@ func (a *app) clients(c *cli.Context) error {
 		_, _, err = api.ParseSort(c.String("sort"), api.TrafficColumns())
 	}
 	if err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	limit := c.Int("limit")
 	if limit < 0 {
-		return shell.Usagef("clients: --limit is %d: want 0 or more", limit)
+		return fault.Usagef("clients: --limit is %d: want 0 or more", limit)
 	}
 	q, err := a.Open(c)
 	if err != nil {
@@ -69,11 +73,11 @@ func (a *app) clients(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
-	answers := view.AskEach(c.Context, overview.Status.Members, answerTime, func(ctx context.Context, _, address string) (api.Traffic, error) {
+	answers := inquiry.AskEach(c.Context, overview.Status.Members, answerTime, func(ctx context.Context, _, address string) (api.Traffic, error) {
 		return q.Client.Traffic(ctx, address)
 	})
-	incomplete := view.Incomplete(answers)
-	if incomplete != nil && shell.CodeOf(incomplete) != shell.ExitDegraded {
+	incomplete := inquiry.Incomplete(answers)
+	if incomplete != nil && fault.CodeOf(incomplete) != fault.Degraded {
 		return incomplete
 	}
 	all := api.Traffic{Clients: []api.ClientTraffic{}, Slow: []api.SlowRequest{}}
@@ -101,7 +105,7 @@ func (a *app) print(c *cli.Context, t *api.Traffic, limit int) error {
 	if c.Bool("slow") {
 		hidden = len(t.Slow) - limit
 	}
-	json := shell.Format(c) == shell.FormatJSON
+	json := console.Format(c) == console.FormatJSON
 	if !json || c.IsSet("limit") {
 		t.Clients = t.Clients[:min(len(t.Clients), limit)]
 		t.Slow = t.Slow[:min(len(t.Slow), limit)]
@@ -133,9 +137,9 @@ func (a *app) writeClients(t *api.Traffic) error {
 			refused = fmt.Sprintf("%s (%s)", c.Field("refused").Text, code)
 		}
 		rows = append(rows, []string{
-			cmp.Or(c.Client, "(others)"), shell.OrDash(c.Table), fmt.Sprintf("%.2f", c.Load), fmt.Sprintf("%.1f", c.Requests), fmt.Sprintf("%.1f", c.Writes),
-			shell.ByteSize(int64(c.Received)), shell.ByteSize(int64(c.Sent)), p99, refused,
-			strconv.FormatInt(c.Watches, 10), strconv.FormatInt(c.WatchLag, 10), shell.OrDash(c.Address), strconv.FormatInt(t.Connections[c.Client], 10),
+			cmp.Or(c.Client, "(others)"), phrase.OrDash(c.Table), fmt.Sprintf("%.2f", c.Load), fmt.Sprintf("%.1f", c.Requests), fmt.Sprintf("%.1f", c.Writes),
+			bytesize.Text(int64(c.Received)), bytesize.Text(int64(c.Sent)), p99, refused,
+			strconv.FormatInt(c.Watches, 10), strconv.FormatInt(c.WatchLag, 10), phrase.OrDash(c.Address), strconv.FormatInt(t.Connections[c.Client], 10),
 		})
 	}
 	err := a.WriteTable([]string{"CLIENT", "TABLE", "LOAD", "REQ/S", "WRITES/S", "IN/S", "OUT/S", "P99", "REFUSED", "WATCHES", "BEHIND", "ADDRESS", "CONNS"}, rows)
@@ -146,10 +150,10 @@ func (a *app) writeClients(t *api.Traffic) error {
 		}
 	}
 	if count := t.Connections[largest]; count >= manyConnections {
-		a.Notef("client %s holds the most connections: %d", shell.Printable(largest), count)
+		a.Notef("client %s holds the most connections: %d", escape.Printable(largest), count)
 	}
 	if len(t.Slow) > 0 {
-		a.Notef("the last slow request was at %s: --slow shows where it waited", shell.TimeText(t.Slow[0].Time))
+		a.Notef("the last slow request was at %s: --slow shows where it waited", phrase.TimeText(t.Slow[0].Time))
 	}
 	return err
 }
@@ -159,8 +163,8 @@ func (a *app) writeSlow(t *api.Traffic) error {
 	for i := range t.Slow {
 		r := &t.Slow[i]
 		rows = append(rows, []string{
-			shell.TimeText(r.Time), r.Client, shell.OrDash(r.Table), shell.OrDash(r.Op), durationText(r.Micros), r.Waits(),
-			strconv.Itoa(r.Rows), shell.ByteSize(r.Received + r.Sent), r.Node, shell.OrDash(r.Owner), cmp.Or(string(r.Code), "ok"), shell.OrDash(r.Key),
+			phrase.TimeText(r.Time), r.Client, phrase.OrDash(r.Table), phrase.OrDash(r.Op), durationText(r.Micros), r.Waits(),
+			strconv.Itoa(r.Rows), bytesize.Text(r.Received + r.Sent), r.Node, phrase.OrDash(r.Owner), cmp.Or(string(r.Code), "ok"), phrase.OrDash(r.Key),
 		})
 	}
 	return a.WriteTable([]string{"TIME", "CLIENT", "TABLE", "OP", "TOOK", "STAGES", "ROWS", "BYTES", "NODE", "OWNER", "RESULT", "KEY"}, rows)

@@ -9,12 +9,16 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/roll/await"
 )
 
 func (a *app) clusterBalanceCommand() *cli.Command {
@@ -26,10 +30,10 @@ func (a *app) clusterBalanceCommand() *cli.Command {
 			"lists the moves that it would make, with their reasons, and changes nothing. `off` stops new moves, repairs included;\n" +
 			"removals of nodes and exchanges of metadata voters continue. --wait also starts the moves at once that would wait for\n" +
 			"30 s after a node has started or stopped.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(), console.CopyTimeoutFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "list the moves that the balancer would make, and change nothing"},
 			&cli.StringFlag{Name: "repair-after", Usage: "set the `DURATION` for which a node may be down before its replicas are rebuilt"},
-			shell.WaitFlag(false, "the balancer is not paused and has nothing left to move"), shell.NoWaitFlag()),
+			console.WaitFlag(false, "the balancer is not paused and has nothing left to move"), console.NoWaitFlag()),
 		Action: a.clusterBalance,
 	}
 }
@@ -37,25 +41,25 @@ func (a *app) clusterBalanceCommand() *cli.Command {
 // balanceSettings returns the settings that the command line changes.
 func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
 	s := api.BalanceSettings{RepairAfter: c.String("repair-after")}
-	args, err := shell.Args(c, "[on|off]")
+	args, err := console.Args(c, "[on|off]")
 	if err != nil {
 		return s, err
 	}
 	if c.IsSet("repair-after") && s.RepairAfter == "" {
-		return s, shell.Usagef("cluster balance: --repair-after is empty: want a duration, as 10m")
+		return s, fault.Usagef("cluster balance: --repair-after is empty: want a duration, as 10m")
 	}
 	if _, err = s.Duration(); err != nil {
-		return s, shell.WithHint(shell.Usagef("cluster balance: --repair-after: %s", api.AsError(err).Message), duration.Units)
+		return s, fault.WithHint(fault.Usagef("cluster balance: --repair-after: %s", api.AsError(err).Message), duration.Units)
 	}
 	switch {
 	case len(args) == 0:
 	case args[0] == "on" || args[0] == "off":
 		s.Enabled = new(args[0] == "on")
 	default:
-		return s, shell.Usagef("cluster balance: unexpected argument %q: want on or off", args[0])
+		return s, fault.Usagef("cluster balance: unexpected argument %q: want on or off", args[0])
 	}
 	if c.Bool("dry-run") && s != (api.BalanceSettings{}) {
-		return s, shell.Usagef("cluster balance: --dry-run changes nothing, and takes no --repair-after, on or off")
+		return s, fault.Usagef("cluster balance: --dry-run changes nothing, and takes no --repair-after, on or off")
 	}
 	return s, nil
 }
@@ -84,13 +88,13 @@ func (a *app) clusterBalance(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the balance: %w", err)
 	}
-	if shell.Waits(c) {
+	if console.Waits(c) {
 		err = a.awaitBalance(c, cl, &b)
 	}
 	switch {
 	case err != nil:
 		return err
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(b)
 	case !c.Bool("dry-run"):
 		b.Plan = nil
@@ -103,7 +107,7 @@ func (a *app) clusterBalance(c *cli.Context) error {
 func (a *app) awaitBalance(c *cli.Context, cl *client.Client, b *api.Balance) error {
 	maySkipSettling := !c.Bool("dry-run")
 
-	return await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) {
+	return await.Moves(c.Context, a, console.Timeout(c), func(ctx context.Context) (string, error) {
 		if maySkipSettling && b.Enabled && b.Settling {
 			// After another error, the next look tries again. A client that may only read waits for the settling time.
 			err := cl.SetBalance(ctx, api.BalanceSettings{SkipSettling: true})
@@ -125,16 +129,16 @@ func balanceLeft(ctx context.Context, cl *client.Client, b *api.Balance) (left s
 	}
 	for _, n := range b.Nodes {
 		if n.Leaving {
-			parts = append(parts, view.Leaver(&n))
+			parts = append(parts, listing.Leaver(&n))
 		} else if n.Voter != n.PlannedVoter {
-			parts = append(parts, "node "+n.Node+" becomes a metadata "+view.MetaRole(n.PlannedVoter))
+			parts = append(parts, "node "+n.Node+" becomes a metadata "+listing.MetaRole(n.PlannedVoter))
 		}
 	}
 	// The plan leaves out nodes that are down or draining, so it proves nothing during a pause.
 	if (b.Enabled || len(parts) > 0) && b.Moving == 0 && b.Paused != "" {
 		parts = []string{"paused: " + b.Paused}
 	}
-	return strings.Join(append(parts, view.MoveDetails(b)...), "; "), nil
+	return strings.Join(append(parts, listing.MoveDetails(b)...), "; "), nil
 }
 
 func (a *app) printBalance(b *api.Balance) error {
@@ -149,7 +153,7 @@ func (a *app) printBalance(b *api.Balance) error {
 	if len(b.Blocked) > 0 {
 		head += "blocked: " + strings.Join(b.Blocked, "\nblocked: ") + "\n"
 	}
-	if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(head)); err != nil {
+	if _, err := fmt.Fprintln(a.Stdout, escape.Lines(head)); err != nil {
 		return err
 	}
 	rows := make([][]string, 0, len(b.Nodes))
@@ -162,14 +166,14 @@ func (a *app) printBalance(b *api.Balance) error {
 			state += ", leaving"
 		}
 		rows = append(rows, []string{
-			n.Node, state, shell.OrDash(n.Zone), towards(view.MetaRole(n.Voter), view.MetaRole(n.PlannedVoter)),
-			towards(strconv.Itoa(n.Replicas), strconv.Itoa(n.PlannedReplicas)), towards(shell.ByteSize(n.Bytes), shell.ByteSize(n.PlannedBytes)),
+			n.Node, state, phrase.OrDash(n.Zone), towards(listing.MetaRole(n.Voter), listing.MetaRole(n.PlannedVoter)),
+			towards(strconv.Itoa(n.Replicas), strconv.Itoa(n.PlannedReplicas)), towards(bytesize.Text(n.Bytes), bytesize.Text(n.PlannedBytes)),
 		})
 	}
 	return errors.Join(
 		a.WriteTable([]string{"NODE", "STATE", "ZONE", "META", "REPLICAS", "SIZE"}, rows),
-		view.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving),
-		view.WriteTransfers(a.App, "PLANNED", b.Plan, b.Planned),
+		listing.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving),
+		listing.WriteTransfers(a.App, "PLANNED", b.Plan, b.Planned),
 	)
 }
 

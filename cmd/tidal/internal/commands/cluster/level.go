@@ -7,11 +7,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/sleep"
+	"tidal/roll/await"
 )
 
 // openRollHint names no command that ends the roll, because the right one depends on whether it has failed.
@@ -21,7 +23,7 @@ func (a *app) clusterLevelCommand() *cli.Command {
 	return &cli.Command{
 		Name:   "level",
 		Usage:  "show the cluster's feature level and the levels that its members support",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:  append(console.ConnectFlags(), console.OutputFlag()),
 		Action: a.clusterLevel,
 	}
 }
@@ -34,7 +36,7 @@ func (a *app) clusterFinalizeCommand() *cli.Command {
 		Description: "Raises the feature level to the highest that all members support. Every member must answer, and its installed\n" +
 			"binary must be able to start at that level. Afterwards no node can return to the previous release, which\n" +
 			"cannot read the new formats.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+		Flags:  append(console.ConnectFlags(), console.OutputFlag(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.clusterFinalize,
 	}
 }
@@ -53,7 +55,7 @@ func (a *app) clusterLevel(c *cli.Context) error {
 }
 
 func (a *app) clusterFinalize(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	cl, err := a.ConnectToChange(c)
@@ -73,7 +75,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	if l.Possible <= l.Level {
-		return a.nothingToRaise(c.Context, cl, shell.Format(c), l)
+		return a.nothingToRaise(c.Context, cl, console.Format(c), l)
 	}
 	what := fmt.Sprintf("Cluster %s goes from feature level %d to %d, and its nodes cannot go back to an earlier release.", s.Cluster, l.Level, l.Possible)
 	if err = a.Confirm(c, what, s.Cluster); err != nil {
@@ -83,7 +85,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 		return fmt.Errorf("raise the feature level: %w", err)
 	}
 	a.Notef("cluster %s has feature level %d", s.Cluster, l.Level)
-	return a.printLevel(shell.Format(c), l)
+	return a.printLevel(console.Format(c), l)
 }
 
 // awaitTrials waits until no node is on trial. The end of a roll confirms the trials, so it waits
@@ -99,11 +101,11 @@ func (a *app) awaitTrials(ctx context.Context, cl *client.Client) error {
 			return fmt.Errorf("find the roll: %w", err)
 		}
 		if !last.Status.Open() {
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, await.NoTrial(ctx, cl)), "install the release that you want with `tidal roll --binary FILE`")
+			return fault.WithHint(fault.WithCode(fault.Refused, await.NoTrial(ctx, cl)), "install the release that you want with `tidal roll --binary FILE`")
 		}
 		if _, abandoned := last.Alone(); abandoned || last.Status == api.RollPaused {
 			err = fmt.Errorf("roll %d is not finished, and %w", last.ID, onTrial)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), openRollHint)
+			return fault.WithHint(fault.WithCode(fault.Refused, err), openRollHint)
 		}
 		if attempt == 0 {
 			a.Notef("waiting for the end of roll %d, because %v", last.ID, onTrial)
@@ -137,15 +139,15 @@ func (a *app) nothingToRaise(ctx context.Context, cl *client.Client, format stri
 		if last, err := cl.Roll(ctx, 0); err == nil && last.Status.Open() {
 			hint = openRollHint
 		}
-		err := fmt.Errorf("the feature level stays %d: not every member speaks level %d: %s", l.Level, newest, shell.FirstFew(behind))
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), hint)
+		err := fmt.Errorf("the feature level stays %d: not every member speaks level %d: %s", l.Level, newest, phrase.FirstFew(behind))
+		return fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 	}
 	a.Notef("the feature level is %d, the newest that the nodes' releases speak: there is nothing to do", l.Level)
 	return a.printLevel(format, l)
 }
 
 func (a *app) printLevel(format string, l api.ClusterLevel) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(l)
 	}
 	if _, err := fmt.Fprintf(a.Stdout, "feature level %d; every member speaks level %d\n\n", l.Level, l.Possible); err != nil {
@@ -157,7 +159,7 @@ func (a *app) printLevel(format string, l api.ClusterLevel) error {
 		if m.Levels != nil {
 			levels = m.Levels.String()
 		}
-		rows = append(rows, []string{m.Node, levels, shell.OrDash(m.Version)})
+		rows = append(rows, []string{m.Node, levels, phrase.OrDash(m.Version)})
 	}
 	return a.WriteTable([]string{"NODE", "SPEAKS", "VERSION"}, rows)
 }

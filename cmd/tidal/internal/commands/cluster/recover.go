@@ -13,11 +13,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 	"tidal/node/recovery"
-	"tidal/node/unstable/plural"
 )
 
 func (a *app) clusterRecoverCommand() *cli.Command {
@@ -34,7 +36,7 @@ func (a *app) clusterRecoverCommand() *cli.Command {
 			&cli.StringSliceFlag{Name: "data", Usage: "data `DIR` of a stopped node (may be repeated)"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the report and change nothing"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
-			shell.OutputFlag(),
+			console.OutputFlag(),
 		},
 		Action: a.clusterRecover,
 	}
@@ -56,7 +58,7 @@ func (a *app) clusterRecover(c *cli.Context) error {
 	if recovery.Interrupted(dirs[0]) {
 		out, err = a.resumeRecovery(c, dirs[0])
 	} else {
-		out, err = a.runRecovery(c, dirs, shell.Format(c))
+		out, err = a.runRecovery(c, dirs, console.Format(c))
 	}
 	if err != nil {
 		return recoverError(c, err)
@@ -70,7 +72,7 @@ func (a *app) clusterRecover(c *cli.Context) error {
 			a.Notef("  %d. %s", i+1, step)
 		}
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		if err = a.WriteJSON(out); err != nil {
 			return err
 		}
@@ -127,11 +129,11 @@ func recoverError(c *cli.Context, err error) error {
 	failed, ok := errors.AsType[*recovery.Error](err)
 	switch {
 	case errors.Is(err, node.ErrLocked):
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "stop the node first")
+		return fault.WithHint(fault.WithCode(fault.Locked, err), "stop the node first")
 	case c.Err() != nil:
-		return shell.WithCode(shell.ExitInterrupted, err)
+		return fault.WithCode(fault.Interrupted, err)
 	case ok:
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), failed.Hint)
+		return fault.WithHint(fault.WithCode(fault.Config, err), failed.Hint)
 	}
 	return err
 }
@@ -151,11 +153,11 @@ func damagedCopies(p *recovery.Plan) error {
 		return nil
 	}
 	err := fmt.Errorf("damaged copies are left out, so these tables may lack rows: %s", strings.Join(names, ", "))
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "the other tables are not affected; `tidal backup restore FILE --table NAME` restores one from a backup")
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), "the other tables are not affected; `tidal backup restore FILE --table NAME` restores one from a backup")
 }
 
 func survivorDirs(c *cli.Context) ([]string, error) {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return nil, err
 	}
 	var dirs []string
@@ -166,7 +168,7 @@ func survivorDirs(c *cli.Context) ([]string, error) {
 		}
 	}
 	if len(dirs) == 0 {
-		return nil, shell.WithHint(shell.Usagef("cluster recover: --data is missing"), "use node.data from the configuration of a surviving node")
+		return nil, fault.WithHint(fault.Usagef("cluster recover: --data is missing"), "use node.data from the configuration of a surviving node")
 	}
 	return dirs, nil
 }
@@ -199,7 +201,7 @@ func (a *app) runRecovery(c *cli.Context, dirs []string, format string) (recover
 	}
 	defer plan.Close()
 	screen := *a
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		screen.Stdout = a.Stderr // the operator needs the report before the question
 	}
 	if err = screen.showRecoveryPlan(plan); err != nil || c.Bool("dry-run") {
@@ -267,5 +269,5 @@ func recoveryRow(t *recovery.Table) []string {
 	case t.Copy.Filling:
 		missing += ", possibly most rows: this copy was still being filled"
 	}
-	return []string{t.Name, t.Copy.Node, shell.Number(uint64(t.Copy.Rows)), shell.Number(t.Copy.Unconfirmed), missing}
+	return []string{t.Name, t.Copy.Node, phrase.Number(uint64(t.Copy.Rows)), phrase.Number(t.Copy.Unconfirmed), missing}
 }

@@ -3,7 +3,7 @@ package cluster
 import (
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
-func (a *app) clusterRecoverCommand() *cli.Command { return shell.Unavailable("recover") }
+func (a *app) clusterRecoverCommand() *cli.Command { return console.Unavailable("recover") }

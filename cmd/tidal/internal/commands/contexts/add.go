@@ -10,9 +10,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/systems"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
+	"tidal/roll/systems"
 )
 
 func (a *app) addCommand() *cli.Command {
@@ -59,7 +60,7 @@ func (a *app) add(c *cli.Context, recipeFlags *profile.Flags) error {
 	name := c.Args().First()
 	_, exists := f.Clusters[name]
 	if !exists && !regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`).MatchString(name) {
-		return shell.WithHint(shell.Usagef("context add: %q is not a name for a context", name), "use up to 63 letters, digits, dashes and underscores")
+		return fault.WithHint(fault.Usagef("context add: %q is not a name for a context", name), "use up to 63 letters, digits, dashes and underscores")
 	}
 
 	if exists && changesSingleSettings(c) {
@@ -67,7 +68,7 @@ func (a *app) add(c *cli.Context, recipeFlags *profile.Flags) error {
 	}
 	meansAnExistingContext := c.Bool("force") && changesSingleSettings(c) && recipeFlags.Profile == ""
 	if meansAnExistingContext {
-		return shell.WithHint(shell.Usagef("context add: there is no context %s to change in %s", name, f.path),
+		return fault.WithHint(fault.Usagef("context add: there is no context %s to change in %s", name, f.path),
 			"`tidal context list` lists the contexts; a new one needs --endpoint, or --profile and its nodes")
 	}
 	if recipeFlags.Profile != "" {
@@ -102,15 +103,15 @@ func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
 			"to change one node, edit it in " + f.path
 	}
 	if c.IsSet("node") {
-		return shell.WithHint(shell.Usagef("context add: a node such as %s goes with --profile", c.StringSlice("node")[0]), hint)
+		return fault.WithHint(fault.Usagef("context add: a node such as %s goes with --profile", c.StringSlice("node")[0]), hint)
 	}
 	if flag := firstRecipeFlag(c, "ca", "cert", "key", "kube-context"); flag != "" {
-		return shell.WithHint(shell.Usagef("context add: --%s goes with --profile", flag), hint)
+		return fault.WithHint(fault.Usagef("context add: --%s goes with --profile", flag), hint)
 	}
 
 	next, err := contextOf(c)
 	if err != nil {
-		return recipe.ExplainIfNewContextIsEtcd(c.Context, name, next, err)
+		return monitor.ExplainIfNewContextIsEtcd(c.Context, name, next, err)
 	}
 	switch old, exists := f.Clusters[name]; {
 	case exists && old.Kind != "" && old.Kind != "tidal":
@@ -118,7 +119,7 @@ func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
 	case exists && !c.Bool("force") && !sameContext(&old, &next):
 		return refusal(fmt.Errorf("context %s exists in %s", name, f.path), "--force replaces its endpoints and certificates")
 	}
-	current, err := shell.WriteContext(f.path, name, next)
+	current, err := contexts.WriteContext(f.path, name, next)
 	if err != nil {
 		return err
 	}
@@ -145,8 +146,8 @@ func (a *app) announce(c *cli.Context, f *operatorFile, name string, isDefault b
 }
 
 // contextOf returns the context that the flags describe, if a client can be made from it.
-func contextOf(c *cli.Context) (next shell.ClusterContext, err error) {
-	next = shell.ClusterContext{
+func contextOf(c *cli.Context) (next contexts.ClusterContext, err error) {
+	next = contexts.ClusterContext{
 		CA: c.String("ca"), Cert: c.String("cert"), Key: c.String("key"),
 		KubeContext: c.String("kube-context"), ClusterID: c.String("cluster-id"),
 	}
@@ -154,7 +155,7 @@ func contextOf(c *cli.Context) (next shell.ClusterContext, err error) {
 		next.Endpoints = append(next.Endpoints, strings.Split(list, ",")...)
 	}
 	if len(next.Endpoints) == 0 {
-		return next, shell.WithHint(shell.Usagef("context add: --endpoint is missing"),
+		return next, fault.WithHint(fault.Usagef("context add: --endpoint is missing"),
 			"name a node with --endpoint https://HOST:8433, or another system with --profile")
 	}
 
@@ -162,7 +163,7 @@ func contextOf(c *cli.Context) (next shell.ClusterContext, err error) {
 }
 
 // usableContext returns a context with absolute paths, if a client can be made from it.
-func usableContext(next shell.ClusterContext) (_ shell.ClusterContext, err error) {
+func usableContext(next contexts.ClusterContext) (_ contexts.ClusterContext, err error) {
 	for _, path := range []*string{&next.CA, &next.Cert, &next.Key} {
 		if *path == "" {
 			continue
@@ -171,7 +172,7 @@ func usableContext(next shell.ClusterContext) (_ shell.ClusterContext, err error
 			return next, err
 		}
 	}
-	cl, err := shell.Target{ClusterContext: next}.Connect()
+	cl, err := contexts.Target{ClusterContext: next}.Connect()
 	if err == nil {
 		cl.Close()
 	}
@@ -179,7 +180,7 @@ func usableContext(next shell.ClusterContext) (_ shell.ClusterContext, err error
 }
 
 // sameContext reports whether writing next would leave old as it is.
-func sameContext(old, next *shell.ClusterContext) bool {
+func sameContext(old, next *contexts.ClusterContext) bool {
 	return slices.Equal(old.Endpoints, next.Endpoints) && old.CA == next.CA && old.Cert == next.Cert && old.Key == next.Key &&
 		old.KubeContext == next.KubeContext && old.ClusterID == next.ClusterID
 }

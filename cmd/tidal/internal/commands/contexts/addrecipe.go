@@ -10,27 +10,30 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // addRecipe is `tidal context add --profile`.
 func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
 	for _, tidalFlag := range []string{"endpoint", "cluster-id"} {
 		if c.IsSet(tidalFlag) {
-			return shell.WithHint(shell.Usagef("context add: --%s and --profile exclude each other", tidalFlag),
+			return fault.WithHint(fault.Usagef("context add: --%s and --profile exclude each other", tidalFlag),
 				"--profile is for another system than tidal; name its nodes with --node ID=HOST")
 		}
 	}
 	if err := profile.CheckName(flags.Profile); err != nil {
-		return shell.WithHint(shell.Usagef("context add: %v", err), "for another system, write a recipe with probes: "+shell.ContextsHint)
+		return fault.WithHint(fault.Usagef("context add: %v", err), "for another system, write a recipe with probes: "+contexts.ContextsHint)
 	}
 
 	former, exists := f.Clusters[name]
 	if exists && !former.IsGeneric() {
 		return refusal(fmt.Errorf("context %s exists, and is of kind %s", name, cmp.Or(former.Kind, "tidal")),
-			"choose another name, or first run `tidal context remove "+shell.Quote(name)+"`")
+			"choose another name, or first run `tidal context remove "+shelltext.Quote(name)+"`")
 	}
 
 	var err error
@@ -48,7 +51,7 @@ func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *pro
 		return err
 	}
 	a.Notef("next: see the nodes, and what a roll would do:\n"+
-		"  tidal status --cluster %[1]s\n  tidal roll --cluster %[1]s --dry-run", shell.Quote(name))
+		"  tidal status --cluster %[1]s\n  tidal roll --cluster %[1]s --dry-run", shelltext.Quote(name))
 	return nil
 }
 
@@ -60,7 +63,7 @@ func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *p
 	}
 
 	// This is no error, because a script may create the files afterwards.
-	if _, unreadable := recipe.ClientTLS(shell.Target{ClusterContext: next.Context}.Files()); unreadable != nil {
+	if _, unreadable := monitor.ClientTLS(contexts.Target{ClusterContext: next.Context}.Files()); unreadable != nil {
 		a.Notef("warning: no command can reach this cluster until you correct this: %v", unreadable)
 	}
 	if next.WhyNoRoll != "" {
@@ -76,7 +79,7 @@ func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *p
 			"--force replaces the whole recipe, and saves the former file")
 	}
 
-	copyPath, err := shell.WriteRecipe(f.path, name, next.Sections, next.Context)
+	copyPath, err := contexts.WriteRecipe(f.path, name, next.Sections, next.Context)
 	if err != nil {
 		return err
 	}
@@ -90,10 +93,10 @@ func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *p
 func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName string) error {
 	former, exists := f.Clusters[name]
 	if !exists {
-		return shell.WithHint(shell.Usagef("context add: --node is missing"), "name each node with --node ID=HOST")
+		return fault.WithHint(fault.Usagef("context add: --node is missing"), "name each node with --node ID=HOST")
 	}
 	hasBuiltInRules := former.Profile == profileName
-	if hasBuiltInRules && recipe.PresetInRestart(&former.Settings) == "" {
+	if hasBuiltInRules && monitor.PresetInRestart(&former.Settings) == "" {
 		a.Notef("context %s has the built-in rules for %s already", name, profileName)
 		return nil
 	}
@@ -109,14 +112,14 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 		return err
 	}
 
-	edit := recipe.Conversion(former, profileName)
-	converted := shell.Target{Name: name, ClusterContext: former}
+	edit := monitor.Conversion(former, profileName)
+	converted := contexts.Target{Name: name, ClusterContext: former}
 	converted.Settings = edit.Result
-	if _, err := recipe.Read(f.path, converted); err != nil {
-		return shell.WithHint(err, "nothing was changed; correct that in "+f.path+", or replace the whole recipe by adding --node")
+	if _, err := monitor.Read(f.path, converted); err != nil {
+		return fault.WithHint(err, "nothing was changed; correct that in "+f.path+", or replace the whole recipe by adding --node")
 	}
 
-	copyPath, err := shell.EditRecipe(f.path, name, edit)
+	copyPath, err := contexts.EditRecipe(f.path, name, edit)
 	if err != nil {
 		return err
 	}
@@ -128,17 +131,17 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 
 // movePresetOutOfRestart makes a preset the default of the recipe's rolls, if its name stands in the place of the restart
 // command. Such a recipe has no command that restarts a node without its machine, so that key gets one which fails.
-func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *shell.ClusterContext) error {
-	preset := recipe.PresetInRestart(&cluster.Settings)
+func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *contexts.ClusterContext) error {
+	preset := monitor.PresetInRestart(&cluster.Settings)
 	if preset == "" {
 		return nil
 	}
 
-	settings := []shell.RecipeSetting{
+	settings := []contexts.RecipeSetting{
 		{Path: []string{"restart"}, Value: config.Quote("false")},
 		{Path: []string{"roll", "command"}, Value: config.Quote(preset)},
 	}
-	err := shell.SetInRecipe(f.path, name, settings, func(edited shell.ClusterContext) error {
+	err := contexts.SetInRecipe(f.path, name, settings, func(edited contexts.ClusterContext) error {
 		*cluster = edited
 		return nil
 	})
@@ -151,10 +154,10 @@ func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *shel
 }
 
 // checkIsCopyOf refuses a recipe unless an earlier release copied the rules of the given profile into it.
-func checkIsCopyOf(profileName, name string, former *shell.ClusterContext) error {
+func checkIsCopyOf(profileName, name string, former *contexts.ClusterContext) error {
 	const replaceWholeRecipe = "to replace the whole recipe, name each node with --node ID=HOST, and add --force"
 
-	copiedProfile := recipe.CopiedProfile(&former.Settings)
+	copiedProfile := monitor.CopiedProfile(&former.Settings)
 	if copiedProfile == "" {
 		return refusal(fmt.Errorf("context %s has no copied rules that the profile %s could replace", name, profileName), replaceWholeRecipe)
 	}
@@ -168,7 +171,7 @@ func checkIsCopyOf(profileName, name string, former *shell.ClusterContext) error
 // firstRecipeFlag returns the name of the first flag for a recipe that is given, or "". It skips the allowed ones.
 func firstRecipeFlag(c *cli.Context, allowed ...string) string {
 	var recipeFlags profile.Flags
-	for _, flag := range shell.FlagNames(recipeFlags.Definitions()) {
+	for _, flag := range console.FlagNames(recipeFlags.Definitions()) {
 		if c.IsSet(flag) && !slices.Contains(allowed, flag) {
 			return flag
 		}
@@ -178,5 +181,5 @@ func firstRecipeFlag(c *cli.Context, allowed ...string) string {
 
 // refusal returns the error for a context that must stay as it is.
 func refusal(reason error, hint string) error {
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, reason), hint)
+	return fault.WithHint(fault.WithCode(fault.Refused, reason), hint)
 }

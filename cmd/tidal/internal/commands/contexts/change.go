@@ -11,9 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // changesSingleSettings reports whether the command line has settings, but no nodes.
@@ -49,11 +50,11 @@ func (a *app) changeSettings(c *cli.Context, f *operatorFile, name string, flags
 
 func changeEndpointSettings(c *cli.Context, f *operatorFile, name string) error {
 	if flag := firstRecipeFlag(c, "ca", "cert", "key", "kube-context"); flag != "" {
-		return shell.Usagef("context add: --%s is for another system, and context %s is for tidal", flag, name)
+		return fault.Usagef("context add: --%s is for another system, and context %s is for tidal", flag, name)
 	}
 
 	former := f.Clusters[name]
-	next, err := usableContext(shell.ClusterContext{
+	next, err := usableContext(contexts.ClusterContext{
 		Endpoints:   former.Endpoints,
 		CA:          cmp.Or(c.String("ca"), former.CA),
 		Cert:        cmp.Or(c.String("cert"), former.Cert),
@@ -65,7 +66,7 @@ func changeEndpointSettings(c *cli.Context, f *operatorFile, name string) error 
 		return err
 	}
 
-	_, err = shell.WriteContext(f.path, name, next)
+	_, err = contexts.WriteContext(f.path, name, next)
 	return err
 }
 
@@ -76,10 +77,10 @@ func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.F
 	unchangeable := firstRecipeFlag(c, append(profile.ChangeableFlags(), "profile")...)
 	switch {
 	case c.IsSet("cluster-id"):
-		return shell.Usagef("context add: --cluster-id is for tidal, and context %s is for another system", name)
+		return fault.Usagef("context add: --cluster-id is for tidal, and context %s is for another system", name)
 	case unchangeable != "":
 		changeable := "--" + strings.Join(profile.ChangeableFlags(), ", --")
-		return shell.WithHint(shell.Usagef("context add: --%s needs --node; only %s change a single setting", unchangeable, changeable), editOrReplace)
+		return fault.WithHint(fault.Usagef("context add: --%s needs --node; only %s change a single setting", unchangeable, changeable), editOrReplace)
 	case former.Profile == "":
 		return refusal(fmt.Errorf("context %s has no built-in profile", name), editOrReplace)
 	case !slices.Contains([]string{"", former.Profile}, flags.Profile):
@@ -92,12 +93,12 @@ func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.F
 	}
 
 	files := pki.Files{CA: cmp.Or(c.String("ca"), former.CA), Cert: cmp.Or(c.String("cert"), former.Cert), Key: cmp.Or(c.String("key"), former.Key)}
-	if _, err = recipe.ClientTLS(files); err != nil {
+	if _, err = monitor.ClientTLS(files); err != nil {
 		return err
 	}
 
-	return shell.SetInRecipe(f.path, name, settings, func(changed shell.ClusterContext) error {
-		_, err := recipe.Read(f.path, shell.Target{Name: name, ClusterContext: changed})
+	return contexts.SetInRecipe(f.path, name, settings, func(changed contexts.ClusterContext) error {
+		_, err := monitor.Read(f.path, contexts.Target{Name: name, ClusterContext: changed})
 		return err
 	})
 }

@@ -8,14 +8,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
+	"tidal/roll/contexts"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal context`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "context",
@@ -23,10 +27,10 @@ func Command(sh shell.App) *cli.Command {
 		Description: "A context has the endpoints and certificates of one cluster, or the recipe for another system. Contexts are\n" +
 			"kept in the operator's file: $TIDAL_CONFIG, or ~/.config/tidal/config.toml. These commands contact no node.",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the contexts; * marks the one that commands use", Flags: []cli.Flag{shell.OutputFlag()}, Action: a.list},
+			{Name: "list", Usage: "list the contexts; * marks the one that commands use", Flags: []cli.Flag{console.OutputFlag()}, Action: a.list},
 			{
 				Name: "show", Usage: "print a context, and what is known of its cluster", UsageText: "tidal context show [CONTEXT]",
-				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.show,
+				Flags: []cli.Flag{console.OutputFlag()}, Action: a.show,
 			},
 			{Name: "use", Usage: "make a context the current one", UsageText: "tidal context use CONTEXT", Action: a.use},
 			a.addCommand(),
@@ -41,39 +45,39 @@ func Command(sh shell.App) *cli.Command {
 
 // operatorFile is the operator's file with the context that commands use.
 type operatorFile struct {
-	shell.Contexts
+	contexts.Contexts
 
 	path, selected string
 }
 
 // open checks the arguments of a command, and reads the operator's file.
 func (a *app) open(c *cli.Context, names ...string) (f operatorFile, err error) {
-	if _, err = shell.Args(c, names...); err != nil {
+	if _, err = console.Args(c, names...); err != nil {
 		return f, err
 	}
-	if err = shell.RefuseEmptyArgs(c, "CONTEXT"); err != nil {
+	if err = console.RefuseEmptyArgs(c, "CONTEXT"); err != nil {
 		return f, err
 	}
-	if f.path, err = a.ContextsPath(); err != nil {
+	if f.path, err = a.Selector().ContextsPath(); err != nil {
 		return f, err
 	}
-	f.Contexts, err = shell.Interruptible(c.Context, func() (shell.Contexts, error) { return shell.ReadContexts(f.path) })
+	f.Contexts, err = files.Interruptible(c.Context, func() (contexts.Contexts, error) { return contexts.ReadContexts(f.path) })
 	fromEnv, _ := a.Env("TIDAL_CLUSTER")
 	f.selected = cmp.Or(fromEnv, f.Current)
 	return f, err
 }
 
 // named is open for a command whose argument is an existing context, by default the selected one.
-func (a *app) named(c *cli.Context, argument string) (operatorFile, shell.Target, error) {
+func (a *app) named(c *cli.Context, argument string) (operatorFile, contexts.Target, error) {
 	f, err := a.open(c, argument)
 	if err != nil {
-		return f, shell.Target{}, err
+		return f, contexts.Target{}, err
 	}
 	name := cmp.Or(c.Args().First(), f.selected)
 	if name == "" {
-		return f, shell.Target{}, shell.WithHint(shell.Usagef("%s has no current context", f.path), "name one; `tidal context list` lists them")
+		return f, contexts.Target{}, fault.WithHint(fault.Usagef("%s has no current context", f.path), "name one; `tidal context list` lists them")
 	}
-	t, err := a.ContextTarget(f.path, f.Contexts, name)
+	t, err := a.Selector().ContextTarget(f.path, f.Contexts, name)
 	return f, t, err
 }
 
@@ -103,8 +107,8 @@ func (f *operatorFile) describe(name string) contextOut {
 }
 
 // kindText names a context's system on a terminal. In a pipe it returns the kind, on which scripts rely.
-func (a *app) kindText(c shell.ClusterContext) string {
-	if shell.IsTerminal(a.Stdout) {
+func (a *app) kindText(c contexts.ClusterContext) string {
+	if console.IsTerminal(a.Stdout) {
 		return c.SystemName()
 	}
 
@@ -128,9 +132,9 @@ func (a *app) list(c *cli.Context) error {
 			mark = "*"
 		}
 		all = append(all, out)
-		rows = append(rows, []string{mark, name, a.kindText(f.Clusters[name]), shell.OrDash(strings.Join(slices.Concat(out.Endpoints, out.Nodes), ","))})
+		rows = append(rows, []string{mark, name, a.kindText(f.Clusters[name]), phrase.OrDash(strings.Join(slices.Concat(out.Endpoints, out.Nodes), ","))})
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(map[string][]contextOut{"contexts": all})
 	}
 	if len(all) == 0 {
@@ -154,7 +158,7 @@ func (a *app) show(c *cli.Context) error {
 	for _, former := range seen.Former {
 		out.FormerIDs = append(out.FormerIDs, former.Cluster.String())
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(out)
 	}
 	rows := [][]string{
@@ -185,12 +189,12 @@ func (a *app) use(c *cli.Context) error {
 
 // useWritten makes a context current that this command has just written.
 func (a *app) useWritten(path, name string) error {
-	written, err := shell.ReadContexts(path)
+	written, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
 	}
 
-	t, err := a.ContextTarget(path, written, name)
+	t, err := a.Selector().ContextTarget(path, written, name)
 	if err != nil {
 		return err
 	}
@@ -198,8 +202,8 @@ func (a *app) useWritten(path, name string) error {
 	return a.makeCurrent(path, t)
 }
 
-func (a *app) makeCurrent(path string, t shell.Target) error {
-	if err := shell.UseContext(path, t.Name); err != nil {
+func (a *app) makeCurrent(path string, t contexts.Target) error {
+	if err := contexts.UseContext(path, t.Name); err != nil {
 		return err
 	}
 	a.Notef("the current context is %s", t)
@@ -214,7 +218,7 @@ func (a *app) delete(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = shell.DeleteContext(f.path, t.Name); err != nil {
+	if err = contexts.DeleteContext(f.path, t.Name); err != nil {
 		return err
 	}
 	a.Notef("deleted context %s", t)

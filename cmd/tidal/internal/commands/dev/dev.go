@@ -14,15 +14,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
+	"tidal/roll/contexts"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 const (
 	contextName = "dev"    // name of the context, and of the cluster
@@ -34,7 +37,7 @@ const (
 )
 
 // Command returns `tidal dev`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	dir := &cli.StringFlag{Name: "dir", Usage: "`DIR` for certificates, data and logs; created if missing"}
 	return &cli.Command{
@@ -55,7 +58,7 @@ func Command(sh shell.App) *cli.Command {
 			Usage:       "print the address, process and log of each node, and start nothing",
 			UsageText:   "tidal dev status --dir DIR",
 			Description: "The exit code is 10 if a node is stopped.",
-			Flags:       []cli.Flag{dir, shell.OutputFlag()},
+			Flags:       []cli.Flag{dir, console.OutputFlag()},
 			Action:      a.status,
 		}, {
 			Name:      "stop",
@@ -69,11 +72,11 @@ func Command(sh shell.App) *cli.Command {
 
 // devDir returns the absolute form of --dir.
 func devDir(c *cli.Context) (string, error) {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return "", err
 	}
 	if c.String("dir") == "" {
-		return "", shell.WithHint(shell.Usagef("%s: --dir is missing", c.Command.HelpName), "name a folder for its data, as in --dir ./dev")
+		return "", fault.WithHint(fault.Usagef("%s: --dir is missing", c.Command.HelpName), "name a folder for its data, as in --dir ./dev")
 	}
 	return filepath.Abs(c.String("dir"))
 }
@@ -87,7 +90,7 @@ func (a *app) dev(c *cli.Context) (err error) {
 	if c.IsSet("nodes") {
 		want = c.Int("nodes")
 		if want < config.MinMembers || want > config.MaxMembers {
-			return shell.Usagef("dev: --nodes %d: want %d to %d", want, config.MinMembers, config.MaxMembers)
+			return fault.Usagef("dev: --nodes %d: want %d to %d", want, config.MinMembers, config.MaxMembers)
 		}
 	}
 	f, err := openFleet(dir, want, c.Int("nodes"))
@@ -135,7 +138,7 @@ func (a *app) start(ctx context.Context, f *fleet) error {
 
 // setUp waits for the nodes, creates the tables and the context, and prints the first steps.
 func (a *app) setUp(ctx context.Context, f *fleet) error {
-	to := shell.Target{ClusterContext: f.context()}
+	to := contexts.Target{ClusterContext: f.context()}
 	cl, err := to.Connect()
 	if err != nil {
 		return err
@@ -151,16 +154,16 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 	if err != nil {
 		return fmt.Errorf("make table %s: %w", etcdTable, err)
 	}
-	path, err := a.ContextsPath()
+	path, err := a.Selector().ContextsPath()
 	if err != nil {
 		return err
 	}
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
 	}
 	name := freeContext(file, f.context())
-	current, err := shell.WriteContext(path, name, f.context())
+	current, err := contexts.WriteContext(path, name, f.context())
 	if err != nil {
 		return err
 	}
@@ -182,7 +185,7 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 
 // createEtcdTable creates the table of etcd's clients, and returns advice on its use. The directory of an earlier release
 // may have a lower feature level, or a table of that name without history.
-func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterContext) (advice string, _ error) {
+func createEtcdTable(ctx context.Context, cl *client.Client, c contexts.ClusterContext) (advice string, _ error) {
 	t, err := cl.Table(ctx, etcdTable)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		t, _, err = cl.PutTable(ctx, etcdTable, api.TableSettings{})
@@ -196,7 +199,7 @@ func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterCont
 		return fmt.Sprintf("table %s serves etcd's clients after `tidal tables history %[1]s 1h`, which cannot be undone", etcdTable), nil
 	}
 	return fmt.Sprintf("table %s serves etcd's clients:\n  etcdctl --endpoints %s --cacert %s --cert %s --key %s put hello world",
-		etcdTable, strings.Join(c.Endpoints, ","), shell.Quote(c.CA), shell.Quote(c.Cert), shell.Quote(c.Key)), nil
+		etcdTable, strings.Join(c.Endpoints, ","), shelltext.Quote(c.CA), shelltext.Quote(c.Cert), shelltext.Quote(c.Key)), nil
 }
 
 // fillSample creates and fills the sample table. An existing table is left alone, since it may
@@ -265,7 +268,7 @@ func (a *app) printFleet(f *fleet) error {
 
 // freeContext returns the cluster's existing context name, or the first of dev, dev-2, dev-3 and so on
 // that is unused or belongs to a cluster whose directory was deleted.
-func freeContext(file shell.Contexts, mine shell.ClusterContext) string {
+func freeContext(file contexts.Contexts, mine contexts.ClusterContext) string {
 	for name, c := range file.Clusters {
 		if c.CA == mine.CA && strings.HasPrefix(name, contextName) {
 			return name
@@ -281,7 +284,7 @@ func freeContext(file shell.Contexts, mine shell.ClusterContext) string {
 }
 
 // abandoned reports whether `tidal dev` wrote a context, for a directory that is gone.
-func abandoned(c *shell.ClusterContext) bool {
+func abandoned(c *contexts.ClusterContext) bool {
 	was := (&fleet{dir: filepath.Dir(filepath.Dir(c.CA))}).context()
 	remote := slices.ContainsFunc(c.Endpoints, func(e string) bool { return !strings.HasPrefix(e, "https://127.0.0.1:") })
 	_, err := os.Stat(c.CA)

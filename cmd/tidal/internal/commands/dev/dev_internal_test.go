@@ -7,18 +7,18 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll/contexts"
 )
 
 // A dev cluster keeps its context, and takes none from another cluster.
 func TestDevClusterTakesNoContextOfAnother(t *testing.T) {
-	file := shell.Contexts{Clusters: map[string]shell.ClusterContext{"dev": {CA: "/a/ca"}, "dev-2": {CA: "/b/ca"}, "prod": {CA: "/p/ca"}}}
+	file := contexts.Contexts{Clusters: map[string]contexts.ClusterContext{"dev": {CA: "/a/ca"}, "dev-2": {CA: "/b/ca"}, "prod": {CA: "/p/ca"}}}
 	for ca, want := range map[string]string{"/a/ca": "dev", "/b/ca": "dev-2", "/c/ca": "dev-3", "/p/ca": "dev-3"} {
-		if got := freeContext(file, shell.ClusterContext{CA: ca}); got != want {
+		if got := freeContext(file, contexts.ClusterContext{CA: ca}); got != want {
 			t.Errorf("%s: %s, want %s", ca, got, want)
 		}
 	}
-	if got := freeContext(shell.Contexts{}, shell.ClusterContext{CA: "/a/ca"}); got != "dev" {
+	if got := freeContext(contexts.Contexts{}, contexts.ClusterContext{CA: "/a/ca"}); got != "dev" {
 		t.Errorf("the first one is %s", got)
 	}
 }
@@ -38,7 +38,7 @@ func TestReleasedDevStateStillLoads(t *testing.T) {
 		if err = errors.Join(os.CopyFS(dir, z), z.Close()); err != nil {
 			t.Fatal(err)
 		}
-		file, err := shell.ReadContexts(filepath.Join(dir, "config.toml"))
+		file, err := contexts.ReadContexts(filepath.Join(dir, "config.toml"))
 		if err != nil {
 			t.Fatal(err)
 		}

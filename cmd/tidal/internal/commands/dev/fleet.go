@@ -14,14 +14,13 @@ import (
 	"strconv"
 	"time"
 
-	"tidal/cmd/tidal/internal/nodefile"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
-	"tidal/node/limited"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/files"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/plural"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/contexts"
 )
 
 // fleet is the cluster of `tidal dev` in one folder:
@@ -78,7 +77,7 @@ func openFleet(dir string, want, preset int) (*fleet, error) {
 		f.state.Nodes, err = newNodes(preset)
 	}
 	if err == nil && want != 0 && want != len(f.state.Nodes) {
-		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("the cluster in %s has %s, and --nodes asks for %d", dir, plural.Count(len(f.state.Nodes), "node"), want)),
+		err = fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("the cluster in %s has %s, and --nodes asks for %d", dir, plural.Count(len(f.state.Nodes), "node"), want)),
 			"omit --nodes, or use another directory")
 	}
 	if err != nil {
@@ -93,11 +92,11 @@ func openFleet(dir string, want, preset int) (*fleet, error) {
 // claimFolder creates the directory, and refuses one with foreign content.
 func claimFolder(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	for _, e := range entries {
 		if e.Name() == "dev.lock" {
@@ -105,7 +104,7 @@ func claimFolder(dir string) error {
 		}
 	}
 	if len(entries) > 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s holds %s, which `tidal dev` did not make", dir, entries[0].Name())),
+		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s holds %s, which `tidal dev` did not make", dir, entries[0].Name())),
 			"use an empty or new directory")
 	}
 	return nil
@@ -115,7 +114,7 @@ func claimFolder(dir string) error {
 func lockFolder(dir string) (*os.File, error) {
 	lock, err := os.OpenFile(filepath.Join(dir, "dev.lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, err)
+		return nil, fault.WithCode(fault.Config, err)
 	}
 	err = files.TryLock(lock)
 	if err == nil {
@@ -123,29 +122,29 @@ func lockFolder(dir string) (*os.File, error) {
 	}
 	err = fmt.Errorf("lock %s: %w", dir, errors.Join(err, lock.Close()))
 	if errors.Is(err, files.ErrLocked) {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("another `tidal dev` runs in %s", dir)),
+		return nil, fault.WithHint(fault.WithCode(fault.Locked, fmt.Errorf("another `tidal dev` runs in %s", dir)),
 			fmt.Sprintf("`tidal dev stop --dir %s` stops its nodes", dir))
 	}
-	return nil, shell.WithCode(shell.ExitConfig, err)
+	return nil, fault.WithCode(fault.Config, err)
 }
 
 // readFleet reads the list of nodes without locking the folder.
 func readFleet(dir string) (*fleet, error) {
 	path := filepath.Join(dir, "dev.json")
-	text, err := limited.ReadFile(path, config.MaxFile)
+	text, err := files.ReadLimited(path, config.MaxFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("there is no cluster in %s: %w", dir, fs.ErrNotExist)),
+		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("there is no cluster in %s: %w", dir, fs.ErrNotExist)),
 			fmt.Sprintf("`tidal dev --dir %s` makes one", dir))
 	}
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, err)
+		return nil, fault.WithCode(fault.Config, err)
 	}
 	f := &fleet{dir: dir}
 	if err := json.Unmarshal(text, &f.state); err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", path, err))
+		return nil, fault.WithCode(fault.Config, fmt.Errorf("%s: %w", path, err))
 	}
 	if f.state.Version != 1 || len(f.state.Nodes) == 0 || len(f.state.Nodes) > config.MaxMembers {
-		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: version %d is not supported by this release", path, f.state.Version))
+		return nil, fault.WithCode(fault.Config, fmt.Errorf("%s: version %d is not supported by this release", path, f.state.Version))
 	}
 	return f, nil
 }
@@ -155,7 +154,7 @@ func (f *fleet) save() error {
 	if err != nil {
 		return err
 	}
-	return shell.WithCode(shell.ExitConfig, files.Replace(filepath.Join(f.dir, "dev.json"), append(text, '\n'), files.Private))
+	return fault.WithCode(fault.Config, files.Replace(filepath.Join(f.dir, "dev.json"), append(text, '\n'), files.Private))
 }
 
 func (f *fleet) close() error { return files.Unlock(f.lock) }
@@ -201,26 +200,26 @@ func (f *fleet) prepare(ctx context.Context) error {
 		return fmt.Errorf("make certificates: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Join(f.dir, "logs"), 0o700); err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	for _, n := range f.state.Nodes {
 		own := pki.NodeFiles(f.cert(), n.ID)
-		text := "# Written by `tidal dev` at each start.\n" + nodefile.Text(&config.Config{
+		text := "# Written by `tidal dev` at each start.\n" + config.NodeFileText(&config.Config{
 			Node:    config.Node{ID: n.ID, Data: filepath.Join(f.dir, "nodes", n.ID, "data"), Listen: n.address(), Advertise: n.url()},
 			Disk:    config.Disk{Ballast: "16MiB", Reserve: "64MiB"}, // the defaults are a share of the disk, too much for a trial
 			Cluster: config.Cluster{Name: contextName, Members: members},
 			TLS:     config.TLS{CA: own.CA, Cert: own.Cert, Key: own.Key},
 		})
 		if err := files.Replace(f.configPath(n), []byte(text), files.Private); err != nil {
-			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the configuration of node %s: %w", n.ID, err))
+			return fault.WithCode(fault.Config, fmt.Errorf("write the configuration of node %s: %w", n.ID, err))
 		}
 	}
 	return f.save()
 }
 
 // context returns the operator's context for the cluster.
-func (f *fleet) context() shell.ClusterContext {
-	c := shell.ClusterContext{
+func (f *fleet) context() contexts.ClusterContext {
+	c := contexts.ClusterContext{
 		CA:   f.cert(certrules.BundleFile),
 		Cert: f.cert("clients", "admin", certrules.CertFile),
 		Key:  f.cert("clients", "admin", certrules.KeyFile),

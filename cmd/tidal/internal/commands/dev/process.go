@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 )
 
 // pollInterval is the interval for polling the processes and their readiness.
@@ -77,12 +77,12 @@ func (f *fleet) start(ctx context.Context) error {
 			continue
 		}
 		if !portFree(n.address()) {
-			return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("another process listens on %s, the address of node %s", n.address(), n.ID)),
+			return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("another process listens on %s, the address of node %s", n.address(), n.ID)),
 				"end that process, or make a cluster in another folder")
 		}
 		p, err := f.startNode(ctx, program, n)
 		if err != nil {
-			return shell.WithCode(shell.ExitConfig, fmt.Errorf("start node %s: %w", n.ID, err))
+			return fault.WithCode(fault.Config, fmt.Errorf("start node %s: %w", n.ID, err))
 		}
 		f.running[n.ID] = p
 		// Save the pid now, so that `dev stop` finds the node even if this process dies.
@@ -146,13 +146,13 @@ func (f *fleet) waitReady(ctx context.Context, cl *client.Client) error {
 		select {
 		case end := <-f.ended:
 			delete(f.running, end.node.ID)
-			return shell.WithCode(shell.ExitConfig, errors.New(end.text()))
+			return fault.WithCode(fault.Config, errors.New(end.text()))
 		case <-ctx.Done():
 			if !errors.Is(context.Cause(ctx), errNotReady) {
 				return ctx.Err()
 			}
 			n := waiting[0]
-			return shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("node %s is not ready after %s: %s", n.ID, readyTimeout, why)),
+			return fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("node %s is not ready after %s: %s", n.ID, readyTimeout, why)),
 				"its log is "+f.logPath(n))
 		case <-tick.C:
 		}
@@ -201,7 +201,7 @@ func (f *fleet) stop(ctx context.Context) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return shell.WithHint(fmt.Errorf("processes %v have not stopped yet: %w", left, ctx.Err()), "their logs are in "+f.logPath(devNode{ID: "*"}))
+			return fault.WithHint(fmt.Errorf("processes %v have not stopped yet: %w", left, ctx.Err()), "their logs are in "+f.logPath(devNode{ID: "*"}))
 		}
 	}
 }

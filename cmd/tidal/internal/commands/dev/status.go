@@ -7,7 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 )
 
 // nodeOut is a node in the output of status.
@@ -44,7 +45,7 @@ func (a *app) status(c *cli.Context) error {
 		nodes = append(nodes, out)
 		rows = append(rows, []string{out.Node, out.URL, pid, out.State, out.Log})
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(map[string][]nodeOut{"nodes": nodes})
 	} else {
 		err = a.WriteTable([]string{"NODE", "URL", "PID", "STATE", "LOG"}, rows)
@@ -52,6 +53,6 @@ func (a *app) status(c *cli.Context) error {
 	if err != nil || len(stopped) == 0 {
 		return err
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, fmt.Errorf("not every node runs: %s stopped", strings.Join(stopped, ", "))),
+	return fault.WithHint(fault.WithCode(fault.Degraded, fmt.Errorf("not every node runs: %s stopped", strings.Join(stopped, ", "))),
 		"`tidal dev --dir "+dir+" --detach` starts the missing nodes")
 }

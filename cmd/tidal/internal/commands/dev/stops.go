@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll/contexts"
 )
 
 // awaitStops waits for nodes that are shutting down, so that they are not mistaken for running
@@ -14,7 +14,7 @@ func (f *fleet) awaitStops(ctx context.Context) error {
 	if len(f.runningPIDs()) == 0 {
 		return nil
 	}
-	cl, err := shell.Target{ClusterContext: f.context()}.Connect()
+	cl, err := contexts.Target{ClusterContext: f.context()}.Connect()
 	if err != nil {
 		return err
 	}

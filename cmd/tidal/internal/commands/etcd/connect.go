@@ -6,8 +6,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/etcdmove"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/load/etcdmove"
 )
 
 // etcdFlags returns etcdctl's flags for TLS and passwords. They have a prefix, because --cert and --key are tidal's.
@@ -31,12 +32,12 @@ const passwordHint = "give only the name of the user, and export ETCDCTL_PASSWOR
 // connectEtcd returns a client for the URLs in a flag, without dialing.
 func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error) {
 	if strings.Contains(c.String("etcd-user"), ":") {
-		err := shell.Usagef("--etcd-user has a password, and other users of this machine can read the arguments of a process")
-		return nil, shell.WithHint(err, passwordHint)
+		err := fault.Usagef("--etcd-user has a password, and other users of this machine can read the arguments of a process")
+		return nil, fault.WithHint(err, passwordHint)
 	}
 
 	o := etcdmove.EtcdOptions{
-		URLs: c.String(urlFlag), URLFlag: urlFlag, Patience: shell.Timeout(c), User: a.setting(c, "user"),
+		URLs: c.String(urlFlag), URLFlag: urlFlag, Patience: console.Timeout(c), User: a.setting(c, "user"),
 		CA: a.setting(c, "cacert"), Cert: a.setting(c, "cert"), Key: a.setting(c, "key"),
 		RequireTLS: c.IsSet("etcd-cacert") || c.IsSet("etcd-cert") || c.IsSet("etcd-key"),
 	}
@@ -44,7 +45,7 @@ func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error
 	if o.Password == "" && o.User != "" {
 		o.User, o.Password, _ = strings.Cut(o.User, ":")
 		if o.Password == "" {
-			return nil, shell.WithHint(shell.Usagef("--etcd-user has no password"), passwordHint)
+			return nil, fault.WithHint(fault.Usagef("--etcd-user has no password"), passwordHint)
 		}
 	}
 	return etcdmove.Connect(o)

@@ -10,15 +10,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/etcdmove"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/node/load/etcdmove"
 	"tidal/roll"
+	"tidal/roll/impact"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 const (
 	switchWord  = "switch"         // the operator types it once the writers have stopped
@@ -26,7 +28,7 @@ const (
 )
 
 // Command returns `tidal etcd`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "etcd",
@@ -69,13 +71,13 @@ func moveFlags(own ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "table", Usage: "`NAME` of the table"},
 		&cli.StringFlag{Name: "stop-writers", Usage: "ask nothing: run the shell `COMMAND` when it is time, and switch if it succeeds"},
 		&cli.BoolFlag{Name: "yes", Usage: "ask nothing: the writers have stopped already"},
-	}, etcdFlags(), shell.ConnectFlags(), []cli.Flag{shell.RequestTimeoutFlag(), shell.OutputFlag()})
+	}, etcdFlags(), console.ConnectFlags(), []cli.Flag{console.RequestTimeoutFlag(), console.OutputFlag()})
 }
 
 func (a *app) runImport(c *cli.Context) error {
 	history := api.History(c.String("history"))
 	if _, err := history.Retention(); err != nil && c.IsSet("history") {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	return a.move(c, "from", func(m *etcdmove.Move, _ *client.Client) (etcdmove.Summary, error) {
 		if err := m.CheckRoles(c.Context, c.Bool("drop-roles")); err != nil {
@@ -96,20 +98,20 @@ func (a *app) runExport(c *cli.Context) error {
 
 // move validates the common flags, runs a move and prints its summary. urlFlag names etcd.
 func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move, *client.Client) (etcdmove.Summary, error)) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	if !c.IsSet(urlFlag) {
-		return shell.Usagef("etcd %s: --%s is missing", c.Command.Name, urlFlag)
+		return fault.Usagef("etcd %s: --%s is missing", c.Command.Name, urlFlag)
 	}
 	if !c.IsSet("table") && !c.Bool("dry-run") {
-		return shell.Usagef("etcd %s: --table is missing", c.Command.Name)
+		return fault.Usagef("etcd %s: --table is missing", c.Command.Name)
 	}
 	if c.Bool("yes") && c.IsSet("stop-writers") {
-		return shell.Usagef("etcd %s: --yes and --stop-writers exclude each other", c.Command.Name)
+		return fault.Usagef("etcd %s: --yes and --stop-writers exclude each other", c.Command.Name)
 	}
 	if err := api.CheckTable(c.String("table")); err != nil && c.IsSet("table") {
-		return shell.WithCode(shell.ExitUsage, fmt.Errorf("--table: %w", err))
+		return fault.WithCode(fault.Usage, fmt.Errorf("--table: %w", err))
 	}
 	etcd, err := a.connectEtcd(c, urlFlag)
 	if err != nil {
@@ -140,6 +142,14 @@ type operator struct {
 	c *cli.Context
 }
 
+// StartProgress implements etcdmove.Operator.
+func (o operator) StartProgress() etcdmove.Progress { return o.NewProgressLine() }
+
+// WarnOfRefusals implements etcdmove.Operator.
+func (o operator) WarnOfRefusals(ctx context.Context, tidal *client.Client, refuses func(api.ClientTraffic) bool) {
+	impact.WarnOfRefusals(ctx, o, tidal, refuses)
+}
+
 // AwaitWriters returns once the operator has said that the writers of a source have stopped.
 func (o operator) AwaitWriters(ctx context.Context, source string) error {
 	if command := o.c.String("stop-writers"); command != "" {
@@ -152,8 +162,8 @@ func (o operator) AwaitWriters(ctx context.Context, source string) error {
 	asking := *o.c
 	asking.Context = ctx
 	err := o.Confirm(&asking, "Stop everything that writes to "+source+".", switchWord)
-	if code := shell.CodeOf(err); code == shell.ExitRefused {
-		return shell.WithHint(shell.WithCode(code, errors.New("the switch was not confirmed")), "a script uses --stop-writers COMMAND, or --yes once the writers have stopped")
+	if code := fault.CodeOf(err); code == fault.Refused {
+		return fault.WithHint(fault.WithCode(code, errors.New("the switch was not confirmed")), "a script uses --stop-writers COMMAND, or --yes once the writers have stopped")
 	}
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
@@ -162,7 +172,7 @@ func (o operator) AwaitWriters(ctx context.Context, source string) error {
 }
 
 func (a *app) writeSummary(c *cli.Context, s etcdmove.Summary) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(s)
 	}
 	return a.WriteTable([]string{"TABLE", "ROWS", "LEASES", "REVISION", "SWITCH"},

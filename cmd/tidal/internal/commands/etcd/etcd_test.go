@@ -24,11 +24,12 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"tidal/cmd/tidal/internal/commands/etcd"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 )
 
 // site is a node. Its table etcd, behind its etcd API, plays etcd; `make verify PART=etcd` runs the real one.
@@ -142,18 +143,18 @@ func (o *operator) Write(b []byte) (int, error) {
 }
 
 // run runs tidal etcd against the site, and checks its exit code and a text of its messages.
-func (s *site) run(line, stdin string, on cues, code shell.ExitCode, says string) {
+func (s *site) run(line, stdin string, on cues, code fault.Code, says string) {
 	s.t.Helper()
 	o := &operator{cues: on}
-	sh := shell.App{Stdin: strings.NewReader(stdin), Stdout: io.Discard, Stderr: o, Env: func(string) (string, bool) { return "", false }}
+	sh := console.App{Stdin: strings.NewReader(stdin), Stdout: io.Discard, Stderr: o, Env: func(string) (string, bool) { return "", false }}
 	group := etcd.Command(sh)
 	for _, c := range append([]*cli.Command{group}, group.Subcommands...) {
 		c.HideHelp = true // parallel tests would share the library's flag for help
 	}
 	app := &cli.App{Commands: []*cli.Command{group}, HideHelp: true, ExitErrHandler: func(*cli.Context, error) {}}
 	err := app.RunContext(s.t.Context(), strings.Fields("tidal etcd "+line+" --endpoint "+s.url))
-	if said := fmt.Sprint(o.said.String(), err); shell.CodeOf(err) != code || !strings.Contains(said, says) {
-		s.t.Fatalf("%s: exit code %d, want %d and %q:\n%s", line, shell.CodeOf(err), code, says, said)
+	if said := fmt.Sprint(o.said.String(), err); fault.CodeOf(err) != code || !strings.Contains(said, says) {
+		s.t.Fatalf("%s: exit code %d, want %d and %q:\n%s", line, fault.CodeOf(err), code, says, said)
 	}
 }
 
@@ -178,11 +179,11 @@ func TestImportFollowsEtcdUntilTheSwitch(t *testing.T) {
 		s.remove("k2")
 		s.grant(5)
 		s.put("k3", "leased", 5)
-	}}, shell.ExitOK, "is open to clients")
+	}}, fault.OK, "is open to clients")
 	s.expectCopy()
-	s.run(line, "", nil, shell.ExitOK, "has these keys already")
+	s.run(line, "", nil, fault.OK, "has these keys already")
 	s.put("later", "", 0)
-	s.run(line, "", nil, shell.ExitRefused, "other rows or leases")
+	s.run(line, "", nil, fault.Refused, "other rows or leases")
 }
 
 func TestUnfinishedImportStaysClosedAndContinues(t *testing.T) {
@@ -190,13 +191,13 @@ func TestUnfinishedImportStaysClosedAndContinues(t *testing.T) {
 	s := newSite(t)
 	s.fill()
 	line := "import --table copy --from " + s.url
-	s.run(line, "", nil, shell.ExitRefused, "not confirmed")
-	s.run(line+" --stop-writers false", "", nil, shell.ExitFailed, "--stop-writers")
-	s.run(line+" --yes", "", cues{"comparing": func() { s.put("k4", "late", 0) }}, shell.ExitRefused, `wrote "k4" after the switch`)
-	s.run(line+" --yes", "", cues{"comparing": func() { s.remove("lock/1") }}, shell.ExitRefused, `wrote "lock/1" after the switch`)
+	s.run(line, "", nil, fault.Refused, "not confirmed")
+	s.run(line+" --stop-writers false", "", nil, fault.Failed, "--stop-writers")
+	s.run(line+" --yes", "", cues{"comparing": func() { s.put("k4", "late", 0) }}, fault.Refused, `wrote "k4" after the switch`)
+	s.run(line+" --yes", "", cues{"comparing": func() { s.remove("lock/1") }}, fault.Refused, `wrote "lock/1" after the switch`)
 	s.run(line+" --yes", "", cues{"comparing": func() {
 		must(0, s.client.Load(t.Context(), "copy", []byte(`{"key":"k5","delete":true}`)))
-	}}, shell.ExitFailed, `differs from etcd in 1 row: "k5"`)
+	}}, fault.Failed, `differs from etcd in 1 row: "k5"`)
 	if !s.read("copy").Closed {
 		t.Fatal("the table is open")
 	}
@@ -205,7 +206,7 @@ func TestUnfinishedImportStaysClosedAndContinues(t *testing.T) {
 		s.remove("k7")
 		s.put("k8", "new", 0)
 		must(s.kv.Compact(t.Context(), &etcdserverpb.CompactionRequest{Revision: s.put("k9", "new", 0)}))
-	}}, shell.ExitOK, "etcd has compacted")
+	}}, fault.OK, "etcd has compacted")
 	s.expectCopy()
 }
 
@@ -215,7 +216,7 @@ func TestImportTakesTheEndOfALeaseAfterTheSwitch(t *testing.T) {
 	s.fill()
 	s.run("import --table copy --yes --from "+s.url, "", cues{"comparing": func() {
 		must(s.leases.LeaseRevoke(t.Context(), &etcdserverpb.LeaseRevokeRequest{ID: 2}))
-	}}, shell.ExitOK, "is open to clients")
+	}}, fault.OK, "is open to clients")
 	want, got := s.read("etcd"), s.read("copy")
 	want.Revision++
 	got.Leases = slices.DeleteFunc(got.Leases, func(l api.LeaseTerm) bool { return l == api.LeaseTerm{ID: 2, TTL: 2} })
@@ -229,16 +230,16 @@ func TestExportKeepsValuesLeasesAndTheOrderOfLocks(t *testing.T) {
 	s, target := newSite(t), newSite(t)
 	s.fill()
 	line := "export --table etcd --to " + target.url
-	s.run(line+" --stop-writers false", "", nil, shell.ExitRefused, "would see revisions go back")
+	s.run(line+" --stop-writers false", "", nil, fault.Refused, "would see revisions go back")
 	line += " --allow-lower-revision"
 	target.put("k0", "theirs", 0)
-	s.run(line, "switch\n", nil, shell.ExitRefused, `another value: "k0"`)
+	s.run(line, "switch\n", nil, fault.Refused, `another value: "k0"`)
 	target.put("k0", "18", 0) // as an interrupted export leaves it
 	s.run(line, "switch\n", cues{"; writing": func() {
 		must(s.client.SetReadOnly(t.Context(), "etcd", false))
 		s.put("late", "", 0)
-	}}, shell.ExitRefused, `wrote "late" after the switch`)
-	s.run(line+" --yes", "", nil, shell.ExitOK, "writing 1\n")
+	}}, fault.Refused, `wrote "late" after the switch`)
+	s.run(line+" --yes", "", nil, fault.OK, "writing 1\n")
 	if _, err := s.client.Put(t.Context(), "etcd", "later", nil, client.WriteOptions{}); api.CodeOf(err) != api.CodeConflict {
 		t.Errorf("a write after the export: %v", err)
 	}
@@ -276,6 +277,6 @@ func TestExportThatCannotMakeItsTableReadOnlyIsRefused(t *testing.T) {
 	s.url = withoutAdmin.URL
 
 	line := "export --table etcd --allow-lower-revision --to " + target.url
-	s.run(line+" --stop-writers false", "", nil, shell.ExitRefused, "would go on taking writes")
-	s.run(line+" --yes --leave-writable", "", nil, shell.ExitOK, "goes on taking writes")
+	s.run(line+" --stop-writers false", "", nil, fault.Refused, "would go on taking writes")
+	s.run(line+" --yes --leave-writable", "", nil, fault.OK, "goes on taking writes")
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/inquiry"
 )
 
 const answerTime = 2 * time.Second
@@ -35,7 +35,7 @@ func (k *collector) findMembers(ctx context.Context) error {
 
 // collect returns the events since its last call, the oldest first. The error is that of view.Incomplete.
 func (k *collector) collect(ctx context.Context) (all []api.Event, _ error) {
-	answers := view.AskEach(ctx, k.members, answerTime, k.fetch)
+	answers := inquiry.AskEach(ctx, k.members, answerTime, k.fetch)
 	for _, a := range answers {
 		for _, e := range a.Value {
 			k.after[a.Node] = e.ID
@@ -44,7 +44,7 @@ func (k *collector) collect(ctx context.Context) (all []api.Event, _ error) {
 	}
 	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
 	all = slices.DeleteFunc(all, func(e api.Event) bool { return !k.isFirst(e) })
-	return all, view.Incomplete(answers)
+	return all, inquiry.Incomplete(answers)
 }
 
 func (k *collector) fetch(ctx context.Context, node, address string) (list []api.Event, _ error) {

@@ -9,10 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/sleep"
-	"tidal/tui"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/sleep"
 )
 
 const (
@@ -21,10 +23,10 @@ const (
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal events`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "events",
@@ -32,7 +34,7 @@ func Command(sh shell.App) *cli.Command {
 		UsageText: "tidal events [--client NAME] [--table NAME] [--kind KIND] [--follow]",
 		Description: "Each node keeps its last 1,024 events until it restarts. Its log has all of them, and an audit line for each\n" +
 			"administrative request. If a node does not answer, its own events are missing, and the exit code is 10.",
-		Flags: append(shell.ConnectFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatJSON, shell.FormatLines),
+		Flags: append(console.ConnectFlags(), console.FormatFlag(console.FormatTable, console.FormatJSON, console.FormatLines),
 			&cli.StringFlag{Name: "client", Usage: "list only the events of the client `NAME`"},
 			&cli.StringFlag{Name: "table", Usage: "list only the events of the table `NAME`"},
 			&cli.StringSliceFlag{Name: "kind", Usage: "list only the events of this `KIND`, such as admin or forbidden (may be repeated)"},
@@ -51,7 +53,7 @@ func selectionOf(c *cli.Context) (selection, error) {
 	s := selection{c.String("client"), c.String("table"), c.StringSlice("kind")}
 	for _, kind := range s.kinds {
 		if !slices.Contains(api.EventKinds(), api.EventKind(kind)) {
-			return s, shell.WithHint(shell.Usagef("events: --kind is %q", kind), fmt.Sprintf("the kinds are %s", api.EventKinds()))
+			return s, fault.WithHint(fault.Usagef("events: --kind is %q", kind), fmt.Sprintf("the kinds are %s", api.EventKinds()))
 		}
 	}
 	var err error
@@ -61,7 +63,7 @@ func selectionOf(c *cli.Context) (selection, error) {
 	if c.IsSet("table") {
 		err = cmp.Or(err, api.CheckTable(s.table))
 	}
-	return s, shell.WithCode(shell.ExitUsage, err)
+	return s, fault.WithCode(fault.Usage, err)
 }
 
 func (s *selection) apply(list []api.Event) []api.Event {
@@ -77,8 +79,8 @@ func (a *app) events(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("follow") && shell.Format(c) == shell.FormatJSON {
-		return shell.WithHint(shell.Usagef("events: --follow never ends a JSON document"), "use -o ndjson")
+	if c.Bool("follow") && console.Format(c) == console.FormatJSON {
+		return fault.WithHint(fault.Usagef("events: --follow never ends a JSON document"), "use -o ndjson")
 	}
 	q, err := a.Open(c)
 	if err != nil {
@@ -105,7 +107,7 @@ func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 	for polls, complete := 1, true; ; polls++ {
 		list, incomplete := k.collect(c.Context)
 		joined := slices.ContainsFunc(list, func(e api.Event) bool { return e.Kind == api.EventNodeJoined })
-		if err := a.print(shell.Format(c), selected.apply(list)); err != nil {
+		if err := a.print(console.Format(c), selected.apply(list)); err != nil {
 			return err
 		}
 		if !sleep.For(c.Context, pollEvery) {
@@ -122,17 +124,17 @@ func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 }
 
 func (a *app) print(format string, list []api.Event) (err error) {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(append([]api.Event{}, list...))
 	}
 	for i := 0; i < len(list) && err == nil; i++ {
 		e := &list[i]
-		line := fmt.Sprintf("%s  %s  %-13s  %s", shell.TimeText(e.Time), e.Node, e.Kind, e)
-		if format == shell.FormatLines {
+		line := fmt.Sprintf("%s  %s  %-13s  %s", phrase.TimeText(e.Time), e.Node, e.Kind, e)
+		if format == console.FormatLines {
 			encoded, _ := json.Marshal(e) //nolint:errchkjson // it was decoded from JSON
-			line = shell.EscapeJSON(string(encoded))
+			line = escape.JSON(string(encoded))
 		}
-		_, err = fmt.Fprintln(a.Stdout, tui.Clean(line))
+		_, err = fmt.Fprintln(a.Stdout, escape.Controls(line))
 	}
 	return err
 }

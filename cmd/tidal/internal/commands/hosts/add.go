@@ -5,12 +5,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll/provision"
 )
 
 // AddCommand returns `tidal node add`.
-func AddCommand(sh shell.App) *cli.Command {
+func AddCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "add",
@@ -19,9 +19,9 @@ func AddCommand(sh shell.App) *cli.Command {
 		Description: "The machine creates the node's key, and gets its certificate from the cluster. A cluster with certificates in\n" +
 			"files needs the authority in DIR instead. The command returns when the node serves, and can be repeated.\n" +
 			"It also sets up a member again after `tidal node replace`. It needs ssh as `tidal cluster create` does.",
-		Flags: slices.Concat(shell.ConnectFlags(), hostFlags(), []cli.Flag{
+		Flags: slices.Concat(console.ConnectFlags(), hostFlags(), []cli.Flag{
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, for certificates in files and for further issuers", DefaultText: "that of the context's bundle"},
-			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag(),
+			console.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), console.OutputFlag(),
 		}),
 		Action: a.add,
 	}
@@ -45,5 +45,5 @@ func (a *app) add(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.printResult(result, shell.Format(c))
+	return a.printResult(result, console.Format(c))
 }

@@ -5,14 +5,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/provision"
 )
 
 // CreateCommand returns `tidal cluster create`.
-func CreateCommand(sh shell.App) *cli.Command {
+func CreateCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "create",
@@ -26,7 +27,7 @@ func CreateCommand(sh shell.App) *cli.Command {
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the authority and the admin's certificate", DefaultText: "NAME, beside the operator's file"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let a new authority also sign for this `DOMAIN`, for later nodes (may be repeated)"},
 			&cli.BoolFlag{Name: "files", Usage: "keep certificates in files, which you renew with tidal certs renew"},
-			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag()),
+			console.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), console.OutputFlag()),
 		Action: a.create,
 	}
 }
@@ -40,7 +41,7 @@ func (a *app) create(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.printResult(result, shell.Format(c))
+	return a.printResult(result, console.Format(c))
 }
 
 // createOptions reads and checks the command line.
@@ -51,7 +52,7 @@ func (a *app) createOptions(c *cli.Context) (o provision.CreateOptions, err erro
 	o.Allow = c.StringSlice("allow")
 	o.Automatic = !c.Bool("files")
 	if len(o.Hosts) > config.MaxMembers {
-		return o, shell.WithHint(shell.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(o.Hosts), config.MaxMembers), "`tidal node add` adds the others")
+		return o, fault.WithHint(fault.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(o.Hosts), config.MaxMembers), "`tidal node add` adds the others")
 	}
 	for _, text := range o.Allow { // the authority is created only after the machines have answered
 		if _, notNetwork := netip.ParsePrefix(text); notNetwork != nil {

@@ -11,15 +11,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/roll/contexts"
+	"tidal/roll/provision"
 )
 
 const readyTimeout = 5 * time.Minute
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // hostFlags returns the flags that describe the machines.
 func hostFlags() []cli.Flag {
@@ -38,7 +40,7 @@ func loginFlag() cli.Flag {
 func (a *app) clusterOptions(c *cli.Context) (o provision.CreateOptions, err error) {
 	o = provision.CreateOptions{Name: c.Args().First(), Connect: a.connect}
 	if o.Name == "" || strings.Contains(o.Name, "=") {
-		return o, shell.WithHint(shell.Usagef("cluster %s: the cluster's NAME is missing", c.Command.Name), "usage: "+c.Command.UsageText)
+		return o, fault.WithHint(fault.Usagef("cluster %s: the cluster's NAME is missing", c.Command.Name), "usage: "+c.Command.UsageText)
 	}
 	if err = pki.CheckCluster(o.Name); err != nil {
 		return o, err
@@ -46,7 +48,7 @@ func (a *app) clusterOptions(c *cli.Context) (o provision.CreateOptions, err err
 	if o.Options, err = a.options(c, c.Args().Tail()); err != nil {
 		return o, err
 	}
-	o.Contexts, err = a.ContextsPath()
+	o.Contexts, err = a.Selector().ContextsPath()
 	return o, err
 }
 
@@ -60,7 +62,7 @@ func dirOf(c *cli.Context) (string, error) {
 	case err == nil && !info.IsDir():
 		err = errors.New(dir + " is not a directory")
 	}
-	return dir, shell.WithCode(shell.ExitConfig, err)
+	return dir, fault.WithCode(fault.Config, err)
 }
 
 // options reads the machines in args, and the flags that both commands have.
@@ -68,15 +70,15 @@ func (a *app) options(c *cli.Context, args []string) (provision.Options, error) 
 	hosts, err := provision.ParseHosts(
 		provision.HostArguments{Nodes: args, Names: c.StringSlice("name"), Logins: c.StringSlice("ssh"), Zones: c.StringSlice("zone")}, provision.SSH)
 	if err != nil {
-		err = shell.Usagef("%s: %w", strings.TrimPrefix(c.Command.HelpName, "tidal "), err)
-		return provision.Options{}, shell.WithHint(err, cmp.Or(shell.HintOf(err), "usage: "+c.Command.UsageText))
+		err = fault.Usagef("%s: %w", strings.TrimPrefix(c.Command.HelpName, "tidal "), err)
+		return provision.Options{}, fault.WithHint(err, cmp.Or(contexts.HintOf(err), "usage: "+c.Command.UsageText))
 	}
 	dir, err := dirOf(c)
-	return provision.Options{Hosts: hosts, Dir: dir, Timeout: shell.Timeout(c), Notes: a, Resolve: net.DefaultResolver.LookupHost}, err
+	return provision.Options{Hosts: hosts, Dir: dir, Timeout: console.Timeout(c), Notes: a, Resolve: net.DefaultResolver.LookupHost}, err
 }
 
 func (a *app) printResult(r provision.Result, format string) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(r)
 	}
 	var rows [][]string
@@ -86,6 +88,6 @@ func (a *app) printResult(r provision.Result, format string) error {
 	return a.WriteTable([]string{"NODE", "ADDRESS"}, rows)
 }
 
-func (a *app) connect(c shell.ClusterContext) (provision.Cluster, error) {
-	return a.TargetAt(c).Connect()
+func (a *app) connect(c contexts.ClusterContext) (provision.Cluster, error) {
+	return a.Selector().TargetAt(c).Connect()
 }

@@ -3,12 +3,12 @@ package hosts
 import (
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/provision"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll/provision"
 )
 
 // ReclaimCommand returns `tidal cluster reclaim`.
-func ReclaimCommand(sh shell.App) *cli.Command {
+func ReclaimCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "reclaim",
@@ -20,7 +20,7 @@ func ReclaimCommand(sh shell.App) *cli.Command {
 		Flags: []cli.Flag{
 			loginFlag(),
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the new authority and the admin's certificate", DefaultText: "NAME, beside the operator's file"},
-			shell.TimeoutFlag("time limit for the nodes to trust the new root", readyTimeout), shell.OutputFlag(),
+			console.TimeoutFlag("time limit for the nodes to trust the new root", readyTimeout), console.OutputFlag(),
 		},
 		Action: a.reclaim,
 	}
@@ -35,5 +35,5 @@ func (a *app) reclaim(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.printResult(result, shell.Format(c))
+	return a.printResult(result, console.Format(c))
 }

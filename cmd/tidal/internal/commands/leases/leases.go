@@ -7,19 +7,22 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal leases`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	flags := func(more ...cli.Flag) []cli.Flag {
-		return append(append(shell.RowFlags(), shell.OutputFlag()), more...)
+		return append(append(console.RowFlags(), console.OutputFlag()), more...)
 	}
 	return &cli.Command{
 		Name:  "leases",
@@ -28,7 +31,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "grant", Usage: "create a lease and print its id", UsageText: "tidal leases grant TABLE --ttl DURATION",
 				Description: "`tidal rows put --lease` attaches rows. They are deleted when the lease expires or is revoked.",
-				Flags:       flags(shell.TTLFlag("the lease expires after this `DURATION` without a renewal")), Action: a.leasesGrant,
+				Flags:       flags(console.TTLFlag("the lease expires after this `DURATION` without a renewal")), Action: a.leasesGrant,
 			},
 			{
 				Name: "list", Usage: "print the leases, the next to expire first", UsageText: "tidal leases list TABLE",
@@ -45,7 +48,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "remove", Usage: "end a lease and delete its rows; a missing lease is no error", UsageText: "tidal leases remove TABLE LEASE",
 				Description: "Revoking the lease of a lock's holder passes the lock on at once, while that holder may still be working.",
-				Flags:       shell.RowFlags(),
+				Flags:       console.RowFlags(),
 				Action:      a.leaseAction(a.ConnectToChange, a.removeLease),
 			},
 			{
@@ -57,16 +60,16 @@ func Command(sh shell.App) *cli.Command {
 }
 
 func (a *app) leasesGrant(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE")
+	args, err := console.TableArgs(c, "TABLE")
 	if err != nil {
 		return err
 	}
-	ttl, err := shell.TTL(c)
+	ttl, err := console.TTL(c)
 	if err != nil {
 		return err
 	}
 	if ttl == 0 {
-		return shell.Usagef("a lease needs --ttl, as in --ttl 30s")
+		return fault.Usagef("a lease needs --ttl, as in --ttl 30s")
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -77,7 +80,7 @@ func (a *app) leasesGrant(c *cli.Context) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("grant a lease in table %s: %w", args[0], err)
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(l)
 	}
 	_, err = fmt.Fprintln(a.Stdout, l.ID)
@@ -90,11 +93,11 @@ func (a *app) leaseAction(
 	do func(c *cli.Context, cl *client.Client, table string, id api.LeaseID) error,
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		args, err := shell.TableArgs(c, "TABLE", "LEASE")
+		args, err := console.TableArgs(c, "TABLE", "LEASE")
 		if err != nil {
 			return err
 		}
-		id, err := shell.ParseLease("argument LEASE", args[1])
+		id, err := console.ParseLease("argument LEASE", args[1])
 		if err != nil {
 			return err
 		}
@@ -115,7 +118,7 @@ func (a *app) describeLease(c *cli.Context, cl *client.Client, table string, id 
 	switch {
 	case err != nil:
 		return err
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(l)
 	}
 	if err = a.leaseTable(l); err != nil || len(l.Keys)+len(l.BinaryKeys) == 0 {
@@ -123,10 +126,10 @@ func (a *app) describeLease(c *cli.Context, cl *client.Client, table string, id 
 	}
 	var keys [][]string
 	for _, key := range l.Keys {
-		keys = append(keys, []string{shell.Printable(key)})
+		keys = append(keys, []string{escape.Printable(key)})
 	}
 	for _, key := range l.BinaryKeys {
-		keys = append(keys, []string{shell.Printable(string(key))})
+		keys = append(keys, []string{escape.Printable(string(key))})
 	}
 	if _, err = fmt.Fprintln(a.Stdout); err != nil {
 		return err
@@ -139,7 +142,7 @@ func (a *app) renewLease(c *cli.Context, cl *client.Client, table string, id api
 	switch {
 	case err != nil:
 		return err
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(l)
 	}
 	return a.leaseTable(l)
@@ -149,7 +152,7 @@ func (a *app) removeLease(c *cli.Context, cl *client.Client, table string, id ap
 	list, _ := cl.Locks(c.Context, table) // the revocation reports a failure
 	for i := range list.Locks {
 		if l := &list.Locks[i]; l.Holder.Lease == id {
-			a.Notef("warning: this passes the lock %s on, while its holder may still be working", shell.Printable(l.Name))
+			a.Notef("warning: this passes the lock %s on, while its holder may still be working", escape.Printable(l.Name))
 		}
 	}
 	return cl.RevokeLease(c.Context, table, id)
@@ -165,7 +168,7 @@ func (a *app) leaseTable(leases ...api.TableLease) error {
 }
 
 func (a *app) leasesList(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE")
+	args, err := console.TableArgs(c, "TABLE")
 	if err != nil {
 		return err
 	}
@@ -181,14 +184,14 @@ func (a *app) leasesList(c *cli.Context) error {
 	if list.Count > len(list.Leases) {
 		defer a.Notef("these are the first %d of %d leases", len(list.Leases), list.Count)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(list)
 	}
 	return a.leaseTable(list.Leases...)
 }
 
 func (a *app) leasesLocks(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE")
+	args, err := console.TableArgs(c, "TABLE")
 	if err != nil {
 		return err
 	}
@@ -201,21 +204,21 @@ func (a *app) leasesLocks(c *cli.Context) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("list the locks of table %s: %w", args[0], err)
-	case shell.Format(c) == shell.FormatJSON:
+	case console.Format(c) == console.FormatJSON:
 		return a.WriteJSON(list)
 	}
 	rows := make([][]string, len(list.Locks))
 	for i := range list.Locks {
 		l := &list.Locks[i]
-		holder := shell.Printable(string(l.Holder.Value))
-		if shell.IsTerminal(a.Stdout) {
-			holder = shell.Clipped(holder)
+		holder := escape.Printable(string(l.Holder.Value))
+		if console.IsTerminal(a.Stdout) {
+			holder = phrase.Clipped(holder)
 		}
 		rows[i] = []string{
-			shell.Printable(l.Name), shell.Number(l.Holder.Created.Index), l.Holder.Lease.String(), strconv.Itoa(l.Waiters), holder,
+			escape.Printable(l.Name), phrase.Number(l.Holder.Created.Index), l.Holder.Lease.String(), strconv.Itoa(l.Waiters), holder,
 		}
 		if !l.Holder.Contends(l.Name) {
-			rows[i] = []string{shell.Printable(l.Name), "-", "-", strconv.Itoa(l.Waiters), "blocked by the row " + shell.Printable(l.Holder.Key)}
+			rows[i] = []string{escape.Printable(l.Name), "-", "-", strconv.Itoa(l.Waiters), "blocked by the row " + escape.Printable(l.Holder.Key)}
 		}
 	}
 	return a.WriteTable([]string{"LOCK", "TOKEN", "LEASE", "WAITERS", "HOLDER"}, rows)

@@ -15,8 +15,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 )
 
 // front is the process that the caller has started.
@@ -158,7 +158,7 @@ func (f *front) awaitGuard(ctx context.Context, finished bool) (int, error) {
 		f.killOrphans(context.WithoutCancel(ctx))
 	}
 	if state := f.guard.ProcessState; !state.Exited() {
-		return 0, shell.WithCode(shell.ExitAborted, fmt.Errorf("lock %s will expire, and the command was stopped: %s has ended by a %s", f.name, guardName, state))
+		return 0, fault.WithCode(fault.Aborted, fmt.Errorf("lock %s will expire, and the command was stopped: %s has ended by a %s", f.name, guardName, state))
 	}
 	return f.guard.ProcessState.ExitCode(), nil
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 const (
@@ -142,7 +142,7 @@ func (g *guard) acquireAcrossStops(ctx context.Context) (*client.Lock, error) {
 	defer signal.Stop(resumed)
 	for {
 		l, err := g.acquire(ctx)
-		if err == nil || ctx.Err() != nil || shell.CodeOf(err) == shell.ExitLocked || len(resumed) == 0 {
+		if err == nil || ctx.Err() != nil || fault.CodeOf(err) == fault.Locked || len(resumed) == 0 {
 			return l, err
 		}
 		<-resumed

@@ -12,10 +12,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/sleep"
 )
 
 // quietWait is the time after which a waiting command says why it waits.
@@ -37,8 +38,8 @@ func (a *app) contend(c *cli.Context) (*contender, error) {
 	cl, err := a.ConnectForLong(c) // without a note: cron mails whatever a job prints
 	args := c.Args().Slice()
 	return &contender{
-		app: a, cl: cl, table: args[0], name: args[1], argv: args[2:], maxWait: shell.Duration(c, "max-wait"),
-		options: client.LockOptions{TTL: shell.Duration(c, "ttl"), NoWait: c.Bool("no-wait"), Value: []byte(holderOf(c))},
+		app: a, cl: cl, table: args[0], name: args[1], argv: args[2:], maxWait: console.Duration(c, "max-wait"),
+		options: client.LockOptions{TTL: console.Duration(c, "ttl"), NoWait: c.Bool("no-wait"), Value: []byte(holderOf(c))},
 	}, err
 }
 
@@ -59,9 +60,9 @@ func (k *contender) acquire(ctx context.Context) (*client.Lock, error) {
 	case err == nil:
 		return l, nil
 	case errors.Is(err, client.ErrLocked):
-		err = shell.WithCode(shell.ExitLocked, err)
+		err = fault.WithCode(fault.Locked, err)
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil && !errors.Is(err, client.ErrUnreachable):
-		err = shell.WithCode(shell.ExitLocked, shell.WithHint(fmt.Errorf("it is still held after %s", k.maxWait), "`tidal leases locks "+k.table+"` shows its holder"))
+		err = fault.WithCode(fault.Locked, fault.WithHint(fmt.Errorf("it is still held after %s", k.maxWait), "`tidal leases locks "+k.table+"` shows its holder"))
 	}
 	return nil, fmt.Errorf("lock %s of table %s: %w", k.name, k.table, err)
 }
@@ -71,7 +72,7 @@ func (k *contender) explainWait(ctx context.Context) {
 	if !sleep.For(ctx, quietWait) {
 		return
 	}
-	if shell.IsTerminal(k.Stderr) {
+	if console.IsTerminal(k.Stderr) {
 		k.Notef("waiting for lock %s; `tidal leases locks %s` shows its holder", k.name, k.table)
 	}
 	first, err := k.cl.Txn(ctx, k.table, api.Txn{Then: []api.Operation{{Prefix: k.name + "/", Get: true, KeysOnly: true, Limit: api.MaxRows}}}, client.BatchOptions{})
@@ -115,7 +116,7 @@ func (k *contender) release(ctx context.Context, l *client.Lock) {
 
 // lost returns the error for a lock that has ended under its command. outcome says what has become of the command.
 func (k *contender) lost(outcome string, cause error) error {
-	return shell.WithCode(shell.ExitAborted, fmt.Errorf("lock %s of table %s is lost, and %s: %w", k.name, k.table, outcome, cause))
+	return fault.WithCode(fault.Aborted, fmt.Errorf("lock %s of table %s is lost, and %s: %w", k.name, k.table, outcome, cause))
 }
 
 // exitWith returns the error that ends tidal with a code, and without a message.
@@ -123,5 +124,5 @@ func exitWith(code int) error {
 	if code == 0 {
 		return nil
 	}
-	return shell.WithCode(shell.ExitCode(code), shell.ErrReported)
+	return fault.WithCode(fault.Code(code), console.ErrReported)
 }

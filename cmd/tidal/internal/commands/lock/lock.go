@@ -9,18 +9,20 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // maxName leaves room in a key for a slash and a lease.
 const maxName = api.MaxKey - 17
 
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal lock`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "lock",
@@ -32,7 +34,7 @@ func Command(sh shell.App) *cli.Command {
 			"The lock is held until all of the command's processes have ended. If it is lost or cannot be renewed, they\n" +
 			"get SIGTERM, and SIGKILL before the lock can expire. The exit code is then 11. It is 9 if the wait ended\n" +
 			"without the lock, and otherwise the command's.",
-		Flags: append(shell.ConnectFlags(), shell.RequestTimeoutFlag(),
+		Flags: append(console.ConnectFlags(), console.RequestTimeoutFlag(),
 			&cli.StringFlag{Name: "ttl", Usage: "the lock outlives a crashed holder by this `DURATION`", Value: client.DefaultLockTTL.String()},
 			&cli.BoolFlag{Name: "no-wait", Usage: "exit with 9 if the lock is held"},
 			&cli.StringFlag{Name: "max-wait", Usage: "exit with 9 after waiting for this `DURATION`", DefaultText: "no limit"},
@@ -45,27 +47,27 @@ func Command(sh shell.App) *cli.Command {
 func checkArgs(c *cli.Context) error {
 	args := c.Args().Slice()
 	if len(args) < 3 {
-		_, err := shell.Args(c, "TABLE", "NAME", "COMMAND")
-		return shell.WithHint(err, usageHint)
+		_, err := console.Args(c, "TABLE", "NAME", "COMMAND")
+		return fault.WithHint(err, usageHint)
 	}
 	switch name := args[1]; {
 	case name == "" || len(name) > maxName || !utf8.ValidString(name):
-		return shell.Usagef("a lock's name has 1 to %d bytes of UTF-8", maxName)
-	case shell.Duration(c, "ttl") < 2*time.Second:
-		return shell.BadDuration(c, "ttl", "2s or more")
-	case c.IsSet("max-wait") && shell.Duration(c, "max-wait") <= 0:
-		return shell.BadDuration(c, "max-wait", "a duration above 0")
+		return fault.Usagef("a lock's name has 1 to %d bytes of UTF-8", maxName)
+	case console.Duration(c, "ttl") < 2*time.Second:
+		return console.BadDuration(c, "ttl", "2s or more")
+	case c.IsSet("max-wait") && console.Duration(c, "max-wait") <= 0:
+		return console.BadDuration(c, "max-wait", "a duration above 0")
 	case c.IsSet("max-wait") && c.Bool("no-wait"):
-		return shell.Usagef("--max-wait and --no-wait exclude each other")
+		return fault.Usagef("--max-wait and --no-wait exclude each other")
 	}
 	if err := api.CheckTable(args[0]); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	if _, err := exec.LookPath(args[2]); err != nil && !errors.Is(err, exec.ErrDot) {
-		return shell.WithHint(shell.Usagef("the command cannot be run: %v", err), "no shell reads it: for a line of shell, write -- sh -c 'LINE'")
+		return fault.WithHint(fault.Usagef("the command cannot be run: %v", err), "no shell reads it: for a line of shell, write -- sh -c 'LINE'")
 	}
 	return nil
 }
 
 // holderOf returns the text that others see as the holder.
-func holderOf(c *cli.Context) string { return cmp.Or(c.String("holder"), shell.Claimant()) }
+func holderOf(c *cli.Context) string { return cmp.Or(c.String("holder"), contexts.Claimant()) }

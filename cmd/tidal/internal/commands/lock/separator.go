@@ -1,6 +1,6 @@
 package lock
 
-import "tidal/cmd/tidal/internal/shell"
+import "tidal/node/kit/fault"
 
 const usageHint = "usage: tidal lock TABLE NAME -- COMMAND [ARGUMENT...]"
 
@@ -9,7 +9,7 @@ func CheckLineWithoutSeparator(arguments []string) error {
 	if len(arguments) < 3 {
 		return nil // The command names the argument that is missing.
 	}
-	return shell.WithHint(shell.Usagef("lock: -- is missing before the command %q", arguments[2]), usageHint)
+	return fault.WithHint(fault.Usagef("lock: -- is missing before the command %q", arguments[2]), usageHint)
 }
 
 // CheckArgumentsBeforeSeparator refuses a line with "--" unless exactly the table and the lock's name precede that.
@@ -19,13 +19,13 @@ func CheckArgumentsBeforeSeparator(arguments []string) error {
 	var err error
 	switch len(arguments) {
 	case 0:
-		err = shell.Usagef("lock: the arguments TABLE and NAME are missing before --")
+		err = fault.Usagef("lock: the arguments TABLE and NAME are missing before --")
 	case 1:
-		err = shell.Usagef("lock: argument NAME is missing before --")
+		err = fault.Usagef("lock: argument NAME is missing before --")
 	case 2:
 		return nil
 	default:
-		err = shell.Usagef("lock: unexpected argument %q before --", arguments[2])
+		err = fault.Usagef("lock: unexpected argument %q before --", arguments[2])
 	}
-	return shell.WithHint(err, usageHint)
+	return fault.WithHint(err, usageHint)
 }

@@ -11,24 +11,28 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/commands/hosts"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
-	"tidal/node/unstable/quorum"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/poll"
+	"tidal/node/rules/quorum"
+	"tidal/roll/await"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal node`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
-	timeout := shell.TimeoutFlag("time limit for --wait", time.Minute)
+	timeout := console.TimeoutFlag("time limit for --wait", time.Minute)
 	return &cli.Command{
 		Name:  "node",
 		Usage: "list, add, drain, restart, replace and remove nodes",
@@ -36,7 +40,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:   "list",
 				Usage:  "list the nodes with their states and drain claims",
-				Flags:  append(shell.ConnectFlags(), shell.WideOutputFlag()),
+				Flags:  append(console.ConnectFlags(), console.WideOutputFlag()),
 				Action: a.nodeList,
 			},
 			{
@@ -48,7 +52,7 @@ func Command(sh shell.App) *cli.Command {
 					"after --ttl. A drain that fails releases its claim. The exit code is 7 if a quorum needs the node.\n\n" +
 					"--safe admits one node at a time: it waits until no roll is open, all other nodes are ready, and the checks of a roll\n" +
 					"pass. It exits with 7 if the node would not start again. Stop the node before the claim expires. --timeout then defaults to 1h.",
-				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node owns no table"), shell.NoWaitFlag(), timeout,
+				Flags: append(console.ConnectFlags(), console.OutputFlag(), console.WaitFlag(false, "the node owns no table"), console.NoWaitFlag(), timeout,
 					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
 					&cli.BoolFlag{Name: "safe", Usage: "return when the node can be stopped without harm"},
 					&cli.BoolFlag{Name: "allow-unavailable", Usage: "drain a node that a quorum needs, so that its stop makes requests fail"},
@@ -59,7 +63,7 @@ func Command(sh shell.App) *cli.Command {
 				Name:      "undrain",
 				Usage:     "end a node's drain, even if another operator holds the claim",
 				UsageText: "tidal node undrain NODE",
-				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 				Action:    a.nodeUndrain,
 			},
 			{
@@ -68,7 +72,7 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal node restart NODE [--wait]",
 				Description: "The restart is refused if the new binary fails `tidal serve --check`. The node's port stays open, so no\n" +
 					"client is refused. If a quorum needs the node, the command warns. If the node may then cancel the restart, it waits too.",
-				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node is ready again"), shell.NoWaitFlag(), timeout),
+				Flags:  append(console.ConnectFlags(), console.OutputFlag(), console.WaitFlag(false, "the node is ready again"), console.NoWaitFlag(), timeout),
 				Action: a.nodeRestart,
 			},
 			hosts.AddCommand(sh),
@@ -89,15 +93,15 @@ func (a *app) nodeList(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the nodes: %w", err)
 	}
-	nodes := view.Nodes(overview)
-	if o.Format == shell.FormatJSON {
-		return a.WriteJSON(map[string][]view.Node{"nodes": nodes})
+	nodes := listing.Nodes(overview)
+	if o.Format == console.FormatJSON {
+		return a.WriteJSON(map[string][]listing.Node{"nodes": nodes})
 	}
 	rows := make([][]string, 0, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
 		row := n.Row() // node, state, tables, meta, address, zone, version, incarnation
-		rows = append(rows, []string{row[0], row[1], shell.OrDash(n.Phase), row[2], row[3], claimText(n.Claim), row[4], row[6], row[7], shell.OrDash(n.Why)})
+		rows = append(rows, []string{row[0], row[1], phrase.OrDash(n.Phase), row[2], row[3], claimText(n.Claim), row[4], row[6], row[7], phrase.OrDash(n.Why)})
 	}
 	headings := []string{"NODE", "STATE", "PHASE", "TABLES", "META", "CLAIM", "ADDRESS", "VERSION", "INCARNATION", "REASON"}
 	return a.WriteTable(headings, rows, "INCARNATION", "PHASE", "ADDRESS", "VERSION", "META", "CLAIM")
@@ -112,19 +116,19 @@ func claimText(c *api.Claim) string {
 
 // openNode returns the argument NODE and a client, for a command that changes a node.
 func (a *app) openNode(c *cli.Context) (node string, cl *client.Client, err error) {
-	args, err := shell.Args(c, "NODE")
+	args, err := console.Args(c, "NODE")
 	if err != nil {
 		return "", nil, err
 	}
 	if err = api.CheckNode(args[0]); err != nil {
-		return "", nil, shell.WithCode(shell.ExitUsage, err)
+		return "", nil, fault.WithCode(fault.Usage, err)
 	}
 	cl, err = a.ConnectToChange(c)
 	return args[0], cl, err
 }
 
 func (a *app) nodeDrain(c *cli.Context) error {
-	o := api.NodeOrder{TTL: c.String("ttl"), By: shell.Claimant()}
+	o := api.NodeOrder{TTL: c.String("ttl"), By: contexts.Claimant()}
 	if o.TTL == "" {
 		o.TTL = "10m"
 		if c.Bool("hold") {
@@ -133,13 +137,13 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	}
 	ttl, err := o.Duration()
 	if err != nil {
-		return shell.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
+		return console.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
 	}
 	if c.Bool("safe") && c.Bool("no-wait") {
-		return shell.Usagef("--safe and --no-wait exclude each other")
+		return fault.Usagef("--safe and --no-wait exclude each other")
 	}
 	if c.Bool("safe") && c.Bool("allow-unavailable") {
-		return shell.Usagef("--safe and --allow-unavailable exclude each other")
+		return fault.Usagef("--safe and --allow-unavailable exclude each other")
 	}
 	node, cl, err := a.openNode(c)
 	if err != nil {
@@ -159,16 +163,16 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	if c.Bool("hold") {
 		return d.hold(c.Context, ttl, c.Bool("safe"))
 	}
-	return a.printReport(shell.Format(c), d.report)
+	return a.printReport(console.Format(c), d.report)
 }
 
 // claimError attaches the exit code to a foreign claim or a failed check.
 func claimError(err error) error {
 	switch api.CodeOf(err) {
 	case api.CodeClaimed:
-		return shell.WithCode(shell.ExitLocked, err)
+		return fault.WithCode(fault.Locked, err)
 	case api.CodeCheckFailed:
-		return shell.WithCode(shell.ExitRefused, err)
+		return fault.WithCode(fault.Refused, err)
 	default:
 		return err
 	}
@@ -190,12 +194,12 @@ type drain struct {
 
 // start takes the claim, and waits as the flags ask.
 func (d *drain) start(c *cli.Context, ttl time.Duration) error {
-	timeout := shell.Timeout(c)
+	timeout := console.Timeout(c)
 	if c.Bool("safe") {
 		if !c.IsSet("timeout") {
 			timeout = safeTimeout
 		}
-		return await.Work(c.Context, d.app.App, timeout, d.contend)
+		return await.Work(c.Context, d.app, timeout, d.contend)
 	}
 	if err := d.checkQuorums(c); err != nil {
 		return err
@@ -204,7 +208,7 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 		return claimError(err)
 	}
 	d.app.Notef("node %s hands over its %s; %s", d.node, plural.Count(d.report.Owned, "table"), claimText(d.report.Claim))
-	if !shell.Waits(c) && !c.Bool("hold") {
+	if !console.Waits(c) && !c.Bool("hold") {
 		return nil
 	}
 	return d.awaitEmpty(c.Context, timeout, ttl)
@@ -213,13 +217,13 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 // checkQuorums refuses the drain of a node that a quorum needs, because a stop usually follows a drain.
 func (d *drain) checkQuorums(c *cli.Context) error {
 	if c.Bool("allow-unavailable") {
-		harm.WarnOfStop(c.Context, d.app, d.cl, d.node)
+		impact.WarnOfStop(c.Context, d.app, d.cl, d.node)
 		return nil
 	}
 
-	err := harm.CheckStop(c.Context, d.app, d.cl, d.node)
-	if shell.CodeOf(err) == shell.ExitRefused {
-		return shell.WithHint(err, "--safe waits until the node may stop; --allow-unavailable drains it now, and its stop then makes requests fail")
+	err := impact.CheckStop(c.Context, d.app, d.cl, d.node)
+	if fault.CodeOf(err) == fault.Refused {
+		return fault.WithHint(err, "--safe waits until the node may stop; --allow-unavailable drains it now, and its stop then makes requests fail")
 	}
 	return err
 }
@@ -256,10 +260,10 @@ func (d *drain) renew(ctx context.Context) error {
 
 // awaitEmpty waits until the node owns nothing, and renews the claim meanwhile.
 func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) error {
-	return shell.WaitFor(ctx, timeout, min(ttl/3, await.NodeInterval), func(ctx context.Context) error {
+	return poll.Until(ctx, timeout, min(ttl/3, await.NodeInterval), func(ctx context.Context) error {
 		if err := d.renew(ctx); err != nil {
 			if api.CodeOf(err) == api.CodeClaimed {
-				return &shell.FinalError{Err: claimError(err)}
+				return &poll.FinalError{Err: claimError(err)}
 			}
 			return err
 		}
@@ -302,16 +306,16 @@ func (a *app) nodeUndrain(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	r, err := cl.UndrainNode(c.Context, node, api.NodeOrder{By: shell.Claimant()})
+	r, err := cl.UndrainNode(c.Context, node, api.NodeOrder{By: contexts.Claimant()})
 	if err != nil {
 		return fmt.Errorf("undrain node %s: %w", node, claimError(err))
 	}
 	if r.Draining {
 		err = fmt.Errorf("node %s has no claim, but still drains: it is stopping, is being removed, or has a full disk", node)
-		return cmp.Or(a.printReport(shell.Format(c), r), shell.WithCode(shell.ExitDegraded, err))
+		return cmp.Or(a.printReport(console.Format(c), r), fault.WithCode(fault.Degraded, err))
 	}
 	a.Notef("node %s takes tables again", node)
-	return a.printReport(shell.Format(c), r)
+	return a.printReport(console.Format(c), r)
 }
 
 func (a *app) nodeRestart(c *cli.Context) error {
@@ -320,23 +324,23 @@ func (a *app) nodeRestart(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	needed := harm.WarnOfStop(c.Context, a, cl, node)
-	r, err := cl.RestartNode(c.Context, node, api.NodeOrder{By: shell.Claimant()})
+	needed := impact.WarnOfStop(c.Context, a, cl, node)
+	r, err := cl.RestartNode(c.Context, node, api.NodeOrder{By: contexts.Claimant()})
 	if err != nil {
 		return fmt.Errorf("restart node %s: %w", node, claimError(err))
 	}
 	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
-	if !shell.Waits(c) && !needed {
-		return a.printReport(shell.Format(c), r)
+	if !console.Waits(c) && !needed {
+		return a.printReport(console.Format(c), r)
 	}
-	if err = awaitNext(c.Context, cl, r, shell.Timeout(c)); err != nil {
+	if err = awaitNext(c.Context, cl, r, console.Timeout(c)); err != nil {
 		return err
 	}
 	if r, err = nodeReport(c.Context, cl, node); err != nil {
 		return fmt.Errorf("node %s has restarted: %w", node, err)
 	}
 	a.Notef("node %s is ready as %s", node, r.Incarnation)
-	return a.printReport(shell.Format(c), r)
+	return a.printReport(console.Format(c), r)
 }
 
 // nodeReport fetches a node's current report. The phase is empty if the node does not answer.
@@ -354,7 +358,7 @@ func nodeReport(ctx context.Context, cl *client.Client, node string) (r api.Node
 		}
 	}
 	if r.Node == "" {
-		return r, shell.WithCode(shell.ExitNotReady, errors.New("it has no lease any more"))
+		return r, fault.WithCode(fault.NotReady, errors.New("it has no lease any more"))
 	}
 	return r, nil
 }
@@ -362,15 +366,15 @@ func nodeReport(ctx context.Context, cl *client.Client, node string) (r api.Node
 // awaitNext waits until a new incarnation of the node has a lease and is ready.
 func awaitNext(ctx context.Context, cl *client.Client, was api.NodeReport, timeout time.Duration) error {
 	begun := false
-	return shell.WaitFor(ctx, timeout, await.NodeInterval, func(ctx context.Context) error {
+	return poll.Until(ctx, timeout, await.NodeInterval, func(ctx context.Context) error {
 		now, err := memberNamed(ctx, cl, was.Node)
 		if err != nil {
 			return err
 		}
 		if l := now.Local; l != nil && l.Incarnation == was.Incarnation {
 			if begun && l.Phase == "serving" {
-				err = shell.WithCode(shell.ExitNotReady, fmt.Errorf("node %s has cancelled its restart, and keeps serving", was.Node))
-				return &shell.FinalError{Err: shell.WithHint(err, "`tidal events` shows the cause")}
+				err = fault.WithCode(fault.NotReady, fmt.Errorf("node %s has cancelled its restart, and keeps serving", was.Node))
+				return &poll.FinalError{Err: fault.WithHint(err, "`tidal events` shows the cause")}
 			}
 			begun = l.Phase == "drain"
 		}
@@ -385,7 +389,7 @@ func awaitNext(ctx context.Context, cl *client.Client, was api.NodeReport, timeo
 }
 
 func (a *app) printReport(format string, r api.NodeReport) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(r)
 	}
 	draining := strconv.FormatBool(r.Draining)
@@ -407,7 +411,7 @@ func memberNamed(ctx context.Context, cl *client.Client, node string) (*api.Memb
 		}
 		names = append(names, o.Members[i].Node)
 	}
-	return nil, &shell.FinalError{Err: shell.WithHint(
+	return nil, &poll.FinalError{Err: fault.WithHint(
 		&api.Error{Code: api.CodeNodeNotFound, Message: "there is no node " + node + " in cluster " + o.Status.Cluster},
 		"its nodes are "+strings.Join(names, ", "),
 	)}

@@ -10,15 +10,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/authority"
-	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/commands/certs"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/kit/sleep"
+	"tidal/roll/await"
+	"tidal/roll/certs/authority"
+	"tidal/roll/impact"
 )
 
 // disableFirst covers the case that no message can reach: the cluster never calls a removed node.
@@ -32,23 +34,23 @@ func (a *app) nodeRemoveCommand() *cli.Command {
 		Description: "A removal that cannot finish is refused before anything moves. Each replica is copied before the old one is dropped.\n" +
 			"At the end the node marks its data directory as removed and exits with code 0, and the cluster revokes its key unless\n" +
 			"other nodes share it. The removal continues if this command is interrupted; run it again to follow the progress.",
-		Flags: append(shell.ConnectFlags(), shell.CopyTimeoutFlag(),
+		Flags: append(console.ConnectFlags(), console.CopyTimeoutFlag(),
 			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
-			shell.WaitFlag(true, "the nodes have left"), shell.NoWaitFlag()),
+			console.WaitFlag(true, "the nodes have left"), console.NoWaitFlag()),
 		Action: a.nodeRemove,
 	}
 }
 
 func (a *app) nodeRemove(c *cli.Context) error {
 	if !c.Args().Present() {
-		_, err := shell.Args(c, "NODE...")
+		_, err := console.Args(c, "NODE...")
 		return err
 	}
 	r := api.Removal{Nodes: c.Args().Slice(), Dead: c.Bool("dead"), Cancel: c.Bool("cancel")}
 	if err := r.Check(); err != nil {
-		return shell.Usagef("node remove: %s", api.AsError(err).Message)
+		return fault.Usagef("node remove: %s", api.AsError(err).Message)
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -61,9 +63,9 @@ func (a *app) nodeRemove(c *cli.Context) error {
 	}
 	nodes := strings.Join(r.Nodes, ", ")
 	if !r.Cancel {
-		harm.WarnOfLastIssuer(c.Context, a, cl, r.Nodes...)
-		harm.WarnOfRemoval(a, s.Members, r.Nodes)
-		harm.WarnOfLinks(c.Context, a, cl, r.Nodes...)
+		impact.WarnOfLastIssuer(c.Context, a, cl, r.Nodes...)
+		impact.WarnOfRemoval(a, s.Members, r.Nodes)
+		impact.WarnOfLinks(c.Context, a, cl, r.Nodes...)
 	}
 	// A command that only follows a removal, or names no member, destroys nothing.
 	beginsRemoval := slices.ContainsFunc(s.Members, func(m api.Member) bool { return slices.Contains(r.Nodes, m.Node) && !m.Leaving })
@@ -81,13 +83,13 @@ func (a *app) nodeRemove(c *cli.Context) error {
 	case r.Cancel:
 		a.Notef("staying in the cluster: %s", nodes)
 		return nil
-	case !shell.Waits(c):
+	case !console.Waits(c):
 		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
 		certs.NoteUnfinishedRemoval(c, a.App)
 		a.Notef("%s", disableFirst)
 		return nil
 	}
-	return a.awaitRemoval(c, s.Members, r.Nodes, shell.Timeout(c))
+	return a.awaitRemoval(c, s.Members, r.Nodes, console.Timeout(c))
 }
 
 func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string, timeout time.Duration) error {
@@ -106,7 +108,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 	}
 	defer cl.Close()
 	w := removalWatch{cl: cl, nodes: slices.Clone(nodes), retired: map[string]bool{}}
-	if err = await.Moves(c.Context, a.App, timeout, w.left); err != nil {
+	if err = await.Moves(c.Context, a, timeout, w.left); err != nil {
 		return err
 	}
 	awaitForgotten(c.Context, cl, members, nodes)
@@ -164,13 +166,13 @@ func (w *removalWatch) left(ctx context.Context) (string, error) {
 			w.retired[node] = true
 		case b.Nodes[i].Leaving:
 			w.retired[node] = b.Nodes[i].Retired
-			parts = append(parts, view.Leaver(&b.Nodes[i]))
+			parts = append(parts, listing.Leaver(&b.Nodes[i]))
 		case !w.retired[node]:
-			return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, fmt.Errorf("the removal of node %s was cancelled", node))}
+			return "", &poll.FinalError{Err: fault.WithCode(fault.Refused, fmt.Errorf("the removal of node %s was cancelled", node))}
 		}
 	}
 	if len(parts) == 0 {
 		return "", nil
 	}
-	return strings.Join(append(parts, view.MoveDetails(&b)...), "; "), nil
+	return strings.Join(append(parts, listing.MoveDetails(&b)...), "; "), nil
 }

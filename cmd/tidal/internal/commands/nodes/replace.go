@@ -11,11 +11,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/certs"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 	"tidal/node/recovery"
-	"tidal/node/unstable/quorum"
+	"tidal/node/rules/quorum"
 )
 
 func (a *app) nodeReplaceCommand() *cli.Command {
@@ -25,19 +26,19 @@ func (a *app) nodeReplaceCommand() *cli.Command {
 		UsageText: "tidal node replace NODE [--yes]",
 		Description: "The cluster rejects the old disk permanently. Start the node with an empty disk: it keeps its id, and its\n" +
 			"replicas are rebuilt. The command refuses a live node, and a node whose disk is needed for a quorum.",
-		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+		Flags:  append(console.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.nodeReplace,
 	}
 }
 
 func (a *app) nodeReplace(c *cli.Context) error {
-	args, err := shell.Args(c, "NODE")
+	args, err := console.Args(c, "NODE")
 	if err != nil {
 		return err
 	}
 	node := args[0]
 	if api.CheckNode(node) != nil {
-		return shell.Usagef("node replace: %q is not a node id", node)
+		return fault.Usagef("node replace: %q is not a node id", node)
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -89,10 +90,10 @@ func replaceError(ctx context.Context, cl *client.Client, node string, err error
 		if api.AsError(err).Hint != "" || !onlyTablesNeedDisk(&status, node) {
 			return err
 		}
-		return shell.WithHint(err, "if that disk is lost, save any surviving replica with `tidal backup create FILE --table NAME --allow-stale`; "+
+		return fault.WithHint(err, "if that disk is lost, save any surviving replica with `tidal backup create FILE --table NAME --allow-stale`; "+
 			"then remove the table, replace the disk, and restore the table")
 	case api.CodeNotReady, api.CodeOutcomeUnknown, api.CodeWrongDisk:
-		return shell.WithHint(err, "keep all data directories, and start the nodes that can run; "+api.MajorityLostHint)
+		return fault.WithHint(err, "keep all data directories, and start the nodes that can run; "+api.MajorityLostHint)
 	default:
 		return err
 	}

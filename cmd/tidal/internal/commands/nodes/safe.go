@@ -9,13 +9,14 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/unstable/checkname"
-	"tidal/node/unstable/quorum"
-	"tidal/node/unstable/sleep"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/quorum"
 	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/impact"
 )
 
 const (
@@ -48,7 +49,7 @@ func (d *drain) admit(ctx context.Context) (string, error) {
 		return "", api.NoNode(d.node)
 	}
 	if len(v.Nodes) < api.DefaultReplicas {
-		return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, errors.New("with fewer than 3 nodes no stop is safe"))}
+		return "", &poll.FinalError{Err: fault.WithCode(fault.Refused, errors.New("with fewer than 3 nodes no stop is safe"))}
 	}
 	rolls, err := d.cl.Rolls(ctx)
 	if err != nil {
@@ -139,10 +140,10 @@ func describeHandOver(v *roll.View, node string) string {
 
 // checkStart returns a final error if the node could not start again.
 func (d *drain) checkStart(ctx context.Context, cluster *roll.Tidal, n *roll.Node) error {
-	c := harm.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
+	c := impact.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
 	if c.Level == roll.Block {
-		err := shell.WithCode(shell.ExitRefused, errors.New("it would not start again: "+c.Detail))
-		return &shell.FinalError{Err: shell.WithHint(err, "correct the node's files, or drain it without --safe if the change is intended")}
+		err := fault.WithCode(fault.Refused, errors.New("it would not start again: "+c.Detail))
+		return &poll.FinalError{Err: fault.WithHint(err, "correct the node's files, or drain it without --safe if the change is intended")}
 	}
 	if c.Level == roll.Warn {
 		d.app.Notef("warning: %s", c.Detail)

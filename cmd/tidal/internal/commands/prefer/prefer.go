@@ -7,17 +7,20 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // ClusterCommand returns `tidal cluster prefer`.
-func ClusterCommand(sh shell.App) *cli.Command {
+func ClusterCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:      "prefer",
@@ -31,7 +34,7 @@ func ClusterCommand(sh shell.App) *cli.Command {
 }
 
 // TablesCommand returns `tidal tables prefer`.
-func TablesCommand(sh shell.App) *cli.Command {
+func TablesCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:        "prefer",
@@ -44,7 +47,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 }
 
 func flags(noneUsage string) []cli.Flag {
-	return append(shell.ConnectFlags(), shell.OutputFlag(),
+	return append(console.ConnectFlags(), console.OutputFlag(),
 		&cli.StringSliceFlag{Name: "zone", Usage: "a `ZONE` for the owners, the best first (may be repeated)"},
 		&cli.BoolFlag{Name: "none", Usage: noneUsage})
 }
@@ -54,16 +57,16 @@ func wantedZones(c *cli.Context) (*api.Zones, error) {
 	zones := api.Zones(strings.Join(c.StringSlice("zone"), ","))
 	switch {
 	case c.Bool("none") && c.IsSet("zone"):
-		return nil, shell.Usagef("prefer: --zone and --none exclude each other")
+		return nil, fault.Usagef("prefer: --zone and --none exclude each other")
 	case c.Bool("none"):
 		return &zones, nil
 	case !c.IsSet("zone"):
 		return nil, nil
 	case zones == "":
-		return nil, shell.Usagef("prefer: --zone is empty: --none removes the list")
+		return nil, fault.Usagef("prefer: --zone is empty: --none removes the list")
 	}
 	if err := zones.Check(); err != nil {
-		return nil, shell.Usagef("prefer: --zone: %s", api.AsError(err).Message)
+		return nil, fault.Usagef("prefer: --zone: %s", api.AsError(err).Message)
 	}
 	return &zones, nil
 }
@@ -76,8 +79,8 @@ func (a *app) connect(c *cli.Context, wanted *api.Zones) (*client.Client, error)
 }
 
 func (a *app) preferForCluster(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
-		return shell.WithHint(err, "tidal cluster prefer --zone ZONE")
+	if _, err := console.Args(c); err != nil {
+		return fault.WithHint(err, "tidal cluster prefer --zone ZONE")
 	}
 	wanted, err := wantedZones(c)
 	if err != nil {
@@ -100,18 +103,18 @@ func (a *app) preferForCluster(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("the preferred zones: %w", err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(result)
 	} else {
-		_, err = fmt.Fprintln(a.Stdout, shell.CleanLines(shell.OrDash(string(result.Defaults.PreferredZones))))
+		_, err = fmt.Fprintln(a.Stdout, escape.Lines(phrase.OrDash(string(result.Defaults.PreferredZones))))
 	}
-	return cmp.Or(err, view.Unconfirmed(result.Unconfirmed))
+	return cmp.Or(err, listing.Unconfirmed(result.Unconfirmed))
 }
 
 func (a *app) preferForTable(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
-		return shell.WithHint(err, "tidal tables prefer NAME --zone ZONE")
+		return fault.WithHint(err, "tidal tables prefer NAME --zone ZONE")
 	}
 	wanted, err := wantedZones(c)
 	if err != nil {
@@ -135,10 +138,10 @@ func (a *app) preferForTable(c *cli.Context) error {
 		return fmt.Errorf("the preferred zones of table %s: %w", args[0], err)
 	}
 	if status, failed := cl.Status(c.Context); failed == nil { // the change is made, so a failure only costs the warning
-		view.NoteFarTables(a.App, status.Members, []api.Table{table}, func(t api.Table) string { return t.Place })
+		listing.NoteFarTables(a.App, status.Members, []api.Table{table}, func(t api.Table) string { return t.Place })
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(table)
 	}
-	return view.WriteTables(a.App, []api.Table{table})
+	return listing.WriteTables(a.App, []api.Table{table})
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 const neededLevel = 4
@@ -24,8 +24,8 @@ func (a *app) checkZones(ctx context.Context, cl *client.Client, wanted *api.Zon
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	if level.Level < neededLevel {
-		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("preferred zones need feature level %d", neededLevel))
-		return shell.WithHint(err, "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone)")
+		err = fault.WithCode(fault.Refused, fmt.Errorf("preferred zones need feature level %d", neededLevel))
+		return fault.WithHint(err, "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone)")
 	}
 	status, err := cl.BestStatus(ctx, api.TableQuery{Limit: 1})
 	if err != nil {
@@ -55,9 +55,9 @@ func (a *app) checkZones(ctx context.Context, cl *client.Client, wanted *api.Zon
 }
 
 func unknownZone(zone string, known []string) error {
-	err := shell.WithCode(shell.ExitRefused, fmt.Errorf("no node is in zone %s", zone))
+	err := fault.WithCode(fault.Refused, fmt.Errorf("no node is in zone %s", zone))
 	if len(known) == 0 {
-		return shell.WithHint(err, "no node has a zone: set node.zone in each node's configuration, and run `tidal roll`")
+		return fault.WithHint(err, "no node has a zone: set node.zone in each node's configuration, and run `tidal roll`")
 	}
-	return shell.WithHint(err, "the zones are "+strings.Join(known, ", "))
+	return fault.WithHint(err, "the zones are "+strings.Join(known, ", "))
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // address is a place that only the programs of this machine can reach.
@@ -27,7 +27,7 @@ func parseAddress(text string) (address, error) {
 	}
 	at, err := netip.ParseAddrPort(name)
 	if err != nil || !at.Addr().Unmap().IsLoopback() {
-		return address{}, shell.WithHint(shell.Usagef("proxy: --listen %q is neither a loopback address with a port nor a Unix socket", text),
+		return address{}, fault.WithHint(fault.Usagef("proxy: --listen %q is neither a loopback address with a port nor a Unix socket", text),
 			"the proxy serves only this machine, so run one beside each application, at 127.0.0.1:2379 or unix:/run/tidal/proxy.sock")
 	}
 	return address{"tcp", name}, nil
@@ -43,7 +43,7 @@ func (a address) listen(ctx context.Context, socketMode fs.FileMode) (net.Listen
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, a.network, a.name)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, shell.WithHint(err, "stop the program that has it, or choose another with --listen")
+		return nil, fault.WithHint(err, "stop the program that has it, or choose another with --listen")
 	}
 	if err != nil || a.network != "unix" {
 		return l, err

@@ -5,17 +5,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
 	"tidal/node/proxy"
-	"tidal/node/unstable/duration"
 )
 
 const leastProgress = 100 * time.Millisecond
 
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal proxy`.
-func Command(base shell.App) *cli.Command {
+func Command(base console.App) *cli.Command {
 	a := &app{base}
 	return &cli.Command{
 		Name:      "proxy",
@@ -29,18 +30,18 @@ func Command(base shell.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "listen", Usage: "loopback `ADDRESS`, as HOST:PORT, or unix:PATH", Value: "127.0.0.1:2379"},
 			&cli.StringSliceFlag{Name: "allow-user", Usage: "also serve `USER`, a name or a numeric id (may be repeated), or '*' for every user"},
-			shell.FolderFlag(),
+			console.FolderFlag(),
 			&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node (may be repeated)", DefaultText: "those that an enrolled DIR knows"},
 			&cli.StringFlag{Name: "etcd-progress-interval", Usage: "`DURATION` between the progress notifications that an etcd watch asks for", Value: "5s"},
-			shell.LogFormatFlag(),
-			shell.LogLevelFlag(),
+			console.LogFormatFlag(),
+			console.LogLevelFlag(),
 		},
 		Action: a.run,
 	}
 }
 
 func (a *app) run(c *cli.Context) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	log, err := a.Logger(c)
@@ -57,7 +58,7 @@ func (a *app) run(c *cli.Context) error {
 	}
 	progress, err := duration.Parse(c.String("etcd-progress-interval"))
 	if err != nil || progress < leastProgress {
-		return shell.WithHint(shell.Usagef("proxy: --etcd-progress-interval is %q: want at least %v", c.String("etcd-progress-interval"), leastProgress), duration.Units)
+		return fault.WithHint(fault.Usagef("proxy: --etcd-progress-interval is %q: want at least %v", c.String("etcd-progress-interval"), leastProgress), duration.Units)
 	}
 	cluster, err := a.FolderOptions(c, log)
 	if err != nil {
@@ -65,10 +66,10 @@ func (a *app) run(c *cli.Context) error {
 	}
 	l, err := users.listen(c.Context, listenAt, log)
 	if err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	defer a.LimitHeap(c.Context, log)()
 	a.NotifySystemd(c.Context, "READY=1\nSTATUS=connecting to the cluster") // the boot must not wait for a cluster
 	ready := func() { a.NotifySystemd(c.Context, "STATUS=serving") }
-	return shell.WithCode(shell.ExitConfig, proxy.Run(c.Context, proxy.Options{Listener: l, Cluster: cluster, Progress: progress, Ready: ready, Log: log}))
+	return fault.WithCode(fault.Config, proxy.Run(c.Context, proxy.Options{Listener: l, Cluster: cluster, Progress: progress, Ready: ready, Log: log}))
 }

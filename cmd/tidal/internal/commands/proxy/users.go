@@ -10,7 +10,7 @@ import (
 	"os/user"
 	"strconv"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // everyUser is the value of --allow-user that admits whoever can connect.
@@ -42,7 +42,7 @@ func parseUsers(names []string) (allowedUsers, error) {
 		}
 		id, err := strconv.ParseUint(number, 10, 32)
 		if err != nil {
-			return users, shell.WithHint(shell.Usagef("proxy: --allow-user %q is no user of this machine", name), "give the number that `id -u USER` prints")
+			return users, fault.WithHint(fault.Usagef("proxy: --allow-user %q is no user of this machine", name), "give the number that `id -u USER` prints")
 		}
 		users.ids[uint32(id)] = true
 	}
@@ -59,7 +59,7 @@ func (u allowedUsers) listen(ctx context.Context, at address, log *slog.Logger) 
 	}
 
 	if err := checkPeersAreKnown(ctx, at); err != nil {
-		return nil, shell.WithHint(fmt.Errorf("this system does not tell which user connects: %w", err),
+		return nil, fault.WithHint(fmt.Errorf("this system does not tell which user connects: %w", err),
 			"use --listen unix:PATH without --allow-user, or --allow-user '*' if every user of this machine may have the certificate's rights")
 	}
 	l, err := at.listen(ctx, sharedSocketMode)

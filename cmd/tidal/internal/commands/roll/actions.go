@@ -5,14 +5,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // inSession checks the arguments, opens the selected cluster, and calls work with it. args describes
 // the arguments that the command takes.
 func (a *app) inSession(c *cli.Context, work func(*rolling.Session) error, args ...string) error {
-	if _, err := shell.Args(c, args...); err != nil {
+	if _, err := console.Args(c, args...); err != nil {
 		return err
 	}
 	a.FitToTerminal(c)
@@ -23,7 +24,7 @@ func (a *app) inSession(c *cli.Context, work func(*rolling.Session) error, args 
 
 	session, err := rolling.Open(&a.App, target, rolling.Invocation{
 		Command: c.Command.HelpName,
-		Format:  shell.Format(c),
+		Format:  console.Format(c),
 		Verbose: c.Bool(flagVerbose),
 		Confirm: func(what, word string) error { return a.Confirm(c, what, word) },
 	})
@@ -37,11 +38,11 @@ func (a *app) inSession(c *cli.Context, work func(*rolling.Session) error, args 
 func (a *app) start(c *cli.Context, flags *rollFlags) error {
 	switch {
 	case flags.dryRun && c.IsSet(flagPlan):
-		return shell.Usagef("roll: --dry-run and --plan exclude each other")
+		return fault.Usagef("roll: --dry-run and --plan exclude each other")
 	case flags.dryRun:
 		return a.plan(c, flags)
 	case c.IsSet(flagOut):
-		return shell.Usagef("roll: --out needs --dry-run")
+		return fault.Usagef("roll: --out needs --dry-run")
 	}
 	if err := refusePlanFlags(c, flags); err != nil {
 		return err
@@ -61,7 +62,7 @@ func (a *app) plan(c *cli.Context, flags *rollFlags) error {
 func (a *app) rollback(c *cli.Context, flags *rollFlags) error {
 	for _, name := range []string{flagBinary, flagUpgradeTo} {
 		if c.IsSet(name) {
-			return shell.Usagef("%s takes no --%s: each node has kept its previous binary", c.Command.HelpName, name)
+			return fault.Usagef("%s takes no --%s: each node has kept its previous binary", c.Command.HelpName, name)
 		}
 	}
 
@@ -75,7 +76,7 @@ func (a *app) rollback(c *cli.Context, flags *rollFlags) error {
 
 func (a *app) stage(c *cli.Context, flags *stageFlags) error {
 	if flags.binary == "" {
-		return shell.WithHint(shell.Usagef("%s: --binary is missing", c.Command.HelpName), "tidal roll stage --binary FILE")
+		return fault.WithHint(fault.Usagef("%s: --binary is missing", c.Command.HelpName), "tidal roll stage --binary FILE")
 	}
 	binary, err := rolling.ReadBinary(c.Context, flags.binary)
 	if err != nil {
@@ -102,7 +103,7 @@ func (a *app) show(c *cli.Context) error {
 		}
 		id, err := strconv.ParseUint(text, 10, 64)
 		if err != nil || id == 0 {
-			return shell.WithHint(shell.Usagef("roll show: %q is not a roll id", text), "`tidal roll history` lists them")
+			return fault.WithHint(fault.Usagef("roll show: %q is not a roll id", text), "`tidal roll history` lists them")
 		}
 		return session.Show(c.Context, id)
 	}, "[ID]")

@@ -6,8 +6,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 )
 
 // These flags are also looked up by name, to learn whether they were given.
@@ -93,7 +94,7 @@ type unlockFlags struct {
 
 // commonFlags returns the flags that select the cluster and the output format.
 func commonFlags() []cli.Flag {
-	return append(shell.ConnectFlags(), shell.WideOutputFlag())
+	return append(console.ConnectFlags(), console.WideOutputFlag())
 }
 
 // planFlags returns the flags whose values are stored in a plan.
@@ -267,9 +268,9 @@ func refusePlanFlags(c *cli.Context, flags *rollFlags) error {
 	if flags.planFile == "" {
 		return nil
 	}
-	for _, name := range shell.FlagNames(append(planFlags(flags), upgradeFlags(flags)...)) {
+	for _, name := range console.FlagNames(append(planFlags(flags), upgradeFlags(flags)...)) {
 		if c.IsSet(name) {
-			return shell.WithHint(shell.Usagef("%s: --%s and --plan: a plan holds the flags that it was made with", c.Command.HelpName, name),
+			return fault.WithHint(fault.Usagef("%s: --%s and --plan: a plan holds the flags that it was made with", c.Command.HelpName, name),
 				"make another plan with `tidal roll --dry-run --out FILE`")
 		}
 	}

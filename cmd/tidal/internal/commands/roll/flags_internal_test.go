@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
 )
 
 func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
@@ -59,7 +59,7 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 }
 
 func TestInitRefusesToRebootAStatefulSet(t *testing.T) {
-	a := &app{shell.App{Stdout: t.Output(), Stderr: t.Output()}}
+	a := &app{console.App{Stdout: t.Output(), Stderr: t.Output()}}
 	program := &cli.App{Commands: []*cli.Command{a.initCommand()}}
 	const line = "roll init --profile etcd --node db-0=127.0.0.1 --statefulset db --kube-context test --command reboot-ssh"
 	err := program.RunContext(t.Context(), strings.Fields(line))

@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // initFlags holds the values of the flags of `tidal roll init`.
@@ -44,7 +44,7 @@ func (a *app) initCommand() *cli.Command {
 }
 
 func (a *app) printRecipe(c *cli.Context, flags *initFlags) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 

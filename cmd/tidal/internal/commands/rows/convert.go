@@ -12,8 +12,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
+	"tidal/node/load/rowfile"
+	"tidal/roll/contexts"
 )
 
 // csvFlags returns the flags that apply only to CSV, and imply it.
@@ -29,30 +31,30 @@ func csvFlags() []cli.Flag {
 }
 
 // dumpOptions reads --format and csvFlags.
-func dumpOptions(c *cli.Context) (o dump.Options, err error) {
-	o = dump.Options{
-		Format: dump.Format(c.String("format")), Stated: c.IsSet("format"),
+func dumpOptions(c *cli.Context) (o rowfile.Options, err error) {
+	o = rowfile.Options{
+		Format: rowfile.Format(c.String("format")), Stated: c.IsSet("format"),
 		KeyColumn: c.String("key-column"), ValueColumn: c.String("value-column"), NoHeader: c.Bool("no-header"),
-		Quoting: dump.Quoting(c.String("quoting")),
+		Quoting: rowfile.Quoting(c.String("quoting")),
 	}
 	if o.Format == "tsv" {
-		o.Format = dump.CSV
+		o.Format = rowfile.CSV
 		o.Separator = '\t'
 	}
-	if o.Stated && !slices.Contains([]dump.Format{dump.JSON, dump.CSV, dump.Consul, dump.Etcd, dump.Object}, o.Format) {
-		return o, shell.WithHint(shell.Usagef("unknown --format %q", o.Format), "use json, object, csv, tsv, consul or etcd")
+	if o.Stated && !slices.Contains([]rowfile.Format{rowfile.JSON, rowfile.CSV, rowfile.Consul, rowfile.Etcd, rowfile.Object}, o.Format) {
+		return o, fault.WithHint(fault.Usagef("unknown --format %q", o.Format), "use json, object, csv, tsv, consul or etcd")
 	}
-	if !slices.Contains([]dump.Quoting{"", dump.Quotes, dump.Backslashes, dump.Verbatim}, o.Quoting) {
-		return o, shell.WithHint(shell.Usagef("unknown --quoting %q", o.Quoting), "use csv, backslash or none")
+	if !slices.Contains([]rowfile.Quoting{"", rowfile.Quotes, rowfile.Backslashes, rowfile.Verbatim}, o.Quoting) {
+		return o, fault.WithHint(fault.Usagef("unknown --quoting %q", o.Quoting), "use csv, backslash or none")
 	}
-	for _, name := range shell.FlagNames(csvFlags()) {
+	for _, name := range console.FlagNames(csvFlags()) {
 		if !c.IsSet(name) {
 			continue
 		}
-		if o.Stated && o.Format != dump.CSV {
-			return o, shell.Usagef("rows load: --%s is for CSV, and --format is %s", name, o.Format)
+		if o.Stated && o.Format != rowfile.CSV {
+			return o, fault.Usagef("rows load: --%s is for CSV, and --format is %s", name, o.Format)
 		}
-		o.Format = dump.CSV
+		o.Format = rowfile.CSV
 	}
 	switch s := c.String("separator"); {
 	case s == "":
@@ -61,19 +63,19 @@ func dumpOptions(c *cli.Context) (o dump.Options, err error) {
 	case len(s) == 1 && s[0] <= unicode.MaxASCII && !strings.Contains("\"\r\n ", s):
 		o.Separator = s[0]
 	default:
-		return o, shell.Usagef("--separator: %q is not tab, or one ASCII character other than a quote or a space", s)
+		return o, fault.Usagef("--separator: %q is not tab, or one ASCII character other than a quote or a space", s)
 	}
-	if o.Encoding, err = dump.ParseEncoding(c.String("encoding")); err == nil {
+	if o.Encoding, err = rowfile.ParseEncoding(c.String("encoding")); err == nil {
 		err = o.CheckColumns()
 	}
-	return o, shell.WithCode(shell.ExitUsage, err)
+	return o, fault.WithCode(fault.Usage, err)
 }
 
 // recognise returns the text of a load's input, and sets its format unless the flags have.
 func (l *load) recognise(r io.Reader) (*bufio.Reader, error) {
-	in, err := dump.Text(r, l.dump.Encoding)
+	in, err := rowfile.Text(r, l.dump.Encoding)
 	if err == nil && l.dump.Format == "" {
-		l.dump.Format, err = dump.Detect(in)
+		l.dump.Format, err = rowfile.Detect(in)
 	}
 	return in, err
 }
@@ -82,7 +84,7 @@ func (l *load) recognise(r io.Reader) (*bufio.Reader, error) {
 // from a pipe. done removes that file.
 func (a *app) convert(l *load, in *bufio.Reader) (lines *os.File, done func(), err error) {
 	if lines, err = os.CreateTemp("", "tidal-load-"); err != nil {
-		return nil, nil, shell.WithHint(fmt.Errorf("make a temporary file: %w", err), "TMPDIR names their folder")
+		return nil, nil, fault.WithHint(fmt.Errorf("make a temporary file: %w", err), "TMPDIR names their folder")
 	}
 	kept := os.Remove(lines.Name()) != nil // Windows removes no open file
 	done = func() {
@@ -91,10 +93,10 @@ func (a *app) convert(l *load, in *bufio.Reader) (lines *os.File, done func(), e
 			_ = os.Remove(lines.Name()) // the load has its own result
 		}
 	}
-	result, err := dump.Convert(lines, in, l.dump)
+	result, err := rowfile.Convert(lines, in, l.dump)
 	if _, failed := lines.Seek(0, io.SeekStart); err != nil || failed != nil {
 		done()
-		return nil, nil, shell.WithHint(errors.Join(err, failed), shell.HintOf(err))
+		return nil, nil, fault.WithHint(errors.Join(err, failed), contexts.HintOf(err))
 	}
 	for _, note := range result.Notes {
 		a.Notef("%s: %s", l.name, note)

@@ -5,7 +5,7 @@ import (
 	"context"
 	"io"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/files"
 )
 
 // readerFunc is a function as an io.Reader.
@@ -21,7 +21,7 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 		if err := cmp.Or(ctx.Err(), ended); err != nil {
 			return 0, err
 		}
-		n, err := shell.Interruptible(ctx, func() (int, error) { return r.Read(own[:min(len(p), len(own))]) })
+		n, err := files.Interruptible(ctx, func() (int, error) { return r.Read(own[:min(len(p), len(own))]) })
 		ended = err
 		return copy(p, own[:n]), err
 	})

@@ -9,9 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
-	"tidal/node/unstable/clip"
+	"tidal/node/kit/clip"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 func (a *app) rowsListCommand() *cli.Command {
@@ -23,8 +26,8 @@ func (a *app) rowsListCommand() *cli.Command {
 			"two pages of the list. -o ndjson and -o json print the input of `tidal rows load`, with the TTL of each row\n" +
 			"that expires. On a terminal, the table format shortens long values. Binary keys and values are quoted; in\n" +
 			"JSON, they are base64.\n\n" +
-			"--count prints only the number of rows.\n\n" + shell.MomentsText,
-		Flags: append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
+			"--count prints only the number of rows.\n\n" + console.MomentsText,
+		Flags: append(console.RowFlags(), console.ConsistencyFlag(), console.FormatFlag(console.FormatTable, console.FormatWide, console.FormatJSON, console.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},
 			&cli.StringFlag{Name: "to", Usage: "only keys before `KEY`"},
@@ -39,12 +42,12 @@ func (a *app) rowsListCommand() *cli.Command {
 }
 
 func (a *app) rowsList(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE")
+	args, err := console.TableArgs(c, "TABLE")
 	if err != nil {
 		return err
 	}
-	format := shell.Format(c)
-	read, err := shell.ReadOptions(c)
+	format := console.Format(c)
+	read, err := console.ReadOptions(c)
 	if err != nil {
 		return err
 	}
@@ -53,12 +56,12 @@ func (a *app) rowsList(c *cli.Context) error {
 		Limit: c.Int("limit"), Local: read.Local, KeysOnly: c.Bool("keys-only"), OneVersion: true,
 	}
 	if o.Limit < 0 {
-		return shell.Usagef("--limit: %d is less than 0", o.Limit)
+		return fault.Usagef("--limit: %d is less than 0", o.Limit)
 	}
 	if c.Bool("count") && (o.Limit > 0 || o.KeysOnly) {
-		return shell.Usagef("--count excludes --limit and --keys-only")
+		return fault.Usagef("--count excludes --limit and --keys-only")
 	}
-	at, err := shell.Moment(c, "at")
+	at, err := console.Moment(c, "at")
 	if err != nil {
 		return err
 	}
@@ -88,7 +91,7 @@ func (a *app) printRows(ctx context.Context, cl *client.Client, table, format st
 
 	printer := a.newRowPrinter(table, format, o.KeysOnly)
 	lifetimes := leaseLifetimes{client: cl, table: table}
-	needsLifetimes := !o.KeysOnly && (format == shell.FormatJSON || format == shell.FormatLines)
+	needsLifetimes := !o.KeysOnly && (format == console.FormatJSON || format == console.FormatLines)
 
 	for row, err := range cl.Rows(ctx, table, o) {
 		var lifetime time.Duration
@@ -117,22 +120,22 @@ func (a *app) rowsCount(c *cli.Context, cl *client.Client, table string, o clien
 
 // showsWholeValues reports whether a table's cells have all of a long value. Only a person at a terminal is spared the rest.
 func (a *app) showsWholeValues(format string) bool {
-	return format == shell.FormatWide || !shell.IsTerminal(a.Stdout)
+	return format == console.FormatWide || !console.IsTerminal(a.Stdout)
 }
 
 // shownValue returns a value for a table's cell.
 func shownValue(value []byte, whole bool) string {
 	if whole {
-		return shell.Printable(string(value))
+		return escape.Printable(string(value))
 	}
-	return shell.Clipped(shell.Printable(string(value)))
+	return phrase.Clipped(escape.Printable(string(value)))
 }
 
 // shownKey is shownValue for a key of the log or of a difference. Ordinary keys are never shortened.
 func shownKey(key, format string) string {
 	const longest = 256
-	if format == shell.FormatWide {
-		return shell.Printable(key)
+	if format == console.FormatWide {
+		return escape.Printable(key)
 	}
-	return clip.Marked(shell.Printable(key), longest)
+	return clip.Marked(escape.Printable(key), longest)
 }

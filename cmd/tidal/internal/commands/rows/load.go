@@ -14,11 +14,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/inflight"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/inflight"
+	"tidal/node/kit/phrase"
+	"tidal/node/load/rowfile"
+	"tidal/roll/contexts"
 )
 
 // loadBytes is the size of a batch, unless a single line is longer.
@@ -42,8 +46,8 @@ func (a *app) rowsLoadCommand() *cli.Command {
 			"CSV, TSV, one object such as {\"db/host\":\"x\"}, and the output of `consul kv export` and `etcdctl get -w json`\n" +
 			"are recognised by their content. They are validated first, also from a pipe. CSV needs a header with the\n" +
 			"columns key and value, or the flags below.",
-		Flags: slices.Concat(shell.RowFlags(), []cli.Flag{
-			shell.OutputFlag(),
+		Flags: slices.Concat(console.RowFlags(), []cli.Flag{
+			console.OutputFlag(),
 			&cli.IntFlag{Name: "batch", Usage: "send `N` lines in each batch, up to " + strconv.Itoa(api.MaxChanges), Value: 1000},
 			&cli.BoolFlag{Name: "whole", Usage: "apply all lines or none"},
 			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this load safe to repeat for 15 minutes"},
@@ -62,7 +66,7 @@ type loadOut struct {
 }
 
 func (a *app) rowsLoad(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE", "FILE|-")
+	args, err := console.TableArgs(c, "TABLE", "FILE|-")
 	if err != nil {
 		return err
 	}
@@ -70,13 +74,13 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	l.window = inflight.NewWindow()
 	l.keepsBatches = l.whole || l.key != "" || c.IsSet("batch")
 	if l.whole && c.IsSet("batch") {
-		return shell.Usagef("rows load: --whole and --batch exclude each other")
+		return fault.Usagef("rows load: --whole and --batch exclude each other")
 	}
 	if l.lines < 1 || l.lines > api.MaxChanges {
-		return shell.Usagef("--batch: %d is not from 1 to %d", l.lines, api.MaxChanges)
+		return fault.Usagef("--batch: %d is not from 1 to %d", l.lines, api.MaxChanges)
 	}
 	if room := api.MaxIdem - len("/") - 19; len(l.key) > room {
-		return shell.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
+		return fault.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
 	}
 	if l.dump, err = dumpOptions(c); err != nil {
 		return err
@@ -92,7 +96,7 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	defer l.client.Close()
 	l.out.Table = l.table
 	progress := a.NewProgressLine()
-	err = l.each(interruptible(c.Context, in), func(rows []dump.Row) error {
+	err = l.each(interruptible(c.Context, in), func(rows []rowfile.Row) error {
 		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
 		return a.sendBatch(c.Context, &l, rows)
 	})
@@ -103,11 +107,11 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	if l.partial {
 		a.Notef("%s: the page has \"next\", so its table has more rows; `tidal rows list TABLE -o ndjson` prints them all", l.name)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(l.out)
 	}
 	return a.WriteTable([]string{"TABLE", "CHANGES", "BATCHES", "VERSION"},
-		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), shell.OrDash(l.out.Version)}})
+		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), phrase.OrDash(l.out.Version)}})
 }
 
 // loadFrom opens the input, and returns it as JSON.
@@ -117,9 +121,9 @@ func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(),
 		in, done, err = a.prepare(ctx, l, a.Stdin, nil)
 		return in, done, l.unsent(err)
 	}
-	f, err := shell.Interruptible(ctx, func() (*os.File, error) {
+	f, err := files.Interruptible(ctx, func() (*os.File, error) {
 		f, bad := os.Open(l.name)
-		return f, shell.WithCode(shell.ExitUsage, bad)
+		return f, fault.WithCode(fault.Usage, bad)
 	})
 	if err != nil {
 		return nil, nil, err
@@ -146,7 +150,7 @@ func (a *app) prepare(ctx context.Context, l *load, r io.Reader, file *os.File) 
 	done = func() {}
 	switch {
 	case err != nil:
-	case l.dump.Format != dump.JSON:
+	case l.dump.Format != rowfile.JSON:
 		file, done, err = a.convert(l, text)
 	case file == nil:
 		return text, done, nil
@@ -168,7 +172,7 @@ func (l *load) unsent(err error) error {
 	if err == nil {
 		return nil
 	}
-	return shell.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), shell.HintOf(err))
+	return fault.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), contexts.HintOf(err))
 }
 
 // validate parses a whole file, and returns to its start.
@@ -176,7 +180,7 @@ func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
 	progress := a.NewProgressLine()
 	rows := 0
 	defer progress.End()
-	err := l.each(interruptible(ctx, f), func(batch []dump.Row) error {
+	err := l.each(interruptible(ctx, f), func(batch []rowfile.Row) error {
 		rows += len(batch)
 		progress.Show(l.table+", checking the file", int64(rows))
 		return l.inspect(batch)
@@ -185,7 +189,7 @@ func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
 		return err
 	}
 	if rows == 0 && l.unit == "line" { // an empty list is complete, and an empty file may be a failed export
-		return shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
+		return fault.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
 	}
 	_, err = f.Seek(0, io.SeekStart)
 	return err
@@ -197,7 +201,7 @@ type load struct {
 	lines       int // limit for a batch
 	whole       bool
 	key         string
-	dump        dump.Options
+	dump        rowfile.Options
 	client      *client.Client
 	parts       splitter
 	out         loadOut
@@ -213,9 +217,9 @@ type load struct {
 }
 
 // each calls f with the rows of each batch.
-func (l *load) each(r io.Reader, f func(rows []dump.Row) error) error {
+func (l *load) each(r io.Reader, f func(rows []rowfile.Row) error) error {
 	l.first = 1
-	in, err := dump.Lines(r)
+	in, err := rowfile.Lines(r)
 	if err != nil {
 		return err
 	}
@@ -239,9 +243,9 @@ func (l *load) each(r io.Reader, f func(rows []dump.Row) error) error {
 }
 
 // parseRows parses a batch whose first line has the number first.
-func parseRows(body []byte, first int) ([]dump.Row, error) {
+func parseRows(body []byte, first int) ([]rowfile.Row, error) {
 	lines := bytes.Split(body, []byte("\n"))
-	rows := make([]dump.Row, 0, min(len(lines), api.MaxChanges))
+	rows := make([]rowfile.Row, 0, min(len(lines), api.MaxChanges))
 	for i, line := range lines {
 		if len(bytes.Trim(line, " \t\r")) == 0 {
 			continue
@@ -249,7 +253,7 @@ func parseRows(body []byte, first int) ([]dump.Row, error) {
 		if len(rows) == api.MaxChanges {
 			return nil, fmt.Errorf("a batch has up to %d changes: load it without --whole", api.MaxChanges)
 		}
-		row, err := dump.ParseRow(line, first+i)
+		row, err := rowfile.ParseRow(line, first+i)
 		if err != nil {
 			return nil, err
 		}

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/dump"
 	"tidal/node/api"
+	"tidal/node/load/rowfile"
 )
 
 // Rows are read as lines, in whichever of the usual forms they come.
@@ -25,7 +25,7 @@ func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
 		"\ufeff" + "\n[\r\n  {\"key\": \"a\",\r\n \"value\": \"[1, 2]\"},\n {\"key\":\"b\",\"delete\":true}\n]\n",
 		`{"rows":[{"key":"a","value":"[1, 2]"},{"key":"b","delete":true}],"next":"b"}`,
 	} {
-		in, err := dump.Lines(strings.NewReader(text))
+		in, err := rowfile.Lines(strings.NewReader(text))
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)
 		}
@@ -39,7 +39,7 @@ func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
 func readRows(r io.Reader) (string, error) {
 	var out []byte
 	l := load{lines: 2}
-	err := l.each(r, func(rows []dump.Row) error {
+	err := l.each(r, func(rows []rowfile.Row) error {
 		for i := range rows {
 			out = api.AppendChange(out, &rows[i].Change)
 		}
@@ -139,7 +139,7 @@ func TestMalformedSavedRowsAreRefused(t *testing.T) {
 	}
 	for _, one := range []string{"[" + row + "]\n", `{"rows":[` + row + `],"next":"a"}` + "\n"} {
 		for n := 1; n <= 2; n++ { // the rows of a second array must not be dropped silently
-			in, err := dump.Lines(strings.NewReader(strings.Repeat(one, n)))
+			in, err := rowfile.Lines(strings.NewReader(strings.Repeat(one, n)))
 			if err == nil {
 				_, err = io.ReadAll(in)
 			}

@@ -9,10 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/moment"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 )
 
 func (a *app) rowsLogCommand() *cli.Command {
@@ -21,8 +23,8 @@ func (a *app) rowsLogCommand() *cli.Command {
 		Usage:     "print when the rows of a history table were changed, and by whom",
 		UsageText: "tidal rows log TABLE [KEY] [--prefix P] [--since MOMENT] [--until MOMENT] [--client NAME] [-o wide|json|ndjson]",
 		Description: "Prints a line for each revision, oldest first. With KEY, -o wide or -o ndjson it prints a line for each changed row,\n" +
-			"with its value. The log goes back for the table's retention, which `tidal tables history` sets.\n\n" + shell.MomentsText,
-		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
+			"with its value. The log goes back for the table's retention, which `tidal tables history` sets.\n\n" + console.MomentsText,
+		Flags: append(console.RowFlags(), console.FormatFlag(console.FormatTable, console.FormatWide, console.FormatJSON, console.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "since", Usage: "only the changes after this `MOMENT`", DefaultText: "all that the table has"},
 			&cli.StringFlag{Name: "until", Usage: "only the changes up to this `MOMENT`", DefaultText: "now"},
@@ -37,11 +39,11 @@ func (a *app) rowsLog(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	since, err := shell.Moment(c, "since")
+	since, err := console.Moment(c, "since")
 	if err != nil {
 		return err
 	}
-	until, err := shell.Moment(c, "until")
+	until, err := console.Moment(c, "until")
 	if err != nil {
 		return err
 	}
@@ -50,7 +52,7 @@ func (a *app) rowsLog(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	p := a.newLogPrinter(shell.Format(c), key != "")
+	p := a.newLogPrinter(console.Format(c), key != "")
 	p.client = c.String("client")
 	r := logReader{client: cl, notes: a, table: table, o: client.LogOptions{Key: key, Prefix: c.String("prefix"), KeysOnly: p.summarizes}}
 	if c.IsSet("since") {
@@ -77,7 +79,7 @@ type logReader struct {
 	table  string
 	o      client.LogOptions
 	until  api.Moment
-	notes  shell.Notes
+	notes  phrase.Notes
 }
 
 // beginAfter skips the changes up to a moment. A time before the table's history skips none.
@@ -135,7 +137,7 @@ type logPrinter struct {
 }
 
 func (a *app) newLogPrinter(format string, oneKey bool) *logPrinter {
-	p := &logPrinter{a: a, format: format, summarizes: format == shell.FormatTable && !oneKey}
+	p := &logPrinter{a: a, format: format, summarizes: format == console.FormatTable && !oneKey}
 	p.lines = blockTable{a: a, headings: []string{"VERSION", "TIME", "CLIENT", "CHANGE", "KEY", "VALUE"}}
 	if p.summarizes {
 		p.lines.headings = []string{"VERSION", "TIME", "CLIENT", "PUTS", "DELETES", "FIRST KEY"}
@@ -162,13 +164,13 @@ func (p *logPrinter) addChange(r *api.LogRevision, c *api.LogChange) error {
 	single := api.LogRevision{Version: r.Version, Time: r.Time, Client: r.Client, Changes: []api.LogChange{*c}}
 
 	switch {
-	case p.format == shell.FormatJSON:
+	case p.format == console.FormatJSON:
 		p.revisions = append(p.revisions, single)
 		return nil
-	case p.format == shell.FormatLines:
+	case p.format == console.FormatLines:
 		line, err := json.Marshal(single)
 		if err == nil {
-			_, err = fmt.Fprintln(p.a.Stdout, shell.EscapeJSON(string(line)))
+			_, err = fmt.Fprintln(p.a.Stdout, escape.JSON(string(line)))
 		}
 		return err
 	case c.Deleted:
@@ -182,7 +184,7 @@ func (p *logPrinter) addLine(r *api.LogRevision, cells ...string) error {
 	if who == "" && !r.Time.IsZero() {
 		who = "(expiry)"
 	}
-	return p.lines.add(append([]string{r.Version.String(), moment.Text(r.Time), shell.OrDash(who)}, cells...)...)
+	return p.lines.add(append([]string{r.Version.String(), moment.Text(r.Time), phrase.OrDash(who)}, cells...)...)
 }
 
 // count adds a part of a revision to its line.
@@ -213,10 +215,10 @@ func (p *logPrinter) endCount() error {
 }
 
 func (p *logPrinter) finish() error {
-	if p.format == shell.FormatJSON {
+	if p.format == console.FormatJSON {
 		return p.a.WriteJSON(map[string][]api.LogRevision{"revisions": append([]api.LogRevision{}, p.revisions...)})
 	}
-	if err := p.endCount(); err != nil || p.format == shell.FormatLines {
+	if err := p.endCount(); err != nil || p.format == console.FormatLines {
 		return err
 	}
 	return p.lines.flush()

@@ -6,8 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/moment"
 	"tidal/node/api"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
 )
 

@@ -7,11 +7,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/inflight"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/inflight"
+	"tidal/node/kit/plural"
 )
 
 // noteEvery is the least time between two notes of progress, where stderr is no terminal.
@@ -20,15 +21,15 @@ const noteEvery = 5 * time.Second
 // rowsDeletePrefix is rows remove with --prefix.
 func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	if c.NArg() > 1 || c.IsSet("if-match") || c.IsSet("if-none-match") {
-		return shell.Usagef("--prefix excludes KEY, --if-match and --if-none-match")
+		return fault.Usagef("--prefix excludes KEY, --if-match and --if-none-match")
 	}
-	args, err := shell.TableArgs(c, "TABLE")
+	args, err := console.TableArgs(c, "TABLE")
 	if err != nil {
 		return err
 	}
 	prefix := c.String("prefix")
 	if prefix == "" {
-		return shell.WithHint(shell.Usagef("--prefix is empty, which would delete every row"), "`tidal tables remove TABLE` deletes a whole table")
+		return fault.WithHint(fault.Usagef("--prefix is empty, which would delete every row"), "`tidal tables remove TABLE` deletes a whole table")
 	}
 	o, err := writeOptions(c)
 	if err != nil {
@@ -44,7 +45,7 @@ func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	switch {
 	case code != api.CodeTooLarge && code != api.CodeNoHistory:
 	case o.Key != "":
-		err = shell.WithHint(err, "without --idempotency-key, the rows are deleted in several requests")
+		err = fault.WithHint(err, "without --idempotency-key, the rows are deleted in several requests")
 	default:
 		if code == api.CodeNoHistory {
 			question := fmt.Sprintf("This deletes all rows with prefix %q, and table %s has no history to undo that.", prefix, args[0])
@@ -68,7 +69,7 @@ type prefixDelete struct {
 	client        *client.Client
 	table, prefix string
 
-	progress *shell.ProgressLine
+	progress *console.ProgressLine
 	parts    splitter
 	window   *inflight.Window
 	deleted  int64
@@ -87,7 +88,7 @@ func (p *prefixDelete) run(ctx context.Context, several bool) (int64, error) {
 	if err != nil && p.warned {
 		err = fmt.Errorf("at least %s deleted, and the same command goes on from there: %w", plural.Count(p.deleted, "row"), err)
 		if api.CodeOf(err) == api.CodeOutcomeUnknown {
-			err = shell.WithHint(err, "run the same command again")
+			err = fault.WithHint(err, "run the same command again")
 		}
 	}
 	return p.deleted, err
@@ -147,7 +148,7 @@ func (p *prefixDelete) sendBatch(ctx context.Context, batch []api.Change) error 
 		}
 		p.deleted += int64(to - from)
 		p.progress.Show(p.table, p.deleted)
-		if p.warned && !shell.IsTerminal(p.app.Stderr) && time.Since(p.noted) >= noteEvery {
+		if p.warned && !console.IsTerminal(p.app.Stderr) && time.Since(p.noted) >= noteEvery {
 			p.noted = time.Now()
 			p.app.Notef("%s deleted so far", plural.Count(p.deleted, "row"))
 		}

@@ -8,9 +8,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/escape"
+	"tidal/node/load/rowfile"
 )
 
 // listBufferBytes is the size of the writes of a list. A write for each row would be most of the command's work.
@@ -27,15 +28,15 @@ type rowPrinter interface {
 func (a *app) newRowPrinter(table, format string, keysOnly bool) rowPrinter {
 	out := bufio.NewWriterSize(a.Stdout, listBufferBytes)
 	switch format {
-	case shell.FormatLines:
-		return &linesPrinter{out: out, keysOnly: keysOnly, toTerminal: shell.IsTerminal(a.Stdout)}
-	case shell.FormatJSON:
+	case console.FormatLines:
+		return &linesPrinter{out: out, keysOnly: keysOnly, toTerminal: console.IsTerminal(a.Stdout)}
+	case console.FormatJSON:
 		printEmptyList := func() error { return a.WriteJSON(map[string][]rowOut{"rows": {}}) }
 		return &jsonPrinter{out: out, table: table, keysOnly: keysOnly, printEmptyList: printEmptyList}
 	}
 
 	headings := []string{"KEY", "VALUE"}
-	if format == shell.FormatWide {
+	if format == console.FormatWide {
 		headings = []string{"KEY", "VERSION", "SIZE", "VALUE"}
 	}
 	if keysOnly {
@@ -44,7 +45,7 @@ func (a *app) newRowPrinter(table, format string, keysOnly bool) rowPrinter {
 	return &columnsPrinter{
 		lines:       blockTable{a: a, headings: headings},
 		keysOnly:    keysOnly,
-		wide:        format == shell.FormatWide,
+		wide:        format == console.FormatWide,
 		wholeValues: a.showsWholeValues(format),
 	}
 }
@@ -56,7 +57,7 @@ type columnsPrinter struct {
 }
 
 func (p *columnsPrinter) add(row *api.Row, _ time.Duration) error {
-	key := shell.Printable(row.Key)
+	key := escape.Printable(row.Key)
 	switch {
 	case p.keysOnly && p.wide:
 		return p.lines.add(key, row.Version.String())
@@ -82,11 +83,11 @@ func (p *linesPrinter) add(row *api.Row, lifetime time.Duration) error {
 		line, _ = api.HistoryRow{Key: row.Key, Version: row.Version}.MarshalJSON() // It never fails.
 		line = append(line, '\n')
 	} else {
-		line = dump.AppendRow(p.out.AvailableBuffer(), &api.Change{Key: row.Key, Value: row.Value}, lifetime)
+		line = rowfile.AppendRow(p.out.AvailableBuffer(), &api.Change{Key: row.Key, Value: row.Value}, lifetime)
 	}
 
 	if p.toTerminal {
-		line = []byte(shell.EscapeJSON(string(line)))
+		line = []byte(escape.JSON(string(line)))
 	}
 	_, err := p.out.Write(line)
 	return err
@@ -134,7 +135,7 @@ func (p *jsonPrinter) add(row *api.Row, lifetime time.Duration) error {
 	p.text = append(p.text, "\n    }"...)
 
 	if slices.ContainsFunc(p.text, func(b byte) bool { return b >= utf8.RuneSelf }) {
-		p.text = []byte(shell.EscapeJSON(string(p.text)))
+		p.text = []byte(escape.JSON(string(p.text)))
 	}
 	_, err := p.out.Write(p.text)
 	return err

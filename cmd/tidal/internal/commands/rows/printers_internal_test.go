@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 )
 
@@ -19,7 +19,7 @@ func TestStreamedJSONEqualsTheEncodedList(t *testing.T) {
 
 	for count := range len(rows) + 1 {
 		var streamed, encoded strings.Builder
-		printer := (&app{shell.App{Stdout: &streamed}}).newRowPrinter("t", shell.FormatJSON, false)
+		printer := (&app{console.App{Stdout: &streamed}}).newRowPrinter("t", console.FormatJSON, false)
 		list := []rowOut{}
 		var err error
 		for _, row := range rows[:count] {
@@ -30,7 +30,7 @@ func TestStreamedJSONEqualsTheEncodedList(t *testing.T) {
 			err = errors.Join(err, printer.add(&row, 0))
 		}
 
-		err = errors.Join(err, printer.finish(), (&shell.App{Stdout: &encoded}).WriteJSON(map[string][]rowOut{"rows": list}))
+		err = errors.Join(err, printer.finish(), (&console.App{Stdout: &encoded}).WriteJSON(map[string][]rowOut{"rows": list}))
 		if err != nil || streamed.String() != encoded.String() {
 			t.Errorf("%v:\n%s\nwant:\n%s", err, &streamed, &encoded)
 		}

@@ -9,11 +9,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/revert"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/backup/revert"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/roll/contexts"
 )
 
 // revertLevel is the feature level from which a transaction may be as large as a batch.
@@ -32,8 +35,8 @@ func (a *app) rowsRevertCommand() *cli.Command {
 			"others. Rows of locks, and rows whose leases have ended, are listed and skipped, and the exit code is 10.\n" +
 			"Up to 10,000 rows and 8 MiB of JSON are atomic, unless --skip-changed keeps meeting further changes. On slow\n" +
 			"links between the nodes, other writes wait behind a large revision;\n" +
-			"--in-parts gives up the atomicity to avoid that.\n\n" + shell.MomentsText,
-		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
+			"--in-parts gives up the atomicity to avoid that.\n\n" + console.MomentsText,
+		Flags: append(console.RowFlags(), console.FormatFlag(console.FormatTable, console.FormatWide, console.FormatJSON),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},
 			&cli.BoolFlag{Name: "skip-changed", Usage: "leave out the rows that change meanwhile, and name them"},
@@ -51,13 +54,13 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	case err != nil:
 		return err
 	case !c.IsSet("to"):
-		return shell.WithHint(shell.Usagef("rows revert: --to is missing"), "`tidal rows log "+table+"` shows the versions and their times")
-	case shell.Format(c) == shell.FormatJSON && !c.Bool("yes") && !c.Bool("dry-run"):
-		return shell.Usagef("rows revert: --output json needs --yes or --dry-run, because it prints the difference last")
+		return fault.WithHint(fault.Usagef("rows revert: --to is missing"), "`tidal rows log "+table+"` shows the versions and their times")
+	case console.Format(c) == console.FormatJSON && !c.Bool("yes") && !c.Bool("dry-run"):
+		return fault.Usagef("rows revert: --output json needs --yes or --dry-run, because it prints the difference last")
 	case c.IsSet("prefix") && c.String("prefix") == "":
-		return shell.WithHint(shell.Usagef("--prefix is empty, which would revert every row"), "leave --prefix out to revert the whole table")
+		return fault.WithHint(fault.Usagef("--prefix is empty, which would revert every row"), "leave --prefix out to revert the whole table")
 	}
-	to, err := shell.Moment(c, "to")
+	to, err := console.Moment(c, "to")
 	if err != nil {
 		return err
 	}
@@ -86,7 +89,7 @@ func (a *app) rowsRevert(c *cli.Context) error {
 		err = a.revert(c, r, &out)
 	}
 	if api.CodeOf(err) == api.CodeCompacted && r.To != (api.Version{}) { // for a time, the node knows whether a version would work
-		err = shell.WithHint(err, "`tidal backup restore ARCHIVE --to MOMENT --table "+table+" --as NAME` brings back older rows; "+
+		err = fault.WithHint(err, "`tidal backup restore ARCHIVE --to MOMENT --table "+table+" --as NAME` brings back older rows; "+
 			"`tidal tables history "+table+" 24h` keeps more history")
 	}
 	if err != nil {
@@ -94,7 +97,7 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	}
 	out.To = r.To
 	out.From = r.From
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(out)
 	}
 	if err != nil || c.Bool("dry-run") {
@@ -110,7 +113,7 @@ func (o *revertOut) skippedError() error {
 		return nil
 	}
 	err := fmt.Errorf("table %s still differs from version %s in %s with a lease or a TTL", o.Table, o.To, plural.Count(skipped, "row"))
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "`tidal rows get "+o.Table+" KEY --at "+o.To.String()+"` prints the former value of a skipped row")
+	return fault.WithHint(fault.WithCode(fault.Degraded, err), "`tidal rows get "+o.Table+" KEY --at "+o.To.String()+"` prints the former value of a skipped row")
 }
 
 func checkRevertLevel(ctx context.Context, cl *client.Client) error {
@@ -118,7 +121,7 @@ func checkRevertLevel(ctx context.Context, cl *client.Client) error {
 	if err != nil || level.Level >= revertLevel {
 		return err
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("it needs feature level %d, and the cluster has level %d", revertLevel, level.Level)),
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("it needs feature level %d, and the cluster has level %d", revertLevel, level.Level)),
 		"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or pipe `tidal rows list --at VERSION -o ndjson` into `tidal rows load`")
 }
 
@@ -138,7 +141,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 		}
 	}
 	if rows+out.Skipped == 0 && r.Key != "" {
-		a.Notef("there is nothing to revert in the one row %s; --prefix names several", shownKey(r.Key, shell.Format(c)))
+		a.Notef("there is nothing to revert in the one row %s; --prefix names several", shownKey(r.Key, console.Format(c)))
 		return nil
 	}
 	if rows == 0 {
@@ -165,7 +168,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	done, err := r.Write(c.Context, func(written int64) { progress.Show(r.Table, written) })
 	progress.End()
 	for _, key := range done.Changed {
-		a.Notef("changed meanwhile, and not reverted: %s", shownKey(key, shell.Format(c)))
+		a.Notef("changed meanwhile, and not reverted: %s", shownKey(key, console.Format(c)))
 	}
 	if err != nil {
 		return revertError(err, done, r.To)
@@ -191,7 +194,7 @@ func describeRevisions(parts *revert.Parts, inParts bool) string {
 		return " It may take several revisions, so it is not atomic."
 	case parts.Bytes() >= largeRevert:
 		return fmt.Sprintf(" It is one revision of %s. If the links between the nodes are slower than 100 Mbit/s, "+
-			"other writes can fail behind it; --in-parts avoids that, but is not atomic.", shell.ByteSize(int64(parts.Bytes())))
+			"other writes can fail behind it; --in-parts avoids that, but is not atomic.", bytesize.Text(int64(parts.Bytes())))
 	}
 	return ""
 }
@@ -200,13 +203,13 @@ func revertError(err error, done revert.Result, to api.Version) error {
 	again := fmt.Sprintf("run the command again with `--to %s`: it shows the difference that is left", to)
 	switch code := api.CodeOf(err); {
 	case errors.Is(err, revert.ErrChanged):
-		err = shell.WithHint(shell.WithCode(shell.ExitRefused, err), again+"; --skip-changed leaves out the rows that keep changing")
+		err = fault.WithHint(fault.WithCode(fault.Refused, err), again+"; --skip-changed leaves out the rows that keep changing")
 	case code == api.CodeTableFull:
-		err = shell.WithHint(err, "raise the limit with `tidal tables limit TABLE --size SIZE`; a compaction would discard the rows that you want back")
+		err = fault.WithHint(err, "raise the limit with `tidal tables limit TABLE --size SIZE`; a compaction would discard the rows that you want back")
 	case code == api.CodeDiskFull:
-		err = shell.WithHint(err, "make room in another table or on the disks; a compaction of this table would discard the rows that you want back")
-	case code == api.CodeOutcomeUnknown, code != api.CodeForbidden && shell.HintOf(err) == "":
-		err = shell.WithHint(err, again)
+		err = fault.WithHint(err, "make room in another table or on the disks; a compaction of this table would discard the rows that you want back")
+	case code == api.CodeOutcomeUnknown, code != api.CodeForbidden && contexts.HintOf(err) == "":
+		err = fault.WithHint(err, again)
 	}
 	if done.Rows == 0 && api.CodeOf(err) != api.CodeOutcomeUnknown {
 		return fmt.Errorf("nothing was written: %w", err)
@@ -236,18 +239,18 @@ type differenceOut struct {
 }
 
 func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) error {
-	format := shell.Format(c)
+	format := console.Format(c)
 	lines := blockTable{a: a, headings: []string{"ACTION", "KEY", "NOW", "THEN"}}
 	value := func(row *api.Row) string {
 		if row == nil {
 			return "(no row)"
 		}
-		return shownValue(row.Value, format == shell.FormatWide)
+		return shownValue(row.Value, format == console.FormatWide)
 	}
 	for d, err := range r.Differences(c.Context) {
 		switch {
 		case err != nil:
-		case format == shell.FormatJSON:
+		case format == console.FormatJSON:
 			row := namedRow(r.Table, d.Key, api.Version{})
 			out.Differences = append(out.Differences, differenceOut{row.Key, row.KeyBase64, out.count(&d)})
 		default:
@@ -257,7 +260,7 @@ func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) 
 			return err
 		}
 	}
-	if format == shell.FormatJSON || out.Puts+out.Deletes+out.Skipped == 0 {
+	if format == console.FormatJSON || out.Puts+out.Deletes+out.Skipped == 0 {
 		return nil
 	}
 	return lines.flush()

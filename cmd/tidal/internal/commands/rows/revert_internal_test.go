@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/revert"
+	"tidal/node/backup/revert"
 )
 
 func TestRevertOutputCountsChangedRowsAsSkipped(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/cmd/tidal/internal/moment"
 	"tidal/node/api"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
 )
 

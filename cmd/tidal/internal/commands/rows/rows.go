@@ -12,17 +12,21 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal rows`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "rows",
@@ -34,8 +38,8 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal rows put TABLE KEY VALUE|- [--ttl DURATION]",
 				Description: "Prints the row's new version. If VALUE is -, the value is read from stdin unchanged. In a history table,\n" +
 					"--ttl or --lease makes the row expire; a put with neither makes it permanent again.\n\n" + conditionsText,
-				Flags: slices.Concat(shell.RowFlags(), conditionFlags(), []cli.Flag{
-					shell.OutputFlag(), shell.TTLFlag("delete the row after this `DURATION`, as 30s"),
+				Flags: slices.Concat(console.RowFlags(), conditionFlags(), []cli.Flag{
+					console.OutputFlag(), console.TTLFlag("delete the row after this `DURATION`, as 30s"),
 					&cli.StringFlag{Name: "lease", Usage: "delete the row when the lease with this `ID` ends"},
 				}),
 				Action: a.rowsPut,
@@ -46,16 +50,16 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal rows get TABLE KEY [--at MOMENT] [--expiry] [-o wide|json] [--consistency local]",
 				Description: "On a terminal, control characters are escaped, and a newline follows a value that does not end with one.\n" +
 					"-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
-					"JSON. --expiry implies -o wide.\n\n" + shell.MomentsText,
-				Flags:  append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
+					"JSON. --expiry implies -o wide.\n\n" + console.MomentsText,
+				Flags:  append(console.RowFlags(), atFlag(), expiryFlag(), console.ConsistencyFlag(), console.FormatFlag(console.FormatTable, console.FormatWide, console.FormatJSON)),
 				Action: a.rowsGet,
 			},
 			{
 				Name:        "show",
 				Usage:       "print a row's version and size",
 				UsageText:   "tidal rows show TABLE KEY [--at MOMENT] [--expiry] [--consistency local]",
-				Description: shell.MomentsText,
-				Flags:       append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.OutputFlag()),
+				Description: console.MomentsText,
+				Flags:       append(console.RowFlags(), atFlag(), expiryFlag(), console.ConsistencyFlag(), console.OutputFlag()),
 				Action:      a.rowsHead,
 			},
 			{
@@ -65,7 +69,7 @@ func Command(sh shell.App) *cli.Command {
 				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +
 					"rows. Otherwise it lists the keys and deletes them in batches, and says so first if it needs several. After an\n" +
 					"interruption, repeat it. In a table without history nothing can undo that, so it asks first.\n\n" + conditionsText,
-				Flags: slices.Concat(shell.RowFlags(), conditionFlags(), []cli.Flag{
+				Flags: slices.Concat(console.RowFlags(), conditionFlags(), []cli.Flag{
 					&cli.StringFlag{Name: "prefix", Usage: "delete all rows whose keys begin with `P`"},
 					&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --prefix in a table without history"},
 				}),
@@ -107,7 +111,7 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 		}
 		v, ok := parseVersion(tag)
 		if !ok {
-			return o, shell.WithHint(shell.Usagef("--if-match: %q is not a row version or a revision", tag), "`tidal rows show TABLE KEY` prints the version, as in 2-1f3")
+			return o, fault.WithHint(fault.Usagef("--if-match: %q is not a row version or a revision", tag), "`tidal rows show TABLE KEY` prints the version, as in 2-1f3")
 		}
 		o.IfMatch = append(o.IfMatch, v)
 	}
@@ -116,22 +120,22 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 	case none == "*":
 		o.IfAbsent = true
 	default:
-		return o, shell.WithHint(shell.Usagef("--if-none-match: %q is not *", none), "a write supports only *, which requires that the row does not exist")
+		return o, fault.WithHint(fault.Usagef("--if-none-match: %q is not *", none), "a write supports only *, which requires that the row does not exist")
 	}
 	if o.IfAbsent && c.IsSet("if-match") {
-		return o, shell.Usagef("--if-match and --if-none-match exclude each other")
+		return o, fault.Usagef("--if-match and --if-none-match exclude each other")
 	}
 	o.Key = c.String("idempotency-key")
 	if len(o.Key) > api.MaxIdem {
-		return o, shell.Usagef("--idempotency-key has 1 to %d bytes", api.MaxIdem)
+		return o, fault.Usagef("--idempotency-key has 1 to %d bytes", api.MaxIdem)
 	}
 	switch {
 	case c.IsSet("lease") && c.IsSet("ttl"):
-		err = shell.Usagef("--ttl and --lease exclude each other")
+		err = fault.Usagef("--ttl and --lease exclude each other")
 	case c.IsSet("lease"):
-		o.Lease, err = shell.ParseLease("--lease", c.String("lease"))
+		o.Lease, err = console.ParseLease("--lease", c.String("lease"))
 	default:
-		o.TTL, err = shell.TTL(c)
+		o.TTL, err = console.TTL(c)
 	}
 	return o, err
 }
@@ -198,7 +202,7 @@ func (a *app) rowTable(out *rowOut, more ...string) error {
 		lag = strconv.FormatUint(*out.Lag, 10)
 	}
 	headings := []string{"VERSION", "SIZE", "NODE", "OWNER", "LAG"}
-	cells := []string{out.Version, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
+	cells := []string{out.Version, size, phrase.OrDash(out.Node), phrase.OrDash(out.Owner), lag}
 	if out.expiryOut != nil {
 		headings = append(headings, "LEASE", "TTL", "LEFT")
 		cells = append(cells, out.cells()...)
@@ -221,7 +225,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 		}
 	}
 	if len(value) > api.MaxValue {
-		return shell.WithHint(fmt.Errorf("the row's value is too large: the limit is %d bytes", api.MaxValue), "split the value over several rows")
+		return fault.WithHint(fmt.Errorf("the row's value is too large: the limit is %d bytes", api.MaxValue), "split the value over several rows")
 	}
 	o, err := writeOptions(c)
 	if err != nil {
@@ -239,11 +243,11 @@ func (a *app) rowsPut(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("put %s/%s: %w", args[0], args[1], err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(namedRow(args[0], args[1], v))
 	}
 	text := v.String()
-	if !shell.IsTerminal(a.Stdout) {
+	if !console.IsTerminal(a.Stdout) {
 		text = api.ETag(v) // scripts compare it with the header ETag
 	}
 	_, err = io.WriteString(a.Stdout, text+"\n")
@@ -251,9 +255,9 @@ func (a *app) rowsPut(c *cli.Context) error {
 }
 
 func (a *app) rowsGet(c *cli.Context) error {
-	format := shell.Format(c)
-	if format == shell.FormatTable && c.Bool("expiry") {
-		format = shell.FormatWide
+	format := console.Format(c)
+	if format == console.FormatTable && c.Bool("expiry") {
+		format = console.FormatWide
 	}
 	out, row, err := a.readRow(c, (*client.Client).Get)
 	if err != nil {
@@ -266,10 +270,10 @@ func (a *app) rowsGet(c *cli.Context) error {
 		a.Notef("node %s lacks %s of table %s", row.Node, plural.Count(row.Lag, "entry"), out.Table)
 	}
 	switch format {
-	case shell.FormatTable:
+	case console.FormatTable:
 		return a.writeValue(row.Value)
-	case shell.FormatWide:
-		return a.rowTable(&out, shell.Printable(string(row.Value)))
+	case console.FormatWide:
+		return a.rowTable(&out, escape.Printable(string(row.Value)))
 	}
 	out.setValue(row.Value)
 	return a.WriteJSON(out)
@@ -278,14 +282,14 @@ func (a *app) rowsGet(c *cli.Context) error {
 // writeValue prints a value. A file or a pipe gets exactly its bytes. A terminal must not obey
 // what a writer has put into a row, and needs the end of the line, because the next prompt would overwrite the value.
 func (a *app) writeValue(value []byte) error {
-	if !shell.IsTerminal(a.Stdout) {
+	if !console.IsTerminal(a.Stdout) {
 		_, err := a.Stdout.Write(value)
 		return err
 	}
 
 	betweenTabs := strings.Split(strings.TrimSuffix(string(value), "\n"), "\t")
 	for i, text := range betweenTabs {
-		betweenTabs[i] = shell.CleanLines(text)
+		betweenTabs[i] = escape.Lines(text)
 	}
 	_, err := io.WriteString(a.Stdout, strings.Join(betweenTabs, "\t")+"\n")
 	return err
@@ -296,7 +300,7 @@ func (a *app) rowsHead(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(out)
 	}
 	return a.rowTable(&out)
@@ -326,7 +330,7 @@ func (a *app) rowsDelete(c *cli.Context) error {
 		return fmt.Errorf("delete %s/%s: %w", args[0], args[1], err)
 	}
 	if prefix, _, starred := strings.Cut(args[1], "*"); starred {
-		a.Notef("note: * is no pattern, so only a row with exactly this key is removed; --prefix %s removes the rows that begin so", shell.Quote(prefix))
+		a.Notef("note: * is no pattern, so only a row with exactly this key is removed; --prefix %s removes the rows that begin so", shelltext.Quote(prefix))
 	}
 	return nil
 }
@@ -340,11 +344,11 @@ func (a *app) readRow(
 	if err != nil {
 		return out, row, err
 	}
-	o, err := shell.ReadOptions(c)
+	o, err := console.ReadOptions(c)
 	if err != nil {
 		return out, row, err
 	}
-	at, err := shell.Moment(c, "at")
+	at, err := console.Moment(c, "at")
 	if err != nil {
 		return out, row, err
 	}
@@ -372,10 +376,10 @@ func (a *app) readRow(
 
 // rowArgs returns the arguments TABLE KEY and more, after checking the first two.
 func rowArgs(c *cli.Context, more ...string) ([]string, error) {
-	args, err := shell.Args(c, append([]string{"TABLE", "KEY"}, more...)...)
+	args, err := console.Args(c, append([]string{"TABLE", "KEY"}, more...)...)
 	if err != nil {
 		return nil, err
 	}
 	err = errors.Join(api.CheckTable(args[0]), api.CheckKeyBytes(args[1]))
-	return args, shell.WithCode(shell.ExitUsage, err)
+	return args, fault.WithCode(fault.Usage, err)
 }

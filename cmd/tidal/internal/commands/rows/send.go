@@ -7,20 +7,20 @@ import (
 	"slices"
 	"strconv"
 
-	"tidal/cmd/tidal/internal/dump"
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/inflight"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/inflight"
+	"tidal/node/load/rowfile"
 )
 
 // txnRows is the number of operations that a transaction takes.
 const txnRows = 128
 
 // inspect refuses a batch that --whole cannot write, and remembers the first row that only a history table takes.
-func (l *load) inspect(rows []dump.Row) error {
+func (l *load) inspect(rows []rowfile.Row) error {
 	if l.whole && firstRequest(rows) < len(rows) {
-		return shell.WithHint(fmt.Errorf("with a ttl or a value above 1 MiB, --whole takes up to %d rows and 1.5 MiB, each key once, and no if_version", txnRows),
+		return fault.WithHint(fmt.Errorf("with a ttl or a value above 1 MiB, --whole takes up to %d rows and 1.5 MiB, each key once, and no if_version", txnRows),
 			"load it without --whole")
 	}
 	for i := 0; i < len(rows) && l.historyOnly == ""; i++ {
@@ -42,7 +42,7 @@ func (l *load) checkTable(ctx context.Context) error {
 	}
 	l.hasHistory = table.History != ""
 	if !l.hasHistory {
-		return shell.WithHint(fmt.Errorf("%s, and table %s has no history", l.historyOnly, l.table),
+		return fault.WithHint(fmt.Errorf("%s, and table %s has no history", l.historyOnly, l.table),
 			"a history table takes that row: `tidal tables history "+l.table+" 1h` turns history on")
 	}
 	return nil
@@ -50,7 +50,7 @@ func (l *load) checkTable(ctx context.Context) error {
 
 // firstRequest returns how many of the first rows one request can write. A transaction also takes the ordinary rows around
 // those that need it.
-func firstRequest(rows []dump.Row) int {
+func firstRequest(rows []rowfile.Row) int {
 	special := slices.IndexFunc(rows, needsTxn)
 	if special < 0 {
 		return len(rows)
@@ -68,10 +68,10 @@ func firstRequest(rows []dump.Row) int {
 	return max(n, special)
 }
 
-func needsTxn(row dump.Row) bool { return row.NeedsTxn() } //nolint:gocritic // for package slices
+func needsTxn(row rowfile.Row) bool { return row.NeedsTxn() } //nolint:gocritic // for package slices
 
 // sendBatch sends the rows of a batch, in as few requests as they allow.
-func (a *app) sendBatch(ctx context.Context, l *load, rows []dump.Row) error {
+func (a *app) sendBatch(ctx context.Context, l *load, rows []rowfile.Row) error {
 	if err := l.inspect(rows); err != nil {
 		return err
 	}
@@ -92,9 +92,9 @@ func (a *app) sendBatch(ctx context.Context, l *load, rows []dump.Row) error {
 
 // nextRequest returns how many of the first rows go into the next request, and their size in bytes. It keeps a request
 // small on slow links, so that the writes of applications do not wait behind it.
-func (l *load) nextRequest(rows []dump.Row) (count, size int) {
+func (l *load) nextRequest(rows []rowfile.Row) (count, size int) {
 	rows = rows[:firstRequest(rows)]
-	bytesOf := func(row *dump.Row) int { return len(row.Text) }
+	bytesOf := func(row *rowfile.Row) int { return len(row.Text) }
 	if !l.keepsBatches {
 		return inflight.NextBatch(l.window, rows, bytesOf)
 	}
@@ -107,7 +107,7 @@ func (l *load) nextRequest(rows []dump.Row) (count, size int) {
 
 // sendInParts sends a request, and splits it if it is too large for the table. A repeat with the same idempotency key might
 // be split differently, so such a request stays whole.
-func (a *app) sendInParts(ctx context.Context, l *load, rows []dump.Row) error {
+func (a *app) sendInParts(ctx context.Context, l *load, rows []rowfile.Row) error {
 	if l.whole || l.key != "" {
 		return l.send(ctx, rows)
 	}
@@ -124,14 +124,14 @@ func (a *app) sendInParts(ctx context.Context, l *load, rows []dump.Row) error {
 }
 
 // send sends a request.
-func (l *load) send(ctx context.Context, rows []dump.Row) error {
+func (l *load) send(ctx context.Context, rows []rowfile.Row) error {
 	o := client.BatchOptions{}
 	if l.key != "" {
 		o.Key = l.key + "/" + strconv.Itoa(l.first)
 	}
 	v, err := l.write(ctx, rows, o)
 	if api.CodeOf(err) == api.CodeOutcomeUnknown {
-		return shell.WithHint(err, l.repeatHint())
+		return fault.WithHint(err, l.repeatHint())
 	}
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func (l *load) send(ctx context.Context, rows []dump.Row) error {
 }
 
 // write writes rows atomically.
-func (l *load) write(ctx context.Context, rows []dump.Row, o client.BatchOptions) (api.Version, error) {
+func (l *load) write(ctx context.Context, rows []rowfile.Row, o client.BatchOptions) (api.Version, error) {
 	if slices.ContainsFunc(rows, needsTxn) {
 		var t api.Txn
 		for i := range rows {

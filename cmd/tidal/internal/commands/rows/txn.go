@@ -8,10 +8,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/usertext"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/usertext"
 )
 
 // maxTxnText is the most JSON that a table with the highest limits takes.
@@ -31,13 +32,13 @@ func (a *app) rowsTxnCommand() *cli.Command {
 			"A condition has exists, version, created or value. A version may be written as a revision, such as 499.\n" +
 			"A get or a delete may have a prefix instead of a key.\n" +
 			"The result is printed as JSON. If a condition fails, else runs and the exit code is 7.",
-		Flags:  append(shell.RowFlags(), idempotencyFlag()),
+		Flags:  append(console.RowFlags(), idempotencyFlag()),
 		Action: a.rowsTxn,
 	}
 }
 
 func (a *app) rowsTxn(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "TABLE", "FILE|-")
+	args, err := console.TableArgs(c, "TABLE", "FILE|-")
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (a *app) rowsTxn(c *cli.Context) error {
 	if err = a.WriteJSON(result); err != nil || result.Succeeded {
 		return err
 	}
-	return shell.WithCode(shell.ExitRefused, errors.New("a condition of the transaction does not hold"))
+	return fault.WithCode(fault.Refused, errors.New("a condition of the transaction does not hold"))
 }
 
 func (a *app) readTxn(c *cli.Context, path string) ([]byte, error) {

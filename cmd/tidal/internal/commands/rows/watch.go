@@ -8,9 +8,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) rowsWatchCommand() *cli.Command {
@@ -20,8 +22,8 @@ func (a *app) rowsWatchCommand() *cli.Command {
 		UsageText: "tidal rows watch TABLE [KEY] [--prefix P] [--after MOMENT] [-o wide|ndjson]",
 		Description: "Prints each change once and in order, until it is interrupted. It resumes by itself when a node stops. A\n" +
 			"line has the version, put or delete, the key and the value; -o wide does not shorten values. -o ndjson\n" +
-			"prints one line for each revision, as the HTTP API does. --after with the last version continues a watch.\n\n" + shell.MomentsText,
-		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatLines),
+			"prints one line for each revision, as the HTTP API does. --after with the last version continues a watch.\n\n" + console.MomentsText,
+		Flags: append(console.RowFlags(), console.FormatFlag(console.FormatTable, console.FormatWide, console.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "after", Usage: "begin with the changes after this `MOMENT`", DefaultText: "now"},
 			&cli.BoolFlag{Name: "previous", Usage: "also print each row as it was before"},
@@ -33,16 +35,16 @@ func (a *app) rowsWatchCommand() *cli.Command {
 
 // keyOrPrefix reads the arguments TABLE [KEY], and --prefix.
 func keyOrPrefix(c *cli.Context) (table, key string, _ error) {
-	args, err := shell.TableArgs(c, "TABLE", "[KEY]")
+	args, err := console.TableArgs(c, "TABLE", "[KEY]")
 	switch {
 	case err != nil:
 		return "", "", err
 	case len(args) == 1:
 		return args[0], "", nil
 	case c.IsSet("prefix"):
-		return "", "", shell.Usagef("KEY and --prefix exclude each other")
+		return "", "", fault.Usagef("KEY and --prefix exclude each other")
 	}
-	return args[0], args[1], shell.WithCode(shell.ExitUsage, api.CheckKeyBytes(args[1]))
+	return args[0], args[1], fault.WithCode(fault.Usage, api.CheckKeyBytes(args[1]))
 }
 
 func (a *app) rowsWatch(c *cli.Context) error {
@@ -51,9 +53,9 @@ func (a *app) rowsWatch(c *cli.Context) error {
 		return err
 	}
 	if c.Int("limit") < 0 {
-		return shell.Usagef("--limit: %d is less than 0", c.Int("limit"))
+		return fault.Usagef("--limit: %d is less than 0", c.Int("limit"))
 	}
-	after, err := shell.Moment(c, "after")
+	after, err := console.Moment(c, "after")
 	if err != nil {
 		return err
 	}
@@ -89,7 +91,7 @@ func (a *app) rowsWatch(c *cli.Context) error {
 		if len(r.Changes) == 0 {
 			continue
 		}
-		if err = a.writeRevision(&r, shell.Format(c)); err != nil {
+		if err = a.writeRevision(&r, console.Format(c)); err != nil {
 			return err
 		}
 		left--
@@ -101,10 +103,10 @@ func (a *app) rowsWatch(c *cli.Context) error {
 }
 
 func (a *app) writeRevision(r *api.Revision, format string) error {
-	if format == shell.FormatLines {
+	if format == console.FormatLines {
 		line, err := json.Marshal(r)
 		if err == nil {
-			_, err = fmt.Fprintln(a.Stdout, shell.EscapeJSON(string(line)))
+			_, err = fmt.Fprintln(a.Stdout, escape.JSON(string(line)))
 		}
 		return err
 	}
@@ -112,7 +114,7 @@ func (a *app) writeRevision(r *api.Revision, format string) error {
 	var out strings.Builder
 	for i := range r.Changes {
 		c := &r.Changes[i]
-		cells := []string{r.Version.String(), "delete", shell.Printable(c.Key)}
+		cells := []string{r.Version.String(), "delete", escape.Printable(c.Key)}
 		if !c.Deleted {
 			cells[1] = "put   "
 			cells = append(cells, shownValue(c.Value, whole))

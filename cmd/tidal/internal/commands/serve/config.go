@@ -6,8 +6,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
 )
 
 // nodeFlags holds the values of the flags of `tidal serve` and `tidal config explain`. The flags
@@ -73,7 +76,7 @@ func (a *app) loadConfig(c *cli.Context, flags *nodeFlags) (config.Effective, er
 	// Check finds more errors than Validate. The caller reports those of Validate, so run Check
 	// only if Validate finds none.
 	if flags.check && e.Validate() == nil {
-		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
+		return e, fault.WithCode(fault.Config, wrongConfig(e.Check()))
 	}
 	log, err := a.Logger(c)
 	if err != nil {
@@ -95,7 +98,7 @@ func warningsOf(e *config.Effective) (all []string) {
 // checkValues returns the errors of a configuration. If it has none, it prints the warnings.
 func (a *app) checkValues(e *config.Effective) error {
 	if err := e.Check(); err != nil {
-		return shell.WithCode(shell.ExitConfig, wrongConfig(err))
+		return fault.WithCode(fault.Config, wrongConfig(err))
 	}
 	for _, text := range warningsOf(e) {
 		a.Notef("warning: %s", text)
@@ -105,14 +108,14 @@ func (a *app) checkValues(e *config.Effective) error {
 
 // load reads a configuration from the sources.
 func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
-	return shell.Interruptible(c.Context, func() (config.Effective, error) {
+	return files.Interruptible(c.Context, func() (config.Effective, error) {
 		e, err := config.Load(s)
-		return e, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")
+		return e, fault.WithHint(fault.WithCode(fault.Config, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")
 	})
 }
 
 // ConfigCommand returns `tidal config`.
-func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
+func ConfigCommand(sh console.App, checkRolls ContextCheck) *cli.Command {
 	a := &app{sh}
 	explainFlags := &nodeFlags{}
 	return &cli.Command{
@@ -124,7 +127,7 @@ func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
 			{
 				Name:   "explain",
 				Usage:  "print each value of a node's configuration and where it came from",
-				Flags:  append(configFlags(explainFlags), shell.OutputFlag()),
+				Flags:  append(configFlags(explainFlags), console.OutputFlag()),
 				Action: func(c *cli.Context) error { return a.explainConfig(c, explainFlags) },
 			},
 		},
@@ -132,7 +135,7 @@ func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
 }
 
 func (a *app) explainConfig(c *cli.Context, flags *nodeFlags) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	e, err := a.loadConfig(c, flags)
@@ -150,10 +153,10 @@ func (a *app) explainConfig(c *cli.Context, flags *nodeFlags) error {
 	for _, k := range config.Keys() {
 		v := value{Key: k.Name, Value: k.Value(e.Config), Source: e.Origin[k.Name]}
 		values = append(values, v)
-		rows = append(rows, []string{v.Key, shell.OrDash(v.Value), v.Source})
+		rows = append(rows, []string{v.Key, phrase.OrDash(v.Value), v.Source})
 	}
 
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(values)
 	} else {
 		err = a.WriteTable([]string{"KEY", "VALUE", "SOURCE"}, rows)

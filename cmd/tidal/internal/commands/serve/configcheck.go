@@ -5,9 +5,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/roll/contexts"
 )
 
 // checkFlags holds the values of the flags of `tidal config check`.
@@ -34,11 +36,11 @@ func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
 }
 
 func (a *app) checkConfig(c *cli.Context, flags *checkFlags, checkRolls ContextCheck) error {
-	args, err := shell.Args(c, "FILE")
+	args, err := console.Args(c, "FILE")
 	if err != nil {
 		return err
 	}
-	if shell.IsContexts(args[0]) {
+	if contexts.IsContexts(args[0]) {
 		return a.checkOperatorFile(flags, args[0], checkRolls)
 	}
 
@@ -47,11 +49,11 @@ func (a *app) checkConfig(c *cli.Context, flags *checkFlags, checkRolls ContextC
 		return err
 	}
 	if err = a.checkValues(&e); err != nil {
-		return shell.WithHint(err, "`tidal config example` prints a whole file")
+		return fault.WithHint(err, "`tidal config example` prints a whole file")
 	}
 	if !flags.fileOnly {
 		if err = node.Check(e.Config, a.Version, node.Levels()); err != nil {
-			return shell.WithCode(shell.ExitConfig, err)
+			return fault.WithCode(fault.Config, err)
 		}
 	}
 

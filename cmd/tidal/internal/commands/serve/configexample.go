@@ -5,7 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 )
 
 // nodeExample is a complete node configuration. A test checks that it has every key.
@@ -94,7 +94,7 @@ func (a *app) configExampleCommand() *cli.Command {
 			Usage:       "print the operator's file of contexts instead of a node's file",
 		}},
 		Action: func(c *cli.Context) error {
-			if _, err := shell.Args(c); err != nil {
+			if _, err := console.Args(c); err != nil {
 				return err
 			}
 			text := nodeExample

@@ -7,29 +7,34 @@ import (
 	"strings"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // ContextCheck validates the settings that a roll would use for the context t, which comes from the
 // operator's file at path. If fileOnly is set, it does not read the certificates.
-type ContextCheck func(sh shell.App, path string, t shell.Target, fileOnly bool) error
+type ContextCheck func(sh console.App, path string, t contexts.Target, fileOnly bool) error
 
 // checkOperatorFile is `tidal config check` for the operator's file. It contacts no node.
 func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls ContextCheck) error {
-	file, err := shell.ReadContexts(path)
+	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
 	}
 	if _, ok := file.Clusters[file.Current]; !ok && file.Current != "" {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: current is %q, and the file has no such cluster", path, file.Current)),
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: current is %q, and the file has no such cluster", path, file.Current)),
 			"`tidal context use NAME` selects another")
 	}
 
 	names := slices.Sorted(maps.Keys(file.Clusters))
 	for _, name := range names {
-		t := shell.Target{Name: name, ClusterContext: file.Clusters[name]}
+		t := contexts.Target{Name: name, ClusterContext: file.Clusters[name]}
 		if err = t.CheckKind(name, path); err == nil {
 			err = checkRolls(a.App, path, t, flags.fileOnly)
 		}
@@ -37,37 +42,37 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 			err = checkEndpoints(t, flags.fileOnly)
 		}
 		if err != nil {
-			return shell.WithCode(shell.ExitConfig, err)
+			return fault.WithCode(fault.Config, err)
 		}
 		a.warnOfUnconvertedRecipe(path, t)
-		for _, warning := range recipe.MisspeltKeyWarnings(t, profile.ValueKeys(t.Profile)) {
+		for _, warning := range monitor.MisspeltKeyWarnings(t, profile.ValueKeys(t.Profile)) {
 			a.Notef("warning: %s", warning)
 		}
 	}
 
-	_, err = fmt.Fprintln(a.Stdout, shell.CleanLines(fmt.Sprintf("%s is a valid operator's file; its clusters: %s", path, shell.OrDash(strings.Join(names, ", ")))))
+	_, err = fmt.Fprintln(a.Stdout, escape.Lines(fmt.Sprintf("%s is a valid operator's file; its clusters: %s", path, phrase.OrDash(strings.Join(names, ", ")))))
 	return err
 }
 
 // warnOfUnconvertedRecipe warns if the context t needs a conversion. t comes from the operator's
 // file at path.
-func (a *app) warnOfUnconvertedRecipe(path string, t shell.Target) {
-	warning := recipe.ConversionWarning(t)
+func (a *app) warnOfUnconvertedRecipe(path string, t contexts.Target) {
+	warning := monitor.ConversionWarning(t)
 	if warning == "" {
 		return
 	}
 	a.Notef("warning: %s", warning)
 
 	// The command in the warning edits the usual operator's file, which need not be the one that is checked.
-	usualPath, _ := a.ContextsPath() // Without a home there is no usual file.
+	usualPath, _ := a.Selector().ContextsPath() // Without a home there is no usual file.
 	if path != usualPath {
-		a.Notef("note: run that command with TIDAL_CONFIG=%s", shell.Quote(path))
+		a.Notef("note: run that command with TIDAL_CONFIG=%s", shelltext.Quote(path))
 	}
 }
 
 // checkEndpoints checks the connection settings of a tidal cluster by making a client from them.
 // The client contacts no node.
-func checkEndpoints(t shell.Target, fileOnly bool) error {
+func checkEndpoints(t contexts.Target, fileOnly bool) error {
 	if fileOnly {
 		t.CA = ""
 		t.Cert = ""

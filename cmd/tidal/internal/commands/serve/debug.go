@@ -9,9 +9,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 )
 
 // debugFlags holds the values of the flags of a command that inspects a stopped node.
@@ -25,7 +27,7 @@ type debugFlags struct {
 }
 
 // DebugCommands returns the commands of `tidal debug` that inspect a stopped node.
-func DebugCommands(sh shell.App) []*cli.Command {
+func DebugCommands(sh console.App) []*cli.Command {
 	a := &app{sh}
 	flags := &debugFlags{} // The commands can share it, because only one of them runs.
 	commonFlags := func(more ...cli.Flag) []cli.Flag {
@@ -33,7 +35,7 @@ func DebugCommands(sh shell.App) []*cli.Command {
 			Name:        "data",
 			Destination: &flags.data,
 			Usage:       "data `DIR` of a stopped node",
-		}, shell.OutputFlag()}, more...)
+		}, console.OutputFlag()}, more...)
 	}
 	return []*cli.Command{
 		{
@@ -72,25 +74,25 @@ func DebugCommands(sh shell.App) []*cli.Command {
 // inspect opens the data directory of a stopped node, which --data names, and calls f with it and
 // the output format.
 func (a *app) inspect(c *cli.Context, dir string, f func(s *node.Stopped, format string) error) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	if dir == "" {
-		return shell.WithHint(shell.Usagef("%s: --data is missing", c.Command.HelpName), "use node.data from the node's configuration")
+		return fault.WithHint(fault.Usagef("%s: --data is missing", c.Command.HelpName), "use node.data from the node's configuration")
 	}
 	s, err := node.OpenStopped(dir)
 	switch {
 	case errors.Is(err, node.ErrLocked):
-		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "stop the node first; for a running node, use `tidal status` or /cluster/status/local")
+		return fault.WithHint(fault.WithCode(fault.Locked, err), "stop the node first; for a running node, use `tidal status` or /cluster/status/local")
 	case errors.Is(err, node.ErrNoDataDirectory):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--data takes node.data from the node's configuration")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "--data takes node.data from the node's configuration")
 	case errors.Is(err, fs.ErrPermission):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "run the command as the node's user, or as root")
+		return fault.WithHint(fault.WithCode(fault.Config, err), "run the command as the node's user, or as root")
 	case err != nil:
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 	defer func() { _ = s.Close() }() // it was only read
-	return shell.WithCode(shell.ExitConfig, f(s, shell.Format(c)))
+	return fault.WithCode(fault.Config, f(s, console.Format(c)))
 }
 
 func (a *app) debugIdentity(c *cli.Context, flags *debugFlags) error {
@@ -99,7 +101,7 @@ func (a *app) debugIdentity(c *cli.Context, flags *debugFlags) error {
 		if err != nil {
 			return err
 		}
-		if format == shell.FormatJSON {
+		if format == console.FormatJSON {
 			return a.WriteJSON(id)
 		}
 		belongs := "-"
@@ -109,12 +111,12 @@ func (a *app) debugIdentity(c *cli.Context, flags *debugFlags) error {
 		rows := [][]string{
 			{"node", id.Node},
 			{"disk", id.Disk.String()},
-			{"cluster", shell.OrDash(id.Cluster)},
+			{"cluster", phrase.OrDash(id.Cluster)},
 			{"cluster id", belongs},
 			{"started", strconv.FormatUint(id.Start, 10) + " times"},
-			{"last synced pass", shell.Number(id.Pass)},
+			{"last synced pass", phrase.Number(id.Pass)},
 			{"format", fmt.Sprintf("%d (this binary reads up to %d)", id.Format, id.ReadsUpTo)},
-			{"admitted as replica", shell.OrDash(id.Admitted)},
+			{"admitted as replica", phrase.OrDash(id.Admitted)},
 		}
 		for _, m := range id.Founders {
 			rows = append(rows, []string{"founder " + m.Node, m.Disk.String() + " " + m.Address})
@@ -129,7 +131,7 @@ func (a *app) debugState(c *cli.Context, flags *debugFlags) error {
 		if err != nil {
 			return err
 		}
-		if format == shell.FormatJSON {
+		if format == console.FormatJSON {
 			return a.WriteJSON(all)
 		}
 		var rows [][]string
@@ -149,31 +151,31 @@ func stateRow(r api.DiskReplica) []string {
 	if len(r.Outgoing) > 0 {
 		voters += " (from " + strings.Join(r.Outgoing, ",") + ")"
 	}
-	log := "empty after " + shell.Number(r.Last)
+	log := "empty after " + phrase.Number(r.Last)
 	if r.First <= r.Last {
-		log = shell.Number(r.First) + "-" + shell.Number(r.Last)
+		log = phrase.Number(r.First) + "-" + phrase.Number(r.Last)
 	}
 	return []string{
-		r.Group.String(), shell.OrDash(r.Name), r.Replica, shell.Number(r.Term), r.Vote, shell.Number(r.Commit),
-		fmt.Sprintf("%d in term %d", r.Applied, r.AppliedTerm), log, rows, shell.OrDash(voters), shell.OrDash(strings.Join(r.Learners, ",")),
+		r.Group.String(), phrase.OrDash(r.Name), r.Replica, phrase.Number(r.Term), r.Vote, phrase.Number(r.Commit),
+		fmt.Sprintf("%d in term %d", r.Applied, r.AppliedTerm), log, rows, phrase.OrDash(voters), phrase.OrDash(strings.Join(r.Learners, ",")),
 	}
 }
 
 func (a *app) debugLog(c *cli.Context, flags *debugFlags) error {
 	if flags.limit < 1 {
-		return shell.Usagef("debug log: --limit is %d: want 1 or more", flags.limit)
+		return fault.Usagef("debug log: --limit is %d: want 1 or more", flags.limit)
 	}
 	return a.inspect(c, flags.data, func(s *node.Stopped, format string) error {
 		entries, err := s.Log(flags.group, flags.from, flags.limit)
 		if err != nil {
 			return err
 		}
-		if format == shell.FormatJSON {
+		if format == console.FormatJSON {
 			return a.WriteJSON(entries)
 		}
 		var rows [][]string
 		for _, e := range entries {
-			rows = append(rows, []string{shell.Number(e.Index), shell.Number(e.Term), e.Kind, strconv.Itoa(e.Size)})
+			rows = append(rows, []string{phrase.Number(e.Index), phrase.Number(e.Term), e.Kind, strconv.Itoa(e.Size)})
 		}
 		return a.WriteTable([]string{"INDEX", "TERM", "KIND", "BYTES"}, rows)
 	})

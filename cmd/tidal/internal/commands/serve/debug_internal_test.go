@@ -12,7 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/config"
 )
@@ -62,7 +62,7 @@ func TestDebugLogListsTheSelectedEntries(t *testing.T) {
 	dir := dataOfStoppedNode(t)
 	list := func(flags ...string) (entries []entry) {
 		var output bytes.Buffer
-		sh := shell.App{Stdout: &output, Stderr: t.Output(), Env: environment()}
+		sh := console.App{Stdout: &output, Stderr: t.Output(), Env: environment()}
 		program := &cli.App{Commands: DebugCommands(sh)}
 		words := append([]string{"debug", "log", "--data", dir, "-o", "json"}, flags...)
 		if err := program.RunContext(t.Context(), words); err != nil {

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"tidal/cmd/tidal/internal/binaries"
 	"tidal/node"
+	"tidal/node/binaries"
 )
 
 // A node can inherit descriptors in two ways. After a restart in place, the variable inheritEnv

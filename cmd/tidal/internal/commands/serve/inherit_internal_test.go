@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 )
 
@@ -113,7 +113,7 @@ func TestInheritedListenerServesOnlyItsAddress(t *testing.T) {
 
 // State changes reach NOTIFY_SOCKET in systemd's format.
 func TestStateChangesReachSystemd(t *testing.T) {
-	if (&app{shell.App{Env: environment()}}).notifier(t.Context()) != nil {
+	if (&app{console.App{Env: environment()}}).notifier(t.Context()) != nil {
 		t.Error("there is a notifier without a socket")
 	}
 	path := filepath.Join(t.TempDir(), "s")
@@ -130,7 +130,7 @@ func TestStateChangesReachSystemd(t *testing.T) {
 			t.Skipf("needs Linux, whose names need no file: %v", err)
 		}
 		defer l.Close()
-		tell := (&app{shell.App{Env: environment("NOTIFY_SOCKET=" + name), Stderr: t.Output()}}).notifier(t.Context())
+		tell := (&app{console.App{Env: environment("NOTIFY_SOCKET=" + name), Stderr: t.Output()}}).notifier(t.Context())
 		for n, want := range map[node.Notice]string{
 			node.NoticeReady: "READY=1", node.NoticeStopping: "STOPPING=1", node.NoticeRestarting: "RELOADING=1",
 		} {

@@ -11,16 +11,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/binaries"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/binaries"
 	"tidal/node/config"
-	"tidal/node/unstable/dialer"
+	"tidal/node/kit/dialer"
+	"tidal/node/kit/fault"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 const (
 	// configSettleTime is the time for which a configuration file must be unchanged to count as
@@ -32,7 +33,7 @@ const (
 )
 
 // Command returns `tidal serve`. In a build for tests, faults injects defects into the node.
-func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
+func Command(sh console.App, faults func(*node.Options) error) *cli.Command {
 	a := &app{sh}
 	flags := &nodeFlags{}
 	return &cli.Command{
@@ -49,8 +50,8 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 				Destination: &flags.check,
 				Usage:       "check the configuration, the certificates and the data's format, and start nothing",
 			},
-			shell.LogFormatFlag(),
-			shell.LogLevelFlag(),
+			console.LogFormatFlag(),
+			console.LogLevelFlag(),
 		),
 		Action: func(c *cli.Context) error { return a.serveInRole(c, flags, faults) },
 	}
@@ -58,8 +59,8 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 
 // serve runs the node. onTrial is nil unless this binary runs on trial.
 func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options) error, onTrial *binaries.Running) error {
-	if _, err := shell.Args(c); err != nil {
-		return shell.WithHint(err, "name the configuration file with a flag: tidal serve --config FILE")
+	if _, err := console.Args(c); err != nil {
+		return fault.WithHint(err, "name the configuration file with a flag: tidal serve --config FILE")
 	}
 	log, err := a.Logger(c)
 	if err != nil {
@@ -75,9 +76,9 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 	}
 	if flags.check {
 		if err = binaries.CheckCallingNode(c.Context, conf.Node.ID, cleanEnviron(os.Environ())); err != nil {
-			return shell.WithCode(shell.ExitConfig, err)
+			return fault.WithCode(fault.Config, err)
 		}
-		return shell.WithCode(shell.ExitConfig, node.Check(conf, a.Version, levels))
+		return fault.WithCode(fault.Config, node.Check(conf, a.Version, levels))
 	}
 	program, err := installedPath(onTrial)
 	if err != nil {
@@ -85,7 +86,7 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 	}
 	inherited, err := inherit(a.Env)
 	if err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	}
 
 	// The database creates its files with the widest mode that the umask allows, and they hold the rows.
@@ -123,12 +124,12 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 		NextConfig:    nextConfig(a.sources(c, flags)),
 	}
 	if err = faults(&o); err != nil {
-		return shell.WithCode(shell.ExitConfig, errors.Join(err, inherited.close()))
+		return fault.WithCode(fault.Config, errors.Join(err, inherited.close()))
 	}
 	err = errors.Join(node.Run(c.Context, stopNow, o), inherited.close())
 	select {
 	case <-stopNow:
-		return shell.WithCode(shell.ExitInterrupted, errors.Join(errors.New("stopped at once by a second signal"), err))
+		return fault.WithCode(fault.Interrupted, errors.Join(errors.New("stopped at once by a second signal"), err))
 	default:
 	}
 	if next, ok := errors.AsType[*node.RestartError](err); ok {
@@ -141,25 +142,25 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 // the node unless the code is 3.
 func exitError(err error) error {
 	if disk, ok := errors.AsType[*node.DiskError](err); ok {
-		code := shell.ExitConfig
+		code := fault.Config
 		if disk.Full { // a later start may find space
-			code = shell.ExitFailed
+			code = fault.Failed
 		}
-		return shell.WithHint(shell.WithCode(code, err), disk.Hint)
+		return fault.WithHint(fault.WithCode(code, err), disk.Hint)
 	}
 	switch {
 	case errors.Is(err, node.ErrMoved):
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "start the node again: it uses the data that is now at that path; make its supervisor wait until the volume is mounted")
+		return fault.WithHint(fault.WithCode(fault.Failed, err), "start the node again: it uses the data that is now at that path; make its supervisor wait until the volume is mounted")
 	case errors.Is(err, node.ErrLocked):
-		return shell.WithCode(shell.ExitLocked, err)
+		return fault.WithCode(fault.Locked, err)
 	case errors.Is(err, node.ErrSetup):
-		return shell.WithCode(shell.ExitConfig, err)
+		return fault.WithCode(fault.Config, err)
 	case errors.Is(err, node.ErrSlowClose), errors.Is(err, node.ErrPort):
-		return shell.WithCode(shell.ExitFailed, err)
+		return fault.WithCode(fault.Failed, err)
 	case errors.Is(err, node.ErrStalled):
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "the log has a dump of all goroutines; start the node again once that cause is gone")
+		return fault.WithHint(fault.WithCode(fault.Failed, err), "the log has a dump of all goroutines; start the node again once that cause is gone")
 	}
-	return shell.WithCode(shell.ExitInternal, err)
+	return fault.WithCode(fault.Internal, err)
 }
 
 // beingWritten reports whether the file at path has changed so recently that it may be incomplete.
@@ -177,10 +178,10 @@ func (a *app) serveConfig(c *cli.Context, flags *nodeFlags) (config.Config, api.
 		return config.Config{}, api.Levels{}, err
 	}
 	if err = e.Validate(); err != nil {
-		return config.Config{}, api.Levels{}, shell.WithHint(shell.WithCode(shell.ExitConfig, wrongConfig(err)), "`tidal config explain` with the same flags shows where each value came from")
+		return config.Config{}, api.Levels{}, fault.WithHint(fault.WithCode(fault.Config, wrongConfig(err)), "`tidal config explain` with the same flags shows where each value came from")
 	}
 	levels, err := a.Levels()
-	return e.Config, levels, shell.WithCode(shell.ExitConfig, err)
+	return e.Config, levels, fault.WithCode(fault.Config, err)
 }
 
 // restartInPlace replaces this process with the node's next incarnation, unless a stop signal
@@ -197,7 +198,7 @@ func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Tria
 		return execSelf(program, os.Args, append(cleanEnviron(os.Environ()), more...), files, systemd)
 	})
 	// The exec has failed. Exit with a code after which the supervisor starts the node again.
-	return shell.WithCode(shell.ExitFailed, errors.Join(err, files.Close()))
+	return fault.WithCode(fault.Failed, errors.Join(err, files.Close()))
 }
 
 // secondSignal returns a channel that is closed at the second SIGINT or SIGTERM. The first signal

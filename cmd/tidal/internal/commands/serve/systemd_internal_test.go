@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
 )
 
@@ -60,12 +60,12 @@ func TestWatchdogPingsAreRateLimitedAndForThisProcess(t *testing.T) {
 		{socket, "WATCHDOG_USEC=x"},
 		{socket, "WATCHDOG_USEC=60000000", "WATCHDOG_PID=1"},
 	} {
-		if (&app{shell.App{Env: environment(env...)}}).watchdogNotifier(t.Context()) != nil {
+		if (&app{console.App{Env: environment(env...)}}).watchdogNotifier(t.Context()) != nil {
 			t.Errorf("%v: there is no watchdog of this process, and it is fed", env)
 		}
 	}
 	for _, env := range [][]string{{socket, "WATCHDOG_USEC=3600000000"}, {socket, "WATCHDOG_USEC=3600000000", "WATCHDOG_PID=" + own}} {
-		feed := (&app{shell.App{Env: environment(env...), Stderr: t.Output()}}).watchdogNotifier(t.Context())
+		feed := (&app{console.App{Env: environment(env...), Stderr: t.Output()}}).watchdogNotifier(t.Context())
 		for i, want := range []string{"WATCHDOG=1", "", ""} {
 			feed()
 			if got := s.hears(t); got != want {
@@ -78,7 +78,7 @@ func TestWatchdogPingsAreRateLimitedAndForThisProcess(t *testing.T) {
 // A reload notification has the timestamp that systemd requires.
 func TestReloadNotificationHasTimestamp(t *testing.T) {
 	s := newSupervisor(t)
-	a := &app{shell.App{Env: environment("NOTIFY_SOCKET=" + s.path), Stderr: t.Output()}}
+	a := &app{console.App{Env: environment("NOTIFY_SOCKET=" + s.path), Stderr: t.Output()}}
 	last := int64(0)
 	for _, n := range []node.Notice{node.NoticeRestarting, node.NoticeReloading} {
 		a.notifier(t.Context())(n)

@@ -13,9 +13,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/binaries"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node"
+	"tidal/node/binaries"
+	"tidal/node/kit/fault"
 )
 
 // serveInRole runs this process in the role that its environment gives it: as a normal node, as a
@@ -27,7 +28,7 @@ func (a *app) serveInRole(c *cli.Context, flags *nodeFlags, faults func(*node.Op
 
 	onTrial, err := binaries.Resume(a.Env)
 	if err != nil {
-		return shell.WithCode(shell.ExitFailed, err)
+		return fault.WithCode(fault.Failed, err)
 	}
 	if onTrial == nil {
 		return a.serve(c, flags, faults, nil)
@@ -53,7 +54,7 @@ func (a *app) serveInRole(c *cli.Context, flags *nodeFlags, faults func(*node.Op
 	}
 
 	err = failedTrialError(err)
-	toTrial := shell.App{Stderr: onTrial}
+	toTrial := console.App{Stderr: onTrial}
 	toTrial.ReportError(err)
 	return err
 }
@@ -66,7 +67,7 @@ func failedTrialError(cause error) error {
 	if cause != nil {
 		text += ": " + cause.Error()
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(text)), "start the node again, which runs the old binary")
+	return fault.WithHint(fault.WithCode(fault.Failed, errors.New(text)), "start the node again, which runs the old binary")
 }
 
 // installedPath returns the path of the binary that the supervisor runs to start this node.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 )
 
@@ -19,7 +19,7 @@ func (a *app) noteFullDisks(s *api.Status) {
 		full[m.Node] = m.DiskFull
 	}
 	tables := slices.DeleteFunc(slices.Clone(s.Tables), func(t api.Table) bool {
-		return !view.HasDiskSize(t) || !slices.ContainsFunc(t.Replicas, func(r api.Replica) bool { return full[r.Node] })
+		return !listing.HasDiskSize(t) || !slices.ContainsFunc(t.Replicas, func(r api.Replica) bool { return full[r.Node] })
 	})
 	if len(tables) == 0 {
 		return
@@ -28,14 +28,14 @@ func (a *app) noteFullDisks(s *api.Status) {
 	tables = tables[:min(len(tables), namedTables)]
 	names := make([]string, len(tables))
 	for i, t := range tables {
-		names[i] = t.Name + " (" + view.DiskSize(t) + ")"
+		names[i] = t.Name + " (" + listing.DiskSize(t) + ")"
 	}
 	remedy := "delete rows"
 	i := slices.IndexFunc(tables, func(t api.Table) bool { return t.History != "" })
 	if i >= 0 {
 		remedy = "delete rows and free the history with `tidal tables compact " + tables[i].Name + "`"
 	}
-	if i >= 0 && view.KeepsOnPurpose(&tables[i]) {
+	if i >= 0 && listing.KeepsOnPurpose(&tables[i]) {
 		remedy += " and `tidal tables history " + tables[i].Name + " --keep 0`"
 	}
 	a.Notef("the largest tables on full disks: %s; %s, drop a table, enlarge the disks or add nodes", strings.Join(names, ", "), remedy)

@@ -10,21 +10,26 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/finding"
-	"tidal/node/unstable/progress"
+	"tidal/node/inquiry"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/poll"
+	"tidal/node/kit/progress"
+	"tidal/node/rules/finding"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal status`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "status",
@@ -32,7 +37,7 @@ func Command(sh shell.App) *cli.Command {
 		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings go to stderr,\n" +
 			"such as of a certificate that is due, or of an upgrade that is not finalized.\n" +
 			"For another system, such as etcd, it runs the probes of the recipe, and shows whether each node may stop.",
-		Flags:  append(shell.ConnectFlags(), shell.WideOutputFlag()),
+		Flags:  append(console.ConnectFlags(), console.WideOutputFlag()),
 		Action: a.status,
 	}
 }
@@ -41,17 +46,17 @@ func Command(sh shell.App) *cli.Command {
 type statusReport struct {
 	api.Status
 
-	Nodes    []view.Node   `json:"nodes"`
-	Problems []string      `json:"problems"` // the texts of Findings, without most of the advice
-	Findings []api.Finding `json:"findings"`
-	Degraded bool          `json:"degraded"`
+	Nodes    []listing.Node `json:"nodes"`
+	Problems []string       `json:"problems"` // the texts of Findings, without most of the advice
+	Findings []api.Finding  `json:"findings"`
+	Degraded bool           `json:"degraded"`
 	// Balance is present while replicas move or nodes leave.
 	Balance *api.Balance `json:"balance,omitempty"`
 }
 
 func (a *app) status(c *cli.Context) error {
 	a.FitToTerminal(c)
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	t, err := a.Target(c)
@@ -59,24 +64,24 @@ func (a *app) status(c *cli.Context) error {
 		return err
 	}
 	if t.IsGeneric() {
-		return view.ShowProbed(c.Context, a.App, t, shell.Format(c), rolling.StopCheckOf(t))
+		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), rolling.StopCheckOf(t))
 	}
 
-	return recipe.ExplainIfEtcd(c.Context, &a.App, t, a.statusOfTidal(c, t))
+	return monitor.ExplainIfEtcd(c.Context, a.Selector(), t, a.statusOfTidal(c, t))
 }
 
-func (a *app) statusOfTidal(c *cli.Context, t shell.Target) error {
+func (a *app) statusOfTidal(c *cli.Context, t contexts.Target) error {
 	cl, err := a.ConnectTo(c, t)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	overview, err := cl.Overview(c.Context, view.AllTables())
+	overview, err := cl.Overview(c.Context, inquiry.AllTables())
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
 	overview.Balance = movesOf(c.Context, cl, &overview.Status)
-	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
+	r := statusReport{Status: overview.Status, Nodes: listing.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
 	r.Findings = append([]api.Finding{}, overview.Findings()...)
 	for _, f := range r.Findings {
 		if finding.IsProblem(f.Kind, f.Planned) {
@@ -84,7 +89,7 @@ func (a *app) statusOfTidal(c *cli.Context, t shell.Target) error {
 		}
 	}
 	r.Degraded = api.Degraded(r.Findings)
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
 		err = a.printStatus(&r)
@@ -92,13 +97,13 @@ func (a *app) statusOfTidal(c *cli.Context, t shell.Target) error {
 	if err != nil {
 		return err
 	}
-	reasons := shell.FirstFew(view.Degrading(r.Findings))
-	view.NoteFindings(a.App, r.Findings, reasons)
+	reasons := phrase.FirstFew(listing.Degrading(r.Findings))
+	listing.NoteFindings(a.App, r.Findings, reasons)
 	a.noteRemedies(&r.Status)
 	if !r.Degraded {
 		return nil
 	}
-	return shell.WithCode(shell.ExitDegraded, errors.New(r.verdict()+": "+reasons))
+	return fault.WithCode(fault.Degraded, errors.New(r.verdict()+": "+reasons))
 }
 
 // noteRemedies prints the hints for findings that take the list of all tables to work out.
@@ -107,7 +112,7 @@ func (a *app) noteRemedies(s *api.Status) {
 	if s.Window != nil && len(s.Window.FullTables) > 0 {
 		a.Notef("hint: `tidal tables usage %s` shows what fills the table", s.Window.FullTables[0])
 	}
-	if _, hint := view.FarTables(s.Members, s.Tables, func(t api.Table) string { return t.Owner }); hint != "" {
+	if _, hint := listing.FarTables(s.Members, s.Tables, func(t api.Table) string { return t.Owner }); hint != "" {
 		a.Notef("hint: %s", hint)
 	}
 }
@@ -138,11 +143,11 @@ func (a *app) printStatus(r *statusReport) error {
 	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
 		return err
 	}
-	if err := view.WriteTables(a.App, r.Tables); err != nil {
+	if err := listing.WriteTables(a.App, r.Tables); err != nil {
 		return err
 	}
 	if b := r.Balance; b != nil {
-		if err := view.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving); err != nil {
+		if err := listing.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving); err != nil {
 			return err
 		}
 	}
@@ -155,7 +160,7 @@ func movesOf(ctx context.Context, cl *client.Client, s *api.Status) *api.Balance
 	if !s.Rescaling() {
 		return nil
 	}
-	ctx, cancel := progress.WithTimeout(ctx, 2*shell.AnswerTime)
+	ctx, cancel := progress.WithTimeout(ctx, 2*poll.AnswerTime)
 	defer cancel()
 	b, err := cl.Balance(ctx)
 	if err != nil {
@@ -198,7 +203,7 @@ func (r *statusReport) verdict() string {
 		}
 	}
 	noTableHasQuorum := withoutQuorum > 0 && withoutQuorum == len(r.Tables)
-	anyNodeServes := slices.ContainsFunc(r.Nodes, func(n view.Node) bool { return n.State == api.MemberServing })
+	anyNodeServes := slices.ContainsFunc(r.Nodes, func(n listing.Node) bool { return n.State == api.MemberServing })
 	nothingServes := r.MetaLeader == "" && !anyNodeServes
 	switch {
 	case noTableHasQuorum || nothingServes:

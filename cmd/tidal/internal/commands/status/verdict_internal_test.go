@@ -3,7 +3,7 @@ package status
 import (
 	"testing"
 
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 )
 
@@ -25,7 +25,7 @@ func TestVerdictTellsAnOutageFromASurvivedFault(t *testing.T) {
 	} {
 		report := statusReport{
 			Status: api.Status{MetaLeader: tc.leader, Tables: tc.tables},
-			Nodes:  []view.Node{{State: tc.node}},
+			Nodes:  []listing.Node{{State: tc.node}},
 		}
 		if got := report.verdict(); got != tc.want {
 			t.Errorf("the verdict on %+v is %q", tc, got)

@@ -6,10 +6,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/fault"
 )
 
 func (a *app) tablesCompactCommand() *cli.Command {
@@ -19,8 +20,8 @@ func (a *app) tablesCompactCommand() *cli.Command {
 		UsageText: "tidal tables compact NAME [--to MOMENT] [--yes]",
 		Description: "Current rows stay. Reads and watches of earlier versions get `compacted`, and this cannot be undone. The space\n" +
 			"returns within about 2 minutes, also on a full disk. A version that is compacted already is no error.\n\n" +
-			"Only an admin frees the space early. After a writer's compaction, the table keeps its past for its retention.\n\n" + shell.MomentsText,
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			"Only an admin frees the space early. After a writer's compaction, the table keeps its past for its retention.\n\n" + console.MomentsText,
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.StringFlag{Name: "to", Usage: "keep the history from `MOMENT` on", DefaultText: "the current version"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.tablesCompact,
@@ -28,12 +29,12 @@ func (a *app) tablesCompactCommand() *cli.Command {
 }
 
 func (a *app) tablesCompact(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
 		return err
 	}
 	name := args[0]
-	at, err := shell.Moment(c, "to")
+	at, err := console.Moment(c, "to")
 	if err != nil {
 		return err
 	}
@@ -45,7 +46,7 @@ func (a *app) tablesCompact(c *cli.Context) error {
 	// The version is fixed before the question, so that the writes during it keep their history.
 	found, err := at.Resolve(c.Context, cl, name)
 	if api.CodeOf(err) == api.CodeNoHistory {
-		err = shell.WithHint(err, "it needs no compaction: the space of its deleted rows returns by itself")
+		err = fault.WithHint(err, "it needs no compaction: the space of its deleted rows returns by itself")
 	}
 	if err != nil {
 		return fmt.Errorf("compact table %s: %w", name, err)
@@ -63,7 +64,7 @@ func (a *app) tablesCompact(c *cli.Context) error {
 		a.Notef("below feature level 4, the rows that this version deleted or replaced keep their space: to free them, " +
 			"run `tidal cluster finalize` (it cannot be undone), or change or delete one more row and compact again")
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(done)
 	}
 	return nil
@@ -79,8 +80,8 @@ func fateOfSpace(ctx context.Context, cl *client.Client, name string, compactedT
 		return ""
 	case table.InForce.Keep == 0:
 		return returnsSoon
-	case view.KeepsOnPurpose(&table):
-		return fmt.Sprintf(", and keeps its history for %s; `tidal tables history %s --keep 0` frees that space", view.Keep(table.InForce.Keep), name)
+	case listing.KeepsOnPurpose(&table):
+		return fmt.Sprintf(", and keeps its history for %s; `tidal tables history %s --keep 0` frees that space", listing.Keep(table.InForce.Keep), name)
 	}
 
 	// Only a read shows whether the node has taken the caller for an admin.
@@ -89,5 +90,5 @@ func fateOfSpace(ctx context.Context, cl *client.Client, name string, compactedT
 	if before.Index == 0 || api.CodeOf(err) == api.CodeCompacted {
 		return returnsSoon
 	}
-	return fmt.Sprintf(", and keeps its history for %s; an admin frees that space with `tidal tables compact %s`", view.Keep(table.InForce.Keep), name)
+	return fmt.Sprintf(", and keeps its history for %s; an admin frees that space with `tidal tables compact %s`", listing.Keep(table.InForce.Keep), name)
 }

@@ -9,11 +9,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/roll/impact"
 )
 
 func (a *app) tablesHistoryCommand() *cli.Command {
@@ -27,7 +29,7 @@ func (a *app) tablesHistoryCommand() *cli.Command {
 			"After a client's compaction, the table keeps its revisions for `rows log`, `rows revert`, --at and the archive: for\n" +
 			"the retention, for 1h with \"manual\", or as --keep says. Watches and etcd's clients see the compaction as usual.\n" +
 			"The command asks before it shortens a history.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.StringFlag{Name: "keep", Usage: "keep compacted revisions until they have this `DURATION` as their age: up to 365d, 0, or default"},
 			&cli.BoolFlag{Name: "default", Usage: "set the default of --keep for all history tables, also for the existing ones"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
@@ -47,7 +49,7 @@ func (a *app) tablesHistory(c *cli.Context) error {
 	if change.Keep != nil {
 		retention = "[RETENTION]"
 	}
-	args, err := shell.TableArgs(c, "NAME", retention)
+	args, err := console.TableArgs(c, "NAME", retention)
 	if err != nil {
 		return err
 	}
@@ -55,7 +57,7 @@ func (a *app) tablesHistory(c *cli.Context) error {
 	if len(args) > 1 {
 		history = api.History(args[1])
 		if _, err = history.Retention(); err != nil {
-			return shell.WithCode(shell.ExitUsage, err)
+			return fault.WithCode(fault.Usage, err)
 		}
 	}
 	cl, err := a.ConnectToChange(c)
@@ -63,14 +65,14 @@ func (a *app) tablesHistory(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if err = a.confirmShorterHistory(c, cl, harm.HistoryChange{Table: args[0], History: history, Limits: change}); err != nil {
+	if err = a.confirmShorterHistory(c, cl, impact.HistoryChange{Table: args[0], History: history, Limits: change}); err != nil {
 		return err
 	}
 	table, err := setHistory(c.Context, cl, args[0], history, change)
 	if err != nil {
 		return fmt.Errorf("set the history of table %s: %w", args[0], err)
 	}
-	return a.printTable(shell.Format(c), table)
+	return a.printTable(console.Format(c), table)
 }
 
 // setHistory applies the settings that are not zero. The one that can be undone comes first.
@@ -91,11 +93,11 @@ func setHistory(ctx context.Context, cl *client.Client, name string, history api
 }
 
 func (a *app) keepAll(c *cli.Context, change api.LimitsChange) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	if change.Keep == nil {
-		return shell.Usagef("tables history: --default needs --keep")
+		return fault.Usagef("tables history: --default needs --keep")
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -107,14 +109,14 @@ func (a *app) keepAll(c *cli.Context, change api.LimitsChange) error {
 	if *change.Keep == api.NoLimit {
 		change.Keep = new(1)
 	}
-	if err = a.confirmShorterHistory(c, cl, harm.HistoryChange{Limits: change}); err != nil {
+	if err = a.confirmShorterHistory(c, cl, impact.HistoryChange{Limits: change}); err != nil {
 		return err
 	}
 	return a.limitAll(c, cl, change)
 }
 
 // confirmShorterHistory asks before a change that discards revisions.
-func (a *app) confirmShorterHistory(c *cli.Context, cl *client.Client, change harm.HistoryChange) error {
+func (a *app) confirmShorterHistory(c *cli.Context, cl *client.Client, change impact.HistoryChange) error {
 	losses, err := change.Losses(c.Context, cl)
 	if err != nil {
 		return fmt.Errorf("read the present history: %w", err)
@@ -123,7 +125,7 @@ func (a *app) confirmShorterHistory(c *cli.Context, cl *client.Client, change ha
 		return nil
 	}
 
-	question := "This discards older revisions, and cannot be undone: " + shell.FirstFew(losses) + "."
+	question := "This discards older revisions, and cannot be undone: " + phrase.FirstFew(losses) + "."
 	return a.Confirm(c, question, cmp.Or(change.Table, "all"))
 }
 
@@ -139,7 +141,7 @@ func keepChange(c *cli.Context) (api.LimitsChange, error) {
 	case strings.EqualFold(text, "none"), err == nil && keep == 0:
 		return api.LimitsChange{Keep: new(api.NoLimit)}, nil
 	case err != nil || keep < time.Second || keep > api.MaxKeep*time.Second:
-		return api.LimitsChange{}, shell.BadDuration(c, "keep", "a duration from 1s to 365d, 0, or default")
+		return api.LimitsChange{}, console.BadDuration(c, "keep", "a duration from 1s to 365d, 0, or default")
 	}
 	return api.LimitsChange{Keep: new(int(keep / time.Second))}, nil
 }

@@ -7,12 +7,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/kit/fault"
+	"tidal/roll/impact"
 )
 
 func (a *app) tablesLimitCommand() *cli.Command {
@@ -24,14 +25,14 @@ func (a *app) tablesLimitCommand() *cli.Command {
 			"the cluster's default. The size counts keys, values and history; a table at that limit still takes deletes, compactions\n" +
 			"and renewals. In the rates, a request counts once, and once more for each 4 KiB and each 100 rows that it visits.\n" +
 			"--txn-ops and --request-size stand for etcd's --max-txn-ops and --max-request-bytes.",
-		Flags: append(shell.ConnectFlags(),
+		Flags: append(console.ConnectFlags(),
 			&cli.BoolFlag{Name: "default", Usage: "set the default of all tables, also of the existing ones"},
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the table: 64KiB or more, none, or default"},
 			&cli.StringFlag{Name: "writes", Usage: "`N` writes a second, none, or default"},
 			&cli.StringFlag{Name: "reads", Usage: "`N` reads a second, none, or default"},
 			&cli.StringFlag{Name: "txn-ops", Usage: "`N` compares, and operations in a branch: 128 to 16384, or default"},
 			&cli.StringFlag{Name: "request-size", Usage: "`SIZE` of the keys and values in a transaction: 1.5MiB to 16MiB, or default"},
-			shell.OutputFlag()),
+			console.OutputFlag()),
 		Action: a.tablesLimit,
 	}
 }
@@ -40,9 +41,9 @@ func (a *app) tablesLimit(c *cli.Context) error {
 	var args []string
 	var err error
 	if c.Bool("default") {
-		_, err = shell.Args(c)
+		_, err = console.Args(c)
 	} else {
-		args, err = shell.TableArgs(c, "NAME")
+		args, err = console.TableArgs(c, "NAME")
 	}
 	if err != nil {
 		return err
@@ -61,7 +62,7 @@ func (a *app) tablesLimit(c *cli.Context) error {
 	}
 	defer cl.Close()
 	if change != (api.LimitsChange{}) {
-		harm.WarnOfLimits(c.Context, a, cl, c.Args().First(), change)
+		impact.WarnOfLimits(c.Context, a, cl, c.Args().First(), change)
 	}
 	if c.Bool("default") {
 		return a.limitAll(c, cl, change)
@@ -85,10 +86,10 @@ func (a *app) limitOne(c *cli.Context, cl *client.Client, name string, change ap
 }
 
 func (a *app) printLimits(c *cli.Context, t *api.Table) error {
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(t)
 	}
-	return view.WriteLimits(a.App, t)
+	return listing.WriteLimits(a.App, t)
 }
 
 func (a *app) limitAll(c *cli.Context, cl *client.Client, change api.LimitsChange) (err error) {
@@ -101,15 +102,15 @@ func (a *app) limitAll(c *cli.Context, cl *client.Client, change api.LimitsChang
 	if err != nil {
 		return fmt.Errorf("the default limits: %w", err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(result)
 	} else {
-		err = view.WriteLimits(a.App, &api.Table{InForce: result.Defaults.Limits})
+		err = listing.WriteLimits(a.App, &api.Table{InForce: result.Defaults.Limits})
 	}
 	if err != nil {
 		return err
 	}
-	return view.Unconfirmed(result.Unconfirmed)
+	return listing.Unconfirmed(result.Unconfirmed)
 }
 
 // limitFlag describes the flag of one limit.
@@ -152,7 +153,7 @@ func (f *limitFlag) read(text string) (int, error) {
 	case strings.EqualFold(text, "none") && f.removable:
 		return api.NoLimit, nil
 	case err != nil || n < f.least || n > f.most:
-		return 0, shell.WithHint(shell.Usagef("tables limit: --%s is %q", f.name, text), f.hint)
+		return 0, fault.WithHint(fault.Usagef("tables limit: --%s is %q", f.name, text), f.hint)
 	}
 	return int(n), nil
 }

@@ -9,12 +9,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/roll/await"
+	"tidal/roll/impact"
 )
 
 // quickMove is the time for which the command asks for no cause of a delay: that makes all nodes report.
@@ -30,17 +31,17 @@ func (a *app) tablesMoveCommand() *cli.Command {
 		UsageText: "tidal tables move NAME --from NODE --to NODE [--no-wait] [--timeout 10m]",
 		Description: "The new replica catches up before it replaces the old one; the table is served throughout. To cancel a\n" +
 			"move that is still catching up, run the command with --from and --to swapped.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.StringFlag{Name: "from", Usage: "`NODE` that holds the replica"},
 			&cli.StringFlag{Name: "to", Usage: "`NODE` that receives the replica"},
-			shell.WaitFlag(true, "the replica has moved"), shell.NoWaitFlag(),
-			shell.TimeoutFlag("time limit for the move", moveTimeout)),
+			console.WaitFlag(true, "the replica has moved"), console.NoWaitFlag(),
+			console.TimeoutFlag("time limit for the move", moveTimeout)),
 		Action: a.tablesMove,
 	}
 }
 
 func (a *app) tablesMove(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
 		return err
 	}
@@ -49,29 +50,29 @@ func (a *app) tablesMove(c *cli.Context) error {
 	to := c.String("to")
 	for flag, node := range map[string]string{"--from": from, "--to": to} {
 		if api.CheckNode(node) != nil {
-			return shell.Usagef("tables move: %s is %q: want a node id", flag, node)
+			return fault.Usagef("tables move: %s is %q: want a node id", flag, node)
 		}
 	}
 	if from == to {
-		return shell.Usagef("tables move: --from and --to name the same node, %s", from)
+		return fault.Usagef("tables move: --from and --to name the same node, %s", from)
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	harm.WarnOfMove(c.Context, a, cl, name, from, to)
+	impact.WarnOfMove(c.Context, a, cl, name, from, to)
 	table, err := cl.MoveReplica(c.Context, name, from, to)
 	if err != nil {
 		return fmt.Errorf("move a replica of table %s: %w", name, err)
 	}
-	if shell.Waits(c) {
-		if table, err = a.awaitMove(c.Context, cl, table, replicaMove{from, to, shell.Timeout(c)}); err != nil {
+	if console.Waits(c) {
+		if table, err = a.awaitMove(c.Context, cl, table, replicaMove{from, to, console.Timeout(c)}); err != nil {
 			return err
 		}
 		a.Notef("table %s: the replica is on %s", name, to)
 	}
-	return a.printTable(shell.Format(c), table)
+	return a.printTable(console.Format(c), table)
 }
 
 type replicaMove struct {
@@ -94,7 +95,7 @@ func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table,
 		if time.Since(began) > quickMove {
 			if !slices.ContainsFunc(table.Replicas, arrives) {
 				err := fmt.Errorf("the move of table %s to node %s was given up", name, m.to)
-				return table, shell.WithHint(shell.WithCode(shell.ExitNotReady, err), "`tidal events` shows the cause")
+				return table, fault.WithHint(fault.WithCode(fault.NotReady, err), "`tidal events` shows the cause")
 			}
 			progress += waitOf(ctx, cl, name)
 		}
@@ -108,7 +109,7 @@ func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table,
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return table, ctx.Err()
 			}
-			return table, shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("the replica of table %s is not on %s within %s: %s", name, m.to, m.wait, printed)),
+			return table, fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("the replica of table %s is not on %s within %s: %s", name, m.to, m.wait, printed)),
 				"the move continues: tidal tables show "+name)
 		}
 		now, err := cl.Table(ctx, name)

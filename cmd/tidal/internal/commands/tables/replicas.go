@@ -9,13 +9,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
+	"tidal/node/kit/poll"
+	"tidal/roll/await"
+	"tidal/roll/impact"
 )
 
 func (a *app) tablesReplicasCommand() *cli.Command {
@@ -26,22 +28,22 @@ func (a *app) tablesReplicasCommand() *cli.Command {
 		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
 			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.\n" +
 			"The command asks before it deletes replicas.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
-			shell.WaitFlag(true, "the table has its replicas"), shell.NoWaitFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(), console.CopyTimeoutFlag(),
+			console.WaitFlag(true, "the table has its replicas"), console.NoWaitFlag(),
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 		Action: a.tablesReplicas,
 	}
 }
 
 func (a *app) tablesReplicas(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME", "N")
+	args, err := console.TableArgs(c, "NAME", "N")
 	if err != nil {
 		return err
 	}
 	name := args[0]
 	n, err := strconv.Atoi(args[1])
 	if err != nil || (api.ReplicaCount{Replicas: n}).Check() != nil {
-		return shell.Usagef("tables replicas: N is %q: want 1 to %d", args[1], api.MaxReplicas)
+		return fault.Usagef("tables replicas: N is %q: want 1 to %d", args[1], api.MaxReplicas)
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -51,15 +53,15 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 	if n < api.DefaultReplicas {
 		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", plural.Count(n, "replica"), name)
 	}
-	harm.WarnOfCount(c.Context, a, cl, name, n)
+	impact.WarnOfCount(c.Context, a, cl, name, n)
 	if err = a.confirmFewerReplicas(c, cl, name, n); err != nil {
 		return err
 	}
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
 		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
 	}
-	if shell.Waits(c) {
-		if err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
+	if console.Waits(c) {
+		if err = await.Moves(c.Context, a, console.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
 			return err
 		}
 		a.Notef("table %s has %s", name, plural.Count(n, "replica"))
@@ -68,7 +70,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("describe table %s: %w", name, err)
 	}
-	return a.printTable(shell.Format(c), table)
+	return a.printTable(console.Format(c), table)
 }
 
 // confirmFewerReplicas asks before a count that deletes copies of a table's rows.
@@ -99,9 +101,9 @@ func resizeLeft(ctx context.Context, cl *client.Client, name string, n int) (str
 	case t.Moving == "" && len(t.Replicas) == n:
 		return "", nil
 	case t.Moving == "":
-		return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, fmt.Errorf("another command has set the replica count of table %s to %d", name, len(t.Replicas)))}
+		return "", &poll.FinalError{Err: fault.WithCode(fault.Refused, fmt.Errorf("another command has set the replica count of table %s to %d", name, len(t.Replicas)))}
 	}
 	b.Moves = slices.DeleteFunc(b.Moves, func(m api.Transfer) bool { return m.Table != name })
 	voters := len(slices.DeleteFunc(t.Replicas, func(r api.Replica) bool { return !r.Voter }))
-	return strings.Join(append([]string{fmt.Sprintf("table %s: replica count %d, changing to %d", name, voters, n)}, view.MoveDetails(&b)...), "; "), nil
+	return strings.Join(append([]string{fmt.Sprintf("table %s: replica count %d, changing to %d", name, voters, n)}, listing.MoveDetails(&b)...), "; "), nil
 }

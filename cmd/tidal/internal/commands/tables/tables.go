@@ -11,18 +11,20 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/prefer"
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/inquiry"
+	"tidal/node/kit/fault"
+	"tidal/roll/impact"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal tables`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "tables",
@@ -31,7 +33,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:   "list",
 				Usage:  "list the tables with their owners and sizes",
-				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:  append(console.ConnectFlags(), console.OutputFlag()),
 				Action: a.tablesList,
 			},
 			{
@@ -40,7 +42,7 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION | --no-history]",
 				Description: "A table has history, which gives it watches, transactions, leases and undo. Returns once every live node can\n" +
 					"route to the table. An existing table with the same settings is no error.",
-				Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+				Flags: append(console.ConnectFlags(), console.OutputFlag(),
 					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"},
 					&cli.StringFlag{Name: "history", Usage: "keep past revisions for `RETENTION`: above 10m, or manual", DefaultText: string(api.HistoryDefault)},
 					&cli.BoolFlag{Name: "no-history", Usage: "keep no past revisions, for bulk data"}),
@@ -50,7 +52,7 @@ func Command(sh shell.App) *cli.Command {
 				Name:      "show",
 				Usage:     "show a table's owner, size and replicas",
 				UsageText: "tidal tables show NAME",
-				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:     append(console.ConnectFlags(), console.OutputFlag()),
 				Action:    a.tablesDescribe,
 			},
 			a.tablesUsageCommand(),
@@ -67,7 +69,7 @@ func Command(sh shell.App) *cli.Command {
 				Name:      "remove",
 				Usage:     "remove a table with all of its rows",
 				UsageText: "tidal tables remove NAME [--yes]",
-				Flags:     append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+				Flags:     append(console.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 				Action:    a.tablesDrop,
 			},
 		},
@@ -80,32 +82,32 @@ func (a *app) tablesList(c *cli.Context) error {
 		return err
 	}
 	defer o.Client.Close()
-	s, err := o.Client.BestStatus(c.Context, view.AllTables())
+	s, err := o.Client.BestStatus(c.Context, inquiry.AllTables())
 	if err != nil {
 		return fmt.Errorf("list the tables: %w", err)
 	}
-	if o.Format == shell.FormatJSON {
+	if o.Format == console.FormatJSON {
 		return a.WriteJSON(api.TableList{Tables: s.Tables})
 	}
-	return view.WriteTables(a.App, s.Tables)
+	return listing.WriteTables(a.App, s.Tables)
 }
 
 func (a *app) tablesCreate(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
 		return err
 	}
 	replicas := c.Int("replicas")
 	if c.IsSet("replicas") && (replicas < 1 || replicas > api.MaxReplicas) {
-		return shell.Usagef("tables create: --replicas is %d: want 1 to %d", replicas, api.MaxReplicas)
+		return fault.Usagef("tables create: --replicas is %d: want 1 to %d", replicas, api.MaxReplicas)
 	}
 	history := api.History(c.String("history"))
 	if _, err = history.Retention(); err != nil && c.IsSet("history") {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	settings := api.TableSettings{Replicas: replicas, History: history, NoHistory: c.Bool("no-history")}
 	if settings.NoHistory && c.IsSet("history") {
-		return shell.Usagef("tables create: --history and --no-history exclude each other")
+		return fault.Usagef("tables create: --history and --no-history exclude each other")
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
@@ -124,7 +126,7 @@ func (a *app) tablesCreate(c *cli.Context) error {
 	if settings.TakesDefaultHistory() && table.History == "" {
 		a.Notef("it has no history, so its changes cannot be undone; `tidal tables history %s %s` turns that on", table.Name, api.HistoryDefault)
 	}
-	return a.printTable(shell.Format(c), table)
+	return a.printTable(console.Format(c), table)
 }
 
 func (a *app) tablesDescribe(c *cli.Context) error {
@@ -134,16 +136,16 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 	}
 	defer o.Client.Close()
 	if err = api.CheckTable(o.Args[0]); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+		return fault.WithCode(fault.Usage, err)
 	}
 	table, err := tableWithState(c.Context, o.Client, o.Args[0])
 	if err != nil {
 		return fmt.Errorf("describe table %s: %w", o.Args[0], err)
 	}
-	if o.Format == shell.FormatJSON {
+	if o.Format == console.FormatJSON {
 		return a.WriteJSON(table)
 	}
-	if err = view.WriteTables(a.App, []api.Table{table}); err != nil {
+	if err = listing.WriteTables(a.App, []api.Table{table}); err != nil {
 		return err
 	}
 	if _, err = io.WriteString(a.Stdout, "\n"); err != nil {
@@ -164,7 +166,7 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
 		return err
 	}
-	return view.WriteLimits(a.App, &table)
+	return listing.WriteLimits(a.App, &table)
 }
 
 // hasLimits reports whether an operator has set a limit that holds for a table.
@@ -187,7 +189,7 @@ func tableWithState(ctx context.Context, cl *client.Client, name string) (api.Ta
 }
 
 func (a *app) tablesDrop(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
 		return err
 	}
@@ -197,7 +199,7 @@ func (a *app) tablesDrop(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name })
+	impact.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name })
 	if err := a.Confirm(c, "This drops table "+name+" with all of its rows.", name); err != nil {
 		return err
 	}
@@ -211,10 +213,10 @@ func (a *app) tablesDrop(c *cli.Context) error {
 
 // printTable prints one table in the given format.
 func (a *app) printTable(format string, t api.Table) error {
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		return a.WriteJSON(t)
 	}
-	return view.WriteTables(a.App, []api.Table{t})
+	return listing.WriteTables(a.App, []api.Table{t})
 }
 
 // noteGrants names the clients whose grants outlive a dropped table. It says nothing if it cannot learn them.

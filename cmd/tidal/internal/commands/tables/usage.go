@@ -9,9 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/unstable/plural"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/plural"
 )
 
 func (a *app) tablesUsageCommand() *cli.Command {
@@ -21,7 +24,7 @@ func (a *app) tablesUsageCommand() *cli.Command {
 		UsageText: "tidal tables usage NAME [--depth N] [--separator TEXT] [--limit N]",
 		Description: "It reads one replica slowly, and may take minutes for a large table. Bytes are those of keys and values, before\n" +
 			"compression. HISTORY is what a compaction would free. A key counts for its longest prefix alone.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
 			&cli.IntFlag{Name: "depth", Usage: "group the keys by their first `N` parts", Value: 1},
 			&cli.StringFlag{Name: "separator", Usage: "`TEXT` that ends a part of a key", Value: "/"},
 			&cli.IntFlag{Name: "limit", Usage: "show the `N` largest prefixes; 0 shows up to 1000", Value: 20}),
@@ -30,7 +33,7 @@ func (a *app) tablesUsageCommand() *cli.Command {
 }
 
 func (a *app) tablesUsage(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	args, err := console.TableArgs(c, "NAME")
 	if err != nil {
 		return err
 	}
@@ -38,11 +41,11 @@ func (a *app) tablesUsage(c *cli.Context) error {
 	limit := c.Int("limit")
 	switch {
 	case query.Depth < 0 || query.Depth > api.MaxUsageDepth:
-		return shell.Usagef("tables usage: --depth is %d: want 0 to %d", query.Depth, api.MaxUsageDepth)
+		return fault.Usagef("tables usage: --depth is %d: want 0 to %d", query.Depth, api.MaxUsageDepth)
 	case query.Separator == "" || len(query.Separator) > api.MaxUsageSeparator:
-		return shell.Usagef("tables usage: --separator has %d bytes: want 1 to %d", len(query.Separator), api.MaxUsageSeparator)
+		return fault.Usagef("tables usage: --separator has %d bytes: want 1 to %d", len(query.Separator), api.MaxUsageSeparator)
 	case limit < 0:
-		return shell.Usagef("tables usage: --limit is %d: want 0 or more", limit)
+		return fault.Usagef("tables usage: --limit is %d: want 0 or more", limit)
 	}
 	cl, err := a.Connect(c)
 	if err != nil {
@@ -53,7 +56,7 @@ func (a *app) tablesUsage(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the usage of table %s: %w", args[0], err)
 	}
-	json := shell.Format(c) == shell.FormatJSON
+	json := console.Format(c) == console.FormatJSON
 	if !json || c.IsSet("limit") {
 		keepLargest(&usage, cmp.Or(limit, math.MaxInt))
 	}
@@ -92,12 +95,12 @@ func (a *app) printUsage(u *api.KeyUsage) error {
 			err = a.writeFigures(list.heading, list.keys)
 		}
 	}
-	a.Notef("table %s counts %s towards a size limit", u.Table, shell.ByteSize(u.Used))
+	a.Notef("table %s counts %s towards a size limit", u.Table, bytesize.Text(u.Used))
 	if u.Leases > 0 {
 		a.Notef("that includes %s: `tidal leases list %s` shows them", plural.Count(int(u.Leases), "lease"), u.Table)
 	}
 	if u.Compacted > 0 {
-		a.Notef("%s of compacted history are freed within 2 minutes, and count against twice the limit until then", shell.ByteSize(u.Compacted))
+		a.Notef("%s of compacted history are freed within 2 minutes, and count against twice the limit until then", bytesize.Text(u.Compacted))
 	}
 	if u.Sampled {
 		a.Notef("it has no history, so its changes are estimated from a few seconds")
@@ -109,7 +112,7 @@ func (a *app) writeFigures(heading string, list []api.KeyFigures) error {
 	rows := make([][]string, len(list))
 	for i, f := range list {
 		rows[i] = []string{
-			cmp.Or(shell.Clipped(f.Name), "(no prefix)"), strconv.FormatInt(f.Rows, 10), shell.ByteSize(f.Bytes), shell.ByteSize(f.History), strconv.FormatInt(f.Changes, 10),
+			cmp.Or(phrase.Clipped(f.Name), "(no prefix)"), strconv.FormatInt(f.Rows, 10), bytesize.Text(f.Bytes), bytesize.Text(f.History), strconv.FormatInt(f.Changes, 10),
 		}
 	}
 	return a.WriteTable([]string{heading, "ROWS", "BYTES", "HISTORY", "CHANGES/MIN"}, rows)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/tui"
@@ -71,7 +71,7 @@ func TestOnceCompletesAdviceForPeopleButNotForPrograms(t *testing.T) {
 	}
 	defer cl.Close()
 
-	for format, wantsFlag := range map[string]bool{shell.FormatTable: true, shell.FormatJSON: false} {
+	for format, wantsFlag := range map[string]bool{console.FormatTable: true, console.FormatJSON: false} {
 		var stdout strings.Builder
 		a := &app{}
 		a.Stdout = &stdout

@@ -17,7 +17,8 @@ import (
 
 	"golang.org/x/term"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/fault"
 )
 
 // A crash leaves the terminal in raw mode, and recover catches neither fatal errors nor panics
@@ -127,11 +128,11 @@ func (ts terminals) screenError(out io.Writer, state *os.ProcessState, crash str
 	restored := ts.restore(out)
 	switch status, _ := state.Sys().(syscall.WaitStatus); {
 	case crash != "":
-		err = shell.WithCode(shell.ExitInternal, errors.New("internal error: "+sanitize(crash)))
+		err = fault.WithCode(fault.Internal, errors.New("internal error: "+sanitize(crash)))
 	case status.Signaled():
-		err = shell.WithCode(shell.ExitInterrupted, fmt.Errorf("the screen was ended by a signal: %s", status.Signal()))
+		err = fault.WithCode(fault.Interrupted, fmt.Errorf("the screen was ended by a signal: %s", status.Signal()))
 	case state.ExitCode() > 0:
-		err = shell.WithCode(shell.ExitCode(state.ExitCode()), shell.ErrReported)
+		err = fault.WithCode(fault.Code(state.ExitCode()), console.ErrReported)
 	}
 	return errors.Join(err, restored)
 }

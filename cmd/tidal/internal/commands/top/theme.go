@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/files"
-	"tidal/node/usertext"
+	"tidal/node/kit/files"
+	"tidal/node/kit/usertext"
+	"tidal/roll/contexts"
 	"tidal/tui"
 )
 
@@ -22,7 +22,7 @@ const (
 // chooseTheme returns the theme of the screen. It saves a theme that was given with --theme, and returns the saved one if
 // given is empty. A fault of the file is only a warning, because the screen works without it.
 func (a *app) chooseTheme(given string) string {
-	contextsPath, err := a.ContextsPath()
+	contextsPath, err := a.Selector().ContextsPath()
 	if err != nil {
 		return given
 	}
@@ -51,11 +51,11 @@ func savedTheme(themePath, contextsPath string) (theme, source string) {
 		return strings.ToLower(name), themePath
 	}
 
-	if !shell.IsContexts(contextsPath) {
+	if !contexts.IsContexts(contextsPath) {
 		return "", ""
 	}
 
-	file, _ := shell.ReadContexts(contextsPath) // The file is empty after an error, which the choice of a cluster reports.
+	file, _ := contexts.ReadContexts(contextsPath) // The file is empty after an error, which the choice of a cluster reports.
 	return strings.ToLower(file.Theme), contextsPath
 }
 

@@ -6,12 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll/contexts"
 )
 
 func appWithFile(path string, stderr *strings.Builder) *app {
 	env := func(name string) (string, bool) { return path, name == "TIDAL_CONFIG" }
-	return &app{shell.App{Env: env, Stderr: stderr}}
+	return &app{console.App{Env: env, Stderr: stderr}}
 }
 
 func TestThemeIsRememberedWithoutAChangeOfTheOperatorsFile(t *testing.T) {
@@ -41,7 +42,7 @@ func TestThemeCreatesNoOperatorsFileAndAnUnknownOneIsAWarning(t *testing.T) {
 	var notes strings.Builder
 	a := appWithFile(path, &notes)
 
-	if got := a.chooseTheme("light"); got != "light" || shell.IsContexts(path) {
+	if got := a.chooseTheme("light"); got != "light" || contexts.IsContexts(path) {
 		t.Errorf("the theme is %q, or the file was created", got)
 	}
 

@@ -18,7 +18,7 @@ import (
 
 	"tidal/cmd/tidal/internal/rolling"
 	"tidal/node/api"
-	"tidal/node/unstable/probed"
+	"tidal/roll/probed"
 	"tidal/tui"
 )
 

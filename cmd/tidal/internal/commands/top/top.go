@@ -14,14 +14,17 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"tidal/cmd/tidal/internal/harm"
-	"tidal/cmd/tidal/internal/recipe"
+	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/listing"
 	"tidal/cmd/tidal/internal/rolling"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
+	"tidal/roll/monitor"
 	"tidal/tui"
 )
 
@@ -35,10 +38,10 @@ type topApp struct {
 }
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal top`. In a build for tests, fault names a defect to inject.
-func Command(sh shell.App, fault func() string) *cli.Command {
+func Command(sh console.App, fault func() string) *cli.Command {
 	a := &topApp{app{sh}, fault}
 	flags := &topFlags{}
 	return &cli.Command{
@@ -69,7 +72,7 @@ type topFlags struct {
 
 // definitions returns the flags of `tidal top`, which store their values in the receiver.
 func (flags *topFlags) definitions() []cli.Flag {
-	return append(shell.ConnectFlags(), shell.OutputFlag(),
+	return append(console.ConnectFlags(), console.OutputFlag(),
 		&cli.BoolFlag{Name: "once", Destination: &flags.once, Usage: "print one snapshot and exit"},
 		&cli.StringFlag{
 			Name:        "sort",
@@ -114,7 +117,7 @@ const (
 )
 
 func (a *topApp) top(c *cli.Context, flags *topFlags) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	o, err := a.topOptions(c, flags)
@@ -122,7 +125,7 @@ func (a *topApp) top(c *cli.Context, flags *topFlags) error {
 		return err
 	}
 	out, isFile := a.Stdout.(*os.File)
-	wantsScreen := shell.Format(c) == shell.FormatTable && !flags.once
+	wantsScreen := console.Format(c) == console.FormatTable && !flags.once
 	screen := wantsScreen && isFile && term.IsTerminal(int(out.Fd()))
 	o.Out = out
 	if screen && usesScreenProcess && !IsScreen(a.Env) {
@@ -136,10 +139,10 @@ func (a *topApp) top(c *cli.Context, flags *topFlags) error {
 		return a.topOfProbes(c, t, o, screen)
 	}
 
-	return recipe.ExplainIfEtcd(c.Context, &a.App, t, a.topOfTidal(c, t, o, screen))
+	return monitor.ExplainIfEtcd(c.Context, a.Selector(), t, a.topOfTidal(c, t, o, screen))
 }
 
-func (a *topApp) topOfTidal(c *cli.Context, t shell.Target, o tui.Options, screen bool) error {
+func (a *topApp) topOfTidal(c *cli.Context, t contexts.Target, o tui.Options, screen bool) error {
 	cl, err := t.ConnectWith(client.Options{Follow: true})
 	if err != nil {
 		return err
@@ -149,7 +152,7 @@ func (a *topApp) topOfTidal(c *cli.Context, t shell.Target, o tui.Options, scree
 	o.Journal = cl
 	o.Cluster = t.ShortName()
 	if !screen {
-		return a.topOnce(c, cl, o, shell.Format(c))
+		return a.topOnce(c, cl, o, console.Format(c))
 	}
 	ctx, err := asScreen(c.Context)
 	if err != nil {
@@ -172,11 +175,11 @@ func (a *topApp) topOfTidal(c *cli.Context, t shell.Target, o tui.Options, scree
 // checkAddressWithoutContext fails if another program answers at an address, or if nothing does and the address is only a
 // guess. An error can say how to name a cluster, and the screen cannot.
 func checkAddressWithoutContext(ctx context.Context, cl *client.Client, endpoint string, isGuess bool) error {
-	ctx, cancel := context.WithTimeout(ctx, shell.AnswerTime)
+	ctx, cancel := context.WithTimeout(ctx, poll.AnswerTime)
 	defer cancel()
 
 	_, err := cl.Brief(ctx, endpoint)
-	isForeign := shell.CodeOf(err) == shell.ExitFailed && api.CodeOf(err) == "" && ctx.Err() == nil
+	isForeign := fault.CodeOf(err) == fault.Failed && api.CodeOf(err) == "" && ctx.Err() == nil
 	if err != nil && (isGuess || isForeign) {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
@@ -186,13 +189,13 @@ func checkAddressWithoutContext(ctx context.Context, cl *client.Client, endpoint
 
 // topOfProbes runs `tidal top` for a generic cluster. It shows the interactive screen if screen is
 // set, and otherwise prints one snapshot.
-func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, screen bool) error {
+func (a *topApp) topOfProbes(c *cli.Context, t contexts.Target, o tui.Options, screen bool) error {
 	if o.Sort != "" || o.Filter != "" {
-		return shell.Usagef("top: --sort and --filter are for tables, and cluster %s has none", t.Name)
+		return fault.Usagef("top: --sort and --filter are for tables, and cluster %s has none", t.Name)
 	}
 	if !screen {
 		a.FitToTerminal(c)
-		return view.ShowProbed(c.Context, a.App, t, shell.Format(c), rolling.StopCheckOf(t))
+		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), rolling.StopCheckOf(t))
 	}
 
 	ctx, err := asScreen(c.Context)
@@ -200,11 +203,11 @@ func (a *topApp) topOfProbes(c *cli.Context, t shell.Target, o tui.Options, scre
 		return err
 	}
 
-	interval := recipe.DefaultInterval
+	interval := monitor.DefaultInterval
 	if c.IsSet(flagInterval) {
 		interval = o.Interval
 	}
-	watch, err := recipe.NewWatch(&a.App, t, interval)
+	watch, err := monitor.NewWatch(a.Selector(), t, interval)
 	if err != nil {
 		return err
 	}
@@ -236,7 +239,7 @@ func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *rolling.TopRo
 
 	screenErr := topError(tui.Run(ctx, o))
 	rollErr := r.Leave(ctx)
-	return shell.WithHint(errors.Join(screenErr, rollErr), shell.HintOf(rollErr))
+	return fault.WithHint(errors.Join(screenErr, rollErr), contexts.HintOf(rollErr))
 }
 
 // stopChecker lets the screen's dialogs show the same warnings as `tidal node drain`.
@@ -244,7 +247,7 @@ type stopChecker struct{ cl *client.Client }
 
 // StopWarnings implements tui.StopChecker.
 func (s stopChecker) StopWarnings(ctx context.Context, node string) []string {
-	warnings, _ := harm.OfStop(ctx, s.cl, node)
+	warnings, _ := impact.OfStop(ctx, s.cl, node)
 	return warnings
 }
 
@@ -252,10 +255,10 @@ func (s stopChecker) StopWarnings(ctx context.Context, node string) []string {
 func (a *app) topOptions(c *cli.Context, flags *topFlags) (tui.Options, error) {
 	interval, err := duration.Parse(flags.interval)
 	if err != nil || interval < minInterval || interval > maxInterval {
-		return tui.Options{}, shell.BadDuration(c, flagInterval, minInterval.String()+" to "+maxInterval.String())
+		return tui.Options{}, console.BadDuration(c, flagInterval, minInterval.String()+" to "+maxInterval.String())
 	}
 	o := tui.Options{
-		By:       shell.Claimant(),
+		By:       contexts.Claimant(),
 		Theme:    flags.theme,
 		ASCII:    flags.ascii,
 		ReadOnly: flags.readOnly,
@@ -264,10 +267,10 @@ func (a *app) topOptions(c *cli.Context, flags *topFlags) (tui.Options, error) {
 		Interval: interval,
 	}
 	if o.Theme != "" && !slices.Contains(tui.Themes(), o.Theme) {
-		return o, shell.Usagef("top: there is no theme %q: the themes are %s", o.Theme, strings.Join(tui.Themes(), ", "))
+		return o, fault.Usagef("top: there is no theme %q: the themes are %s", o.Theme, strings.Join(tui.Themes(), ", "))
 	}
 	if err = tui.CheckTables(o.Sort, o.Filter); err != nil {
-		return o, shell.WithCode(shell.ExitUsage, err)
+		return o, fault.WithCode(fault.Usage, err)
 	}
 	return o, nil
 }
@@ -310,7 +313,7 @@ func (a *app) detectTerminal(o *tui.Options) {
 // interrupted.
 func topError(err error) error {
 	if errors.Is(err, tui.ErrInterrupted) {
-		return shell.WithCode(shell.ExitInterrupted, err)
+		return fault.WithCode(fault.Interrupted, err)
 	}
 	return err
 }
@@ -318,7 +321,7 @@ func topError(err error) error {
 // writeSnapshot prints a snapshot as text. On a terminal it fits the text to the width, and in a
 // pipe it prints all columns.
 func (a *app) writeSnapshot(r *tui.Report) error {
-	width := shell.TerminalWidth(a.Stdout)
+	width := console.TerminalWidth(a.Stdout)
 	if width == 0 {
 		return r.Write(a.Stdout)
 	}
@@ -328,7 +331,7 @@ func (a *app) writeSnapshot(r *tui.Report) error {
 	}
 	var lines []string
 	for line := range strings.SplitSeq(text.String(), "\n") {
-		lines = append(lines, shell.Wrap(line, width)...)
+		lines = append(lines, console.Wrap(line, width)...)
 	}
 	_, err := fmt.Fprint(a.Stdout, strings.Join(lines, "\n"))
 	return err
@@ -340,7 +343,7 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	if format == shell.FormatJSON {
+	if format == console.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
 		err = a.writeSnapshot(withCompletedAdvice(*r, &a.App))
@@ -349,7 +352,7 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 		return err
 	}
 	if r.Degraded {
-		return shell.WithCode(shell.ExitDegraded, errors.New("degraded: "+strings.Join(view.Degrading(r.Findings), "; ")))
+		return fault.WithCode(fault.Degraded, errors.New("degraded: "+strings.Join(listing.Degrading(r.Findings), "; ")))
 	}
 	return nil
 }

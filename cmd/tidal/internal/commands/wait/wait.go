@@ -6,22 +6,25 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/recipe"
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/poll"
+	"tidal/roll/await"
+	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 )
 
 // app is the receiver of the commands in this package.
-type app struct{ shell.App }
+type app struct{ console.App }
 
 // Command returns `tidal wait`.
-func Command(sh shell.App) *cli.Command {
+func Command(sh console.App) *cli.Command {
 	a := &app{sh}
 	flags := func() []cli.Flag {
-		return append(shell.ConnectFlags(),
+		return append(console.ConnectFlags(),
 			&cli.StringSliceFlag{Name: "node", Usage: "`NODE` to wait for (may be repeated)", DefaultText: "every node of the cluster"},
-			shell.TimeoutFlag("time limit", time.Minute))
+			console.TimeoutFlag("time limit", time.Minute))
 	}
 	return &cli.Command{
 		Name:  "wait",
@@ -50,13 +53,13 @@ func Command(sh shell.App) *cli.Command {
 }
 
 func (a *app) wait(c *cli.Context, w await.Condition) error {
-	if _, err := shell.Args(c); err != nil {
+	if _, err := console.Args(c); err != nil {
 		return err
 	}
 	wanted := c.StringSlice("node")
 	for _, n := range wanted {
 		if err := api.CheckNode(n); err != nil {
-			return shell.WithCode(shell.ExitUsage, err)
+			return fault.WithCode(fault.Usage, err)
 		}
 	}
 	t, err := a.Target(c)
@@ -73,21 +76,21 @@ func (a *app) wait(c *cli.Context, w await.Condition) error {
 	defer cl.Close()
 	w.Client = cl
 	w.Nodes = wanted
-	return shell.WaitFor(c.Context, shell.Timeout(c), await.NodeInterval, w.Check)
+	return poll.Until(c.Context, console.Timeout(c), await.NodeInterval, w.Check)
 }
 
 // waitForProbes waits until the nodes of a generic cluster are ready.
-func (a *app) waitForProbes(c *cli.Context, t shell.Target, wanted []string) error {
+func (a *app) waitForProbes(c *cli.Context, t contexts.Target, wanted []string) error {
 	const interval = 500 * time.Millisecond
 	for _, id := range wanted {
 		if _, known := t.Nodes[id]; !known {
-			return shell.Usagef("%s: there is no node %s in cluster %s", c.Command.HelpName, id, t)
+			return fault.Usagef("%s: there is no node %s in cluster %s", c.Command.HelpName, id, t)
 		}
 	}
-	watch, err := recipe.NewWatch(&a.App, t, interval)
+	watch, err := monitor.NewWatch(a.Selector(), t, interval)
 	if err != nil {
 		return err
 	}
 	defer watch.Journal.Close()
-	return shell.WaitFor(c.Context, shell.Timeout(c), interval, func(ctx context.Context) error { return watch.CheckReady(ctx, wanted) })
+	return poll.Until(c.Context, console.Timeout(c), interval, func(ctx context.Context) error { return watch.CheckReady(ctx, wanted) })
 }

@@ -11,15 +11,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
+	"tidal/roll/contexts"
 )
 
 // ChangeableFlags returns the names of the flags that Changes accepts.
 func ChangeableFlags() []string { return []string{"ca", "cert", "key", "secret", "set", "unit"} }
 
 // Changes returns the keys of a recipe that the flags set. It returns a usage error if the flags are invalid.
-func (f *Flags) Changes(c *cli.Context, name string, former *shell.ClusterContext) ([]shell.RecipeSetting, error) {
+func (f *Flags) Changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
 	settings, err := f.changes(c, name, former)
 	if err != nil {
 		return nil, usageError(c, err)
@@ -28,7 +28,7 @@ func (f *Flags) Changes(c *cli.Context, name string, former *shell.ClusterContex
 	return settings, nil
 }
 
-func (f *Flags) changes(c *cli.Context, name string, former *shell.ClusterContext) ([]shell.RecipeSetting, error) {
+func (f *Flags) changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
 	f.Profile = former.Profile
 	var nodes []Node
 	for _, id := range slices.Sorted(maps.Keys(former.Nodes)) {
@@ -43,10 +43,10 @@ func (f *Flags) changes(c *cli.Context, name string, former *shell.ClusterContex
 		return nil, err
 	}
 
-	var settings []shell.RecipeSetting
+	var settings []contexts.RecipeSetting
 	set := func(value string, path ...string) {
 		if value != "" {
-			settings = append(settings, shell.RecipeSetting{Path: path, Value: config.Quote(value)})
+			settings = append(settings, contexts.RecipeSetting{Path: path, Value: config.Quote(value)})
 		}
 	}
 
@@ -59,7 +59,7 @@ func (f *Flags) changes(c *cli.Context, name string, former *shell.ClusterContex
 	}
 	if len(given.Secrets) > 0 {
 		secrets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(former.Secrets, given.Secrets))))
-		settings = append(settings, shell.RecipeSetting{Path: []string{"secrets"}, Value: "[" + quoteAll(secrets) + "]"})
+		settings = append(settings, contexts.RecipeSetting{Path: []string{"secrets"}, Value: "[" + quoteAll(secrets) + "]"})
 	}
 
 	if given.CA != "" && former.CA == "" {
@@ -70,7 +70,7 @@ func (f *Flags) changes(c *cli.Context, name string, former *shell.ClusterContex
 }
 
 // checkChanges validates a cluster that has only what the flags have given.
-func (c Cluster) checkChanges(former *shell.ClusterContext) error {
+func (c Cluster) checkChanges(former *contexts.ClusterContext) error {
 	const replaceWholeRecipe = "add --profile and each --node to replace the whole recipe"
 	d := profiles()[c.Profile]
 
@@ -107,7 +107,7 @@ func (c Cluster) checkChanges(former *shell.ClusterContext) error {
 }
 
 // isSetByEveryNode reports whether all nodes of a recipe override a shared value.
-func isSetByEveryNode(recipe *shell.ClusterContext, key string) bool {
+func isSetByEveryNode(recipe *contexts.ClusterContext, key string) bool {
 	for _, node := range recipe.Nodes {
 		if _, isSet := node[key]; !isSet {
 			return false
@@ -118,7 +118,7 @@ func isSetByEveryNode(recipe *shell.ClusterContext, key string) bool {
 }
 
 // settingsThatTurnTLSOn returns what a new recipe with --ca would have, unless the operator has chosen otherwise.
-func (c Cluster) settingsThatTurnTLSOn(former *shell.ClusterContext) []shell.RecipeSetting {
+func (c Cluster) settingsThatTurnTLSOn(former *contexts.ClusterContext) []contexts.RecipeSetting {
 	values := map[string]string{}
 	for key, value := range former.Values {
 		values[key] = fmt.Sprint(value)
@@ -126,12 +126,12 @@ func (c Cluster) settingsThatTurnTLSOn(former *shell.ClusterContext) []shell.Rec
 	maps.Copy(values, c.Values)
 	c.Values = values
 
-	var settings []shell.RecipeSetting
+	var settings []contexts.RecipeSetting
 	if slices.Contains(ValueKeys(c.Profile), valueScheme) && values[valueScheme] == "" {
-		settings = append(settings, shell.RecipeSetting{Path: []string{"values", valueScheme}, Value: config.Quote("https")})
+		settings = append(settings, contexts.RecipeSetting{Path: []string{"values", valueScheme}, Value: config.Quote("https")})
 	}
 	if former.TLS == nil {
-		settings = append(settings, shell.RecipeSetting{Path: []string{"tls", "served"}, Value: "[" + quoteAll(c.tlsAddresses()) + "]"})
+		settings = append(settings, contexts.RecipeSetting{Path: []string{"tls", "served"}, Value: "[" + quoteAll(c.tlsAddresses()) + "]"})
 	}
 
 	return settings

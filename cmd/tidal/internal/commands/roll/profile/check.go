@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"tidal/node/api"
-	"tidal/node/unstable/duration"
+	"tidal/node/kit/duration"
 	"tidal/roll"
 )
 

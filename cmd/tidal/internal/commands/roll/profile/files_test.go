@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/node/unstable/systems"
-	"tidal/roll/generic"
+	"tidal/roll/recipe"
+	"tidal/roll/systems"
 )
 
 // valuesOf reads settings such as "a=1 b=2".
@@ -44,7 +44,7 @@ func TestSignerIsWrittenAsItIsAndFilesKeepTheirOwner(t *testing.T) {
 
 func TestPeersGetACertificateOfTheirOwn(t *testing.T) {
 	t.Parallel()
-	want := generic.CertificateSettings{
+	want := recipe.CertificateSettings{
 		Served:    []string{"{host}:{peer_port}"},
 		CertFiles: []string{"p.crt"},
 		KeyFiles:  []string{"p.key"},

@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/node/unstable/systems"
 	"tidal/roll"
+	"tidal/roll/systems"
 )
 
 // These flags are also looked up by name, to learn whether they were given.

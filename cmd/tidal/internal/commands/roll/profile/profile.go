@@ -10,8 +10,8 @@ import (
 	"text/template"
 
 	"tidal/node/config"
-	"tidal/node/unstable/sshopts"
-	"tidal/node/unstable/systems"
+	"tidal/roll/remote"
+	"tidal/roll/systems"
 )
 
 //go:embed *.tmpl
@@ -155,7 +155,7 @@ func Render(c Cluster) (string, error) {
 			"quoteAll":      quoteAll,
 			"quoteList":     quoteList,
 			"tlsAddresses":  c.tlsAddresses,
-			"sshOptions":    func() string { return sshopts.Unattended },
+			"sshOptions":    func() string { return remote.Unattended },
 			"files":         func() fileSettings { return files },
 			"peerAddresses": c.peerAddresses,
 		}).

@@ -9,27 +9,27 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
-	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/unstable/sshopts"
-	"tidal/node/unstable/systems"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
+	"tidal/roll/remote"
+	"tidal/roll/systems"
 )
 
 // planned renders a cluster of three nodes, and returns its context and its commands for the first.
-func planned(t *testing.T, c profile.Cluster) (shell.ClusterContext, map[string]string) {
+func planned(t *testing.T, c profile.Cluster) (contexts.ClusterContext, map[string]string) {
 	t.Helper()
 	c.Name, c.Nodes = "db", []profile.Node{{ID: "db-0", Host: "h0"}, {ID: "db-1", Host: "h1", Port: "7"}, {ID: "db-2", Host: "10.0.0.2"}}
 	text, err := profile.Render(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, err := shell.ParseContexts([]byte(text))
+	file, err := contexts.ParseContexts([]byte(text))
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
 	context := file.Clusters["db"]
-	conf, err := generic.Read("db", &context.Settings)
+	conf, err := recipe.Read("db", &context.Settings)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
@@ -72,7 +72,7 @@ func TestRestartMethodsRunTheirExactCommands(t *testing.T) {
 			t.Fatal("cannot link to echo: ", err)
 		}
 	}
-	const ssh = sshopts.Unattended + " -- h0 sudo -n systemctl "
+	const ssh = remote.Unattended + " -- h0 sudo -n systemctl "
 	for _, tc := range []struct {
 		cluster    profile.Cluster
 		what, want string

@@ -6,9 +6,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/kit/fault"
 	"tidal/roll"
-	"tidal/roll/generic"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 )
 
 // Recipe is a valid recipe for one cluster.
@@ -18,7 +19,7 @@ type Recipe struct {
 	// Sections is the part of File that describes the cluster. It begins with [clusters.NAME].
 	Sections string
 	// Context is the content of Sections.
-	Context shell.ClusterContext
+	Context contexts.ClusterContext
 	// WhyNoRoll is set if the recipe serves only for looking, and says how to mend that.
 	WhyNoRoll string
 }
@@ -40,7 +41,7 @@ func (f *Flags) Recipe(c *cli.Context, name string) (Recipe, error) {
 
 func usageError(c *cli.Context, cause error) error {
 	command := c.Command.HelpName
-	return shell.WithHint(shell.Usagef("%s: %v", command, cause), "`"+command+" --help` has examples")
+	return fault.WithHint(fault.Usagef("%s: %v", command, cause), "`"+command+" --help` has examples")
 }
 
 // recipeOf renders a cluster, and reads the result as a roll would.
@@ -50,12 +51,12 @@ func recipeOf(cluster Cluster) (Recipe, error) {
 		return Recipe{}, err
 	}
 
-	file, err := shell.ParseContexts([]byte(text))
+	file, err := contexts.ParseContexts([]byte(text))
 	if err != nil {
 		return Recipe{}, err
 	}
 	context := file.Clusters[cluster.Name]
-	config, err := generic.Read(cluster.Name, &context.Settings)
+	config, err := recipe.Read(cluster.Name, &context.Settings)
 	if err != nil {
 		return Recipe{}, errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 	}

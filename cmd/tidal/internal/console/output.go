@@ -1,0 +1,141 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/node/kit/escape"
+	"tidal/node/kit/fault"
+)
+
+// The output formats.
+const (
+	FormatTable = "table"
+	FormatWide  = "wide"   // a table with all columns and whole values
+	FormatLines = "ndjson" // the input of `rows load`
+	FormatJSON  = "json"
+)
+
+// OutputFlag returns -o, for a command that prints a table or JSON.
+func OutputFlag() cli.Flag { return FormatFlag(FormatTable, FormatJSON) }
+
+// FormatFlag returns -o for the given formats, of which the first is the default. The flag
+// refuses other values before the command runs.
+func FormatFlag(formats ...string) cli.Flag {
+	last := len(formats) - 1
+	list := strings.Join(formats[:last], ", ") + " or " + formats[last]
+	return &cli.StringFlag{
+		Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` of the output: " + list, Value: formats[0],
+		Action: func(c *cli.Context, format string) error {
+			if !slices.Contains(formats, format) {
+				return fault.WithHint(fault.Usagef("%s: unknown format %q for --output", c.Command.HelpName, format), "use "+list)
+			}
+			return nil
+		},
+	}
+}
+
+// Format returns the value of -o.
+func Format(c *cli.Context) string { return c.String("output") }
+
+// WriteJSON writes v to stdout, indented.
+func (a *App) WriteJSON(v any) error {
+	var text strings.Builder
+	e := json.NewEncoder(&text)
+	e.SetIndent("", "  ")
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		return err
+	}
+	_, err := io.WriteString(a.Stdout, escape.JSON(text.String()))
+	return err
+}
+
+// WriteTable writes aligned columns to stdout. It escapes control characters, since cells may
+// hold text from other users.
+//
+// After FitToTerminal, a table that is too wide leaves out the columns whose headings are listed in
+// optional. List the least important column first.
+func (a *App) WriteTable(headings []string, rows [][]string, optional ...string) error {
+	cleanRows := make([][]string, 0, 1+len(rows))
+	for _, row := range append([][]string{headings}, rows...) {
+		cells := make([]string, 0, len(row))
+		for _, cell := range row {
+			cells = append(cells, escape.Controls(cell))
+		}
+		cleanRows = append(cleanRows, cells)
+	}
+	if a.stdoutWidth > 0 {
+		_, err := io.WriteString(a.Stdout, fitTable(cleanRows, optional, a.stdoutWidth))
+		return err
+	}
+	w := tabwriter.NewWriter(a.Stdout, 0, 0, columnGap, ' ', 0)
+	for _, cells := range cleanRows {
+		if _, err := io.WriteString(w, strings.Join(cells, "\t")+"\n"); err != nil {
+			return err
+		}
+	}
+	return w.Flush()
+}
+
+// WriteTextf writes sentences to stdout. Like a table, they are escaped and fitted to the terminal.
+func (a *App) WriteTextf(format string, args ...any) error {
+	text := escape.Lines(fmt.Sprintf(format, args...))
+	_, err := io.WriteString(a.Stdout, wrapMessage(text, a.stdoutWidth))
+	return err
+}
+
+// Notef prints a message to stderr. Write errors are ignored, since they cannot be reported.
+func (a *App) Notef(format string, args ...any) {
+	message := fmt.Sprintf(format, args...)
+	_, _ = fmt.Fprintln(a.Stderr, wrapMessage(a.cleanMessage(a.completeNote(message)), a.stderrWidth))
+}
+
+// cleanMessage escapes control characters, and hides the passwords in URLs. A message may have lines of its own, but an
+// argument that it repeats may not add one, which would pass for tidal's.
+func (a *App) cleanMessage(message string) string {
+	for _, argument := range a.Arguments {
+		if _, value, hasValue := strings.Cut(argument, "="); hasValue && strings.HasPrefix(argument, "-") {
+			argument = value
+		}
+
+		// Line feeds alone would match those of the message.
+		if strings.Contains(argument, "\n") && strings.Trim(argument, "\n") != "" {
+			message = strings.ReplaceAll(message, argument, escape.Controls(argument))
+		}
+	}
+
+	// A recipe's ${NAME} stays, because it is the name of a secret and not its value.
+	passwordInURL := regexp.MustCompile(`(://[^/\s:@]*:)[^/\s$][^/\s]*@`)
+	return escape.Lines(passwordInURL.ReplaceAllString(message, "${1}…@"))
+}
+
+// Completer adds to the commands in a text what they need to reach the cluster of the command line.
+type Completer interface {
+	// CompleteNote changes only commands in backquotes, because a note may also repeat a command that the user has typed.
+	CompleteNote(note string) string
+	// CompleteAdvice changes every command. It is for hints and findings, whose commands are all tidal's own advice.
+	CompleteAdvice(advice string) string
+}
+
+func (a *App) completeNote(note string) string {
+	if a.Completer == nil {
+		return note
+	}
+	return a.Completer.CompleteNote(note)
+}
+
+// CompleteAdvice returns a hint or a finding whose commands reach the cluster of the command line.
+func (a *App) CompleteAdvice(advice string) string {
+	if a.Completer == nil {
+		return advice
+	}
+	return a.Completer.CompleteAdvice(advice)
+}

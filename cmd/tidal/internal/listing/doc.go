@@ -1,0 +1,2 @@
+// Package listing describes tables, nodes, moves and the effects of settings on backups, for the commands that print them.
+package listing

@@ -1,3 +1,0 @@
-// Package recipe opens a cluster of another system, such as etcd, from its recipe in the operator's
-// file. It also turns the answers of the recipe's probes into the findings of status, check and top.
-package recipe

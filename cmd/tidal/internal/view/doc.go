@@ -1,2 +1,0 @@
-// Package view describes tables, nodes, moves and the effects of settings on backups, for the commands that print them.
-package view

@@ -1,0 +1,2 @@
+// Package bytesize prints a number of bytes for people.
+package bytesize

@@ -1,0 +1,2 @@
+// Package escape makes text from users and servers harmless on a terminal.
+package escape

@@ -1,0 +1,55 @@
+package phrase
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// Notes takes the messages of an engine, which prints nothing itself. App implements it.
+type Notes interface {
+	Notef(format string, args ...any)
+}
+
+// OrDash returns s, or "-" for an empty table cell.
+func OrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// Number formats n in decimal.
+func Number(n uint64) string { return strconv.FormatUint(n, 10) }
+
+// FirstFew joins the first maxListed entries, and counts the rest.
+func FirstFew(list []string) string {
+	more := ""
+	if n := len(list) - maxListed; n > 0 {
+		list = list[:maxListed]
+		more = fmt.Sprintf("; and %d more", n)
+	}
+	return strings.Join(list, "; ") + more
+}
+
+// maxListed is the number of entries that FirstFew lists.
+const maxListed = 10
+
+// Clipped shortens a value for the table format.
+func Clipped(text string) string {
+	const most = 100
+	if utf8.RuneCountInString(text) <= most {
+		return text
+	}
+	return string([]rune(text)[:most]) + "…"
+}
+
+// TimeText returns a time in UTC, or "-" for the zero time.
+func TimeText(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format(time.RFC3339)
+}

@@ -1,0 +1,2 @@
+// Package phrasetest collects the notes of an engine in a test.
+package phrasetest

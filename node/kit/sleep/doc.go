@@ -1,0 +1,2 @@
+// Package sleep waits for a time, unless a context ends first.
+package sleep

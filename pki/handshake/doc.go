@@ -1,0 +1,2 @@
+// Package handshake finds out which certificates any TLS server presents and accepts.
+package handshake

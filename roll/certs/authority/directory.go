@@ -1,0 +1,147 @@
+package authority
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/contexts"
+)
+
+// RootFile returns the path of a directory's root certificate.
+func RootFile(dir string) string { return filepath.Join(dir, "ca", "root.crt") }
+
+// BundleFile returns the path of a directory's trust bundle.
+func BundleFile(dir string) string { return filepath.Join(dir, certrules.BundleFile) }
+
+// DirectoryOf returns the directory with a target's bundle if it has an authority, or else "".
+func DirectoryOf(t contexts.Target) string {
+	if dir := filepath.Dir(t.CA); t.CA != "" && IsIn(dir) {
+		return dir
+	}
+	return ""
+}
+
+// IsIn reports whether a directory has an authority.
+func IsIn(dir string) bool {
+	_, err := os.Stat(RootFile(dir))
+	return err == nil
+}
+
+// NodeFolder returns the directory name, below nodes/, of a node's identity.
+func NodeFolder(identity string) (string, bool) {
+	_, id, ok := strings.Cut(identity, "/node/")
+	if id == pki.AnyNode {
+		id = pki.Shared
+	}
+	return id, ok
+}
+
+// Leaves returns the certificates of the nodes and clients in a directory; none for "".
+func Leaves(dir string) ([]pki.Entry, error) {
+	if dir == "" {
+		return nil, nil
+	}
+	all, err := pki.Survey(dir, time.Now())
+	return slices.DeleteFunc(all, func(e pki.Entry) bool { return (e.Kind != "node" && e.Kind != "client") || e.Key == "" }), err
+}
+
+// IsRevoked reports whether a list covers a certificate.
+func IsRevoked(e *pki.Entry, list []api.Revocation) bool {
+	return slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Covers(e.Serial, e.Key) })
+}
+
+// LearnRevoked records in a directory the keys of those of its certificates that the cluster refuses. They may have
+// been revoked on another machine.
+func LearnRevoked(ctx context.Context, cl Cluster, dir string) error {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		return fmt.Errorf("list the revoked certificates: %w", err)
+	}
+	leaves, err := Leaves(dir)
+	if err != nil {
+		return err
+	}
+	var keys []string
+	for i := range leaves {
+		if IsRevoked(&leaves[i], list) {
+			keys = append(keys, leaves[i].Key)
+		}
+	}
+	return pki.RecordRevoked(ctx, dir, keys, time.Now())
+}
+
+// RecordRevocations copies the revocations that a cluster enforces into its directory. A restore repeats them from there,
+// because its backup may be older.
+func RecordRevocations(ctx context.Context, cl Cluster, dir string) error {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		return fmt.Errorf("list the revoked certificates: %w", err)
+	}
+
+	var keys, serials []string
+	for _, revocation := range list {
+		switch {
+		case revocation.Deferred: // A node still needs the key, so the directory must go on signing it.
+		case revocation.Key != "":
+			keys = append(keys, revocation.Key)
+		default:
+			serials = append(serials, revocation.Serial)
+		}
+	}
+
+	if err = pki.RecordRevoked(ctx, dir, keys, time.Now()); err != nil {
+		return err
+	}
+	return pki.RecordRevokedSerials(ctx, dir, serials, time.Now())
+}
+
+// IssuedClients returns the identities of the clients that have a certificate in a directory; none for "".
+func IssuedClients(dir string) ([]string, error) {
+	leaves, err := Leaves(dir)
+
+	var identities []string
+	for _, leaf := range leaves {
+		if leaf.Kind == "client" && leaf.State != pki.StateRevoked {
+			identities = append(identities, leaf.Identity)
+		}
+	}
+	return identities, err
+}
+
+// Check returns an error unless a directory has the authority of a cluster. It also gives the directory the
+// cluster's revocations, so that it may sign.
+func Check(ctx context.Context, cl Cluster, dir string) error {
+	all, err := AskMembers(ctx, cl)
+	if err != nil {
+		return fmt.Errorf("list the nodes: %w", err)
+	}
+	if err = RefuseOther(dir, all); err != nil {
+		return err
+	}
+	return LearnRevoked(ctx, cl, dir)
+}
+
+// RefuseOther returns an error unless the members that have answered trust a directory's root.
+func RefuseOther(dir string, all []*Member) error {
+	const hint = "name the directory whose authority signed the nodes' certificates; nothing was done"
+	root, err := pki.ReadCert(RootFile(dir))
+	if err != nil {
+		return fault.WithHint(err, hint)
+	}
+	for _, m := range all {
+		if m.Answered() && !m.Trusts(pki.Fingerprint(root)) {
+			return fault.WithHint(fault.WithCode(fault.Refused,
+				fmt.Errorf("%s is not the authority of this cluster: node %s does not trust its root %q", dir, m.Node, root.Subject.CommonName)), hint)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,288 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/kit/sleep"
+	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
+)
+
+const pollInterval = 500 * time.Millisecond
+
+// change implements roll.Change for the files of a folder. The roll takes one node at a time, so
+// its methods never run concurrently.
+type change struct {
+	folder  *folder
+	cluster *recipe.Cluster
+	holders map[string][]holder // It has those of each node.
+	hold    roll.Hold
+	// begun has the former state of each node's holders whose new files are not confirmed yet.
+	begun map[string][]*comparison
+	// admitted has the peers and clients that each of those nodes admitted then.
+	admitted map[string][]admission
+
+	// These are looked up when the first node needs them.
+	listeners []listener
+	witnesses []witness
+}
+
+// expectation says what a node must do before its new files are confirmed.
+type expectation struct {
+	node        string
+	holders     []holder
+	leaves      map[string][]*x509.Certificate // Each address of the holder with that ID must serve one of these.
+	mustBeReady bool
+	// memberPorts must go on making handshakes. One stops if it shares the replaced key, and not the certificate.
+	memberPorts []memberPort
+}
+
+// ApplyLive implements roll.Change.
+func (c *change) ApplyLive(ctx context.Context, id string) (bool, error) {
+	outdated, err := c.outdatedHolders(ctx, id)
+	if err != nil || len(outdated) == 0 {
+		return err == nil, err
+	}
+	needsRestart := slices.ContainsFunc(outdated, (*comparison).needsRestart)
+	if needsRestart && !slices.ContainsFunc(outdated, (*comparison).hasExpired) {
+		return false, nil
+	}
+
+	expected := c.expectAfterReload(ctx, id, outdated)
+	if err = c.install(ctx, id, outdated); err != nil {
+		return false, err
+	}
+	if needsRestart {
+		return false, fmt.Errorf("node %s needs a restart, and with an expired certificate the checks cannot show that this is safe", id)
+	}
+
+	for _, state := range outdated {
+		if err = state.reload(ctx); err != nil {
+			return false, err
+		}
+	}
+	if err = c.confirm(ctx, expected); err != nil {
+		return true, err
+	}
+
+	for _, state := range outdated {
+		if err = c.folder.rememberReload(ctx, state.inspection); err != nil {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
+// outdatedHolders returns those of a node that differ from the folder. It passes over one that is silent
+// if another has work, because etcd may serve its clients only once its certificate for peers is renewed.
+func (c *change) outdatedHolders(ctx context.Context, id string) ([]*comparison, error) {
+	all, err := c.folder.compareAll(ctx, c.holders[id])
+	if err != nil {
+		return nil, err
+	}
+
+	var outdated []*comparison
+	var silence error
+	for _, state := range all {
+		if state.silence != nil {
+			silence = state.silence
+		} else if !state.isCurrent() {
+			outdated = append(outdated, state)
+		}
+	}
+
+	if len(outdated) == 0 {
+		return nil, silence
+	}
+	return outdated, nil
+}
+
+// expectAfterReload expects the new certificates, and that whatever works now still works.
+func (c *change) expectAfterReload(ctx context.Context, id string, outdated []*comparison) *expectation {
+	expected := &expectation{node: id, leaves: map[string][]*x509.Certificate{}, mustBeReady: c.checkReady(ctx, id) == nil}
+	for _, state := range outdated {
+		expected.holders = append(expected.holders, state.holder)
+		expected.leaves[state.ID] = state.wantedLeaves()
+	}
+
+	ports := c.folder.memberPortsOf(ctx, c.cluster, id)
+	expected.memberPorts = slices.DeleteFunc(ports, func(port memberPort) bool { return port.silence != nil })
+	return expected
+}
+
+// expectAfterRestart holds the node to its own files. The folder may have a newer certificate by
+// now, if the roll was interrupted, and the next roll delivers that.
+func (c *change) expectAfterRestart(ctx context.Context, id string) (*expectation, error) {
+	expected := &expectation{node: id, holders: c.holders[id], leaves: map[string][]*x509.Certificate{}, mustBeReady: true}
+	for _, h := range expected.holders {
+		installed, err := h.readFiles(ctx)
+		if err != nil {
+			return nil, err
+		}
+		expected.leaves[h.ID] = installed.leaves()
+	}
+	return expected, nil
+}
+
+// checkBeforeInstalling repeats the checks of the plan for one node, because a roll may be resumed long afterwards.
+func (c *change) checkBeforeInstalling(ctx context.Context, id string, states []*comparison) error {
+	if c.listeners == nil {
+		c.listeners = listenersOf(ctx, c.cluster)
+		c.witnesses = c.folder.witnessesBeside(ctx, c.cluster, id)
+	}
+	if err := c.checkNoLockoutLasts(ctx); err != nil {
+		return err
+	}
+
+	for _, state := range states {
+		if !state.hasFiles() {
+			return state.silence
+		}
+		if err := state.checkDeliverable(); err != nil {
+			return err
+		}
+		if err := state.checkListenersAccept(ctx, c.listeners); err != nil {
+			return fmt.Errorf("%w; %s", err, contexts.HintOf(err)) // A paused roll has a hint of its own.
+		}
+	}
+	return nil
+}
+
+func (c *change) install(ctx context.Context, id string, states []*comparison) error {
+	if err := c.checkBeforeInstalling(ctx, id, states); err != nil {
+		return err
+	}
+	ofNode := slices.DeleteFunc(slices.Clone(c.listeners), func(l listener) bool { return l.member != id })
+	c.admitted[id] = admissionsAt(ctx, ofNode, c.witnesses)
+	if err := c.checkFilesStillTrust(id, states); err != nil {
+		return err
+	}
+
+	for _, state := range states {
+		if err := c.cluster.Holds(ctx, c.hold); err != nil {
+			return err
+		}
+
+		keepsItsFiles := state.want.chain == nil && state.want.bundle == nil
+		if !keepsItsFiles || state.installed.isUnconfirmed {
+			c.begun[state.Node] = append(c.begun[state.Node], state)
+		}
+		if keepsItsFiles {
+			continue
+		}
+		if err := state.install(ctx, state.want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// installBeforeRestart does not need the node to answer: a killed roll may have left it stopped.
+func (c *change) installBeforeRestart(ctx context.Context, id string) error {
+	states, err := c.folder.compareAll(ctx, c.holders[id])
+	if err != nil {
+		return err
+	}
+	return c.install(ctx, id, states)
+}
+
+func (c *change) confirmAfterRestart(ctx context.Context, id string) error {
+	expected, err := c.expectAfterRestart(ctx, id)
+	if err != nil {
+		return err
+	}
+	return c.confirm(ctx, expected)
+}
+
+// confirm waits until a node works with its new files, and then deletes the former ones.
+func (c *change) confirm(ctx context.Context, expected *expectation) error {
+	id := expected.node
+	if err := c.await(ctx, id, func() error { return c.checkMeets(ctx, expected) }); err != nil {
+		return fmt.Errorf("node %s does not work with its new files after %s: %w", id, c.reloadLimit(id), err)
+	}
+
+	before := c.begun[id]
+	delete(c.begun, id)
+	for _, h := range expected.holders {
+		if err := h.confirm(ctx); err != nil {
+			return err
+		}
+	}
+
+	for _, state := range before {
+		if err := c.folder.unstage(state.inspection); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *change) checkMeets(ctx context.Context, expected *expectation) error {
+	for _, h := range expected.holders {
+		endpoints, err := c.folder.endpointsOf(ctx, h)
+		if err != nil {
+			return err
+		}
+		for _, e := range endpoints {
+			if err = cmp.Or(e.checkServes(expected.leaves[h.ID]...), c.checkKeepsChain(expected.node, e)); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, port := range expected.memberPorts {
+		if _, err := shakeHands(ctx, port.address, c.folder.client...); err != nil {
+			return fmt.Errorf("its port between members, %s, no longer makes a handshake, and may share the replaced key, which tls.keep_key keeps: %w",
+				port.address.Host, err)
+		}
+	}
+
+	for _, admitted := range c.admitted[expected.node] {
+		if err := admitted.checkStillHolds(ctx); err != nil {
+			return err
+		}
+	}
+
+	if expected.mustBeReady {
+		return c.checkReady(ctx, expected.node)
+	}
+	return nil
+}
+
+func (c *change) checkKeepsChain(id string, now endpoint) error {
+	for _, before := range c.begun[id] {
+		at := slices.IndexFunc(before.endpoints, func(e endpoint) bool { return e.address.Host == now.address.Host })
+		if at >= 0 {
+			return now.checkKeepsChain(before.endpoints[at], before.want.chain)
+		}
+	}
+	return nil
+}
+
+func (c *change) checkReady(ctx context.Context, id string) error {
+	if state := c.cluster.Probe(ctx, id); !state.Ready() {
+		return errors.New(state.Silent + strings.Join(state.Wrong, "; "))
+	}
+	return nil
+}
+
+func (c *change) reloadLimit(id string) time.Duration { return c.holders[id][0].ReloadLimit }
+
+// await repeats a check until it passes, or the node's time for a reload is over.
+func (c *change) await(ctx context.Context, id string, check func() error) error {
+	deadline := time.Now().Add(c.reloadLimit(id))
+	for {
+		err := check()
+		if err == nil || time.Now().After(deadline) || !sleep.For(ctx, pollInterval) {
+			return err
+		}
+	}
+}

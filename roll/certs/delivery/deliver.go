@@ -1,0 +1,261 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/node/kit/fault"
+	"tidal/pki"
+)
+
+const silenceHint = "mend that cause, and run the command again; it needs running nodes, and on each machine the files that the recipe names"
+
+// rules holds the points in which a renewal is more lenient than a rotation.
+type rules struct {
+	skipsSilentHolders bool
+	dropsRoots         bool
+}
+
+// workList is the result of comparing all holders with the folder.
+type workList struct {
+	nodes      []string // These differ from the folder.
+	restarts   bool
+	outdated   []*comparison // These are the holders behind nodes and clients.
+	untidy     []*comparison // These have links in their folders.
+	dropsTrust bool          // It is set if a holder loses an authority, which the operator has allowed.
+	clients    []*comparison // These differ too.
+	stranded   []*comparison // These make no handshake, and have an expired certificate.
+	// reissue names the certificates of nodes at which only the bundle would change. They are signed
+	// anew, so that the served serial number proves the reload. Patroni does not even read its
+	// authorities again unless that number has changed.
+	reissue []string
+	// postponesDrop is set if the bundle needs a further delivery after this one.
+	postponesDrop bool
+
+	silences []error
+	damages  []string
+}
+
+// deliver brings the nodes and the clients up to date with the folder. It starts no roll if the nodes are.
+func (s *System) deliver(ctx context.Context, allowed rules) error {
+	if err := s.Rolls.Resume(ctx, s.Dir); err != nil {
+		return err
+	}
+	work, err := s.prepareWork(ctx, allowed)
+	if err != nil {
+		return err
+	}
+
+	if err = s.checkWorkIsAccepted(ctx, &work); err != nil {
+		return err
+	}
+
+	// The clients go first, because the roll's own probes may need one of their certificates.
+	failures := s.deliverToClients(ctx, work.clients)
+	if err = s.rollNodes(ctx, &work); err != nil {
+		return errors.Join(append(failures, err)...)
+	}
+
+	if len(work.nodes) > 0 && len(work.silences) > 0 { // The roll may have ended a silence, by giving the cluster its quorum back.
+		if work, err = s.listWork(ctx, allowed); err != nil {
+			return err
+		}
+		for _, id := range work.nodes {
+			failures = append(failures, fmt.Errorf("node %s answers only now, and has not got its new files", id))
+		}
+	}
+	for _, c := range work.untidy {
+		if err = c.tidy(ctx); err != nil {
+			failures = append(failures, err)
+		}
+	}
+
+	failures = append(failures, work.silences...)
+	if len(failures) > 0 {
+		err = fmt.Errorf("not all certificates are known to be up to date: %w", errors.Join(failures...))
+		return fault.WithHint(fault.WithCode(fault.Degraded, err), silenceHint)
+	}
+	if len(work.damages) > 0 {
+		return fault.WithCode(fault.Degraded, errors.New(strings.Join(work.damages, "\n")))
+	}
+	if work.postponesDrop && len(work.nodes)+len(work.clients) > 0 {
+		return s.deliver(ctx, allowed)
+	}
+	return nil
+}
+
+// checkWorkIsAccepted refuses the delivery, before its first file is copied, if that would lock anybody out.
+func (s *System) checkWorkIsAccepted(ctx context.Context, work *workList) error {
+	if len(work.outdated) == 0 {
+		return nil
+	}
+	if work.dropsTrust {
+		if err := s.checkRecipeHasAllMembers(ctx); err != nil {
+			return err
+		}
+	}
+	cluster, err := s.reopenCluster()
+	if err != nil {
+		return err
+	}
+
+	listeners := listenersOf(ctx, cluster)
+	for _, c := range work.outdated {
+		if err = c.checkTakesNoSharedKey(ctx); err != nil {
+			return err
+		}
+		if err = c.checkListenersAccept(ctx, listeners); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *System) rollNodes(ctx context.Context, work *workList) error {
+	if len(work.nodes) == 0 {
+		return nil
+	}
+
+	how := "a reload"
+	if work.restarts {
+		how = "a restart"
+	}
+	s.Notef("these nodes get new files and %s, one at a time and any leader last: %s", how, strings.Join(work.nodes, ", "))
+	return s.Rolls.Start(ctx, s.Dir, work.nodes, work.restarts)
+}
+
+// prepareWork lists the work, after it has done those parts that change the rest of it.
+func (s *System) prepareWork(ctx context.Context, allowed rules) (workList, error) {
+	work, err := s.listWork(ctx, allowed)
+	if err != nil || len(work.reissue)+len(work.stranded) == 0 {
+		return work, err
+	}
+
+	if err = s.rescue(ctx, work.stranded); err != nil {
+		return work, err
+	}
+	if len(work.reissue) > 0 { // Further nodes may share those certificates.
+		if _, err = s.renewInFolder(ctx, pki.Renewal{What: work.reissue}); err != nil {
+			return work, err
+		}
+	}
+	return s.listWork(ctx, allowed)
+}
+
+// rescue gives all stranded nodes their certificates without a roll. They serve nobody, and one may
+// answer only once the others have theirs.
+func (s *System) rescue(ctx context.Context, stranded []*comparison) error {
+	for _, c := range stranded {
+		if err := c.checkTakesNoSharedKey(ctx); err != nil {
+			return err
+		}
+		if err := c.install(ctx, wantedFiles{chain: c.want.chain, key: c.want.key}); err != nil {
+			return err
+		}
+		if err := c.confirm(ctx); err != nil { // The expired certificate must never return.
+			return err
+		}
+
+		s.Notef("%s makes no handshake, and its certificate had expired. It has a new one now: start it if it is down", c)
+		if err := c.reload(ctx); err != nil {
+			s.Notef("note: %v", err)
+		}
+	}
+	return nil
+}
+
+func (s *System) listWork(ctx context.Context, allowed rules) (workList, error) {
+	f, err := s.readFolder()
+	if err != nil {
+		return workList{}, err
+	}
+	holders := holdersOf(s.Cluster)
+	f.postponeDropIfNeeded(ctx, holders)
+	all, err := f.compareAll(ctx, holders)
+	if err != nil {
+		return workList{}, err
+	}
+
+	work, err := workFor(all, allowed)
+	if err != nil {
+		return work, err
+	}
+	work.postponesDrop = f.postponesDrop
+	for _, client := range work.clients {
+		if err = client.checkNodesAdmit(ctx, all); err != nil {
+			return work, err
+		}
+	}
+	return work, nil
+}
+
+// workFor fails if it is unsafe to deliver to any of the holders.
+func workFor(all []*comparison, allowed rules) (workList, error) {
+	var work workList
+	for _, c := range all {
+		if err := work.add(c, allowed); err != nil {
+			return work, err
+		}
+	}
+	work.nodes = slices.Compact(slices.Sorted(slices.Values(work.nodes)))
+	work.damages = slices.Compact(slices.Sorted(slices.Values(work.damages)))
+
+	switch {
+	case len(work.silences) == len(all) && len(work.stranded) == 0:
+		return work, fault.WithHint(fault.WithCode(fault.Unreachable, work.silences[0]), silenceHint)
+	case len(work.silences) > 0 && !allowed.skipsSilentHolders:
+		return work, refusef(silenceHint, "a rotation needs every node: %v", work.silences[0])
+	}
+	return work, nil
+}
+
+func (w *workList) add(c *comparison, allowed rules) error {
+	if c.installed.damage != "" {
+		w.damages = append(w.damages, fmt.Sprintf("on %s, %s", c.Host, c.installed.damage))
+	}
+	if c.installed.isUntidy {
+		w.untidy = append(w.untidy, c)
+	}
+	if c.silence != nil {
+		w.silences = append(w.silences, c.silence)
+		if !c.isStranded() || c.hasWantedLeaf() {
+			return nil
+		}
+	}
+
+	if err := c.checkDeliverable(); err != nil {
+		return err
+	}
+	if err := c.checkNoTrustIsLost(); err != nil {
+		if !allowed.dropsRoots {
+			return err
+		}
+		w.dropsTrust = true
+	}
+
+	switch {
+	case c.isStranded():
+		w.stranded = append(w.stranded, c)
+	case c.isCurrent():
+	case c.IsClient():
+		w.clients = append(w.clients, c)
+		w.outdated = append(w.outdated, c)
+	default:
+		w.addNode(c)
+		w.outdated = append(w.outdated, c)
+	}
+	return nil
+}
+
+func (w *workList) addNode(c *comparison) {
+	w.nodes = append(w.nodes, c.Node)
+	if c.needsRestart() && !c.hasExpired() {
+		w.restarts = true
+	}
+	if !c.needsRestart() && c.trustChanges() && c.hasWantedLeaf() {
+		w.reissue = append(w.reissue, "node/"+c.folder.certificateNameOf(c.Node))
+	}
+}

@@ -1,0 +1,21 @@
+package monitor
+
+import (
+	"testing"
+
+	"tidal/roll/contexts"
+)
+
+func TestCommandThatAddsEtcdRepeatsTheCertificateFilesThatWereGiven(t *testing.T) {
+	members := []etcdMember{{Name: "a", ClientURLs: []string{"https://one:2379"}}}
+
+	for flags, given := range map[string]contexts.ClusterContext{
+		"--ca ca.crt": {CA: "ca.crt"},
+		"--ca ca.crt --cert client.crt --key 'my client.key'": {CA: "ca.crt", Cert: "client.crt", Key: "my client.key"},
+	} {
+		want := "tidal context add etcd --profile etcd --node a=one:2379 " + flags + " --use"
+		if got := commandThatAddsEtcd("etcd", contexts.Target{ClusterContext: given}, members); got != want {
+			t.Errorf("the command is %q, want %q", got, want)
+		}
+	}
+}

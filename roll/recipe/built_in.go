@@ -1,0 +1,193 @@
+package recipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/internal/system"
+)
+
+// This file runs the drain and the canary that a built-in profile supplies. node_sources.go reads its states.
+
+// builtIn returns the profile's side of the cluster. The recipe must have a profile.
+func (c *Cluster) builtIn() system.Cluster {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.system == nil {
+		c.mu.system = c.Config.profile.Open(c.profileRecipe())
+	}
+	return c.mu.system
+}
+
+// profileRecipe returns the recipe in the form that a profile takes.
+func (c *Cluster) profileRecipe() system.Recipe {
+	recipe := system.Recipe{
+		Name:    c.Config.Name,
+		HTTP:    c.HTTP,
+		CA:      c.getenv("TIDAL_ROLL_CA"),
+		Cert:    c.getenv("TIDAL_ROLL_CERT"),
+		Key:     c.getenv("TIDAL_ROLL_KEY"),
+		Getenv:  c.getenv,
+		Timeout: c.Config.probeLimit,
+
+		MachineOf: c.machineOf,
+		Tolerance: c.acceptsLoss,
+
+		Route:         c.Config.route,
+		Poolers:       c.Config.poolers,
+		PoolerAt:      c.poolerAt,
+		WatcherOfRoll: c.watcherOfRoll,
+	}
+	for _, m := range c.Config.members {
+		values := maps.Clone(m.vars)
+		values["url"] = c.Config.secrets.inURL(values["url"])
+		recipe.Nodes = append(recipe.Nodes, system.Node{ID: m.id, Values: values})
+	}
+	return recipe
+}
+
+// getenv returns a variable as a command of the recipe would see it.
+func (c *Cluster) getenv(name string) string {
+	for _, setting := range slices.Backward(c.Env) {
+		if value, isIt := strings.CutPrefix(setting, name+"="); isIt {
+			return value
+		}
+	}
+	return os.Getenv(name)
+}
+
+// profileError turns an error of the profile into that of a probe. Its text may come from a server, so it
+// is shortened and freed of secrets.
+func (c *Cluster) profileError(err error) error {
+	if err == nil {
+		return nil
+	}
+	plain := errors.New(shortened(c.Config.secrets.hide(err.Error())))
+	if _, isUnsupported := errors.AsType[*system.UnsupportedError](err); isUnsupported {
+		return noAnswerError{error: &UnsupportedError{Why: plain.Error()}, cannotRun: true}
+	}
+	if system.IsUnknown(err) {
+		return noAnswerError{error: plain, cannotRun: true}
+	}
+	return plain
+}
+
+// handOver is the built-in drain. Like a command, it runs on if ctx is cancelled, because its result would
+// be unknown otherwise.
+func (c *Cluster) handOver(ctx context.Context, m *member) error {
+	c.mu.Lock()
+	var preferred []string
+	for _, peer := range c.peersLocked(m) {
+		preferred = append(preferred, peer.id)
+	}
+	c.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
+	defer cancel()
+
+	err := c.builtIn().HandOver(ctx, m.id, preferred)
+	if givenUp, isFinal := errors.AsType[*system.GivenUpError](err); isFinal {
+		return &roll.TroubleError{Node: m.id, Why: c.Config.secrets.hide(givenUp.Reason), Hint: givenUp.Hint}
+	}
+	return c.profileError(err)
+}
+
+// WatchHandovers lets a roll.Runner take part in the handovers of the profile. Only that runner calls it.
+func (c *Cluster) WatchHandovers(watcher system.HandoverWatcher) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.watcher = watcher
+}
+
+func (c *Cluster) watcherOfRoll() system.HandoverWatcher {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.watcher
+}
+
+// TakeOver moves the leadership of a node's group to that node. It does nothing if the node leads.
+func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
+	if !c.Config.handsOver {
+		return errors.New("the recipe has a drain of its own")
+	}
+	v, err := c.View(ctx)
+	if err != nil {
+		return err
+	}
+	successor, isListed := v.Node(id)
+	at := slices.IndexFunc(v.Nodes, func(n roll.Node) bool { return isListed && n.Role == roll.RoleLeader && n.Group == successor.Group })
+	if at < 0 {
+		return errors.New("no node of its group leads")
+	}
+	if v.Nodes[at].ID == id {
+		return nil
+	}
+
+	if err = c.Holds(ctx, h); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
+	defer cancel()
+	return c.profileError(c.builtIn().HandOver(ctx, v.Nodes[at].ID, []string{id}))
+}
+
+// CheckHandover tries the credentials with which the profile will move the leadership away from those
+// nodes that lead. The leader is rolled last, so a wrong password would otherwise show only at the end.
+// It returns no check if no such handover is planned.
+func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.Check {
+	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader })
+	if !c.Config.handsOver || at < 0 {
+		return nil
+	}
+	leader := nodes[at].ID
+
+	err := c.builtIn().CheckHandover(ctx, leader)
+	if err == nil {
+		return []roll.Check{{Name: checkname.Handover, Level: roll.OK, Detail: "node " + leader + " accepts the credentials for its handover"}}
+	}
+	check := roll.Check{
+		Name:   checkname.Handover,
+		Level:  roll.Block,
+		Detail: fmt.Sprintf("node %s would not hand over its leadership: %v", leader, c.profileError(err)),
+		Hint:   unknownHint,
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		check.Hint = refusal.Hint
+	}
+	return []roll.Check{check}
+}
+
+func (c *Cluster) builtInCanary() *roll.Canary {
+	config := c.Config
+	writer := c.builtIn().Canary()
+	return &roll.Canary{
+		Every:  config.every,
+		Around: config.canaryAround,
+		Route:  c.routeCanary(),
+		Attempt: func(ctx context.Context, n uint64) string {
+			ctx, cancel := context.WithTimeout(ctx, config.canaryLimit)
+			defer cancel()
+			if err := writer.Attempt(ctx, n); err != nil {
+				return c.profileError(err).Error()
+			}
+			return ""
+		},
+		LostWrites: func(ctx context.Context) (uint64, error) {
+			ctx, cancel := context.WithTimeout(ctx, config.canaryLimit)
+			defer cancel()
+			lost, err := writer.LostWrites(ctx)
+			return lost, c.profileError(err)
+		},
+		Save: writer.Save,
+		Begin: func(saved []byte, away []string) error {
+			return writer.Begin(system.CanaryStart{Earlier: saved, Away: away})
+		},
+	}
+}

@@ -1,0 +1,187 @@
+package recipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/internal/system"
+)
+
+// unknownHint is the way on if a profile could not read what it needs for an answer.
+const unknownHint = "tidal stops no node without evidence, so mend that first; `tidal status` shows what it can see"
+
+// hasSafe reports whether anything asks the system before a node stops.
+func (c *Config) hasSafe() bool { return c.profile != nil || !c.safe.empty() }
+
+// CheckSafe is CheckSafeInPlan for nodes that stop one at a time, with the default options.
+func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
+	return c.CheckSafeInPlan(ctx, &roll.Plan{}, nodes)
+}
+
+// CheckSafeInPlan asks the system whether each of the nodes may stop now, and returns the first refusal.
+// It accepts only the harm that the options of the plan accept.
+//
+// It asks the profile about each node together with those that the plan stops at the same time. The probe
+// "safe" is run for each node alone, and not for a node that does not answer.
+func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
+	return c.judge(p, c.askAbout(ctx, p, nodes))
+}
+
+// stopAnswer is the system's answer about the stop of one node.
+type stopAnswer struct {
+	node    string
+	effects system.Effects
+	err     error
+}
+
+func (c *Cluster) askAbout(ctx context.Context, p *roll.Plan, nodes []roll.Node) []stopAnswer {
+	c.mu.Lock()
+	c.mu.plansReboots = c.mu.plansReboots || p.Options.Reboots()
+	c.mu.Unlock()
+
+	return c.askEach(ctx, nodes, func(n *roll.Node) system.Question { return c.questionFor(p, n) })
+}
+
+func (c *Cluster) askEach(ctx context.Context, nodes []roll.Node, questionAbout func(*roll.Node) system.Question) []stopAnswer {
+	answers := make([]stopAnswer, len(nodes))
+	var g errgroup.Group
+	g.SetLimit(probeConcurrency)
+	for i := range nodes {
+		g.Go(func() error {
+			m, err := c.Config.member(nodes[i].ID)
+			answers[i] = stopAnswer{node: nodes[i].ID, err: err}
+			if err == nil {
+				answers[i].effects, answers[i].err = c.askSafe(ctx, m, questionAbout(&nodes[i]), nodes[i].Live())
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // the functions return no errors
+	return answers
+}
+
+// judge turns the answers into the check "safe". Damage comes before any harm, because no flag overrides it.
+func (c *Cluster) judge(p *roll.Plan, answers []stopAnswer) roll.Check {
+	if !c.Config.hasSafe() {
+		return roll.Check{
+			Name:   checkname.Safe,
+			Level:  roll.Unknown,
+			Detail: "not checked: whether the system lets a node stop, since there is no probe safe",
+		}
+	}
+	for _, answer := range answers {
+		if answer.err != nil {
+			return c.refusalCheck(answer.node, answer.err)
+		}
+	}
+	if node, refusal := unacceptedHarm(p, answers); refusal != nil {
+		return c.refusalCheck(node, refusal)
+	}
+
+	var warnings []string
+	for _, answer := range answers {
+		warnings = append(warnings, answer.effects.Warnings...)
+	}
+	warnings = slices.Compact(slices.Sorted(slices.Values(warnings)))
+	warnings = append(acceptedHarmWarnings(p), warnings...)
+	if len(warnings) > 0 {
+		return roll.Check{Name: checkname.Safe, Level: roll.Warn, Detail: shortened(strings.Join(warnings, "; "))}
+	}
+	return roll.Check{Name: checkname.Safe, Level: roll.OK, Detail: "the system lets each node stop"}
+}
+
+// questionFor returns the question that the profile must answer before a node of a plan stops.
+func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
+	q := system.Question{
+		Nodes:                append([]string{n.ID}, p.StopsWith(n.ID)...),
+		Excused:              p.Excused(),
+		Reboots:              p.Options.Reboots(),
+		Patches:              p.Options.Reboots() && p.Options.Preset == roll.PresetPatch,
+		UpgradesTo:           p.Options.Version,
+		DeliversCertificates: p.Options.Certificates != "",
+		LogsIn:               true,
+	}
+	q.VersionsInPlan = map[string]string{}
+	for _, planned := range p.Nodes {
+		q.VersionsInPlan[planned.Node] = planned.Version
+		if planned.Ready && q.Stops(planned.Node) {
+			q.ServedInPlan = append(q.ServedInPlan, planned.Node)
+		}
+	}
+
+	// A roll drains no node that is silent, and drains the others only once. So if such a node leads all
+	// the same, nothing would move its leadership away.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !n.Live() || c.stateLocked(n.ID).drained {
+		q.Undrained = []string{n.ID}
+	}
+	return q
+}
+
+// askSafe asks the profile, and then runs the probe "safe" if the node answers. It returns the effects that
+// the profile foresees. The error is a noAnswerError if it is unknown whether the node may stop.
+func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nodeAnswers bool) (effects system.Effects, err error) {
+	if c.Config.profile != nil {
+		effects, err = c.askProfile(ctx, q, nodeAnswers)
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		return effects, &system.RefusalError{Reason: c.profileError(refusal).Error(), Hint: refusal.Hint, MayPass: refusal.MayPass}
+	}
+	if err != nil {
+		return effects, noAnswerError{error: c.profileError(err)}
+	}
+
+	if nodeAnswers && !c.Config.safe.empty() {
+		err = c.probeWithPeer(ctx, c.Config.safe, m)
+	}
+	return effects, err
+}
+
+// askProfile checks the certificates between members, and then the rules of the profile. The handshakes come
+// first because they may be slow, and the answer of the rules must be recent.
+func (c *Cluster) askProfile(ctx context.Context, q system.Question, nodeAnswers bool) (system.Effects, error) {
+	if !nodeAnswers { // A node that is down has no connections to lose.
+		return c.builtIn().MayStop(ctx, q)
+	}
+
+	warnings, err := c.checkCanRejoin(ctx, &q)
+	if err != nil {
+		return system.Effects{}, err
+	}
+
+	effects, err := c.builtIn().MayStop(ctx, q)
+	effects.Warnings = slices.Concat(effects.Warnings, warnings)
+
+	// The count of ready nodes lets a single node pass, so its outage must be named here even if the profile sees none.
+	if len(c.Config.members) == 1 && len(effects.Outages) == 0 {
+		effects.Outages = []system.Harm{system.InPlaceOutage(q.Nodes[0], "add nodes to the cluster and to the recipe first")}
+	}
+	return effects, err
+}
+
+// refusalCheck returns the check for an error of askSafe.
+func (c *Cluster) refusalCheck(node string, err error) roll.Check {
+	check := roll.Check{
+		Name:   checkname.Safe,
+		Level:  roll.Block,
+		Detail: fmt.Sprintf("node %s may not stop now: %v", node, err),
+		Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run --verbose` prints the probe",
+	}
+	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
+		check.Hint = refusal.Hint
+		check.MayPass = refusal.MayPass
+	}
+	if _, isUnknown := errors.AsType[noAnswerError](err); isUnknown && c.Config.profile != nil {
+		check.Detail = fmt.Sprintf("it is unknown whether node %s may stop: %v", node, err)
+		check.Hint = unknownHint
+	}
+	return check
+}

@@ -1,0 +1,2 @@
+// Package remote holds the options with which tidal runs ssh.
+package remote
