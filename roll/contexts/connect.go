@@ -2,15 +2,22 @@ package contexts
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
+	"sync"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
+	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/pki/certrules"
 	"tidal/roll"
 	"tidal/roll/kube"
 )
@@ -86,4 +93,116 @@ func (t Target) explainUnusableCertificates(err error) error {
 func Expired(err error) bool {
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	return ok && invalid.Reason == x509.Expired
+}
+
+// expectCluster sets the options with which a client recognizes the cluster of a context.
+func (t Target) expectCluster(o *client.Options) error {
+	if t.ClusterID != "" {
+		if o.Cluster.UnmarshalText([]byte(t.ClusterID)) != nil || o.Cluster.IsZero() {
+			return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("the context's cluster_id %q is not 32 hexadecimal digits", t.ClusterID)),
+				"`tidal status -o json` prints it as cluster_id")
+		}
+	}
+	if t.notef != nil {
+		o.Changed = func(from, to api.ClusterID) {
+			t.notef("warning: the cluster id has changed from %s to %s, as it does in a recovery or a restore", from, to)
+		}
+	}
+	if t.hints == nil {
+		return nil
+	}
+	o.Hints = t.hints
+	o.Changed = func(from, to api.ClusterID) {
+		t.notef("warning: the cluster id of context %s has changed from %s to %s, and no known member answers with the former id.\n"+
+			"That is expected after `tidal cluster recover`, and after you have created the cluster again for a restore. Otherwise these nodes have founded a new cluster, without the former one's tables.",
+			t.Name, from, to)
+	}
+	return nil
+}
+
+// CheckNotEmpty fails for a context's cluster without tables, unless the context has known it under its id all along.
+func (t Target) CheckNotEmpty(ctx context.Context) error {
+	if t.hints == nil || t.ClusterID != "" {
+		return nil
+	}
+
+	known := t.Remembered()
+	if !known.Cluster.IsZero() && len(known.Former) == 0 {
+		return nil
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	s, err := cl.Status(ctx)
+	if err != nil || len(s.Tables) > 0 || s.ClusterID.IsZero() {
+		return nil // the backup is written, and nothing speaks against it
+	}
+	if len(known.Former) == 0 {
+		return fault.WithHint(fault.WithCode(fault.Refused, errors.New("the backup is empty, and context "+t.Name+" cannot tell whether this is the right cluster: "+t.hints.path+" cannot be written")),
+			fmt.Sprintf("if it is, add cluster_id = %q to the context", s.ClusterID))
+	}
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the backup is empty, and the cluster id has changed from %s to %s", known.Former[len(known.Former)-1].Cluster, s.ClusterID)),
+		"if this is the right cluster, run `tidal context reset "+t.Name+"`")
+}
+
+// TrustFile is the copy of the trust record in the directory of an authority whose cluster has automatic certificates.
+const TrustFile = "trust.json"
+
+// enrolledFolder returns the folder that `tidal certs enrol` has filled, if the target's files are those in one.
+func (t Target) enrolledFolder() string {
+	dir := filepath.Dir(t.Cert)
+	is := func(path, name string) bool { return filepath.Clean(path) == filepath.Join(dir, name) }
+	if is(t.Cert, certrules.CertFile) && is(t.Key, certrules.KeyFile) && is(t.CA, certrules.BundleFile) && files.Exists(dir, certrules.RenewalFile) {
+		return dir
+	}
+	return ""
+}
+
+// renewOwn renews a due certificate that lies in the directory of an automatic cluster's authority. That is the
+// operator's: the nodes' issuers may not sign an admin.
+//
+//nolint:contextcheck,nolintlint // no caller needs to pass a context for local files
+func (t Target) renewOwn() {
+	folder := filepath.Dir(t.Cert)
+	dir := filepath.Dir(filepath.Dir(folder))
+	name := filepath.Base(folder)
+	if pki.ClientFiles(dir, name).Cert != filepath.Clean(t.Cert) || !files.Exists(dir, TrustFile) {
+		return
+	}
+	what := []string{"client/" + name}
+	if files.Exists(dir, "ca", "root.key") {
+		what = append(what, "ca") // or the intermediate would end first
+	}
+	ctx := context.Background() //nolint:forbidigo // it only writes local files
+	for end := time.Now().Add(lockPatience); isDue(t.Cert); sleep.For(ctx, lockInterval) {
+		_, err := pki.Renew(ctx, dir, pki.Renewal{What: what, Shorten: true}, time.Now())
+		if fault.CodeOf(err) == fault.Locked && time.Now().Before(end) {
+			continue // another command may be renewing it
+		}
+		if err != nil {
+			t.warnRenewal()(err)
+		}
+		return
+	}
+}
+
+// lockInterval is the pause between two attempts to lock a directory of certificates.
+const lockInterval = 50 * time.Millisecond
+
+// isDue is false for a file that cannot be read: loading it reports the error.
+func isDue(path string) bool {
+	c, err := pki.ReadCert(path)
+	return err == nil && pki.Due(c, time.Now())
+}
+
+// warnRenewal returns a function that prints the first failure of a renewal.
+func (t Target) warnRenewal() func(error) {
+	var once sync.Once
+	return func(err error) {
+		if t.notef != nil {
+			once.Do(func() { t.notef("warning: the certificate %s was not renewed: %v", t.Cert, err) })
+		}
+	}
 }

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/shelltext"
 	"tidal/node/rules/finding"
 	"tidal/node/rules/trial"
+	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/handover"
@@ -410,4 +412,37 @@ func (r *Report) resumeCommand() string {
 		cluster = plan.PartOf.Cluster
 	}
 	return "tidal roll resume --cluster " + shelltext.Quote(cluster)
+}
+
+// checkNotLockedOut fails if no node answers while the recipe's own certificate has expired. The nodes are not known
+// to be down then.
+func (r *Report) checkNotLockedOut() error {
+	anyAnswers := slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return !n.IsSilent() })
+	expiry := expiryOfClientCertificate(r.target)
+	if anyAnswers || expiry == nil {
+		return nil
+	}
+
+	err := fmt.Errorf("%w; no node answers tidal, so their state is unknown", expiry)
+	return fault.WithHint(fault.WithCode(fault.Auth, err), contexts.HintOf(r.Unreachable()))
+}
+
+// blameExpiredClientCertificate adds that finding. If it may explain every silence, it replaces the others.
+func (r *Report) blameExpiredClientCertificate() {
+	if lockedOut := r.checkNotLockedOut(); lockedOut != nil {
+		r.Findings = []api.Finding{{Kind: kindUnknown, Severe: true, Text: lockedOut.Error()}}
+		return
+	}
+	if expiry := expiryOfClientCertificate(r.target); expiry != nil {
+		r.Findings = append(r.Findings, api.Finding{Kind: kindUnknown, Planned: true, Text: expiry.Error()})
+	}
+}
+
+// expiryOfClientCertificate returns an error if the certificate with which tidal connects has expired.
+func expiryOfClientCertificate(t contexts.Target) error {
+	own, err := pki.ReadCert(t.Cert)
+	if err != nil || time.Now().Before(own.NotAfter) {
+		return nil //nolint:nilerr // A recipe needs no certificate, and Open reports one that cannot be read.
+	}
+	return fmt.Errorf("the recipe's client certificate has expired: %s was valid until %s", t.Cert, own.NotAfter.Format(time.RFC3339))
 }

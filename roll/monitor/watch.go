@@ -15,6 +15,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/probed"
+	"tidal/roll/profile"
 	"tidal/roll/recipe"
 )
 
@@ -31,7 +32,7 @@ const (
 
 // Watch joins the probes of a cluster with its journal, and changes neither. It implements tui.Prober.
 type Watch struct {
-	Journal Journal
+	Journal contexts.Journal
 
 	cluster       *recipe.Cluster
 	survey        *recipe.Survey
@@ -67,17 +68,17 @@ func (w *Watch) UseStopCheck(check StopCheck) {
 
 // NewWatch returns a watch of a generic target. The caller closes its journal.
 func NewWatch(selector contexts.Selector, t contexts.Target, interval time.Duration) (*Watch, error) {
-	cluster, journal, err := Open(selector, t)
+	cluster, journal, err := contexts.OpenRecipe(selector, t)
 	if err != nil {
 		return nil, err
 	}
-	if err = CheckSecrets(cluster.Config); err != nil {
+	if err = contexts.CheckSecrets(cluster.Config); err != nil {
 		journal.Close()
 		return nil, err
 	}
 	survey := cluster.Survey(interval, t.Roll.MaxUnavailable)
 	survey.Accepted = recipe.Consent{AllowUnavailable: t.Roll.AllowUnavailable, Disposable: t.Roll.Disposable}
-	return &Watch{Journal: journal, cluster: cluster, survey: survey, target: t, recipeWarning: ConversionWarning(t)}, nil
+	return &Watch{Journal: journal, cluster: cluster, survey: survey, target: t, recipeWarning: profile.ConversionWarning(t)}, nil
 }
 
 // Run keeps the watch current until ctx ends.
@@ -135,7 +136,7 @@ func (w *Watch) lookAtLosses(ctx context.Context) {
 }
 
 // timelyJournal keeps a journal in a cluster that is down from delaying a look.
-type timelyJournal struct{ Journal }
+type timelyJournal struct{ contexts.Journal }
 
 // Roll implements roll.History.
 func (j timelyJournal) Roll(ctx context.Context, id uint64) (api.Roll, error) {

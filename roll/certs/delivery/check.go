@@ -11,14 +11,14 @@ import (
 
 	"tidal/pki"
 	"tidal/pki/certrules"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 	"tidal/roll/recipe"
 )
 
 // Check judges every certificate that can stop the cluster or a known client. Those for clients must also be
 // valid for the given names. It logs in to a machine only for tls.sign and tls.clients.
 func (s *System) Check(ctx context.Context, names []string) ([]*Checked, error) {
-	clientTLS, err := monitor.ClientTLS(s.Client)
+	clientTLS, err := contexts.ClientTLS(s.Client)
 	if err != nil {
 		return nil, err
 	}

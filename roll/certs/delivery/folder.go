@@ -15,7 +15,7 @@ import (
 	"tidal/pki"
 	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 	"tidal/roll/recipe"
 )
 
@@ -38,7 +38,7 @@ type folder struct {
 }
 
 func readFolder(dir string, config *recipe.Config, client pki.Files) (*folder, error) {
-	clientTLS, err := monitor.ClientTLS(client)
+	clientTLS, err := contexts.ClientTLS(client)
 	if err != nil {
 		return nil, err
 	}

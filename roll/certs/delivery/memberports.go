@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"slices"
 
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 	"tidal/roll/recipe"
 )
 
@@ -39,7 +39,7 @@ func (f *folder) memberPortsOf(ctx context.Context, cluster *recipe.Cluster, nod
 
 // reopenCluster reads the recipe's own files again, because the command may have replaced them.
 func (s *System) reopenCluster() (*recipe.Cluster, error) {
-	probes, err := monitor.ProbeClient(s.Client)
+	probes, err := contexts.ProbeClient(s.Client)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,6 @@ import (
 	"tidal/roll"
 	"tidal/roll/certs/delivery"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 	"tidal/roll/recipe"
 )
 
@@ -37,7 +36,7 @@ func (s *site) newSteps() *steps {
 	config, err := recipe.Read("db", &settings)
 	s.must(err)
 
-	clientTLS, err := monitor.ClientTLS(s.clientFiles())
+	clientTLS, err := contexts.ClientTLS(s.clientFiles())
 	s.must(err)
 	probes := &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS, DisableKeepAlives: true}}
 

@@ -16,7 +16,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/pki"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 )
 
 // teamAuthority is an authority that tidal has not made.
@@ -96,7 +96,7 @@ func (c *services) useAuthority(t *testing.T, ofNodes, ofClients teamAuthority) 
 	ofClients.issue(t, operator.Cert, operator.Key, "operator", "127.0.0.2")
 
 	var err error
-	if c.TLS, err = monitor.ClientTLS(operator); err != nil {
+	if c.TLS, err = contexts.ClientTLS(operator); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -25,7 +25,7 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/pki"
 	"tidal/pki/certrules"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 )
 
 // These are the things that a team does to its authority before a renewal.
@@ -145,7 +145,7 @@ func (h *hierarchy) trustRootInClients() {
 	h.appendTo(files.CA, h.root.Leaf)
 
 	var err error
-	h.TLS, err = monitor.ClientTLS(files)
+	h.TLS, err = contexts.ClientTLS(files)
 	h.must(err)
 }
 

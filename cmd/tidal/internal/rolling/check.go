@@ -3,7 +3,6 @@ package rolling
 import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 )
 
 // CheckContext validates the settings that a roll would use for the context t, which comes from the
@@ -22,7 +21,7 @@ func CheckContext(sh console.App, path string, t contexts.Target, fileOnly bool)
 	if !t.IsGeneric() {
 		return nil
 	}
-	conf, err := monitor.Read(path, t)
+	conf, err := contexts.ReadRecipe(path, t)
 	if err != nil {
 		return err
 	}
@@ -32,5 +31,5 @@ func CheckContext(sh console.App, path string, t contexts.Target, fileOnly bool)
 	if err = checkPlaceholders(conf, o); err != nil {
 		return err
 	}
-	return monitor.CheckReferences(sh.Selector(), path, t, fileOnly)
+	return contexts.CheckReferences(sh.Selector(), path, t, fileOnly)
 }

@@ -11,7 +11,7 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/roll"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
+	"tidal/roll/profile"
 	"tidal/roll/recipe"
 )
 
@@ -25,7 +25,7 @@ type genericCluster struct {
 
 // openGeneric opens a session for a generic cluster.
 func openGeneric(app *console.App, t contexts.Target, invocation Invocation) (*Session, error) {
-	nodes, journal, err := monitor.Open(app.Selector(), t)
+	nodes, journal, err := contexts.OpenRecipe(app.Selector(), t)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func openGeneric(app *console.App, t contexts.Target, invocation Invocation) (*S
 
 func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
 	// This comes before the first probe, so that the refusal does not depend on the tools of such a recipe.
-	if err := monitor.CheckConverted(g.target); err != nil {
+	if err := profile.CheckConverted(g.target); err != nil {
 		return o, err
 	}
 
@@ -69,7 +69,7 @@ func (g genericCluster) fitOptions(request Request, o roll.Options) (roll.Option
 	if err := checkPlaceholders(g.Config, o); err != nil {
 		return o, err
 	}
-	return o, monitor.CheckSecrets(g.Config)
+	return o, contexts.CheckSecrets(g.Config)
 }
 
 const canaryHint = "give the cluster a canary: " + contexts.ContextsHint
@@ -143,7 +143,7 @@ func canaryChange(was, now string) string {
 }
 
 func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
-	if err := monitor.CheckConverted(g.target); err != nil {
+	if err := profile.CheckConverted(g.target); err != nil {
 		return nil, err
 	}
 
@@ -183,10 +183,10 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 	if err := g.checkHasPlannedNodes(id, p); err != nil {
 		return err
 	}
-	if err := monitor.CheckConverted(g.target); err != nil {
+	if err := profile.CheckConverted(g.target); err != nil {
 		return err
 	}
-	return monitor.CheckSecrets(g.Config)
+	return contexts.CheckSecrets(g.Config)
 }
 
 // binaryFailure returns "", because tidal installs no binaries on other systems.

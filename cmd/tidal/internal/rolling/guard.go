@@ -16,7 +16,7 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/pki"
 	"tidal/roll"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 	"tidal/roll/recipe"
 )
 
@@ -116,7 +116,7 @@ func guardCommand(ctx context.Context, a *console.App) (exitCode int, _ error) {
 
 // keepUpLock renews a lock until ctx ends.
 func keepUpLock(ctx context.Context, lock *recipe.HeldLock, rollPID int) {
-	client, err := monitor.ProbeClient(pki.Files{CA: lock.CA, Cert: lock.Cert, Key: lock.Key})
+	client, err := contexts.ProbeClient(pki.Files{CA: lock.CA, Cert: lock.Cert, Key: lock.Key})
 	if err != nil {
 		return // The roll has read these files, and still holds the lock.
 	}

@@ -19,7 +19,7 @@ import (
 	"tidal/pki/certrules"
 	"tidal/pki/handshake"
 	"tidal/roll/certs/delivery"
-	"tidal/roll/monitor"
+	"tidal/roll/contexts"
 	"tidal/roll/systems"
 )
 
@@ -35,7 +35,7 @@ func (a *app) examineAnyServer(ctx context.Context, address *url.URL, node strin
 		return a.examine(ctx, address.Host, address.Hostname(), node, pair)
 	}
 
-	config, err := monitor.ClientTLS(files)
+	config, err := contexts.ClientTLS(files)
 	if err != nil || node != "" {
 		// If the files are unreadable, examineNode gives a better explanation than err does.
 		return examineNode()

@@ -47,7 +47,7 @@ func (a *app) bySystem(forTidal cli.ActionFunc, forOther func(*otherSystem, *cli
 }
 
 func (a *app) runOnOtherSystem(c *cli.Context, t contexts.Target, action func(*otherSystem, *cli.Context) error) error {
-	cluster, journal, err := monitor.Open(a.Selector(), t)
+	cluster, journal, err := contexts.OpenRecipe(a.Selector(), t)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (o *otherSystem) checkDeliverable() error {
 	} else {
 		o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
 	}
-	return monitor.CheckSecrets(o.system.Cluster.Config)
+	return contexts.CheckSecrets(o.system.Cluster.Config)
 }
 
 // warnOfUnlistedMembers names the members that the recipe lacks, whose certificates nothing replaces. It returns

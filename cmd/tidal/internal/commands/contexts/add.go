@@ -9,15 +9,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/cmd/tidal/internal/recipeflags"
 	"tidal/node/kit/fault"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 	"tidal/roll/systems"
 )
 
 func (a *app) addCommand() *cli.Command {
-	recipeFlags := &profile.Flags{}
+	recipeFlags := &recipeflags.Flags{}
 	tidalFlags := []cli.Flag{
 		&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node of tidal (may be repeated)"},
 		&cli.StringFlag{Name: "cluster-id", Usage: "refuse every cluster of tidal but the one with this `ID`"},
@@ -46,7 +45,7 @@ func (a *app) addCommand() *cli.Command {
 	}
 }
 
-func (a *app) add(c *cli.Context, recipeFlags *profile.Flags) error {
+func (a *app) add(c *cli.Context, recipeFlags *recipeflags.Flags) error {
 	argumentNames, err := takeNodeArguments(c)
 	if err != nil {
 		return err
@@ -111,7 +110,7 @@ func (a *app) addEndpoints(c *cli.Context, f *operatorFile, name string) error {
 
 	next, err := contextOf(c)
 	if err != nil {
-		return monitor.ExplainIfNewContextIsEtcd(c.Context, name, next, err)
+		return contexts.ExplainIfNewContextIsEtcd(c.Context, name, next, err)
 	}
 	switch old, exists := f.Clusters[name]; {
 	case exists && old.Kind != "" && old.Kind != "tidal":

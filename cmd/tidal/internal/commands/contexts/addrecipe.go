@@ -9,17 +9,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/recipeflags"
 	"tidal/node/config"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
+	"tidal/roll/profile"
 )
 
 // addRecipe is `tidal context add --profile`.
-func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
 	for _, tidalFlag := range []string{"endpoint", "cluster-id"} {
 		if c.IsSet(tidalFlag) {
 			return fault.WithHint(fault.Usagef("context add: --%s and --profile exclude each other", tidalFlag),
@@ -56,14 +56,14 @@ func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *pro
 }
 
 // writeRecipe writes the whole recipe that the flags describe, unless the file has it already.
-func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
 	next, err := flags.Recipe(c, name)
 	if err != nil {
 		return err
 	}
 
 	// This is no error, because a script may create the files afterwards.
-	if _, unreadable := monitor.ClientTLS(contexts.Target{ClusterContext: next.Context}.Files()); unreadable != nil {
+	if _, unreadable := contexts.ClientTLS(contexts.Target{ClusterContext: next.Context}.Files()); unreadable != nil {
 		a.Notef("warning: no command can reach this cluster until you correct this: %v", unreadable)
 	}
 	if next.WhyNoRoll != "" {
@@ -96,7 +96,7 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 		return fault.WithHint(fault.Usagef("context add: --node is missing"), "name each node with --node ID=HOST")
 	}
 	hasBuiltInRules := former.Profile == profileName
-	if hasBuiltInRules && monitor.PresetInRestart(&former.Settings) == "" {
+	if hasBuiltInRules && profile.PresetInRestart(&former.Settings) == "" {
 		a.Notef("context %s has the built-in rules for %s already", name, profileName)
 		return nil
 	}
@@ -112,10 +112,10 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 		return err
 	}
 
-	edit := monitor.Conversion(former, profileName)
+	edit := profile.Conversion(former, profileName)
 	converted := contexts.Target{Name: name, ClusterContext: former}
 	converted.Settings = edit.Result
-	if _, err := monitor.Read(f.path, converted); err != nil {
+	if _, err := contexts.ReadRecipe(f.path, converted); err != nil {
 		return fault.WithHint(err, "nothing was changed; correct that in "+f.path+", or replace the whole recipe by adding --node")
 	}
 
@@ -132,7 +132,7 @@ func (a *app) convertRecipe(c *cli.Context, f *operatorFile, name, profileName s
 // movePresetOutOfRestart makes a preset the default of the recipe's rolls, if its name stands in the place of the restart
 // command. Such a recipe has no command that restarts a node without its machine, so that key gets one which fails.
 func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *contexts.ClusterContext) error {
-	preset := monitor.PresetInRestart(&cluster.Settings)
+	preset := profile.PresetInRestart(&cluster.Settings)
 	if preset == "" {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (a *app) movePresetOutOfRestart(f *operatorFile, name string, cluster *cont
 func checkIsCopyOf(profileName, name string, former *contexts.ClusterContext) error {
 	const replaceWholeRecipe = "to replace the whole recipe, name each node with --node ID=HOST, and add --force"
 
-	copiedProfile := monitor.CopiedProfile(&former.Settings)
+	copiedProfile := profile.CopiedProfile(&former.Settings)
 	if copiedProfile == "" {
 		return refusal(fmt.Errorf("context %s has no copied rules that the profile %s could replace", name, profileName), replaceWholeRecipe)
 	}
@@ -170,7 +170,7 @@ func checkIsCopyOf(profileName, name string, former *contexts.ClusterContext) er
 
 // firstRecipeFlag returns the name of the first flag for a recipe that is given, or "". It skips the allowed ones.
 func firstRecipeFlag(c *cli.Context, allowed ...string) string {
-	var recipeFlags profile.Flags
+	var recipeFlags recipeflags.Flags
 	for _, flag := range console.FlagNames(recipeFlags.Definitions()) {
 		if c.IsSet(flag) && !slices.Contains(allowed, flag) {
 			return flag

@@ -10,11 +10,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/cmd/tidal/internal/recipeflags"
 	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 )
 
 // changesSingleSettings reports whether the command line has settings, but no nodes.
@@ -25,7 +24,7 @@ func changesSingleSettings(c *cli.Context) bool {
 	return hasSetting && !namesNodes
 }
 
-func (a *app) changeSettings(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+func (a *app) changeSettings(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
 	if !c.Bool("force") {
 		return refusal(fmt.Errorf("context %s exists in %s", name, f.path), "--force changes these settings, and keeps all others")
 	}
@@ -70,16 +69,16 @@ func changeEndpointSettings(c *cli.Context, f *operatorFile, name string) error 
 	return err
 }
 
-func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.Flags) error {
+func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
 	former := f.Clusters[name]
 	editOrReplace := "edit the recipe in " + f.path + ", or replace all of it with --profile and each --node"
 
-	unchangeable := firstRecipeFlag(c, append(profile.ChangeableFlags(), "profile")...)
+	unchangeable := firstRecipeFlag(c, append(recipeflags.Changeable(), "profile")...)
 	switch {
 	case c.IsSet("cluster-id"):
 		return fault.Usagef("context add: --cluster-id is for tidal, and context %s is for another system", name)
 	case unchangeable != "":
-		changeable := "--" + strings.Join(profile.ChangeableFlags(), ", --")
+		changeable := "--" + strings.Join(recipeflags.Changeable(), ", --")
 		return fault.WithHint(fault.Usagef("context add: --%s needs --node; only %s change a single setting", unchangeable, changeable), editOrReplace)
 	case former.Profile == "":
 		return refusal(fmt.Errorf("context %s has no built-in profile", name), editOrReplace)
@@ -93,12 +92,12 @@ func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *profile.F
 	}
 
 	files := pki.Files{CA: cmp.Or(c.String("ca"), former.CA), Cert: cmp.Or(c.String("cert"), former.Cert), Key: cmp.Or(c.String("key"), former.Key)}
-	if _, err = monitor.ClientTLS(files); err != nil {
+	if _, err = contexts.ClientTLS(files); err != nil {
 		return err
 	}
 
 	return contexts.SetInRecipe(f.path, name, settings, func(changed contexts.ClusterContext) error {
-		_, err := monitor.Read(f.path, contexts.Target{Name: name, ClusterContext: changed})
+		_, err := contexts.ReadRecipe(f.path, contexts.Target{Name: name, ClusterContext: changed})
 		return err
 	})
 }

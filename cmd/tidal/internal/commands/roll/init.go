@@ -6,13 +6,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/console"
+	"tidal/cmd/tidal/internal/recipeflags"
 )
 
 // initFlags holds the values of the flags of `tidal roll init`.
 type initFlags struct {
-	recipe       profile.Flags
+	recipe       recipeflags.Flags
 	cluster      string
 	appendToFile bool
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
@@ -14,7 +13,7 @@ import (
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
+	"tidal/roll/profile"
 )
 
 // ContextCheck validates the settings that a roll would use for the context t, which comes from the
@@ -45,7 +44,7 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 			return fault.WithCode(fault.Config, err)
 		}
 		a.warnOfUnconvertedRecipe(path, t)
-		for _, warning := range monitor.MisspeltKeyWarnings(t, profile.ValueKeys(t.Profile)) {
+		for _, warning := range profile.MisspeltKeyWarnings(t) {
 			a.Notef("warning: %s", warning)
 		}
 	}
@@ -57,7 +56,7 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 // warnOfUnconvertedRecipe warns if the context t needs a conversion. t comes from the operator's
 // file at path.
 func (a *app) warnOfUnconvertedRecipe(path string, t contexts.Target) {
-	warning := monitor.ConversionWarning(t)
+	warning := profile.ConversionWarning(t)
 	if warning == "" {
 		return
 	}

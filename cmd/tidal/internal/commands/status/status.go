@@ -22,7 +22,6 @@ import (
 	"tidal/node/kit/progress"
 	"tidal/node/rules/finding"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 )
 
 // app is the receiver of the commands in this package.
@@ -67,7 +66,7 @@ func (a *app) status(c *cli.Context) error {
 		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), rolling.StopCheckOf(t))
 	}
 
-	return monitor.ExplainIfEtcd(c.Context, a.Selector(), t, a.statusOfTidal(c, t))
+	return contexts.ExplainIfEtcd(c.Context, a.Selector(), t, a.statusOfTidal(c, t))
 }
 
 func (a *app) statusOfTidal(c *cli.Context, t contexts.Target) error {

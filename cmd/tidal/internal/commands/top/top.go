@@ -139,7 +139,7 @@ func (a *topApp) top(c *cli.Context, flags *topFlags) error {
 		return a.topOfProbes(c, t, o, screen)
 	}
 
-	return monitor.ExplainIfEtcd(c.Context, a.Selector(), t, a.topOfTidal(c, t, o, screen))
+	return contexts.ExplainIfEtcd(c.Context, a.Selector(), t, a.topOfTidal(c, t, o, screen))
 }
 
 func (a *topApp) topOfTidal(c *cli.Context, t contexts.Target, o tui.Options, screen bool) error {

@@ -3,13 +3,18 @@ package profile
 import (
 	"cmp"
 	"embed"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"text/template"
 
 	"tidal/node/config"
+	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/recipe"
 	"tidal/roll/remote"
 	"tidal/roll/systems"
 )
@@ -128,6 +133,53 @@ type Cluster struct {
 	SharesHosts []string // the other clusters on the same machines
 }
 
+// ParseNode reads a value of --node.
+func ParseNode(text string) (Node, error) {
+	id, address, hasAddress := strings.Cut(text, "=")
+	if !hasAddress {
+		return Node{}, fmt.Errorf("--node is %q: want ID=HOST or ID=HOST:PORT", text)
+	}
+
+	// In a URL such as https://host, the text after the colon is no port.
+	host, port, err := net.SplitHostPort(address)
+	hasPort := err == nil && port != "" && !strings.HasPrefix(port, "/")
+	if hasPort {
+		return Node{ID: id, Host: host, Port: port}, nil
+	}
+	// An IPv6 address needs no brackets without a port, but may have them.
+	if strings.HasPrefix(address, "[") && strings.HasSuffix(address, "]") {
+		address = strings.Trim(address, "[]")
+	}
+	return Node{ID: id, Host: address}, nil
+}
+
+// Set applies a value of --set, which is KEY=VALUE or NODE.KEY=VALUE.
+func (c *Cluster) Set(text string) error {
+	name, value, hasValue := strings.Cut(text, "=")
+	if !hasValue {
+		return fmt.Errorf("--set is %q: want KEY=VALUE", text)
+	}
+
+	id, key, hasDot := strings.Cut(name, ".")
+	at := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.ID == id })
+	if !hasDot || at < 0 || !slices.Contains(ValueKeys(c.Profile), key) {
+		c.Values[name] = value
+		return nil
+	}
+
+	node := &c.Nodes[at]
+	switch {
+	case key == "port":
+		node.Port = value
+	case node.Values == nil:
+		node.Values = map[string]string{key: value}
+	default:
+		node.Values[key] = value
+	}
+
+	return nil
+}
+
 // Render returns the operator's file for a cluster.
 func Render(c Cluster) (string, error) {
 	if err := CheckName(c.Profile); err != nil {
@@ -219,4 +271,44 @@ func quoteAll(texts []string) string {
 		quoted = append(quoted, config.Quote(text))
 	}
 	return strings.Join(quoted, ", ")
+}
+
+// Recipe is a valid recipe for one cluster.
+type Recipe struct {
+	// File is a complete operator's file that has only this cluster.
+	File string
+	// Sections is the part of File that describes the cluster. It begins with [clusters.NAME].
+	Sections string
+	// Context is the content of Sections.
+	Context contexts.ClusterContext
+	// WhyNoRoll is set if the recipe serves only for looking, and says how to mend that.
+	WhyNoRoll string
+}
+
+// RecipeOf renders a cluster, and reads the result as a roll would.
+func RecipeOf(cluster Cluster) (Recipe, error) {
+	text, err := Render(cluster)
+	if err != nil {
+		return Recipe{}, err
+	}
+
+	file, err := contexts.ParseContexts([]byte(text))
+	if err != nil {
+		return Recipe{}, err
+	}
+	context := file.Clusters[cluster.Name]
+	conf, err := recipe.Read(cluster.Name, &context.Settings)
+	if err != nil {
+		return Recipe{}, errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+
+	const heading = "[clusters."
+	_, afterHeading, _ := strings.Cut(text, "\n"+heading)
+	written := Recipe{File: text, Sections: heading + afterHeading, Context: context}
+
+	if check := conf.CheckRestart(); check.Level == roll.Block {
+		written.WhyNoRoll = "you can look at this cluster, but a roll will refuse it: " + check.Detail + "; " + check.Hint
+	}
+
+	return written, nil
 }

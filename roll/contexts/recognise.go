@@ -1,4 +1,4 @@
-package monitor
+package contexts
 
 // This file recognises an etcd that an operator has named as a node of tidal.
 
@@ -18,7 +18,6 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
-	"tidal/roll/contexts"
 )
 
 const (
@@ -34,7 +33,7 @@ type etcdMember struct {
 
 // ExplainIfEtcd returns the error of a command that has asked a tidal cluster. If the target's first endpoint is a member
 // of etcd instead, the error says so, and its hint is the command that adds a context for that cluster.
-func ExplainIfEtcd(ctx context.Context, selector contexts.Selector, t contexts.Target, failure error) error {
+func ExplainIfEtcd(ctx context.Context, selector Selector, t Target, failure error) error {
 	return explainIfEtcd(ctx, t, failure, func(members []etcdMember) string {
 		if t.Name == "" {
 			addition := commandThatAddsEtcd(unusedContextName(selector), t, members)
@@ -49,18 +48,18 @@ func ExplainIfEtcd(ctx context.Context, selector contexts.Selector, t contexts.T
 
 // ExplainIfNewContextIsEtcd is like ExplainIfEtcd, for a context that `tidal context add NAME --endpoint URL` has refused.
 // That command otherwise contacts no server, so this asks only if the client certificate is not one of tidal.
-func ExplainIfNewContextIsEtcd(ctx context.Context, name string, refused contexts.ClusterContext, failure error) error {
-	if !contexts.LacksTidalIdentity(failure) {
+func ExplainIfNewContextIsEtcd(ctx context.Context, name string, refused ClusterContext, failure error) error {
+	if !LacksTidalIdentity(failure) {
 		return failure
 	}
 
-	t := contexts.Target{ClusterContext: refused}
+	t := Target{ClusterContext: refused}
 	return explainIfEtcd(ctx, t, failure, func(members []etcdMember) string {
 		return "--endpoint is for tidal, and etcd needs --profile: " + commandThatAddsEtcd(name, t, members)
 	})
 }
 
-func explainIfEtcd(ctx context.Context, t contexts.Target, failure error, hintFor func([]etcdMember) string) error {
+func explainIfEtcd(ctx context.Context, t Target, failure error, hintFor func([]etcdMember) string) error {
 	code := fault.CodeOf(failure)
 	mayBeForeign := code == fault.Failed || code == fault.Auth || code == fault.Config || errors.Is(failure, client.ErrTLS)
 	if !mayBeForeign || len(t.Endpoints) == 0 {
@@ -77,10 +76,10 @@ func explainIfEtcd(ctx context.Context, t contexts.Target, failure error, hintFo
 }
 
 // unusedContextName returns etcd, or a name such as etcd-2 if the operator's file has that context already.
-func unusedContextName(selector contexts.Selector) string {
+func unusedContextName(selector Selector) string {
 	// Without a readable file, no name is taken, and `tidal context add` reports the cause.
 	path, _ := selector.ContextsPath()
-	file, _ := contexts.ReadContexts(path)
+	file, _ := ReadContexts(path)
 
 	name := "etcd"
 	for number := 2; ; number++ {
@@ -93,7 +92,7 @@ func unusedContextName(selector contexts.Selector) string {
 
 // askEtcd returns the members of the etcd at a target's first endpoint. If etcd does not list them, as without a login,
 // it returns the endpoint itself.
-func askEtcd(ctx context.Context, t contexts.Target) (members []etcdMember, isEtcd bool) {
+func askEtcd(ctx context.Context, t Target) (members []etcdMember, isEtcd bool) {
 	web, err := ProbeClient(t.Files())
 	if err != nil {
 		return nil, false
@@ -138,7 +137,7 @@ func askEtcd(ctx context.Context, t contexts.Target) (members []etcdMember, isEt
 	return []etcdMember{{ClientURLs: t.Endpoints[:1]}}, true
 }
 
-func commandThatAddsEtcd(name string, t contexts.Target, members []etcdMember) string {
+func commandThatAddsEtcd(name string, t Target, members []etcdMember) string {
 	words := []string{"tidal context add " + shelltext.Quote(name) + " --profile etcd"}
 
 	for i, member := range members {

@@ -1,4 +1,4 @@
-package monitor
+package profile
 
 import (
 	"fmt"
@@ -12,8 +12,8 @@ import (
 )
 
 // MisspeltKeyWarnings returns a warning for each value, and each key of a node, that nothing uses and that resembles a
-// usual one, such as prot. A recipe may have any key, so this is no error. profileKeys are the values that its profile reads.
-func MisspeltKeyWarnings(t contexts.Target, profileKeys []string) []string {
+// usual one, such as prot. A recipe may have any key, so this is no error.
+func MisspeltKeyWarnings(t contexts.Target) []string {
 	// The canary and the table tls are pointers, whose content is printed only if they are passed directly.
 	allSettings := fmt.Sprint(t.ClusterContext, t.Canary, t.TLS)
 
@@ -27,7 +27,7 @@ func MisspeltKeyWarnings(t contexts.Target, profileKeys []string) []string {
 		}
 	}
 
-	keysOfAllNodes := slices.Concat([]string{"host", "port", "url", "unit", "user", "zone", "group", "member"}, profileKeys)
+	keysOfAllNodes := slices.Concat([]string{"host", "port", "url", "unit", "user", "zone", "group", "member"}, ValueKeys(t.Profile))
 	valueKeys := slices.Sorted(maps.Keys(t.Values))
 	if t.Profile != "" {
 		for _, key := range valueKeys {

@@ -83,23 +83,6 @@ func SetInRecipe(path, name string, settings []RecipeSetting, check func(Cluster
 	return err
 }
 
-// withSetting returns the text with a key set. A new key comes first in its section, and a new section at the end.
-func withSetting(text string, path []string, value string) string {
-	for _, e := range expressions(text) {
-		if !e.heading && slices.Equal(e.path, path) {
-			return text[:e.value.from] + value + text[e.value.to:]
-		}
-	}
-
-	section := path[:len(path)-1]
-	line := path[len(path)-1] + " = " + value + "\n"
-	if extended := withLineAfter(text, section, line); extended != text {
-		return extended
-	}
-
-	return withLineEnd(text) + "\n[" + strings.Join(section, ".") + "]\n" + line
-}
-
 // RecipeEdit describes changes to single keys of a recipe. Keys are written with dots, and are relative to
 // [clusters.NAME], as in "values.curl".
 type RecipeEdit struct {
@@ -158,16 +141,6 @@ func (r *RecipeEdit) applyTo(text, name string) string {
 	for _, added := range r.AddedKeys {
 		line := added.Name + " = " + config.Quote(added.Value) + "\n"
 		text = withLineAfter(text, pathOf(added.After), line)
-	}
-	return text
-}
-
-// withLineAfter returns the text with a line inserted after the setting at path.
-func withLineAfter(text string, path []string, line string) string {
-	for _, e := range expressions(text) {
-		if slices.Equal(e.path, path) {
-			return withLineEnd(text[:e.lines.to]) + line + text[e.lines.to:]
-		}
 	}
 	return text
 }

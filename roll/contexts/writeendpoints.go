@@ -1,24 +1,14 @@
 package contexts
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"time"
-
-	"github.com/pelletier/go-toml/v2/unstable"
 
 	"tidal/node/config"
-	"tidal/node/kit/fault"
-	"tidal/node/kit/files"
-	"tidal/node/kit/usertext"
 )
 
 // WriteContext stores a cluster in the operator's file, and makes it current if no cluster is.
@@ -57,66 +47,6 @@ func withRelativePathsOf(written ClusterContext, folder string, next ClusterCont
 	return next
 }
 
-// lockPatience is the time for which a command waits for others that change the operator's file.
-const lockPatience = 10 * time.Second
-
-// changeContexts applies edit to the text of the operator's file, and returns the new content. what begins its errors.
-// beforeWrite may be nil. It is called with the resolved path while the file is locked, and only if the text changes.
-func changeContexts(path, what string, edit func(old []byte) ([]byte, error), beforeWrite func(path string) error) (Contexts, error) {
-	resolved, err := files.Resolve(path)
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
-		return Contexts{}, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s %s: %w", what, path, failed.Err)), "set TIDAL_CONFIG to another")
-	}
-	text, changed, err := editedContexts(resolved, what, edit)
-	if err != nil {
-		return Contexts{}, err
-	}
-	if !changed { // which needs no right to write
-		return ParseContexts(text)
-	}
-	lock, err := lockContexts(resolved)
-	if err != nil {
-		return Contexts{}, fault.WithCode(fault.Config, fmt.Errorf("write the contexts: %w", err))
-	}
-	defer files.Unlock(lock)                                             //nolint:errcheck // nothing is written to it
-	if text, _, err = editedContexts(resolved, what, edit); err != nil { // another command may have come first
-		return Contexts{}, err
-	}
-	if beforeWrite != nil {
-		if err = beforeWrite(resolved); err != nil {
-			return Contexts{}, err
-		}
-	}
-	if err = files.Replace(resolved, text, files.Private); err != nil {
-		return Contexts{}, fault.WithCode(fault.Config, fmt.Errorf("write the contexts: %w", err))
-	}
-	return ParseContexts(text)
-}
-
-func editedContexts(path, what string, edit func(old []byte) ([]byte, error)) (text []byte, changed bool, _ error) {
-	old, err := usertext.ReadFile(path, config.MaxFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, false, fault.WithCode(fault.Config, fmt.Errorf("read the contexts: %w", err))
-	}
-	if text, err = edit(old); err != nil {
-		return nil, false, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s %s: %w", what, path, err)),
-			"nothing was changed; correct the file, or set TIDAL_CONFIG to another")
-	}
-	return text, !bytes.Equal(text, old), nil
-}
-
-// lockContexts locks an empty file beside the operator's, which is itself replaced at each change.
-func lockContexts(path string) (*os.File, error) {
-	lock, err := files.OpenLock(filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".lock"))
-	if err != nil {
-		return nil, err
-	}
-	if err = files.Lock(lock, lockPatience, nil); err != nil {
-		return nil, fmt.Errorf("%s: %w", lock.Name(), errors.Join(err, lock.Close()))
-	}
-	return lock, nil
-}
-
 // editContexts returns the file's text with the cluster set. It rewrites only changed values,
 // and preserves comments and order.
 func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
@@ -137,22 +67,6 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 		text = withTopLevelKey(text, "current", name)
 	}
 	return []byte(text), verifyEdit([]byte(text), old, name, c)
-}
-
-// orNewFile returns the text of an operator's file, or that of a new file if it is empty.
-func orNewFile(text []byte) []byte {
-	if len(bytes.TrimSpace(text)) == 0 {
-		return fmt.Appendf(nil, "version = %d\n", contextsVersion)
-	}
-	return text
-}
-
-// withLineEnd returns the text with its last line ended.
-func withLineEnd(text string) string {
-	if strings.HasSuffix(text, "\n") {
-		return text
-	}
-	return text + "\n"
 }
 
 // setting is a key of a section with its value, as TOML; "" is not written.
@@ -179,9 +93,6 @@ func settings(c ClusterContext) []setting {
 	}
 	return all
 }
-
-// span is a part of the text.
-type span struct{ from, to int }
 
 // section is the location of a cluster's keys in the text.
 type section struct {
@@ -212,55 +123,6 @@ func findSection(text, name string) (section, bool) {
 		}
 	}
 	return s, found
-}
-
-// expression is a heading or a setting of a TOML text.
-type expression struct {
-	heading bool
-	path    []string // from the top of the file
-	lines   span
-	value   span // of a setting
-}
-
-// isAtOrBelow reports whether the expression has the given path, or is a part of what has that path.
-func (e expression) isAtOrBelow(path []string) bool {
-	return len(e.path) >= len(path) && slices.Equal(e.path[:len(path)], path)
-}
-
-// expressions locates the headings and settings of a valid text.
-func expressions(text string) (all []expression) {
-	var p unstable.Parser
-	var under []string
-	for p.Reset([]byte(text)); p.NextExpression(); {
-		node := p.Expression()
-		e := expression{heading: node.Kind != unstable.KeyValue}
-		if !e.heading {
-			e.path = slices.Clone(under)
-		}
-		last := 0
-		for it := node.Key(); it.Next(); {
-			e.path = append(e.path, string(it.Node().Data))
-			last = int(it.Node().Raw.Offset + it.Node().Raw.Length)
-		}
-		e.lines = span{strings.LastIndexByte(text[:last], '\n') + 1, lineEnd(text, last)}
-		if e.heading {
-			under = e.path
-		} else {
-			e.value = span{last + strings.IndexByte(text[last:], '=') + 1, int(node.Raw.Offset + node.Raw.Length)}
-			e.value.from += len(text[e.value.from:]) - len(strings.TrimLeft(text[e.value.from:], " \t"))
-			e.lines.to = lineEnd(text, e.value.to)
-		}
-		all = append(all, e)
-	}
-	return all
-}
-
-// lineEnd returns the offset of the next line.
-func lineEnd(text string, at int) int {
-	if n := strings.IndexByte(text[at:], '\n'); n >= 0 {
-		return at + n + 1
-	}
-	return len(text)
 }
 
 // set returns the text with the changed values replaced.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/roll/profile"
 	"tidal/roll/recipe"
 	"tidal/roll/systems"
 )

@@ -9,37 +9,14 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/urfave/cli/v2"
-
 	"tidal/node/config"
 	"tidal/roll/contexts"
 )
 
-// ChangeableFlags returns the names of the flags that Changes accepts.
-func ChangeableFlags() []string { return []string{"ca", "cert", "key", "secret", "set", "unit"} }
-
-// Changes returns the keys of a recipe that the flags set. It returns a usage error if the flags are invalid.
-func (f *Flags) Changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
-	settings, err := f.changes(c, name, former)
-	if err != nil {
-		return nil, usageError(c, err)
-	}
-
-	return settings, nil
-}
-
-func (f *Flags) changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
-	f.Profile = former.Profile
-	var nodes []Node
-	for _, id := range slices.Sorted(maps.Keys(former.Nodes)) {
-		nodes = append(nodes, Node{ID: id})
-	}
-
-	given, err := f.clusterWith(c, name, nodes)
-	if err != nil {
-		return nil, err
-	}
-	if err = given.checkChanges(former); err != nil {
+// Changes returns the keys of a recipe that must be set. given has only what the operator wants to change, besides the
+// profile and the ids of the nodes.
+func Changes(given Cluster, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
+	if err := given.checkChanges(former); err != nil {
 		return nil, err
 	}
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/profile"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
 	"tidal/roll/systems"

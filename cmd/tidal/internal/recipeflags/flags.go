@@ -1,16 +1,17 @@
-package profile
+package recipeflags
 
 import (
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/contexts"
+	"tidal/roll/profile"
 	"tidal/roll/systems"
 )
 
@@ -25,17 +26,11 @@ type Flags struct {
 	// Profile is the value of --profile, or "" if that flag is missing.
 	Profile string
 
+	given       profile.Cluster // It has the flags that need no parsing.
 	nodes       cli.StringSlice
 	values      cli.StringSlice
-	unit        string
-	statefulSet string
-	namespace   string
-	kubeContext string
 	command     string
 	sharesHosts cli.StringSlice
-	ca          string
-	cert        string
-	key         string
 	secrets     cli.StringSlice
 }
 
@@ -59,24 +54,24 @@ func (f *Flags) Definitions() []cli.Flag {
 		},
 		&cli.StringFlag{
 			Name:        "unit",
-			Destination: &f.unit,
+			Destination: &f.given.Unit,
 			Usage:       "restart this systemd `UNIT` over ssh; it may have {node} and {port}",
 			DefaultText: "as in Debian",
 		},
 		&cli.StringFlag{
 			Name:        "statefulset",
-			Destination: &f.statefulSet,
+			Destination: &f.given.StatefulSet,
 			Usage:       "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names",
 		},
 		&cli.StringFlag{
 			Name:        flagNamespace,
-			Destination: &f.namespace,
+			Destination: &f.given.Namespace,
 			Usage:       "the StatefulSet's namespace `NS`",
 			Value:       "default",
 		},
 		&cli.StringFlag{
 			Name:        flagKubeContext,
-			Destination: &f.kubeContext,
+			Destination: &f.given.KubeContext,
 			Usage:       "reach the pods through the kubectl context `NAME`",
 			DefaultText: "the current one",
 		},
@@ -92,11 +87,11 @@ func (f *Flags) Definitions() []cli.Flag {
 		},
 		&cli.StringFlag{
 			Name:        "ca",
-			Destination: &f.ca,
+			Destination: &f.given.CA,
 			Usage:       "connect with TLS, and trust the authorities in `FILE`",
 		},
-		&cli.StringFlag{Name: "cert", Destination: &f.cert, Usage: "`FILE` of the client certificate"},
-		&cli.StringFlag{Name: "key", Destination: &f.key, Usage: "`FILE` of the client's private key"},
+		&cli.StringFlag{Name: "cert", Destination: &f.given.Cert, Usage: "`FILE` of the client certificate"},
+		&cli.StringFlag{Name: "key", Destination: &f.given.Key, Usage: "`FILE` of the client's private key"},
 		&cli.StringSliceFlag{
 			Name:        "secret",
 			Destination: &f.secrets,
@@ -105,43 +100,77 @@ func (f *Flags) Definitions() []cli.Flag {
 	}
 }
 
-// clusterWith returns the cluster that the flags describe. It has some nodes besides those of --node.
-func (f *Flags) clusterWith(c *cli.Context, name string, nodes []Node) (Cluster, error) {
-	if err := f.checkCombination(c); err != nil {
-		return Cluster{}, err
+// Recipe returns the recipe that the flags describe, for a cluster with the given name. It returns
+// a usage error if the flags are invalid, or if the recipe could not be read.
+func (f *Flags) Recipe(c *cli.Context, name string) (profile.Recipe, error) {
+	cluster, err := f.clusterWith(c, name, nil)
+	if err != nil {
+		return profile.Recipe{}, usageError(c, err)
 	}
 
-	cluster := Cluster{
-		Profile:     f.Profile,
-		Name:        name,
-		Nodes:       nodes,
-		Secrets:     f.secrets.Value(),
-		Values:      map[string]string{},
-		CA:          f.ca,
-		Cert:        f.cert,
-		Key:         f.key,
-		Unit:        f.unit,
-		StatefulSet: f.statefulSet,
-		Namespace:   f.namespace,
-		KubeContext: f.kubeContext,
-		Command:     f.shellCommand(),
-		SharesHosts: f.sharesHosts.Value(),
+	recipe, err := profile.RecipeOf(cluster)
+	return recipe, usageError(c, err)
+}
+
+// Changeable returns the names of the flags that Changes accepts.
+func Changeable() []string { return []string{"ca", "cert", "key", "secret", "set", "unit"} }
+
+// Changes returns the keys of a recipe that the flags set. It returns a usage error if the flags are invalid.
+func (f *Flags) Changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
+	f.Profile = former.Profile
+	var nodes []profile.Node
+	for id := range former.Nodes {
+		nodes = append(nodes, profile.Node{ID: id})
 	}
+
+	given, err := f.clusterWith(c, name, nodes)
+	if err != nil {
+		return nil, usageError(c, err)
+	}
+
+	settings, err := profile.Changes(given, former)
+	return settings, usageError(c, err)
+}
+
+// usageError returns nil for a nil cause.
+func usageError(c *cli.Context, cause error) error {
+	if cause == nil {
+		return nil
+	}
+
+	command := c.Command.HelpName
+	return fault.WithHint(fault.Usagef("%s: %v", command, cause), "`"+command+" --help` has examples")
+}
+
+// clusterWith returns the cluster that the flags describe. It has some nodes besides those of --node.
+func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (profile.Cluster, error) {
+	if err := f.checkCombination(c); err != nil {
+		return profile.Cluster{}, err
+	}
+
+	cluster := f.given
+	cluster.Profile = f.Profile
+	cluster.Name = name
+	cluster.Nodes = nodes
+	cluster.Values = map[string]string{}
+	cluster.Secrets = f.secrets.Value()
+	cluster.SharesHosts = f.sharesHosts.Value()
+	cluster.Command = f.shellCommand()
 	if f.command == roll.PresetPatch || f.command == roll.PresetReboot {
 		cluster.Preset = f.command
 	}
 
 	for _, text := range f.nodes.Value() {
-		node, err := parseNode(text)
+		node, err := profile.ParseNode(text)
 		if err != nil {
-			return Cluster{}, err
+			return profile.Cluster{}, err
 		}
 		cluster.Nodes = append(cluster.Nodes, node)
 	}
 
 	for _, text := range f.values.Value() {
-		if err := applySetFlag(&cluster, text); err != nil {
-			return Cluster{}, err
+		if err := cluster.Set(text); err != nil {
+			return profile.Cluster{}, err
 		}
 	}
 
@@ -153,38 +182,11 @@ func (f *Flags) clusterWith(c *cli.Context, name string, nodes []Node) (Cluster,
 		}
 		absolute, err := filepath.Abs(*path)
 		if err != nil {
-			return Cluster{}, err
+			return profile.Cluster{}, err
 		}
 		*path = absolute
 	}
 	return cluster, nil
-}
-
-// applySetFlag applies a value of --set, which is KEY=VALUE or NODE.KEY=VALUE.
-func applySetFlag(c *Cluster, text string) error {
-	name, value, hasValue := strings.Cut(text, "=")
-	if !hasValue {
-		return fmt.Errorf("--set is %q: want KEY=VALUE", text)
-	}
-
-	id, key, hasDot := strings.Cut(name, ".")
-	at := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.ID == id })
-	if !hasDot || at < 0 || !slices.Contains(ValueKeys(c.Profile), key) {
-		c.Values[name] = value
-		return nil
-	}
-
-	node := &c.Nodes[at]
-	switch {
-	case key == "port":
-		node.Port = value
-	case node.Values == nil:
-		node.Values = map[string]string{key: value}
-	default:
-		node.Values[key] = value
-	}
-
-	return nil
 }
 
 // shellCommand returns the value of --command, or "" if that names a preset. With a preset, the
@@ -199,8 +201,8 @@ func (f *Flags) shellCommand() string {
 
 // checkCombination refuses flags that exclude each other, or that need another flag.
 func (f *Flags) checkCombination(c *cli.Context) error {
-	unitConflicts := f.unit != "" && (f.statefulSet != "" || f.shellCommand() != "")
-	statefulSetConflicts := f.statefulSet != "" && f.command != ""
+	unitConflicts := f.given.Unit != "" && (f.given.StatefulSet != "" || f.shellCommand() != "")
+	statefulSetConflicts := f.given.StatefulSet != "" && f.command != ""
 	hasKubernetesFlag := c.IsSet(flagNamespace) || c.IsSet(flagKubeContext)
 
 	switch {
@@ -210,28 +212,8 @@ func (f *Flags) checkCombination(c *cli.Context) error {
 		return fmt.Errorf("--profile is missing: want %s", strings.Join(systems.Names(), ", "))
 	case unitConflicts || statefulSetConflicts:
 		return errors.New("--unit, --statefulset and --command exclude each other")
-	case f.statefulSet == "" && hasKubernetesFlag:
+	case f.given.StatefulSet == "" && hasKubernetesFlag:
 		return errors.New("--namespace and --kube-context go with --statefulset")
 	}
 	return nil
-}
-
-// parseNode reads a value of --node.
-func parseNode(text string) (Node, error) {
-	id, address, hasAddress := strings.Cut(text, "=")
-	if !hasAddress {
-		return Node{}, fmt.Errorf("--node is %q: want ID=HOST or ID=HOST:PORT", text)
-	}
-
-	// In a URL such as https://host, the text after the colon is no port.
-	host, port, err := net.SplitHostPort(address)
-	hasPort := err == nil && port != "" && !strings.HasPrefix(port, "/")
-	if hasPort {
-		return Node{ID: id, Host: host, Port: port}, nil
-	}
-	// An IPv6 address needs no brackets without a port, but may have them.
-	if strings.HasPrefix(address, "[") && strings.HasSuffix(address, "]") {
-		address = strings.Trim(address, "[]")
-	}
-	return Node{ID: id, Host: address}, nil
 }

@@ -1,0 +1,2 @@
+// Package recipeflags has the flags that describe a recipe, which `tidal roll init` and `tidal context add` share.
+package recipeflags
