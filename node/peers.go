@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/rows/forward"
+	"tidal/node/internal/rows/router"
 )
 
 // sender implements rafthost.Sender. It may drop messages: raft sends them again.
@@ -67,3 +68,19 @@ func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, 
 		return h.rows.Answer(ctx, m, payload)
 	}
 }
+
+// routes gives the router the owners of the tables.
+type routes struct {
+	*cluster.Metadata
+
+	peers *cluster.Peers
+}
+
+// Find implements router.Directory.
+func (r routes) Find(name string) (router.Route, bool) {
+	route, ok := r.peers.Find(name)
+	return router.Route(route), ok
+}
+
+// Detour implements router.Directory.
+func (r routes) Detour(node string) string { return r.peers.Detour(node) }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"tidal/node/api"
+	"tidal/node/internal/disk/space"
+	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/format/wire"
@@ -71,4 +73,25 @@ func (n *node) receiveSnapshot(ctx context.Context, from wire.Hello, in *peer.In
 		return apierr.Forbidden("node %s or this one does not belong to a cluster yet", node)
 	}
 	return n.receiver.Receive(ctx, node, n.host, in)
+}
+
+// replicaDisk shows this node's storage to the balancer.
+type replicaDisk struct {
+	space    *space.Monitor
+	db       *store.DB
+	receiver *rafthost.Receiver
+}
+
+// Room implements scale.Disk.
+func (d replicaDisk) Room() int64 { return d.space.Room() }
+
+// Size implements scale.Disk. The log does not count: it does not move with a replica.
+func (d replicaDisk) Size(id api.TableID) (int64, error) {
+	bytes, err := d.db.DiskUsage(store.GroupKey(uint64(id), store.SubState), store.GroupKey(uint64(id), store.SubBeyond))
+	return int64(bytes), err
+}
+
+// Receiving implements scale.Disk.
+func (d replicaDisk) Receiving(id api.TableID) (float64, bool) {
+	return d.receiver.Progress(uint64(id))
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"tidal/node/rules/finding"
 )
@@ -88,3 +89,11 @@ func (s *Space) shortage(waiting []WaitingSnapshot) string {
 	return fmt.Sprintf("has no disk space to copy %s: a snapshot needs %d MiB, and %d MiB are free above the reserve",
 		nameTables(len(waiting), names), waiting[0].Bytes>>20, (s.Available-min(s.Available, s.Reserve))>>20)
 }
+
+// CrashWindow is the time for which a crash counts in LocalStatus.Crashes. It is twice the longest
+// pause that Kubernetes makes between the starts of a crashing container.
+const CrashWindow = 10 * time.Minute
+
+// CrashesRepeatedly reports whether the node is likely to crash again. One crash is no sign of that,
+// because every power cut causes one.
+func (s *LocalStatus) CrashesRepeatedly() bool { return s.Crashes >= 2 }

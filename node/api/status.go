@@ -173,3 +173,37 @@ type Problem struct {
 	Owner  string `json:"owner,omitempty"`
 	Cause  Cause  `json:"cause,omitempty"`
 }
+
+// Links is the result of a node's probe of its links to the other members.
+type Links struct {
+	// Reached are the members that answered a call which the node made for this request.
+	Reached []string `json:"reached"`
+}
+
+// Space is the capacity and free space of a file system, in bytes.
+type Space struct {
+	Available uint64 `json:"available"`
+	Total     uint64 `json:"total"`
+	Reserve   uint64 `json:"reserve"`        // with less space available, the node refuses row writes
+	Ballast   uint64 `json:"ballast"`        // size of the ballast file; 0 after it was deleted
+	Full      bool   `json:"full,omitempty"` // the node refuses row writes
+}
+
+// WaitingSnapshot is a snapshot for which its receiver's disk has no room.
+type WaitingSnapshot struct {
+	Table string `json:"table"`
+	Bytes uint64 `json:"bytes"` // estimated size on disk
+}
+
+// Refusal records that one node rejects another, for example for a wrong disk or a different
+// cluster. It is listed for ten minutes after the last attempt.
+type Refusal struct {
+	Node        string      `json:"node"`        // refused node
+	Incarnation Incarnation `json:"incarnation"` // incarnation of the refused node
+	Disk        DiskID      `json:"disk"`        // disk of the refused node
+	By          string      `json:"by"`          // refusing node
+	Reason      string      `json:"reason"`
+	Hint        string      `json:"hint,omitempty"`
+	Since       time.Time   `json:"since"` // first of the consecutive attempts
+	Last        time.Time   `json:"last"`
+}

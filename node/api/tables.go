@@ -1,5 +1,11 @@
 package api
 
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
 // TableSettings is the body of PUT /v1/tables/{table}.
 type TableSettings struct {
 	Replicas int `json:"replicas,omitempty"` // 0: DefaultReplicas, or the number of nodes if that is smaller
@@ -90,4 +96,75 @@ type Replica struct {
 	Leaving bool   `json:"leaving,omitempty"` // removed once the table can spare the replica
 	Lag     *int64 `json:"lag,omitempty"`     // entries behind the owner; absent if unknown
 	Live    bool   `json:"live"`              // its node has a lease and, in a window, sends heartbeats
+}
+
+// TableActivity describes the revisions, watches, leases and locks of a history table.
+type TableActivity struct {
+	Revision  int64 `json:"revision"`
+	Compacted int64 `json:"compacted"`        // the oldest revision that can be read
+	Closed    bool  `json:"closed,omitempty"` // a restore or an import has not finished
+	Watches   int64 `json:"watches"`          // on all nodes that report
+	// WatchLag is the number of revisions that the slowest watch is behind its node. Events in the buffers of its
+	// connection count as delivered.
+	WatchLag int64 `json:"watch_lag"`
+	Leases   int64 `json:"leases"`
+	// Locks counts the held locks and elections, and Waiters their other contenders. Both trail the writes, as TableUsage does.
+	Locks   int64 `json:"locks"`
+	Waiters int64 `json:"lock_waiters"`
+}
+
+// Misplaced counts the tables that work, but whose placement is a finding.
+type Misplaced struct {
+	OneReplica TableCount `json:"one_replica"` // tables with one complete copy, as all have after a recovery
+	FarOwner   TableCount `json:"far_owner"`   // tables whose owner is in none of their preferred zones
+}
+
+// TableCount is a number of tables, with the names of the first few.
+type TableCount struct {
+	Count int      `json:"count"`
+	Names []string `json:"names,omitempty"`
+}
+
+// Add counts a table, and keeps up to NamedTables names.
+func (c *TableCount) Add(name string) {
+	c.Count++
+	if len(c.Names) < NamedTables {
+		c.Names = append(c.Names, name)
+	}
+}
+
+func (c *TableCount) list() string {
+	text := strings.Join(c.Names, ", ")
+	if more := c.Count - len(c.Names); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// Excludes reports whether the list prefers some zones, and the given zone is not among them.
+func (z Zones) Excludes(zone string) bool { return z != "" && !slices.Contains(z.List(), zone) }
+
+// TableUsage is the size and read rate of a table. The owner counts rows in small steps, and
+// only while windows of GET /cluster/status are requested, so the figures trail the writes.
+type TableUsage struct {
+	Rows  uint64 `json:"rows"`
+	Bytes uint64 `json:"bytes"` // keys and stored rows of one replica, before compression
+	// DiskBytes estimates the size of the owner's replica on disk, with its history and without its log.
+	DiskBytes *uint64 `json:"disk_bytes,omitempty"`
+	// Used is the size that counts against the table's size limit: the keys and values of its rows and of their history since the
+	// last compaction, and 64 bytes for each of these and for each lease. It is absent without such a limit.
+	Used *uint64 `json:"used_bytes,omitempty"`
+	// Full means that the table is at its size limit, and refuses puts.
+	Full bool `json:"full,omitempty"`
+	// Partial is set until the first count is complete: Rows and Bytes are lower bounds.
+	Partial bool `json:"partial,omitempty"`
+	// Reads is the rate of gets and scans on all replicas; absent until there are two samples.
+	Reads *float64 `json:"reads_per_second,omitempty"`
+}
+
+// ProcessUsage is the resource usage of a node's process.
+type ProcessUsage struct {
+	CPUSeconds  float64 `json:"cpu_seconds"`  // user and system time since the process started
+	MemoryBytes uint64  `json:"memory_bytes"` // resident
+	Connections int     `json:"connections"`  // of clients and operators
 }

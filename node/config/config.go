@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -9,6 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"tidal/node/kit/duration"
 )
 
 // Config is a node's configuration. Load makes its paths absolute and fills in Node.Advertise.
@@ -120,4 +124,85 @@ func loopback(address string) bool {
 	}
 	ip, err := netip.ParseAddr(host)
 	return err == nil && ip.Unmap().IsLoopback()
+}
+
+// MostDrainDelay is the maximum Node.DrainDelay. It leaves enough of the shutdown timeout for the stop request and the
+// last responses.
+const MostDrainDelay = 15 * time.Second
+
+// ParseDelay reads a Node.DrainDelay: 0s, 500ms or 5s.
+func ParseDelay(text string) (time.Duration, error) {
+	d, err := duration.Parse(text)
+	switch {
+	case err != nil || d < 0:
+		return 0, fmt.Errorf("%q is not a duration", text)
+	case d > MostDrainDelay:
+		return 0, fmt.Errorf("%q is more than %s, the maximum that fits into a shutdown", text, MostDrainDelay)
+	}
+	return d, nil
+}
+
+// Delay returns DrainDelay as a duration, or 0 if it is empty or invalid.
+func (n Node) Delay() time.Duration {
+	d, _ := ParseDelay(n.DrainDelay)
+	return d
+}
+
+// Etcd configures the etcd API.
+type Etcd struct {
+	// ProgressInterval is a duration; "": 5s.
+	ProgressInterval string `toml:"progress_interval,omitempty"`
+}
+
+const (
+	defaultProgress = 5 * time.Second
+	leastProgress   = 100 * time.Millisecond
+)
+
+// Progress returns the interval at which an idle watch gets its table's revision, if it asks for that.
+func (e Etcd) Progress() time.Duration {
+	if d, err := duration.Parse(e.ProgressInterval); err == nil && d >= leastProgress {
+		return d
+	}
+	return defaultProgress
+}
+
+// Log configures what a node logs.
+type Log struct {
+	// SlowRequest is a duration; "": 500ms.
+	SlowRequest string `toml:"slow_request,omitempty"`
+}
+
+const (
+	defaultSlow = 500 * time.Millisecond
+	leastSlow   = time.Millisecond
+)
+
+// Slow returns the duration from which a row request is logged.
+func (l Log) Slow() time.Duration {
+	if d, err := duration.Parse(l.SlowRequest); err == nil && d >= leastSlow {
+		return d
+	}
+	return defaultSlow
+}
+
+// Metrics configures the port for scrapers that have no client certificate.
+type Metrics struct {
+	Listen string `toml:"listen"` // HOST:PORT; "": no such port
+}
+
+func (v *validator) metrics() {
+	const key, hint = "metrics.listen", "as 0.0.0.0:9433"
+	address := v.c.Metrics.Listen
+	if address == "" {
+		return
+	}
+	if err := checkListen(address); err != nil {
+		v.add(key, hint, "%q %v", address, err)
+		return
+	}
+	_, port, _ := net.SplitHostPort(address)
+	if _, taken, _ := net.SplitHostPort(v.c.Node.Listen); port == taken {
+		v.add(key, hint, "port %s is the port of node.listen", port)
+	}
 }

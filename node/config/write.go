@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"tidal/node/api"
 )
 
 // KeepTuning gives a new configuration the keys of a prepared file that concern neither the node's identity nor its cluster.
@@ -69,3 +71,7 @@ func NodeFileText(c *Config) string {
 	}
 	return b.String()
 }
+
+// Quote returns a text as a string of TOML, in the double quotes that the manual shows. Every string of JSON is one, as
+// long as DEL is escaped too. The TOML library would choose single quotes.
+func Quote(text string) string { return string(api.AppendJSON(nil, text)) }

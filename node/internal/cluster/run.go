@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
@@ -130,4 +132,77 @@ func (c *Cluster) Observe(e rafthost.Event) {
 		c.o.Net.Nudge()
 	}
 	c.changed.Fire()
+}
+
+// refuseOtherCluster returns the refusal of a node whose cluster has this name and another id. The
+// code tells the remote what to do: wrong-disk fences it, and conflict says that a working cluster
+// counts it as a member.
+func (gt *Gate) refuseOtherCluster(remote *wire.Hello, own *wire.Formation) *api.Error {
+	node := remote.Incarnation.Node
+	if wire.RecoveredFrom(own.ClusterID, remote.ClusterID) {
+		return &api.Error{
+			Code:    api.CodeWrongDisk,
+			Message: fmt.Sprintf("node %s belongs to cluster id %s, which `tidal cluster recover` has replaced by %s", node, remote.ClusterID, own.ClusterID),
+			Hint: "stop it and move its data directory aside, which may hold writes that the recovery lost; " +
+				"then start it with an empty one and cluster.join",
+		}
+	}
+	why := apierr.Forbidden("node %s belongs to cluster id %s, node %s to %s, both named %q: one of the two data directories is another cluster's",
+		node, remote.ClusterID, gt.o.Node, own.ClusterID, gt.o.Name)
+	_, member := gt.roster.member(node)
+	// A cluster that has admitted nodes was not founded by accident.
+	grown := slices.ContainsFunc(gt.roster.members(), func(m wire.Member) bool { return m.Replica != own.Replica(m.Node) })
+	switch {
+	case member && gt.metadata.Follows():
+		why.Code = api.CodeConflict
+	case !member && !grown:
+		gt.boot.SuspectRival(remote)
+	}
+	return why
+}
+
+// yieldToRival stops this run from serving once a working cluster of the same name calls the node.
+// The disk gets no fence: only an operator can tell which cluster to keep.
+func (gt *Gate) yieldToRival(ctx context.Context) error {
+	if why := gt.boot.AwaitRival(ctx); why != nil {
+		gt.lease.fenced.Store(why)
+		gt.o.Log.ErrorContext(ctx, "this node has founded a second cluster and stops serving", "reason", why.Message, "hint", why.Hint)
+		gt.lease.setLease(leaseState{why: why.Error()})
+	}
+	return nil
+}
+
+const rejoinHint = "disable its service first, then delete its data directory: founders that start empty can found a second cluster; " +
+	"to add the node again, start it with an empty directory and cluster.join"
+
+// Removed returns a channel that is closed once the cluster has retired this node and the data
+// directory is marked. The node must then stop.
+func (dr *Drain) Removed() <-chan struct{} { return dr.removed }
+
+// followRemoval drains this node while it is leaving, and fences its disk once it is retired.
+func (dr *Drain) followRemoval(ctx context.Context) error {
+	for {
+		change := dr.changed.Wait()
+		m, _ := dr.View().Member(dr.o.Node)
+		// A node that joins replays the log, which may hold the removal of an earlier node of its name.
+		own := m.Disk == dr.o.Identity.Disk
+		dr.claims.SetRemoving(own && m.Leaving)
+		dr.Claim()
+		if own && m.Retired {
+			break
+		}
+		if !sleep.OrWake(ctx, time.Minute, change) {
+			return nil
+		}
+	}
+	why := &api.Error{
+		Message: fmt.Sprintf("node %s was removed from cluster %s at %s", dr.o.Node, dr.o.Name, time.Now().UTC().Format(time.RFC3339)),
+		Hint:    rejoinHint,
+	}
+	if err := dr.writeFence(why); err != nil {
+		return fmt.Errorf("mark the data directory as removed: %w", err)
+	}
+	dr.o.Log.InfoContext(ctx, "this node is removed from the cluster and stops")
+	close(dr.removed)
+	return nil
 }

@@ -2,13 +2,18 @@ package machine
 
 import (
 	"context"
-	_ "embed" // for the script
+	_ "embed"
 	"errors"
 	"fmt"
+	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"tidal/node/api"
+	"tidal/node/kit/shelltext"
 )
 
 // This file asks a machine what a patch would do, and what it has done.
@@ -143,4 +148,102 @@ func sortedLines(text string) []string {
 		return nil
 	}
 	return slices.Compact(slices.Sorted(strings.SplitSeq(text, "\n")))
+}
+
+// comingVersionScript prints the version of the program that the unit $1 will run after its next start. The name of the
+// program must match one of the patterns in $2. If $3 is true, an upgrade that the package manager has in its lists counts as
+// installed. The program is asked as the user that runs it, because that user may be able to change it.
+const comingVersionScript = `
+pid=$(systemctl show --property=MainPID --value -- "$1") || exit 2
+program=$(readlink "/proc/${pid:-0}/exe" | sed -E 's/(;[0-9a-f]+|[.]dpkg-new)? [(]deleted[)]$//')
+set -f
+is_server=
+for pattern in $2; do
+	case ${program##*/} in $pattern) is_server=yes ;; esac
+done
+[ -n "$is_server" ] || { echo "the main process of the unit $1 is not the server itself"; exit 2; }
+
+version=
+if [ "$3" = true ] && uses_apt; then
+	package=$(dpkg-query --search "$program" 2>/dev/null | sed -n '1s/[:,].*//p')
+	version=$(apt-get --simulate --with-new-pkgs upgrade 2>/dev/null | sed -n "s/^Inst ${package:-no-package} \[[^]]*\] (\([0-9]*:\)\{0,1\}\([^ ]*\).*/\2/p")
+elif [ "$3" = true ] && package=$(rpm -qf --queryformat '%{NAME}' "$program"); then
+	version=$(dnf repoquery -q --cacheonly --upgrades --latest-limit=1 --queryformat '%{version}\n' "$package" 2>/dev/null)
+fi
+if [ -z "$version" ]; then
+	version=$(setpriv --reuid="$(stat -c %u "/proc/$pid")" --regid="$(stat -c %g "/proc/$pid")" --clear-groups "$program" --version) || exit 2
+fi
+echo "$version"
+exit 10`
+
+// ComingVersion returns the version that the node's unit will run after its next start, such as "3.6.5". programPatterns
+// has patterns of the shell for the server's file name, separated by spaces. With includesUpgrades, the answer holds for the time after a
+// patch, as far as the machine's lists of packages are up to date.
+func (m Machine) ComingVersion(ctx context.Context, programPatterns string, includesUpgrades bool) (string, error) {
+	if err := m.checkHasUnit(); err != nil {
+		return "", err
+	}
+
+	script := packageDefinitions + comingVersionScript
+	_, output, err := m.askScriptWithin(ctx, quickScriptLimit, script, m.unit, programPatterns, strconv.FormatBool(includesUpgrades))
+	if err != nil {
+		return "", err
+	}
+
+	version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(output)
+	if version == "" {
+		return "", errors.New("the server's program tells no version")
+	}
+	return version, nil
+}
+
+// RebootCommand reboots a machine. RebootError interprets its error.
+const RebootCommand = sshAsRoot + "systemctl reboot"
+
+// usesApt is a condition of the shell. Either family of distributions offers the other's package manager as a tool,
+// which then manages nothing.
+const usesApt = `command -v apt-get >/dev/null && { ! command -v dnf >/dev/null || test -s /var/lib/dpkg/status; }`
+
+// rebootRequiredScript runs on the machine. It answers with the exit codes 10 for yes and 11 for
+// no, because sudo and dnf also exit with 1 when they fail.
+//
+// Debian marks a new kernel in /run/reboot-required only if a package such as unattended-upgrades
+// is installed, so the script also looks for a kernel that was installed after the boot.
+const rebootRequiredScript = `if ` + usesApt + `; then ` +
+	`test -e /run/reboot-required && exit 10; ` +
+	`booted=$(TZ=UTC systemctl show --property=UserspaceTimestamp --value) || exit 2; ` +
+	`kernels=$(find /boot -maxdepth 1 -name "vmlinu*" -type f -newerct "$booted") || exit 2; ` +
+	`test -n "$kernels" && exit 10; exit 11; fi; ` +
+	`answer=$(LC_ALL=C dnf needs-restarting -r) && exit 11; ` +
+	`case $answer in *"Reboot is required"*) exit 10;; esac; echo "$answer"; exit 2`
+
+// RebootRequiredCommand returns a command that exits with 0 if a machine needs a reboot, and with 1 if it needs
+// none. Any other exit code is a failure.
+func RebootRequiredCommand() string {
+	remoteCommand := "sh -c " + shelltext.QuoteAlways(rebootRequiredScript)
+	return sshAsRoot + shelltext.QuoteAlways(remoteCommand) +
+		`; case $? in 10) exit 0;; 11) exit 1;; 255) exit 255;; *) exit 2;; esac`
+}
+
+// RebootError interprets the error of RebootCommand. If sudo or systemctl refused with exit code
+// 1, or if ssh could not log in, the machine was not rebooted, and the result has the code
+// api.CodeCheckFailed. A session that breaks off is the usual end of a reboot, so the result is
+// then nil.
+func RebootError(err error) error {
+	ended, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return err
+	}
+
+	noLogin := regexp.MustCompile(`ssh: (connect to host|Could not resolve)|Permission denied \(|Host key verification failed|` +
+		`kex_exchange_identification|banner exchange|Connection (closed|reset) by \S+ port`)
+	if ended.ExitCode() == 1 || noLogin.MatchString(err.Error()) {
+		return &api.Error{Code: api.CodeCheckFailed, Message: err.Error()}
+	}
+
+	brokenOff := regexp.MustCompile(`closed by remote host|Read from remote host|client_loop: send disconnect|Timeout, server \S+ not responding`)
+	if brokenOff.MatchString(err.Error()) {
+		return nil
+	}
+	return err
 }

@@ -93,3 +93,71 @@ func Load(db *store.DB, cluster, node string, newDisk api.DiskID, suffix uint32)
 	b.SetPass(id.Pass + 1)
 	return id, b.Commit(true)
 }
+
+// fenceVersion is the first byte of the stored fence.
+const fenceVersion = 1
+
+// maxFence limits the bytes of a fence's message and of its hint.
+const maxFence = 4 << 10
+
+// WriteFence permanently marks a disk as excluded from its cluster. Without the mark, its counters
+// would grow with each start until peers could not detect that it is outdated.
+func WriteFence(db *store.DB, why *api.Error) error {
+	b := db.NewBatch()
+	v := wire.AppendString([]byte{fenceVersion}, truncate(why.Message))
+	b.Set(store.NodeKey(store.NodeFence), wire.AppendString(v, truncate(why.Hint)))
+	return b.Commit(true)
+}
+
+func truncate(s string) string { return s[:min(len(s), maxFence)] }
+
+// readFence returns the stored fence as an *api.Error, or nil if the disk is not fenced.
+func readFence(db *store.DB) error {
+	v, found, err := db.Get(store.NodeKey(store.NodeFence))
+	if err != nil || !found {
+		return err
+	}
+	r := wire.NewReader(v)
+	if f := r.Byte("version of the fence"); r.Err() == nil && f != fenceVersion {
+		return fmt.Errorf("the fence on disk is of version %d, this binary reads version %d", f, fenceVersion)
+	}
+	why := &api.Error{Code: api.CodeWrongDisk, Message: r.String("reason", maxFence), Hint: r.String("hint", maxFence)}
+	if err := r.Done(); err != nil {
+		return fmt.Errorf("the fence on disk: %w", err)
+	}
+	return why
+}
+
+// admissionVersion is the first byte of the stored admission.
+const admissionVersion = 1
+
+func encodeAdmission(replica uint64) []byte {
+	return wire.AppendUvarint([]byte{admissionVersion}, replica)
+}
+
+func loadAdmission(db *store.DB) (uint64, error) {
+	v, found, err := db.Get(store.NodeKey(store.NodeAdmission))
+	if err != nil || !found {
+		return 0, err
+	}
+	r := wire.NewReader(v)
+	if version := r.Byte("version of the admission"); r.Err() == nil && version != admissionVersion {
+		return 0, fmt.Errorf("the admission on disk is of version %d, this binary reads version %d", version, admissionVersion)
+	}
+	replica := r.Uvarint("replica id")
+	if err := r.Done(); err != nil {
+		return 0, fmt.Errorf("the admission on disk: %w", err)
+	}
+	return replica, nil
+}
+
+// WriteMembership stores the cluster that this node belongs to. replica is the raft id of a node
+// that was admitted later, and 0 for a founder.
+func WriteMembership(db *store.DB, f *wire.Formation, replica uint64) error {
+	b := db.NewBatch()
+	b.Set(store.NodeKey(store.NodeFormation), wire.AppendFormation(nil, f))
+	if replica != 0 {
+		b.Set(store.NodeKey(store.NodeAdmission), encodeAdmission(replica))
+	}
+	return b.Commit(true)
+}

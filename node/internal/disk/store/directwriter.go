@@ -4,6 +4,7 @@ import (
 	"errors"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -103,4 +104,16 @@ func (w *directWriter) Finish() error {
 // Abort implements objstorage.Writable.
 func (w *directWriter) Abort() {
 	_ = w.file.Close() // the file is incomplete, and its owner deletes it
+}
+
+// directAlignment is the unit of direct I/O, in bytes. The address of a buffer, its length and the
+// offset in the file must all be multiples of the disk's block size, which is usually 512 or 4096.
+const directAlignment = 4 << 10
+
+// alignedBuffer returns an empty buffer whose address suits direct I/O.
+func alignedBuffer(capacity int) []byte {
+	buffer := make([]byte, capacity+directAlignment)
+	address := uintptr(unsafe.Pointer(unsafe.SliceData(buffer))) //nolint:gosec // the address is only used as a number
+	start := directAlignment - int(address%directAlignment)
+	return buffer[start : start : start+capacity]
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -316,3 +317,8 @@ func (d *DB) Close() error {
 	}
 	return nil
 }
+
+// unlockedFS skips pebble's lock, whose file pebble opens for writing even in read-only mode.
+type unlockedFS struct{ vfs.FS }
+
+func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

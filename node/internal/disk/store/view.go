@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -124,4 +126,121 @@ func (b *Batch) index() error {
 		b.err = fmt.Errorf("index a batch: %w", err)
 	}
 	return b.err
+}
+
+const (
+	// rowBytes is the amount of data that takes about as long to read or write as one small row.
+	rowBytes = 1 << 10
+	// skippedRows is the number of deleted keys that a view reports at a time. Fewer are not reported: their number
+	// depends on the compactions, and would make the simulator's runs differ.
+	skippedRows = 1024
+)
+
+// Meter is told of the work of a batch or a view, in rows: one for each key that is read or written, and one more for
+// each KiB, or 0 while the batch only waits. It may block. Its error ends the work: reads and Commit return it.
+type Meter func(rows int) error
+
+// Spend reports one key with so many bytes. A nil Meter counts nothing.
+func (m Meter) Spend(bytes int) error {
+	if m == nil {
+		return nil
+	}
+	return m(1 + bytes/rowBytes)
+}
+
+// SetMeter reports the batch's further reads and writes to m, and those of the views that it opens from here on.
+func (b *Batch) SetMeter(m Meter) {
+	b.meter = nil
+	if m != nil {
+		b.meter = func(rows int) error {
+			b.metered += rows
+			return m(rows)
+		}
+	}
+}
+
+// Metered returns the rows that the batch and its views have reported to a meter.
+func (b *Batch) Metered() int { return b.metered }
+
+// SetMeter reports the view's further reads to m, and those of the views that it opens from here on.
+func (v *View) SetMeter(m Meter) { v.meter = m }
+
+// spend reports one key to the batch's meter, and whether the batch is still usable.
+func (b *Batch) spend(bytes int) bool {
+	if b.err == nil {
+		b.err = b.meter.Spend(bytes)
+	}
+	return b.err == nil
+}
+
+// visit counts a key that pebble has reached, which may be a deleted one: a single move can step over millions. It is
+// the view's SkipPoint, whose result must depend only on the key. It skips nothing.
+func (v *View) visit([]byte) (skip bool) {
+	v.unmetered++
+	if v.unmetered > skippedRows && v.meter != nil && v.err == nil {
+		v.err = v.meter(skippedRows)
+		v.unmetered -= skippedRows
+	}
+	return false
+}
+
+// moved reports a move to the view's meter. It returns valid, or false if the meter has failed.
+func (v *View) moved(valid bool) bool {
+	if valid {
+		v.unmetered--
+	}
+	if v.meter == nil {
+		return valid
+	}
+	bytes := 0
+	if valid {
+		value := v.it.LazyValue()
+		bytes = len(v.it.Key()) + value.Len()
+	}
+	if v.err == nil {
+		v.err = v.meter.Spend(bytes)
+	}
+	return valid && v.err == nil
+}
+
+// ErrClosed is the error of a read that begins after Close was called.
+var ErrClosed = errors.New("the database is closed")
+
+const (
+	// lastReadsTimeout limits how long Close waits for reads. A view that is still open after this
+	// time has probably been forgotten, and pebble then reports it as an error of Close.
+	lastReadsTimeout = 2 * time.Second
+	lastReadsPoll    = time.Millisecond
+)
+
+// readers counts the reads that are in progress, because pebble panics if it is read after it was
+// closed. A stopping node waits for everything that writes. It only cancels what reads for a
+// client, such as the feed of a watch, and that goroutine may still be on its way to the database.
+type readers struct {
+	inProgress atomic.Int64
+	isClosed   atomic.Bool
+}
+
+// begin admits a read. Unless it returns an error, the caller must call end.
+func (r *readers) begin() error {
+	// The read is counted first, so either close sees the read, or the read sees isClosed.
+	r.inProgress.Add(1)
+	if r.isClosed.Load() {
+		r.end()
+		return ErrClosed
+	}
+	return nil
+}
+
+func (r *readers) end() { r.inProgress.Add(-1) }
+
+// close refuses new reads, and waits for those that are in progress.
+func (r *readers) close() {
+	r.isClosed.Store(true)
+	deadline := time.Now().Add(lastReadsTimeout)
+	poll := time.NewTicker(lastReadsPoll)
+	defer poll.Stop()
+	for r.inProgress.Load() > 0 && time.Now().Before(deadline) {
+		<-poll.C
+	}
 }

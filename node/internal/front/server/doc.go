@@ -13,7 +13,7 @@
 // authentication, the budgets and the drain of the other connections. shared.go serves the HTTP/2 clients that may send
 // any request.
 //
-// The same server, with fewer routes, is the front of `tidal proxy`: see proxy.go. proxied.go is the node's end of that.
+// The same server, with fewer routes, is the front of `tidal proxy`: proxied.go has both ends of that.
 //
 // The package stores no data.
 package server

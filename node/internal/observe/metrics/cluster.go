@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/observe/overview"
 	"tidal/node/internal/state/meta"
 	"tidal/node/rules/finding"
@@ -74,4 +75,76 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, lag)
 	out <- prometheus.MustNewConstMetric(m.atRisk, prometheus.GaugeValue, atRisk)
 	out <- prometheus.MustNewConstMetric(m.fullest, prometheus.GaugeValue, m.overview.FullestTable(ctx))
+}
+
+// historyMeter is one figure over all history tables of a node. No label names a table, so the number of series is fixed.
+type historyMeter struct {
+	desc *prometheus.Desc
+	add  func(total int64, a api.TableActivity) int64
+}
+
+func historyMeters() []historyMeter {
+	meter := func(name, help string, add func(int64, api.TableActivity) int64) historyMeter {
+		return historyMeter{prometheus.NewDesc(name, help, nil, nil), add}
+	}
+	return []historyMeter{
+		meter("tidal_watches", "Watches that this node serves.",
+			func(n int64, a api.TableActivity) int64 { return n + a.Watches }),
+		meter("tidal_watch_lag_revisions", "Revisions that the slowest watch on this node is behind.",
+			func(n int64, a api.TableActivity) int64 { return max(n, a.WatchLag) }),
+		meter("tidal_history_revisions", "Most revisions that a table owned here keeps since its last compaction.",
+			func(n int64, a api.TableActivity) int64 { return max(n, a.Revision-a.Compacted) }),
+		meter("tidal_table_leases", "Leases of the tables that this node owns.",
+			func(n int64, a api.TableActivity) int64 { return n + a.Leases }),
+		meter("tidal_table_leases_max", "Most leases of one table that this node owns.",
+			func(n int64, a api.TableActivity) int64 { return max(n, a.Leases) }),
+		meter("tidal_locks_held", "Held locks and elections of the tables that this node owns.",
+			func(n int64, a api.TableActivity) int64 { return n + a.Locks }),
+		meter("tidal_lock_waiters", "Contenders that wait for those locks.",
+			func(n int64, a api.TableActivity) int64 { return n + a.Waiters }),
+		meter("tidal_tables_closed", "Tables owned here that an unfinished restore or import has closed to clients.",
+			func(n int64, a api.TableActivity) int64 { return n + int64(boolValue(a.Closed)) }),
+	}
+}
+
+func (m historyMeter) metric(tables map[api.TableID]api.TableActivity) prometheus.Metric {
+	var total int64
+	for _, a := range tables {
+		total = m.add(total, a)
+	}
+	return prometheus.MustNewConstMetric(m.desc, prometheus.GaugeValue, float64(total))
+}
+
+func scaleMeters(view func() *meta.View) []prometheus.Collector {
+	members := func(name, help string, match func(wire.Member) bool) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return countOf(view().Members, match)
+		})
+	}
+	out := []prometheus.Collector{
+		members("tidal_members", "Members of the cluster, live or not.", func(wire.Member) bool { return true }),
+		members("tidal_members_leaving", "Members that are being removed.", func(m wire.Member) bool { return m.Leaving }),
+		members("tidal_meta_voters", "Members that vote on the metadata.", func(m wire.Member) bool { return m.Voter }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidal_balancer_enabled", Help: "1 if the balancer is on and the feature level allows it."},
+			func() float64 {
+				v := view()
+				return boolValue(v.Level >= wire.LevelScale && !v.Balancing.Off)
+			}),
+	}
+	for reason := range wire.ReasonLoad + 1 {
+		out = append(out, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "tidal_tables_moving", Help: "Tables of the cluster whose replicas are moving, by reason.",
+			ConstLabels: prometheus.Labels{"reason": string(reason.Public())},
+		}, func() float64 {
+			return countOf(view().Tables, func(t *wire.Table) bool { return t.Reason == reason && t.Moving() })
+		}))
+	}
+	return out
+}
+
+func countOf[T any](all []T, match func(T) bool) (n float64) {
+	for _, x := range all {
+		n += boolValue(match(x))
+	}
+	return n
 }

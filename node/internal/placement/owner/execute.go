@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 	"tidal/node/kit/defects"
@@ -235,4 +237,137 @@ func (t *Tables) refusal(r *replica, err error) error {
 		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " is stopping"}
 	}
 	return r.staleOwnerError(t.o.Node, r.state.Load())
+}
+
+// propose replicates the command of a write, and returns the machine's answer or an *api.Error. An import is an
+// ordinary batch in the log: the owner alone decides its condition.
+func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, changes []api.Change) (any, error) {
+	done, err := t.reserveSpace(ctx, r, c)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	var condition func() error
+	if c.Op == api.OpBatch && c.IfAbsent {
+		c.IfAbsent = false
+		condition = t.rangeIsEmpty(r, changes)
+	}
+	trace.From(ctx).Enter(trace.Commit)
+	answer, err := t.o.Host.ProposeIf(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, c), condition)
+	if err == nil {
+		return answer, nil
+	}
+	refused, decided := errors.AsType[*api.Error](err)
+	switch {
+	case !decided:
+		return nil, t.refusal(r, err)
+	case !r.table.Load().Knows(c.ID):
+		return nil, refused
+	}
+	// A retry has found its own rows. It gets the first result from the dedup cache, and has no changes in case that
+	// record expires first.
+	c.Value = wire.AppendChanges(nil, nil)
+	return t.propose(ctx, r, c, nil)
+}
+
+// rangeIsEmpty returns the condition of an import: the table has no row from the lowest to the highest changed key.
+func (t *Tables) rangeIsEmpty(r *replica, changes []api.Change) func() error {
+	span := api.Range{Limit: 1}
+	for i := range changes {
+		if i == 0 || changes[i].Key < span.From {
+			span.From = changes[i].Key
+		}
+		span.To = max(span.To, changes[i].Key)
+	}
+	span.To += "\x00"
+	return func() error {
+		rows, _, err := table.Page(t.o.DB, r.info.ID, span)
+		switch {
+		case err != nil:
+			return &api.Error{Code: api.CodeInternal, Message: "node " + t.o.Node + " cannot read its replica: " + err.Error()}
+		case len(rows) > 0:
+			return &api.Error{Code: api.CodePreconditionFailed, Message: fmt.Sprintf("row %q is within the imported keys", rows[0].Key)}
+		}
+		return nil
+	}
+}
+
+// read serves a get, a head or a scan from the replica's present state.
+func (t *Tables) read(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
+	if err := r.checkOpen(); err != nil {
+		return nil, err
+	}
+	r.usage.reads.Add(1)
+	read := t.readRow
+	if req.Op == api.OpScan {
+		read = t.readPage
+	}
+	applied := r.applied(r.gauge.Applied.Load())
+	resp, err := answer.Read(ctx, func(costs answer.Costs) (*api.Response, error) { return read(r.info.ID, req, costs) })
+	if err != nil {
+		return nil, err
+	}
+	resp.Applied = applied
+	if req.Local {
+		resp.Lag = r.lag()
+	}
+	return resp, nil
+}
+
+func (t *Tables) readRow(id api.TableID, req *api.Request, costs answer.Costs) (*api.Response, error) {
+	row, found, err := table.Get(t.o.DB, id, req.Key)
+	if err != nil || !found {
+		return &api.Response{}, err
+	}
+	if err = store.Meter(costs.Work).Spend(len(row.Value)); err != nil {
+		return nil, err
+	}
+	resp := &api.Response{Found: true, Size: len(row.Value), Version: api.Version{Table: id, Index: row.Version}}
+	if req.Op == api.OpGet {
+		resp.Value = row.Value
+	}
+	if err = costs.Hold(len(resp.Value), 0); err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+func (t *Tables) readPage(id api.TableID, req *api.Request, costs answer.Costs) (*api.Response, error) {
+	rows, more, err := table.Page(meteredDB{t.o.DB, costs.Work}, id, req.Range)
+	if err != nil {
+		return nil, err
+	}
+	size := 0
+	for i := range rows {
+		size += len(rows[i].Key) + len(rows[i].Value)
+	}
+	if err = costs.Hold(size, len(rows)); err != nil {
+		return nil, err
+	}
+	return &api.Response{Version: api.Version{Table: id}, Rows: rows, More: more}, nil
+}
+
+// meteredDB opens views that report their work.
+type meteredDB struct {
+	db   *store.DB
+	work store.Meter
+}
+
+// View implements mvcc.Viewer.
+func (m meteredDB) View(lo, hi []byte) (*store.View, error) {
+	v, err := m.db.View(lo, hi)
+	if err == nil {
+		v.SetMeter(m.work)
+	}
+	return v, err
+}
+
+// lag returns how many entries the replica lacks, or api.UnknownLag.
+func (r *replica) lag() uint64 {
+	if !r.gauge.Current.Load() {
+		return api.UnknownLag
+	}
+	known := max(r.gauge.Commit.Load(), r.gauge.Frontier.Load())
+	applied := r.gauge.Applied.Load()
+	return max(known, applied) - applied
 }

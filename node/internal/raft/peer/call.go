@@ -2,11 +2,13 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/kit/progress"
 )
@@ -173,4 +175,15 @@ func (c *caller) fail(cause error) {
 		req.done <- outcome{err: req.abandon(c.remote.Incarnation.Node, cause)}
 		delete(c.calls.pending, id)
 	}
+}
+
+// FailureText says why a call to a node has failed, in words that a client may see.
+func FailureText(err error) string {
+	switch e, ok := errors.AsType[*api.Error](err); {
+	case ok:
+		return e.Message
+	case errors.Is(err, ErrUnreachable):
+		return "it cannot be reached"
+	}
+	return "it did not answer in time"
 }

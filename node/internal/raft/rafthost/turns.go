@@ -2,6 +2,8 @@ package rafthost
 
 import (
 	"math"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidal/node/kit/defects"
@@ -133,3 +135,68 @@ func (s *Stepper) noteWaiting(g *group) {
 func (g *group) lags(now time.Duration) bool {
 	return len(g.unapplied) > 0 && now-g.unapplied[0].at >= maxLag
 }
+
+// Task is a kind of the loop's work.
+type Task uint8
+
+// The tasks.
+const (
+	Stepping Task = iota // anything else
+	Applying             // a machine applies an entry
+	Writing              // the loop waits for the database to take a batch
+)
+
+// Activity is the loop's current work. It explains a stall.
+type Activity struct {
+	Task  Task
+	Group uint64        // of Applying
+	Since time.Duration // on Options.Clock; not set for Stepping
+}
+
+// activity publishes the loop's Activity.
+type activity struct {
+	mu  sync.Mutex
+	now Activity
+}
+
+func (a *activity) begin(task Task, group uint64, at time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.now = Activity{task, group, at}
+}
+
+func (a *activity) end() { a.begin(Stepping, 0, 0) }
+
+// Activity returns what the loop is doing.
+func (h *Host) Activity() Activity {
+	a := &h.stepper.activity
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.now
+}
+
+// maxStretch bounds the slowdown of ticks. Heartbeats must still arrive within the election timeout of an idle peer.
+const maxStretch = 3
+
+// tickRate slows raft's clock while the loop is persistently late. Under overload a hand-over or a vote can take longer
+// than the election timeout, and giving it up would only start another election. Failed nodes are detected by
+// package liveness, which does not count ticks.
+type tickRate struct {
+	late       time.Duration // moving average; a single stall does not raise it enough
+	skipped    int
+	overloaded atomic.Bool
+}
+
+// due records the delay with which the loop saw a tick of that interval, and reports whether raft gets the tick.
+func (r *tickRate) due(late, interval time.Duration) bool {
+	r.late += (min(late, interval) - r.late) / 32
+	if r.skipped < maxStretch-1 && (r.overloaded.Load() || r.skipped < int(r.late/(interval/16))) {
+		r.skipped++
+		return false
+	}
+	r.skipped = 0
+	return true
+}
+
+// SetOverloaded sets whether any node is overloaded. Ticks are then slowest, so that followers wait for a late leader.
+func (h *Host) SetOverloaded(overloaded bool) { h.rate.overloaded.Store(overloaded) }

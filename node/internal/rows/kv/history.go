@@ -1,12 +1,15 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
@@ -152,4 +155,74 @@ func (s *Service) pollAs(ctx context.Context, who api.Principal, t watch.Table, 
 	req := Caller{Principal: who, Table: t.Name}.request(ctx, api.OpPoll, history.AppendPoll(nil, p))
 	req.Born.Table = t.ID
 	return s.call(ctx, req)
+}
+
+// CompactTo discards the history before a version, or before the current one if that is nil. Unlike Compact, it takes
+// a version that is compacted already. An admin's call also frees the revisions that the table keeps by default, unless
+// the table is compacted beyond the version: the owner can only free all of them.
+func (s *Service) CompactTo(ctx context.Context, c Caller, to *api.Version) (api.Compaction, error) {
+	now, err := s.CurrentRevision(ctx, c)
+	if err != nil {
+		return api.Compaction{}, err
+	}
+	current := Version(now.Table, now.Revision)
+	v := *cmp.Or(to, &current)
+	switch {
+	case v.Table != now.Table:
+		return api.Compaction{}, apierr.BadRequest("version %s is not of table %s, which is at %s", v, c.Table, current)
+	case v.Index > current.Index:
+		return api.Compaction{}, &api.Error{Code: api.CodeFutureRevision, Message: fmt.Sprintf("version %s is in the future: the table is at %s", v, current)}
+	}
+
+	revisions := []int64{int64(v.Index)}
+	if c.Principal.Role == api.RoleAdmin && int64(v.Index) >= now.Floor {
+		revisions = append(revisions, history.ReleaseKept)
+	}
+	for _, revision := range revisions {
+		req := c.request(ctx, api.OpCompact, history.AppendCompact(nil, revision))
+		req.Born.Table = now.Table // not another table of that name
+		if _, err = s.call(ctx, req); err != nil && api.CodeOf(err) != api.CodeCompacted {
+			return api.Compaction{}, err
+		}
+	}
+	return api.Compaction{Version: Version(now.Table, max(int64(v.Index), now.Floor)), KeepsReplaced: s.o.Level() < wire.Level4}, nil
+}
+
+// BeginLoad closes an empty table to clients, for a restore or an import. Like the other steps, it may be repeated.
+func (s *Service) BeginLoad(ctx context.Context, c Caller) error {
+	return s.load(ctx, c, &history.Load{Step: history.LoadBegin})
+}
+
+// LoadRows writes leases, rows with their heads, and deletes into a closed table.
+func (s *Service) LoadRows(ctx context.Context, c Caller, terms []api.LeaseTerm, changes []api.Change) error {
+	l := &history.Load{Step: history.LoadRows}
+	for _, term := range terms {
+		l.Leases = append(l.Leases, history.Lease{ID: history.LeaseID(term.ID), TTL: min(term.TTL, history.MaxTTL)})
+	}
+	for i := range changes {
+		switch row, h := &changes[i], changes[i].Head; {
+		case row.Delete:
+			l.Deletes = append(l.Deletes, row.Key)
+		case h == nil:
+			return apierr.BadRequest("row %q of the load lacks created, modified and writes", row.Key)
+		default:
+			l.Rows = append(l.Rows, history.Row{
+				Key: row.Key, Value: row.Value, Created: h.Created, Modified: h.Modified, Writes: h.Writes, Lease: history.LeaseID(h.Lease),
+			})
+		}
+	}
+	return s.load(ctx, c, l)
+}
+
+// EndLoad opens a closed table at a revision.
+func (s *Service) EndLoad(ctx context.Context, c Caller, revision int64) error {
+	return s.load(ctx, c, &history.Load{Step: history.LoadOpen, Revision: revision})
+}
+
+func (s *Service) load(ctx context.Context, c Caller, l *history.Load) error {
+	if err := l.Check(); err != nil {
+		return err
+	}
+	_, err := s.call(ctx, c.request(ctx, api.OpLoad, history.AppendLoad(nil, l)))
+	return err
 }

@@ -295,3 +295,11 @@ func (r *Router) Admit(h quota.Holder, bytes int) error {
 func (r *Router) PaceBody() {
 	r.entering.bodies.Pass(context.Background(), maxDelay) //nolint:forbidigo // a Read has no context, and the wait is short
 }
+
+// RefusalCodes returns the codes that a roll's gate counts as refusals.
+func RefusalCodes() []api.Code {
+	return []api.Code{
+		api.CodeStaleOwner, api.CodeNoOwner, api.CodeOwnerUnreachable, api.CodeOutcomeUnknown, api.CodeBehind,
+		api.CodeTooMany, api.CodeNotReady, api.CodeDiskFull,
+	}
+}

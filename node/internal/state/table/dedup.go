@@ -301,3 +301,101 @@ func decodeRecord(index uint64, v []byte) (dedupRecord, error) {
 	}
 	return a, r.Done()
 }
+
+// Memory limits of all dedup caches of a node together: 1.5 times the limits of one table.
+const (
+	NodeGeneratedBytes = 192 << 20
+	NodeKeyedBytes     = 384 << 20
+)
+
+// A Budget counts as full when 1/headroom of it is left. The rest is for writes in flight, and for
+// writes that other nodes admit before the next heartbeat.
+const headroom = 8
+
+// Budget tracks and limits the memory of a node's dedup caches. It is safe for concurrent use.
+type Budget struct{ generated, keyed share }
+
+type share struct {
+	max  int64
+	used atomic.Int64
+}
+
+// NewBudget returns a budget with byte limits for node-generated ids and for idempotency keys.
+func NewBudget(generated, keyed int64) *Budget {
+	b := &Budget{}
+	b.generated.max = generated
+	b.keyed.max = keyed
+	return b
+}
+
+// DedupFull reports whether the budget of a dedup class is full, apart from the headroom.
+func (b *Budget) DedupFull(keyed bool) bool {
+	s := b.of(keyed)
+	return s.used.Load() >= s.max-s.max/headroom
+}
+
+// Bytes returns the memory usage of a dedup class.
+func (b *Budget) Bytes(keyed bool) int64 { return b.of(keyed).used.Load() }
+
+func (b *Budget) of(keyed bool) *share {
+	if keyed {
+		return &b.keyed
+	}
+	return &b.generated
+}
+
+// queueChunk is the number of ids in one chunk of a queue.
+const queueChunk = 1024
+
+// queued is a request id in the eviction queue.
+type queued struct {
+	id    api.RequestID
+	at    time.Duration // by the table's clock
+	index uint64        // log index of the write
+}
+
+// queue is a FIFO stored in chunks, so that its memory shrinks with its length.
+type queue struct {
+	chunks [][]queued
+	head   int // chunks[0][:head] is gone
+}
+
+func (q *queue) push(e queued) {
+	n := len(q.chunks)
+	switch {
+	case n == 0:
+		q.chunks = append(q.chunks, []queued{e}) // grows as it fills: most tables have few
+	case len(q.chunks[n-1]) < queueChunk:
+		q.chunks[n-1] = append(q.chunks[n-1], e)
+	default:
+		q.chunks = append(q.chunks, append(make([]queued, 0, queueChunk), e))
+	}
+}
+
+// oldest returns the entry that came first, and whether there is any.
+func (q *queue) oldest() (queued, bool) {
+	if len(q.chunks) == 0 {
+		return queued{}, false
+	}
+	return q.chunks[0][q.head], true
+}
+
+// newest returns the entry that came last, and whether there is any.
+func (q *queue) newest() (queued, bool) {
+	if len(q.chunks) == 0 {
+		return queued{}, false
+	}
+	last := q.chunks[len(q.chunks)-1]
+	return last[len(last)-1], true
+}
+
+// pop drops the oldest entry. The queue must not be empty.
+func (q *queue) pop() {
+	q.head++
+	if q.head < len(q.chunks[0]) {
+		return
+	}
+	q.head = 0
+	q.chunks[0] = nil
+	q.chunks = q.chunks[1:]
+}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 )
 
 // maxDirect is the largest buffer of a direct call, in bytes. The garbage collector cannot interrupt such a call.
@@ -135,4 +136,34 @@ func (t *transfer) call(f func(fd uintptr, p []byte) (int, error), fd uintptr) {
 		t.rest = t.rest[n:]
 		t.bytes.Add(int64(n))
 	}
+}
+
+// Counts are the bytes that a connection has carried so far.
+type Counts struct {
+	Received int64
+	Sent     int64
+}
+
+// CountsOf returns the counts of a connection from Direct, also through wrappers that have an
+// Unwrap method. The counts of any other connection are zero.
+func CountsOf(c net.Conn) Counts {
+	switch c := c.(type) {
+	case *conn:
+		return Counts{Received: c.in.bytes.Load(), Sent: c.out.bytes.Load()}
+	case interface{ Unwrap() net.Conn }:
+		return CountsOf(c.Unwrap())
+	}
+	return Counts{}
+}
+
+// Waiting describes what has happened to a connection in the listen backlog, before the server accepted it.
+type Waiting struct {
+	// Age is the time since the client connected.
+	Age time.Duration
+	// HasLeft means that the client has closed or reset the connection.
+	HasLeft bool
+	// Patience is the time from the client's connecting to its leaving. It is set only if HasLeft is.
+	Patience time.Duration
+	// FirstBytes are the first bytes that the client has sent. They are set only if HasLeft is.
+	FirstBytes []byte
 }

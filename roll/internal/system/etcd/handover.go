@@ -1,9 +1,11 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -53,4 +55,95 @@ func (c *cluster) HandOver(ctx context.Context, node string, preferred []string)
 		}
 		return nil
 	})
+}
+
+// What follows chooses the member that leads next.
+
+// roomForLog is the size of the file that etcd allocates whenever its log grows. A member that cannot do so exits.
+const roomForLog = 64 << 20
+
+const (
+	questionOfLinks = "whether the members that stay reach each other"
+	questionOfDisk  = "whether the disk of the next leader is full"
+)
+
+// successorRequest describes the stop of a leader.
+type successorRequest struct {
+	// stopping has the leader, and the nodes that stop with it.
+	stopping []string
+	// preferred is as in system.Cluster.HandOver.
+	preferred []string
+	logsIn    bool
+}
+
+// findSuccessor returns the voter that should lead next, or a refusal that says why the most preferred one cannot.
+// A healthy voter has just shown that it has applied everything, so it can take over at once.
+//
+// The snapshot must have the members' connections.
+func (c *cluster) findSuccessor(ctx context.Context, s *snapshot, request successorRequest) (*member, []system.Unchecked, error) {
+	survivors := slices.DeleteFunc(s.voters(), func(m *member) bool { return slices.Contains(request.stopping, m.node) || !m.isHealthy() })
+	slices.SortStableFunc(survivors, func(a, b *member) int {
+		return cmp.Compare(system.Rank(request.preferred, a.node), system.Rank(request.preferred, b.node))
+	})
+
+	var firstRefusal error
+	for _, candidate := range survivors {
+		unchecked, refusal := s.checkReachesAll(candidate, survivors)
+		if refusal == nil && request.logsIn && candidate.node != "" {
+			var uncheckedDisk []system.Unchecked
+			uncheckedDisk, refusal = c.checkHasRoom(ctx, candidate.node)
+			unchecked = append(unchecked, uncheckedDisk...)
+		}
+
+		if refusal == nil {
+			return candidate, unchecked, nil
+		}
+		firstRefusal = cmp.Or(firstRefusal, refusal)
+	}
+	return nil, nil, cmp.Or(firstRefusal, system.Refuse("no other voter is healthy", "bring the other voters back first"))
+}
+
+// checkReachesAll requires a link to each other survivor. Followers talk only to the leader, so a broken link between
+// two of them does no harm until one of them leads.
+func (s *snapshot) checkReachesAll(candidate *member, survivors []*member) ([]system.Unchecked, error) {
+	var unchecked []system.Unchecked
+	for _, other := range survivors {
+		// tidal reads the metrics only of the recipe's nodes.
+		if other == candidate || (candidate.node == "" && other.node == "") {
+			continue
+		}
+
+		isLinked := slices.Contains(candidate.connectedPeers.Value, other.id) || slices.Contains(other.connectedPeers.Value, candidate.id)
+		failure := cmp.Or(candidate.connectedPeers.Err, other.connectedPeers.Err)
+		switch {
+		case isLinked:
+		case failure != nil:
+			unchecked = []system.Unchecked{{Question: questionOfLinks, Why: failure}}
+		default:
+			return nil, system.Refuse(fmt.Sprintf("%s and %s do not reach each other, so neither can lead", s.nameOf(candidate), s.nameOf(other)),
+				"mend the network or the firewall between their ports for peers; the members' logs name the error")
+		}
+	}
+	return unchecked, nil
+}
+
+func (c *cluster) checkHasRoom(ctx context.Context, node string) ([]system.Unchecked, error) {
+	folders, err := c.dataFoldersOf(ctx, node)
+	var fullDisk string
+	if err == nil {
+		fullDisk, err = c.recipe.Machine(node).FullDisk(ctx, roomForLog, folders...)
+	}
+
+	if err != nil {
+		return []system.Unchecked{{Question: questionOfDisk, Why: err}}, nil //nolint:nilerr // That refuses no stop.
+	}
+	if fullDisk != "" {
+		return nil, system.Refuse(fmt.Sprintf("no member can take over: on %s, %s", node, fullDisk), "free at least 64 MiB there")
+	}
+	return nil, nil
+}
+
+// dataFoldersOf returns the folders of a member's database and of its log, which no client is told.
+func (c *cluster) dataFoldersOf(ctx context.Context, node string) ([]string, error) {
+	return c.recipe.Machine(node).FoldersOfOpenFiles(ctx, "*/member/snap/db", "*.wal")
 }

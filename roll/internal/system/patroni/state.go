@@ -1,6 +1,8 @@
 package patroni
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -8,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 
@@ -157,4 +160,76 @@ func (s *snapshot) archiveReaderFault(replica *node) error {
 		return fmt.Errorf("it does not stream, and the archive leaves it %d bytes behind; its log of PostgreSQL has the cause", lag)
 	}
 	return nil
+}
+
+// UnlistedMembers implements system.Cluster.
+func (c *cluster) UnlistedMembers(ctx context.Context) ([]system.Member, error) {
+	s := c.observeMembers(ctx, nil)
+	if !slices.ContainsFunc(s.nodes, (*node).hasList) {
+		return nil, errors.New("no node lists the members")
+	}
+
+	// A silent node that Patroni knows by another name and address may be any of the silent members.
+	hasUnidentifiedNode := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.entry == nil })
+
+	var unlisted []system.Member
+	for _, n := range s.nodes {
+		mayBeListed := n.id != "" || (hasUnidentifiedNode && !n.answers())
+		if !mayBeListed {
+			api := parseURL(n.url)
+			unlisted = append(unlisted, system.Member{Name: n.entry.Name, Host: api.Hostname(), Port: api.Port()})
+		}
+	}
+
+	slices.SortFunc(unlisted, func(a, b system.Member) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Port, b.Port))
+	})
+	return unlisted, nil
+}
+
+const (
+	defaultTTL           = 30 // seconds
+	storeContactInterval = 500 * time.Millisecond
+	// timesForWholeCycle counts values of dcs_last_seen: one from before the wait, and one for each end of a cycle.
+	timesForWholeCycle = 3
+)
+
+// AwaitStoreContact implements system.StoreClient.
+//
+// Each cycle of a leader reads the store, which sets dcs_last_seen, and then renews the lock or demotes. The
+// read may come from a cache, so only a leader that begins the next cycle too has shown that it can write.
+// The page /cluster also sets that time, and is therefore not read here.
+func (c *cluster) AwaitStoreContact(ctx context.Context, leader string) error {
+	address := newNode(c.recipe.Node(leader)).url
+
+	// A member that has lost its store may not show its settings, and the defaults then limit the wait.
+	config := readPage[dynamicConfig](ctx, c.queries, address+"/config").Value
+	limit := time.Duration(config.TTL.number(defaultTTL)+config.LoopWait.number(defaultLoopWait)) * time.Second
+	deadline := time.Now().Add(limit)
+
+	timesOfContact := map[int64]bool{}
+	for {
+		status := c.readStatus(ctx, address)
+		if status.Err == nil {
+			if !status.Value.actsAsLeader() {
+				return errors.New("has stopped leading")
+			}
+			timesOfContact[status.Value.StoreLastSeen] = true
+		}
+		if len(timesOfContact) >= timesForWholeCycle {
+			return nil
+		}
+
+		if time.Now().Before(deadline) && sleep.For(ctx, storeContactInterval) {
+			continue
+		}
+		if status.Err != nil {
+			return fmt.Errorf("does not answer: %w", status.Err)
+		}
+		return fmt.Errorf("has not shown within %s that it reaches its configuration store", limit)
+	}
+}
+
+func (s *memberStatus) actsAsLeader() bool {
+	return s.isPrimary() || s.Role == "standby_leader"
 }
