@@ -82,13 +82,9 @@ func changeAccessBy[T any](x *exchange, what string, change func(context.Context
 
 // changeAccess changes the access of the client in the path.
 func (x *exchange) changeAccess(change func(ctx context.Context, client string) (api.AccessResult, error)) error {
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	result, err := change(ctx, x.param)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, result)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.AccessResult, error) {
+		return change(ctx, x.param)
+	})
 }
 
 // A confined client learns nothing of other clients, and of the tables that it cannot read. Nodes are no secret.

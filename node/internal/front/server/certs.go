@@ -89,11 +89,5 @@ func (x *exchange) revoke() error {
 	if err = r.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err = x.s.o.Certs.Revoke(ctx, r); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(func(ctx context.Context) error { return x.s.o.Certs.Revoke(ctx, r) })
 }

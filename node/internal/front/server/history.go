@@ -144,11 +144,5 @@ func (x *exchange) reach() error {
 	if err = list.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err = x.s.o.Revisions.Reach(ctx, list.Reached); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(func(ctx context.Context) error { return x.s.o.Revisions.Reach(ctx, list.Reached) })
 }

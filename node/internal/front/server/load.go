@@ -92,11 +92,7 @@ func (x *exchange) setRestoreMark() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Tables.SetRestoreMark(ctx, name, mark)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Tables.SetRestoreMark(ctx, name, mark)
+	})
 }

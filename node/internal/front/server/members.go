@@ -35,13 +35,9 @@ func (x *exchange) moveReplica() error {
 	if err = checkMove(m); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Members.MoveReplica(ctx, name, m.From, m.To)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusAccepted, table)
+	return answerChange(x, http.StatusAccepted, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Members.MoveReplica(ctx, name, m.From, m.To)
+	})
 }
 
 func checkMove(m api.Move) error {
@@ -64,13 +60,7 @@ func (x *exchange) replaceNode() error {
 	if api.CheckNode(x.param) != nil {
 		return apierr.BadRequest("%q in the path is not a node id", clip.Input(x.param))
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err := x.s.o.Members.ReplaceNode(ctx, x.param); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(func(ctx context.Context) error { return x.s.o.Members.ReplaceNode(ctx, x.param) })
 }
 
 // maxFounding is the limit of the body of POST /v1/cluster/init.
@@ -85,13 +75,9 @@ func (x *exchange) initCluster() error {
 	if err = f.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	out, err := x.s.o.Members.Found(ctx, f.Members)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, out)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Founded, error) {
+		return x.s.o.Members.Found(ctx, f.Members)
+	})
 }
 
 // Scale grows and shrinks the cluster. Changes return once they are committed; replicas move
@@ -154,11 +140,5 @@ func rescale[T any](x *exchange, what string, change func(context.Context, T) er
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err = change(ctx, object); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(func(ctx context.Context) error { return change(ctx, object) })
 }

@@ -96,11 +96,7 @@ func (x *exchange) raiseLevel() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	l, err := x.s.o.Level.RaiseLevel(ctx, c.Level)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, l)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.ClusterLevel, error) {
+		return x.s.o.Level.RaiseLevel(ctx, c.Level)
+	})
 }

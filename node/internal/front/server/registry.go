@@ -135,13 +135,7 @@ func (x *exchange) changeRegistry(change func(context.Context) error) error {
 	if _, err := x.query(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err := change(ctx); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(change)
 }
 
 // putTrust answers PUT /v1/certs/trust.
@@ -159,13 +153,9 @@ func (x *exchange) createToken() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	t, err := x.s.o.Registry.CreateToken(ctx, o)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusCreated, t)
+	return answerChange(x, http.StatusCreated, func(ctx context.Context) (api.Token, error) {
+		return x.s.o.Registry.CreateToken(ctx, o)
+	})
 }
 
 // getRegistry answers GET /v1/certs/registry.
@@ -229,11 +219,5 @@ func (x *exchange) issuerKey() error {
 	if _, err := x.query(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	key, err := x.s.o.Issuer.IssuerKey(ctx)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, key)
+	return answerChange(x, http.StatusOK, x.s.o.Issuer.IssuerKey)
 }

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"time"
 
@@ -10,12 +9,8 @@ import (
 	"tidal/node/internal/format/apierr"
 )
 
-const (
-	// maxSettings is the limit of the body of PUT /v1/tables/{table}.
-	maxSettings = 64 << 10
-	// adminTimeout is the time limit of administrative requests, such as creating a table.
-	adminTimeout = 30 * time.Second
-)
+// maxSettings is the limit of the body of PUT /v1/tables/{table}.
+const maxSettings = 64 << 10
 
 // listTables answers GET /v1/tables.
 func (x *exchange) listTables() error {
@@ -92,13 +87,9 @@ func (x *exchange) setHistory() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Tables.SetHistory(ctx, name, change.History)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Tables.SetHistory(ctx, name, change.History)
+	})
 }
 
 // setReadOnly answers PUT /v1/tables/{table}/read-only.
@@ -114,13 +105,9 @@ func (x *exchange) setReadOnly() error {
 	if change.ReadOnly == nil {
 		return apierr.BadRequest("the read-only setting lacks read_only: want true or false")
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Tables.SetReadOnly(ctx, name, *change.ReadOnly)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Tables.SetReadOnly(ctx, name, *change.ReadOnly)
+	})
 }
 
 // setLimits answers PUT /v1/tables/{table}/limits.
@@ -136,13 +123,9 @@ func (x *exchange) setLimits() error {
 	if err = change.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Tables.SetLimits(ctx, name, change)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Tables.SetLimits(ctx, name, change)
+	})
 }
 
 // setZones answers PUT /v1/tables/{table}/zones.
@@ -161,13 +144,9 @@ func (x *exchange) setZones() error {
 	if err = change.PreferredZones.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Tables.SetZones(ctx, name, *change.PreferredZones)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Tables.SetZones(ctx, name, *change.PreferredZones)
+	})
 }
 
 // dropTable answers DELETE /v1/tables/{table}.
@@ -176,13 +155,7 @@ func (x *exchange) dropTable() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	if err := x.s.o.Tables.DropTable(ctx, name); err != nil {
-		return x.changeError(ctx, err)
-	}
-	x.writeHeader(http.StatusNoContent)
-	return nil
+	return x.confirmChange(func(ctx context.Context) error { return x.s.o.Tables.DropTable(ctx, name) })
 }
 
 // tableName returns the name in the path; these routes take no query.
@@ -193,33 +166,6 @@ func (x *exchange) tableName() (string, error) {
 	}
 	_, err = x.query()
 	return name, err
-}
-
-// adminContext returns a context limited by adminTimeout and the client's timeout.
-func (x *exchange) adminContext() (context.Context, context.CancelFunc) {
-	return x.contextWithin(adminTimeout)
-}
-
-// contextWithin returns a context limited by maximum and the client's timeout. Only the client's
-// timeout includes the time in which the body has arrived, or a slow upload could never succeed.
-func (x *exchange) contextWithin(maximum time.Duration) (context.Context, context.CancelFunc) {
-	if x.timeout > 0 {
-		maximum = min(maximum, time.Until(x.deadline()))
-	}
-	return context.WithTimeout(x.r.Context(), maximum)
-}
-
-// changeError turns the timeout of a change into outcome-unknown. Other errors pass through.
-func (x *exchange) changeError(ctx context.Context, err error) error {
-	if api.CodeOf(err) != "" || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return err
-	}
-	return &api.Error{
-		Code:       api.CodeOutcomeUnknown,
-		Message:    "the change was not confirmed in time; it may still be applied",
-		Hint:       "retry the request; repeating an applied change has no effect",
-		RetryAfter: time.Second,
-	}
 }
 
 // checkTimeout is the time limit of reading a whole table, unless the client sets a shorter one.
@@ -269,13 +215,9 @@ func (x *exchange) setDefaults() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	result, err := x.s.o.Defaults.SetDefaults(ctx, change)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, result)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.DefaultsResult, error) {
+		return x.s.o.Defaults.SetDefaults(ctx, change)
+	})
 }
 
 // handTable answers PUT /v1/tables/{table}/owner.
@@ -299,11 +241,7 @@ func (x *exchange) handTable() error {
 	if o.By == "" {
 		o.By = x.principal.Name
 	}
-	ctx, cancel := x.adminContext()
-	defer cancel()
-	table, err := x.s.o.Members.HandTable(ctx, name, o, x.principal)
-	if err != nil {
-		return x.changeError(ctx, err)
-	}
-	return x.json(http.StatusOK, table)
+	return answerChange(x, http.StatusOK, func(ctx context.Context) (api.Table, error) {
+		return x.s.o.Members.HandTable(ctx, name, o, x.principal)
+	})
 }

@@ -21,11 +21,17 @@ const farBehind = 1000
 func (scan *tableScan) judgeLag(table *wire.Table, r indexedReplica, applied, now, before uint64) {
 	n := &scan.now[r.node]
 	n.lag = max(n.lag, int64(now)-int64(applied))
-	switch {
-	case !r.voter || applied+farBehind >= now:
-	case !scan.canJudgeLagOf(table):
+
+	if !r.voter || applied+farBehind >= now {
+		return
+	}
+	if !scan.canJudgeLagOf(table) {
 		scan.undecided = true
-	case applied+farBehind < before:
+		return
+	}
+
+	// Compare with the earlier sample, so that writes in flight are not lag.
+	if applied+farBehind < before {
 		n.behind++
 	}
 }
