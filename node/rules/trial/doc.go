@@ -3,5 +3,5 @@
 // starts the old one after a crash.
 //
 // A roll sends no messages for this. Each node reads what concerns it from the roll's journal;
-// docs/adr/0028-a-new-binary-runs-on-trial.md gives the reasons.
+// docs/design/decisions/0028-a-new-binary-runs-on-trial.md gives the reasons.
 package trial
