@@ -10,10 +10,16 @@ import (
 
 // Change is something that a roll applies to each node, such as new certificates. A node may be
 // able to apply the change while it runs. If it cannot, the roll restarts the node with all the
-// usual checks. The hook Runner.Before then puts the change in place, and Runner.After confirms it.
+// usual checks.
 type Change interface {
 	// ApplyLive changes a running node. It returns false if the node needs a restart instead.
 	ApplyLive(ctx context.Context, node string) (applied bool, err error)
+	// BeforeRestart puts the change in place for a node that needs a restart. It follows the operator's hook Before.
+	BeforeRestart(ctx context.Context, node string) error
+	// AfterRestart confirms the change once that node has settled. It precedes the operator's hook After.
+	AfterRestart(ctx context.Context, node string) error
+	// RepairsProbes reports whether the probes and the canary may fail until the change is applied.
+	RepairsProbes() bool
 	// Undo is called when a problem at node is about to pause the roll, and may revert the change
 	// there. wasStopped says whether the roll had begun to restart the node. Undo returns a
 	// description of what it did, or "" if it left the node alone. After an undo, a resumed roll

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +36,12 @@ func (c *liveChange) Undo(_ context.Context, node string, _ bool) string {
 	c.undone = append(c.undone, node)
 	return "it is undone"
 }
+
+func (*liveChange) BeforeRestart(context.Context, string) error { return nil }
+
+func (*liveChange) AfterRestart(context.Context, string) error { return nil }
+
+func (*liveChange) RepairsProbes() bool { return false }
 
 func (c *liveChange) attach(r *roll.Runner) { r.Change = c }
 
@@ -92,4 +99,35 @@ func TestResumedChangeFinishesARestartThatWasBegun(t *testing.T) {
 		}
 		s.wantTouched(t, "b")
 	})
+}
+
+// restartingChange needs the restart of every node.
+type restartingChange struct {
+	liveChange
+
+	installed []string
+}
+
+func (*restartingChange) ApplyLive(context.Context, string) (bool, error) { return false, nil }
+
+func (c *restartingChange) BeforeRestart(_ context.Context, node string) error {
+	c.installed = append(c.installed, node)
+	return nil
+}
+
+func TestFailedHookOfTheOperatorPreventsTheInstallation(t *testing.T) {
+	for hookErr, wantInstalled := range map[error]bool{nil: true, errors.New("not now"): false} {
+		synctest.Test(t, func(t *testing.T) {
+			change := &restartingChange{}
+			_, err := newFakeCluster().run(t, roll.Options{}, func(r *roll.Runner) {
+				r.Change = change
+				r.Before = func(context.Context, string) error { return hookErr }
+			})
+
+			isBlamedOnHook := err != nil && strings.Contains(err.Error(), "not now")
+			if isInstalled := len(change.installed) > 0; isInstalled != wantInstalled || isBlamedOnHook == wantInstalled {
+				t.Errorf("after a hook with the result %v, the change is installed on %v, and the roll ends with %v", hookErr, change.installed, err)
+			}
+		})
+	}
 }

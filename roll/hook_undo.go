@@ -23,6 +23,7 @@ func AwaitsUndo(n *api.RollNode) bool {
 type undoableHook struct {
 	// before and undo are the Runner's hooks of these names. Each may be nil.
 	before, undo func(ctx context.Context, node string) error
+	change       Change // It may be nil.
 
 	plan    *Plan
 	records *nodeRecords
@@ -44,18 +45,23 @@ func (h *undoableHook) adoptEarlierHooks() {
 	}
 }
 
-// runBefore runs the hook Before. It first records that, because even a hook that fails or is killed may
-// have done a part of its work.
+// runBefore runs the hook Before, and then prepares the roll's change. It first records that, because even a hook that
+// fails or is killed may have done a part of its work.
 func (h *undoableHook) runBefore(ctx context.Context, id string) error {
 	if h.undo != nil && !h.awaitsUndo(id) {
 		if err := h.recordAwaitsUndo(ctx, id, true); err != nil {
 			return err
 		}
 	}
-	if h.before == nil {
-		return nil
+
+	var err error
+	if h.before != nil {
+		err = h.before(ctx, id)
 	}
-	if err := h.before(ctx, id); err != nil {
+	if err == nil && h.change != nil {
+		err = h.change.BeforeRestart(ctx, id)
+	}
+	if err != nil {
 		return &TroubleError{Node: id, Why: fmt.Sprintf("the hook before node %s: %v", id, err)}
 	}
 	return nil

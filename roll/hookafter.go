@@ -12,16 +12,19 @@ import (
 // extension. The new process must then catch up and settle like the first, before another node
 // stops. Its incarnation replaces d.After, so that the roll does not later take it for a crash.
 func (r *Runner) runHookAfter(ctx context.Context, id string, d *nodeData) error {
-	if r.After == nil {
-		return nil
+	var err error
+	if r.Change != nil {
+		err = r.Change.AfterRestart(ctx, id)
 	}
-	if err := r.After(ctx, id); err != nil {
+	if err == nil && r.After != nil {
+		err = r.After(ctx, id)
+	}
+	if err != nil {
 		return &TroubleError{Node: id, Why: fmt.Sprintf("the hook after node %s: %v", id, err)}
 	}
 
-	// A change uses the hook to confirm its work, which restarts nothing.
-	onlyConfirmsChange := r.Change != nil && r.Plan.Options.HookAfter == ""
-	if onlyConfirmsChange {
+	// The confirmation of a change restarts nothing.
+	if r.After == nil {
 		return nil
 	}
 	incarnation, err := r.awaitAnswerAfterHook(ctx, id)

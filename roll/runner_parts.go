@@ -46,6 +46,7 @@ func (r *Runner) assemble() error {
 	r.hook = &undoableHook{
 		before:  r.Before,
 		undo:    r.Undo,
+		change:  r.Change,
 		plan:    r.Plan,
 		records: records,
 		record:  r.record,

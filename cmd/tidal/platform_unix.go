@@ -8,7 +8,6 @@ import (
 	"tidal/cmd/tidal/internal/commands/dev"
 	"tidal/cmd/tidal/internal/commands/proxy"
 	"tidal/cmd/tidal/internal/commands/serve"
-	"tidal/cmd/tidal/internal/rolling"
 )
 
 func (a *app) serverCommands() serverCommands {
@@ -16,7 +15,7 @@ func (a *app) serverCommands() serverCommands {
 		serve:  serve.Command(a.App, a.faults),
 		proxy:  proxy.Command(a.App),
 		dev:    dev.Command(a.App),
-		config: serve.ConfigCommand(a.App, rolling.CheckContext),
+		config: serve.ConfigCommand(a.App),
 		debug:  serve.DebugCommands(a.App),
 	}
 }

@@ -45,8 +45,6 @@ func tablesInSource(t *testing.T) (lines []string) {
 // recordedName returns the name under which the records of releases list the tables of a package.
 func recordedName(packageName string) string {
 	switch packageName {
-	case "rolling":
-		return "roll"
 	case "listing":
 		return "view"
 	}

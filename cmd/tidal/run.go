@@ -31,7 +31,6 @@ import (
 	"tidal/cmd/tidal/internal/commands/top"
 	"tidal/cmd/tidal/internal/commands/wait"
 	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/rolling"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/looking"
 	"tidal/roll/contexts"
@@ -44,10 +43,10 @@ type app struct{ console.App }
 // returns the process's exit code. It is main without the process.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) (code int) {
 	a := &app{console.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
-	a.OwnProgram = rolling.OwnProgram()
+	a.OwnProgram = roll.OwnProgram()
 	a.Arguments = args
-	if rolling.IsGuard(&a.App) {
-		return rolling.RunGuard(ctx, &a.App)
+	if roll.IsGuard(&a.App) {
+		return roll.RunGuard(ctx, &a.App)
 	}
 
 	defer func() {

@@ -21,6 +21,9 @@ const pollInterval = 500 * time.Millisecond
 // change implements roll.Change for the files of a folder. The roll takes one node at a time, so
 // its methods never run concurrently.
 type change struct {
+	// hasExpired is set if a certificate had expired when the run began.
+	hasExpired bool
+
 	folder  *folder
 	cluster *recipe.Cluster
 	holders map[string][]holder // It has those of each node.
@@ -185,8 +188,8 @@ func (c *change) install(ctx context.Context, id string, states []*comparison) e
 	return nil
 }
 
-// installBeforeRestart does not need the node to answer: a killed roll may have left it stopped.
-func (c *change) installBeforeRestart(ctx context.Context, id string) error {
+// BeforeRestart implements roll.Change. It does not need the node to answer: a killed roll may have left it stopped.
+func (c *change) BeforeRestart(ctx context.Context, id string) error {
 	states, err := c.folder.compareAll(ctx, c.holders[id])
 	if err != nil {
 		return err
@@ -194,7 +197,8 @@ func (c *change) installBeforeRestart(ctx context.Context, id string) error {
 	return c.install(ctx, id, states)
 }
 
-func (c *change) confirmAfterRestart(ctx context.Context, id string) error {
+// AfterRestart implements roll.Change.
+func (c *change) AfterRestart(ctx context.Context, id string) error {
 	expected, err := c.expectAfterRestart(ctx, id)
 	if err != nil {
 		return err

@@ -17,18 +17,6 @@ const (
 	nothingIsDue  = "no certificate is due; --all also renews those that are not yet in the last third of their life"
 )
 
-// Rolls runs the rolls that deliver a folder. It gives each of their runners to Attach.
-type Rolls interface {
-	// CheckFree fails if a roll is open that Resume would not continue.
-	CheckFree(ctx context.Context, dir string) error
-	// IsOpen reports whether a roll that delivers the folder is running or paused, or may be.
-	IsOpen(ctx context.Context, dir string) bool
-	// Resume finishes the folder's interrupted or paused roll, if there is one.
-	Resume(ctx context.Context, dir string) error
-	// Start rolls some nodes. If it is going to restart one, the roll's checks must pass first.
-	Start(ctx context.Context, dir string, nodes []string, restarts bool) error
-}
-
 // System is a cluster of another system, together with the folder for its certificates.
 // Its methods are the work of the commands renew, rotate and check.
 type System struct {

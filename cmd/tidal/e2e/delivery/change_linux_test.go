@@ -18,8 +18,9 @@ import (
 // steps lets a test take the steps of a roll at node a itself, so that something can go wrong
 // between two of them.
 type steps struct {
-	*roll.Runner
+	roll.Change
 
+	plan        *roll.Plan
 	site        *site
 	cluster     *recipe.Cluster
 	hasLostLock bool
@@ -41,7 +42,7 @@ func (s *site) newSteps() *steps {
 	probes := &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS, DisableKeepAlives: true}}
 
 	plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}, Options: roll.Options{Certificates: s.path("certs")}}
-	r := &steps{Runner: &roll.Runner{Plan: plan}, site: s}
+	r := &steps{plan: plan, site: s}
 	r.cluster = &recipe.Cluster{Config: config, HTTP: probes, Holds: r.holds}
 	return r
 }
@@ -66,19 +67,20 @@ func (r *steps) holds(context.Context, roll.Hold) error {
 	return nil
 }
 
-func (r *steps) attach() error {
-	return delivery.Attach(r.site.t.Context(), r.Runner, r.cluster, r.site.clientFiles())
+func (r *steps) attach() (err error) {
+	r.Change, err = delivery.NewChange(r.site.t.Context(), r.cluster, r.site.clientFiles(), r.plan, roll.Hold{})
+	return err
 }
 
 func (r *steps) applyLive() error {
-	_, err := r.Change.ApplyLive(r.site.t.Context(), "a")
+	_, err := r.ApplyLive(r.site.t.Context(), "a")
 	return err
 }
 
 func (r *steps) installAndRestart() {
 	r.site.t.Helper()
 	ctx := r.site.t.Context()
-	r.site.must(r.Before(ctx, "a"))
+	r.site.must(r.BeforeRestart(ctx, "a"))
 	r.site.must(r.cluster.Restart(ctx, roll.Node{ID: "a"}, roll.Hold{}))
 }
 
@@ -98,7 +100,7 @@ func TestOperatorThatHasLostTheLockInstallsNothing(t *testing.T) {
 	if err := r.applyLive(); !errors.Is(err, errLostLock) {
 		t.Errorf("the installation before a reload ends with %v", err)
 	}
-	if err := r.Before(t.Context(), "a"); !errors.Is(err, errLostLock) {
+	if err := r.BeforeRestart(t.Context(), "a"); !errors.Is(err, errLostLock) {
 		t.Errorf("the installation before a restart ends with %v", err)
 	}
 	s.wantUntouched()
@@ -109,10 +111,10 @@ func TestOperatorThatHasLostTheLockPutsNoFilesBack(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, day)
 	r := s.stepsOfRenewal()
-	s.must(r.Before(t.Context(), "a"))
+	s.must(r.BeforeRestart(t.Context(), "a"))
 	r.hasLostLock = true
 
-	r.Change.Undo(t.Context(), "a", false)
+	r.Undo(t.Context(), "a", false)
 	s.sh("cmp certs/nodes/a/tls.crt a/tls/tls.crt")
 }
 
@@ -161,17 +163,6 @@ func TestRollIsNotResumedWithARecipeThatInstallsNothing(t *testing.T) {
 	wantError(t, s.newSteps().attach(), "no longer says how to install")
 }
 
-func TestFailedHookOfTheOperatorPreventsTheInstallation(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, day)
-	r := s.newSteps()
-	r.Before = func(context.Context, string) error { return errors.New("not now") }
-	s.must(r.attach())
-
-	wantError(t, r.Before(t.Context(), "a"), "not now")
-	s.wantUntouched()
-}
-
 func TestFormerFilesReturnAfterAFailedReload(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, day)
@@ -179,7 +170,7 @@ func TestFormerFilesReturnAfterAFailedReload(t *testing.T) {
 	r := s.stepsOfRenewal()
 	wantError(t, r.applyLive(), "tls.reload failed")
 
-	outcome := r.Change.Undo(t.Context(), "a", false)
+	outcome := r.Undo(t.Context(), "a", false)
 	if !strings.Contains(outcome, "former files are back, but it may not use them") {
 		t.Errorf("the outcome %q hides that the second reload has failed too", outcome)
 	}
@@ -191,10 +182,10 @@ func TestOperatorLearnsThatTheFormerFilesCouldNotReturn(t *testing.T) {
 	s := newSite(t, day)
 	s.editRecipe(`install = "sh"`, `install = "test ! -e {home}/unreachable && sh"`)
 	r := s.stepsOfRenewal()
-	s.must(r.Before(t.Context(), "a"))
+	s.must(r.BeforeRestart(t.Context(), "a"))
 	s.sh("touch a/unreachable")
 
-	outcome := r.Change.Undo(t.Context(), "a", false)
+	outcome := r.Undo(t.Context(), "a", false)
 	if !strings.Contains(outcome, "could not be put back") {
 		t.Errorf("the outcome is %q", outcome)
 	}
@@ -209,7 +200,7 @@ func TestExpiredNodeWithoutAReloadKeepsItsNewFilesAndIsNotRestarted(t *testing.T
 	r := s.stepsOfRenewal()
 	wantError(t, r.applyLive(), "node a needs a restart")
 
-	r.Change.Undo(t.Context(), "a", false)
+	r.Undo(t.Context(), "a", false)
 	s.sh("cmp certs/nodes/a/tls.crt a/tls/tls.crt; test $(cat a/starts) = a")
 }
 
@@ -222,7 +213,7 @@ func TestNodeThatFailsAfterItsRestartIsStartedWithItsFormerFilesAndUndrained(t *
 	r := s.stepsOfRenewal()
 	r.installAndRestart()
 
-	r.Change.Undo(t.Context(), "a", true)
+	r.Undo(t.Context(), "a", true)
 	s.sh("cmp a/only.crt a/loaded/tls.crt; test -e a/undrained")
 }
 
@@ -233,9 +224,9 @@ func TestReadyNodeIsNotRestartedToGetItsFormerFilesBack(t *testing.T) {
 	s.editRecipe(`restart = "{load} && `, `restart = "`)
 	r := s.stepsOfRenewal()
 	r.installAndRestart()
-	wantError(t, r.After(t.Context(), "a"), "does not work with its new files")
+	wantError(t, r.AfterRestart(t.Context(), "a"), "does not work with its new files")
 
-	r.Change.Undo(t.Context(), "a", true)
+	r.Undo(t.Context(), "a", true)
 	s.sh("diff -x .tidal a/tls a/loaded; test $(cat a/starts) = ax")
 }
 
@@ -245,6 +236,6 @@ func TestRestartedNodeThatWorksKeepsItsNewFilesWhenTheRollPauses(t *testing.T) {
 	r := s.stepsOfRenewal()
 	r.installAndRestart()
 
-	r.Change.Undo(t.Context(), "a", true)
+	r.Undo(t.Context(), "a", true)
 	s.sh("cmp certs/nodes/a/tls.crt a/tls/tls.crt")
 }

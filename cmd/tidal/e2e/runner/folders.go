@@ -33,7 +33,7 @@ func assignments() []assignment {
 		{"node/backup node/recovery " + command + "backup", "random backup"},
 		{"pki node/internal/certs roll/certs " + command + "certs", "random certs interop"},
 		{"pki/certrules", everyPart},
-		{"roll node/binaries " + in + "rolling " + command + "roll " + command + "serve", "random restart commands interop deploy"},
+		{"roll node/binaries " + command + "roll " + command + "serve", "random restart commands interop deploy"},
 		{"roll/monitor roll/certs/delivery", "random interop deploy"},
 		{"node/load/etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
 		{"node/load/rowfile", "random commands"},

@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/rolling"
+	rollcommand "tidal/cmd/tidal/internal/commands/roll"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/shelltext"
@@ -55,7 +55,7 @@ func (a *app) runOnOtherSystem(c *cli.Context, t contexts.Target, action func(*o
 	system := &delivery.System{
 		Cluster: cluster,
 		Client:  t.Files(),
-		Rolls:   rolling.CertificateRolls{App: a.App, Target: t},
+		Rolls:   rollcommand.CertificateRolls(a.App, t),
 		Notef:   a.Notef,
 	}
 	if system.Dir, err = a.folderOfOtherSystem(c, t, cluster.Config.HasSigner()); err != nil {

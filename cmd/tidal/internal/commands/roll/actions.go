@@ -1,39 +1,17 @@
 package roll
 
 import (
+	"context"
+	"errors"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/rolling"
+	"tidal/node/api"
 	"tidal/node/kit/fault"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/operate"
 )
-
-// inSession checks the arguments, opens the selected cluster, and calls work with it. args describes
-// the arguments that the command takes.
-func (a *app) inSession(c *cli.Context, work func(*rolling.Session) error, args ...string) error {
-	if _, err := console.Args(c, args...); err != nil {
-		return err
-	}
-	a.FitToTerminal(c)
-	target, err := a.Target(c)
-	if err != nil {
-		return err
-	}
-
-	session, err := rolling.Open(&a.App, target, rolling.Invocation{
-		Command: c.Command.HelpName,
-		Format:  console.Format(c),
-		Verbose: c.Bool(flagVerbose),
-		Confirm: func(what, word string) error { return a.Confirm(c, what, word) },
-	})
-	if err != nil {
-		return err
-	}
-	defer session.Close()
-	return work(session)
-}
 
 func (a *app) start(c *cli.Context, flags *rollFlags) error {
 	switch {
@@ -48,14 +26,14 @@ func (a *app) start(c *cli.Context, flags *rollFlags) error {
 		return err
 	}
 
-	return a.inSession(c, func(session *rolling.Session) error {
-		return session.Start(c.Context, requestOf(c, flags), flags.planFile)
+	return a.inSession(c, func(s *session) error {
+		return s.Start(c.Context, requestOf(c, flags), flags.planFile)
 	})
 }
 
 func (a *app) plan(c *cli.Context, flags *rollFlags) error {
-	return a.inSession(c, func(session *rolling.Session) error {
-		return session.Preview(c.Context, requestOf(c, flags), flags.outFile)
+	return a.inSession(c, func(s *session) error {
+		return s.Preview(c.Context, requestOf(c, flags), flags.outFile)
 	})
 }
 
@@ -66,11 +44,11 @@ func (a *app) rollback(c *cli.Context, flags *rollFlags) error {
 		}
 	}
 
-	return a.inSession(c, func(session *rolling.Session) error {
+	return a.inSession(c, func(s *session) error {
 		if flags.dryRun {
-			return session.PreviewRollback(c.Context, requestOf(c, flags), flags.outFile)
+			return s.PreviewRollback(c.Context, requestOf(c, flags), flags.outFile)
 		}
-		return session.Rollback(c.Context, requestOf(c, flags))
+		return s.Rollback(c.Context, requestOf(c, flags))
 	})
 }
 
@@ -78,56 +56,91 @@ func (a *app) stage(c *cli.Context, flags *stageFlags) error {
 	if flags.binary == "" {
 		return fault.WithHint(fault.Usagef("%s: --binary is missing", c.Command.HelpName), "tidal roll stage --binary FILE")
 	}
-	binary, err := rolling.ReadBinary(c.Context, flags.binary)
+	binary, err := operate.ReadBinary(c.Context, flags.binary)
 	if err != nil {
 		return err
 	}
 
-	return a.inSession(c, func(session *rolling.Session) error { return session.Stage(c.Context, binary) })
+	return a.inSession(c, func(s *session) error {
+		staged, stageErr := s.Stage(c.Context, binary)
+		if stageErr != nil {
+			return stageErr
+		}
+		return s.printStaged(staged)
+	})
 }
 
 func (a *app) resume(c *cli.Context, flags *resumeFlags) error {
-	options := rolling.ResumeOptions{Force: flags.force, AcceptLoss: flags.acceptLoss}
-	return a.inSession(c, func(session *rolling.Session) error { return session.Resume(c.Context, options) })
+	options := operate.ResumeOptions{Force: flags.force, AcceptLoss: flags.acceptLoss}
+	return a.inSession(c, func(s *session) error {
+		finished, err := s.Resume(c.Context, options)
+		if err != nil {
+			return err
+		}
+		return delivery.FinishResumedRoll(c.Context, s.Session, finished)
+	})
 }
 
 func (a *app) unlock(c *cli.Context, flags *unlockFlags) error {
-	return a.inSession(c, func(session *rolling.Session) error { return session.Unlock(c.Context, flags.reason) })
+	return a.inSession(c, func(s *session) error {
+		ended, err := s.Unlock(c.Context, flags.reason)
+		if ended == nil {
+			return err
+		}
+		return errors.Join(err, s.printRolls([]api.Roll{*ended}))
+	})
 }
 
 func (a *app) show(c *cli.Context) error {
-	return a.inSession(c, func(session *rolling.Session) error {
+	return a.inSession(c, func(s *session) error {
 		text := c.Args().First()
 		if text == "" {
-			return session.ShowNewest(c.Context)
+			return s.printRoll(c.Context, 0)
 		}
 		id, err := strconv.ParseUint(text, 10, 64)
 		if err != nil || id == 0 {
 			return fault.WithHint(fault.Usagef("roll show: %q is not a roll id", text), "`tidal roll history` lists them")
 		}
-		return session.Show(c.Context, id)
+		return s.printRoll(c.Context, id)
 	}, "[ID]")
 }
 
 func (a *app) pause(c *cli.Context) error {
-	return a.inSession(c, func(session *rolling.Session) error { return session.Pause(c.Context) })
+	return a.inSession(c, func(s *session) error {
+		asked, err := s.Pause(c.Context)
+		if asked == nil {
+			return err
+		}
+		return errors.Join(s.printRolls([]api.Roll{*asked}), err)
+	})
 }
 
 func (a *app) abort(c *cli.Context) error {
 	if c.Bool("accept-loss") {
-		return a.inSession(c, func(session *rolling.Session) error { return session.AbortAndAcceptLosses(c.Context) })
+		return a.inSession(c, func(s *session) error { return s.AbortAndAcceptLosses(c.Context, s.abort) })
 	}
-	return a.inSession(c, func(session *rolling.Session) error { return session.Abort(c.Context) })
+	return a.inSession(c, func(s *session) error { return s.abort(c.Context) })
+}
+
+func (w *session) abort(ctx context.Context) error {
+	ended, err := w.Abort(ctx)
+	if err != nil {
+		return err
+	}
+
+	printErr := w.printRolls([]api.Roll{*ended})
+	deliveryErr := delivery.AbandonAbortedRoll(ctx, w.Session, ended)
+	return errors.Join(printErr, deliveryErr, w.CheckAborted(ctx, ended))
 }
 
 func (a *app) status(c *cli.Context) error {
-	return a.inSession(c, func(session *rolling.Session) error { return session.ShowNewest(c.Context) })
+	return a.inSession(c, func(s *session) error { return s.printRoll(c.Context, 0) })
 }
 
 func (a *app) watch(c *cli.Context) error {
-	return a.inSession(c, func(session *rolling.Session) error { return session.Watch(c.Context) })
+	return a.inSession(c, func(s *session) error { return s.watch(c.Context) })
 }
 
 func (a *app) history(c *cli.Context) error {
-	return a.inSession(c, func(session *rolling.Session) error { return session.History(c.Context) })
+	return a.inSession(c, func(s *session) error { return s.printHistory(c.Context) })
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/rolling"
 	"tidal/node/kit/fault"
+	"tidal/roll/operate"
 )
 
 // These flags are also looked up by name, to learn whether they were given.
@@ -111,7 +111,7 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        flagMaxUnavailable,
 			Destination: &flags.maxUnavailable,
 			Usage:       "restart up to `N` nodes at once, if every quorum survives",
-			Value:       rolling.DefaultMaxUnavailable,
+			Value:       operate.DefaultMaxUnavailable,
 		},
 		&cli.BoolFlag{
 			Name:        flagByZone,
@@ -128,13 +128,13 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        flagSettle,
 			Destination: &flags.settle,
 			Usage:       "`DURATION` for which a node must stay ready before the next node",
-			Value:       rolling.DefaultSettle,
+			Value:       operate.DefaultSettle,
 		},
 		&cli.StringFlag{
 			Name:        flagStall,
 			Destination: &flags.stall,
-			Usage:       "pause after this `DURATION` without progress; " + rolling.DefaultRebootStall + " with reboot-ssh and patch-ssh",
-			Value:       rolling.DefaultStall,
+			Usage:       "pause after this `DURATION` without progress; " + operate.DefaultRebootStall + " with reboot-ssh and patch-ssh",
+			Value:       operate.DefaultStall,
 		},
 		&cli.Uint64Flag{
 			Name:        flagMaxRefusals,
@@ -171,7 +171,7 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        flagDriver,
 			Destination: &flags.driver,
 			Usage:       "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)",
-			Value:       rolling.DefaultDriver,
+			Value:       operate.DefaultDriver,
 		},
 		&cli.StringFlag{
 			Name:        flagCommand,
@@ -278,8 +278,8 @@ func refusePlanFlags(c *cli.Context, flags *rollFlags) error {
 }
 
 // requestOf returns the request that the flags of a command make.
-func requestOf(c *cli.Context, flags *rollFlags) rolling.Request {
-	return rolling.Request{
+func requestOf(c *cli.Context, flags *rollFlags) operate.Request {
+	return operate.Request{
 		Origin:             c.Command.HelpName,
 		Only:               nodeIDs(flags.only.Value()),
 		Skip:               nodeIDs(flags.skip.Value()),

@@ -10,11 +10,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/rolling"
+	"tidal/roll/operate"
 )
 
 func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
-	for line, want := range map[string]rolling.Request{
+	for line, want := range map[string]operate.Request{
 		"":                          {},
 		"--only a":                  {Only: []string{"a"}},
 		"--skip a":                  {Skip: []string{"a"}},
@@ -40,7 +40,7 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 		"--trial 1h":                {Trial: new("1h")},
 		"--rollback-on-failure":     {RollbackOnFailure: true},
 	} {
-		var got rolling.Request
+		var got operate.Request
 		flags := &rollFlags{}
 		program := &cli.App{HideHelp: true, HelpName: "tidal roll", Flags: slices.Concat(planFlags(flags), upgradeFlags(flags))}
 		program.Action = func(c *cli.Context) error {

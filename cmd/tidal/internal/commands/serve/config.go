@@ -115,7 +115,7 @@ func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
 }
 
 // ConfigCommand returns `tidal config`.
-func ConfigCommand(sh console.App, checkRolls ContextCheck) *cli.Command {
+func ConfigCommand(sh console.App) *cli.Command {
 	a := &app{sh}
 	explainFlags := &nodeFlags{}
 	return &cli.Command{
@@ -123,7 +123,7 @@ func ConfigCommand(sh console.App, checkRolls ContextCheck) *cli.Command {
 		Usage: "print, check and explain the configuration of a node",
 		Subcommands: []*cli.Command{
 			a.configExampleCommand(),
-			a.configCheckCommand(checkRolls),
+			a.configCheckCommand(),
 			{
 				Name:   "explain",
 				Usage:  "print each value of a node's configuration and where it came from",

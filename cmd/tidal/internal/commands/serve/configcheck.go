@@ -17,7 +17,7 @@ type checkFlags struct {
 	fileOnly bool
 }
 
-func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
+func (a *app) configCheckCommand() *cli.Command {
 	flags := &checkFlags{}
 	return &cli.Command{
 		Name:      "check",
@@ -31,17 +31,17 @@ func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
 			Destination: &flags.fileOnly,
 			Usage:       "read neither certificates nor data, for the file of another machine",
 		}},
-		Action: func(c *cli.Context) error { return a.checkConfig(c, flags, checkRolls) },
+		Action: func(c *cli.Context) error { return a.checkConfig(c, flags) },
 	}
 }
 
-func (a *app) checkConfig(c *cli.Context, flags *checkFlags, checkRolls ContextCheck) error {
+func (a *app) checkConfig(c *cli.Context, flags *checkFlags) error {
 	args, err := console.Args(c, "FILE")
 	if err != nil {
 		return err
 	}
 	if contexts.IsContexts(args[0]) {
-		return a.checkOperatorFile(flags, args[0], checkRolls)
+		return a.checkOperatorFile(flags, args[0])
 	}
 
 	e, err := a.load(c, config.Sources{File: args[0], Env: a.Env})

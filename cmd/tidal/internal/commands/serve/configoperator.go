@@ -6,22 +6,18 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/operate"
 	"tidal/roll/profile"
 )
 
-// ContextCheck validates the settings that a roll would use for the context t, which comes from the
-// operator's file at path. If fileOnly is set, it does not read the certificates.
-type ContextCheck func(sh console.App, path string, t contexts.Target, fileOnly bool) error
-
 // checkOperatorFile is `tidal config check` for the operator's file. It contacts no node.
-func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls ContextCheck) error {
+func (a *app) checkOperatorFile(flags *checkFlags, path string) error {
 	file, err := contexts.ReadContexts(path)
 	if err != nil {
 		return err
@@ -35,7 +31,7 @@ func (a *app) checkOperatorFile(flags *checkFlags, path string, checkRolls Conte
 	for _, name := range names {
 		t := contexts.Target{Name: name, ClusterContext: file.Clusters[name]}
 		if err = t.CheckKind(name, path); err == nil {
-			err = checkRolls(a.App, path, t, flags.fileOnly)
+			err = operate.CheckContext(a.Selector(), path, t, flags.fileOnly)
 		}
 		if err == nil && t.Kind != roll.KindGeneric {
 			err = checkEndpoints(t, flags.fileOnly)

@@ -12,7 +12,6 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/listing"
-	"tidal/cmd/tidal/internal/rolling"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/inquiry"
@@ -22,6 +21,7 @@ import (
 	"tidal/node/kit/progress"
 	"tidal/node/rules/finding"
 	"tidal/roll/contexts"
+	"tidal/roll/operate"
 )
 
 // app is the receiver of the commands in this package.
@@ -63,7 +63,7 @@ func (a *app) status(c *cli.Context) error {
 		return err
 	}
 	if t.IsGeneric() {
-		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), rolling.StopCheckOf(t))
+		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), operate.StopCheckOf(t))
 	}
 
 	return contexts.ExplainIfEtcd(c.Context, a.Selector(), t, a.statusOfTidal(c, t))

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"tidal/cmd/tidal/internal/rolling"
+	rollcommand "tidal/cmd/tidal/internal/commands/roll"
 	"tidal/node/api"
 	"tidal/roll/probed"
 	"tidal/tui"
@@ -66,7 +66,7 @@ func firstWordOfScreenWith(t *testing.T, a *topApp, cluster clusterWithoutNodes,
 
 	ended := make(chan error, 1)
 	go func() {
-		ended <- a.showScreen(ctx, options, &rolling.TopRoller{})
+		ended <- a.showScreen(ctx, options, &rollcommand.TopRoller{})
 		_ = screen.Close() // This ends the reading below.
 	}()
 

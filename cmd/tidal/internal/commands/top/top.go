@@ -14,9 +14,9 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	rollcommand "tidal/cmd/tidal/internal/commands/roll"
 	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/listing"
-	"tidal/cmd/tidal/internal/rolling"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/duration"
@@ -25,6 +25,7 @@ import (
 	"tidal/roll/contexts"
 	"tidal/roll/impact"
 	"tidal/roll/monitor"
+	"tidal/roll/operate"
 	"tidal/tui"
 )
 
@@ -169,7 +170,7 @@ func (a *topApp) topOfTidal(c *cli.Context, t contexts.Target, o tui.Options, sc
 	}
 
 	o.Stops = stopChecker{cl}
-	return a.showScreen(ctx, o, rolling.NewTopRoller(a.App, t, cl))
+	return a.showScreen(ctx, o, rollcommand.NewTopRoller(a.App, t, cl))
 }
 
 // checkAddressWithoutContext fails if another program answers at an address, or if nothing does and the address is only a
@@ -195,7 +196,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t contexts.Target, o tui.Options, s
 	}
 	if !screen {
 		a.FitToTerminal(c)
-		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), rolling.StopCheckOf(t))
+		return listing.ShowProbed(c.Context, a.App, t, console.Format(c), operate.StopCheckOf(t))
 	}
 
 	ctx, err := asScreen(c.Context)
@@ -212,9 +213,9 @@ func (a *topApp) topOfProbes(c *cli.Context, t contexts.Target, o tui.Options, s
 		return err
 	}
 	defer watch.Journal.Close()
-	watch.UseStopCheck(rolling.StopCheckOf(t))
+	watch.UseStopCheck(operate.StopCheckOf(t))
 
-	roller, closeRoller, err := rolling.OpenTopRoller(a.App, t)
+	roller, closeRoller, err := rollcommand.OpenTopRoller(a.App, t)
 	if err != nil {
 		return err
 	}
@@ -229,7 +230,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t contexts.Target, o tui.Options, s
 
 // showScreen shows the screen until the user leaves it. If a roll that was started there is still
 // running, it then pauses that roll.
-func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *rolling.TopRoller) error {
+func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *rollcommand.TopRoller) error {
 	o.Theme = cmp.Or(a.chooseTheme(o.Theme), automaticTheme)
 	a.detectTerminal(&o)
 	o.In = a.Stdin

@@ -1,0 +1,47 @@
+package roll
+
+import (
+	"slices"
+	"testing"
+
+	"tidal/roll"
+)
+
+func TestPlanOfAnUpgradeNamesBothVersions(t *testing.T) {
+	plan := &roll.Plan{Nodes: []roll.Planned{
+		{Node: "a", Version: "0.7.0"}, {Node: "b", Version: "0.6.0"}, {Node: "c", Version: "0.7.0"}, {Node: "d", Version: "0.5.0", Skip: "excluded"},
+	}}
+	if notes := planNotes(plan); len(notes) > 0 {
+		t.Errorf("a plain restart has the notes %q", notes)
+	}
+
+	plan.Options.Version = "0.8.0"
+	if notes := planNotes(plan); !slices.Equal(notes, []string{"The nodes go from 0.6.0 and 0.7.0 to 0.8.0."}) {
+		t.Errorf("an upgrade has the notes %q", notes)
+	}
+}
+
+func TestCheckWithTwoResultsNamesTheNodeOfEach(t *testing.T) {
+	plan := &roll.Plan{
+		Nodes: []roll.Planned{{Node: "c", Set: 1}, {Node: "a", Set: 2}},
+		Checks: []roll.Check{
+			{Name: "quorum", Level: roll.OK, Detail: "it remains"},
+			{Name: "links", Level: roll.OK, Detail: "they work"},
+			{Name: "quorum", Level: roll.Block, Detail: "node a: it would be lost"},
+		},
+	}
+
+	for position, want := range []string{"for c: it remains", "they work", "node a: it would be lost"} {
+		if got := detailInPlan(plan, position); got != want {
+			t.Errorf("row %d says %q, want %q", position, got, want)
+		}
+	}
+}
+
+func TestPlanPrintsIncarnationsWithoutExponents(t *testing.T) {
+	for incarnation, want := range map[string]string{"1.7983737767e+09": "1798373776.7", "0012345678e1": "0012345678e1", "": "-"} {
+		if got := incarnationText(incarnation); got != want {
+			t.Errorf("%q is printed as %q, want %q", incarnation, got, want)
+		}
+	}
+}

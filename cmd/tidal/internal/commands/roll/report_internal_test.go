@@ -1,0 +1,48 @@
+package roll
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/internal/console"
+	"tidal/roll"
+)
+
+// Scripts read the last line of a report, so the caveats must come before it.
+func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
+	var notes strings.Builder
+	out := &printer{App: console.App{Stdout: io.Discard, Stderr: &notes}}
+	report := roll.Report{Roll: 1, Status: "done", Caveats: []string{"no client sent a request"}}
+	if err := out.printReport(&report); err != nil {
+		t.Fatal(err)
+	}
+	const want = "note: no client sent a request\nroll 1 is done: 0 of 0 requests were refused\n"
+	if notes.String() != want {
+		t.Errorf("the report ends with\n%swant\n%s", &notes, want)
+	}
+}
+
+func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
+	report := roll.Report{Roll: 1, Status: "done", Refused: 1, Canary: &roll.CanaryReport{During: roll.CanaryPhase{Attempts: 168, Failed: 1}}}
+	const ofCanary = "roll 1 is done: 1 of 168 attempts of the canary failed"
+	if got := lastLineOfReport(&report); got != ofCanary {
+		t.Errorf("without a route, the line is %q", got)
+	}
+
+	report.Route = &roll.CanaryReport{Address: "pooler:6432", During: roll.CanaryPhase{Attempts: 336}}
+	if got := lastLineOfReport(&report); got != ofCanary+"; through pooler:6432, 0 of 336 attempts failed" {
+		t.Errorf("with a route, the line is %q", got)
+	}
+}
+
+func TestLastLineOfAReportLeavesDroppedConnectionsOpen(t *testing.T) {
+	var notes strings.Builder
+	out := &printer{App: console.App{Stdout: io.Discard, Stderr: &notes}}
+	if err := out.printReport(&roll.Report{Roll: 1, Status: "done", Dropped: 2}); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.HasSuffix(notes.String(), "; it is unknown whether requests failed on 2 dropped connections\n") {
+		t.Errorf("the report ends with\n%s", &notes)
+	}
+}

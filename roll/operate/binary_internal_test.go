@@ -1,0 +1,144 @@
+package operate
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/roll"
+)
+
+// machine is a fake cluster of node a, which runs version 1.0 and has a binary installed.
+type machine struct {
+	installed *api.Program
+	silent    bool      // it does not say what stands there
+	refuses   string    // what the check of that says; "": it could run the node
+	checked   []string  // by hash
+	cause     api.Cause // of that refusal
+}
+
+func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
+	run := api.Incarnation{Node: "a", Start: 1, Suffix: 1}
+	address := "http://" + r.Host
+	var answer any = api.Health{Status: "ok", Node: "a"}
+	switch r.Method + " " + r.URL.Path {
+	case "GET /cluster/status":
+		answer = api.Status{Cluster: "prod", Members: []api.Member{
+			{Node: "a", Address: address, Voter: true, Lease: &api.Lease{Incarnation: run, Address: address, Version: "1.0"}},
+		}}
+	case "GET /cluster/status/local":
+		answer = api.LocalStatus{Node: "a", Incarnation: run, Links: &api.Links{}}
+	case "GET /v1/node/binary":
+		answer = api.Programs{Node: "a", Running: api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}, Installed: m.installed}
+		if m.silent {
+			w.WriteHeader(http.StatusConflict)
+			answer = api.Problem{Code: api.CodeConflict, Detail: "it takes no binaries"}
+		}
+	case "POST /v1/node/binary":
+		var c api.ProgramCheck
+		_ = json.NewDecoder(r.Body).Decode(&c) // an empty hash is seen
+		m.checked, answer = append(m.checked, c.SHA256), m.installed
+		if m.refuses != "" {
+			w.WriteHeader(http.StatusConflict)
+			answer = api.Problem{Code: api.CodeCheckFailed, Detail: m.refuses, Cause: m.cause}
+		}
+	}
+	if err := json.NewEncoder(w).Encode(answer); err != nil {
+		panic(http.ErrAbortHandler) // the client sees that
+	}
+}
+
+func clusterOf(t *testing.T, m *machine) storeCluster {
+	t.Helper()
+	srv := httptest.NewServer(http.HandlerFunc(m.serve))
+	t.Cleanup(srv.Close)
+	cl, err := client.New(client.Options{Endpoints: []string{srv.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(cl.Close)
+	return storeCluster{Tidal: &roll.Tidal{Client: cl}}
+}
+
+// upgradeTo plans a roll of a machine to version 1.1, and returns its checks.
+func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
+	t.Helper()
+	w := &Session{cluster: clusterOf(t, m)}
+	o.Version, o.AllowUnavailable = "1.1", true
+	p, err := w.plan(t.Context(), o, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p.Checks
+}
+
+func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
+	newer := &api.Program{SHA256: "new", Path: "/bin/tidal", Release: api.Release{Version: "1.1"}}
+	inPlace, manual := roll.Options{Driver: roll.DriverInPlace}, roll.Options{Driver: roll.DriverManual}
+	for _, tc := range []struct {
+		name    string
+		m       machine
+		o       roll.Options
+		checked []string
+		want    roll.Level
+	}{
+		{"valid", machine{installed: newer}, inPlace, []string{""}, roll.OK},
+		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen", cause: api.CauseUnknownKey}, inPlace, []string{""}, roll.Block},
+		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack", cause: api.CauseUnknownKey}, manual, []string{""}, roll.Warn},
+		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, inPlace, []string{""}, roll.Block},
+		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"", ""}, roll.Warn},
+		{"busy", machine{installed: newer, refuses: "the binary did not finish in time", cause: api.CauseCheckTimeout}, inPlace, []string{""}, roll.Warn},
+		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
+		{"no binary", machine{}, manual, nil, roll.Warn},
+	} {
+		checks := upgradeTo(t, &tc.m, tc.o)
+		c := checks[len(checks)-1]
+		if c.Name != "config" || c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
+			t.Errorf("%s: checked %v with the result %+v", tc.name, tc.m.checked, c)
+		}
+	}
+}
+
+func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
+	m := &machine{installed: &api.Program{}, refuses: "tls.ca is missing"}
+	cluster := clusterOf(t, m)
+	view, err := cluster.View(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	runner := &roll.Runner{
+		Plan:   &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
+		Before: (&Session{}).hook("true", &roll.Plan{}, 1),
+	}
+	cluster.prepare(runner, nil)
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {
+		t.Errorf("before the hook, the check is %+v", check)
+	}
+	if err = runner.Before(t.Context(), "a"); err != nil {
+		t.Fatal(err)
+	}
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Block {
+		t.Errorf("after the hook, the check is %+v", check)
+	}
+}
+
+// A missing binary blocks a restart in place, and is a warning for an
+// external driver, which may install it.
+func TestMissingBinaryOnlyWarnsForExternalDriver(t *testing.T) {
+	for driver, want := range map[string]roll.Level{roll.DriverInPlace: roll.Block, roll.DriverExec: roll.Warn, roll.DriverManual: roll.Warn} {
+		older := &machine{installed: &api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}}
+		checks := upgradeTo(t, older, roll.Options{Driver: driver, Command: "true"})
+		at := slices.IndexFunc(checks, func(c roll.Check) bool { return c.Name == "binary" })
+		if at < 0 || checks[at].Level != want || !strings.Contains(checks[at].Detail, "node a has 1.0 at /bin/tidal, and 1.1 is wanted") {
+			t.Errorf("%s: %+v, want %s", driver, checks, want)
+		}
+		if kill := slices.ContainsFunc(checks, func(c roll.Check) bool { return c.Name == "kill-time" }); kill != (driver == roll.DriverExec) {
+			t.Errorf("%s: asked for its time to end: %t", driver, kill)
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/remote"
+)
+
+// These limits apply to the questions that a plan asks the nodes' machines over ssh.
+const (
+	machineTimeout     = 20 * time.Second
+	machineConcurrency = 10
+)
+
+// presetSSH begins a command that runs on a node's machine, as the presets for reboots reach it.
+const presetSSH = "ssh " + remote.Unattended + " -- {host}"
+
+// These exit codes show that a command has not run on the machine.
+const (
+	exitOfSSH     = 255 // ssh reports a failure of its own
+	exitNoProgram = 127
+	exitBySignal  = -1
+)
+
+const sshLoginHint = "ssh must log in without a prompt; ~/.ssh/config sets the user, the port and the key"
+
+// login is the way in which a roll will reach the machine of a node.
+type login struct {
+	ssh          string // begins a command on the machine, and has the node's placeholders
+	usesSudo     bool
+	restartsUnit bool // the roll restarts the systemd unit that the value "unit" names
+}
+
+// loginOf recognises the ways in which the presets and the generated recipes restart a node. It returns
+// false for any other command, which tidal cannot try without restarting the node.
+func (g recipeCluster) loginOf(o roll.Options) (login, bool) {
+	if o.Reboots() {
+		return login{ssh: presetSSH, usesSudo: true}, true
+	}
+	restart, _ := g.target.Restart.(string)
+	if !strings.HasPrefix(restart, "{ssh} ") {
+		return login{}, false
+	}
+	bySystemd := regexp.MustCompile(`^\{ssh\} (sudo (-n )?)?systemctl (restart|start) \{unit\}$`)
+	return login{
+		ssh:          "{ssh}",
+		usesSudo:     strings.HasPrefix(restart, "{ssh} sudo "),
+		restartsUnit: bySystemd.MatchString(restart),
+	}, true
+}
+
+// checkLogins tries ssh, sudo and the unit on the machine of each node, so that a mistake shows in the
+// plan instead of after the first drain. It changes nothing on the machines.
+func (g recipeCluster) checkLogins(ctx context.Context, o roll.Options, nodes []roll.Node) []roll.Check {
+	way, isKnown := g.loginOf(o)
+	if !isKnown {
+		return nil
+	}
+
+	results := make([]roll.Check, len(nodes))
+	var queries errgroup.Group
+	queries.SetLimit(machineConcurrency)
+	for i := range nodes {
+		queries.Go(func() error {
+			results[i] = g.checkLogin(ctx, way, &nodes[i])
+			results[i].Name = checkname.Login
+			return nil
+		})
+	}
+	_ = queries.Wait() // The functions return no errors.
+
+	for _, level := range []roll.Level{roll.Block, roll.Unknown} {
+		if at := slices.IndexFunc(results, func(c roll.Check) bool { return c.Level == level }); at >= 0 {
+			return results[at : at+1]
+		}
+	}
+	return []roll.Check{{Name: checkname.Login, Level: roll.OK, Detail: "every machine accepts the login that the roll needs"}}
+}
+
+func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) roll.Check {
+	// RunForNode returns the output only with a failure. So the command that shows the unit fails with a
+	// code of its own after it has worked.
+	const exitAfterAnswer = 99
+	command := way.ssh
+	if way.usesSudo {
+		command += " sudo -n"
+	}
+	if way.restartsUnit {
+		command += fmt.Sprintf(" systemctl show --property=LoadState --property=ActiveState {unit} && exit %d", exitAfterAnswer)
+	} else {
+		command += " true"
+	}
+
+	err := g.RunForNode(ctx, n.ID, command, machineTimeout)
+	if err == nil {
+		return roll.Check{Level: roll.OK}
+	}
+	failed, hasRun := errors.AsType[*roll.CommandError](err)
+	if !hasRun {
+		return loginNotChecked(n, err.Error())
+	}
+
+	ended, hasExited := errors.AsType[*exec.ExitError](failed.Err)
+	switch {
+	case !hasExited || slices.Contains([]int{exitOfSSH, exitNoProgram, exitBySignal}, ended.ExitCode()):
+		return roll.Check{
+			Level:  roll.Block,
+			Detail: fmt.Sprintf("tidal cannot run commands on the machine of node %s: %.300s", n.ID, failed.Exit()),
+			Hint:   sshLoginHint,
+		}
+	case ended.ExitCode() == exitAfterAnswer:
+		return judgeUnit(n, g.Config.Value(n.ID, "unit"), failed.Output)
+	case way.usesSudo && g.sudoRefusesEverything(ctx, way, n):
+		return roll.Check{
+			Level:  roll.Block,
+			Detail: fmt.Sprintf("sudo does not work on the machine of node %s: %.300s", n.ID, failed.Exit()),
+			Hint:   "let the user run the roll's commands with NOPASSWD in sudoers",
+		}
+	}
+	// The key or sudoers may permit only the exact commands of a roll, which then work all the same.
+	return loginNotChecked(n, failed.Exit())
+}
+
+// sudoRefusesEverything reports whether sudo itself refuses even to list the user's rights. It lists them
+// without a password as soon as one command needs none.
+func (g recipeCluster) sudoRefusesEverything(ctx context.Context, way login, n *roll.Node) bool {
+	err := g.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
+	failed, hasFailed := errors.AsType[*roll.CommandError](err)
+	return hasFailed && regexp.MustCompile(`(?m)^sudo: |may not run sudo`).MatchString(failed.Output)
+}
+
+// judgeUnit reads the properties that systemctl has shown of a node's unit.
+func judgeUnit(n *roll.Node, unit, properties string) roll.Check {
+	property := func(name string) string {
+		_, rest, _ := strings.Cut(properties, name+"=")
+		value, _, _ := strings.Cut(rest, "\n")
+		return strings.TrimSpace(value)
+	}
+	loadState := property("LoadState")
+	activeState := property("ActiveState")
+
+	check := roll.Check{Level: roll.Block, Hint: "set the recipe's value unit to the systemd unit that runs the node"}
+	switch {
+	case loadState == "":
+		return loginNotChecked(n, "systemctl shows no state of the unit "+unit)
+	case loadState != "loaded":
+		check.Detail = fmt.Sprintf("the unit %s of node %s is %.40s", unit, n.ID, loadState)
+	case n.Live() && (activeState == "inactive" || activeState == "failed"):
+		check.Detail = fmt.Sprintf("node %s runs, but its unit %s is %s, so something else has started the node", n.ID, unit, activeState)
+	default:
+		return roll.Check{Level: roll.OK}
+	}
+	return check
+}
+
+func loginNotChecked(n *roll.Node, cause string) roll.Check {
+	return roll.Check{Level: roll.Unknown, Detail: fmt.Sprintf("not checked: whether the restart of node %s will be permitted: %.300s", n.ID, cause)}
+}

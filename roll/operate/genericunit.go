@@ -1,0 +1,44 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/roll"
+	"tidal/roll/checkname"
+)
+
+// checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
+// node at boot. It takes the name of the systemd unit from the recipe's value "unit".
+func (g recipeCluster) checkUnits(ctx context.Context, nodes []string) roll.Check {
+	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd starts every node at boot"}
+	var queries errgroup.Group
+	queries.SetLimit(machineConcurrency)
+	for _, id := range nodes {
+		// `systemctl is-enabled` also succeeds for a unit that is enabled only until the next boot,
+		// so the command rules out the state enabled-runtime itself. A greeting of the login shell may come before it.
+		command := `state=$(` + presetSSH + ` systemctl is-enabled {unit}) && [ "$state" = "${state%enabled-runtime}" ] || { echo "its unit {unit} is $state"; exit 1; }`
+		if g.Config.Value(id, "unit") == "" {
+			command = presetSSH + " true"
+			check.Level = roll.Warn
+			check.Detail = "not checked: whether the nodes start at boot, since the recipe has no value unit"
+		}
+		queries.Go(func() error {
+			err := g.RunForNode(ctx, id, command, machineTimeout)
+			if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+				return fmt.Errorf("node %s is not known to return from a reboot: %.300s", id, failed.Exit())
+			}
+			return err
+		})
+	}
+
+	if err := queries.Wait(); err != nil {
+		check.Level = roll.Block
+		check.Detail = err.Error()
+		check.Hint = "ssh must log in without a prompt, and the node's unit must be enabled with `sudo systemctl enable`"
+	}
+	return check
+}

@@ -1,0 +1,121 @@
+package operate
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/contexts"
+	"tidal/roll/handover"
+)
+
+// This file deals with the commands that the operator adds to a roll: the hooks and the condition.
+
+// hook returns a function that runs a hook of roll id for a node, or nil for an empty command.
+func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
+	if command == "" {
+		return nil
+	}
+	return func(ctx context.Context, node string) error {
+		return w.hookProcess(p, hookVariables(p, id, node)).RunShell(ctx, command)
+	}
+}
+
+// hookProcess has what all hooks have in common.
+func (w *Session) hookProcess(p *roll.Plan, variables []string) roll.Process {
+	return roll.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.Target.Secrets, MayStopNode: true}
+}
+
+// checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
+// journal would store it, and the roll would pass it on as an argument.
+func checkHasNoSecret(origin string, t contexts.Target, o *roll.Options) error {
+	secrets := roll.Secrets(t.Secrets).WithThoseOfEnvironment()
+
+	for _, command := range []string{o.Command, o.If, o.HookBefore, o.HookAfter, o.HookUndo, o.HookBeforeHandover, o.HookAfterHandover} {
+		if name := secrets.SpeltOutIn(command); name != "" {
+			return fault.WithHint(fault.Usagef("%s: a command contains the value of %s, which the journal would store", origin, name),
+				"write $"+name+" within single quotes, so that the command reads the variable when it runs")
+		}
+	}
+	return nil
+}
+
+func hookVariables(p *roll.Plan, id uint64, node string) []string {
+	return []string{"TIDAL_NODE=" + node, "TIDAL_HOST=" + hostInPlan(p, node), fmt.Sprintf("TIDAL_ROLL=%d", id)}
+}
+
+func hostInPlan(p *roll.Plan, node string) string {
+	at := slices.IndexFunc(p.Nodes, func(n roll.Planned) bool { return n.Node == node })
+	if at < 0 {
+		return ""
+	}
+	return p.Nodes[at].Host
+}
+
+// undoHooks runs the hook undo for the nodes of an aborted roll that await it, and returns those for which
+// it has failed.
+func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
+	p, err := PlanOf(r)
+	if err != nil {
+		return nil // A plan that cannot be read must not prevent an abort.
+	}
+	if p.Options.HookUndo == "" {
+		return nil
+	}
+
+	undo := w.hook(p.Options.HookUndo, p, r.ID)
+
+	var failed []string
+	for i := range r.Nodes {
+		n := &r.Nodes[i]
+		if !roll.AwaitsUndo(n) {
+			continue
+		}
+		if err = undo(ctx, n.Node); err != nil {
+			w.Display.Notef("the hook undo has failed for node %s: %v", n.Node, err)
+			failed = append(failed, n.Node)
+			continue
+		}
+		w.Display.Notef("the hook undo has run for node %s", n.Node)
+
+		// A hook outlives a roll that is killed, and the journal does not show its end.
+		if roll.State(n.State) == roll.StateCheck {
+			w.Display.Notef("warning: the hook before may still be running for node %s, if the roll was killed; "+
+				"in that case, run the hook undo by hand when it has ended", n.Node)
+		}
+	}
+	return failed
+}
+
+// warnOfHooksNotUndone names the nodes for which an unlock, which runs no hook, leaves out the hook undo.
+func (w *Session) warnOfHooksNotUndone(r *api.Roll) {
+	for i := range r.Nodes {
+		if n := &r.Nodes[i]; roll.AwaitsUndo(n) {
+			w.Display.Notef("warning: unlike `tidal roll abort`, this does not run the hook undo, which is due for node %s", n.Node)
+		}
+		if n := &r.Nodes[i]; handover.Of(n.Data).AwaitsHook {
+			w.Display.Notef("warning: unlike `tidal roll abort`, this does not run the hook after the handover of node %s, which is due", n.Node)
+		}
+	}
+}
+
+// checkCondition warns of a condition that gives the same answer for every node. Its author has probably
+// meant it to run on the node, as in `test -e /run/reboot-required`.
+func checkCondition(o *roll.Options) []roll.Check {
+	isPreset := o.If == roll.ConditionOutdated || o.If == roll.ConditionRebootRequired
+	namesNode := regexp.MustCompile(`(^|[^$])\{[a-z][a-z0-9_]*\}|TIDAL_NODE`).MatchString(o.If)
+	if o.If == "" || isPreset || namesNode {
+		return nil
+	}
+	return []roll.Check{{
+		Name:  checkname.Condition,
+		Level: roll.Warn,
+		Detail: "the condition runs on this machine and has no placeholder, so it gives the same answer for every node " +
+			"unless it reads TIDAL_NODE; to ask the node, write --if 'ssh {host} COMMAND'",
+	}}
+}

@@ -1,0 +1,226 @@
+package operate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
+	"tidal/node/kit/sleep"
+	"tidal/node/rules/finding"
+	"tidal/roll"
+	"tidal/roll/await"
+	"tidal/roll/impact"
+	"tidal/roll/kube"
+)
+
+// recheckPause is the pause after a failed check of a node's files. Each check starts a process on
+// the node, so it should not be repeated quickly.
+const recheckPause = 2 * time.Second
+
+// storeCluster implements cluster for tidal nodes.
+type storeCluster struct {
+	*roll.Tidal
+
+	notes phrase.Notes
+	env   func(name string) (value string, isSet bool)
+}
+
+func (storeCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
+	if o.AllowConfigChange && o.Driver == roll.DriverInPlace {
+		err := fault.Usagef("%s: --allow-config-change needs a driver that stops the node, because a restart in place keeps its data directory and its port", request.Origin)
+		return o, fault.WithHint(err, "add --driver exec --command systemd-ssh, or --driver manual")
+	}
+	return o, nil
+}
+
+func (t storeCluster) binaries(string) (*roll.Tidal, error) { return t.Tidal, nil }
+
+// checkResume refuses the command of a roll that began on nodes which are too old. Its stored plan may not say that the
+// command is a preset, so a reboot would lack its checks.
+func (storeCluster) checkResume(id uint64, p *roll.Plan) error {
+	if p.Options.Command == "" || p.Options.Preset != "" {
+		return nil
+	}
+
+	for _, node := range p.Nodes {
+		if api.IsTooOld(node.Version) {
+			err := fmt.Errorf("roll %d began when node %s ran %s, so this release cannot tell what its command does", id, node.Node, node.Version)
+			return fault.WithHint(fault.WithCode(fault.Refused, err), "end it with `tidal roll abort`, and begin a new roll")
+		}
+	}
+	return nil
+}
+
+func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	var checks []func(p *roll.Plan) roll.Check
+	var all map[string]api.Programs
+	if o.Binary != "" || o.Version != "" {
+		var problems map[string]error
+		all, problems = t.Ask(ctx, v)
+		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckBinary(p, b, all, problems) })
+		if o.Binary != "" {
+			checks = append(checks, func(p *roll.Plan) roll.Check { return checkTrial(ctx, t.Client, p, v, all) })
+		}
+	}
+
+	if o.Driver == roll.DriverExec {
+		d := t.execDriver(&o)
+		checks = append(checks, func(p *roll.Plan) roll.Check { return d.CheckKillTime(ctx, p.Pick(v)) })
+	}
+	if o.Driver == roll.DriverKubernetes {
+		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Tidal, t.env).CheckPods(ctx, p.Pick(v)) })
+	}
+
+	p, err := planBinaries(v, o, all)
+	if err != nil {
+		return nil, err
+	}
+	for _, check := range checks {
+		p.Checks = append(p.Checks, check(p))
+	}
+	if o.Driver == roll.DriverExec {
+		p.Checks = append(p.Checks, t.execDriver(&o).CheckUnit(ctx, p.Pick(v))...)
+	}
+	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Tidal, p.Pick(v), o))
+	return p, nil
+}
+
+func (t storeCluster) execDriver(o *roll.Options) *roll.Exec {
+	return &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: t.Tidal, Limit: o.Limit()}
+}
+
+// stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
+func (t storeCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error {
+	if p.Options.Binary == "" {
+		return nil
+	}
+
+	var release api.Release
+	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s roll.Staged) {
+		release = s.Release
+		t.notes.Notef("node %s: %s", s.Node, stagedText(s))
+	})
+	if err != nil {
+		return fault.WithCode(fault.Refused, fmt.Errorf("no node was stopped: %w", err))
+	}
+	if want := p.Options.Version; want != "" && want != release.Version {
+		return fault.WithCode(fault.Refused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
+	}
+
+	p.Options.Version = release.Version
+	return Refusal(p)
+}
+
+func stagedText(s roll.Staged) string {
+	if s.Sent {
+		return s.Version + " was sent, and passed the check"
+	}
+	return s.Version + " is already present, and passed the check"
+}
+
+func (t storeCluster) prepare(r *roll.Runner, tell func(string)) {
+	o := &r.Plan.Options
+	t.Binary = o.Binary
+	t.Targets = o.Targets
+	r.Running = t.Running
+	r.Programs = t.Programs
+	r.Outdated = func(ctx context.Context, node string) (roll.Outdated, error) {
+		return t.outdated(ctx, node, o.Binary != "")
+	}
+	if o.Reboots() {
+		r.Service = tidalService{t.execDriver(&roll.Options{Command: roll.Preset(roll.PresetSystemd), Stall: o.Stall})}
+	}
+	switch o.Driver {
+	case roll.DriverExec:
+		r.Driver = t.execDriver(o)
+	case roll.DriverKubernetes:
+		r.Driver = kube.NewDriver(t.Tidal, t.env)
+	case roll.DriverManual:
+		r.Driver = &roll.Manual{Tell: tell}
+	default:
+		r.Driver = t.Tidal
+		return // A node that restarts in place checks its configuration files itself.
+	}
+	t.checkFilesBeforeEachStop(r)
+}
+
+// checkFilesBeforeEachStop makes the runner repeat the check "config" for each node, both before
+// and after the node's --hook-before. The hook may deliver the node's files, so faulty files are
+// tolerated until it has run, but not afterwards.
+func (t storeCluster) checkFilesBeforeEachStop(r *roll.Runner) {
+	var nodesAfterHook sync.Map
+	if runHook := r.Before; runHook != nil {
+		r.Before = func(ctx context.Context, node string) error {
+			nodesAfterHook.Store(node, true)
+			return runHook(ctx, node)
+		}
+	}
+	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
+		options := r.Plan.Options
+		if _, hookHasRun := nodesAfterHook.Load(nodes[0].ID); hookHasRun {
+			options.HookBefore = ""
+		}
+		c := impact.CheckStart(ctx, t.Tidal, nodes, options)
+		if c.Level == roll.Block {
+			sleep.For(ctx, recheckPause)
+		}
+		return c
+	}
+}
+
+// nextStep returns the advice to finalize or roll back, if the upgrade has made a higher feature
+// level possible. Otherwise it returns "".
+func (t storeCluster) nextStep(ctx context.Context, p *roll.Plan) string {
+	if p.Options.Binary == "" {
+		return ""
+	}
+	l, err := t.Client.Level(ctx)
+	if err != nil || l.Possible <= l.Level {
+		return ""
+	}
+	levels := fmt.Sprintf("the cluster uses feature level %d, and every member speaks %d: ", l.Level, l.Possible)
+
+	// The roll has seen the installed binaries only of the nodes that it has restarted.
+	if len(p.Rolled()) < len(p.Nodes) && !t.mayFinalize(ctx) {
+		return levels + "`tidal status` shows what needs attention before the level can be raised"
+	}
+	advice := levels + "`tidal cluster finalize` raises the level"
+	gotAnotherBinary := func(n roll.Planned) bool { return n.Skip == "" && n.Binary != p.Options.Binary }
+	if !p.Options.Back && slices.ContainsFunc(p.Nodes, gotAnotherBinary) {
+		advice += ", `tidal roll rollback` undoes the upgrade"
+	}
+	return advice
+}
+
+// mayFinalize reports whether no finding stands in the way of a higher feature level.
+func (t storeCluster) mayFinalize(ctx context.Context) bool {
+	if await.NoTrial(ctx, t.Client) != nil {
+		return false
+	}
+	overview, err := t.Client.Overview(ctx, api.TableQuery{})
+	return err == nil && !slices.ContainsFunc(overview.Findings(), func(f api.Finding) bool { return finding.HoldsUpFinalize(f.Kind) })
+}
+
+func (storeCluster) claims() claimRules {
+	return claimRules{
+		expire:        true,
+		undrainFailed: "the claim on node %s was not released, and will expire: %v",
+		afterUnlock:   fmt.Sprintf("its claims expire within %s", api.DefaultClaim),
+	}
+}
+
+// CheckNoOtherRoll implements sharedLock.
+func (storeCluster) CheckNoOtherRoll(context.Context, func(string)) error { return nil }
+
+// HoldLock implements sharedLock.
+func (storeCluster) HoldLock(context.Context, *roll.Runner, func(string)) (release func()) {
+	return func() {}
+}
+
+// checkBystanders finds nothing, because a tidal cluster lists all its members itself.
+func (storeCluster) checkBystanders(context.Context, []roll.Node) []roll.Check { return nil }
