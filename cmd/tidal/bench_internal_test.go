@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/inmemory"
-	"tidal/cmd/tidal/internal/commands/bench"
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/bench"
 	"tidal/node/kit/fault"
 )
 

@@ -30,7 +30,7 @@ func layers() []layer {
 	all := []layer{
 		{"recovery", []string{"node/recovery"}},
 		{"assembly", []string{"node", "node/proxy"}},
-		{"tools", []string{"node/backup", "node/binaries", "node/inquiry", "node/load"}},
+		{"tools", []string{"node/backup", "node/bench", "node/binaries", "node/inquiry", "node/load"}},
 		{"client", []string{"node/client"}},
 	}
 	for name := range strings.FieldsSeq("observe ops certs front rows cluster placement state raft disk format sys") {

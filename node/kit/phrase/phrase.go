@@ -13,6 +13,15 @@ type Notes interface {
 	Notef(format string, args ...any)
 }
 
+// Progress shows how many rows of a table a long step has done.
+type Progress interface {
+	// SetTotal tells the number of rows at which a table is done.
+	SetTotal(table string, rows int64)
+	Show(table string, rows int64)
+	// End removes what is shown, and returns the time that the step has taken.
+	End() time.Duration
+}
+
 // OrDash returns s, or "-" for an empty table cell.
 func OrDash(s string) string {
 	if s == "" {

@@ -36,7 +36,7 @@ func assignments() []assignment {
 		{"roll node/binaries " + command + "roll " + command + "serve", "random restart commands interop deploy"},
 		{"roll/monitor roll/certs/delivery", "random interop deploy"},
 		{"node/load/etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
-		{"node/load/rowfile", "random commands"},
+		{"node/load node/bench", "random commands"},
 		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
 		{"roll/impact " + command + "nodes " + command + "cluster", "random restart scale commands"},
 		{"cmd/tidal tui", "random commands"},

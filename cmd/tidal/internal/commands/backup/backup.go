@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/storage"
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
@@ -62,7 +63,7 @@ func (a *app) backupList(c *cli.Context) error {
 	if found != nil {
 		return fault.WithHint(fault.Usagef("backup list: %s is an archive", paths[0]), "`"+commandLineOf(c).forCommand("status").String()+"` lists its runs")
 	}
-	files, err := a.openBackups(c.Context, from, paths, false)
+	files, err := openBackups(c.Context, from, paths, false)
 	if err != nil {
 		return err
 	}
@@ -71,9 +72,9 @@ func (a *app) backupList(c *cli.Context) error {
 	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(f)
 	}
-	a.Notef("%s", describeBackup(&f.Contents))
-	a.noteGaps("missing", f.Missing)
-	a.noteLimits(files, selection{})
+	a.Notef("%s", f.Describe())
+	backup.NoteGaps(a, "missing", f.Missing)
+	backup.NoteLimits(a, files, backup.Selection{})
 	headings := []string{"TABLE", "ROWS", "DELETED", "DATA", "REPLICAS", "POSITION", "NODE", "TIME"}
 	if slices.ContainsFunc(f.Tables, func(t backup.Table) bool { return t.History != "" }) {
 		headings = append(headings, "HISTORY", "REVISION", "LEASES")
@@ -115,20 +116,20 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if c.Bool("newest") {
 		return fault.Usagef("backup verify: --newest needs an archive, and %s is none", paths[0])
 	}
-	files, err := a.openBackups(c.Context, from, paths, false)
+	files, err := openBackups(c.Context, from, paths, false)
 	if err != nil {
 		return err
 	}
 	defer files.Close()
 	if err = files.Check(); err != nil && len(files) > 1 {
-		return backupError(err)
+		return storage.Explain(err)
 	}
 	if err = a.writeVerified(files, console.Format(c)); err != nil {
 		return err
 	}
-	a.noteLimits(files, selection{})
+	backup.NoteLimits(a, files, backup.Selection{})
 	if last := files[len(files)-1]; len(last.Missing) > 0 {
-		return partialError(last.Name, last.Missing)
+		return backup.PartialError(last.Name, last.Missing)
 	}
 	return nil
 }
@@ -139,11 +140,22 @@ func (a *app) writeVerified(files backup.Chain, format string) error {
 	}
 	for _, f := range files {
 		verdict := ": " + verdictOn(&f.Contents) + ": "
-		if _, err := fmt.Fprintln(a.Stdout, escape.Lines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
+		if _, err := fmt.Fprintln(a.Stdout, escape.Lines(f.Name+verdict+f.Describe())); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// verdictOn returns what `backup verify` calls a backup whose checksum is right.
+func verdictOn(c *backup.Contents) string {
+	switch {
+	case len(c.Tables) == 0:
+		return "undamaged, but without any table"
+	case len(c.Missing) > 0:
+		return "undamaged"
+	}
+	return "ok"
 }
 
 // backupPaths returns the arguments of a command that takes a chain of backups.
@@ -151,41 +163,19 @@ func backupPaths(c *cli.Context) ([]string, error) {
 	return console.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
 }
 
-// selection is the tables that --table and --exclude select. The zero value selects all.
-type selection struct{ only, except []string }
-
-func readSelection(c *cli.Context) (selection, error) {
+func readSelection(c *cli.Context) (backup.Selection, error) {
 	for _, flag := range []string{"table", "exclude"} {
 		for _, name := range c.StringSlice(flag) {
 			if err := api.CheckTable(name); err != nil {
-				return selection{}, fault.Usagef("--%s: %w", flag, err)
+				return backup.Selection{}, fault.Usagef("--%s: %w", flag, err)
 			}
 		}
 	}
-	s := selection{c.StringSlice("table"), c.StringSlice("exclude")}
-	for _, name := range s.only {
-		if !s.has(name) {
-			return selection{}, fault.Usagef("--table and --exclude both name table %s", name)
+	s := backup.Selection{Only: c.StringSlice("table"), Except: c.StringSlice("exclude")}
+	for _, name := range s.Only {
+		if !s.Has(name) {
+			return backup.Selection{}, fault.Usagef("--table and --exclude both name table %s", name)
 		}
 	}
 	return s, nil
-}
-
-func (s selection) has(table string) bool {
-	return (len(s.only) == 0 || slices.Contains(s.only, table)) && !slices.Contains(s.except, table)
-}
-
-// checkExcluded refuses an excluded name that a backup does not know. If it is misspelt, the table would be restored.
-func (s selection) checkExcluded(isKnown func(table string) bool) error {
-	for _, name := range s.except {
-		if !isKnown(name) {
-			return fault.WithHint(fmt.Errorf("nothing was written: the backup has no table %s to exclude", name), "--dry-run without --exclude lists its tables")
-		}
-	}
-	return nil
-}
-
-// gaps returns the gaps of the selected tables.
-func (s selection) gaps(all []backup.Gap) []backup.Gap {
-	return slices.DeleteFunc(slices.Clone(all), func(g backup.Gap) bool { return !s.has(g.Table) })
 }

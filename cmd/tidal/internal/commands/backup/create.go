@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/backup/bucket"
+	"tidal/node/backup/storage"
 	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/node/inquiry"
@@ -59,7 +61,7 @@ func readRate(c *cli.Context) (int64, error) {
 
 func (a *app) backupCreate(c *cli.Context) error {
 	out := *a
-	if namesStream(c.Args().First(), 1) && sameFile(a.Stdout, a.Stderr) { // 2>&1: a message would damage the backup
+	if storage.NamesStream(c.Args().First(), 1) && sameFile(a.Stdout, a.Stderr) { // 2>&1: a message would damage the backup
 		out.Stderr = io.Discard
 	}
 	return out.createBackup(c)
@@ -72,21 +74,22 @@ func (a *app) createBackup(c *cli.Context) error {
 	}
 	defer cmd.Client.Close()
 	path := cmd.Args[0]
-	toStdout := namesStream(path, 1)
+	toStdout := storage.NamesStream(path, 1)
 	switch {
 	case toStdout && cmd.Format == console.FormatJSON:
 		return fault.Usagef("backup create: the backup and --output json cannot share stdout")
 	case toStdout && console.IsTerminal(a.Stdout):
 		return fault.Usagef("backup create: stdout is a terminal: redirect it, or name a file")
 	}
-	to := destination{location: path, client: cmd.Client, stdout: a.Stdout}
-	if to.recipients, err = recipients(c, bucket.IsURL(path)); err != nil {
+	keys, err := recipients(c, bucket.IsURL(path))
+	if err != nil {
 		return err
 	}
-	if to.storage, err = a.storage(c); err != nil {
+	to, err := a.readStorage(c)
+	if err != nil {
 		return err
 	}
-	o, err := a.createOptions(c, to.storage)
+	o, err := a.createOptions(c, to)
 	if err != nil {
 		return err
 	}
@@ -94,7 +97,7 @@ func (a *app) createBackup(c *cli.Context) error {
 	progress := a.NewProgressLine()
 	o.Progress = withTotals(c.Context, cmd.Client, progress)
 	o.Warn = func(message string) { a.Notef("warning: %s", message) }
-	contents, err := to.create(c.Context, o)
+	contents, err := to.Create(c.Context, cmd.Client, path, keys, o)
 	took := progress.End()
 	if err != nil && !errors.Is(err, backup.ErrPartial) {
 		return createError(err, &o)
@@ -104,9 +107,9 @@ func (a *app) createBackup(c *cli.Context) error {
 			return failed
 		}
 	} else {
-		a.Notef("%s; written in %s", describeBackup(&contents), took)
+		a.Notef("%s; written in %s", contents.Describe(), took)
 	}
-	a.noteLimits(append(o.Since, &backup.File{Contents: contents, Name: "this backup"}), selection{})
+	backup.NoteLimits(a, append(o.Since, &backup.File{Contents: contents, Name: "this backup"}), backup.Selection{})
 	return createError(err, &o)
 }
 
@@ -151,41 +154,54 @@ func createError(err error, o *backup.CreateOptions) error {
 	case errors.Is(err, fs.ErrExist):
 		return fault.WithHint(fault.WithCode(fault.Refused, err), "a backup overwrites no file: choose another name")
 	}
-	return backupError(fmt.Errorf("create the backup: %w", err))
+	return storage.Explain(fmt.Errorf("create the backup: %w", err))
 }
 
-func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptions, err error) {
+func (a *app) createOptions(c *cli.Context, from *storage.Storage) (o backup.CreateOptions, err error) {
 	selected, err := selectionToCreate(c)
 	if err != nil {
 		return o, err
 	}
-	o.Tables = selected.only
-	o.Exclude = selected.except
+	o.Tables = selected.Only
+	o.Exclude = selected.Except
 	o.CheckSelection = true
 	o.AllowStale = c.Bool("allow-stale")
 	if o.Rate, err = readRate(c); err != nil {
 		return o, err
 	}
-	if o.Since, err = a.openBackups(c.Context, from, c.StringSlice("since"), true); len(o.Since) > 0 {
+	if o.Since, err = openBackups(c.Context, from, c.StringSlice("since"), true); len(o.Since) > 0 {
 		base := o.Since[len(o.Since)-1]
-		a.noteGaps("missing in the base, "+base.Name, base.Missing)
+		backup.NoteGaps(a, "missing in the base, "+base.Name, base.Missing)
 	}
 	return o, err
 }
 
 // selectionToCreate is readSelection, but also takes --table '*'.
-func selectionToCreate(c *cli.Context) (selection, error) {
-	s := selection{only: c.StringSlice("table"), except: c.StringSlice("exclude")}
-	if !slices.Contains(s.only, api.AllTables) {
+func selectionToCreate(c *cli.Context) (backup.Selection, error) {
+	s := backup.Selection{Only: c.StringSlice("table"), Except: c.StringSlice("exclude")}
+	if !slices.Contains(s.Only, api.AllTables) {
 		return readSelection(c)
 	}
-	if len(s.only) > 1 {
+	if len(s.Only) > 1 {
 		return s, fault.Usagef("--table: %q stands for all tables, and excludes other names", api.AllTables)
 	}
-	for _, name := range s.except {
+	for _, name := range s.Except {
 		if err := api.CheckTable(name); err != nil {
 			return s, fault.Usagef("--exclude: %w", err)
 		}
 	}
 	return s, nil
+}
+
+// sameFile reports whether two streams lead to the same file or pipe.
+func sameFile(a, b io.Writer) bool {
+	var infos []fs.FileInfo
+	for _, stream := range []io.Writer{a, b} {
+		if f, ok := stream.(*os.File); ok {
+			if info, err := f.Stat(); err == nil {
+				infos = append(infos, info)
+			}
+		}
+	}
+	return len(infos) == 2 && os.SameFile(infos[0], infos[1])
 }

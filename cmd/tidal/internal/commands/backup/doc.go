@@ -1,3 +1,3 @@
-// Package backup implements `tidal backup`. Package tidal/node/backup reads and writes backups; this package reads
-// the flags, opens the files and prints the results.
+// Package backup implements `tidal backup`. The packages at and below tidal/node/backup do the work; this package reads
+// the flags, prints the results, and writes the hints that repeat the command line.
 package backup

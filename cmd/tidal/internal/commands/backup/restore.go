@@ -2,9 +2,9 @@ package backup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -12,12 +12,15 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
-	"tidal/node/backup/archive"
 	"tidal/node/backup/moment"
+	"tidal/node/backup/restore"
+	"tidal/node/backup/storage"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
-	"tidal/node/kit/plural"
+	"tidal/roll/certs/authority"
+	"tidal/roll/contexts"
+	"tidal/roll/impact"
 )
 
 func (a *app) backupRestoreCommand() *cli.Command {
@@ -77,191 +80,129 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	r := &restore.Restore{
+		Client:   cl,
+		OwnCert:  target.Cert,
+		HasTLS:   target.CA != "",
+		Notes:    a,
+		Selected: selected,
+		As:       c.String("as"),
+		Replicas: c.Int("replicas"),
+		NoGrants: c.Bool("no-grants"),
+		Continue: c.Bool("continue"),
+	}
+
 	// A backup that cannot be read is reported first, also if the cluster does not answer.
-	var earlier restoreTarget
 	var clusterErr error
-	var saved *savedCluster
 	switch {
 	case found != nil:
-		earlier, clusterErr = readRestoreTarget(c, cl, selected)
-		saved, err = a.readArchive(c, from, found, a.resumedTarget(c, found, &earlier, wanted), selected)
-	case c.IsSet("to"):
-		err = fault.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
-	default:
-		saved, err = a.readFiles(c, from, paths, selected)
-		if err == nil {
-			earlier, clusterErr = readRestoreTarget(c, cl, selected)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	defer saved.close()
-	if clusterErr != nil && !c.Bool("dry-run") { // a rehearsal lists the tables first
-		return fmt.Errorf("nothing was written: %w", clusterErr)
-	}
-	saved.target = earlier
-	saved.id = restoreID(c, saved.origin, saved.sources)
-	return a.restore(c, saved, registryRestore{cl: cl, target: target})
-}
-
-// savedCluster is the content of a chain of backups, or of an archive at a moment.
-type savedCluster struct {
-	backup.Header // only the cluster's name and id, its certificates and its marks
-
-	sources []backup.Source
-	asOf    []time.Time      // up to which each source has the writes
-	rows    map[string]int64 // These totals are for the progress line. They may be estimates, or missing.
-	access  []api.Access
-	out     restoreOut // the gaps
-	result  error      // of a restore that has succeeded
-	close   func()
-
-	archive *archive.Archive // nil for files
-	origin  string           // the checksum of the last file, or a value of --to that gives the same rows
-	id      string           // see restoreID
-	target  restoreTarget
-}
-
-func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected selection) (*savedCluster, error) {
-	files, err := a.openBackups(c.Context, from, paths, true)
-	if err != nil {
-		return nil, err
-	}
-	sources, err := files.Sources(selected.only)
-	if err != nil {
-		files.Close()
-		return nil, backupError(fault.WithHint(err, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"))
-	}
-	if err = selected.checkExcluded(files.Knows); err != nil {
-		files.Close()
-		return nil, err
-	}
-	a.noteLimits(files, selected)
-	last := files[len(files)-1]
-	saved := &savedCluster{
-		Header: last.Header, access: last.Access, rows: map[string]int64{}, close: files.Close, origin: last.SHA256,
-		sources: slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) }),
-		out:     restoreOut{Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())},
-	}
-	for _, s := range saved.sources {
-		saved.asOf = append(saved.asOf, s.Time)
-	}
-	for _, t := range last.Tables {
-		if !t.Incremental {
-			saved.rows[t.Name] = t.Rows
-		}
-	}
-	if len(saved.out.Missing) > 0 {
-		saved.result = partialError(last.Name, saved.out.Missing)
-	}
-	return saved, nil
-}
-
-func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRestore) error {
-	progress := a.NewProgressLine()
-	for _, s := range saved.sources {
-		progress.SetTotal(cmp.Or(c.String("as"), s.Name), saved.rows[s.Name])
-	}
-	if err := renameSources(c, saved.sources); err != nil {
-		return err
-	}
-	all := backup.Restoration{Sources: saved.sources, Access: saved.access, ID: saved.id, Continue: c.Bool("continue")}
-	if len(all.Access) > 0 && (c.Bool("no-grants") || c.IsSet("table") || c.IsSet("as")) {
-		a.Notef("left out: the grants of %s", plural.Count(len(all.Access), "client"))
-		all.Access = nil
-	}
-	if !c.IsSet("table") {
-		registry.choose(&saved.Header)
-	}
-	if saved.Marks != nil {
-		all.Reached = saved.Marks.Reached
-	}
-	if saved.Marks != nil && !c.IsSet("table") && !c.IsSet("as") {
-		all.Defaults = saved.Marks.Defaults
-		all.Defaults.NoAccess = all.Defaults.NoAccess && !c.Bool("no-grants")
-	}
-	if err := registry.readRecorded(c); err != nil {
-		return err
-	}
-	isOtherCluster := saved.ClusterID != saved.target.clusterID
-	if registry.dir == "" && registry.target.CA != "" && isOtherCluster {
-		a.Notef("warning: a certificate or a grant that was revoked after the backup is valid here, unless --dir names the authority's directory")
-	}
-	if !c.IsSet("table") && !c.IsSet("as") && !c.Bool("no-grants") {
-		if err := a.useNewestGrants(saved, &all, registry.dir); err != nil {
+		clusterErr = r.ReadTarget(c.Context)
+		snapshot, err := a.readArchive(c, from, found, r.ResumedTarget(found, wanted), selected)
+		if err != nil {
 			return err
 		}
-		a.planAccess(c.Context, saved, &all, &registry)
+		defer snapshot.Close()
+
+		r.UseSnapshot(found, snapshot)
+		if wanted.Version.Index != 0 {
+			r.Origin = c.String("to")
+		}
+	case c.IsSet("to"):
+		return fault.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
+	default:
+		files, err := openBackups(c.Context, from, paths, true)
+		if err != nil {
+			return err
+		}
+		defer files.Close()
+
+		if err = r.ReadFiles(files, "`"+commandLineOf(c).forCommand("list").String()+"` lists its tables"); err != nil {
+			return err
+		}
+		clusterErr = r.ReadTarget(c.Context)
+	}
+	if clusterErr != nil && !c.Bool("dry-run") { // A rehearsal lists the tables first.
+		return fmt.Errorf("nothing was written: %w", clusterErr)
+	}
+
+	progress := a.NewProgressLine()
+	if err = r.Plan(); err != nil {
+		return err
+	}
+	if err = a.useRecordsOfAuthority(c, r, target); err != nil {
+		return err
 	}
 	if c.Bool("dry-run") {
-		return a.rehearse(c, saved, all, registry)
+		return a.rehearse(c, r)
 	}
-	restored, granted, err := backup.Restore(c.Context, registry.cl, all, progress.Show, registry.restore)
-	took := progress.End()
+
+	if err = r.Run(c.Context, progress, func(failure error) error { return restoreError(c, r, failure) }); err != nil {
+		return err
+	}
+	return cmp.Or(a.writeRestored(&r.Result, console.Format(c)), r.Shortfall)
+}
+
+// useRecordsOfAuthority gives a restore the revocations and grants that the authority's directory has recorded, and warns
+// of clients that will lose their access.
+func (a *app) useRecordsOfAuthority(c *cli.Context, r *restore.Restore, target contexts.Target) error {
+	dir := cmp.Or(c.String("dir"), authority.DirectoryOf(target))
+	if c.IsSet("dir") && !authority.IsIn(dir) {
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("nothing was written: %q has no authority", dir)),
+			"name the directory from tidal certs gen, which contains the authority")
+	}
+
+	revocations, err := authority.RecordedRevocations(dir)
 	if err != nil {
-		return saved.restoreError(c, fmt.Errorf("restore: %w", err))
+		return err
 	}
-	a.Notef("restored %s in %s", plural.Count(len(restored), "table"), took)
-	for i, t := range restored {
-		if !t.Kept {
-			continue
-		}
-		a.Notef("table %s was complete already, and keeps what clients have written since", t.Table)
-		if restored[i].Present, err = countRows(c.Context, saved.sources[i].Rows); err != nil {
-			return fmt.Errorf("the restore is complete, but the backup's rows of table %s could not be counted: %w", t.Table, err)
-		}
+	r.UseRevocations(dir, revocations)
+	if !r.RestoresAccess() {
+		return nil
 	}
-	a.noteGrants(&granted)
-	registry.report(c.Context, a)
-	saved.setTables(restored)
-	saved.out.Grants = granted
-	return cmp.Or(a.writeRestored(&saved.out, console.Format(c)), saved.result)
+
+	record, err := authority.RecordedGrants(dir, r.Header.ClusterID)
+	if err != nil {
+		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("nothing was written: read the recorded grants: %w", err)),
+			"delete that file to restore the grants of the backup, and then repeat each later `tidal access revoke`")
+	}
+	r.UseGrantsIfNewer(record.Time, record.Clients, record.NoAccess)
+
+	if clients, noAccess := r.Access(); len(clients) > 0 || noAccess {
+		impact.WarnOfRestore(c.Context, a, r.Client, clients, noAccess)
+	}
+	r.PlanAccess()
+	return nil
 }
 
-// restoreOut is the JSON output of restore.
-type restoreOut struct {
-	Tables  []restoredTable       `json:"tables"`
-	Missing []backup.Gap          `json:"missing,omitempty"`
-	Stale   []backup.Gap          `json:"stale,omitempty"`
-	LeftOut []backup.Gap          `json:"left_out,omitempty"`
-	Grants  backup.RestoredAccess `json:"grants,omitzero"`
-	Time    time.Time             `json:"time,omitzero"` // to which an archive was restored
-	DryRun  bool                  `json:"dry_run,omitempty"`
+// rehearse is restore --dry-run. It lists the tables even if the cluster would refuse them, and ends as the restore would.
+func (a *app) rehearse(c *cli.Context, r *restore.Restore) error {
+	if err := r.CountRows(c.Context); err != nil {
+		return err
+	}
+	if err := a.writeRehearsal(r, console.Format(c)); err != nil {
+		return err
+	}
+	if err := r.Rehearse(c.Context); err != nil {
+		return restoreError(c, r, err)
+	}
+	return r.Shortfall
 }
 
-type restoredTable struct {
-	backup.Restored
-
-	Rows int64     `json:"rows"`
-	AsOf time.Time `json:"as_of"`       // up to which it has the writes
-	Age  int64     `json:"age_seconds"` // from then to the present
+func (a *app) writeRehearsal(r *restore.Restore, format string) error {
+	if format == console.FormatJSON {
+		return a.WriteJSON(&r.Result)
+	}
+	var rows [][]string
+	for i, t := range r.Result.Tables {
+		rows = append(rows, []string{t.Table, phrase.Number(uint64(t.Rows)), phrase.OrDash(string(r.Sources()[i].History)), moment.Text(t.AsOf), ageText(t.Age)})
+	}
+	return a.WriteTable([]string{"TABLE", "ROWS", "HISTORY", "AS OF", "AGE"}, rows)
 }
 
-// setTables records a result for each source.
-func (s *savedCluster) setTables(results []backup.Restored) {
-	s.out.Tables = []restoredTable{}
-	for i, r := range results {
-		age := time.Since(s.asOf[i]) / time.Second
-		s.out.Tables = append(s.out.Tables, restoredTable{Restored: r, Rows: r.Written + r.Present, AsOf: s.asOf[i], Age: int64(age)})
-	}
-}
+func ageText(seconds int64) string { return (time.Duration(seconds) * time.Second).String() }
 
-func (t *restoredTable) ageText() string { return (time.Duration(t.Age) * time.Second).String() }
-
-func (a *app) noteGrants(g *backup.RestoredAccess) {
-	if len(g.Restored) > 0 {
-		a.Notef("restored the grants of %s", plural.Count(len(g.Restored), "client"))
-	}
-	if len(g.Kept) > 0 {
-		a.Notef("these clients keep their grants in the cluster, which differ from the backup: %s", strings.Join(g.Kept, ", "))
-	}
-	if len(g.Unconfirmed) > 0 {
-		a.Notef("warning: these nodes enforce the grants only once they have caught up: %s", strings.Join(g.Unconfirmed, ", "))
-	}
-}
-
-func (a *app) writeRestored(out *restoreOut, format string) error {
+func (a *app) writeRestored(out *restore.Result, format string) error {
 	if format == console.FormatJSON {
 		return a.WriteJSON(out)
 	}
@@ -269,7 +210,7 @@ func (a *app) writeRestored(out *restoreOut, format string) error {
 	var rows [][]string
 	for _, r := range out.Tables {
 		rows = append(rows, []string{
-			r.Table, phrase.Number(uint64(r.Written)), phrase.Number(uint64(r.Present)), revisionText(r.Revision), moment.Text(r.AsOf), r.ageText(),
+			r.Table, phrase.Number(uint64(r.Written)), phrase.Number(uint64(r.Present)), revisionText(r.Revision), moment.Text(r.AsOf), ageText(r.Age),
 		})
 	}
 	return a.WriteTable(headings, rows)
@@ -285,17 +226,44 @@ func checkRestoreFlags(c *cli.Context) error {
 	return nil
 }
 
-// renameSources applies --as and --replicas.
-func renameSources(c *cli.Context, sources []backup.Source) error {
-	if c.IsSet("as") && len(sources) != 1 {
-		return fault.WithHint(fault.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
+// restoreError adds the exit code and the hint to the error of a restore.
+func restoreError(c *cli.Context, r *restore.Restore, err error) error {
+	switch {
+	case errors.Is(err, backup.ErrOccupied):
+		return fault.WithHint(fault.WithCode(fault.Refused, err), occupiedHint(c, r))
+	case errors.Is(err, backup.ErrLevel):
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "run `tidal cluster finalize` first (it cannot be undone)")
+	case api.CodeOf(err) == api.CodeNotEnoughNodes:
+		return fault.WithHint(err, "start more nodes, or lower the count with --replicas")
+	case c.Bool("dry-run"), fault.CodeOf(err) == fault.Auth, fault.CodeOf(err) == fault.Refused:
+		return err
 	}
-	for i, s := range sources {
-		sources[i].Name = cmp.Or(c.String("as"), s.Name)
-		sources[i].Replicas = cmp.Or(c.Int("replicas"), s.Replicas)
-		if c.IsSet("as") {
-			new(backup.Marks).ApplyTo(&sources[i]) // a copy keeps only its replica count and its history
-		}
+	hint := "to continue, run `" + continuation(c, r.Moment()).String() + "`"
+	isPipe := func(path string) bool { return storage.NamesStream(path, 0) || storage.IsStream(path) }
+	if slices.ContainsFunc(slices.Concat(c.Args().Slice(), c.StringSlice("identity")), isPipe) {
+		hint += " with the same input in its pipes"
 	}
-	return nil
+	if remedy := contexts.HintOf(err); remedy != "" && api.CodeOf(err) != api.CodeOutcomeUnknown {
+		hint = remedy + "; " + hint
+	}
+	return fault.WithHint(err, hint)
+}
+
+// occupiedHint returns the ways past a table that holds other data.
+func occupiedHint(c *cli.Context, r *restore.Restore) string {
+	const usual = "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables remove`"
+	to, hasRun := r.Earlier()
+	if !hasRun || r.Continue {
+		return usual
+	}
+	return usual + "; to keep the tables of the earlier restore and add what it lacks, run `" + continuation(c, to).String() + "`"
+}
+
+// continuation returns the command that continues a restore. to is the moment of an archive, or "" for files.
+func continuation(c *cli.Context, to string) commandLine {
+	line := commandLineOf(c).with("continue")
+	if to != "" {
+		return line.with("to", to)
+	}
+	return line
 }

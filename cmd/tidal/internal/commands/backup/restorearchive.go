@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,24 +14,25 @@ import (
 	"tidal/node/backup"
 	"tidal/node/backup/archive"
 	"tidal/node/backup/moment"
+	"tidal/node/backup/storage"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 )
 
 // readTarget reads --to.
-func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
+func readTarget(c *cli.Context, selected backup.Selection) (archive.Target, error) {
 	if point, ok := archive.ParsePoint(c.String("to")); ok {
-		return archive.Target{Point: point, Time: point.Time, Has: selected.has}, nil
+		return archive.Target{Point: point, Time: point.Time, Has: selected.Has}, nil
 	}
 	m, err := console.Moment(c, "to")
-	target := archive.Target{Time: m.Time, Version: m.Version, Has: selected.has}
+	target := archive.Target{Time: m.Time, Version: m.Version, Has: selected.Has}
 	if m.Age != 0 {
 		target.Time = time.Now().Add(-m.Age).Truncate(time.Millisecond)
 	}
 	if m.Revision != 0 {
 		target.Version.Index = uint64(m.Revision)
 	}
-	if err == nil && target.Version.Index != 0 && len(selected.only) != 1 {
+	if err == nil && target.Version.Index != 0 && len(selected.Only) != 1 {
 		err = fault.WithHint(fault.Usagef("backup restore: --to %s is a moment of one table", c.String("to")), "name that table with --table, or give a time")
 	}
 	if err == nil && m.Version.Table != 0 && m.Version.Index == 0 {
@@ -41,27 +41,16 @@ func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
 	return target, err
 }
 
-// resumedTarget lets the same command continue a restore, although the archive has grown since.
-func (a *app) resumedTarget(c *cli.Context, found *archive.Archive, earlier *restoreTarget, wanted archive.Target) archive.Target {
-	isExact := wanted.Point.Run != "" || wanted.Version.Index != 0
-	point, ok := earlier.earlierPoint(found, c.Bool("continue"))
-	if ok && !isExact && point.Time.Equal(wanted.Time) {
-		a.Notef("continuing the earlier restore, with the archive as it was then")
-		wanted.Point = point
-	}
-	return wanted
+func (a *app) readOptions(from *storage.Storage, progress *console.ProgressLine) archive.ReadOptions {
+	return archive.ReadOptions{Identities: from.Identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
 }
 
-func (a *app) readOptions(from *storage, progress *console.ProgressLine) archive.ReadOptions {
-	return archive.ReadOptions{Identities: from.identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
-}
-
-func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive, target archive.Target, selected selection) (*savedCluster, error) {
+func (a *app) readArchive(c *cli.Context, from *storage.Storage, found *archive.Archive, target archive.Target, selected backup.Selection) (*archive.Snapshot, error) {
 	// A snapshot has no trace of the excluded tables, so note each name that the archive asks about.
 	var archivedTables sync.Map
 	target.Has = func(table string) bool {
 		archivedTables.Store(table, true)
-		return selected.has(table)
+		return selected.Has(table)
 	}
 	isArchived := func(table string) bool {
 		_, found := archivedTables.Load(table)
@@ -74,26 +63,13 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	if err != nil {
 		return nil, prepareError(c, found, &target, fmt.Errorf("nothing was written: %w", err))
 	}
-	if err = cmp.Or(checkTables(s, selected.only, commandLineOf(c)), selected.checkExcluded(isArchived)); err != nil {
+	if err = cmp.Or(checkTables(s, selected.Only, commandLineOf(c)), selected.CheckExcluded(isArchived)); err != nil {
 		s.Close()
 		return nil, err
 	}
-	saved := &savedCluster{
-		Header: backup.Header{Cluster: s.Cluster, ClusterID: s.ClusterID, Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close, result: resultOf(s),
-		rows: map[string]int64{}, out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale()},
-	}
-	for _, t := range s.Tables {
-		saved.sources = append(saved.sources, t.Source)
-		saved.asOf = append(saved.asOf, t.AsOf)
-		saved.rows[t.Name] = t.EstimatedRows
-	}
+
 	if !s.Time.IsZero() {
 		a.Notef("the cluster at %s, from run %s; read and checked in %s", moment.Text(s.Time), s.Run, took)
-	}
-	saved.archive = found
-	saved.origin = s.Point.String()
-	if target.Version.Index != 0 {
-		saved.origin = c.String("to")
 	}
 	if target.Time.IsZero() && target.Version.Index == 0 && !s.Closed {
 		a.Notef("warning: that run is not closed: its archiver still runs, was killed, or its last segments are missing")
@@ -108,20 +84,7 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	if s.Doubt != "" {
 		a.Notef("warning: %s", s.Doubt)
 	}
-	return saved, nil
-}
-
-// resultOf returns the result of a restore that has written all of a snapshot.
-func resultOf(s *archive.Snapshot) error {
-	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale())); len(gaps) > 0 {
-		return fault.WithHint(fault.WithCode(fault.Degraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
-			"a restore gives all that it has; --table with --to and that table's time gives an exact state")
-	}
-	if s.Doubt != "" {
-		return fault.WithHint(fault.WithCode(fault.Degraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
-			"check this machine's clock, and the restored rows; `tidal backup status` lists the runs")
-	}
-	return nil
+	return s, nil
 }
 
 // checkTables refuses a snapshot that lacks one of some tables, or has none at all.
@@ -164,7 +127,7 @@ func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target
 		return fault.WithHint(fault.WithCode(fault.Config, err),
 			"for the last moment that can be restored, run `"+commandLineOf(c).with("to", moment.Text(unreachable.Last)).String()+"`")
 	case !errors.Is(err, archive.ErrNoMoment):
-		return backupError(err)
+		return storage.Explain(err)
 	case target.Version.Index != 0:
 		return fault.WithHint(fault.WithCode(fault.Config, err),
 			"no history table "+c.StringSlice("table")[0]+" in it has had that version; check the name and the version with `tidal rows log`, or give a time")

@@ -12,6 +12,8 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/backup/archive"
 	"tidal/node/backup/bucket"
+	"tidal/node/backup/health"
+	"tidal/node/backup/storage"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 )
@@ -50,12 +52,12 @@ func (a *app) backupRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	to, err := a.storage(c)
+	to, err := a.readStorage(c)
 	if err != nil {
 		return err
 	}
-	if o.Store, err = bucket.Open(args[0], to.buckets); err != nil {
-		return backupError(err)
+	if o.Store, err = bucket.Open(args[0], to.Buckets); err != nil {
+		return storage.Explain(err)
 	}
 	if o.Client, err = a.connectArchiver(c, o.Log); err != nil {
 		return err
@@ -65,7 +67,7 @@ func (a *app) backupRun(c *cli.Context) error {
 	o.Log = o.Log.With("archive", args[0])
 	archiver := archive.New(o)
 	if c.IsSet("metrics-listen") {
-		stop, failed := serveMetrics(c.Context, c.String("metrics-listen"), archiver.Health)
+		stop, failed := health.ServeMetrics(c.Context, c.String("metrics-listen"), archiver.Health)
 		if failed != nil {
 			return failed
 		}
@@ -132,5 +134,5 @@ func runError(location string, err error) error {
 	case errors.Is(err, archive.ErrLevel):
 		return fault.WithHint(fault.WithCode(fault.Refused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); `tidal backup create` works at any level")
 	}
-	return backupError(err)
+	return storage.Explain(err)
 }

@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/backup/archive"
+	"tidal/node/backup/health"
 	"tidal/node/backup/moment"
+	"tidal/node/backup/storage"
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
@@ -52,17 +53,17 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if maxAge <= 0 {
 		return console.BadDuration(c, "max-age", "a positive duration such as 5m")
 	}
-	from, err := a.storage(c)
+	from, err := a.readStorage(c)
 	if err != nil {
 		return err
 	}
-	found, err := from.listArchive(c.Context, args[0])
+	found, err := from.ListArchive(c.Context, args[0])
 	if err != nil {
 		return err
 	}
 	status, err := found.Status()
 	if err != nil {
-		return backupError(err)
+		return storage.Explain(err)
 	}
 	if err = a.writeStatus(&status, console.Format(c)); err != nil {
 		return err
@@ -70,30 +71,7 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if err = a.reportLosses(c, found, &status); err != nil {
 		return err
 	}
-	return cmp.Or(healthError(&status.Verdict, maxAge), earlierRunsError(&status), noScansError(&status), lossError(c, &status))
-}
-
-// earlierRunsError names the runs whose moments cannot be restored. The verdict covers only the newest run.
-func earlierRunsError(status *archive.Status) error {
-	var problems []string
-	for _, r := range status.Runs {
-		if problem := cmp.Or(r.Damage, r.Unreadable); problem != "" {
-			problems = append(problems, "moments of an earlier run cannot be restored: "+problem)
-		}
-	}
-	if len(problems) == 0 {
-		return nil
-	}
-	return fault.WithHint(fault.WithCode(fault.Degraded, errors.New(strings.Join(problems, "\n"))), "--newest leaves earlier runs out")
-}
-
-// noScansError fails for an archiver that is too old to store all writes. Its archive is sound, so verify accepts it.
-func noScansError(status *archive.Status) error {
-	if !status.NoScans {
-		return nil
-	}
-	err := errors.New("the newest run is of release 0.4.0, and lacks the changes of all tables without history")
-	return fault.WithHint(fault.WithCode(fault.Degraded, err), "upgrade the archiver")
+	return cmp.Or(health.Check(&status, maxAge), lossError(c, &status))
 }
 
 // lossError fails for what a healthy archive lacks, unless the operator has acknowledged it.
@@ -112,7 +90,7 @@ func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archi
 			continue
 		}
 		if err := found.Acknowledge(c.Context, loss); err != nil {
-			return backupError(fmt.Errorf("acknowledge the loss: %w", err))
+			return storage.Explain(fmt.Errorf("acknowledge the loss: %w", err))
 		}
 		a.Notef("acknowledged: %s", loss)
 	}
@@ -125,57 +103,16 @@ func (a *app) reportLosses(c *cli.Context, found *archive.Archive, status *archi
 	return err
 }
 
-// healthError returns nil for a healthy archive. maxAge may be 0.
-func healthError(v *archive.Verdict, maxAge time.Duration) error {
-	var err error
-	hint := "see docs/reference/backups.md#health; an archiver that runs recovers by itself once the cause has ended"
-	switch age := time.Since(v.Stored); {
-	case v.Fault != "":
-		err = errors.New("the archive is not healthy: " + v.Fault)
-	case maxAge > 0 && age > maxAge:
-		cause := cmp.Or(v.Explanation(), "no later segment has arrived")
-		err = fmt.Errorf("the archive lacks the writes of the last %s, which is more than %s: %s", age.Round(time.Second), maxAge, cause)
-		if v.Cause == "" {
-			hint = "check that `tidal backup run` runs, and read its log; while nothing is written, it stores one segment a minute"
-		}
-	default:
-		return nil
-	}
-	return fault.WithHint(fault.WithCode(fault.Degraded, err), hint)
-}
-
-// runsError names the runs that verify has not found whole.
-func runsError(s *archive.Status, onlyNewest bool) error {
-	var all []string
-	title := "the archive cannot be read completely"
-	hint := "--identity may be repeated for the keys of other runs"
-	for _, r := range s.Runs {
-		if r.Damage != "" {
-			title = "the archive is damaged"
-			hint = "restart `tidal backup run` if that is the newest run: it begins another"
-		}
-		all = append(all, r.Damage, r.Unreadable)
-	}
-	all = slices.DeleteFunc(all, func(problem string) bool { return problem == "" })
-	if len(all) == 0 {
-		return nil
-	}
-	if !onlyNewest {
-		hint += "; --newest leaves earlier runs out"
-	}
-	return fault.WithHint(fault.WithCode(fault.Config, errors.New(title+"\n"+strings.Join(all, "\n"))), hint)
-}
-
 func (a *app) noteDropped(t archive.Dropped) {
 	a.Notef("table %s was dropped; its last moment is %s", t.Table, moment.Text(t.Last))
 }
 
-func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archive) error {
+func (a *app) verifyArchive(c *cli.Context, from *storage.Storage, found *archive.Archive) error {
 	progress := a.NewProgressLine()
 	status, err := found.Verify(c.Context, a.readOptions(from, progress))
 	progress.End()
 	if err != nil {
-		return backupError(err)
+		return storage.Explain(err)
 	}
 	if err = a.writeStatus(&status, console.Format(c)); err != nil {
 		return err
@@ -183,7 +120,7 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 	if err = a.reportLosses(c, found, &status); err != nil {
 		return err
 	}
-	return cmp.Or(runsError(&status, from.newest), healthError(&status.Verdict, 0), lossError(c, &status))
+	return cmp.Or(health.CheckVerified(&status, from.Newest), lossError(c, &status))
 }
 
 func (a *app) writeStatus(s *archive.Status, format string) error {

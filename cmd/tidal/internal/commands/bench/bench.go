@@ -1,29 +1,26 @@
 package bench
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"strings"
+	"maps"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/bench"
 	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
-	"tidal/node/kit/plural"
 )
 
-const (
-	benchProgressInterval = 5 * time.Second
-	benchDropTimeout      = 30 * time.Second // for dropping the tables at the end
-	maxRate               = 1e9              // requests a second
-)
+// maxRate is the limit of --rate, in requests a second.
+const maxRate = 1e9
 
 // app is the receiver of the commands in this package.
 type app struct{ console.App }
@@ -64,34 +61,9 @@ func Command(sh console.App) *cli.Command {
 	}
 }
 
-// benchPlan is the load that the flags describe.
-type benchPlan struct {
-	Writers  int     `json:"writers"`
-	Readers  int     `json:"readers"`
-	Mixed    int     `json:"clients"` // clients that both write and read
-	Reads    float64 `json:"reads_percent"`
-	Tables   int     `json:"tables"`
-	Replicas int     `json:"replicas,omitempty"` // 0: the default
-	Keys     int     `json:"keys"`
-	Size     int     `json:"size"`
-	Rate     float64 `json:"rate,omitempty"` // 0: a closed loop
-	Local    bool    `json:"local_reads"`
-	Native   bool    `json:"native"`           // over streams
-	Direct   bool    `json:"direct,omitempty"` // to the owners
-	Verify   bool    `json:"verify,omitempty"`
-
-	length, warmup time.Duration
-}
-
-// workers returns the total number of clients.
-func (p *benchPlan) workers() int { return p.Writers + p.Readers + p.Mixed }
-
-// reads reports whether any request is a read.
-func (p *benchPlan) reads() bool { return p.Readers > 0 || (p.Mixed > 0 && p.Reads > 0) }
-
 // benchPlanOf reads the flags.
-func benchPlanOf(c *cli.Context) (benchPlan, error) {
-	p := benchPlan{
+func benchPlanOf(c *cli.Context) (bench.Plan, error) {
+	p := bench.Plan{
 		Writers: c.Int("writers"), Readers: c.Int("readers"), Mixed: c.Int("clients"), Reads: c.Float64("reads"),
 		Tables: c.Int("tables"), Replicas: c.Int("replicas"), Keys: c.Int("keys"), Rate: c.Float64("rate"), Native: c.Bool("native"),
 		Direct: c.Bool("direct"), Verify: c.Bool("verify"),
@@ -121,22 +93,22 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 		}
 	}
 	switch {
-	case p.workers() == 0:
+	case p.Workers() == 0:
 		return p, fault.Usagef("bench: no clients: there is nothing to do")
 	case !within(p.Reads, 0, 100):
 		return p, fault.Usagef("bench: --reads is %g: want a percentage", p.Reads)
 	case !within(p.Rate, 0, maxRate) || (c.IsSet("rate") && p.Rate == 0):
 		return p, fault.Usagef("bench: --rate is %g: want requests a second, up to %g", p.Rate, maxRate)
 	}
-	if err := p.parseTextFlags(c); err != nil {
+	if err := parseTextFlags(c, &p); err != nil {
 		return p, err
 	}
-	err := p.fitToVerify(c)
+	err := fitToVerify(c, &p)
 	return p, err
 }
 
 // fitToVerify refuses the flags that have no meaning with --verify, and clears their defaults.
-func (p *benchPlan) fitToVerify(c *cli.Context) error {
+func fitToVerify(c *cli.Context, p *bench.Plan) error {
 	if !p.Verify {
 		return nil
 	}
@@ -147,7 +119,7 @@ func (p *benchPlan) fitToVerify(c *cli.Context) error {
 		}
 	}
 	p.Keys = 0
-	p.warmup = 0
+	p.Warmup = 0
 	return nil
 }
 
@@ -155,13 +127,13 @@ func (p *benchPlan) fitToVerify(c *cli.Context) error {
 func within(x, least, most float64) bool { return x >= least && x <= most }
 
 // parseTextFlags reads --size, --duration, --warmup and --consistency.
-func (p *benchPlan) parseTextFlags(c *cli.Context) error {
+func parseTextFlags(c *cli.Context, p *bench.Plan) error {
 	size, err := config.ParseSize(c.String("size"))
 	if err != nil || size > api.MaxValue {
 		return fault.WithHint(fault.Usagef("bench: --size is %q: want 0 to %d bytes", c.String("size"), api.MaxValue), "use a size such as 128 or 4KiB")
 	}
 	p.Size = int(size)
-	for flag, to := range map[string]*time.Duration{"duration": &p.length, "warmup": &p.warmup} {
+	for flag, to := range map[string]*time.Duration{"duration": &p.Length, "warmup": &p.Warmup} {
 		if *to, err = duration.Parse(c.String(flag)); err != nil || *to < 0 || (flag == "duration" && *to == 0) {
 			return console.BadDuration(c, flag, "a duration above 0; --warmup may be 0s")
 		}
@@ -189,96 +161,69 @@ func (a *app) bench(c *cli.Context) error {
 	}
 	defer control.Close()
 	a.Notef("cluster %s", t)
-	load, err := t.ConnectWith(client.Options{Once: true, Conns: plan.workers(), Streams: plan.Native, Direct: plan.Direct})
+	load, err := t.ConnectWith(client.Options{Once: true, Conns: plan.Workers(), Streams: plan.Native, Direct: plan.Direct})
 	if err != nil {
 		return err
 	}
 	defer load.Close()
-	b := newBench(plan, load)
-	b.out.Cluster = t.Name
-	b.out.Endpoints = t.Endpoints
-	err = a.benchTables(c.Context, control, b)
-	if err == nil {
-		err = a.benchRun(c.Context, b)
-	}
-	if plan.Verify && b.out.Seconds > 0 {
-		// The only error of a measurement is an interrupt, which here just ends the writes.
-		a.Notef("reading the rows back")
-		b.out.Verified, err = b.readBack(context.WithoutCancel(c.Context), control)
-	}
-	err = errors.Join(err, a.benchClean(c.Context, control, b))
-	if b.out.Seconds == 0 {
+
+	out, err := bench.Run(c.Context, plan, control, load, a)
+	out.Cluster = t.Name
+	out.Endpoints = t.Endpoints
+	if out.Seconds == 0 {
 		return err // the measurement never started
 	}
-	if b.out.Unsent > 0 {
-		a.Notef("%d requests were due and not sent: every client was busy; raise --clients", b.out.Unsent)
+	if out.Unsent > 0 {
+		a.Notef("%d requests were due and not sent: every client was busy; raise --clients", out.Unsent)
 	}
 	if console.Format(c) == console.FormatJSON {
-		err = errors.Join(err, a.WriteJSON(b.out))
+		err = errors.Join(err, a.WriteJSON(out))
 	} else {
-		err = errors.Join(err, a.writeBench(&b.out))
+		err = errors.Join(err, a.writeBench(&out))
 	}
-	if b.out.Verified != nil {
-		err = errors.Join(a.reportVerdict(b.out.Verified), err)
+	if out.Verified != nil {
+		err = errors.Join(a.reportVerdict(out.Verified), err)
 	}
 	return err
 }
 
-// benchTables creates the tables. They have no history, which would fill the disks with overwritten rows.
-func (a *app) benchTables(ctx context.Context, cl *client.Client, b *bench) error {
-	name := "bench-" + strings.ToLower(rand.Text()[:6])
-	a.Notef("making %s, %s-0 and so on; they are dropped at the end", plural.Count(b.plan.Tables, "table"), name)
-	for i := range b.plan.Tables {
-		// Recorded first, so that a table is also dropped if its creation had an unknown outcome.
-		b.tables = append(b.tables, fmt.Sprintf("%s-%d", name, i))
-		if _, _, err := cl.PutTable(ctx, b.tables[i], api.TableSettings{Replicas: b.plan.Replicas, NoHistory: true}); err != nil {
-			if i == 0 && errors.Is(err, client.ErrUnreachable) {
-				b.tables = nil // no node received the request
-				return err
-			}
-			return fmt.Errorf("create table %s: %w", b.tables[i], err)
+// writeBench writes the result as tables.
+func (a *app) writeBench(o *bench.Result) error {
+	var rows, reasons [][]string
+	for _, k := range []struct {
+		name   string
+		result *bench.Requests
+	}{{"write", o.Write}, {"read", o.Read}} {
+		if k.result == nil {
+			continue
+		}
+		row := []string{k.name, strconv.FormatUint(k.result.Requests, 10), fmt.Sprintf("%.0f", k.result.PerSecond)}
+		for _, ms := range []float64{k.result.P50, k.result.P99, k.result.P999, k.result.Max} {
+			row = append(row, fmt.Sprintf("%.2f", ms))
+		}
+		rows = append(rows, append(row, strconv.FormatUint(k.result.NotDone, 10)))
+		for _, name := range slices.Sorted(maps.Keys(k.result.Reasons)) {
+			r := k.result.Reasons[name]
+			reasons = append(reasons, []string{k.name, name, strconv.FormatUint(r.Count, 10), r.First})
 		}
 	}
+	err := a.WriteTable([]string{"KIND", "DONE", "PER SECOND", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS", "NOT DONE"}, rows)
+	if err != nil || len(reasons) == 0 {
+		return err
+	}
+	if _, err := fmt.Fprintln(a.Stdout); err != nil {
+		return err
+	}
+	return a.WriteTable([]string{"KIND", "REASON", "COUNT", "FIRST"}, reasons)
+}
+
+// reportVerdict prints the result of --verify, or returns it as an error if it is bad.
+func (a *app) reportVerdict(v *bench.Verification) error {
+	writes := fmt.Sprintf("%d of %d writes failed", v.Failed, v.Failed+v.Acknowledged)
+	rows := fmt.Sprintf("%d of %d acknowledged rows are missing or wrong", v.Lost, v.Acknowledged)
+	if v.Failed > 0 || v.Lost > 0 || v.Acknowledged == 0 {
+		return fault.WithCode(fault.Failed, fmt.Errorf("not verified: %s, and %s", writes, rows))
+	}
+	a.Notef("verified: %s, and every acknowledged row is there", writes)
 	return nil
-}
-
-// benchClean drops the tables, also when ctx has ended.
-func (a *app) benchClean(ctx context.Context, cl *client.Client, b *bench) error {
-	if ctx.Err() != nil {
-		a.Notef("dropping the tables; a second Ctrl-C leaves them")
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), benchDropTimeout)
-	defer cancel()
-	var all error
-	for _, name := range b.tables {
-		err := cl.DropTable(ctx, name)
-		if err != nil && api.CodeOf(err) != api.CodeTableNotFound {
-			all = errors.Join(all, fault.WithHint(fmt.Errorf("drop table %s: %w", name, err), "tidal tables remove "+name+" --yes"))
-		}
-	}
-	return all
-}
-
-// benchRun writes the rows that are to be read, warms up, and measures.
-func (a *app) benchRun(ctx context.Context, b *bench) error {
-	if b.plan.reads() {
-		a.Notef("writing %s to read", plural.Count(b.plan.Keys, "row"))
-		if err := b.fill(ctx); err != nil {
-			return err
-		}
-	}
-	if b.plan.warmup > 0 {
-		a.Notef("warming up for %s", b.plan.warmup)
-		err := b.load(ctx, b.plan.warmup, func(time.Duration) {})
-		b.reset()
-		if err != nil {
-			return err
-		}
-	}
-	a.Notef("measuring for %s", b.plan.length)
-	return b.load(ctx, b.plan.length, func(since time.Duration) {
-		w := b.write.totals()
-		r := b.read.totals()
-		a.Notef("%5.0f s  %8.0f requests/s  %d not done", since.Seconds(), float64(w.done+r.done)/since.Seconds(), w.failed+r.failed)
-	})
 }

@@ -1,32 +1,20 @@
 package rows
 
 import (
-	"bufio"
-	"bytes"
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
+	"unicode"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/kit/fault"
-	"tidal/node/kit/files"
-	"tidal/node/kit/inflight"
 	"tidal/node/kit/phrase"
+	"tidal/node/load"
 	"tidal/node/load/rowfile"
-	"tidal/roll/contexts"
 )
-
-// loadBytes is the size of a batch, unless a single line is longer.
-const loadBytes = 1 << 20
 
 func (a *app) rowsLoadCommand() *cli.Command {
 	return &cli.Command{
@@ -57,246 +45,104 @@ func (a *app) rowsLoadCommand() *cli.Command {
 	}
 }
 
-// loadOut is the output of load.
-type loadOut struct {
-	Table   string `json:"table"`
-	Changes int    `json:"changes"`
-	Batches int    `json:"batches"`
-	Version string `json:"version,omitempty"` // of the last batch
-}
-
 func (a *app) rowsLoad(c *cli.Context) error {
 	args, err := console.TableArgs(c, "TABLE", "FILE|-")
 	if err != nil {
 		return err
 	}
-	l := load{table: args[0], name: args[1], lines: c.Int("batch"), whole: c.Bool("whole"), key: c.String("idempotency-key")}
-	l.window = inflight.NewWindow()
-	l.keepsBatches = l.whole || l.key != "" || c.IsSet("batch")
-	if l.whole && c.IsSet("batch") {
+	l := load.Load{
+		Table:          args[0],
+		Name:           args[1],
+		BatchLines:     c.Int("batch"),
+		Whole:          c.Bool("whole"),
+		IdempotencyKey: c.String("idempotency-key"),
+		Notes:          a,
+		NewProgress:    func() phrase.Progress { return a.NewProgressLine() },
+	}
+	l.KeepsBatches = l.Whole || l.IdempotencyKey != "" || c.IsSet("batch")
+	if l.Whole && c.IsSet("batch") {
 		return fault.Usagef("rows load: --whole and --batch exclude each other")
 	}
-	if l.lines < 1 || l.lines > api.MaxChanges {
-		return fault.Usagef("--batch: %d is not from 1 to %d", l.lines, api.MaxChanges)
+	if l.BatchLines < 1 || l.BatchLines > api.MaxChanges {
+		return fault.Usagef("--batch: %d is not from 1 to %d", l.BatchLines, api.MaxChanges)
 	}
-	if room := api.MaxIdem - len("/") - 19; len(l.key) > room {
+	if room := api.MaxIdem - len("/") - 19; len(l.IdempotencyKey) > room {
 		return fault.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
 	}
-	if l.dump, err = dumpOptions(c); err != nil {
+	if l.Input, err = dumpOptions(c); err != nil {
 		return err
 	}
-	in, done, err := a.loadFrom(c.Context, &l)
+
+	defer l.Close()
+	if err = l.Open(c.Context, a.Stdin); err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
 	if err != nil {
 		return err
 	}
-	defer done()
-	if l.client, err = a.ConnectToChange(c); err != nil {
-		return err
-	}
-	defer l.client.Close()
-	l.out.Table = l.table
-	progress := a.NewProgressLine()
-	err = l.each(interruptible(c.Context, in), func(rows []rowfile.Row) error {
-		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
-		return a.sendBatch(c.Context, &l, rows)
-	})
-	progress.End()
+	defer cl.Close()
+
+	out, err := l.Send(c.Context, cl)
 	if err != nil {
-		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
-	}
-	if l.partial {
-		a.Notef("%s: the page has \"next\", so its table has more rows; `tidal rows list TABLE -o ndjson` prints them all", l.name)
+		return err
 	}
 	if console.Format(c) == console.FormatJSON {
-		return a.WriteJSON(l.out)
+		return a.WriteJSON(out)
 	}
 	return a.WriteTable([]string{"TABLE", "CHANGES", "BATCHES", "VERSION"},
-		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), phrase.OrDash(l.out.Version)}})
+		[][]string{{out.Table, strconv.Itoa(out.Changes), strconv.Itoa(out.Batches), phrase.OrDash(out.Version)}})
 }
 
-// loadFrom opens the input, and returns it as JSON.
-func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(), err error) {
-	if l.name == "-" {
-		l.name = "stdin"
-		in, done, err = a.prepare(ctx, l, a.Stdin, nil)
-		return in, done, l.unsent(err)
+// csvFlags returns the flags that apply only to CSV, and imply it.
+func csvFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "key-column", Usage: "CSV: the `COLUMN` of the keys", DefaultText: "key, or 1 with --no-header"},
+		&cli.StringFlag{Name: "value-column", Usage: "CSV: the `COLUMN` of the values", DefaultText: "value, or 2 with --no-header"},
+		&cli.BoolFlag{Name: "no-header", Usage: "CSV: the first line is a row, and columns are numbered from 1"},
+		&cli.StringFlag{Name: "separator", Usage: "CSV: the `CHARACTER` between cells, or tab", DefaultText: "the one of , ; | and tab that fits"},
+		&cli.StringFlag{Name: "quoting", Usage: "CSV: the `WAY` in which cells are quoted: csv, backslash or none", DefaultText: "csv, unless TSV is ambiguous"},
+		&cli.StringFlag{Name: "encoding", Usage: "CSV: the `NAME` of its encoding, such as windows-1252", DefaultText: "UTF-8, or UTF-16 with a byte order mark"},
 	}
-	f, err := files.Interruptible(ctx, func() (*os.File, error) {
-		f, bad := os.Open(l.name)
-		return f, fault.WithCode(fault.Usage, bad)
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-	regular := f
-	if info, bad := f.Stat(); bad == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket|os.ModeCharDevice) != 0 && l.name != os.DevNull {
-		regular = nil // it can be read only once
-	}
-	in, release, err := a.prepare(ctx, l, f, regular)
-	if err != nil {
-		_ = f.Close() // it was only read
-		return nil, nil, l.unsent(err)
-	}
-	return in, func() {
-		release()
-		_ = f.Close()
-	}, nil
 }
 
-// prepare converts the input if it is not JSON, and validates it completely unless it is JSON from a pipe. file is the
-// input if that can be read twice.
-func (a *app) prepare(ctx context.Context, l *load, r io.Reader, file *os.File) (in io.Reader, done func(), err error) {
-	text, err := l.recognise(interruptible(ctx, r))
-	done = func() {}
-	switch {
-	case err != nil:
-	case l.dump.Format != rowfile.JSON:
-		file, done, err = a.convert(l, text)
-	case file == nil:
-		return text, done, nil
+// dumpOptions reads --format and csvFlags.
+func dumpOptions(c *cli.Context) (o rowfile.Options, err error) {
+	o = rowfile.Options{
+		Format: rowfile.Format(c.String("format")), Stated: c.IsSet("format"),
+		KeyColumn: c.String("key-column"), ValueColumn: c.String("value-column"), NoHeader: c.Bool("no-header"),
+		Quoting: rowfile.Quoting(c.String("quoting")),
+	}
+	if o.Format == "tsv" {
+		o.Format = rowfile.CSV
+		o.Separator = '\t'
+	}
+	if o.Stated && !slices.Contains([]rowfile.Format{rowfile.JSON, rowfile.CSV, rowfile.Consul, rowfile.Etcd, rowfile.Object}, o.Format) {
+		return o, fault.WithHint(fault.Usagef("unknown --format %q", o.Format), "use json, object, csv, tsv, consul or etcd")
+	}
+	if !slices.Contains([]rowfile.Quoting{"", rowfile.Quotes, rowfile.Backslashes, rowfile.Verbatim}, o.Quoting) {
+		return o, fault.WithHint(fault.Usagef("unknown --quoting %q", o.Quoting), "use csv, backslash or none")
+	}
+	for _, name := range console.FlagNames(csvFlags()) {
+		if !c.IsSet(name) {
+			continue
+		}
+		if o.Stated && o.Format != rowfile.CSV {
+			return o, fault.Usagef("rows load: --%s is for CSV, and --format is %s", name, o.Format)
+		}
+		o.Format = rowfile.CSV
+	}
+	switch s := c.String("separator"); {
+	case s == "":
+	case s == "tab" || s == `\t`:
+		o.Separator = '\t'
+	case len(s) == 1 && s[0] <= unicode.MaxASCII && !strings.Contains("\"\r\n ", s):
+		o.Separator = s[0]
 	default:
-		_, err = file.Seek(0, io.SeekStart)
+		return o, fault.Usagef("--separator: %q is not tab, or one ASCII character other than a quote or a space", s)
 	}
-	if err != nil {
-		return nil, nil, err
+	if o.Encoding, err = rowfile.ParseEncoding(c.String("encoding")); err == nil {
+		err = o.CheckColumns()
 	}
-	if err = a.validate(ctx, l, file); err != nil {
-		done()
-		return nil, nil, err
-	}
-	return file, done, nil
-}
-
-// unsent describes an error that came before the first batch. It returns nil for nil.
-func (l *load) unsent(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fault.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), contexts.HintOf(err))
-}
-
-// validate parses a whole file, and returns to its start.
-func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
-	progress := a.NewProgressLine()
-	rows := 0
-	defer progress.End()
-	err := l.each(interruptible(ctx, f), func(batch []rowfile.Row) error {
-		rows += len(batch)
-		progress.Show(l.table+", checking the file", int64(rows))
-		return l.inspect(batch)
-	})
-	if err != nil {
-		return err
-	}
-	if rows == 0 && l.unit == "line" { // an empty list is complete, and an empty file may be a failed export
-		return fault.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
-	}
-	_, err = f.Seek(0, io.SeekStart)
-	return err
-}
-
-// load is one run of `tidal rows load`.
-type load struct {
-	table, name string
-	lines       int // limit for a batch
-	whole       bool
-	key         string
-	dump        rowfile.Options
-	client      *client.Client
-	parts       splitter
-	out         loadOut
-	partial     bool   // the input is a page that more rows follow
-	historyOnly string // names the first row that only a history table takes
-	hasHistory  bool   // the table is known to be one
-	first       int    // number of the current batch's first line
-	unit        string // of first
-
-	window *inflight.Window
-	// keepsBatches means that the user relies on where the batches end, so the speed of the links must not move that.
-	keepsBatches bool
-}
-
-// each calls f with the rows of each batch.
-func (l *load) each(r io.Reader, f func(rows []rowfile.Row) error) error {
-	l.first = 1
-	in, err := rowfile.Lines(r)
-	if err != nil {
-		return err
-	}
-	for l.unit = cmp.Or(l.unit, in.Unit); ; {
-		body, n, err := l.batch(in.Reader)
-		end := errors.Is(err, io.EOF)
-		if err != nil && !end {
-			return err
-		}
-		next := l.first + n
-		rows, err := parseRows(body, l.first)
-		if err == nil && len(rows) > 0 {
-			err = f(rows)
-		}
-		if err != nil || end {
-			l.partial = in.Partial()
-			return err
-		}
-		l.first = next
-	}
-}
-
-// parseRows parses a batch whose first line has the number first.
-func parseRows(body []byte, first int) ([]rowfile.Row, error) {
-	lines := bytes.Split(body, []byte("\n"))
-	rows := make([]rowfile.Row, 0, min(len(lines), api.MaxChanges))
-	for i, line := range lines {
-		if len(bytes.Trim(line, " \t\r")) == 0 {
-			continue
-		}
-		if len(rows) == api.MaxChanges {
-			return nil, fmt.Errorf("a batch has up to %d changes: load it without --whole", api.MaxChanges)
-		}
-		row, err := rowfile.ParseRow(line, first+i)
-		if err != nil {
-			return nil, err
-		}
-		rows = append(rows, row)
-	}
-	return rows, nil
-}
-
-// batch reads the next batch and counts its lines. It returns io.EOF with the last batch.
-func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
-	for {
-		part, err := in.ReadSlice('\n')
-		body = append(body, part...)
-		if len(body) > api.MaxBatch {
-			if l.whole {
-				return nil, 0, fmt.Errorf("the input exceeds the batch limit of %d bytes: load it without --whole", api.MaxBatch)
-			}
-			return nil, 0, fmt.Errorf("%s %d exceeds the batch limit of %d bytes", l.unit, l.first+n, api.MaxBatch)
-		}
-		if errors.Is(err, bufio.ErrBufferFull) {
-			continue
-		}
-		if err != nil {
-			return body, n, err
-		}
-		n++
-		if !l.whole && (n == l.lines || len(body) >= loadBytes) {
-			return body, n, nil
-		}
-	}
-}
-
-// reached describes how far the load had come when err ended it.
-func (l *load) reached(err error) string {
-	done := strconv.Itoa(l.out.Changes) + " changes were done"
-	if l.out.Changes == 1 {
-		done = "1 change was done"
-	}
-	switch {
-	case api.CodeOf(err) == api.CodeOutcomeUnknown:
-		return fmt.Sprintf("%s; the outcome of the batch from %s %d on is unknown", done, l.unit, l.first)
-	case l.first > 1:
-		return fmt.Sprintf("%s, and nothing from %s %d on", done, l.unit, l.first)
-	}
-	return "nothing was done"
+	return o, fault.WithCode(fault.Usage, err)
 }

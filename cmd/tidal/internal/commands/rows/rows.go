@@ -17,6 +17,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/shelltext"
@@ -220,7 +221,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 	}
 	value := []byte(args[2])
 	if args[2] == "-" {
-		if value, err = io.ReadAll(io.LimitReader(interruptible(c.Context, a.Stdin), api.MaxValue+1)); err != nil {
+		if value, err = io.ReadAll(io.LimitReader(files.InterruptibleReader(c.Context, a.Stdin), api.MaxValue+1)); err != nil {
 			return fmt.Errorf("read the value from stdin: %w", err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/usertext"
 )
 
@@ -82,7 +83,7 @@ func (a *app) readTxn(c *cli.Context, path string) ([]byte, error) {
 		defer func() { _ = f.Close() }() // it was only read
 		in = f
 	}
-	body, err := io.ReadAll(io.LimitReader(interruptible(c.Context, in), maxTxnText+1))
+	body, err := io.ReadAll(io.LimitReader(files.InterruptibleReader(c.Context, in), maxTxnText+1))
 	switch {
 	case err != nil:
 		return nil, err

@@ -12,20 +12,22 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/sleep"
 )
 
-// benchBackoff is a client's pause after a request that reached no node. Such requests fail at
+// backoff is a client's pause after a request that reached no node. Such requests fail at
 // once, and would inflate the count of failures.
-const benchBackoff = 50 * time.Millisecond
+const backoff = 50 * time.Millisecond
 
 // keyPrefix is followed by the number of the row in each key.
 const keyPrefix = "k"
 
-// bench is one run of `tidal bench`.
-type bench struct {
-	plan        benchPlan
+// run is one run of `tidal bench`.
+type run struct {
+	plan        Plan
 	cl          *client.Client
+	notes       phrase.Notes
 	tables      []string
 	value       []byte
 	write, read *series
@@ -33,8 +35,8 @@ type bench struct {
 	out         Result
 }
 
-func newBench(plan benchPlan, cl *client.Client) *bench {
-	b := &bench{plan: plan, cl: cl, value: make([]byte, plan.Size)}
+func newRun(plan Plan, cl *client.Client) *run {
+	b := &run{plan: plan, cl: cl, value: make([]byte, plan.Size)}
 	_, _ = crand.Read(b.value) // never fails; random bytes do not compress
 	b.ledger.failed = map[int]bool{}
 	b.reset()
@@ -42,24 +44,24 @@ func newBench(plan benchPlan, cl *client.Client) *bench {
 }
 
 // reset clears the results.
-func (b *bench) reset() {
+func (b *run) reset() {
 	b.write = newSeries()
 	b.read = newSeries()
-	b.out = Result{Cluster: b.out.Cluster, Endpoints: b.out.Endpoints, Plan: b.plan}
+	b.out = Result{Plan: b.plan}
 }
 
 // row returns the table and key of row n.
-func (b *bench) row(n int) (table, key string) {
+func (b *run) row(n int) (table, key string) {
 	return b.tables[n%len(b.tables)], fmt.Sprintf("%s%08d", keyPrefix, n)
 }
 
 // fill writes every row once.
-func (b *bench) fill(ctx context.Context) error {
+func (b *run) fill(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next atomic.Int64
 	var wg sync.WaitGroup
-	for range b.plan.workers() {
+	for range b.plan.Workers() {
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				n := int(next.Add(1)) - 1
@@ -77,7 +79,7 @@ func (b *bench) fill(ctx context.Context) error {
 }
 
 // fillRow writes a row, and retries temporary failures.
-func (b *bench) fillRow(ctx context.Context, n int) error {
+func (b *run) fillRow(ctx context.Context, n int) error {
 	table, key := b.row(n)
 	for try := 0; ; try++ {
 		_, err := b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
@@ -85,18 +87,18 @@ func (b *bench) fillRow(ctx context.Context, n int) error {
 		if err == nil || try == 20 || (errors.As(err, &e) && e.Outcome() == api.OutcomeDone) {
 			return err
 		}
-		if !sleep.For(ctx, 2*benchBackoff) {
+		if !sleep.For(ctx, 2*backoff) {
 			return ctx.Err()
 		}
 	}
 }
 
 // load runs the clients for length, or until ctx ends, and records the results. It returns ctx.Err().
-func (b *bench) load(ctx context.Context, length time.Duration, say func(since time.Duration)) error {
+func (b *run) load(ctx context.Context, length time.Duration, say func(since time.Duration)) error {
 	began := time.Now()
 	d := &schedule{rate: b.plan.Rate, began: began, end: began.Add(length)}
 	var wg sync.WaitGroup
-	for i := range b.plan.workers() {
+	for i := range b.plan.Workers() {
 		reads := b.plan.Reads / 100
 		switch {
 		case i < b.plan.Writers:
@@ -111,7 +113,7 @@ func (b *bench) load(ctx context.Context, length time.Duration, say func(since t
 		wg.Wait()
 		close(done)
 	}()
-	tick := time.NewTicker(benchProgressInterval)
+	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -126,7 +128,7 @@ func (b *bench) load(ctx context.Context, length time.Duration, say func(since t
 }
 
 // work is the loop of one client.
-func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
+func (b *run) work(ctx context.Context, d *schedule, reads float64) {
 	for {
 		from, more := d.next(ctx)
 		if !more {
@@ -138,14 +140,14 @@ func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
 		}
 		s.record(time.Since(from), err)
 		if errors.Is(err, client.ErrUnreachable) {
-			sleep.For(ctx, benchBackoff)
+			sleep.For(ctx, backoff)
 		}
 	}
 }
 
 // send sends one request, which is a read with the probability reads. It returns the series in which
 // the request counts, also if it has failed.
-func (b *bench) send(ctx context.Context, reads float64) (*series, error) {
+func (b *run) send(ctx context.Context, reads float64) (*series, error) {
 	if b.plan.Verify {
 		return b.write, b.writeNewRow(ctx)
 	}

@@ -1,4 +1,4 @@
-package backup
+package storage
 
 import (
 	"cmp"
@@ -8,7 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"tidal/cmd/tidal/internal/console"
+	"golang.org/x/term"
+
 	"tidal/node/backup"
 	"tidal/node/backup/archive"
 	"tidal/node/backup/bucket"
@@ -19,20 +20,14 @@ import (
 // errAbandoned ends the upload of a backup that has failed.
 var errAbandoned = errors.New("the backup has failed")
 
-// destination is the place to which `backup create` writes.
-type destination struct {
-	location   string
-	client     *client.Client
-	stdout     io.Writer
-	storage    *storage
-	recipients archive.Recipients
-}
-
-func (d *destination) create(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
+// Create writes a backup of a cluster to a location, and encrypts it if there are recipients. The result is valid if the
+// error is nil or backup.ErrPartial.
+func (s *Storage) Create(ctx context.Context, cl *client.Client, location string, recipients archive.Recipients, o backup.CreateOptions) (backup.Contents, error) {
+	d := destination{location: location, client: cl, storage: s, recipients: recipients}
 	switch {
-	case namesStream(d.location, 1):
-		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.write(ctx, d.stdout, o) })
-	case isStream(d.location):
+	case NamesStream(d.location, 1):
+		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.write(ctx, s.Stdout, o) })
+	case IsStream(d.location):
 		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.createInto(ctx, o) })
 	case bucket.IsURL(d.location):
 		return d.createObject(ctx, o)
@@ -47,6 +42,14 @@ func (d *destination) create(ctx context.Context, o backup.CreateOptions) (backu
 		return backup.Contents{}, err
 	}
 	return d.createObject(ctx, o)
+}
+
+// destination is the place to which Create writes.
+type destination struct {
+	location   string
+	client     *client.Client
+	storage    *Storage
+	recipients archive.Recipients
 }
 
 // write leaves the encryption of a failed backup incomplete.
@@ -71,7 +74,7 @@ func (d *destination) createInto(ctx context.Context, o backup.CreateOptions) (b
 	if err != nil {
 		return backup.Contents{}, err
 	}
-	if console.IsTerminal(out) {
+	if term.IsTerminal(int(out.Fd())) {
 		return backup.Contents{}, errors.Join(fault.Usagef("%s is a terminal", d.location), out.Close())
 	}
 	contents, err := d.write(ctx, out, o)
@@ -80,7 +83,7 @@ func (d *destination) createInto(ctx context.Context, o backup.CreateOptions) (b
 
 // createObject writes a backup into a store.
 func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
-	d.storage.buckets.Warn = o.Warn
+	d.storage.Buckets.Warn = o.Warn
 	store, name, err := d.storage.openObject(d.location)
 	if err != nil {
 		return backup.Contents{}, err

@@ -2,12 +2,8 @@ package bench
 
 import (
 	"errors"
-	"fmt"
-	"maps"
 	"math"
 	"math/bits"
-	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -61,8 +57,8 @@ func bucketEnd(i int) time.Duration {
 	return time.Duration((i-shift*subBuckets+1)<<shift - 1)
 }
 
-// benchReason is a cause of failed requests.
-type benchReason struct {
+// Reason is a cause of failed requests.
+type Reason struct {
 	Count uint64 `json:"count"`
 	First string `json:"first"` // the first error message
 }
@@ -72,10 +68,10 @@ type series struct {
 	sync.Mutex
 	times   histogram
 	failed  uint64
-	reasons map[string]*benchReason
+	reasons map[string]*Reason
 }
 
-func newSeries() *series { return &series{reasons: map[string]*benchReason{}} }
+func newSeries() *series { return &series{reasons: map[string]*Reason{}} }
 
 // record counts a request. A read of a missing row is a success.
 func (s *series) record(took time.Duration, err error) {
@@ -88,7 +84,7 @@ func (s *series) record(took time.Duration, err error) {
 	s.failed++
 	name := reasonOf(err)
 	if s.reasons[name] == nil {
-		s.reasons[name] = &benchReason{First: err.Error()}
+		s.reasons[name] = &Reason{First: err.Error()}
 	}
 	s.reasons[name].Count++
 }
@@ -113,84 +109,54 @@ func (s *series) totals() totals {
 	return totals{s.times.count, s.failed}
 }
 
-// benchKind is the result for the requests of a kind.
-type benchKind struct {
-	Requests  uint64                  `json:"requests"` // successful requests
-	PerSecond float64                 `json:"per_second"`
-	P50       float64                 `json:"p50_ms"`
-	P99       float64                 `json:"p99_ms"`
-	P999      float64                 `json:"p999_ms"`
-	Max       float64                 `json:"max_ms"`
-	NotDone   uint64                  `json:"not_done"`
-	Reasons   map[string]*benchReason `json:"reasons,omitempty"` // by code
+// Requests is the result for the requests of a kind.
+type Requests struct {
+	Requests  uint64             `json:"requests"` // successful requests
+	PerSecond float64            `json:"per_second"`
+	P50       float64            `json:"p50_ms"`
+	P99       float64            `json:"p99_ms"`
+	P999      float64            `json:"p999_ms"`
+	Max       float64            `json:"max_ms"`
+	NotDone   uint64             `json:"not_done"`
+	Reasons   map[string]*Reason `json:"reasons,omitempty"` // by code
 }
 
 // Result is the result of a run.
 type Result struct {
-	Cluster   string     `json:"cluster,omitempty"`
-	Endpoints []string   `json:"endpoints"`
-	Plan      benchPlan  `json:"plan"`
-	Seconds   float64    `json:"seconds"`
-	Write     *benchKind `json:"write,omitempty"`
-	Read      *benchKind `json:"read,omitempty"`
-	Unsent    uint64     `json:"unsent,omitempty"` // with --rate: due, but no client was free
+	Cluster   string    `json:"cluster,omitempty"`
+	Endpoints []string  `json:"endpoints"`
+	Plan      Plan      `json:"plan"`
+	Seconds   float64   `json:"seconds"`
+	Write     *Requests `json:"write,omitempty"`
+	Read      *Requests `json:"read,omitempty"`
+	Unsent    uint64    `json:"unsent,omitempty"` // with --rate: due, but no client was free
 
-	Verified *verification `json:"verified,omitempty"` // with --verify
+	Verified *Verification `json:"verified,omitempty"` // with --verify
 }
 
 // finish fills in the results of a run.
-func (o *Result) finish(b *bench, took time.Duration) {
+func (o *Result) finish(b *run, took time.Duration) {
 	o.Seconds = took.Seconds()
 	o.Write = b.write.result(took)
 	o.Read = b.read.result(took)
 	w := b.write.totals()
 	r := b.read.totals()
-	due := b.plan.Rate * b.plan.length.Seconds()
-	if sent := w.done + w.failed + r.done + r.failed; took >= b.plan.length && float64(sent) < due-1 {
+	due := b.plan.Rate * b.plan.Length.Seconds()
+	if sent := w.done + w.failed + r.done + r.failed; took >= b.plan.Length && float64(sent) < due-1 {
 		o.Unsent = uint64(due) - sent
 	}
 }
 
-func (s *series) result(took time.Duration) *benchKind {
+func (s *series) result(took time.Duration) *Requests {
 	s.Lock()
 	defer s.Unlock()
 	if s.times.count+s.failed == 0 {
 		return nil
 	}
 	ms := func(q float64) float64 { return math.Round(float64(s.times.quantile(q).Microseconds())) / 1000 }
-	return &benchKind{
+	return &Requests{
 		Requests: s.times.count, PerSecond: math.Round(float64(s.times.count)/took.Seconds()*10) / 10,
 		P50: ms(.5), P99: ms(.99), P999: ms(.999), Max: ms(1),
 		NotDone: s.failed, Reasons: s.reasons,
 	}
-}
-
-// writeBench writes the result as tables.
-func (a *app) writeBench(o *Result) error {
-	var rows, reasons [][]string
-	for _, k := range []struct {
-		name string
-		*benchKind
-	}{{"write", o.Write}, {"read", o.Read}} {
-		if k.benchKind == nil {
-			continue
-		}
-		row := []string{k.name, strconv.FormatUint(k.Requests, 10), fmt.Sprintf("%.0f", k.PerSecond)}
-		for _, ms := range []float64{k.P50, k.P99, k.P999, k.Max} {
-			row = append(row, fmt.Sprintf("%.2f", ms))
-		}
-		rows = append(rows, append(row, strconv.FormatUint(k.NotDone, 10)))
-		for _, name := range slices.Sorted(maps.Keys(k.Reasons)) {
-			r := k.Reasons[name]
-			reasons = append(reasons, []string{k.name, name, strconv.FormatUint(r.Count, 10), r.First})
-		}
-	}
-	err := a.WriteTable([]string{"KIND", "DONE", "PER SECOND", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS", "NOT DONE"}, rows)
-	if err != nil || len(reasons) == 0 {
-		return err
-	}
-	if _, err := fmt.Fprintln(a.Stdout); err != nil {
-		return err
-	}
-	return a.WriteTable([]string{"KIND", "REASON", "COUNT", "FIRST"}, reasons)
 }

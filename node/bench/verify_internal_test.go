@@ -23,7 +23,7 @@ func TestVerifiedWriteOutlastsAnInterrupt(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	b := newBench(benchPlan{Verify: true, Tables: 1}, cl)
+	b := newRun(Plan{Verify: true, Tables: 1}, cl)
 	b.tables = []string{"bench"}
 
 	ctx, interrupt := context.WithCancel(t.Context())

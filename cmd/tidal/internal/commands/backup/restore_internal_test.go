@@ -8,13 +8,12 @@ import (
 
 func TestContinuationQuotesItsValuesAndKeepsTheExcludedTables(t *testing.T) {
 	t.Parallel()
-	saved := &savedCluster{}
 	var got string
 	restore := &cli.Command{
 		Name:  "restore",
 		Flags: []cli.Flag{&cli.StringSliceFlag{Name: "exclude"}, &cli.StringSliceFlag{Name: "identity"}},
 		Action: func(c *cli.Context) error {
-			got = saved.continuation(c).String()
+			got = continuation(c, "").String()
 			return nil
 		},
 	}

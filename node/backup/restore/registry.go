@@ -1,4 +1,4 @@
-package backup
+package restore
 
 import (
 	"cmp"
@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/urfave/cli/v2"
 
 	"tidal/node/api"
 	"tidal/node/backup"
@@ -17,14 +15,12 @@ import (
 	"tidal/node/kit/plural"
 	"tidal/pki"
 	"tidal/pki/certrules"
-	"tidal/roll/certs/authority"
-	"tidal/roll/contexts"
 )
 
-// registryRestore restores the revocations and the enrolled keys of a backup, and the revocations that came after it.
-type registryRestore struct {
-	cl     *client.Client
-	target contexts.Target
+// registry restores the revocations and the enrolled keys of a backup, and the revocations that came after it.
+type registry struct {
+	cl      *client.Client
+	ownCert string
 
 	past    *backup.Certificates // nil: there is nothing to restore
 	skipped error                // why the cluster has no use for past
@@ -35,28 +31,27 @@ type registryRestore struct {
 }
 
 // choose selects the registry of a backup.
-func (r *registryRestore) choose(h *backup.Header) {
+func (r *registry) choose(h *backup.Header) {
 	r.past = h.Certificates
 	if r.past != nil && r.past.Time.IsZero() {
 		r.past.Time = h.Created
 	}
 }
 
-// readRecorded reads the revocations in the authority's directory, which may be newer than any backup.
-func (r *registryRestore) readRecorded(c *cli.Context) error {
-	r.dir = cmp.Or(c.String("dir"), authority.DirectoryOf(r.target))
-	if c.IsSet("dir") && !authority.IsIn(r.dir) {
-		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("nothing was written: %q has no authority", r.dir)),
-			"name the directory from tidal certs gen, which contains the authority")
-	}
+// UseRevocations gives the restore the revocations that the authority's directory has recorded, which may be newer than
+// any backup. dir is "" if this machine has no such directory.
+func (r *Restore) UseRevocations(dir string, recorded []api.Revocation) {
+	r.registry.dir = dir
+	r.registry.recorded = recorded
 
-	var err error
-	r.recorded, err = authority.RecordedRevocations(r.dir)
-	return err
+	isOtherCluster := r.Header.ClusterID != r.target.clusterID
+	if dir == "" && r.HasTLS && isOtherCluster {
+		r.Notes.Notef("warning: a certificate or a grant that was revoked after the backup is valid here, unless --dir names the authority's directory")
+	}
 }
 
 // repeatRecorded revokes what the directory has recorded, and neither the cluster nor the backup lists.
-func (r *registryRestore) repeatRecorded(ctx context.Context) error {
+func (r *registry) repeatRecorded(ctx context.Context) error {
 	if len(r.recorded) == 0 {
 		return nil
 	}
@@ -87,7 +82,7 @@ func (r *registryRestore) repeatRecorded(ctx context.Context) error {
 	return later.Restore(ctx, r.cl)
 }
 
-func (r *registryRestore) restore(ctx context.Context) error {
+func (r *registry) restore(ctx context.Context) error {
 	if err := r.spareOwnKey(); err != nil {
 		return err
 	}
@@ -109,8 +104,8 @@ func (r *registryRestore) restore(ctx context.Context) error {
 }
 
 // spareOwnKey refuses a restore that would lock this command out.
-func (r *registryRestore) spareOwnKey() error {
-	own, err := pki.ReadCert(r.target.Cert)
+func (r *registry) spareOwnKey() error {
+	own, err := pki.ReadCert(r.ownCert)
 	if err != nil {
 		return nil //nolint:nilerr // a plaintext cluster
 	}
@@ -127,12 +122,12 @@ func (r *registryRestore) spareOwnKey() error {
 	default:
 		return nil
 	}
-	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("nothing was written: %s revokes %s, the certificate of this command", revoker, r.target.Cert)),
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("nothing was written: %s revokes %s, the certificate of this command", revoker, r.ownCert)),
 		"give it a new key with `tidal certs renew CLIENT --rekey --dir DIR`, or restore as another admin")
 }
 
 // report says what was restored, and what the operator must still do.
-func (r *registryRestore) report(ctx context.Context, notes phrase.Notes) {
+func (r *registry) report(ctx context.Context, notes phrase.Notes) {
 	if r.repeated > 0 {
 		notes.Notef("repeated %s that %s has recorded", plural.Count(r.repeated, "revocation"), r.dir)
 	}
@@ -145,21 +140,21 @@ func (r *registryRestore) report(ctx context.Context, notes phrase.Notes) {
 		return
 	}
 	notes.Notef("restored the registry of certificates: %s, %s", plural.Count(len(r.past.Enrolled), "key"), plural.Count(len(r.past.Revoked), "revocation"))
-	registry, err := r.cl.Registry(ctx)
+	current, err := r.cl.Registry(ctx)
 	revoked, listErr := r.cl.Revoked(ctx)
 	if err = cmp.Or(err, listErr); err != nil {
 		notes.Notef("warning: the result cannot be checked: %v", err)
 		return
 	}
-	if registry.PrunedUntil.After(r.past.Time) && len(r.past.Enrolled) > 0 {
+	if current.PrunedUntil.After(r.past.Time) && len(r.past.Enrolled) > 0 {
 		notes.Notef("warning: the backup's keys are left out: it is so old that the cluster may have revoked one and pruned that entry; a missing client needs a new token")
 	}
 	deferred := slices.ContainsFunc(revoked, func(v api.Revocation) bool { return v.Deferred })
 	dir := cmp.Or(r.dir, "DIR")
 	switch {
-	case registry.Trust != nil && deferred:
+	case current.Trust != nil && deferred:
 		notes.Notef("the backup revokes keys that nodes run with: these nodes replace them by themselves")
-	case registry.Trust != nil:
+	case current.Trust != nil:
 	case deferred:
 		notes.Notef("warning: the backup revokes keys that nodes run with, and those keys work until they are replaced\n"+
 			"next: `tidal certs auto on --dir %s` (it cannot be undone), after which the nodes replace them, and enrolled clients can renew", dir)

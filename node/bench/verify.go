@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"tidal/node/client"
-	"tidal/node/kit/fault"
 )
 
 // ledger knows which rows of a run with --verify were acknowledged. Rows are numbered from 0, and
@@ -34,8 +33,8 @@ func (l *ledger) noteFailure(row int) {
 	l.failed[row] = true
 }
 
-// verification is the result of --verify.
-type verification struct {
+// Verification is the result of --verify.
+type Verification struct {
 	Acknowledged int `json:"acknowledged"`
 	Failed       int `json:"failed"`
 	Lost         int `json:"lost"` // acknowledged rows that are missing, or have another value
@@ -43,7 +42,7 @@ type verification struct {
 
 // writeNewRow writes a row of a run with --verify. The write outlasts an interrupt, because a request
 // that hangs until then would otherwise go uncounted.
-func (b *bench) writeNewRow(ctx context.Context) error {
+func (b *run) writeNewRow(ctx context.Context) error {
 	row := b.ledger.nextRow()
 	table, key := b.row(row)
 	_, err := b.cl.Put(context.WithoutCancel(ctx), table, key, b.value, client.WriteOptions{})
@@ -55,7 +54,7 @@ func (b *bench) writeNewRow(ctx context.Context) error {
 
 // readBack compares the tables with the ledger, after all writers have ended. The row of a failed
 // write may or may not exist, so it is ignored.
-func (b *bench) readBack(ctx context.Context, cl *client.Client) (*verification, error) {
+func (b *run) readBack(ctx context.Context, cl *client.Client) (*Verification, error) {
 	intact := 0
 	for _, table := range b.tables {
 		for row, err := range cl.Rows(ctx, table, client.ScanOptions{}) {
@@ -69,25 +68,14 @@ func (b *bench) readBack(ctx context.Context, cl *client.Client) (*verification,
 	}
 	failed := len(b.ledger.failed)
 	acknowledged := b.ledger.sent - failed
-	return &verification{Acknowledged: acknowledged, Failed: failed, Lost: acknowledged - intact}, nil
+	return &Verification{Acknowledged: acknowledged, Failed: failed, Lost: acknowledged - intact}, nil
 }
 
-func (b *bench) wasAcknowledged(table, key string) bool {
+func (b *run) wasAcknowledged(table, key string) bool {
 	row, err := strconv.Atoi(strings.TrimPrefix(key, keyPrefix))
 	if err != nil || row < 0 || row >= b.ledger.sent {
 		return false
 	}
 	writtenTable, writtenKey := b.row(row)
 	return table == writtenTable && key == writtenKey && !b.ledger.failed[row]
-}
-
-// reportVerdict prints the result of --verify, or returns it as an error if it is bad.
-func (a *app) reportVerdict(v *verification) error {
-	writes := fmt.Sprintf("%d of %d writes failed", v.Failed, v.Failed+v.Acknowledged)
-	rows := fmt.Sprintf("%d of %d acknowledged rows are missing or wrong", v.Lost, v.Acknowledged)
-	if v.Failed > 0 || v.Lost > 0 || v.Acknowledged == 0 {
-		return fault.WithCode(fault.Failed, fmt.Errorf("not verified: %s, and %s", writes, rows))
-	}
-	a.Notef("verified: %s, and every acknowledged row is there", writes)
-	return nil
 }

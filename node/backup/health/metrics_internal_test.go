@@ -1,4 +1,4 @@
-package backup
+package health
 
 import (
 	"net/http"
@@ -17,7 +17,7 @@ import (
 
 func TestArchiverMetricsShowTheVerdictAndAreThoseOfTheManual(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../../docs/reference/monitoring.md")
+	page, err := os.ReadFile("../../../docs/reference/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package backup
+package health
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 
 const metricsTimeout = 10 * time.Second
 
-// serveMetrics serves an archiver's health until stop is called.
-func serveMetrics(ctx context.Context, address string, health func() archive.Health) (stop func(), _ error) {
+// ServeMetrics serves an archiver's health until stop is called.
+func ServeMetrics(ctx context.Context, address string, health func() archive.Health) (stop func(), _ error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
 		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("--metrics-listen: %w", err)), "give a free HOST:PORT, as 127.0.0.1:9434")
