@@ -52,7 +52,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 	send := func(role api.Role, timeout time.Duration, lines string) {
 		serveLines(t.Context(), rows.Load(), api.Principal{Name: "x", Role: role}, timeout, strings.NewReader(lines), &answers)
 	}
-	runner := &roll.Runner{Cluster: &roll.Tidal{Client: cl}, Journal: cl, By: "test", Say: func(roll.Event) {}}
+	runner := &roll.Runner{Cluster: &roll.Tidal{Client: cl}, Journal: cl, By: "test", Operator: roll.Operator{Say: func(roll.Event) {}}}
 	runner.Driver = restartFunc(func(id string) {
 		send(api.RoleWriter, api.Patience, "put t k v\nget t k\nget T k\n")
 		send(api.RoleReader, api.Patience, "put t k w\n")

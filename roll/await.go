@@ -182,3 +182,11 @@ func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f fu
 	}
 	return done, err
 }
+
+// viewWithoutLinks returns a view that need not decide whether a node may stop.
+func viewWithoutLinks(ctx context.Context, cluster Cluster) (*View, error) {
+	if view := cluster.Capabilities().ViewWithoutLinks; view != nil {
+		return view(ctx)
+	}
+	return cluster.View(ctx)
+}

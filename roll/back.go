@@ -61,7 +61,7 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 // crashed repeatedly. Such a node needs the restart to reset its count of crashes, or the repaired
 // cluster would still count as degraded.
 func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
-	if !r.Plan.Options.goesBack() || r.Programs == nil {
+	if !r.Plan.Options.goesBack() || r.capabilities.Programs == nil {
 		return false
 	}
 	if !node.Live() || node.crashing {

@@ -12,8 +12,8 @@ func TestRollbackRestartsANodeThatHasCrashedRepeatedly(t *testing.T) {
 	old := api.Program{SHA256: "old"}
 	binaries := api.Programs{Incarnation: api.Incarnation{Node: "a", Start: 9, Suffix: 1}, Running: old, Installed: &old}
 	r := &Runner{
-		Plan:     &Plan{Options: Options{Binary: "old", Undoes: 1}},
-		Programs: func(context.Context, string) (api.Programs, error) { return binaries, nil },
+		Plan:         &Plan{Options: Options{Binary: "old", Undoes: 1}},
+		capabilities: Capabilities{Programs: func(context.Context, string) (api.Programs, error) { return binaries, nil }},
 	}
 	for _, crashing := range []bool{false, true} {
 		node := &Node{ID: "a", Incarnation: binaries.Incarnation.String(), crashing: crashing}

@@ -233,32 +233,10 @@ type Staged struct {
 // nil if all nodes are expected to have the binary already. Stage calls say for each node that
 // succeeds, and returns an error that names the nodes that failed.
 func (c *Tidal) Stage(ctx context.Context, nodes []string, sum string, b *Binary, say func(Staged)) error {
-	return eachStaged(nodes, say, func(id string) (Staged, error) { return c.stage(ctx, id, sum, b) })
-}
-
-// CheckInstalled is like Stage, but uploads nothing: each node checks its installed binary, which
-// must have the given version. If a node cannot list its binaries, that is not an error, and say is
-// called with Problem set.
-func (c *Tidal) CheckInstalled(ctx context.Context, nodes []string, version string, say func(Staged)) error {
-	return eachStaged(nodes, say, func(id string) (Staged, error) {
-		p, err := c.Programs(ctx, id)
-		if err != nil {
-			return Staged{Node: id, Program: api.Program{Problem: err.Error()}}, nil //nolint:nilerr // reported as Problem; the node checks again at its restart
-		}
-		if why := whyUnfit(p, Target{Version: version}, nil); why != "" {
-			return Staged{Node: id}, errors.New("it " + why)
-		}
-		return c.stage(ctx, id, p.Installed.SHA256, nil)
-	})
-}
-
-// eachStaged calls stage for each node, and passes each successful result to say. It returns one
-// error for all failures, in which nodes with the same message are listed together.
-func eachStaged(nodes []string, say func(Staged), stage func(id string) (Staged, error)) error {
 	failed := map[string][]string{} // nodes by message
 	var hint string
 	for _, id := range nodes {
-		s, err := stage(id)
+		s, err := c.stage(ctx, id, sum, b)
 		if err == nil {
 			say(s)
 			continue
@@ -275,6 +253,7 @@ func eachStaged(nodes []string, say func(Staged), stage func(id string) (Staged,
 		return nil
 	}
 
+	// Nodes with the same message are listed together.
 	var parts []string
 	for _, text := range slices.Sorted(maps.Keys(failed)) {
 		who := failed[text]

@@ -33,12 +33,6 @@ const (
 const lossHint = "give the node back what it has lost, and mend the cause on the other nodes too; then `tidal roll resume` compares it again. " +
 	"If the loss is intended, `tidal roll resume --accept-loss` accepts it, also on further nodes that lose the same"
 
-// clusterWithFacts is a Cluster whose profile names the facts of its nodes.
-type clusterWithFacts interface {
-	// Facts returns nil if the cluster has no profile.
-	Facts() facts.Source
-}
-
 // comparisonRecord is the journal's record of one node's comparison.
 type comparisonRecord struct {
 	// Had holds the node's facts from before its stop, by source. Once the node is back, only NotCompared remains.
@@ -72,7 +66,7 @@ type comparison struct {
 // sourcesOf returns the sources of a node's facts, by the names that they have in the journal.
 func (c *comparison) sourcesOf(id string) map[string]facts.Source {
 	sources := map[string]facts.Source{}
-	if system := c.systemFacts(); system != nil {
+	if system := c.cluster.Capabilities().Facts; system != nil {
 		sources["system"] = system
 	}
 
@@ -86,22 +80,14 @@ func (c *comparison) sourcesOf(id string) map[string]facts.Source {
 	return sources
 }
 
-// systemFacts returns the source of the cluster's profile, or nil.
-func (c *comparison) systemFacts() facts.Source {
-	if cluster, hasFacts := c.cluster.(clusterWithFacts); hasFacts {
-		return cluster.Facts()
-	}
-	return nil
-}
-
 // adoptEarlierRuns takes over the baselines of the nodes that earlier runs have touched. A node that they have only
 // checked gets a new one, because the operator may have changed it on purpose since. With acceptsLosses, it accepts
 // what those runs have found to be lost. It must be called before any other method.
 func (c *comparison) adoptEarlierRuns(acceptsLosses bool) {
 	c.adoptRecords(acceptsLosses)
 
-	if listener, isListener := c.systemFacts().(toleranceListener); isListener {
-		listener.UseTolerance(c.tolerates)
+	if useTolerance := c.cluster.Capabilities().UseTolerance; useTolerance != nil {
+		useTolerance(c.tolerates)
 	}
 }
 
@@ -125,12 +111,6 @@ func (c *comparison) adoptRecords(acceptsLosses bool) {
 		}
 		c.store(id, node)
 	}
-}
-
-// toleranceListener is a source of facts that also compares a leader with its successor. A loss that the operator has
-// accepted is a difference between those two until the leader has restarted too.
-type toleranceListener interface {
-	UseTolerance(tolerates facts.Tolerance)
 }
 
 func (c *comparison) stateOf(id string) nodeComparison {

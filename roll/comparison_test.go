@@ -26,7 +26,9 @@ type clusterWithFacts struct {
 	isExplained func(facts.Missing) bool
 }
 
-func (c *clusterWithFacts) Facts() facts.Source { return factSource{c} }
+func (c *clusterWithFacts) Capabilities() roll.Capabilities {
+	return roll.Capabilities{Facts: factSource{c}}
+}
 
 type factSource struct{ *clusterWithFacts }
 

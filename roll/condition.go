@@ -30,8 +30,8 @@ func (o *Options) conditionCommand() string {
 // restartCondition decides which nodes need a restart, and finds those that a finished roll has left outdated.
 type restartCondition struct {
 	plan *Plan
-	// runForNode and outdated are the Runner's fields of these names. Each may be nil.
-	runForNode func(ctx context.Context, node, command string, limit time.Duration) error
+	// runForNode and outdated are Capabilities.RunForNode and Procedure.Outdated. Each may be nil.
+	runForNode func(ctx context.Context, node, command string, limit time.Duration) (string, error)
 	outdated   func(ctx context.Context, node string) (Outdated, error)
 	emit       func(Event)
 }
@@ -67,7 +67,8 @@ func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, erro
 func (c *restartCondition) runCommand(ctx context.Context, n Node) error {
 	options := &c.plan.Options
 	if c.runForNode != nil {
-		return c.runForNode(ctx, n.ID, options.conditionCommand(), options.Limit())
+		_, err := c.runForNode(ctx, n.ID, options.conditionCommand(), options.Limit())
+		return err
 	}
 	line, err := expandCommand(options.conditionCommand(), n)
 	if err != nil {

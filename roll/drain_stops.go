@@ -12,7 +12,7 @@ import (
 // serving clients. The exception is a node that an earlier run has drained with a command that ends
 // its process.
 func (r *Runner) mustAnswer(id string) bool {
-	stoppedByDrain := r.DrainStops && r.records.drainedEarlier(id)
+	stoppedByDrain := r.capabilities.DrainStops && r.records.drainedEarlier(id)
 	return r.Plan.answered(id) && !stoppedByDrain
 }
 
@@ -21,7 +21,7 @@ func (r *Runner) mustAnswer(id string) bool {
 func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
 	t, paused := errors.AsType[*TroubleError](err)
 	drains := slices.ContainsFunc(r.Plan.Commands, func(c PlannedCommand) bool { return c.Node == id && c.What == "drain" })
-	if !paused || !drains || r.DrainStops {
+	if !paused || !drains || r.capabilities.DrainStops {
 		return err
 	}
 	if v, viewErr := r.Cluster.View(ctx); viewErr == nil {

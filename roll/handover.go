@@ -9,11 +9,6 @@ import (
 	"tidal/roll/internal/system"
 )
 
-// handoverHost is a Cluster whose leaders hand over by a built-in profile.
-type handoverHost interface {
-	WatchHandovers(watcher system.HandoverWatcher)
-}
-
 // handovers takes the roll's part in the handovers of another system. It runs the operator's hooks, and keeps in the
 // journal what has begun, so that another process can finish it. It implements system.HandoverWatcher.
 type handovers struct {

@@ -23,7 +23,9 @@ type handingOver struct {
 	during func(ctx context.Context) error
 }
 
-func (h *handingOver) WatchHandovers(watcher system.HandoverWatcher) { h.watcher = watcher }
+func (h *handingOver) Capabilities() roll.Capabilities {
+	return roll.Capabilities{WatchHandovers: func(watcher system.HandoverWatcher) { h.watcher = watcher }}
+}
 
 func (h *handingOver) Drain(ctx context.Context, id string, hold roll.Hold) (int, error) {
 	if during := h.during; id == "a" && during != nil {

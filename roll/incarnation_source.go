@@ -8,13 +8,6 @@ import (
 	"strings"
 )
 
-// recipeCluster is a Cluster whose incarnations come from a recipe, which the operator may edit between two runs.
-type recipeCluster interface {
-	// IncarnationSource returns the values that say where a node is, such as its host and its port. It also
-	// returns the probe of its incarnation as a plan lists it, or "" for the probe of a built-in profile.
-	IncarnationSource(node string) (address map[string]string, probe string)
-}
-
 // incarnationSource records how the incarnations in a node's journal entry were read. Two different incarnations
 // prove a restart only if they have the same source. It holds hashes, because an address may have a password.
 type incarnationSource struct {
@@ -26,8 +19,9 @@ type incarnationSource struct {
 
 // incarnationSources tells how a run reads the incarnations of its nodes.
 type incarnationSources struct {
-	cluster Cluster
-	plan    *Plan
+	// sourceOf is Capabilities.IncarnationSource. It is nil if the cluster has no recipe.
+	sourceOf func(node string) (address map[string]string, probe string)
+	plan     *Plan
 	// planLacksWitness is set if no node gave the plan's answer to the recipe's own probe when this run resumed the
 	// roll. It does not change once the run works on nodes.
 	planLacksWitness bool
@@ -35,22 +29,20 @@ type incarnationSources struct {
 
 // hasOwnProbe reports whether a node's incarnation comes from a probe of the recipe, and not from built-in code.
 func (s incarnationSources) hasOwnProbe(id string) bool {
-	cluster, hasRecipe := s.cluster.(recipeCluster)
-	if !hasRecipe {
+	if s.sourceOf == nil {
 		return false
 	}
-	_, probe := cluster.IncarnationSource(id)
+	_, probe := s.sourceOf(id)
 	return probe != ""
 }
 
 // current returns the source of a node's incarnation in this run, or nil if the cluster has no recipe.
 func (s incarnationSources) current(id string) *incarnationSource {
-	cluster, hasRecipe := s.cluster.(recipeCluster)
-	if !hasRecipe {
+	if s.sourceOf == nil {
 		return nil
 	}
 
-	address, probe := cluster.IncarnationSource(id)
+	address, probe := s.sourceOf(id)
 	source := &incarnationSource{Address: map[string]string{}, Probe: shortHash(probe), PlanLacksWitness: s.planLacksWitness}
 	for key, value := range address {
 		source.Address[key] = shortHash(value)
@@ -73,8 +65,7 @@ func (s *incarnationSource) hasOtherAddress(now *incarnationSource) bool {
 
 // probeDiffersFromPlan reports whether a node's incarnation comes from another probe than when the plan was made.
 func (s incarnationSources) probeDiffersFromPlan(id string) bool {
-	cluster, hasRecipe := s.cluster.(recipeCluster)
-	if !hasRecipe {
+	if s.sourceOf == nil {
 		return false
 	}
 
@@ -84,7 +75,7 @@ func (s incarnationSources) probeDiffersFromPlan(id string) bool {
 			plannedProbe = command.Command
 		}
 	}
-	_, probe := cluster.IncarnationSource(id)
+	_, probe := s.sourceOf(id)
 	isNewlyBuiltIn := probe == "" && s.plan.Profile == ""
 	return probe != plannedProbe || isNewlyBuiltIn
 }

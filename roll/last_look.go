@@ -12,12 +12,6 @@ import (
 // Each node is judged by the checks before the next stop. Nothing follows the last node, so a roll takes one more look
 // before it says that it is done.
 
-// damageJudge is a source of facts that can also tell whether its cluster is damaged.
-type damageJudge interface {
-	// CheckDamage is the check "safe" without the outages and losses that a stop would cause, because none follows.
-	CheckDamage(ctx context.Context, plan *Plan, nodes []Node) Check
-}
-
 // lookAtWholeCluster waits until each node that the roll has touched would be allowed to stop again.
 func (r *Runner) lookAtWholeCluster(ctx context.Context) error {
 	// A rollback is the way out of a failure, and has to end even if nodes stay down.
@@ -81,8 +75,8 @@ func (r *Runner) blockedAfterRoll(ctx context.Context, v *View) []Check {
 		return nil
 	}
 
-	if judge, canJudge := r.comparison.systemFacts().(damageJudge); canJudge {
-		return Blocked([]Check{judge.CheckDamage(ctx, r.Plan, routineNodes)})
+	if r.capabilities.CheckDamage != nil {
+		return Blocked([]Check{r.capabilities.CheckDamage(ctx, r.Plan, routineNodes)})
 	}
 	if r.Safe != nil {
 		return Blocked([]Check{r.Safe(ctx, routineNodes)})

@@ -11,7 +11,7 @@ type leadership struct {
 	cluster Cluster
 	plan    *Plan
 	hold    Hold
-	// takeOver is the Runner's field of that name. It may be nil.
+	// takeOver is Capabilities.TakeOver. It may be nil.
 	takeOver func(ctx context.Context, node string, h Hold) error
 	emit     func(Event)
 }

@@ -10,20 +10,6 @@ import (
 	"tidal/node/kit/sleep"
 )
 
-// linkProber is a Cluster whose View probes the links between its nodes. That costs one call for each pair of nodes,
-// and is needed only to decide whether a node may stop.
-type linkProber interface {
-	ViewWithoutLinks(ctx context.Context) (*View, error)
-}
-
-// viewWithoutLinks returns a view that need not serve for that decision.
-func viewWithoutLinks(ctx context.Context, cluster Cluster) (*View, error) {
-	if prober, probesLinks := cluster.(linkProber); probesLinks {
-		return prober.ViewWithoutLinks(ctx)
-	}
-	return cluster.View(ctx)
-}
-
 // addLinks asks each live node which of its peers it can reach, and stores the answers in v. Each
 // node is asked directly, so the result does not depend on which endpoint supplied the cluster's
 // status.

@@ -12,10 +12,11 @@ import (
 func TestLeaderOnAMachineOfItsOwnDoesNotTakeOverAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, err := newFakeCluster().run(t, roll.Options{}, func(r *roll.Runner) {
-			r.TakeOver = func(_ context.Context, node string, _ roll.Hold) error {
+			takeOver := func(_ context.Context, node string, _ roll.Hold) error {
 				t.Errorf("node %s takes over", node)
 				return nil
 			}
+			r.Cluster = capableCluster{r.Cluster, roll.Capabilities{TakeOver: takeOver}}
 		})
 		if err != nil {
 			t.Error(err)

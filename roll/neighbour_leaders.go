@@ -23,11 +23,6 @@ const (
 	neighbourViewLimit = 30 * time.Second
 )
 
-// storeClient is a Cluster whose leader may hold its lock in another system.
-type storeClient interface {
-	AwaitStoreContact(ctx context.Context, leader string) (hasStore bool, _ error)
-}
-
 // leadersByGroup has a ready leader for each group of a cluster. Without groups, its only key is "".
 type leadersByGroup map[string]Node
 
@@ -164,14 +159,14 @@ func (w *neighbourWatch) awaitLeaders(ctx context.Context, name string) (leaders
 
 // checkLeadersKeepTheirLocks exists because a leader that has lost its store goes on leading for a while.
 func (w *neighbourWatch) checkLeadersKeepTheirLocks(ctx context.Context, name string, leaders leadersByGroup) error {
-	client, mayHaveStore := w.watched[name].(storeClient)
-	if !mayHaveStore {
+	awaitStoreContact := w.watched[name].Capabilities().AwaitStoreContact
+	if awaitStoreContact == nil {
 		return nil
 	}
 
 	for _, group := range slices.Sorted(maps.Keys(leaders)) {
 		leader := leaders[group]
-		hasStore, err := client.AwaitStoreContact(ctx, leader.ID)
+		hasStore, err := awaitStoreContact(ctx, leader.ID)
 		if err != nil {
 			return fmt.Errorf("its node %s %w", leader.ID, err)
 		}

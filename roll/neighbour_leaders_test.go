@@ -28,7 +28,11 @@ func (d *dependentCluster) View(context.Context) (*roll.View, error) {
 	return &roll.View{Profile: d.profile, Nodes: []roll.Node{d.node}}, d.viewErr
 }
 
-func (d *dependentCluster) AwaitStoreContact(context.Context, string) (bool, error) {
+func (d *dependentCluster) Capabilities() roll.Capabilities {
+	return roll.Capabilities{AwaitStoreContact: d.awaitStoreContact}
+}
+
+func (d *dependentCluster) awaitStoreContact(context.Context, string) (bool, error) {
 	return true, d.storeErr
 }
 

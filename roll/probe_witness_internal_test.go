@@ -5,17 +5,6 @@ import (
 	"testing"
 )
 
-// clusterWithProbe is a recipe's cluster that only names its probe.
-type clusterWithProbe struct {
-	Cluster
-
-	probe string
-}
-
-func (c clusterWithProbe) IncarnationSource(string) (address map[string]string, probe string) {
-	return nil, c.probe
-}
-
 // resumeSingleNode resumes a roll of the node a, which answered "planned" for the plan and now gives the answer.
 func resumeSingleNode(t *testing.T, probe string, entry journalEntry, answer string) *nodeRecords {
 	t.Helper()
@@ -28,7 +17,8 @@ func resumeSingleNode(t *testing.T, probe string, entry journalEntry, answer str
 	if err != nil {
 		t.Fatal(err)
 	}
-	records.sources = incarnationSources{cluster: clusterWithProbe{probe: probe}, plan: plan}
+	sourceOf := func(string) (map[string]string, string) { return nil, probe }
+	records.sources = incarnationSources{sourceOf: sourceOf, plan: plan}
 	records.set("a", entry)
 
 	translator := journalTranslator{plan: plan, records: records}

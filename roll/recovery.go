@@ -47,7 +47,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 			return false, "an earlier restart command may still be running", nil
 		case restartIsInDoubt && d.Before == "":
 			return false, "", &retryError{"its previous incarnation is unknown"}
-		case restartIsInDoubt && r.DrainStops && n.Incarnation == "":
+		case restartIsInDoubt && r.capabilities.DrainStops && n.Incarnation == "":
 			return false, "", &retryError{"its drain has stopped it, and it was not started"}
 		case keepsServing && r.mayBlameCommand(id):
 			return false, "", &TroubleError{
@@ -101,8 +101,8 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 // checkRelease fails if a restarted node runs the wrong binary or version.
 func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 	target := r.Plan.Options.TargetOf(id)
-	if want := target.Binary; want != "" && r.Running != nil {
-		sum, err := r.Running(ctx, id)
+	if want := target.Binary; want != "" && r.capabilities.Running != nil {
+		sum, err := r.capabilities.Running(ctx, id)
 		if err != nil {
 			return &unobservedError{"its running binary is unknown: " + err.Error()}
 		}

@@ -64,44 +64,6 @@ func (s State) stopped() bool {
 	return slices.Index(States(), s) >= slices.Index(States(), StateStop)
 }
 
-// Hold identifies the roll and the operator behind a request to a node.
-type Hold struct {
-	Roll  uint64
-	Epoch uint64
-	By    string
-}
-
-// Cluster is the cluster that a roll restarts. The Kind in its views decides which checks run,
-// whether the claim on a drain expires, and whether the nodes count their requests. Its methods are
-// safe for concurrent use, and return within seconds.
-type Cluster interface {
-	// View returns the state of the cluster, confirmed by a quorum after the call began.
-	View(ctx context.Context) (*View, error)
-	// Drain tells node to hand over its tables, and returns how many it still owns. The call claims
-	// the drain for h, or renews that claim. In a tidal cluster, the drain ends unless the claim is
-	// renewed within half a minute.
-	Drain(ctx context.Context, node string, h Hold) (owned int, err error)
-	// Undrain releases the claim that Drain has made on node, which ends the drain.
-	Undrain(ctx context.Context, node string, h Hold) error
-	// Routes returns the peers that still take node for the owner of a table, and so forward
-	// requests to it.
-	Routes(ctx context.Context, node string) ([]string, error)
-	// Requests returns a node's request counts.
-	Requests(ctx context.Context, node string) (api.RequestReport, error)
-}
-
-// Journal stores the lock and the steps of rolls. *client.Client implements it.
-type Journal interface {
-	ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api.RollChange) (api.Roll, error)
-}
-
-// Driver stops a node and starts it again.
-type Driver interface {
-	// Restart initiates the restart of a node. A nil error means only that it was attempted: the
-	// runner reads the result from later views.
-	Restart(ctx context.Context, n Node, h Hold) error
-}
-
 // Times and limits of a run.
 const (
 	pollInterval   = 150 * time.Millisecond // the pause between two views
@@ -133,58 +95,17 @@ const (
 // Set the exported fields, and call Run once. Nodes that stop together are rolled in separate
 // goroutines, so the Driver and all callbacks except Say may be called concurrently.
 type Runner struct {
+	Procedure
+	Hooks
+	Operator
+
 	Cluster Cluster
 	Journal Journal
-	Driver  Driver
 	Plan    *Plan
 	// Roll is the roll that the caller has started or taken over. Its epoch belongs to this runner.
 	Roll api.Roll
 	By   string        // the operator
 	Look time.Duration // the polling interval, or 0 for the default
-	Say  func(Event)   // receives the events; calls are serialized
-	// Before and After are optional hooks. Before is called before a node is drained, and After
-	// once the node has settled. An error from either pauses the roll.
-	Before, After func(ctx context.Context, node string) error
-	// Undo is an optional hook that takes back what Before has done. It is called for a node on which the
-	// roll gives up, when it pauses or is aborted.
-	Undo func(ctx context.Context, node string) error
-	// BeforeHandover and AfterHandover are optional hooks around the handover of a leader by a built-in profile. successor
-	// is empty if there is no single one. AfterHandover also follows a failure, and isDone is then false.
-	BeforeHandover func(ctx context.Context, node, successor string) error
-	AfterHandover  func(ctx context.Context, node, successor string, isDone bool) error
-	// Outdated tells whether a node is outdated. It answers ConditionOutdated, and is asked about every node
-	// when the roll is done. It may be nil.
-	Outdated func(ctx context.Context, node string) (Outdated, error)
-	// Service restarts a node whose program or libraries a patch has replaced, if its machine needs no reboot.
-	// If it is nil, such a node keeps running.
-	Service Service
-	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
-	Running func(ctx context.Context, node string) (sha256 string, err error)
-	// Programs lists a node's binaries. If Programs is set, the nodes of an upgrade run
-	// Options.Binary on trial, which means that they keep their old binary installed until the roll
-	// ends.
-	Programs func(ctx context.Context, node string) (api.Programs, error)
-	// Stop is closed to request a pause at the next safe point.
-	Stop <-chan struct{}
-	// Unheard returns an error once the output of Say no longer reaches the operator, for example
-	// because the terminal was closed. The roll then pauses. Unheard may be nil.
-	Unheard func() error
-	// Canary counts failures for a cluster that counts no requests. It may be nil.
-	Canary *Canary
-	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now.
-	// It may be nil.
-	Safe func(ctx context.Context, nodes []Node) Check
-	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
-	// is silent after its drain.
-	DrainStops bool
-	// RunForNode runs the command of Options.If for a node. If RunForNode is nil, the runner runs
-	// the command in a shell, with the same placeholders as Exec.
-	RunForNode func(ctx context.Context, node, command string, limit time.Duration) error
-	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
-	// stopping its process, and then calls reboot. It may be nil.
-	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
-	// TakeOver moves the leadership of a node's group to that node. It may be nil.
-	TakeOver func(ctx context.Context, node string, h Hold) error
 	// Neighbours holds a runner for each cluster in Plan.SharedHosts, keyed by the cluster's name.
 	// The caller must have started or taken over a roll for each of them, and Run runs those rolls
 	// too. A plan with shared hosts must stop one node at a time.
@@ -198,6 +119,8 @@ type Runner struct {
 	// AcceptLoss accepts what an earlier run has paused for, because a node lacked it after its return. That holds for
 	// all nodes of the roll. It also accepts that the search for the canary's writes has failed.
 	AcceptLoss bool
+
+	capabilities Capabilities // those of the cluster
 
 	// Each of these parts has one job in a run. assemble creates them.
 	records        *nodeRecords

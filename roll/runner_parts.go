@@ -15,7 +15,8 @@ func (r *Runner) assemble() error {
 	if err != nil {
 		return err
 	}
-	records.sources = incarnationSources{cluster: r.Cluster, plan: r.Plan}
+	r.capabilities = r.Cluster.Capabilities()
+	records.sources = incarnationSources{sourceOf: r.capabilities.IncarnationSource, plan: r.Plan}
 	r.records = records
 	r.earlier = earlierOf(&r.Roll)
 	r.mu.commandErrors = map[string]*CommandError{}
@@ -57,8 +58,8 @@ func (r *Runner) assemble() error {
 	r.handovers = &handovers{before: r.BeforeHandover, after: r.AfterHandover, records: records, save: r.writer.refresh, emit: r.emit}
 	r.handovers.adoptEarlierRuns()
 	r.writer.handovers = r.handovers
-	if host, handsOver := r.Cluster.(handoverHost); handsOver {
-		host.WatchHandovers(r.handovers)
+	if r.capabilities.WatchHandovers != nil {
+		r.capabilities.WatchHandovers(r.handovers)
 	}
 
 	r.patcher = &patcher{
@@ -89,8 +90,8 @@ func (r *Runner) assemble() error {
 	r.comparison.adoptEarlierRuns(acceptsLoss)
 	r.canaryWatch.adoptEarlierRuns(acceptsLoss)
 
-	r.condition = &restartCondition{plan: r.Plan, runForNode: r.RunForNode, outdated: r.Outdated, emit: r.emit}
-	r.leadership = &leadership{cluster: r.Cluster, plan: r.Plan, hold: r.identity(), takeOver: r.TakeOver, emit: r.emit}
+	r.condition = &restartCondition{plan: r.Plan, runForNode: r.capabilities.RunForNode, outdated: r.Outdated, emit: r.emit}
+	r.leadership = &leadership{cluster: r.Cluster, plan: r.Plan, hold: r.identity(), takeOver: r.capabilities.TakeOver, emit: r.emit}
 	r.neighbourWatch = &neighbourWatch{watched: r.Watched, rolled: r.Neighbours, plan: r.Plan, records: records, emit: r.emit}
 	return nil
 }

@@ -108,6 +108,17 @@ func (s *fakeCluster) Undrain(_ context.Context, id string, _ roll.Hold) error {
 	return nil
 }
 
+func (*fakeCluster) Capabilities() roll.Capabilities { return roll.Capabilities{} }
+
+// capableCluster gives a cluster other capabilities.
+type capableCluster struct {
+	roll.Cluster
+
+	capabilities roll.Capabilities
+}
+
+func (c capableCluster) Capabilities() roll.Capabilities { return c.capabilities }
+
 func (s *fakeCluster) Routes(context.Context, string) ([]string, error) { return nil, nil }
 
 func (s *fakeCluster) Requests(_ context.Context, id string) (api.RequestReport, error) {
@@ -197,7 +208,7 @@ func (s *fakeCluster) run(t *testing.T, o roll.Options, change func(r *roll.Runn
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &roll.Runner{Cluster: s, Journal: s, Driver: s, Plan: p, Roll: s.roll, By: "ann", Say: s.say}
+	r := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann", Operator: roll.Operator{Say: s.say}}
 	if change != nil {
 		change(r)
 	}
@@ -448,11 +459,12 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			first := &roll.Runner{Cluster: s, Journal: s, Driver: s, Plan: p, Roll: s.roll, By: "ann", Say: func(e roll.Event) {
+			first := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann"}
+			first.Say = func(e roll.Event) {
 				if e.State == at && e.Node == "c" {
 					die()
 				}
-			}}
+			}
 			first.Driver = killableDriver{s, ctx}
 			if _, err := first.Run(ctx); !errors.Is(err, context.Canceled) {
 				t.Fatalf("died in %s: %v", at, err)
@@ -464,7 +476,7 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 			s.mu.Unlock()
 			<-time.After(time.Minute) // its claims have run out
 			s.claimed = map[string]bool{}
-			second := &roll.Runner{Cluster: s, Journal: s, Driver: s, Plan: p, Roll: now, By: "bob", Say: s.say}
+			second := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: now, By: "bob", Operator: roll.Operator{Say: s.say}}
 			if _, err := second.Run(t.Context()); err != nil {
 				t.Fatalf("resumed in %s: %v", at, err)
 			}

@@ -89,7 +89,8 @@ func TestNoFurtherNodeStopsUntilTheRestartedOneIsKnownToBeWell(t *testing.T) {
 	for why, fault := range map[string]func(*fakeCluster, *roll.Runner){
 		"its running binary is unknown": func(_ *fakeCluster, r *roll.Runner) {
 			r.Plan.Options.Binary = "new"
-			r.Running = func(context.Context, string) (string, error) { return "", errors.New("no answer") }
+			running := func(context.Context, string) (string, error) { return "", errors.New("no answer") }
+			r.Cluster = capableCluster{r.Cluster, roll.Capabilities{Running: running}}
 		},
 		"the hook after node b": func(_ *fakeCluster, r *roll.Runner) {
 			r.After = func(context.Context, string) error { return errors.New("the smoke test failed") }

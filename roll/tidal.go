@@ -53,6 +53,11 @@ type Tidal struct {
 	}
 }
 
+// Capabilities implements Cluster.
+func (c *Tidal) Capabilities() Capabilities {
+	return Capabilities{ViewWithoutLinks: c.ViewWithoutLinks, Running: c.Running, Programs: c.Programs}
+}
+
 // View implements Cluster. It queries each node directly. A node that does not answer counts
 // as unhealthy.
 func (c *Tidal) View(ctx context.Context) (*View, error) { return c.view(ctx, c.addLinks) }

@@ -30,7 +30,7 @@ const trialLogHint = "the file trial.log has its output, in the hidden folder .*
 // return to the installed binary if the new one crashes. A rollback uses no trial, because a crash
 // would then bring back the very binary that is being rolled back.
 func (r *Runner) runsTrials() bool {
-	return r.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
+	return r.capabilities.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
 }
 
 // trialTerms returns the terms of a trial, which the node reads from its record in the journal. The
@@ -50,7 +50,7 @@ func (o *Options) trialAfterSettling() time.Duration { return max(o.Trial-o.Sett
 func (r *Runner) programs(ctx context.Context, id string) (api.Programs, error) {
 	ctx, cancel := context.WithTimeout(ctx, programsTimeout)
 	defer cancel()
-	return r.Programs(ctx, id)
+	return r.capabilities.Programs(ctx, id)
 }
 
 // blameTrial checks whether err, which pauses the roll, was caused by a new binary that failed its
@@ -99,7 +99,7 @@ func (r *Runner) blameTrial(ctx context.Context, err error) error {
 // awaitInstalled waits until each rolled node has installed the plan's binary at the path that the
 // node is started from. The nodes do that when they see in the journal that the roll has ended.
 func (r *Runner) awaitInstalled(ctx context.Context) error {
-	if r.Programs == nil || r.Plan.Options.Binary == "" {
+	if r.capabilities.Programs == nil || r.Plan.Options.Binary == "" {
 		return nil
 	}
 	deadline := time.Now().Add(r.Plan.Options.Stall)

@@ -112,8 +112,8 @@ func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	runner := &roll.Runner{
-		Plan:   &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
-		Before: (&Session{}).hook("true", &roll.Plan{}, 1),
+		Plan:  &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
+		Hooks: roll.Hooks{Before: (&Session{}).hook("true", &roll.Plan{}, 1)},
 	}
 	cluster.prepare(runner, nil)
 	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {

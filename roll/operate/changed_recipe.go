@@ -13,9 +13,16 @@ import (
 
 // This file deals with a recipe that the operator has edited while a roll is open.
 
-// IncarnationSource tells a roll.Runner where a node is, and which probe reads its incarnation. The runner records
+// Capabilities implements roll.Cluster.
+func (g recipeCluster) Capabilities() roll.Capabilities {
+	capabilities := g.Cluster.Capabilities()
+	capabilities.IncarnationSource = g.incarnationSource
+	return capabilities
+}
+
+// incarnationSource tells a roll.Runner where a node is, and which probe reads its incarnation. The runner records
 // both, so that it does not take the answer of an edited probe for a restart.
-func (g recipeCluster) IncarnationSource(node string) (address map[string]string, probe string) {
+func (g recipeCluster) incarnationSource(node string) (address map[string]string, probe string) {
 	keysOfProfiles := []string{"host", "port", "url", "http_port", "monitor"}
 	ownKeys := slices.Collect(maps.Keys(g.target.Nodes[node]))
 

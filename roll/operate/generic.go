@@ -83,9 +83,6 @@ func (g recipeCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Driver = g.Cluster
 	r.Canary = g.Canary()
 	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return g.CheckSafeInPlan(ctx, r.Plan, nodes) }
-	r.DrainStops = g.Config.DrainStops()
-	r.RunForNode = g.RunForNode
-	r.TakeOver = g.TakeOver
 	g.StopsWith = r.Plan.StopsWith
 	// The plan may come from a recipe whose probe spelt the version otherwise, such as 150018 for 15.18.
 	r.Plan.Options.Version = g.Config.NormalVersion(r.Plan.Options.Version)

@@ -89,20 +89,20 @@ func (g recipeCluster) checkLogins(ctx context.Context, o roll.Options, nodes []
 }
 
 func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) roll.Check {
-	// RunForNode returns the output only with a failure. So the command that shows the unit fails with a
-	// code of its own after it has worked.
-	const exitAfterAnswer = 99
 	command := way.ssh
 	if way.usesSudo {
 		command += " sudo -n"
 	}
 	if way.restartsUnit {
-		command += fmt.Sprintf(" systemctl show --property=LoadState --property=ActiveState {unit} && exit %d", exitAfterAnswer)
+		command += " systemctl show --property=LoadState --property=ActiveState {unit}"
 	} else {
 		command += " true"
 	}
 
-	err := g.RunForNode(ctx, n.ID, command, machineTimeout)
+	properties, err := g.RunForNode(ctx, n.ID, command, machineTimeout)
+	if err == nil && way.restartsUnit {
+		return judgeUnit(n, g.Config.Value(n.ID, "unit"), properties)
+	}
 	if err == nil {
 		return roll.Check{Level: roll.OK}
 	}
@@ -119,8 +119,6 @@ func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) 
 			Detail: fmt.Sprintf("tidal cannot run commands on the machine of node %s: %.300s", n.ID, failed.Exit()),
 			Hint:   sshLoginHint,
 		}
-	case ended.ExitCode() == exitAfterAnswer:
-		return judgeUnit(n, g.Config.Value(n.ID, "unit"), failed.Output)
 	case way.usesSudo && g.sudoRefusesEverything(ctx, way, n):
 		return roll.Check{
 			Level:  roll.Block,
@@ -135,7 +133,7 @@ func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) 
 // sudoRefusesEverything reports whether sudo itself refuses even to list the user's rights. It lists them
 // without a password as soon as one command needs none.
 func (g recipeCluster) sudoRefusesEverything(ctx context.Context, way login, n *roll.Node) bool {
-	err := g.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
+	_, err := g.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
 	failed, hasFailed := errors.AsType[*roll.CommandError](err)
 	return hasFailed && regexp.MustCompile(`(?m)^sudo: |may not run sudo`).MatchString(failed.Output)
 }

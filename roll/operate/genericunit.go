@@ -27,7 +27,7 @@ func (g recipeCluster) checkUnits(ctx context.Context, nodes []string) roll.Chec
 			check.Detail = "not checked: whether the nodes start at boot, since the recipe has no value unit"
 		}
 		queries.Go(func() error {
-			err := g.RunForNode(ctx, id, command, machineTimeout)
+			_, err := g.RunForNode(ctx, id, command, machineTimeout)
 			if failed, ok := errors.AsType[*roll.CommandError](err); ok {
 				return fmt.Errorf("node %s is not known to return from a reboot: %.300s", id, failed.Exit())
 			}

@@ -16,6 +16,17 @@ import (
 
 // This file deals with the commands that the operator adds to a roll: the hooks and the condition.
 
+// hooksOf returns the hooks that the plan of roll id names.
+func (w *Session) hooksOf(p *roll.Plan, id uint64) roll.Hooks {
+	return roll.Hooks{
+		Before:         w.hook(p.Options.HookBefore, p, id),
+		After:          w.hook(p.Options.HookAfter, p, id),
+		Undo:           w.hook(p.Options.HookUndo, p, id),
+		BeforeHandover: w.hookBeforeHandover(p, id),
+		AfterHandover:  w.hookAfterHandover(p, id),
+	}
+}
+
 // hook returns a function that runs a hook of roll id for a node, or nil for an empty command.
 func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
 	if command == "" {

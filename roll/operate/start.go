@@ -324,12 +324,7 @@ func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runn
 		Plan:    p,
 		Roll:    r,
 		By:      r.By,
-		Before:  w.hook(p.Options.HookBefore, p, r.ID),
-		After:   w.hook(p.Options.HookAfter, p, r.ID),
-		Undo:    w.hook(p.Options.HookUndo, p, r.ID),
-
-		BeforeHandover: w.hookBeforeHandover(p, r.ID),
-		AfterHandover:  w.hookAfterHandover(p, r.ID),
+		Hooks:   w.hooksOf(p, r.ID),
 	}
 	w.cluster.prepare(out, tell)
 	return out

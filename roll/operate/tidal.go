@@ -127,8 +127,6 @@ func (t storeCluster) prepare(r *roll.Runner, tell func(string)) {
 	o := &r.Plan.Options
 	t.Binary = o.Binary
 	t.Targets = o.Targets
-	r.Running = t.Running
-	r.Programs = t.Programs
 	r.Outdated = func(ctx context.Context, node string) (roll.Outdated, error) {
 		return t.outdated(ctx, node, o.Binary != "")
 	}

@@ -41,8 +41,8 @@ func TestUnlistedMemberBlocksOnlyTheRebootOfItsMachine(t *testing.T) {
 
 func TestUnlistedMembersAreSoughtAgainBeforeEachReboot(t *testing.T) {
 	runner := &roll.Runner{
-		Plan: &roll.Plan{Options: roll.Options{Driver: roll.KindGeneric, Preset: roll.PresetPatch, SharesHosts: []string{"etcd"}}},
-		Safe: func(context.Context, []roll.Node) roll.Check { return roll.Check{Name: "safe"} },
+		Plan:      &roll.Plan{Options: roll.Options{Driver: roll.KindGeneric, Preset: roll.PresetPatch, SharesHosts: []string{"etcd"}}},
+		Procedure: roll.Procedure{Safe: func(context.Context, []roll.Node) roll.Check { return roll.Check{Name: "safe"} }},
 	}
 	session := &Session{cluster: staleCluster{host: "192.0.2.1"}}
 	session.checkBystandersBeforeEachReboot(runner, map[string]cluster{"etcd": staleCluster{host: "192.0.2.2"}})

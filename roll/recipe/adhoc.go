@@ -31,11 +31,10 @@ func (c *Config) CheckCommand(command string) error {
 // RunForNode runs a shell command that does not come from the cluster's Config, such as a roll's
 // condition. The command gets the same placeholders and environment as a probe of the given node.
 // If it fails, the error is a *roll.CommandError.
-func (c *Cluster) RunForNode(ctx context.Context, node, command string, limit time.Duration) error {
+func (c *Cluster) RunForNode(ctx context.Context, node, command string, limit time.Duration) (stdout string, _ error) {
 	m, err := c.Config.member(node)
 	if err != nil {
-		return err
+		return "", err
 	}
-	_, err = c.run(ctx, shellTemplate(command), m.vars, limit, "TIDAL_NODE="+node)
-	return err
+	return c.run(ctx, shellTemplate(command), m.vars, limit, "TIDAL_NODE="+node)
 }

@@ -99,8 +99,7 @@ func (c *Cluster) handOver(ctx context.Context, m *member) error {
 	return c.profileError(err)
 }
 
-// WatchHandovers lets a roll.Runner take part in the handovers of the profile. Only that runner calls it.
-func (c *Cluster) WatchHandovers(watcher system.HandoverWatcher) {
+func (c *Cluster) watchHandovers(watcher system.HandoverWatcher) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.watcher = watcher

@@ -137,6 +137,23 @@ func (c *Config) member(id string) (*member, error) {
 	return nil, fmt.Errorf("there is no node %s in the configuration of cluster %s", id, c.Name)
 }
 
+// Capabilities implements roll.Cluster.
+func (c *Cluster) Capabilities() roll.Capabilities {
+	capabilities := roll.Capabilities{
+		DrainStops:        c.Config.drainStops,
+		RunForNode:        c.RunForNode,
+		TakeOver:          c.TakeOver,
+		WatchHandovers:    c.watchHandovers,
+		AwaitStoreContact: c.AwaitStoreContact,
+	}
+	if c.Config.profile != nil {
+		capabilities.Facts = profileFacts{Source: c.builtIn(), cluster: c}
+		capabilities.UseTolerance = func(tolerates facts.Tolerance) { c.tolerates.Store(&tolerates) }
+		capabilities.CheckDamage = c.checkDamage
+	}
+	return capabilities
+}
+
 // View implements roll.Cluster by probing every node. It fails if none answers, since the
 // fault is then probably local.
 func (c *Cluster) View(ctx context.Context) (*roll.View, error) {

@@ -110,18 +110,16 @@ func (s *sharedMachines) run(p *roll.Plan, journal *File, held api.Roll, killAft
 
 	cluster := s.open()
 	cluster.StopsWith = p.StopsWith
-	runner := &roll.Runner{
-		Cluster: cluster, Journal: killableJournal{journal}, Driver: s, Plan: p, Roll: held, Look: time.Millisecond,
-		TakeOver: cluster.TakeOver,
-		Safe:     func(ctx context.Context, nodes []roll.Node) roll.Check { return cluster.CheckSafeInPlan(ctx, p, nodes) },
-		Say: func(e roll.Event) {
-			if e.Event == "state" {
-				killAfter--
-			}
-			if killAfter == 0 {
-				kill()
-			}
-		},
+	runner := &roll.Runner{Cluster: cluster, Journal: killableJournal{journal}, Plan: p, Roll: held, Look: time.Millisecond}
+	runner.Driver = s
+	runner.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return cluster.CheckSafeInPlan(ctx, p, nodes) }
+	runner.Say = func(e roll.Event) {
+		if e.Event == "state" {
+			killAfter--
+		}
+		if killAfter == 0 {
+			kill()
+		}
 	}
 	_, err := runner.Run(ctx)
 	return err
