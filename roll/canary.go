@@ -1,11 +1,16 @@
 package roll
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
+
+	"tidal/node/kit/clip"
+	"tidal/node/kit/sleep"
 )
 
 // Limits of a canary.
@@ -246,7 +251,7 @@ func (c *Canary) record(n uint64, how string) {
 	p.Attempts++
 	if !began.Before(c.mu.newestBegan) {
 		c.mu.newestBegan = began
-		c.mu.newestFailure = journalText(how, canaryTextBytes)
+		c.mu.newestFailure = clip.Fit(how, canaryTextBytes)
 	}
 	if how == "" {
 		c.updateGapLocked(now)
@@ -258,7 +263,7 @@ func (c *Canary) record(n uint64, how string) {
 		return
 	}
 	p.Failed++
-	p.countFailures(journalText(how, canaryTextBytes), 1)
+	p.countFailures(clip.Fit(how, canaryTextBytes), 1)
 }
 
 // failed returns the number of attempts that failed during or after the work on the nodes. Failures
@@ -308,3 +313,62 @@ func (c *Canary) report() *CanaryReport {
 		Unknown:    c.mu.uncheckedWrites,
 	}
 }
+
+// countLostWrites calls LostWrites until it succeeds or patience is over, and keeps the result for the report. It
+// leaves out the losses that the report of an earlier run has counted already.
+func (c *Canary) countLostWrites(ctx context.Context, patience time.Duration, countedEarlier uint64) (uint64, error) {
+	began := time.Now()
+	lost, err := c.LostWrites(ctx)
+	for err != nil && time.Since(began) < patience && sleep.For(ctx, lostWritesInterval) {
+		lost, err = c.LostWrites(ctx)
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil {
+		c.mu.uncheckedWrites = searchFailedNote + clip.Fit(err.Error(), canaryTextBytes)
+		return 0, err
+	}
+	c.mu.lostWrites = lost - min(lost, countedEarlier)
+	return c.mu.lostWrites, nil
+}
+
+// searchFailedNote begins the report's sentence about writes that no search has covered.
+const searchFailedNote = "whether the cluster has kept the canary's writes of one run, because the search failed: "
+
+// add adds an earlier run's results for the same phase.
+func (p *CanaryPhase) add(was *CanaryPhase) {
+	p.Attempts += was.Attempts
+	p.Failed += was.Failed
+	p.GapMS = max(p.GapMS, was.GapMS)
+	p.SlowestMS = max(p.SlowestMS, was.SlowestMS)
+	for _, f := range was.Failures {
+		p.countFailures(f.How, f.Count)
+	}
+	p.Failures = mostFrequentFirst(p.Failures)
+}
+
+// countFailures adds to the count of failures with this text. Once the phase has canaryTexts
+// different texts, failures with a new text are counted as "other".
+func (p *CanaryPhase) countFailures(how string, count uint64) {
+	find := func() int { return slices.IndexFunc(p.Failures, func(f CanaryFailure) bool { return f.How == how }) }
+	i := find()
+	if i < 0 && len(p.Failures) >= canaryTexts {
+		how = canaryOther
+		i = find()
+	}
+	if i < 0 {
+		i = len(p.Failures)
+		p.Failures = append(p.Failures, CanaryFailure{How: how})
+	}
+	p.Failures[i].Count += count
+}
+
+func mostFrequentFirst(all []CanaryFailure) []CanaryFailure {
+	return slices.SortedFunc(slices.Values(all), func(a, b CanaryFailure) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.How, b.How))
+	})
+}
+
+// lostWritesInterval is the pause after a search for lost writes has failed.
+const lostWritesInterval = time.Second

@@ -52,8 +52,8 @@ func (w *canaryWatch) failedAttempts() uint64 {
 	}
 
 	var most uint64
-	for _, canary := range w.canary.withRoute() {
-		most = max(most, canary.failed())
+	for _, each := range w.canary.withRoute() {
+		most = max(most, each.failed())
 	}
 	return most
 }
@@ -82,8 +82,8 @@ func (w *canaryWatch) blockingChecks(n *Node) []Check {
 
 // presentFailure describes why the canary or the applications' route fails now. It returns "" if both work.
 func (w *canaryWatch) presentFailure() string {
-	for _, canary := range w.canary.withRoute() {
-		if failure := canary.describeFailure(); failure != "" {
+	for _, each := range w.canary.withRoute() {
+		if failure := each.describeFailure(); failure != "" {
 			return failure
 		}
 	}
@@ -108,9 +108,9 @@ func (w *canaryWatch) runCanaryBeside(ctx context.Context, work func() error) er
 	stop := make(chan struct{})
 
 	var running sync.WaitGroup
-	for _, canary := range w.canary.withRoute() {
-		canary.enter(canaryBefore)
-		running.Go(func() { canary.run(attempts, stop) })
+	for _, each := range w.canary.withRoute() {
+		each.enter(canaryBefore)
+		running.Go(func() { each.run(attempts, stop) })
 	}
 
 	err := work()
@@ -124,9 +124,9 @@ func (w *canaryWatch) runCanaryBeside(ctx context.Context, work func() error) er
 	defer timer.Stop()
 	running.Wait()
 
-	for _, canary := range w.canary.withRoute() {
-		if err == nil && ctx.Err() == nil && canary.presentFailure() == errAttemptHangs.Error() {
-			return stillFailingError(canary.describeFailure())
+	for _, each := range w.canary.withRoute() {
+		if err == nil && ctx.Err() == nil && each.presentFailure() == errAttemptHangs.Error() {
+			return stillFailingError(each.describeFailure())
 		}
 	}
 	return err
@@ -194,9 +194,9 @@ func (w *canaryWatch) workBesideCanary(ctx context.Context, work func(context.Co
 	}
 
 	err := work(ctx)
-	for _, canary := range c.withRoute() {
-		if canary.hasSucceeded() {
-			canary.enter(canaryAfter)
+	for _, each := range c.withRoute() {
+		if each.hasSucceeded() {
+			each.enter(canaryAfter)
 		}
 	}
 	if err != nil {

@@ -14,10 +14,12 @@ import (
 )
 
 const (
-	killDelay   = 2 * time.Second // the time between SIGTERM and SIGKILL
-	outputKept  = 64 << 10        // bytes kept from the end of the output
-	outputShown = 500             // bytes shown in an error
+	killDelay  = 2 * time.Second // the time between SIGTERM and SIGKILL
+	outputKept = 64 << 10        // bytes kept from the end of the output
 )
+
+// outputShown is the number of bytes of a command's output that a message shows.
+const outputShown = 500
 
 // CommandError is the failure of an operator's command. The node may have restarted nevertheless.
 type CommandError struct {

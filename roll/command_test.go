@@ -2,6 +2,9 @@ package roll_test
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -22,4 +25,39 @@ func TestStderrIsNotPartOfCommandAnswer(t *testing.T) {
 			t.Errorf("%s: %v", end, err)
 		}
 	}
+}
+
+// A timeout kills a command with its children, and keeps its last output.
+func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
+	pid := filepath.Join(t.TempDir(), "pid")
+	const script = `trap '' TERM; sleep 600 & yes | head -c 200000; echo; echo here; echo $! > "$OUT"; wait; sleep 600`
+	began, limit := time.Now(), 300*time.Millisecond
+	err := roll.Shell(t.Context(), limit, script, "OUT="+pid)
+	for !hasBeenWritten(pid) && limit < 10*time.Second { // on a busy machine, the timeout may come before the script's wait
+		limit *= 2
+		err = roll.Shell(t.Context(), limit, script, "OUT="+pid)
+	}
+	failed, ok := errors.AsType[*roll.CommandError](err)
+	if !ok || failed.Exit() != "it did not end within "+limit.String()+": here" || time.Since(began) > 2*time.Minute {
+		t.Errorf("%v after %v", err, time.Since(began))
+	}
+	b, readErr := os.ReadFile(pid)
+	child, numberErr := strconv.Atoi(strings.TrimSpace(string(b)))
+	if readErr != nil || numberErr != nil {
+		t.Fatal(readErr, numberErr)
+	}
+	for until := time.Now().Add(10 * time.Second); ; {
+		stat, statErr := os.ReadFile(filepath.Join("/proc", strconv.Itoa(child), "stat"))
+		if statErr != nil || strings.Contains(string(stat), ") Z ") { // ended, and perhaps waited for by nobody
+			break
+		}
+		if time.Now().After(until) {
+			t.Fatal("what it started runs still")
+		}
+		<-time.After(10 * time.Millisecond)
+	}
+}
+func hasBeenWritten(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tidal/node/kit/clip"
 	"tidal/node/kit/plural"
 	"tidal/roll/internal/facts"
 )
@@ -159,7 +160,7 @@ func (c *comparison) noteBeforeStop(ctx context.Context, id string) {
 func shortenNotes(notes []string) []string {
 	var short []string
 	for _, note := range notes[:min(len(notes), mostNotes)] {
-		short = append(short, journalText(note, noteBytes))
+		short = append(short, clip.Fit(note, noteBytes))
 	}
 	if len(notes) > mostNotes {
 		short = append(short, plural.Count(len(notes)-mostNotes, "further kind")+" of facts")

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
 	"time"
 
+	"tidal/node/kit/clip"
 	"tidal/roll/internal/machine"
+	"tidal/roll/remote"
 )
 
 // ConditionRebootRequired is the preset of Options.If that asks a node's machine over ssh whether
@@ -49,7 +50,7 @@ func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, erro
 	if err == nil {
 		return true, nil
 	}
-	if ended, ok := errors.AsType[*exec.ExitError](err); ok && ended.ExitCode() == 1 {
+	if remote.ExitCodeOf(err) == 1 {
 		return false, nil
 	}
 	cause := err.Error()
@@ -58,7 +59,7 @@ func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, erro
 	}
 	return false, &TroubleError{
 		Node: n.ID,
-		Why:  fmt.Sprintf("the condition gave no answer for node %s: %s", n.ID, journalText(cause, outputShown)),
+		Why:  fmt.Sprintf("the condition gave no answer for node %s: %s", n.ID, clip.Fit(cause, outputShown)),
 		Hint: "it must exit with 0 to restart the node, or with 1 to skip it; fix the cause, then `tidal roll resume`. " +
 			"To change the condition, `tidal roll abort` and start a new roll",
 	}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -159,42 +158,6 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	}
 }
 
-func fileExists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-// A timeout kills a command with its children, and keeps its last output.
-func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
-	pid := filepath.Join(t.TempDir(), "pid")
-	const script = `trap '' TERM; sleep 600 & yes | head -c 200000; echo; echo here; echo $! > "$OUT"; wait; sleep 600`
-	began, limit := time.Now(), 300*time.Millisecond
-	err := roll.Shell(t.Context(), limit, script, "OUT="+pid)
-	for !fileExists(pid) && limit < 10*time.Second { // on a busy machine, the timeout may come before the script's wait
-		limit *= 2
-		err = roll.Shell(t.Context(), limit, script, "OUT="+pid)
-	}
-	failed, ok := errors.AsType[*roll.CommandError](err)
-	if !ok || failed.Exit() != "it did not end within "+limit.String()+": here" || time.Since(began) > 2*time.Minute {
-		t.Errorf("%v after %v", err, time.Since(began))
-	}
-	b, readErr := os.ReadFile(pid)
-	child, numberErr := strconv.Atoi(strings.TrimSpace(string(b)))
-	if readErr != nil || numberErr != nil {
-		t.Fatal(readErr, numberErr)
-	}
-	for until := time.Now().Add(10 * time.Second); ; {
-		stat, statErr := os.ReadFile(filepath.Join("/proc", strconv.Itoa(child), "stat"))
-		if statErr != nil || strings.Contains(string(stat), ") Z ") { // ended, and perhaps waited for by nobody
-			break
-		}
-		if time.Now().After(until) {
-			t.Fatal("what it started runs still")
-		}
-		<-time.After(10 * time.Millisecond)
-	}
-}
-
 // failing is a driver whose command fails, whatever the node does.
 type failing struct{ *fakeCluster }
 
@@ -203,4 +166,9 @@ func (f failing) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 		return err
 	}
 	return &roll.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}
+}
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

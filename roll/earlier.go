@@ -1,7 +1,6 @@
 package roll
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -162,38 +161,4 @@ func sums(a, b map[api.Code]uint64) map[api.Code]uint64 {
 		out[code] += n
 	}
 	return out
-}
-
-// add adds an earlier run's results for the same phase.
-func (p *CanaryPhase) add(was *CanaryPhase) {
-	p.Attempts += was.Attempts
-	p.Failed += was.Failed
-	p.GapMS = max(p.GapMS, was.GapMS)
-	p.SlowestMS = max(p.SlowestMS, was.SlowestMS)
-	for _, f := range was.Failures {
-		p.countFailures(f.How, f.Count)
-	}
-	p.Failures = mostFrequentFirst(p.Failures)
-}
-
-// countFailures adds to the count of failures with this text. Once the phase has canaryTexts
-// different texts, failures with a new text are counted as "other".
-func (p *CanaryPhase) countFailures(how string, count uint64) {
-	find := func() int { return slices.IndexFunc(p.Failures, func(f CanaryFailure) bool { return f.How == how }) }
-	i := find()
-	if i < 0 && len(p.Failures) >= canaryTexts {
-		how = canaryOther
-		i = find()
-	}
-	if i < 0 {
-		i = len(p.Failures)
-		p.Failures = append(p.Failures, CanaryFailure{How: how})
-	}
-	p.Failures[i].Count += count
-}
-
-func mostFrequentFirst(all []CanaryFailure) []CanaryFailure {
-	return slices.SortedFunc(slices.Values(all), func(a, b CanaryFailure) int {
-		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.How, b.How))
-	})
 }

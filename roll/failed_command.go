@@ -2,17 +2,15 @@ package roll
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os/exec"
 	"regexp"
+
+	"tidal/node/kit/clip"
+	"tidal/roll/remote"
 )
 
 // This file deals with a restart command that has failed. Such a command may have restarted its node, and have left out
 // a later step, so a new incarnation alone does not show that it has done its job.
-
-// exitOfLostConnection is the exit code with which ssh reports its own failures.
-const exitOfLostConnection = 255
 
 // commandFailed handles a restart command that has failed. It normally remembers the failure and
 // returns nil, because later views will show whether the node has restarted anyway. They cannot
@@ -50,14 +48,13 @@ func (r *Runner) unexcusedCommandFailure(id string, d *nodeData) string {
 	if failed == nil || isRebootOfPreset || onlyDeletesPod || options.goesBack() || isCutOffByReboot(failed) {
 		return ""
 	}
-	return journalText(failed.Exit(), outputShown)
+	return clip.Fit(failed.Exit(), outputShown)
 }
 
 // isCutOffByReboot recognises an operator's own command, such as `ssh {host} reboot`, that has ended its own connection.
 func isCutOffByReboot(failed *CommandError) bool {
-	ended, hasExited := errors.AsType[*exec.ExitError](failed)
 	asksForReboot := regexp.MustCompile(`\b(reboot|shutdown|kexec)\b`).MatchString(failed.Command)
-	return asksForReboot && hasExited && ended.ExitCode() == exitOfLostConnection
+	return asksForReboot && remote.ExitCodeOf(failed) == remote.ExitOfSSH
 }
 
 // pauseForFailedCommand pauses the roll at a node that is back although its command has failed. It records that a resumed

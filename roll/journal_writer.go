@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/clip"
 	"tidal/roll/handover"
 )
 
@@ -52,7 +53,7 @@ func (j *journalWriter) changeFor(node string, e journalEntry, waiting string) (
 		j.earlier.addTo(sum)
 		record.Progress = &api.RollProgress{
 			At:        time.Now().UTC(),
-			Waiting:   journalText(waiting, api.MaxRollText),
+			Waiting:   clip.Fit(waiting, api.MaxRollText),
 			Requests:  sum.Requests,
 			Refused:   sum.Refused,
 			P99Before: sum.P99Before,

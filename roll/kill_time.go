@@ -14,7 +14,7 @@ import (
 )
 
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
-func (d *Exec) CheckKillTime(ctx context.Context, nodes []Node) Check {
+func CheckKillTime(ctx context.Context, d *Exec, nodes []Node) Check {
 	if !d.usesSystemd() {
 		return Check{
 			Name:   checkname.KillTime,

@@ -34,7 +34,7 @@ func TestShortStopTimeoutBlocksPlan(t *testing.T) {
 			t.Errorf("%s: %+v", ask, c)
 		}
 	}
-	if c := (&Exec{Command: "service tidal restart"}).CheckKillTime(t.Context(), nodes); c.Level != Warn || !strings.Contains(c.Detail, "22s") {
+	if c := CheckKillTime(t.Context(), &Exec{Command: "service tidal restart"}, nodes); c.Level != Warn || !strings.Contains(c.Detail, "22s") {
 		t.Errorf("a custom command: %+v", c)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/kit/sleep"
+	"tidal/node/kit/clip"
 	"tidal/roll/systems"
 )
 
@@ -16,11 +16,7 @@ const (
 	// lostWritesPatience is the time for which a finished roll tries to look for the canary's writes. A
 	// new primary may need some seconds until it can answer that question.
 	lostWritesPatience = 30 * time.Second
-	lostWritesInterval = time.Second
 )
-
-// searchFailedNote begins the report's sentence about writes that no search has covered.
-const searchFailedNote = "whether the cluster has kept the canary's writes of one run, because the search failed: "
 
 // canaryRecord is the journal's record of the search for lost writes.
 type canaryRecord struct {
@@ -73,7 +69,7 @@ func (w *canaryWatch) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.canary.Begin(w.mu.record.Saved, away); err != nil {
-		w.mu.record.Forgotten = journalText("what an earlier run has saved does not fit this canary: "+err.Error(), canaryTextBytes)
+		w.mu.record.Forgotten = clip.Fit("what an earlier run has saved does not fit this canary: "+err.Error(), canaryTextBytes)
 	}
 	w.mu.hasBegun = true
 }
@@ -195,23 +191,4 @@ func lossError(lost uint64, workErr error) error {
 		trouble.Why += "; also: " + workErr.Error()
 	}
 	return trouble
-}
-
-// countLostWrites calls LostWrites until it succeeds or patience is over, and keeps the result for the report. It
-// leaves out the losses that the report of an earlier run has counted already.
-func (c *Canary) countLostWrites(ctx context.Context, patience time.Duration, countedEarlier uint64) (uint64, error) {
-	began := time.Now()
-	lost, err := c.LostWrites(ctx)
-	for err != nil && time.Since(began) < patience && sleep.For(ctx, lostWritesInterval) {
-		lost, err = c.LostWrites(ctx)
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if err != nil {
-		c.mu.uncheckedWrites = searchFailedNote + journalText(err.Error(), canaryTextBytes)
-		return 0, err
-	}
-	c.mu.lostWrites = lost - min(lost, countedEarlier)
-	return c.mu.lostWrites, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tidal/node/kit/clip"
 	"tidal/roll/internal/machine"
 )
 
@@ -34,7 +35,7 @@ func (s nodeShell) Run(ctx context.Context, line string, limit time.Duration) ma
 	result := machine.Result{Stdout: stdout, Err: err}
 	if failed, hasFailed := errors.AsType[*CommandError](err); hasFailed {
 		result.FailureOutput = failed.Output
-		result.FailureSummary = journalText(failed.Exit(), outputShown)
+		result.FailureSummary = clip.Fit(failed.Exit(), outputShown)
 	}
 	return result
 }

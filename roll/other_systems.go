@@ -26,14 +26,6 @@ func (c Covered) includes(running machine.RunningSystem) bool {
 // SystemNames returns the names of all systems that CheckOtherSystems recognises.
 func SystemNames() []string { return append(systems.Names(), machine.SystemTidal) }
 
-// System returns one of SystemNames, or "" for a recipe without a profile.
-func (v *View) System() string {
-	if v.Kind == KindGeneric {
-		return v.Profile
-	}
-	return machine.SystemTidal
-}
-
 // CheckOtherSystems blocks the reboot of a machine on which a supported system listens that the roll does not cover. The
 // reboot would stop that node without a check or a handover. It asks each machine over ssh.
 func CheckOtherSystems(ctx context.Context, nodes []Node, coveredByNode map[string]Covered) Check {

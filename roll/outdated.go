@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+
+	"tidal/node/kit/clip"
 )
 
 // ConditionOutdated is the preset of Options.If that restarts only the nodes that Runner.Outdated names.
@@ -70,10 +72,10 @@ func (c *restartCondition) stillOutdated(ctx context.Context) []OutdatedNode {
 		queries.Go(func() error {
 			outdated, err := c.outdated(ctx, id)
 			nodes[i].Node = id
-			nodes[i].Why = journalText(outdated.Why, outdatedTextBytes)
-			nodes[i].Procedure = journalText(outdated.Procedure, outdatedTextBytes)
+			nodes[i].Why = clip.Fit(outdated.Why, outdatedTextBytes)
+			nodes[i].Procedure = clip.Fit(outdated.Procedure, outdatedTextBytes)
 			if err != nil && slices.Contains(c.plan.Rolled(), id) {
-				nodes[i].Unknown = journalText(err.Error(), outdatedTextBytes)
+				nodes[i].Unknown = clip.Fit(err.Error(), outdatedTextBytes)
 			}
 			return nil
 		})

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tidal/node/kit/clip"
 	"tidal/roll/internal/machine"
 )
 
@@ -140,9 +141,9 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 func (p *patcher) listKeptBack(ctx context.Context, n Node) patchData {
 	packages, err := machineOf(n).KeptBackPackages(ctx)
 	if err != nil {
-		return patchData{KeptBackUnknown: journalText(err.Error(), outputShown)}
+		return patchData{KeptBackUnknown: clip.Fit(err.Error(), outputShown)}
 	}
-	return patchData{KeptBack: journalText(strings.Join(packages, ", "), outputShown)}
+	return patchData{KeptBack: clip.Fit(strings.Join(packages, ", "), outputShown)}
 }
 
 // unitOf returns the systemd unit of a node, or "" if that is unknown.
@@ -190,7 +191,7 @@ func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 func (d *patchData) addOtherServices(ctx context.Context, n Node, ownUnits []string) {
 	services, err := machineOf(n).ServicesWithReplacedFiles(ctx)
 	if err != nil {
-		d.OtherServicesUnknown = journalText(err.Error(), outputShown)
+		d.OtherServicesUnknown = clip.Fit(err.Error(), outputShown)
 	}
 
 	services = slices.DeleteFunc(services, func(service string) bool {
@@ -207,7 +208,7 @@ func (p *patcher) replacedFile(ctx context.Context, n Node) (string, error) {
 	}
 
 	file, err := machineOf(n).ReplacedFile(ctx, unit)
-	return journalText(file, outputShown), err
+	return clip.Fit(file, outputShown), err
 }
 
 // isKnownToBeCurrent reports whether node n is up, and certainly runs no replaced file.

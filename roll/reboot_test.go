@@ -139,7 +139,7 @@ func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
 	onlySSH(t, "echo 5s")
 	for _, preset := range []string{"systemd-ssh", "reboot-ssh", "patch-ssh"} {
 		d := roll.Exec{Preset: preset, Command: roll.Preset(preset)}
-		c := d.CheckKillTime(t.Context(), []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		c := roll.CheckKillTime(t.Context(), &d, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
 		if c.Level != roll.Block || !strings.Contains(c.Detail, "b after 5s") {
 			t.Errorf("%s: %+v", preset, c)
 		}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/kit/clip"
 )
 
 // sampleEvery is the interval at which the nodes' request counts are read during a roll. A graceful
@@ -278,7 +279,7 @@ func joinGaps(was, more string) string {
 	case strings.Contains(was, more):
 		return was
 	}
-	return journalText(was+"; "+more, maxUnknown)
+	return clip.Fit(was+"; "+more, maxUnknown)
 }
 
 func (c *requestCounter) refused() uint64 {

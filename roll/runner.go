@@ -66,10 +66,12 @@ func (s State) stopped() bool {
 
 // Times and limits of a run.
 const (
-	pollInterval   = 150 * time.Millisecond // the pause between two views
-	settleInterval = time.Second            // the longest pause between two views while a node settles
-	renewInterval  = 2 * time.Second        // how often the lock and the claims are renewed
-	statusInterval = 5 * time.Second        // how often a wait reports its status
+	queryConcurrency = 10                     // the nodes that are asked at once
+	nodeTimeout      = 3 * time.Second        // the limit of one query
+	pollInterval     = 150 * time.Millisecond // the pause between two views
+	settleInterval   = time.Second            // the longest pause between two views while a node settles
+	renewInterval    = 2 * time.Second        // how often the lock and the claims are renewed
+	statusInterval   = 5 * time.Second        // how often a wait reports its status
 	// ownersStall ends the wait for a node's tables to return, if none has returned for this long.
 	ownersStall = 2 * time.Second
 	// maxAttempts limits the attempts to drain and stop a node. Its handover and a package may each cost one.
@@ -320,7 +322,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		end.Status = api.RollPaused
 		end.Why = trouble.Why
 		r.explainPause(trouble, report)
-		report.Hint = journalText(trouble.Hint, api.MaxRollText)
+		report.Hint = clip.Fit(trouble.Hint, api.MaxRollText)
 		err = trouble
 	}
 
@@ -332,7 +334,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		return report, errors.Join(err, fmt.Errorf("write the report: %w", encodeErr))
 	}
 	end.Data = data
-	end.Why = journalText(end.Why, api.MaxRollText)
+	end.Why = clip.Fit(end.Why, api.MaxRollText)
 
 	// Record the end in the journal, which also releases the lock.
 	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); isLockLost(endErr) {
@@ -658,16 +660,4 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 			return
 		}
 	}
-}
-
-// journalText makes a text fit for the journal: it replaces invalid UTF-8, and clips the text to
-// the given number of bytes, including an ellipsis at its end.
-func journalText(text string, most int) string {
-	valid := strings.ToValidUTF8(text, "\ufffd")
-	if len(valid) <= most {
-		return valid
-	}
-
-	// Without the ellipsis, a text that ends in "connection re" would look like a defect.
-	return clip.Marked(valid, most-len("…"))
 }

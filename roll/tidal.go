@@ -20,9 +20,6 @@ import (
 
 // Limits for querying the nodes.
 const (
-	queryConcurrency = 10
-	nodeTimeout      = 3 * time.Second
-
 	// quorumTimeout limits the wait for a status that a quorum has confirmed. After it, freshStatus
 	// looks for the cause of the delay.
 	quorumTimeout = 6 * time.Second

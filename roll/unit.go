@@ -12,7 +12,7 @@ import (
 
 // CheckUnit checks that systemd would start the nodes again: their unit must exist, and it must be
 // enabled if the preset reboots the machine. It returns no check for a command that uses no systemd.
-func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
+func CheckUnit(ctx context.Context, d *Exec, nodes []Node) []Check {
 	if !d.usesSystemd() {
 		return nil
 	}
@@ -23,7 +23,7 @@ func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
 	for i, n := range nodes {
 		queries.Go(func() error {
 			var err error
-			problems[i], err = d.unitProblem(ctx, n)
+			problems[i], err = unitProblem(ctx, d, n)
 			if err != nil {
 				unanswered[i] = n.ID
 			}
@@ -52,7 +52,7 @@ func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
 }
 
 // unitProblem returns the reason why systemd would not start a node again, or "" if there is none.
-func (d *Exec) unitProblem(ctx context.Context, n Node) (string, error) {
+func unitProblem(ctx context.Context, d *Exec, n Node) (string, error) {
 	loadState, err := machineOf(n).UnitLoadState(ctx)
 	if err != nil {
 		return "", err

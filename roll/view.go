@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/rules/quorum"
+	"tidal/roll/internal/machine"
 )
 
 // View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each
@@ -229,4 +230,12 @@ func (v *View) groupsOn(nodes []string) []quorum.Group {
 		}
 	}
 	return groups
+}
+
+// System returns one of SystemNames, or "" for a recipe without a profile.
+func (v *View) System() string {
+	if v.Kind == KindGeneric {
+		return v.Profile
+	}
+	return machine.SystemTidal
 }

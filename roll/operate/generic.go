@@ -141,9 +141,9 @@ func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _
 
 	rolled := p.Pick(v)
 	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)
-	p.Checks = append(p.Checks, g.checkLogins(ctx, o, rolled)...)
+	p.Checks = append(p.Checks, checkLogins(ctx, g.Cluster, &g.target.Settings, o, rolled)...)
 	if o.Reboots() { // planSharedHosts looks for unlisted members, because it knows all machines that reboot.
-		p.Checks = append(p.Checks, g.checkUnits(ctx, p.Rolled()))
+		p.Checks = append(p.Checks, checkUnits(ctx, g.Cluster, p.Rolled()))
 	} else {
 		p.Checks = append(p.Checks, refuseIncompleteRoll(&o, g.checkUnlisted(ctx, nil))...)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +13,8 @@ import (
 
 	"tidal/roll"
 	"tidal/roll/checkname"
+	"tidal/roll/internal/machine"
+	"tidal/roll/recipe"
 	"tidal/roll/remote"
 )
 
@@ -23,15 +24,8 @@ const (
 	machineConcurrency = 10
 )
 
-// presetSSH begins a command that runs on a node's machine, as the presets for reboots reach it.
-const presetSSH = "ssh " + remote.Unattended + " -- {host}"
-
-// These exit codes show that a command has not run on the machine.
-const (
-	exitOfSSH     = 255 // ssh reports a failure of its own
-	exitNoProgram = 127
-	exitBySignal  = -1
-)
+// exitNoProgram is the exit code of a shell that has not found its command.
+const exitNoProgram = 127
 
 const sshLoginHint = "ssh must log in without a prompt; ~/.ssh/config sets the user, the port and the key"
 
@@ -44,11 +38,11 @@ type login struct {
 
 // loginOf recognises the ways in which the presets and the generated recipes restart a node. It returns
 // false for any other command, which tidal cannot try without restarting the node.
-func (g recipeCluster) loginOf(o roll.Options) (login, bool) {
+func loginOf(settings *recipe.Settings, o roll.Options) (login, bool) {
 	if o.Reboots() {
-		return login{ssh: presetSSH, usesSudo: true}, true
+		return login{ssh: machine.PresetLogin, usesSudo: true}, true
 	}
-	restart, _ := g.target.Restart.(string)
+	restart, _ := settings.Restart.(string)
 	if !strings.HasPrefix(restart, "{ssh} ") {
 		return login{}, false
 	}
@@ -62,8 +56,8 @@ func (g recipeCluster) loginOf(o roll.Options) (login, bool) {
 
 // checkLogins tries ssh, sudo and the unit on the machine of each node, so that a mistake shows in the
 // plan instead of after the first drain. It changes nothing on the machines.
-func (g recipeCluster) checkLogins(ctx context.Context, o roll.Options, nodes []roll.Node) []roll.Check {
-	way, isKnown := g.loginOf(o)
+func checkLogins(ctx context.Context, cluster *recipe.Cluster, settings *recipe.Settings, o roll.Options, nodes []roll.Node) []roll.Check {
+	way, isKnown := loginOf(settings, o)
 	if !isKnown {
 		return nil
 	}
@@ -73,7 +67,7 @@ func (g recipeCluster) checkLogins(ctx context.Context, o roll.Options, nodes []
 	queries.SetLimit(machineConcurrency)
 	for i := range nodes {
 		queries.Go(func() error {
-			results[i] = g.checkLogin(ctx, way, &nodes[i])
+			results[i] = checkLogin(ctx, cluster, way, &nodes[i])
 			results[i].Name = checkname.Login
 			return nil
 		})
@@ -88,7 +82,7 @@ func (g recipeCluster) checkLogins(ctx context.Context, o roll.Options, nodes []
 	return []roll.Check{{Name: checkname.Login, Level: roll.OK, Detail: "every machine accepts the login that the roll needs"}}
 }
 
-func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) roll.Check {
+func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll.Node) roll.Check {
 	command := way.ssh
 	if way.usesSudo {
 		command += " sudo -n"
@@ -99,9 +93,9 @@ func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) 
 		command += " true"
 	}
 
-	properties, err := g.RunForNode(ctx, n.ID, command, machineTimeout)
+	properties, err := cluster.RunForNode(ctx, n.ID, command, machineTimeout)
 	if err == nil && way.restartsUnit {
-		return judgeUnit(n, g.Config.Value(n.ID, "unit"), properties)
+		return judgeUnit(n, cluster.Config.Value(n.ID, "unit"), properties)
 	}
 	if err == nil {
 		return roll.Check{Level: roll.OK}
@@ -111,15 +105,14 @@ func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) 
 		return loginNotChecked(n, err.Error())
 	}
 
-	ended, hasExited := errors.AsType[*exec.ExitError](failed.Err)
 	switch {
-	case !hasExited || slices.Contains([]int{exitOfSSH, exitNoProgram, exitBySignal}, ended.ExitCode()):
+	case slices.Contains([]int{remote.ExitOfSSH, exitNoProgram, remote.NoExitCode}, remote.ExitCodeOf(err)):
 		return roll.Check{
 			Level:  roll.Block,
 			Detail: fmt.Sprintf("tidal cannot run commands on the machine of node %s: %.300s", n.ID, failed.Exit()),
 			Hint:   sshLoginHint,
 		}
-	case way.usesSudo && g.sudoRefusesEverything(ctx, way, n):
+	case way.usesSudo && sudoRefusesEverything(ctx, cluster, way, n):
 		return roll.Check{
 			Level:  roll.Block,
 			Detail: fmt.Sprintf("sudo does not work on the machine of node %s: %.300s", n.ID, failed.Exit()),
@@ -132,8 +125,8 @@ func (g recipeCluster) checkLogin(ctx context.Context, way login, n *roll.Node) 
 
 // sudoRefusesEverything reports whether sudo itself refuses even to list the user's rights. It lists them
 // without a password as soon as one command needs none.
-func (g recipeCluster) sudoRefusesEverything(ctx context.Context, way login, n *roll.Node) bool {
-	_, err := g.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
+func sudoRefusesEverything(ctx context.Context, cluster *recipe.Cluster, way login, n *roll.Node) bool {
+	_, err := cluster.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
 	failed, hasFailed := errors.AsType[*roll.CommandError](err)
 	return hasFailed && regexp.MustCompile(`(?m)^sudo: |may not run sudo`).MatchString(failed.Output)
 }

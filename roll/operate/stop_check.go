@@ -39,5 +39,5 @@ func (g recipeCluster) checkStopOf(ctx context.Context, v *roll.View, id string)
 	}
 
 	node, _ := v.Node(id) // CheckStops has refused any other id.
-	return append(checks, g.checkLogins(ctx, o, []roll.Node{*node})...), nil
+	return append(checks, checkLogins(ctx, g.Cluster, &g.target.Settings, o, []roll.Node{*node})...), nil
 }

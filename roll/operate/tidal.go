@@ -70,7 +70,7 @@ func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 
 	if o.Driver == roll.DriverExec {
 		d := t.execDriver(&o)
-		checks = append(checks, func(p *roll.Plan) roll.Check { return d.CheckKillTime(ctx, p.Pick(v)) })
+		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckKillTime(ctx, d, p.Pick(v)) })
 	}
 	if o.Driver == roll.DriverKubernetes {
 		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Tidal, t.env).CheckPods(ctx, p.Pick(v)) })
@@ -84,7 +84,7 @@ func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 		p.Checks = append(p.Checks, check(p))
 	}
 	if o.Driver == roll.DriverExec {
-		p.Checks = append(p.Checks, t.execDriver(&o).CheckUnit(ctx, p.Pick(v))...)
+		p.Checks = append(p.Checks, roll.CheckUnit(ctx, t.execDriver(&o), p.Pick(v))...)
 	}
 	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Tidal, p.Pick(v), o))
 	return p, nil

@@ -281,9 +281,6 @@ func (p *problems) canary(c *Config, s *CanarySettings) {
 // HasVersion reports whether a version probe is configured.
 func (c *Config) HasVersion() bool { return !c.version.empty() }
 
-// DrainStops reports whether the drain ends a node's process.
-func (c *Config) DrainStops() bool { return c.drainStops }
-
 // SharesMachines reports whether a roll may reboot a machine that has several nodes of the cluster.
 func (c *Config) SharesMachines() bool { return c.profile != nil && c.profile.SharesMachines }
 

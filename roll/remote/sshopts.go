@@ -1,6 +1,10 @@
 package remote
 
-import "strings"
+import (
+	"errors"
+	"os/exec"
+	"strings"
+)
 
 // Unattended makes ssh run one command to its end, without a question, whatever the user's configuration says. It also
 // ends a connection that has been silent for 40 seconds, as when the machine goes down without closing it.
@@ -13,4 +17,18 @@ const withoutQuestions = "-o BatchMode=yes -o ConnectTimeout=10 -o IgnoreUnknown
 // Update replaces the options that releases up to 0.7.0 have written into recipes, which lack the keep-alives.
 func Update(command string) string {
 	return strings.ReplaceAll(command, withoutQuestions+" -- ", Unattended+" -- ")
+}
+
+// These results of ExitCodeOf show that a command has not ended by itself on its machine.
+const (
+	ExitOfSSH  = 255 // ssh reports a failure of its own.
+	NoExitCode = -1  // The command has not started, has run out of time, or has died of a signal.
+)
+
+// ExitCodeOf returns the exit code in the error of a command, or NoExitCode.
+func ExitCodeOf(err error) int {
+	if ended, hasExited := errors.AsType[*exec.ExitError](err); hasExited {
+		return ended.ExitCode()
+	}
+	return NoExitCode
 }

@@ -36,3 +36,15 @@ func Key(key string, limit int) string {
 	}
 	return shown
 }
+
+// Fit makes a text fit for a record of limited size: it replaces invalid UTF-8, and clips the text to
+// the given number of bytes, including an ellipsis at its end.
+func Fit(text string, most int) string {
+	valid := strings.ToValidUTF8(text, "\ufffd")
+	if len(valid) <= most {
+		return valid
+	}
+
+	// Without the ellipsis, a text that ends in "connection re" would look like a defect.
+	return Marked(valid, most-len("…"))
+}

@@ -1,6 +1,8 @@
-package roll
+package clip
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestClippedTextOfTheJournalEndsInAnEllipsisWithinItsLimit(t *testing.T) {
 	const limit = 10
@@ -11,7 +13,7 @@ func TestClippedTextOfTheJournalEndsInAnEllipsisWithinItsLimit(t *testing.T) {
 		"connection refused": "connect…",
 		"a\xffb":             "a\ufffdb",
 	} {
-		if got := journalText(text, limit); got != want {
+		if got := Fit(text, limit); got != want {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
 	}
