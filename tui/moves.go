@@ -9,8 +9,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
-	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
+	"tidal/roll/monitor"
 )
 
 const (
@@ -18,32 +18,10 @@ const (
 	movesShown = 10
 )
 
-// balancer is a Source that reports moves of replicas, as *client.Client does.
-type balancer interface {
-	Balance(ctx context.Context) (api.Balance, error)
-}
-
-// balanceOf fetches the balancer's report if the status shows moving replicas or leaving nodes. It
-// returns nil otherwise, and also if the request fails, as it does without a
-// metadata leader.
-func balanceOf(ctx context.Context, src Source, s *api.Status) *api.Balance {
-	from, ok := src.(balancer)
-	if !ok || s == nil || !s.Rescaling() {
-		return nil
-	}
-	ctx, cancel := progress.WithTimeout(ctx, 2*requestTimeout)
-	defer cancel()
-	b, err := from.Balance(ctx)
-	if err != nil {
-		return nil
-	}
-	return &b
-}
-
 // pollMoves keeps the picture's balance current until ctx ends.
 func (f *feed) pollMoves(ctx context.Context) {
 	for ctx.Err() == nil {
-		b := balanceOf(ctx, f.src, f.snapshot(time.Now()).Status)
+		b := monitor.BalanceOf(ctx, f.src, f.snapshot(time.Now()).Status)
 		f.mu.Lock()
 		f.mu.picture.Balance = b
 		f.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/kit/escape"
 	"tidal/node/rules/finding"
+	"tidal/roll/monitor"
 )
 
 // Report is a snapshot of the cluster for non-interactive output. Names are not escaped.
@@ -49,7 +49,7 @@ func CheckTables(sort, filter string) error {
 // Once fetches the cluster status and, concurrently, each node's local status.
 func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	q := api.TableQuery{Sort: o.Sort, Filter: o.Filter, Limit: api.MaxWindow}
-	view, err := client.Look(ctx, src, q)
+	view, err := monitor.Observe(ctx, src, q)
 	if err != nil {
 		return nil, err
 	}
@@ -60,10 +60,10 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 		Cluster:   o.Cluster,
 		Status:    &view.Status,
 		Roll:      view.Roll,
+		Balance:   view.Balance,
 		Locals:    map[string]Local{},
 		forScript: true,
 	}
-	p.Balance = balanceOf(ctx, src, p.Status)
 
 	r := &Report{Status: view.Status, Problems: []string{}, Findings: []api.Finding{}}
 	for i := range view.Members {
@@ -84,7 +84,7 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 		})
 	}
 
-	problems := p.problems()
+	problems := append(monitor.LenientFindings(view), p.moves()...)
 	for _, x := range problems {
 		concernsMove := x.Kind == "" || x.Kind == finding.MoveBlocked
 		if concernsMove || finding.IsProblem(x.Kind, x.Planned) {

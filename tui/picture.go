@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/escape"
 	"tidal/node/rules/finding"
+	"tidal/roll/monitor"
 	"tidal/roll/probed"
 )
 
@@ -143,13 +144,8 @@ func (p *Picture) overview() *api.Overview {
 		if !l.At.IsZero() && p.Now.Sub(l.At) < 2*staleAfter+p.localSlack {
 			answer = &l.Status
 		}
-		v := o.View(m, answer, l.Err)
-		notAskedYet := l.At.IsZero() && l.Err == ""
-		if !m.Live && !m.Voter && notAskedYet {
-			v.State = api.MemberJoining
-			v.Why = "it has no lease, and has not been asked yet"
-		}
-		o.Members = append(o.Members, v)
+		wasAsked := !l.At.IsZero() || l.Err != ""
+		o.Members = append(o.Members, monitor.MemberView(o, m, answer, l.Err, wasAsked))
 	}
 	return o
 }
@@ -305,13 +301,7 @@ func (p *Picture) problems() []api.Finding {
 		}
 	}
 
-	for i := range found {
-		found[i].Text = escape.Controls(found[i].Text)
-		if slices.ContainsFunc(o.Members, func(m api.MemberView) bool { return m.Node == found[i].Node && justJoined(&m, p.Now) }) {
-			found[i].Planned = !found[i].Severe
-		}
-	}
-	out = append(out, found...)
+	out = append(out, monitor.ExcuseNewMembers(o, found)...)
 	return append(out, p.moves()...)
 }
 
@@ -320,21 +310,8 @@ func (p *Picture) scaling() bool {
 	if len(p.moves()) > 0 {
 		return true
 	}
-	joinsOrLeaves := func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }
+	joinsOrLeaves := func(m api.MemberView) bool { return m.Leaving || monitor.JustJoined(&m, p.Now) }
 	return p.Status != nil && slices.ContainsFunc(p.overview().Members, joinsOrLeaves)
-}
-
-// justJoined reports whether m is a new member that has not become ready yet. The cluster does not
-// depend on such a node yet.
-func justJoined(m *api.MemberView, now time.Time) bool {
-	if m.Local == nil {
-		return m.State == api.MemberJoining
-	}
-	starting := m.State == api.MemberJoining || m.State == api.MemberNotReady
-	startedRecently := now.Sub(m.Local.Started) < 30*time.Second
-	hasDuties := m.Voter || m.Local.Held != 0
-	hasFault := m.Local.Apart() || m.DiskFull
-	return starting && startedRecently && !hasDuties && !hasFault
 }
 
 // field returns a node's field for filtering and sorting.

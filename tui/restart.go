@@ -51,10 +51,6 @@ func (p *Picture) isRecentShutdown(e api.Event) bool {
 // table hand-over. It adds one finding for each restarting node instead. If any node is out of
 // service for another reason, it returns the findings unchanged.
 func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
-	if p.forScript {
-		return o.Findings()
-	}
-
 	var restarts []api.Finding
 	for i := range o.Members {
 		switch v := &o.Members[i]; {

@@ -11,19 +11,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
+	"tidal/node/kit/fault"
 )
-
-// Error is a failure of a recovery, with its remedy.
-type Error struct {
-	Err  error
-	Hint string // for the operator
-}
-
-// Error returns the failure without the hint.
-func (e *Error) Error() string { return e.Err.Error() }
-
-// Unwrap returns Err.
-func (e *Error) Unwrap() error { return e.Err }
 
 var errNeverJoined = errors.New("its node never joined a cluster, so it holds no data")
 
@@ -46,7 +35,7 @@ func readError(dir string, err error) error {
 	case errors.Is(err, syscall.EMFILE):
 		hint = "raise the limit of open files with `ulimit -n`"
 	}
-	return &Error{Err: err, Hint: hint}
+	return &fault.Error{Code: fault.Config, Err: err, Hint: hint}
 }
 
 // changeError adds the hint to an error in building or installing the new database.
@@ -60,5 +49,5 @@ func changeError(err error) error {
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.EIO):
 		hint = "the disk of the first directory takes no writes: copy the directory to another disk, and run the command there"
 	}
-	return &Error{Err: err, Hint: hint}
+	return &fault.Error{Code: fault.Config, Err: err, Hint: hint}
 }

@@ -12,6 +12,7 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
+	"tidal/node/kit/fault"
 )
 
 func TestHintFitsTheCause(t *testing.T) {
@@ -24,7 +25,7 @@ func TestHintFitsTheCause(t *testing.T) {
 		"takes no writes":    changeError(syscall.EROFS),
 		"remove the cause":   changeError(errors.ErrUnsupported),
 	} {
-		if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(e.Hint, want) {
+		if e, ok := errors.AsType[*fault.Error](err); !ok || !strings.Contains(e.Hint, want) {
 			t.Errorf("%#v lacks the hint %q", err, want)
 		}
 	}

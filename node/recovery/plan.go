@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/raftlog"
 	"tidal/node/internal/state/meta"
+	"tidal/node/kit/fault"
 )
 
 // Survivor is a surviving data directory.
@@ -87,8 +88,9 @@ func (p *Plan) Close() {
 // CheckWritable returns an error unless the first survivor's directory can be changed.
 func (p *Plan) CheckWritable() error {
 	if err := p.disks[0].stopped.CheckWritable(); err != nil {
-		return &Error{
-			Err: fmt.Errorf("the new cluster cannot be built in %s: %w", p.Survivors[0].Data, err),
+		return &fault.Error{
+			Code: fault.Config,
+			Err:  fmt.Errorf("the new cluster cannot be built in %s: %w", p.Survivors[0].Data, err),
 			Hint: "the first --data must be writable for this user: name such a directory first, " +
 				"or copy this one to a local disk; the others may be read-only",
 		}
@@ -119,13 +121,14 @@ func (p *Plan) open(dirs []string, levels api.Levels) error {
 		p.disks = append(p.disks, d)
 		p.Survivors = append(p.Survivors, d.Survivor)
 		if first, id := p.disks[0].view.Formation.ClusterID, d.view.Formation.ClusterID; id != first {
-			return &Error{
+			return &fault.Error{
+				Code: fault.Config,
 				Err:  fmt.Errorf("%s belongs to cluster id %s, and %s to %s", dirs[0], first, dir, id),
 				Hint: "name the directories of one cluster; `tidal debug identity --data DIR` shows a directory's cluster",
 			}
 		}
 		if !levels.Speaks(d.view.Level) {
-			return &Error{Err: fmt.Errorf("%s is at feature level %d, which this release does not support", dir, d.view.Level), Hint: hintNewer}
+			return &fault.Error{Code: fault.Config, Err: fmt.Errorf("%s is at feature level %d, which this release does not support", dir, d.view.Level), Hint: hintNewer}
 		}
 	}
 	return nil

@@ -1,3 +1,3 @@
-// Package monitor opens a cluster of another system, such as etcd, from its recipe in the operator's
-// file. It also turns the answers of the recipe's probes into the findings of status, check and top.
+// Package monitor observes a cluster for status, check and top, and judges what it sees. It asks the nodes of a tidal
+// cluster, and runs the probes of the recipe for another system, such as etcd.
 package monitor

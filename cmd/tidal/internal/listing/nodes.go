@@ -6,40 +6,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/phrase"
+	"tidal/roll/monitor"
 )
 
-// Node is a node in the output of `tidal status` and `tidal node list`.
-type Node struct {
-	api.Node
-
-	State api.MemberState `json:"state"`
-	Why   string          `json:"why,omitempty"`
-}
-
-// Nodes returns the members of an overview.
-func Nodes(o *api.Overview) []Node {
-	out := make([]Node, 0, len(o.Members))
-	for i := range o.Members {
-		v := &o.Members[i]
-		n := Node{Node: api.Node{Member: v.Member, Leads: o.Status.MetaLeader == v.Node}, State: v.State, Why: v.Why}
-		if w := o.Status.Window; w != nil {
-			n.Owned = w.Nodes[v.Node].Owned
-		}
-		if l := v.Local; l != nil {
-			n.Phase = l.Phase
-			n.Claim = l.Claim
-			n.Certificates = l.Certificates
-			n.Owned = l.Owned
-		} else if v.Live {
-			n.Node.Silent = v.Error //nolint:staticcheck // the member has a field of that name too
-		}
-		out = append(out, n)
-	}
-	return out
-}
-
-// Row returns the node's cells: node, state, tables, meta, address, zone, version, incarnation.
-func (n *Node) Row() []string {
+// NodeRow returns a node's cells: node, state, tables, meta, address, zone, version, incarnation.
+func NodeRow(n *monitor.Node) []string {
 	var l api.Lease
 	incarnation := ""
 	if n.Lease != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/internal/console"
+	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/roll"
@@ -89,4 +90,13 @@ func writeProbed(a console.App, r *monitor.Report) error {
 		})
 	}
 	return a.WriteTable([]string{"NODE", "STATE", "ROLE", "VERSION", "LAG", "CERT EXPIRES", "MAY STOP"}, rows)
+}
+
+// NoteFindings prints a warning for each finding that a command's verdict does not name already.
+func NoteFindings(a console.App, findings []api.Finding, verdict string) {
+	for _, f := range findings {
+		if !strings.Contains(verdict, f.Text) {
+			a.Notef("warning: %s", a.CompleteAdvice(f.Text))
+		}
+	}
 }

@@ -2,10 +2,7 @@ package check
 
 import (
 	"errors"
-	"fmt"
-	"math"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
+	"tidal/roll/monitor"
 )
 
 // app is the receiver of the commands in this package.
@@ -38,17 +36,10 @@ func Command(sh console.App) *cli.Command {
 	}
 }
 
-// condition is one result of `tidal check`.
-type condition struct {
-	Name  string `json:"name"`
-	Holds bool   `json:"holds"`
-	Found string `json:"found"`
-}
-
 // checkReport is the output of `tidal check -o json`.
 type checkReport struct {
-	Conditions []condition   `json:"conditions"`
-	Findings   []api.Finding `json:"findings"`
+	Conditions []monitor.Condition `json:"conditions"`
+	Findings   []api.Finding       `json:"findings"`
 }
 
 func (a *app) check(c *cli.Context) error {
@@ -71,13 +62,13 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := a.gather(c.Context, t)
+	r, err := monitor.Gather(c.Context, a.Selector(), t)
 	if err != nil {
 		return err
 	}
 	list := conditions(c, r)
 	if console.Format(c) == console.FormatJSON {
-		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.findings})
+		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.Findings})
 	} else {
 		rows := make([][]string, 0, len(list))
 		for _, x := range list {
@@ -95,7 +86,7 @@ func (a *app) check(c *cli.Context) error {
 		}
 	}
 	reasons := strings.Join(failed, "; ")
-	listing.NoteFindings(a.App, r.findings, reasons)
+	listing.NoteFindings(a.App, r.Findings, reasons)
 	if len(failed) > 0 {
 		return fault.WithCode(fault.Degraded, errors.New("check failed: "+reasons))
 	}
@@ -103,76 +94,19 @@ func (a *app) check(c *cli.Context) error {
 }
 
 // conditions evaluates the conditions of the flags, and then the verdict of `tidal status`.
-func conditions(c *cli.Context, r *facts) []condition {
-	var out []condition
+func conditions(c *cli.Context, r *monitor.Facts) []monitor.Condition {
+	var out []monitor.Condition
 	if n := c.Int64("max-lag"); n >= 0 {
-		out = append(out, r.maxLag(n))
+		out = append(out, r.MaxLag(n))
 	}
 	if n := c.Int("min-ready"); n >= 0 {
-		out = append(out, minReady(r, n))
+		out = append(out, r.MinReady(n))
 	}
 	if c.IsSet("min-cert-ttl") {
-		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), console.Duration(c, "min-cert-ttl").Hours()/24))
+		out = append(out, r.CertsLast("min-cert-ttl "+c.String("min-cert-ttl"), console.Duration(c, "min-cert-ttl").Hours()/24))
 	}
 	if c.Bool("ignore-degraded") {
 		return out
 	}
-	found := "nothing"
-	degraded := api.Degraded(r.findings)
-	if degraded {
-		found = strings.Join(listing.Degrading(r.findings), "; ")
-	}
-	return append(out, condition{"degraded", !degraded, found})
-}
-
-func minReady(r *facts, least int) condition {
-	ready := 0
-	var others []string
-	for _, n := range r.nodes {
-		if n.ready {
-			ready++
-		} else {
-			others = append(others, n.id)
-		}
-	}
-	x := condition{
-		Name: fmt.Sprintf("min-ready %d", least), Holds: ready >= least,
-		Found: fmt.Sprintf("%d of %d nodes are ready", ready, len(r.nodes)),
-	}
-	if len(others) > 0 {
-		x.Found += ", and not " + strings.Join(others, ", ")
-	}
-	return x
-}
-
-// certsLast is the condition that every node's certificate stays valid for so many days.
-func certsLast(r *facts, name string, days float64) condition {
-	x := condition{Name: name, Holds: true}
-	left := math.Inf(1)
-	who := ""
-	var silent []string
-	for _, n := range r.nodes {
-		switch {
-		case n.certificateUnknown:
-			silent = append(silent, n.id)
-		case n.certificateEnd != nil:
-			if d := time.Until(*n.certificateEnd).Hours() / 24; d < left {
-				left = d
-				who = n.id
-			}
-		}
-	}
-	if len(silent) > 0 && len(silent) == len(r.nodes) {
-		return condition{Name: name, Found: "no certificate is known; no answer from " + strings.Join(silent, ", ")}
-	}
-	x.Found = "no node has a certificate"
-	if who != "" {
-		x.Found = fmt.Sprintf("the first to expire is node %s's, in %.1f days", who, left)
-		x.Holds = left > days
-	}
-	if len(silent) > 0 {
-		x.Holds = false
-		x.Found += "; no answer from " + strings.Join(silent, ", ")
-	}
-	return x
+	return append(out, r.NotDegraded())
 }

@@ -67,7 +67,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	if err = a.awaitTrials(c.Context, cl); err != nil {
+	if err = awaitTrials(c.Context, a, cl); err != nil {
 		return err
 	}
 	l, err := cl.Level(c.Context)
@@ -90,7 +90,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 
 // awaitTrials waits until no node is on trial. The end of a roll confirms the trials, so it waits
 // as long as that roll runs, and fails at once if nobody is running it.
-func (a *app) awaitTrials(ctx context.Context, cl *client.Client) error {
+func awaitTrials(ctx context.Context, notes phrase.Notes, cl *client.Client) error {
 	onTrial := await.CheckNoTrial(ctx, cl)
 	if onTrial == nil {
 		return nil
@@ -108,7 +108,7 @@ func (a *app) awaitTrials(ctx context.Context, cl *client.Client) error {
 			return fault.WithHint(fault.WithCode(fault.Refused, err), openRollHint)
 		}
 		if attempt == 0 {
-			a.Notef("waiting for the end of roll %d, because %v", last.ID, onTrial)
+			notes.Notef("waiting for the end of roll %d, because %v", last.ID, onTrial)
 		}
 		if !sleep.For(ctx, time.Second) {
 			return ctx.Err()

@@ -126,14 +126,11 @@ func oldNodes(p *recovery.Plan) string {
 
 // recoverError adds the exit code and the hint.
 func recoverError(c *cli.Context, err error) error {
-	failed, ok := errors.AsType[*recovery.Error](err)
 	switch {
 	case errors.Is(err, node.ErrLocked):
 		return fault.WithHint(fault.WithCode(fault.Locked, err), "stop the node first")
 	case c.Err() != nil:
 		return fault.WithCode(fault.Interrupted, err)
-	case ok:
-		return fault.WithHint(fault.WithCode(fault.Config, err), failed.Hint)
 	}
 	return err
 }

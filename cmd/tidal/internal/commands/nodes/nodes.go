@@ -20,10 +20,11 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/poll"
-	"tidal/node/rules/quorum"
 	"tidal/roll/await"
 	"tidal/roll/contexts"
+	"tidal/roll/drain"
 	"tidal/roll/impact"
+	"tidal/roll/monitor"
 )
 
 // app is the receiver of the commands in this package.
@@ -93,14 +94,14 @@ func (a *app) nodeList(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the nodes: %w", err)
 	}
-	nodes := listing.Nodes(overview)
+	nodes := monitor.Nodes(overview)
 	if o.Format == console.FormatJSON {
-		return a.WriteJSON(map[string][]listing.Node{"nodes": nodes})
+		return a.WriteJSON(map[string][]monitor.Node{"nodes": nodes})
 	}
 	rows := make([][]string, 0, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
-		row := n.Row() // node, state, tables, meta, address, zone, version, incarnation
+		row := listing.NodeRow(n) // node, state, tables, meta, address, zone, version, incarnation
 		rows = append(rows, []string{row[0], row[1], phrase.OrDash(n.Phase), row[2], row[3], claimText(n.Claim), row[4], row[6], row[7], phrase.OrDash(n.Why)})
 	}
 	headings := []string{"NODE", "STATE", "PHASE", "TABLES", "META", "CLAIM", "ADDRESS", "VERSION", "INCARNATION", "REASON"}
@@ -150,154 +151,60 @@ func (a *app) nodeDrain(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	d := &drain{app: a, cl: cl, node: node, order: o}
-	if err = d.start(c, ttl); err != nil {
-		if kept := d.release(c.Context); kept != nil {
+	d := &drain.Drain{Client: cl, Notes: a, Node: node, Order: o}
+	if err = a.startDrain(c, d, ttl); err != nil {
+		if kept := d.Release(c.Context); kept != nil {
 			a.Notef("warning: %v", kept)
 		}
 		return fmt.Errorf("drain node %s: %w", node, err)
 	}
-	if d.report.Owned == 0 {
+	if d.Report.Owned == 0 {
 		a.Notef("node %s owns nothing", node)
 	}
 	if c.Bool("hold") {
-		return d.hold(c.Context, ttl, c.Bool("safe"))
+		return d.Hold(c.Context, ttl, c.Bool("safe"))
 	}
-	return a.printReport(console.Format(c), d.report)
+	return a.printReport(console.Format(c), d.Report)
 }
 
-// claimError attaches the exit code to a foreign claim or a failed check.
-func claimError(err error) error {
-	switch api.CodeOf(err) {
-	case api.CodeClaimed:
-		return fault.WithCode(fault.Locked, err)
-	case api.CodeCheckFailed:
-		return fault.WithCode(fault.Refused, err)
-	default:
-		return err
-	}
-}
+// safeTimeout is the default of --timeout with --safe. It is long, because the other machines may reboot first.
+const safeTimeout = time.Hour
 
-// orderTimeout bounds an order that an interrupt does not end.
-const orderTimeout = 10 * time.Second
-
-// drain is a claim that this command holds.
-type drain struct {
-	app    *app
-	cl     *client.Client
-	node   string
-	order  api.NodeOrder
-	report api.NodeReport
-
-	probation quorum.Probation // of the links, for a safe drain
-}
-
-// start takes the claim, and waits as the flags ask.
-func (d *drain) start(c *cli.Context, ttl time.Duration) error {
+// startDrain takes the claim, and waits as the flags ask.
+func (a *app) startDrain(c *cli.Context, d *drain.Drain, ttl time.Duration) error {
 	timeout := console.Timeout(c)
 	if c.Bool("safe") {
 		if !c.IsSet("timeout") {
 			timeout = safeTimeout
 		}
-		return await.Work(c.Context, d.app, timeout, d.contend)
+		return d.AwaitSafe(c.Context, timeout)
 	}
-	if err := d.checkQuorums(c); err != nil {
+
+	if err := a.checkQuorums(c, d); err != nil {
 		return err
 	}
-	if err := d.renew(c.Context); err != nil {
-		return claimError(err)
+	if err := d.Claim(c.Context); err != nil {
+		return drain.ClaimError(err)
 	}
-	d.app.Notef("node %s hands over its %s; %s", d.node, plural.Count(d.report.Owned, "table"), claimText(d.report.Claim))
+	a.Notef("node %s hands over its %s; %s", d.Node, plural.Count(d.Report.Owned, "table"), claimText(d.Report.Claim))
 	if !console.Waits(c) && !c.Bool("hold") {
 		return nil
 	}
-	return d.awaitEmpty(c.Context, timeout, ttl)
+	return d.AwaitEmpty(c.Context, timeout, ttl)
 }
 
 // checkQuorums refuses the drain of a node that a quorum needs, because a stop usually follows a drain.
-func (d *drain) checkQuorums(c *cli.Context) error {
+func (a *app) checkQuorums(c *cli.Context, d *drain.Drain) error {
 	if c.Bool("allow-unavailable") {
-		impact.WarnOfStop(c.Context, d.app, d.cl, d.node)
+		impact.WarnOfStop(c.Context, a, d.Client, d.Node)
 		return nil
 	}
 
-	err := impact.CheckStop(c.Context, d.app, d.cl, d.node)
+	err := impact.CheckStop(c.Context, a, d.Client, d.Node)
 	if fault.CodeOf(err) == fault.Refused {
 		return fault.WithHint(err, "--safe waits until the node may stop; --allow-unavailable drains it now, and its stop then makes requests fail")
 	}
 	return err
-}
-
-// release gives up the claim, if this command has taken it. It works after an interrupt too.
-func (d *drain) release(ctx context.Context) error {
-	if d.order.Epoch == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), orderTimeout)
-	defer cancel()
-	if _, err := d.cl.UndrainNode(ctx, d.node, d.order); err != nil {
-		return fmt.Errorf("give up the claim on node %s: %w", d.node, err)
-	}
-	d.order.Epoch = 0
-	d.app.Notef("the claim on node %s is given up", d.node)
-	return nil
-}
-
-// renew takes the claim, or renews it with the epoch of the first answer.
-func (d *drain) renew(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), orderTimeout) // release needs the answer's epoch
-	defer cancel()
-	r, err := d.cl.DrainNode(ctx, d.node, d.order)
-	if err != nil {
-		return err
-	}
-	d.report = r
-	if r.Claim != nil {
-		d.order.Epoch = r.Claim.Epoch
-	}
-	return nil
-}
-
-// awaitEmpty waits until the node owns nothing, and renews the claim meanwhile.
-func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) error {
-	return poll.Until(ctx, timeout, min(ttl/3, await.NodeInterval), func(ctx context.Context) error {
-		if err := d.renew(ctx); err != nil {
-			if api.CodeOf(err) == api.CodeClaimed {
-				return &poll.FinalError{Err: claimError(err)}
-			}
-			return err
-		}
-		if d.report.Owned > 0 {
-			return fmt.Errorf("node %s still owns %s, which no other node can take now", d.node, plural.Count(d.report.Owned, "table"))
-		}
-		return nil
-	})
-}
-
-// hold renews the claim until the command is interrupted, and then releases it. A safe claim also ends with the node's
-// restart, because another node may be admitted then.
-func (d *drain) hold(ctx context.Context, ttl time.Duration, safe bool) error {
-	admitted := d.report.Incarnation
-	d.app.Notef("holding the claim; interrupt this command to give it up")
-	tick := time.NewTicker(ttl / 3)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			switch err := d.renew(ctx); {
-			case safe && d.report.Incarnation != admitted:
-				d.app.Notef("node %s has restarted", d.node)
-				return d.release(ctx)
-			case err == nil || ctx.Err() != nil:
-			case api.CodeOf(err) == api.CodeClaimed:
-				return fmt.Errorf("hold the claim on node %s: %w", d.node, claimError(err))
-			default:
-				d.app.Notef("tidal: the claim on node %s could not be renewed: %v", d.node, err)
-			}
-		case <-ctx.Done():
-			return d.release(ctx)
-		}
-	}
 }
 
 func (a *app) nodeUndrain(c *cli.Context) error {
@@ -308,7 +215,7 @@ func (a *app) nodeUndrain(c *cli.Context) error {
 	defer cl.Close()
 	r, err := cl.UndrainNode(c.Context, node, api.NodeOrder{By: contexts.Claimant()})
 	if err != nil {
-		return fmt.Errorf("undrain node %s: %w", node, claimError(err))
+		return fmt.Errorf("undrain node %s: %w", node, drain.ClaimError(err))
 	}
 	if r.Draining {
 		err = fmt.Errorf("node %s has no claim, but still drains: it is stopping, is being removed, or has a full disk", node)
@@ -327,7 +234,7 @@ func (a *app) nodeRestart(c *cli.Context) error {
 	needed := impact.WarnOfStop(c.Context, a, cl, node)
 	r, err := cl.RestartNode(c.Context, node, api.NodeOrder{By: contexts.Claimant()})
 	if err != nil {
-		return fmt.Errorf("restart node %s: %w", node, claimError(err))
+		return fmt.Errorf("restart node %s: %w", node, drain.ClaimError(err))
 	}
 	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
 	if !console.Waits(c) && !needed {

@@ -16,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/poll"
 	"tidal/node/kit/sleep"
 	"tidal/roll/await"
@@ -107,11 +108,9 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 		return err
 	}
 	defer cl.Close()
-	w := removalWatch{cl: cl, nodes: slices.Clone(nodes), retired: map[string]bool{}}
-	if err = await.Moves(c.Context, a, timeout, w.left); err != nil {
+	if err = followRemoval(c.Context, a, cl, members, nodes, timeout); err != nil {
 		return err
 	}
-	awaitForgotten(c.Context, cl, members, nodes)
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
 	authority.WarnOfFewIssuers(c.Context, a, cl)
 	a.Notef("%s", disableFirst)
@@ -123,6 +122,17 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 		}
 	}
 	return certs.ShutOutRemovedNodes(c, a.App, t, nodes, formerMembers)
+}
+
+// followRemoval waits until some nodes have left a cluster that had these members, and until the others know that.
+func followRemoval(ctx context.Context, notes phrase.Notes, cl *client.Client, members []api.Member, nodes []string, timeout time.Duration) error {
+	w := removalWatch{cl: cl, nodes: nodes, retired: map[string]bool{}}
+	if err := await.Moves(ctx, notes, timeout, w.left); err != nil {
+		return err
+	}
+
+	awaitForgotten(ctx, cl, members, nodes)
+	return nil
 }
 
 // awaitForgotten waits until the remaining members have applied a removal, and so refuse the keys of its nodes. It skips

@@ -1,11 +1,12 @@
 package status
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -13,14 +14,11 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/inquiry"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
-	"tidal/node/kit/poll"
-	"tidal/node/kit/progress"
-	"tidal/node/rules/finding"
 	"tidal/roll/contexts"
+	"tidal/roll/monitor"
 	"tidal/roll/operate"
 )
 
@@ -39,18 +37,6 @@ func Command(sh console.App) *cli.Command {
 		Flags:  append(console.ConnectFlags(), console.WideOutputFlag()),
 		Action: a.status,
 	}
-}
-
-// statusReport is the output of `tidal status -o json`.
-type statusReport struct {
-	api.Status
-
-	Nodes    []listing.Node `json:"nodes"`
-	Problems []string       `json:"problems"` // the texts of Findings, without most of the advice
-	Findings []api.Finding  `json:"findings"`
-	Degraded bool           `json:"degraded"`
-	// Balance is present while replicas move or nodes leave.
-	Balance *api.Balance `json:"balance,omitempty"`
 }
 
 func (a *app) status(c *cli.Context) error {
@@ -75,34 +61,26 @@ func (a *app) statusOfTidal(c *cli.Context, t contexts.Target) error {
 		return err
 	}
 	defer cl.Close()
-	overview, err := cl.Overview(c.Context, inquiry.AllTables())
+	overview, err := monitor.Observe(c.Context, cl, inquiry.AllTables())
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	overview.Balance = movesOf(c.Context, cl, &overview.Status)
-	r := statusReport{Status: overview.Status, Nodes: listing.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
-	r.Findings = append([]api.Finding{}, overview.Findings()...)
-	for _, f := range r.Findings {
-		if finding.IsProblem(f.Kind, f.Planned) {
-			r.Problems = append(r.Problems, f.Text)
-		}
-	}
-	r.Degraded = api.Degraded(r.Findings)
+	r := monitor.StatusOf(overview)
 	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
-		err = a.printStatus(&r)
+		err = a.printStatus(r)
 	}
 	if err != nil {
 		return err
 	}
-	reasons := phrase.FirstFew(listing.Degrading(r.Findings))
+	reasons := phrase.FirstFew(monitor.Degrading(r.Findings))
 	listing.NoteFindings(a.App, r.Findings, reasons)
 	a.noteRemedies(&r.Status)
 	if !r.Degraded {
 		return nil
 	}
-	return fault.WithCode(fault.Degraded, errors.New(r.verdict()+": "+reasons))
+	return fault.WithCode(fault.Degraded, errors.New(r.Verdict()+": "+reasons))
 }
 
 // noteRemedies prints the hints for findings that take the list of all tables to work out.
@@ -116,7 +94,7 @@ func (a *app) noteRemedies(s *api.Status) {
 	}
 }
 
-func (a *app) printStatus(r *statusReport) error {
+func (a *app) printStatus(r *monitor.Status) error {
 	serve := 0
 	for _, n := range r.Nodes {
 		if n.State == api.MemberServing {
@@ -133,7 +111,7 @@ func (a *app) printStatus(r *statusReport) error {
 	}
 	rows := make([][]string, 0, len(r.Nodes))
 	for i := range r.Nodes {
-		rows = append(rows, r.Nodes[i].Row())
+		rows = append(rows, listing.NodeRow(&r.Nodes[i]))
 	}
 	headings := []string{"NODE", "STATE", "TABLES", "META", "ADDRESS", "ZONE", "VERSION", "INCARNATION"}
 	if err := a.WriteTable(headings, rows, "INCARNATION", "ADDRESS", "ZONE"); err != nil {
@@ -151,21 +129,6 @@ func (a *app) printStatus(r *statusReport) error {
 		}
 	}
 	return a.printRefusals(r.Refusals)
-}
-
-// movesOf returns the balance while replicas move or nodes leave. Without a prompt answer the
-// status is shown without it.
-func movesOf(ctx context.Context, cl *client.Client, s *api.Status) *api.Balance {
-	if !s.Rescaling() {
-		return nil
-	}
-	ctx, cancel := progress.WithTimeout(ctx, 2*poll.AnswerTime)
-	defer cancel()
-	b, err := cl.Balance(ctx)
-	if err != nil {
-		return nil
-	}
-	return &b
 }
 
 // printRefusals lists the rejected nodes, with the rejecting node, the reason and a hint.
@@ -192,23 +155,34 @@ func (a *app) printRefusals(all []api.Refusal) error {
 	return nil
 }
 
-// verdict tells an outage apart from a fault that the cluster survives, such as one node of three
-// that is down.
-func (r *statusReport) verdict() string {
-	withoutQuorum := 0
-	for _, t := range r.Tables {
-		if t.State == api.TableNoQuorum {
-			withoutQuorum++
-		}
+// namedTables is the number of tables that the note on full disks names.
+const namedTables = 3
+
+// noteFullDisks names the largest tables on full disks, and the way to free their space.
+func (a *app) noteFullDisks(s *api.Status) {
+	full := map[string]bool{}
+	for _, m := range s.Members {
+		full[m.Node] = m.DiskFull
 	}
-	noTableHasQuorum := withoutQuorum > 0 && withoutQuorum == len(r.Tables)
-	anyNodeServes := slices.ContainsFunc(r.Nodes, func(n listing.Node) bool { return n.State == api.MemberServing })
-	nothingServes := r.MetaLeader == "" && !anyNodeServes
-	switch {
-	case noTableHasQuorum || nothingServes:
-		return "unavailable"
-	case withoutQuorum > 0:
-		return "partly unavailable"
+	tables := slices.DeleteFunc(slices.Clone(s.Tables), func(t api.Table) bool {
+		return !listing.HasDiskSize(t) || !slices.ContainsFunc(t.Replicas, func(r api.Replica) bool { return full[r.Node] })
+	})
+	if len(tables) == 0 {
+		return
 	}
-	return "degraded"
+	slices.SortStableFunc(tables, func(x, y api.Table) int { return cmp.Compare(*y.Usage.DiskBytes, *x.Usage.DiskBytes) })
+	tables = tables[:min(len(tables), namedTables)]
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = t.Name + " (" + listing.DiskSize(t) + ")"
+	}
+	remedy := "delete rows"
+	i := slices.IndexFunc(tables, func(t api.Table) bool { return t.History != "" })
+	if i >= 0 {
+		remedy = "delete rows and free the history with `tidal tables compact " + tables[i].Name + "`"
+	}
+	if i >= 0 && listing.KeepsOnPurpose(&tables[i]) {
+		remedy += " and `tidal tables history " + tables[i].Name + " --keep 0`"
+	}
+	a.Notef("the largest tables on full disks: %s; %s, drop a table, enlarge the disks or add nodes", strings.Join(names, ", "), remedy)
 }

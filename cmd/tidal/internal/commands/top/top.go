@@ -353,7 +353,7 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 		return err
 	}
 	if r.Degraded {
-		return fault.WithCode(fault.Degraded, errors.New("degraded: "+strings.Join(listing.Degrading(r.Findings), "; ")))
+		return fault.WithCode(fault.Degraded, errors.New("degraded: "+strings.Join(monitor.Degrading(r.Findings), "; ")))
 	}
 	return nil
 }

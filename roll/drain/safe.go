@@ -1,4 +1,4 @@
-package nodes
+package drain
 
 import (
 	"context"
@@ -15,19 +15,23 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/node/rules/quorum"
 	"tidal/roll"
+	"tidal/roll/await"
 	"tidal/roll/checkname"
 	"tidal/roll/impact"
 )
 
-const (
-	safeTimeout = time.Hour       // the default: the other machines may reboot first
-	maxBackoff  = 2 * time.Second // between two attempts to claim, so that contenders seldom collide twice
-)
+// maxBackoff is the longest pause between two attempts to claim. Its random length keeps contenders from colliding twice.
+const maxBackoff = 2 * time.Second
+
+// AwaitSafe claims the node, and waits until it can be stopped without harm.
+func (d *Drain) AwaitSafe(ctx context.Context, timeout time.Duration) error {
+	return await.Work(ctx, d.Notes, timeout, d.contend)
+}
 
 // contend is admit with a random pause after each step that leaves the node without a claim.
-func (d *drain) contend(ctx context.Context) (string, error) {
+func (d *Drain) contend(ctx context.Context) (string, error) {
 	waitsFor, err := d.admit(ctx)
-	if err == nil && d.order.Epoch == 0 {
+	if err == nil && d.Order.Epoch == 0 {
 		sleep.For(ctx, rand.N(maxBackoff)) //nolint:gosec // no secret
 	}
 	return waitsFor, err
@@ -38,55 +42,55 @@ func (d *drain) contend(ctx context.Context) (string, error) {
 // The checks must pass in a linearizable view that shows the node's own drain. Of two contenders, at least one therefore
 // sees the drain of the other, and yields. A roll checks after its claim too. The admitted node then keeps all others
 // out: first by its claim, and from its stop by not being ready.
-func (d *drain) admit(ctx context.Context) (string, error) {
-	cluster := &roll.Tidal{Client: d.cl}
+func (d *Drain) admit(ctx context.Context) (string, error) {
+	cluster := &roll.Tidal{Client: d.Client}
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return "", err
 	}
-	n, known := v.Node(d.node)
+	n, known := v.Node(d.Node)
 	if !known {
-		return "", api.NoNode(d.node)
+		return "", api.NoNode(d.Node)
 	}
 	if len(v.Nodes) < api.DefaultReplicas {
 		return "", &poll.FinalError{Err: fault.WithCode(fault.Refused, errors.New("with fewer than 3 nodes no stop is safe"))}
 	}
-	rolls, err := d.cl.Rolls(ctx)
+	rolls, err := d.Client.Rolls(ctx)
 	if err != nil {
 		return "", err
 	}
 	if len(rolls) > 0 && rolls[0].Status.Open() {
-		return fmt.Sprintf("roll %d is %s", rolls[0].ID, rolls[0].Status), d.release(ctx)
+		return fmt.Sprintf("roll %d is %s", rolls[0].ID, rolls[0].Status), d.Release(ctx)
 	}
 	if !n.Live() {
-		return "node " + d.node + " is down, so it cannot hold a claim", nil
+		return "node " + d.Node + " is down, so it cannot hold a claim", nil
 	}
-	if n.Claim == d.order.By {
+	if n.Claim == d.Order.By {
 		n.Claim = ""
 	}
 
-	obstacles, warnings := judgeSafeDrain(roll.Checks(v, roll.Question{Nodes: []string{d.node}}))
+	obstacles, warnings := judgeSafeDrain(roll.Checks(v, roll.Question{Nodes: []string{d.Node}}))
 	aLinkIsBroken := slices.ContainsFunc(obstacles, func(c roll.Check) bool { return c.Name == checkname.Links })
 	linksAreOnProbation := d.probation.Observe(aLinkIsBroken, time.Now())
 	if linksAreOnProbation && !aLinkIsBroken {
 		obstacles = append(obstacles, roll.Check{Name: checkname.Links, Level: roll.Block, Detail: quorum.ProbationNote})
 	}
 
-	claimed := d.order.Epoch != 0
+	claimed := d.Order.Epoch != 0
 	if len(obstacles) > 0 && (!claimed || slices.ContainsFunc(obstacles, outlastsHandOver)) {
-		return "a stop is not safe: " + obstacles[0].Detail, d.release(ctx)
+		return "a stop is not safe: " + obstacles[0].Detail, d.Release(ctx)
 	}
-	viewShowsClaim := claimed && n.Draining && n.Incarnation == d.report.Incarnation.String()
-	switch err = d.renew(ctx); {
+	viewShowsClaim := claimed && n.Draining && n.Incarnation == d.Report.Incarnation.String()
+	switch err = d.Claim(ctx); {
 	case err != nil:
-		return "", claimError(err)
+		return "", ClaimError(err)
 	case len(obstacles) > 0:
 		return "a stop is not safe: " + obstacles[0].Detail, nil
-	case !viewShowsClaim || !hasHandedOver(v, n, &d.report):
-		return describeHandOver(v, d.node), nil
+	case !viewShowsClaim || !hasHandedOver(v, n, &d.Report):
+		return describeHandOver(v, d.Node), nil
 	}
 	for _, c := range warnings {
-		d.app.Notef("warning: %s", c.Detail)
+		d.Notes.Notef("warning: %s", c.Detail)
 	}
 	return "", d.checkStart(ctx, cluster, n)
 }
@@ -139,14 +143,14 @@ func describeHandOver(v *roll.View, node string) string {
 }
 
 // checkStart returns a final error if the node could not start again.
-func (d *drain) checkStart(ctx context.Context, cluster *roll.Tidal, n *roll.Node) error {
+func (d *Drain) checkStart(ctx context.Context, cluster *roll.Tidal, n *roll.Node) error {
 	c := impact.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
 	if c.Level == roll.Block {
 		err := fault.WithCode(fault.Refused, errors.New("it would not start again: "+c.Detail))
 		return &poll.FinalError{Err: fault.WithHint(err, "correct the node's files, or drain it without --safe if the change is intended")}
 	}
 	if c.Level == roll.Warn {
-		d.app.Notef("warning: %s", c.Detail)
+		d.Notes.Notef("warning: %s", c.Detail)
 	}
 	return nil
 }

@@ -1,9 +1,8 @@
-package status
+package monitor
 
 import (
 	"testing"
 
-	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 )
 
@@ -23,11 +22,11 @@ func TestVerdictTellsAnOutageFromASurvivedFault(t *testing.T) {
 		{api.MemberServing, "a", []api.Table{stopped}, "unavailable"},
 		{api.MemberNotReady, "", nil, "unavailable"},
 	} {
-		report := statusReport{
+		report := Status{
 			Status: api.Status{MetaLeader: tc.leader, Tables: tc.tables},
-			Nodes:  []listing.Node{{State: tc.node}},
+			Nodes:  []Node{{State: tc.node}},
 		}
-		if got := report.verdict(); got != tc.want {
+		if got := report.Verdict(); got != tc.want {
 			t.Errorf("the verdict on %+v is %q", tc, got)
 		}
 	}

@@ -1,4 +1,4 @@
-package nodes
+package drain
 
 import (
 	"testing"

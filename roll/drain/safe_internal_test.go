@@ -1,4 +1,4 @@
-package nodes
+package drain
 
 import (
 	"encoding/json"
@@ -10,11 +10,12 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/phrase/phrasetest"
 	"tidal/roll"
 )
 
 // drainedCluster returns the claim on node a of three nodes without tables.
-func drainedCluster(t *testing.T, metaLeader string, owned int) *drain {
+func drainedCluster(t *testing.T, metaLeader string, owned int) *Drain {
 	t.Helper()
 	status := api.Status{MetaLeader: metaLeader}
 	report := api.NodeReport{Node: "a", Incarnation: api.Incarnation{Node: "a", Start: 1}, Draining: true, Owned: owned, Claim: &api.Claim{By: "ann", Epoch: 1}}
@@ -44,7 +45,7 @@ func drainedCluster(t *testing.T, metaLeader string, owned int) *drain {
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	return &drain{cl: cl, node: "a", order: api.NodeOrder{By: "ann", Epoch: 1}, report: report, app: &app{}}
+	return &Drain{Client: cl, Node: "a", Order: api.NodeOrder{By: "ann", Epoch: 1}, Report: report, Notes: &phrasetest.Notes{}}
 }
 
 func TestSafeDrainWaitsUntilTheNodeLeadsNoGroup(t *testing.T) {
@@ -65,11 +66,11 @@ func TestSafeDrainWaitsUntilTheNodeLeadsNoGroup(t *testing.T) {
 
 func TestSafeDrainDoesNotTrustTheFirstProbeAfterABrokenLink(t *testing.T) {
 	d := drainedCluster(t, "b", 0)
-	d.order.Epoch = 0
+	d.Order.Epoch = 0
 	d.probation.Observe(true, time.Now())
 	waitsFor, err := d.admit(t.Context())
-	if err != nil || !strings.Contains(waitsFor, "was broken a moment ago") || d.order.Epoch != 0 {
-		t.Errorf("the drain waits for %q with the claim %d (%v)", waitsFor, d.order.Epoch, err)
+	if err != nil || !strings.Contains(waitsFor, "was broken a moment ago") || d.Order.Epoch != 0 {
+		t.Errorf("the drain waits for %q with the claim %d (%v)", waitsFor, d.Order.Epoch, err)
 	}
 }
 
