@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tidal/node/kit/bytesize"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 )
@@ -148,7 +149,7 @@ func (rd renderer) entryList(w, h int) []string {
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
 	for i := rd.browser.top; i < min(len(all), rd.browser.top+h-2); i++ {
 		e := &all[i]
-		cells := []cell{{excerpt(e.key, key), strong}, {e.version.String(), faint}, {bytesText(float64(e.size)), plain}}
+		cells := []cell{{excerpt(e.key, key), strong}, {e.version.String(), faint}, {bytesize.Compact(float64(e.size)), plain}}
 		value := cell{excerpt(e.value, rest), plain}
 		if e.deleted {
 			cells[2].text = none

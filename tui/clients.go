@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 )
 
@@ -145,7 +147,7 @@ func clientCells(c *api.ClientTraffic) []cell {
 		{amount(c.Load), rest},
 		{amount(c.Requests), rest},
 		{amount(c.Writes), rest},
-		{bytesText(number("bytes")), rest},
+		{bytesize.Compact(number("bytes")), rest},
 		{secondsText(number("p99")), rest},
 		{amount(number("refused")), refused},
 		{orNone(escape.Controls(string(c.MainRefusal()))), refused},
@@ -187,7 +189,7 @@ func (rd renderer) slowList(w, h int) []string {
 			{escape.Controls(r.Client), strong},
 			{orNone(escape.Controls(r.Table)), plain},
 			{orNone(escape.Controls(r.Op)), plain},
-			{span(time.Duration(r.Micros) * time.Microsecond), moving},
+			{duration.Compact(time.Duration(r.Micros) * time.Microsecond), moving},
 			{stagesText(r.Stages), plain},
 			{escape.Controls(r.Node), faint},
 			{orNone(escape.Controls(r.Key)), faint},
@@ -200,7 +202,7 @@ func (rd renderer) slowList(w, h int) []string {
 func stagesText(stages []api.Stage) string {
 	parts := make([]string, len(stages))
 	for i, s := range stages {
-		parts[i] = escape.Controls(s.Name) + " " + span(time.Duration(s.Micros)*time.Microsecond)
+		parts[i] = escape.Controls(s.Name) + " " + duration.Compact(time.Duration(s.Micros)*time.Microsecond)
 	}
 	return strings.Join(parts, ", ")
 }

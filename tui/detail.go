@@ -11,6 +11,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/pki/certrules"
 )
@@ -118,9 +120,9 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	var out []line
 	if !r.answered {
 		st = faint
-		out = append(out, fact("age", unsure, "%s old, as %s", span(rd.p.Now.Sub(r.local.At)), escape.Controls(s.Incarnation.String())))
+		out = append(out, fact("age", unsure, "%s old, as %s", duration.Compact(rd.p.Now.Sub(r.local.At)), escape.Controls(s.Incarnation.String())))
 	}
-	out = append(out, fact("phase", st, "%s", escape.Controls(s.Phase)), fact("up", st, "%s", span(rd.p.Now.Sub(s.Started))))
+	out = append(out, fact("phase", st, "%s", escape.Controls(s.Phase)), fact("up", st, "%s", duration.Compact(rd.p.Now.Sub(s.Started))))
 
 	ready := "yes"
 	if !s.Ready {
@@ -141,14 +143,14 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 		out = append(out, fact("drain", draining, "claimed by %s, epoch %d, ends in %s", escape.Controls(s.Claim.By), s.Claim.Epoch, escape.Controls(s.Claim.EndsIn)))
 	}
 	if s.Space != nil {
-		out = append(out, fact("disk", st, "%s free of %s", bytesText(float64(s.Space.Available)), bytesText(float64(s.Space.Total))))
+		out = append(out, fact("disk", st, "%s free of %s", bytesize.Compact(float64(s.Space.Available)), bytesize.Compact(float64(s.Space.Total))))
 	}
 	if s.Certificate != nil {
-		out = append(out, fact("certificate", st, "expires in %s, %s", span(s.Certificate.Sub(rd.p.Now)), rd.p.clock(*s.Certificate, "2006-01-02")))
+		out = append(out, fact("certificate", st, "expires in %s, %s", duration.Compact(s.Certificate.Sub(rd.p.Now)), rd.p.clock(*s.Certificate, "2006-01-02")))
 	}
 	out = append(out, rd.renewalLines(s.Renewal, st, w)...)
 	if u := s.Process; u != nil {
-		out = append(out, fact("process", st, "CPU %s, memory %s", percentText(r.cpu), bytesText(float64(u.MemoryBytes))), fact("connections", st, "%d", u.Connections))
+		out = append(out, fact("process", st, "CPU %s, memory %s", percentText(r.cpu), bytesize.Compact(float64(u.MemoryBytes))), fact("connections", st, "%d", u.Connections))
 	}
 
 	q := &s.Requests
@@ -164,7 +166,7 @@ func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []li
 		return nil
 	}
 	if r.IssuedBy != "" {
-		out = append(out, fact("renewal", st, "in %s, signed by %s", span(max(r.Next.Sub(rd.p.Now), 0)), escape.Controls(r.IssuedBy)))
+		out = append(out, fact("renewal", st, "in %s, signed by %s", duration.Compact(max(r.Next.Sub(rd.p.Now), 0)), escape.Controls(r.IssuedBy)))
 	}
 	if r.Problem != "" {
 		for _, text := range wrap("not renewed: "+r.Problem, w-17) {
@@ -191,7 +193,7 @@ func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 	out := []line{{}, heading("last handshakes")}
 	for _, h := range last {
 		own := st
-		end := "expires in " + span(h.NotAfter.Sub(rd.p.Now))
+		end := "expires in " + duration.Compact(h.NotAfter.Sub(rd.p.Now))
 		switch {
 		case rd.p.Now.After(h.NotAfter):
 			own = faint
@@ -200,7 +202,7 @@ func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 			own = moving
 			end = "due, " + end
 		}
-		age := span(h.Age() + rd.p.Now.Sub(r.local.At))
+		age := duration.Compact(h.Age() + rd.p.Now.Sub(r.local.At))
 		out = append(out, fact(age+" ago", own, "%s, %s, from %s", escape.Controls(certrules.Holder(h.Identity)), end, escape.Controls(h.Issuer)))
 	}
 	return out
@@ -210,7 +212,7 @@ func secondsText(n float64) string {
 	if math.IsNaN(n) {
 		return none
 	}
-	return span(time.Duration(n * float64(time.Second)))
+	return duration.Compact(time.Duration(n * float64(time.Second)))
 }
 
 // wrap breaks text into lines of at most w cells, between words if possible.

@@ -8,6 +8,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 )
@@ -43,7 +44,7 @@ func (m *model) askDrain() tea.Cmd {
 	d := m.nodeDialog(r, "drain", "drained")
 	d.text = append(d.text,
 		fmt.Sprintf("It hands its %s over to other nodes, and owns none", plural.Count(int(r.owned), "table")),
-		fmt.Sprintf("until it is undrained, for at most %s.", span(drainTTL)))
+		fmt.Sprintf("until it is undrained, for at most %s.", duration.Compact(drainTTL)))
 	if r.owned > 1 {
 		d.textToType = r.id
 	}
@@ -298,7 +299,7 @@ func (m *model) askHandOver() {
 		text: []string{
 			"id " + t.ID.String(),
 			"owned by " + escape.Controls(t.Owner) + ", incarnation " + escape.Controls(owner.Incarnation.String()),
-			fmt.Sprintf("It stays there for %s, and then returns to its preferred owner. Its requests wait during the hand-over.", span(api.DefaultStay)),
+			fmt.Sprintf("It stays there for %s, and then returns to its preferred owner. Its requests wait during the hand-over.", duration.Compact(api.DefaultStay)),
 		},
 	}
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 )
 
 // nodes is a scripted cluster of three nodes.
@@ -258,7 +259,7 @@ func TestAmountsAreShort(t *testing.T) {
 		}
 	}
 	for d, want := range map[time.Duration]string{-1: "-", 0: "0s", 900 * time.Microsecond: "900µs", 4200 * time.Microsecond: "4.2ms", 3 * time.Second: "3.0s", 90 * time.Second: "90s", 25 * time.Hour: "25h", 99 * time.Hour: "4d"} {
-		if got := span(d); got != want {
+		if got := duration.Compact(d); got != want {
 			t.Errorf("%v is %q, want %q", d, got, want)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
 )
 
 // nearLimit is the fraction of the size limit at which a table is highlighted. The alert rule uses
@@ -31,7 +32,7 @@ func limitLines(t *api.Table) (out []line) {
 	l := t.InForce
 	if l.Size > 0 {
 		used := limitCell(t, plain)
-		out = append(out, fact("size limit", used.style, "%s: %s", bytesText(float64(l.Size)), used.text))
+		out = append(out, fact("size limit", used.style, "%s: %s", bytesize.Compact(float64(l.Size)), used.text))
 	}
 	if l.Writes > 0 {
 		out = append(out, fact("write limit", plain, "%s/s", amount(float64(l.Writes))))

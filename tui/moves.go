@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/sleep"
@@ -43,14 +44,14 @@ func (p *Picture) moves() []api.Finding {
 
 	for _, n := range b.Nodes {
 		if n.Leaving && n.Replicas > 0 {
-			add(n.Node, "node %s has %s left, %s", n.Node, plural.Count(n.Replicas, "replica"), bytesText(float64(n.Bytes)))
+			add(n.Node, "node %s has %s left, %s", n.Node, plural.Count(n.Replicas, "replica"), bytesize.Compact(float64(n.Bytes)))
 		}
 	}
 
 	for _, m := range b.Moves[:min(len(b.Moves), movesShown)] {
-		size := bytesText(float64(m.Bytes))
+		size := bytesize.Compact(float64(m.Bytes))
 		if m.Progress != nil {
-			size = fmt.Sprintf("%.0f%% of %s at %s/s", 100**m.Progress, size, bytesText(float64(m.Rate)))
+			size = fmt.Sprintf("%.0f%% of %s at %s/s", 100**m.Progress, size, bytesize.Compact(float64(m.Rate)))
 		}
 		add("", "table %s moves %s, %s: %s", m.Table, m.Route(), size, m.Reason.Text())
 		if m.Waiting != "" && !slices.Contains(b.Blocked, m.Waiting) {
@@ -61,7 +62,7 @@ func (p *Picture) moves() []api.Finding {
 	for _, n := range b.Nodes {
 		if b.Enabled && b.Moving > 0 && n.PlannedReplicas > n.Replicas {
 			add(n.Node, "node %s fills: %d of %s, %s of %s", n.Node, n.Replicas, plural.Count(n.PlannedReplicas, "replica"),
-				bytesText(float64(n.Bytes)), bytesText(float64(n.PlannedBytes)))
+				bytesize.Compact(float64(n.Bytes)), bytesize.Compact(float64(n.PlannedBytes)))
 		}
 	}
 	return out

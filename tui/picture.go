@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/rules/finding"
 	"tidal/roll/monitor"
@@ -241,7 +242,7 @@ func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	r.why = escape.Controls(v.Why)
 	if p.stale() {
 		r.state = api.MemberStale
-		r.why = "this is " + span(p.age()) + " old"
+		r.why = "this is " + duration.Compact(p.age()) + " old"
 	}
 	r.style, r.symbol = stateLook(th, r.state)
 	r.restarting = p.restarting(v)
@@ -281,7 +282,7 @@ func (p *Picture) problems() []api.Finding {
 
 	var out []api.Finding
 	if p.stale() { // listed first, because the other findings are stale
-		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", span(p.age()), p.Tries, escape.Controls(p.Err))})
+		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", duration.Compact(p.age()), p.Tries, escape.Controls(p.Err))})
 	}
 
 	o := p.overview()

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/roll/probed"
 )
@@ -135,11 +137,11 @@ func databaseCell(database *probed.Database) cell {
 	case database == nil:
 		return cell{"-", faint}
 	case database.QuotaBytes == 0:
-		return cell{bytesText(float64(database.Bytes)), plain}
+		return cell{bytesize.Compact(float64(database.Bytes)), plain}
 	}
 
 	percent := 100 * database.Bytes / database.QuotaBytes
-	text := fmt.Sprintf("%s %3d%%", bytesText(float64(database.Bytes)), percent)
+	text := fmt.Sprintf("%s %3d%%", bytesize.Compact(float64(database.Bytes)), percent)
 	if percent >= nearlyFullPercent {
 		return cell{text, moving}
 	}
@@ -191,7 +193,7 @@ func shortLag(lag float64, unit string) string {
 	case math.IsNaN(lag):
 		return ""
 	case unit == "bytes":
-		return bytesText(lag)
+		return bytesize.Compact(lag)
 	}
 	return amount(lag) + " " + escape.Controls(unit)
 }
@@ -229,14 +231,14 @@ func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	}
 
 	if n.Database != nil && n.Database.QuotaBytes > 0 {
-		add("database", plain, bytesText(float64(n.Database.Bytes))+" of a quota of "+bytesText(float64(n.Database.QuotaBytes)))
+		add("database", plain, bytesize.Compact(float64(n.Database.Bytes))+" of a quota of "+bytesize.Compact(float64(n.Database.QuotaBytes)))
 	}
 	add("host", plain, n.Address)
 	add("zone", plain, n.Zone)
 	add("group", plain, n.Group)
 	add("incarnation", plain, withoutExponent(n.Incarnation))
 	if n.State != probed.Asking {
-		add("probed", faint, span(n.Age.Truncate(time.Second))+" ago")
+		add("probed", faint, duration.Compact(n.Age.Truncate(time.Second))+" ago")
 	}
 
 	if len(n.Unknown) > 0 {

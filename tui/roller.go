@@ -10,6 +10,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/progress"
@@ -84,7 +85,7 @@ func resumable(r *api.Roll) bool {
 // abandonedText describes a roll whose operator has stopped responding.
 func abandonedText(r *api.Roll) string {
 	silent, _ := r.Alone()
-	return fmt.Sprintf("nobody has heard %s for %s", escape.Controls(r.By), span(silent))
+	return fmt.Sprintf("nobody has heard %s for %s", escape.Controls(r.By), duration.Compact(silent))
 }
 
 // planned handles the result of Roller.Plan. If there are nodes to roll, it asks the user to

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/roll"
@@ -62,7 +63,7 @@ func (rd renderer) rollDetail(w int) []line {
 
 	head := heading("roll %d: %d of %s done", r.ID, done, plural.Count(rolled, "node"))
 	if age := rd.p.Now.Sub(rd.p.RollsAt); age > 2*rollsEvery+staleAfter {
-		head.add(unsure, "  as it was %s ago", span(age))
+		head.add(unsure, "  as it was %s ago", duration.Compact(age))
 	}
 	if rd.o.Roller != nil {
 		if id, doing := rd.o.Roller.Running(); id == r.ID {
@@ -124,9 +125,9 @@ func (rd renderer) rollNodeLines(n *api.RollNode, w int) []line {
 		st = faint
 	case n.State == "done":
 		st = good
-		took = "in " + span(n.Steps[k-1].At.Sub(n.Steps[0].At))
+		took = "in " + duration.Compact(n.Steps[k-1].At.Sub(n.Steps[0].At))
 	default:
-		took = "for " + span(max(0, rd.p.Now.Sub(n.Steps[k-1].At)))
+		took = "for " + duration.Compact(max(0, rd.p.Now.Sub(n.Steps[k-1].At)))
 	}
 	if p := n.Progress(); p != nil && p.Waiting != "" && rd.p.Roll.Status == api.RollRunning {
 		note = "waits for " + p.Waiting

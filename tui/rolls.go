@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 )
 
@@ -68,7 +69,7 @@ func (rd renderer) rollList(w, h int) []string {
 			{rollKey(r), strong},
 			{escape.Controls(string(r.Status)), rollStyle(r.Status)},
 			{rd.p.clock(r.Began, time.DateTime), plain},
-			{span(last.Sub(r.Began)), plain},
+			{duration.Compact(last.Sub(r.Began)), plain},
 			{orNone(escape.Controls(r.Why)), plain},
 			{escape.Controls(r.By), faint},
 		}

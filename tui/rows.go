@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 )
 
@@ -168,7 +170,7 @@ func nodeCells(r *nodeRow) []cell {
 		{secondsText(r.p99), rest},
 		refused,
 		{percentText(r.cpu), rest},
-		{bytesText(r.memory), rest},
+		{bytesize.Compact(r.memory), rest},
 		latencyCell(r.sync, slowSync, rest),
 		latencyCell(r.roundTrip, slowRoundTrip, rest),
 		{amount(r.conns), rest},
@@ -195,16 +197,16 @@ func stateText(r *nodeRow) string {
 		return "restarting"
 	}
 	if r.state == api.MemberStale && r.probed != nil {
-		return "stale " + span(r.probed.Age)
+		return "stale " + duration.Compact(r.probed.Age)
 	}
 	if r.state == api.MemberStale && r.member.Silent != nil && !strings.HasPrefix(r.why, "this is") {
-		return "stale " + span(time.Duration(*r.member.Silent)*time.Millisecond)
+		return "stale " + duration.Compact(time.Duration(*r.member.Silent)*time.Millisecond)
 	}
 	if r.leaving() {
 		return "leaving"
 	}
 	if !r.down.IsZero() {
-		return "down " + span(r.downFor)
+		return "down " + duration.Compact(r.downFor)
 	}
 	return string(r.state)
 }
@@ -350,9 +352,9 @@ func usageTexts(u *api.TableUsage) (reads, rows, size string) {
 	if u.Partial {
 		bound = ">"
 	}
-	size = bound + bytesText(float64(u.Bytes))
+	size = bound + bytesize.Compact(float64(u.Bytes))
 	if u.DiskBytes != nil {
-		size = bytesText(float64(*u.DiskBytes))
+		size = bytesize.Compact(float64(*u.DiskBytes))
 	}
 	return amount(orNaN(u.Reads)), bound + amount(float64(u.Rows)), size
 }

@@ -83,54 +83,12 @@ func amount(n float64) string {
 	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]
 }
 
-// bytesText formats a size in a binary unit, in at most six cells: 999B, 1.2KiB, 45MiB.
-func bytesText(n float64) string {
-	if math.IsNaN(n) || math.IsInf(n, 0) {
-		return none
-	}
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	i := 0
-	for math.Abs(n) >= 999.5 && i < len(units)-1 {
-		n /= 1024
-		i++
-	}
-	if i == 0 || math.Abs(n) >= 9.95 {
-		return strconv.FormatFloat(n, 'f', 0, 64) + units[i]
-	}
-	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]
-}
-
 // percentText formats a percentage.
 func percentText(n float64) string {
 	if math.IsNaN(n) {
 		return none
 	}
 	return fmt.Sprintf("%.0f%%", n)
-}
-
-// span formats a duration in at most five cells.
-func span(d time.Duration) string {
-	switch {
-	case d < 0:
-		return none
-	case d == 0:
-		return "0s"
-	case d < time.Millisecond:
-		return strconv.FormatInt(d.Microseconds(), 10) + "µs"
-	case d < 10*time.Millisecond:
-		return strconv.FormatFloat(d.Seconds()*1000, 'f', 1, 64) + "ms"
-	case d < time.Second:
-		return strconv.FormatInt(d.Milliseconds(), 10) + "ms"
-	case d < 10*time.Second:
-		return strconv.FormatFloat(d.Seconds(), 'f', 1, 64) + "s"
-	case d < 2*time.Minute:
-		return strconv.FormatInt(int64(d.Seconds()), 10) + "s"
-	case d < 2*time.Hour:
-		return strconv.FormatInt(int64(d.Minutes()), 10) + "m"
-	case d < 48*time.Hour:
-		return strconv.FormatInt(int64(d.Hours()), 10) + "h"
-	}
-	return strconv.FormatInt(int64(d.Hours()/24), 10) + "d"
 }
 
 // lastMinute downsamples the last minute of a series to at most n averages. A bucket without valid

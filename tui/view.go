@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/node/rules/finding"
@@ -272,9 +273,9 @@ func (rd renderer) ageText() string {
 	case rd.p.Status == nil:
 		return ""
 	case rd.frozen:
-		return "frozen, " + span(rd.now().Sub(rd.p.At)) + " old"
+		return "frozen, " + duration.Compact(rd.now().Sub(rd.p.At)) + " old"
 	case rd.p.stale():
-		return span(rd.p.age()) + " old"
+		return duration.Compact(rd.p.age()) + " old"
 	}
 	return "live"
 }

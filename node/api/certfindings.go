@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/kit/duration"
 	"tidal/node/rules/finding"
 	"tidal/pki/certrules"
 )
@@ -44,9 +45,9 @@ func (v *MemberView) expiryFindings(now time.Time) []Finding {
 	case left <= 0:
 		return []Finding{{Kind: finding.NodeCert, Severe: true, Text: fmt.Sprintf("the certificate of node %s has expired%s", v.Node, remedy)}}
 	case left < v.Local.CertificateMargin():
-		return []Finding{{Kind: finding.NodeCert, Text: fmt.Sprintf("the certificate of node %s expires in %s%s", v.Node, roughly(left), remedy)}}
+		return []Finding{{Kind: finding.NodeCert, Text: fmt.Sprintf("the certificate of node %s expires in %s%s", v.Node, duration.Roughly(left), remedy)}}
 	case details != nil && details.Due:
-		return []Finding{advice(finding.NodeCert, "node %s: its certificate is due, and expires in %s%s", v.Node, roughly(left), remedy)}
+		return []Finding{advice(finding.NodeCert, "node %s: its certificate is due, and expires in %s%s", v.Node, duration.Roughly(left), remedy)}
 	}
 	return nil
 }
@@ -176,7 +177,7 @@ func renewalFindings(nodes []*LocalStatus) []Finding {
 func clientFindings(nodes []*LocalStatus, now time.Time) []Finding {
 	var out []Finding
 	for _, h := range DueClients(now, certrules.RecentClient, nodes...) {
-		state := "is due, and expires in " + roughly(h.NotAfter.Sub(now))
+		state := "is due, and expires in " + duration.Roughly(h.NotAfter.Sub(now))
 		if now.After(h.NotAfter) {
 			state = "expired at " + h.NotAfter.Format(time.RFC3339)
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/kit/duration"
 	"tidal/node/rules/finding"
 )
 
@@ -48,7 +49,7 @@ func (v *MemberView) lostWritesFinding() Finding {
 func (v *MemberView) processFindings() []Finding {
 	var out []Finding
 	if v.Local.CrashesRepeatedly() {
-		text := fmt.Sprintf("node %s has crashed %d times in the last %s: its log has the cause", v.Node, v.Local.Crashes, roughly(CrashWindow))
+		text := fmt.Sprintf("node %s has crashed %d times in the last %s: its log has the cause", v.Node, v.Local.Crashes, duration.Roughly(CrashWindow))
 		out = append(out, Finding{Kind: finding.Crashes, Text: text})
 	}
 	if n := v.Local.RecentRefusals; n > 0 {

@@ -1,9 +1,10 @@
 package api
 
 import (
-	"fmt"
 	"slices"
 	"time"
+
+	"tidal/node/kit/duration"
 )
 
 // MemberState is the state of a node in one word.
@@ -73,7 +74,7 @@ func (o *Overview) memberState(v *MemberView) (MemberState, string) {
 	if v.Silent != nil {
 		silent = time.Duration(*v.Silent) * time.Millisecond
 	}
-	last := "node " + o.Status.Node + " has not heard it for " + roughly(silent+o.Age)
+	last := "node " + o.Status.Node + " has not heard it for " + duration.Roughly(silent+o.Age)
 	switch {
 	case v.Retired:
 		return MemberDraining, "it is removed from the cluster, and shuts down"
@@ -179,17 +180,4 @@ func (v *MemberView) FreeSpace() (free float64, low, known bool) {
 	s := v.Local.Space
 	free = float64(s.Available) / float64(s.Total)
 	return free, free < lowSpace && s.Available < lowBytes, true
-}
-
-// roughly writes a duration in its largest unit.
-func roughly(d time.Duration) string {
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%d days", d/(24*time.Hour))
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%d hours", d/time.Hour)
-	case d >= 2*time.Minute:
-		return fmt.Sprintf("%d minutes", d/time.Minute)
-	}
-	return fmt.Sprintf("%.1f s", d.Seconds())
 }

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
-	"tidal/node/kit/plural"
 	"tidal/node/kit/poll"
 	"tidal/node/kit/sleep"
 	"tidal/pki"
@@ -117,19 +117,12 @@ func (d *Draft) Report(ctx context.Context, notes phrase.Notes, timeout time.Dur
 	for _, i := range d.issuers {
 		issuers = append(issuers, i.Node)
 	}
-	notes.Notef("certificates are automatic: they last %s, and are signed by %s", lifeText(d.life), strings.Join(issuers, ", "))
+	notes.Notef("certificates are automatic: they last %s, and are signed by %s", duration.Lifetime(d.life), strings.Join(issuers, ", "))
 	if len(down) > 0 {
 		notes.Notef("these nodes are down, and will follow when they return: %s", strings.Join(down, ", "))
 	}
 	WarnOfFewIssuers(ctx, notes, d.cl)
 	return nil
-}
-
-func lifeText(d time.Duration) string {
-	if day := 24 * time.Hour; d%day == 0 {
-		return plural.Count(int(d/day), "day")
-	}
-	return d.String()
 }
 
 // AwaitNodes waits until each live node has an automatic certificate and meets a condition, and returns the other members.

@@ -6,6 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/phrase"
+	"tidal/roll/await"
 	"tidal/roll/monitor"
 )
 
@@ -17,7 +18,7 @@ func NodeRow(n *monitor.Node) []string {
 		l = *n.Lease
 		incarnation = l.Incarnation.String()
 	}
-	meta := MetaRole(n.Voter)
+	meta := await.MetaRole(n.Voter)
 	if n.Leads {
 		meta = "leader"
 	}
@@ -28,12 +29,4 @@ func NodeRow(n *monitor.Node) []string {
 	return []string{
 		n.Member.Node, string(n.State), strconv.Itoa(n.Owned), meta, phrase.OrDash(address), phrase.OrDash(cmp.Or(l.Zone, n.Zone)), phrase.OrDash(l.Version), phrase.OrDash(incarnation),
 	}
-}
-
-// MetaRole names a node's role in the metadata.
-func MetaRole(voter bool) string {
-	if voter {
-		return "voter"
-	}
-	return "learner"
 }

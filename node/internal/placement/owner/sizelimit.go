@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
+	"tidal/node/kit/bytesize"
 	"tidal/node/kit/sleep"
 )
 
@@ -158,22 +159,22 @@ func (t *Tables) fullError(r *replica, c *sizeCount) error {
 	limit := int64(t.limitsOf(r).Size)
 	e := &api.Error{
 		Code: api.CodeTableFull, Limited: true, RetryAfter: 5 * time.Second,
-		Message: fmt.Sprintf("table %s is at its size limit of %s: its rows take %s", name, sizeText(limit), sizeText(c.rows)),
+		Message: fmt.Sprintf("table %s is at its size limit of %s: its rows take %s", name, bytesize.Text(limit), bytesize.Text(c.rows)),
 	}
 	remedy := "delete rows"
 	compact := t.compactHint(r)
 	switch {
 	case c.used() < limit:
-		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", sizeText(c.compacted))
+		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", bytesize.Text(c.compacted))
 		remedy = "wait for up to 2 minutes"
 	case c.leases > max(c.rows, c.history):
-		e.Message += fmt.Sprintf(", their history %s, and its %d leases %s", sizeText(c.history), c.leases/ItemBytes, sizeText(c.leases))
+		e.Message += fmt.Sprintf(", their history %s, and its %d leases %s", bytesize.Text(c.history), c.leases/ItemBytes, bytesize.Text(c.leases))
 		remedy = "revoke leases, which `tidal leases list " + name + "` shows"
 	case r.history() != nil && c.rows < c.history:
-		e.Message += ", and their history " + sizeText(c.history)
+		e.Message += ", and their history " + bytesize.Text(c.history)
 		remedy = "discard the history with " + compact
 	case r.history() != nil:
-		e.Message += ", and their history " + sizeText(c.history)
+		e.Message += ", and their history " + bytesize.Text(c.history)
 		remedy = "delete rows and then discard the history with " + compact
 	}
 	e.Hint = fmt.Sprintf("%s, or raise the limit with `tidal tables limit %[2]s --size SIZE`; `tidal tables usage %[2]s` shows what fills it", remedy, name)

@@ -7,9 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"tidal/node/api"
+	"tidal/node/kit/bytesize"
 )
 
 const (
@@ -83,7 +82,7 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	}
 	names := make([]string, len(largest))
 	for i, x := range largest {
-		names[i] = x.name + " (" + sizeText(x.bytes) + ")"
+		names[i] = x.name + " (" + bytesize.Text(x.bytes) + ")"
 	}
 	remedy = "delete rows"
 	i := slices.IndexFunc(largest, func(x tableSize) bool { return x.replica.history() != nil })
@@ -92,8 +91,6 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	}
 	return strings.Join(names, ", "), remedy + ", drop a table, enlarge the disks or add nodes"
 }
-
-func sizeText(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }
 
 // explainFull adds the largest tables that a client may know of to the refusal of a full disk.
 func (t *Tables) explainFull(client api.Principal, err error) error {

@@ -16,6 +16,7 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/pki"
@@ -354,7 +355,7 @@ func (a *app) printChecked(report *checkReport, format string) error {
 		left := "-"
 		if !e.NotAfter.IsZero() {
 			expires = e.NotAfter.Format(time.DateOnly)
-			left = leftText(time.Until(e.NotAfter))
+			left = duration.Left(time.Until(e.NotAfter))
 		}
 		state := string(e.State)
 		switch {
@@ -389,20 +390,6 @@ func (a *app) printChecked(report *checkReport, format string) error {
 		}
 	}
 	return nil
-}
-
-// leftText formats a remaining time in the largest useful unit.
-func leftText(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d <= 0:
-		return "none"
-	case d >= 2*day:
-		return fmt.Sprintf("%dd", d/day)
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	}
-	return d.Round(time.Second).String()
 }
 
 // checkedVerdict summarizes the problems of the entries as an error with an exit code, or returns nil.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/client"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/rules/finding"
 	"tidal/pki"
@@ -43,7 +44,7 @@ func (a *app) printHandshakes(report *checkReport) error {
 	var rows [][]string
 	for _, h := range all {
 		rows = append(rows, []string{
-			certrules.Holder(h.Identity), leftText(max(h.Age(), time.Second)) + " ago", h.Node, report.handshakeState(&h), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
+			certrules.Holder(h.Identity), duration.Left(max(h.Age(), time.Second)) + " ago", h.Node, report.handshakeState(&h), duration.Left(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
 		})
 	}
 	if _, err := fmt.Fprintln(a.Stdout); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/shelltext"
@@ -156,7 +157,7 @@ func checkedRow(s *delivery.Checked, shorten func(serial string) string) []strin
 		phrase.OrDash(s.Name),
 		state,
 		s.NotAfter.Format(time.DateOnly),
-		leftText(time.Until(s.NotAfter)),
+		duration.Left(time.Until(s.NotAfter)),
 		shorten(s.Serial),
 		s.Path,
 		phrase.OrDash(shorten(s.Issued)),

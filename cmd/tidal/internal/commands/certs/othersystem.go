@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	rollcommand "tidal/cmd/tidal/internal/commands/roll"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/plural"
 	"tidal/node/kit/shelltext"
@@ -224,7 +225,7 @@ func (o *otherSystem) checkLasts(checked *delivery.Checked) error {
 	case checked.State == pki.StateEarly:
 		return errors.New(certificate + " is not valid yet")
 	case checked.IsAboutToExpire(o.began):
-		return fmt.Errorf("%s expires in %s", certificate, leftText(time.Until(checked.NotAfter)))
+		return fmt.Errorf("%s expires in %s", certificate, duration.Left(time.Until(checked.NotAfter)))
 	}
 	return nil
 }

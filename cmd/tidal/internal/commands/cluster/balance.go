@@ -114,31 +114,8 @@ func (a *app) awaitBalance(c *cli.Context, cl *client.Client, b *api.Balance) er
 			maySkipSettling = api.CodeOf(err) != api.CodeForbidden
 		}
 
-		return balanceLeft(ctx, cl, b)
+		return await.BalanceLeft(ctx, cl, b)
 	})
-}
-
-// balanceLeft updates b, and returns the work that the balancer has left, or "".
-func balanceLeft(ctx context.Context, cl *client.Client, b *api.Balance) (left string, err error) {
-	if *b, err = cl.Balance(ctx); err != nil {
-		return "", err
-	}
-	var parts []string
-	if b.Moving > 0 || (b.Enabled && b.Planned > 0) {
-		parts = append(parts, fmt.Sprintf("tables moving: %d, planned: %d", b.Moving, b.Planned))
-	}
-	for _, n := range b.Nodes {
-		if n.Leaving {
-			parts = append(parts, listing.Leaver(&n))
-		} else if n.Voter != n.PlannedVoter {
-			parts = append(parts, "node "+n.Node+" becomes a metadata "+listing.MetaRole(n.PlannedVoter))
-		}
-	}
-	// The plan leaves out nodes that are down or draining, so it proves nothing during a pause.
-	if (b.Enabled || len(parts) > 0) && b.Moving == 0 && b.Paused != "" {
-		parts = []string{"paused: " + b.Paused}
-	}
-	return strings.Join(append(parts, listing.MoveDetails(b)...), "; "), nil
 }
 
 func (a *app) printBalance(b *api.Balance) error {
@@ -166,7 +143,7 @@ func (a *app) printBalance(b *api.Balance) error {
 			state += ", leaving"
 		}
 		rows = append(rows, []string{
-			n.Node, state, phrase.OrDash(n.Zone), towards(listing.MetaRole(n.Voter), listing.MetaRole(n.PlannedVoter)),
+			n.Node, state, phrase.OrDash(n.Zone), towards(await.MetaRole(n.Voter), await.MetaRole(n.PlannedVoter)),
 			towards(strconv.Itoa(n.Replicas), strconv.Itoa(n.PlannedReplicas)), towards(bytesize.Text(n.Bytes), bytesize.Text(n.PlannedBytes)),
 		})
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,12 +11,8 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
-	"tidal/node/kit/sleep"
 	"tidal/roll/await"
 )
-
-// openRollHint names no command that ends the roll, because the right one depends on whether it has failed.
-const openRollHint = "the open roll has to end first: `tidal status` shows how to go on if it stands still"
 
 func (a *app) clusterLevelCommand() *cli.Command {
 	return &cli.Command{
@@ -67,7 +62,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	if err = awaitTrials(c.Context, a, cl); err != nil {
+	if err = await.EndOfTrials(c.Context, a, cl); err != nil {
 		return err
 	}
 	l, err := cl.Level(c.Context)
@@ -86,34 +81,6 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	}
 	a.Notef("cluster %s has feature level %d", s.Cluster, l.Level)
 	return a.printLevel(console.Format(c), l)
-}
-
-// awaitTrials waits until no node is on trial. The end of a roll confirms the trials, so it waits
-// as long as that roll runs, and fails at once if nobody is running it.
-func awaitTrials(ctx context.Context, notes phrase.Notes, cl *client.Client) error {
-	onTrial := await.CheckNoTrial(ctx, cl)
-	if onTrial == nil {
-		return nil
-	}
-	for attempt := 0; ; attempt++ {
-		last, err := cl.Roll(ctx, 0)
-		if err != nil {
-			return fmt.Errorf("find the roll: %w", err)
-		}
-		if !last.Status.Open() {
-			return fault.WithHint(fault.WithCode(fault.Refused, await.NoTrial(ctx, cl)), "install the release that you want with `tidal roll --binary FILE`")
-		}
-		if _, abandoned := last.Alone(); abandoned || last.Status == api.RollPaused {
-			err = fmt.Errorf("roll %d is not finished, and %w", last.ID, onTrial)
-			return fault.WithHint(fault.WithCode(fault.Refused, err), openRollHint)
-		}
-		if attempt == 0 {
-			notes.Notef("waiting for the end of roll %d, because %v", last.ID, onTrial)
-		}
-		if !sleep.For(ctx, time.Second) {
-			return ctx.Err()
-		}
-	}
 }
 
 // nothingToRaise explains why the feature level stays. It fails if only some members support a
@@ -137,7 +104,7 @@ func (a *app) nothingToRaise(ctx context.Context, cl *client.Client, format stri
 	if newest > l.Level {
 		hint := "upgrade them first: tidal roll --binary FILE; for a dead node, run `tidal node replace` and start an empty node under its id"
 		if last, err := cl.Roll(ctx, 0); err == nil && last.Status.Open() {
-			hint = openRollHint
+			hint = await.OpenRollHint
 		}
 		err := fmt.Errorf("the feature level stays %d: not every member speaks level %d: %s", l.Level, newest, phrase.FirstFew(behind))
 		return fault.WithHint(fault.WithCode(fault.Refused, err), hint)

@@ -15,6 +15,7 @@ import (
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
+	"tidal/node/load"
 )
 
 func (a *app) rowsListCommand() *cli.Command {
@@ -90,13 +91,13 @@ func (a *app) printRows(ctx context.Context, cl *client.Client, table, format st
 	o.Limit = cmp.Or(o.Limit, math.MaxInt)
 
 	printer := a.newRowPrinter(table, format, o.KeysOnly)
-	lifetimes := leaseLifetimes{client: cl, table: table}
+	lifetimes := load.LeaseLifetimes{Client: cl, Table: table}
 	needsLifetimes := !o.KeysOnly && (format == console.FormatJSON || format == console.FormatLines)
 
 	for row, err := range cl.Rows(ctx, table, o) {
 		var lifetime time.Duration
 		if err == nil && needsLifetimes {
-			lifetime, err = lifetimes.of(ctx, row.Lease)
+			lifetime, err = lifetimes.Of(ctx, row.Lease)
 		}
 		if err == nil {
 			err = printer.add(&row, lifetime)

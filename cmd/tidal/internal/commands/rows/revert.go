@@ -1,29 +1,18 @@
 package rows
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup/revert"
-	"tidal/node/client"
-	"tidal/node/kit/bytesize"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/plural"
 	"tidal/roll/contexts"
 )
-
-// revertLevel is the feature level from which a transaction may be as large as a batch.
-const revertLevel = 4
-
-// largeRevert is the size from which an atomic revert gets a warning. It takes 1.7 s on links of 10 Mbit/s.
-const largeRevert = 1 << 20
 
 func (a *app) rowsRevertCommand() *cli.Command {
 	return &cli.Command{
@@ -77,8 +66,8 @@ func (a *app) rowsRevert(c *cli.Context) error {
 		SkipChanged: c.Bool("skip-changed"),
 		InParts:     c.Bool("in-parts"),
 	}
-	out := revertOut{Table: table, Differences: []differenceOut{}}
-	err = checkRevertLevel(c.Context, cl)
+	out := revert.Summary{Table: table, Differences: []revert.SummaryRow{}}
+	err = revert.CheckLevel(c.Context, cl)
 	if err == nil {
 		r.To, err = a.resolve(c.Context, cl, table, to)
 	}
@@ -103,30 +92,11 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	if err != nil || c.Bool("dry-run") {
 		return err
 	}
-	return out.skippedError()
-}
-
-// skippedError fails a revert that has left rows as they are, other than those that --skip-changed has accepted.
-func (o *revertOut) skippedError() error {
-	skipped := o.Skipped - int64(len(o.Changed))
-	if skipped == 0 {
-		return nil
-	}
-	err := fmt.Errorf("table %s still differs from version %s in %s with a lease or a TTL", o.Table, o.To, plural.Count(skipped, "row"))
-	return fault.WithHint(fault.WithCode(fault.Degraded, err), "`tidal rows get "+o.Table+" KEY --at "+o.To.String()+"` prints the former value of a skipped row")
-}
-
-func checkRevertLevel(ctx context.Context, cl *client.Client) error {
-	level, err := cl.Level(ctx)
-	if err != nil || level.Level >= revertLevel {
-		return err
-	}
-	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("it needs feature level %d, and the cluster has level %d", revertLevel, level.Level)),
-		"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or pipe `tidal rows list --at VERSION -o ndjson` into `tidal rows load`")
+	return out.SkippedError()
 }
 
 // revert shows the difference, asks, and writes it.
-func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
+func (a *app) revert(c *cli.Context, r *revert.Revert, out *revert.Summary) error {
 	err := a.showDifferences(c, r, out)
 	if err != nil {
 		return err
@@ -149,7 +119,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 		return nil
 	}
 	what := fmt.Sprintf("This puts %s back and deletes %s, as table %s was at version %s.", plural.Count(out.Puts, "row"), plural.Count(out.Deletes, "row"), r.Table, r.To)
-	what += describeRevisions(&out.parts, r.InParts)
+	what += revert.DescribeRevisions(&out.Parts, r.InParts)
 	if r.SkipChanged {
 		what += " Rows that change meanwhile are left out, which may take further revisions."
 	}
@@ -173,7 +143,7 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	if err != nil {
 		return revertError(err, done, r.To)
 	}
-	out.record(&done)
+	out.Record(&done)
 	if done.Rows == 0 {
 		a.Notef("nothing was written: every row has changed meanwhile")
 		return nil
@@ -183,20 +153,6 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	}
 	a.Notef("reverted %s at version %s; `--to %s` undoes this", plural.Count(done.Rows, "row"), done.Version, r.From)
 	return nil
-}
-
-// describeRevisions returns the sentences that warn of a revert in several revisions, or in a single large one.
-func describeRevisions(parts *revert.Parts, inParts bool) string {
-	switch {
-	case parts.Count > 1:
-		return fmt.Sprintf(" It takes at least %d revisions, so it is not atomic.", parts.Count)
-	case inParts:
-		return " It may take several revisions, so it is not atomic."
-	case parts.Bytes() >= largeRevert:
-		return fmt.Sprintf(" It is one revision of %s. If the links between the nodes are slower than 100 Mbit/s, "+
-			"other writes can fail behind it; --in-parts avoids that, but is not atomic.", bytesize.Text(int64(parts.Bytes())))
-	}
-	return ""
 }
 
 func revertError(err error, done revert.Result, to api.Version) error {
@@ -217,28 +173,7 @@ func revertError(err error, done revert.Result, to api.Version) error {
 	return fmt.Errorf("after %s: %w", plural.Count(done.Rows, "row"), err)
 }
 
-// revertOut counts the differences, and is the JSON output.
-type revertOut struct {
-	Table       string          `json:"table"`
-	To          api.Version     `json:"to"`
-	From        api.Version     `json:"from"`
-	Version     api.Version     `json:"version,omitzero"` // absent if nothing was written
-	Puts        int64           `json:"puts"`
-	Deletes     int64           `json:"deletes"`
-	Skipped     int64           `json:"skipped"`
-	Differences []differenceOut `json:"differences"`
-	Changed     []differenceOut `json:"changed,omitempty"` // left out by --skip-changed, each with the action that it would have had
-
-	parts revert.Parts
-}
-
-type differenceOut struct {
-	Key       string `json:"key"`
-	KeyBase64 []byte `json:"key_base64,omitempty"` // beside an empty Key, if the key is not UTF-8
-	Action    string `json:"action"`
-}
-
-func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) error {
+func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revert.Summary) error {
 	format := console.Format(c)
 	lines := blockTable{a: a, headings: []string{"ACTION", "KEY", "NOW", "THEN"}}
 	value := func(row *api.Row) string {
@@ -252,9 +187,9 @@ func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) 
 		case err != nil:
 		case format == console.FormatJSON:
 			row := namedRow(r.Table, d.Key, api.Version{})
-			out.Differences = append(out.Differences, differenceOut{row.Key, row.KeyBase64, out.count(&d)})
+			out.Differences = append(out.Differences, revert.SummaryRow{Key: row.Key, KeyBase64: row.KeyBase64, Action: out.Count(&d)})
 		default:
-			err = lines.add(out.count(&d), shownKey(d.Key, format), value(d.New), value(d.Old))
+			err = lines.add(out.Count(&d), shownKey(d.Key, format), value(d.New), value(d.Old))
 		}
 		if err != nil {
 			return err
@@ -264,37 +199,4 @@ func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) 
 		return nil
 	}
 	return lines.flush()
-}
-
-// count counts a difference, and returns the action for it.
-func (o *revertOut) count(d *revert.Difference) string {
-	if d.Skipped != "" {
-		o.Skipped++
-		return "skip: " + d.Skipped
-	}
-	o.parts.Add(d)
-	if d.Old == nil {
-		o.Deletes++
-		return "delete"
-	}
-	o.Puts++
-	return "put"
-}
-
-// record adds the result of the writes, and counts the rows that were left out as skipped.
-func (o *revertOut) record(done *revert.Result) {
-	o.Version = done.Version
-	for i, d := range o.Differences {
-		if _, changed := slices.BinarySearch(done.Changed, cmp.Or(d.Key, string(d.KeyBase64))); !changed {
-			continue
-		}
-		if d.Action == "put" {
-			o.Puts--
-		} else {
-			o.Deletes--
-		}
-		o.Skipped++
-		o.Changed = append(o.Changed, d)
-		o.Differences[i].Action = "skip: it has changed meanwhile"
-	}
 }

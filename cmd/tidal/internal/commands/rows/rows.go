@@ -14,6 +14,7 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
@@ -110,7 +111,7 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 			o.IfExists = true
 			continue
 		}
-		v, ok := parseVersion(tag)
+		v, ok := moment.ParseVersion(tag)
 		if !ok {
 			return o, fault.WithHint(fault.Usagef("--if-match: %q is not a row version or a revision", tag), "`tidal rows show TABLE KEY` prints the version, as in 2-1f3")
 		}
@@ -237,7 +238,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if err = completeVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
+	if err = moment.CompleteVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
 		return err
 	}
 	v, err := cl.Put(c.Context, args[0], args[1], value, o)
@@ -324,7 +325,7 @@ func (a *app) rowsDelete(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if err := completeVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
+	if err := moment.CompleteVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
 		return err
 	}
 	if err := cl.Delete(c.Context, args[0], args[1], o); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/backup/moment"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
@@ -56,7 +57,7 @@ func (a *app) rowsTxn(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the transaction: %w", err)
 	}
-	if text, err = revisionsToVersions(c.Context, cl, args[0], text); err != nil {
+	if text, err = moment.RevisionsToVersions(c.Context, cl, args[0], text); err != nil {
 		return err
 	}
 	var t api.Txn

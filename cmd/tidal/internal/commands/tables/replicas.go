@@ -10,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
@@ -105,5 +104,5 @@ func resizeLeft(ctx context.Context, cl *client.Client, name string, n int) (str
 	}
 	b.Moves = slices.DeleteFunc(b.Moves, func(m api.Transfer) bool { return m.Table != name })
 	voters := len(slices.DeleteFunc(t.Replicas, func(r api.Replica) bool { return !r.Voter }))
-	return strings.Join(append([]string{fmt.Sprintf("table %s: replica count %d, changing to %d", name, voters, n)}, listing.MoveDetails(&b)...), "; "), nil
+	return strings.Join(append([]string{fmt.Sprintf("table %s: replica count %d, changing to %d", name, voters, n)}, await.MoveDetails(&b)...), "; "), nil
 }

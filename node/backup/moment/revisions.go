@@ -1,4 +1,4 @@
-package rows
+package moment
 
 import (
 	"context"
@@ -8,24 +8,23 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/backup/moment"
 	"tidal/node/client"
 )
 
-// parseVersion reads a version or a revision. The version of a revision lacks its table, which completeVersions adds.
-func parseVersion(text string) (api.Version, bool) {
+// ParseVersion reads a version or a revision. The version of a revision lacks its table, which completeVersions adds.
+func ParseVersion(text string) (api.Version, bool) {
 	if v, ok := api.ParsePosition(strings.Trim(text, `"`)); ok {
 		return v, true
 	}
-	m, err := moment.Parse(text, time.Time{})
+	m, err := Parse(text, time.Time{})
 	if err != nil || m.Revision == 0 {
 		return api.Version{}, false
 	}
 	return api.Version{Index: uint64(m.Revision)}, true
 }
 
-// completeVersions adds the id of a history table to the versions that parseVersion has made of revisions.
-func completeVersions(ctx context.Context, cl *client.Client, table string, versions []api.Version) error {
+// CompleteVersions adds the id of a history table to the versions that parseVersion has made of revisions.
+func CompleteVersions(ctx context.Context, cl *client.Client, table string, versions []api.Version) error {
 	for i, v := range versions {
 		if v.Table != 0 {
 			continue
@@ -39,9 +38,9 @@ func completeVersions(ctx context.Context, cl *client.Client, table string, vers
 	return nil
 }
 
-// revisionsToVersions replaces each revision in the conditions of a transaction's JSON by its version. The pattern cannot
+// RevisionsToVersions replaces each revision in the conditions of a transaction's JSON by its version. The pattern cannot
 // match within a string, whose quotes are escaped.
-func revisionsToVersions(ctx context.Context, cl *client.Client, table string, txn []byte) ([]byte, error) {
+func RevisionsToVersions(ctx context.Context, cl *client.Client, table string, txn []byte) ([]byte, error) {
 	condition := regexp.MustCompile(`([{,]\s*"(?:version|created)"\s*:\s*)(\d+|"\d+")`)
 	if !condition.Match(txn) {
 		return txn, nil
@@ -52,7 +51,7 @@ func revisionsToVersions(ctx context.Context, cl *client.Client, table string, t
 	}
 	return condition.ReplaceAllFunc(txn, func(field []byte) []byte {
 		parts := condition.FindSubmatch(field)
-		v, ok := parseVersion(string(parts[2]))
+		v, ok := ParseVersion(string(parts[2]))
 		if !ok {
 			return field // the transaction's parser names the field
 		}

@@ -1,4 +1,4 @@
-package rows
+package load
 
 import (
 	"context"
@@ -11,15 +11,15 @@ import (
 // lifetimeOfEndedLease lets the copy of a row expire at once, as the row itself has.
 const lifetimeOfEndedLease = time.Second
 
-// leaseLifetimes finds the TTLs of a table's leases.
-type leaseLifetimes struct {
-	client *client.Client
-	table  string
+// LeaseLifetimes finds the TTLs of a table's leases.
+type LeaseLifetimes struct {
+	Client *client.Client
+	Table  string
 	known  map[api.LeaseID]time.Duration // It is nil until a row has a lease.
 }
 
-// of returns the whole TTL of a lease, as a restore gives it to a row, or 0 for a row without a lease.
-func (l *leaseLifetimes) of(ctx context.Context, id api.LeaseID) (time.Duration, error) {
+// Of returns the whole TTL of a lease, as a restore gives it to a row, or 0 for a row without a lease.
+func (l *LeaseLifetimes) Of(ctx context.Context, id api.LeaseID) (time.Duration, error) {
 	if id == 0 {
 		return 0, nil
 	}
@@ -32,7 +32,7 @@ func (l *leaseLifetimes) of(ctx context.Context, id api.LeaseID) (time.Duration,
 		return lifetime, nil
 	}
 
-	lease, err := l.client.Lease(ctx, l.table, id)
+	lease, err := l.Client.Lease(ctx, l.Table, id)
 	if api.CodeOf(err) == api.CodeLeaseNotFound {
 		l.known[id] = lifetimeOfEndedLease
 		return lifetimeOfEndedLease, nil
@@ -50,8 +50,8 @@ func (l *leaseLifetimes) of(ctx context.Context, id api.LeaseID) (time.Duration,
 }
 
 // readList reads as many leases as one request returns, which in most tables are all.
-func (l *leaseLifetimes) readList(ctx context.Context) error {
-	list, err := l.client.Leases(ctx, l.table, api.MaxRows)
+func (l *LeaseLifetimes) readList(ctx context.Context) error {
+	list, err := l.Client.Leases(ctx, l.Table, api.MaxRows)
 	if err != nil {
 		return err
 	}

@@ -1,19 +1,17 @@
-package rows
+package revert
 
 import (
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
-
-	"tidal/node/backup/revert"
 )
 
 func TestRevertOutputCountsChangedRowsAsSkipped(t *testing.T) {
 	t.Parallel()
-	all := []differenceOut{{Key: "a", Action: "put"}, {Key: "b", Action: "put"}, {KeyBase64: []byte("\xff"), Action: "delete"}}
-	out := revertOut{Puts: 2, Deletes: 1, Differences: slices.Clone(all)}
-	out.record(&revert.Result{Rows: 1, Changed: []string{"b", "\xff"}})
+	all := []SummaryRow{{Key: "a", Action: "put"}, {Key: "b", Action: "put"}, {KeyBase64: []byte("\xff"), Action: "delete"}}
+	out := Summary{Puts: 2, Deletes: 1, Differences: slices.Clone(all)}
+	out.Record(&Result{Rows: 1, Changed: []string{"b", "\xff"}})
 	if out.Puts != 1 || out.Deletes != 0 || out.Skipped != 2 {
 		t.Errorf("the counts are wrong: %+v", out)
 	}
