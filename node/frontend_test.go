@@ -13,6 +13,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/internal/rows/kv"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // restartFunc is a roll's driver.
@@ -52,7 +53,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 	send := func(role api.Role, timeout time.Duration, lines string) {
 		serveLines(t.Context(), rows.Load(), api.Principal{Name: "x", Role: role}, timeout, strings.NewReader(lines), &answers)
 	}
-	runner := &roll.Runner{Cluster: &roll.Tidal{Client: cl}, Journal: cl, By: "test", Operator: roll.Operator{Say: func(roll.Event) {}}}
+	runner := &roll.Runner{System: &store.Cluster{Client: cl}, Journal: cl, By: "test", Operator: roll.Operator{Say: func(roll.Event) {}}}
 	runner.Driver = restartFunc(func(id string) {
 		send(api.RoleWriter, api.Patience, "put t k v\nget t k\nget T k\n")
 		send(api.RoleReader, api.Patience, "put t k w\n")
@@ -60,7 +61,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 		c.leave(id)
 		c.start(id)
 	})
-	view, err := runner.Cluster.View(t.Context())
+	view, err := runner.System.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,9 +35,9 @@ type viewFunc func(ctx context.Context) (*View, error)
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
 // if neither that text nor w.catchUps shows progress for the plan's stall time.
 func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error {
-	view := r.Cluster.View
+	view := r.System.View
 	if !w.judgesStop {
-		view = func(ctx context.Context) (*View, error) { return viewWithoutLinks(ctx, r.Cluster) }
+		view = func(ctx context.Context) (*View, error) { return viewWithoutLinks(ctx, r.System) }
 	}
 
 	stall := r.Plan.Options.Stall
@@ -184,7 +184,7 @@ func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f fu
 }
 
 // viewWithoutLinks returns a view that need not decide whether a node may stop.
-func viewWithoutLinks(ctx context.Context, cluster Cluster) (*View, error) {
+func viewWithoutLinks(ctx context.Context, cluster System) (*View, error) {
 	if view := cluster.Capabilities().ViewWithoutLinks; view != nil {
 		return view(ctx)
 	}

@@ -64,7 +64,7 @@ func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
 	if !r.Plan.Options.goesBack() || r.capabilities.Programs == nil {
 		return false
 	}
-	if !node.Live() || node.crashing {
+	if !node.Live() || node.Crashing {
 		return false
 	}
 	binaries, err := r.programs(ctx, node.ID)

@@ -16,7 +16,7 @@ func TestRollbackRestartsANodeThatHasCrashedRepeatedly(t *testing.T) {
 		capabilities: Capabilities{Programs: func(context.Context, string) (api.Programs, error) { return binaries, nil }},
 	}
 	for _, crashing := range []bool{false, true} {
-		node := &Node{ID: "a", Incarnation: binaries.Incarnation.String(), crashing: crashing}
+		node := &Node{ID: "a", Incarnation: binaries.Incarnation.String(), Crashing: crashing}
 		if isSkipped := r.isBackAlready(t.Context(), node); isSkipped == crashing {
 			t.Errorf("the node has crashed repeatedly: %t; it is skipped: %t", crashing, isSkipped)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // A pause request does not wait for the canary, before the first
@@ -30,7 +31,7 @@ func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 				var asked time.Time
 				report, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 					r.Stop = stop
-					r.Canary = &roll.Canary{Every: 250 * time.Millisecond, Around: time.Minute, Attempt: func(context.Context, uint64) string {
+					r.Canary = &canary.Canary{Every: 250 * time.Millisecond, Around: time.Minute, Attempt: func(context.Context, uint64) string {
 						s.mu.Lock()
 						defer s.mu.Unlock()
 						if s.last() == tc.at && asked.IsZero() {
@@ -92,7 +93,7 @@ func TestNoFurtherNodeStopsWhileTheCanaryIsFailing(t *testing.T) {
 			}
 
 			options := roll.Options{MaxRefusals: 1000, AllowUnavailable: tc.allowUnavailable}
-			_, err := s.run(t, options, func(r *roll.Runner) { r.Canary = &roll.Canary{Every: time.Second, Attempt: attempt} })
+			_, err := s.run(t, options, func(r *roll.Runner) { r.Canary = &canary.Canary{Every: time.Second, Attempt: attempt} })
 			s.wantTouched(t, tc.restarted...)
 			if len(tc.restarted) == 1 && (err == nil || !strings.Contains(err.Error(), "the canary is failing: no primary")) {
 				t.Errorf("%s: the roll ended with: %v", tc.name, err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
+	"tidal/roll/canary"
 	"tidal/roll/checkname"
 )
 
@@ -24,7 +25,7 @@ const (
 
 // canaryWatch runs the canary beside a roll, and judges its results.
 type canaryWatch struct {
-	canary  *Canary // It is nil if the roll has none.
+	canary  *canary.Canary // It is nil if the roll has none.
 	plan    *Plan
 	records *nodeRecords
 	// earlierReport is the report of the roll's earlier runs, or nil.
@@ -52,8 +53,8 @@ func (w *canaryWatch) failedAttempts() uint64 {
 	}
 
 	var most uint64
-	for _, each := range w.canary.withRoute() {
-		most = max(most, each.failed())
+	for _, each := range w.canary.WithRoute() {
+		most = max(most, each.Failed())
 	}
 	return most
 }
@@ -67,7 +68,7 @@ func (w *canaryWatch) blockingChecks(n *Node) []Check {
 		return nil
 	}
 	isRoutineStop := w.plan.plannedNode(n.ID).Ready
-	isOutageAccepted := w.plan.Options.AllowUnavailable && (w.canary.hasSucceeded() || !isRoutineStop)
+	isOutageAccepted := w.plan.Options.AllowUnavailable && (w.canary.HasSucceeded() || !isRoutineStop)
 	failure := w.presentFailure()
 	if failure == "" || isOutageAccepted {
 		return nil
@@ -82,8 +83,8 @@ func (w *canaryWatch) blockingChecks(n *Node) []Check {
 
 // presentFailure describes why the canary or the applications' route fails now. It returns "" if both work.
 func (w *canaryWatch) presentFailure() string {
-	for _, each := range w.canary.withRoute() {
-		if failure := each.describeFailure(); failure != "" {
+	for _, each := range w.canary.WithRoute() {
+		if failure := each.DescribeFailure(); failure != "" {
 			return failure
 		}
 	}
@@ -108,9 +109,9 @@ func (w *canaryWatch) runCanaryBeside(ctx context.Context, work func() error) er
 	stop := make(chan struct{})
 
 	var running sync.WaitGroup
-	for _, each := range w.canary.withRoute() {
-		each.enter(canaryBefore)
-		running.Go(func() { each.run(attempts, stop) })
+	for _, each := range w.canary.WithRoute() {
+		each.Enter(canary.BeforeRoll)
+		running.Go(func() { each.Run(attempts, stop) })
 	}
 
 	err := work()
@@ -120,13 +121,13 @@ func (w *canaryWatch) runCanaryBeside(ctx context.Context, work func() error) er
 	if err != nil {
 		patience = lastAttemptsPausePatience
 	}
-	timer := time.AfterFunc(patience, func() { cancelAttempts(errAttemptHangs) })
+	timer := time.AfterFunc(patience, func() { cancelAttempts(canary.ErrAttemptHangs) })
 	defer timer.Stop()
 	running.Wait()
 
-	for _, each := range w.canary.withRoute() {
-		if err == nil && ctx.Err() == nil && each.presentFailure() == errAttemptHangs.Error() {
-			return stillFailingError(each.describeFailure())
+	for _, each := range w.canary.WithRoute() {
+		if err == nil && ctx.Err() == nil && each.PresentFailure() == canary.ErrAttemptHangs.Error() {
+			return stillFailingError(each.DescribeFailure())
 		}
 	}
 	return err
@@ -158,7 +159,7 @@ func (w *canaryWatch) workBesideCanary(ctx context.Context, work func(context.Co
 	c := w.canary
 	canaryBegan := time.Now()
 	awaitsFirstAttempt := func() bool {
-		return c.report().Before.Attempts == 0 && time.Since(canaryBegan) < w.plan.Options.Stall
+		return c.Report().Before.Attempts == 0 && time.Since(canaryBegan) < w.plan.Options.Stall
 	}
 	for time.Since(canaryBegan) < c.Around || awaitsFirstAttempt() {
 		if err := w.checkStop(ctx); err != nil {
@@ -169,12 +170,12 @@ func (w *canaryWatch) workBesideCanary(ctx context.Context, work func(context.Co
 		}
 	}
 
-	switch before := c.report().Before; {
-	case c.hasSucceeded():
-		c.enter(canaryDuring)
+	switch before := c.Report().Before; {
+	case c.HasSucceeded():
+		c.Enter(canary.DuringRoll)
 	case w.beginsWithRepair():
 		w.emit(Event{Event: "note", Note: "the canary fails already, so its failures count only from its first success"})
-		c.enterWithFirstSuccess()
+		c.EnterWithFirstSuccess()
 	default:
 		how := "none of its attempts ended"
 		if len(before.Failures) > 0 {
@@ -187,16 +188,16 @@ func (w *canaryWatch) workBesideCanary(ctx context.Context, work func(context.Co
 	}
 
 	// A route that fails at the start of a resumed roll may do so because of that roll, so only a repair excuses it.
-	if c.Route != nil && !c.Route.hasSucceeded() && w.beginsWithRepair() {
-		c.Route.enterWithFirstSuccess()
+	if c.Route != nil && !c.Route.HasSucceeded() && w.beginsWithRepair() {
+		c.Route.EnterWithFirstSuccess()
 	} else if c.Route != nil {
-		c.Route.enter(canaryDuring)
+		c.Route.Enter(canary.DuringRoll)
 	}
 
 	err := work(ctx)
-	for _, each := range c.withRoute() {
-		if each.hasSucceeded() {
-			each.enter(canaryAfter)
+	for _, each := range c.WithRoute() {
+		if each.HasSucceeded() {
+			each.Enter(canary.AfterRoll)
 		}
 	}
 	if err != nil {
@@ -243,9 +244,9 @@ func (w *canaryWatch) addTo(report *Report) {
 	if w.canary == nil {
 		return
 	}
-	report.Canary = w.canary.report()
-	report.Refused += w.canary.failed()
+	report.Canary = w.canary.Report()
+	report.Refused += w.canary.Failed()
 	if w.canary.Route != nil {
-		report.Route = w.canary.Route.report()
+		report.Route = w.canary.Route.Report()
 	}
 }

@@ -1,10 +1,10 @@
 package roll
 
-// laggingReplica says how far a replica is from being level.
-type laggingReplica struct {
-	node           string
-	missingEntries uint64
-	snapshotBytes  uint64 // These have arrived of a snapshot. It is 0 without one.
+// LaggingReplica says how far a replica is from being level.
+type LaggingReplica struct {
+	Node           string
+	MissingEntries uint64
+	SnapshotBytes  uint64 // These have arrived of a snapshot. It is 0 without one.
 }
 
 // catchUpWatcher decides whether lagging replicas advance. A wait's status text cannot tell that: the lag of a busy
@@ -14,7 +14,7 @@ type laggingReplica struct {
 type catchUpWatcher struct {
 	// onlyNode is the node whose replicas count, or anyNode.
 	onlyNode string
-	best     map[replicaName]laggingReplica
+	best     map[replicaName]LaggingReplica
 }
 
 // anyNode makes a catchUpWatcher count the replicas of all nodes.
@@ -23,15 +23,15 @@ const anyNode = ""
 type replicaName struct{ table, node string }
 
 func newCatchUpWatcher(onlyNode string) *catchUpWatcher {
-	return &catchUpWatcher{onlyNode: onlyNode, best: map[replicaName]laggingReplica{}}
+	return &catchUpWatcher{onlyNode: onlyNode, best: map[replicaName]LaggingReplica{}}
 }
 
 // observe reports whether a replica has come further than in all earlier views.
 func (w *catchUpWatcher) observe(v *View) (hasAdvanced bool) {
 	for i := range v.Tables {
 		table := &v.Tables[i]
-		for _, replica := range table.lagging {
-			counts := w.onlyNode == anyNode || replica.node == w.onlyNode
+		for _, replica := range table.Lagging {
+			counts := w.onlyNode == anyNode || replica.Node == w.onlyNode
 			if counts && w.observeReplica(table.Name, replica) {
 				hasAdvanced = true
 			}
@@ -40,19 +40,19 @@ func (w *catchUpWatcher) observe(v *View) (hasAdvanced bool) {
 	return hasAdvanced
 }
 
-func (w *catchUpWatcher) observeReplica(table string, now laggingReplica) (hasAdvanced bool) {
-	name := replicaName{table: table, node: now.node}
+func (w *catchUpWatcher) observeReplica(table string, now LaggingReplica) (hasAdvanced bool) {
+	name := replicaName{table: table, node: now.Node}
 	best, wasSeen := w.best[name]
 
 	switch {
 	case !wasSeen:
 		w.best[name] = now
 		return false
-	case now.snapshotBytes > best.snapshotBytes:
+	case now.SnapshotBytes > best.SnapshotBytes:
 		// The writes that arrive during a snapshot follow it, so the lag from before the snapshot is no measure any more.
 		best = now
-	case now.missingEntries < best.missingEntries:
-		best.missingEntries = now.missingEntries
+	case now.MissingEntries < best.MissingEntries:
+		best.MissingEntries = now.MissingEntries
 	default:
 		return false
 	}

@@ -86,7 +86,7 @@ func (t *journalTranslator) adoptChangeOfNode(ctx context.Context, id string, en
 		// A node at its stop may be down until the roll starts it, and a skipped one may stay down.
 		mayStayDown := entry.state == StateStop || (entry.wasSkipped() && !change.hasNewAddress)
 		if !node.Live() && !mayStayDown {
-			return false, "", &unobservedError{node.why()}
+			return false, "", &unobservedError{node.Why()}
 		}
 		return true, "", nil
 	})

@@ -32,7 +32,7 @@ func isNotYet(err error) bool {
 
 // drainClaims keeps the claims on the drains of nodes alive, and gives them back. It is safe for concurrent use.
 type drainClaims struct {
-	cluster Cluster
+	cluster System
 	plan    *Plan
 	hold    Hold
 	records *nodeRecords
@@ -136,7 +136,7 @@ func (c *drainClaims) undrainRestarted(ctx context.Context, id string) error {
 		err = c.await(ctx, waitOptions{what: fmt.Sprintf("node %s to be undrained", id), node: id}, func(v *View) (bool, string, error) {
 			again := c.cluster.Undrain(ctx, id, c.hold)
 			if n, ok := v.Node(id); ok && isNotYet(again) {
-				return false, again.Error() + "; " + n.why(), nil
+				return false, again.Error() + "; " + n.Why(), nil
 			}
 			return true, "", again
 		})

@@ -51,7 +51,7 @@ type nodeComparison struct {
 
 // comparison compares the nodes of one cluster. It is safe for concurrent use, if only one goroutine works on a node.
 type comparison struct {
-	cluster Cluster
+	cluster System
 	driver  Driver
 	plan    *Plan
 	records *nodeRecords
@@ -76,7 +76,7 @@ func (c *comparison) sourcesOf(id string) map[string]facts.Source {
 	standsForMachine := c.plan.PartOf == nil && c.plan.IsFirstOnMachine(id)
 	at := slices.IndexFunc(c.plan.Nodes, func(n Planned) bool { return n.Node == id })
 	if rebootsMachine && standsForMachine && at >= 0 {
-		sources["machine"] = machineOf(Node{ID: id, Address: c.plan.Nodes[at].Host})
+		sources["machine"] = MachineOf(Node{ID: id, Address: c.plan.Nodes[at].Host})
 	}
 	return sources
 }
@@ -212,7 +212,7 @@ func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData,
 				losses = append(losses, baselines[source].Compare(ctx, sources[source], id, c.tolerates)...)
 			}
 		}
-		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + names(losses), nil
+		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + FirstNames(losses), nil
 	})
 
 	_, hasStalled := errors.AsType[*TroubleError](err)
@@ -281,6 +281,6 @@ func (c *comparison) addTo(report *Report) {
 	}
 
 	for _, note := range slices.Sorted(maps.Keys(nodesByNote)) {
-		report.NotCompared = append(report.NotCompared, fmt.Sprintf("on %s: %s", names(nodesByNote[note]), note))
+		report.NotCompared = append(report.NotCompared, fmt.Sprintf("on %s: %s", FirstNames(nodesByNote[note]), note))
 	}
 }

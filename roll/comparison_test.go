@@ -58,7 +58,7 @@ func (c *clusterWithFacts) roll(t *testing.T, acceptsLoss bool) (*roll.Report, e
 	t.Helper()
 	defer c.next()
 	return c.run(t, roll.Options{}, func(r *roll.Runner) {
-		r.Cluster = c
+		r.System = c
 		r.AcceptLoss = acceptsLoss
 	})
 }
@@ -171,7 +171,7 @@ func TestLossThatThePlanListsPausesNoRoll(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := changingFacts(setOf(streamAt(9)), setOf())
 			_, err := c.run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {
-				r.Cluster = c
+				r.System = c
 				r.Plan.Losses = []roll.Harm{{Subject: subject}}
 			})
 			if (err != nil) != wantsPause {
@@ -244,7 +244,7 @@ func TestOperatorMayChangeANodeThatThePausedRollHasNotTouched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := changingFacts(setOf(user("old")), setOf())
 		_, err := c.run(t, roll.Options{}, func(r *roll.Runner) {
-			r.Cluster = c
+			r.System = c
 			new(countingStore).withCanary(false)(r) // A pause writes the canary's record, and the node's facts with it.
 			r.Before = func(context.Context, string) error { return errors.New("no") }
 		})

@@ -54,12 +54,12 @@ func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, erro
 		return false, nil
 	}
 	cause := err.Error()
-	if failed, ok := errors.AsType[*CommandError](err); ok {
+	if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 		cause = failed.Exit()
 	}
 	return false, &TroubleError{
 		Node: n.ID,
-		Why:  fmt.Sprintf("the condition gave no answer for node %s: %s", n.ID, clip.Fit(cause, outputShown)),
+		Why:  fmt.Sprintf("the condition gave no answer for node %s: %s", n.ID, clip.Fit(cause, remote.OutputShown)),
 		Hint: "it must exit with 0 to restart the node, or with 1 to skip it; fix the cause, then `tidal roll resume`. " +
 			"To change the condition, `tidal roll abort` and start a new roll",
 	}
@@ -75,7 +75,7 @@ func (c *restartCondition) runCommand(ctx context.Context, n Node) error {
 	if err != nil {
 		return err
 	}
-	return Shell(ctx, options.Limit(), line, "TIDAL_NODE="+n.ID)
+	return remote.Shell(ctx, options.Limit(), line, "TIDAL_NODE="+n.ID)
 }
 
 // finishWithoutStop ends the work on a machine for which the roll's condition does not hold, and returns the

@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // The link between a and c passes four of five probes, which is enough for both checks before a stop.
@@ -20,9 +21,9 @@ func TestLinkThatPassesNowAndThenApprovesNoStop(t *testing.T) {
 		_, err := cluster.run(t, roll.Options{Only: []string{"b"}}, func(*roll.Runner) {
 			views := 0
 			cluster.views = func(s *fakeCluster) error {
-				s.nodeLocked("a").CannotReach()
+				s.nodeLocked("a").Unreached = nil
 				if s.last() != "" && views%5 == 0 {
-					s.nodeLocked("a").CannotReach("c")
+					s.nodeLocked("a").Unreached = []string{"c"}
 				}
 				if s.last() != "" {
 					views++
@@ -42,7 +43,7 @@ func TestRefusalsBesideAClosedTableAreNotBlamedOnTheRelease(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := newFakeCluster()
 			table := &cluster.view.Tables[0]
-			table.Close()
+			table.Closed = true
 			checks := roll.Checks(cluster.view, roll.Question{Nodes: []string{"b"}})
 			warnsOfTable := func(c roll.Check) bool {
 				return c.Level == roll.Warn && strings.Contains(c.Detail, "closed table "+table.Name)
@@ -75,9 +76,9 @@ func TestRollPausesSoonIfTheRestartCommandFailsAndTheOldProcessServes(t *testing
 		reboots    bool
 		wantedWait time.Duration
 	}{
-		{"a refused login", &roll.CommandError{Command: "ssh", Err: errors.New("exit status 255")}, false, 30 * time.Second},
+		{"a refused login", &remote.CommandError{Command: "ssh", Err: errors.New("exit status 255")}, false, 30 * time.Second},
 		{"a command that succeeds", nil, false, stall},
-		{"a reboot", &roll.CommandError{Command: "ssh", Err: errors.New("exit status 255")}, true, stall},
+		{"a reboot", &remote.CommandError{Command: "ssh", Err: errors.New("exit status 255")}, true, stall},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := newFakeCluster()

@@ -24,7 +24,7 @@ func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
 	if !paused || !drains || r.capabilities.DrainStops {
 		return err
 	}
-	if v, viewErr := r.Cluster.View(ctx); viewErr == nil {
+	if v, viewErr := r.System.View(ctx); viewErr == nil {
 		if n, ok := v.Node(id); ok && n.Silent != "" {
 			t.Why = fmt.Sprintf("node %s does not answer since its drain, which may have stopped it: %s", id, t.Why)
 			t.Hint = "if the drain command ends the process, set drain_stops = true, and `tidal roll resume` starts the node; " +

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/clip"
 	"tidal/node/kit/plural"
 	"tidal/roll/internal/machine"
+	"tidal/roll/remote"
 )
 
 // These are the values of Options.Driver, which says how a node is restarted.
@@ -27,22 +29,22 @@ const (
 type Exec struct {
 	Command string
 	// Cluster is used to renew the claim on the node's drain before the command runs.
-	Cluster Cluster
+	Cluster System
 	Limit   time.Duration // timeout of the command
 	// Preset is the name of the preset that Command comes from, such as PresetPatch, or "".
 	Preset string
 }
 
-func (d *Exec) reboots() bool { return d.Preset == PresetReboot || d.Preset == PresetPatch }
+func (d *Exec) Reboots() bool { return d.Preset == PresetReboot || d.Preset == PresetPatch }
 
 // rebootsOverSSH reports whether a roll may log in to the machines. With a driver of a program's own it must not,
 // whatever the plan says.
 func rebootsOverSSH(driver Driver) bool {
 	command, isCommand := driver.(*Exec)
-	return isCommand && command.reboots()
+	return isCommand && command.Reboots()
 }
 
-func (d *Exec) usesSystemd() bool { return d.Preset == PresetSystemd || d.reboots() }
+func (d *Exec) UsesSystemd() bool { return d.Preset == PresetSystemd || d.Reboots() }
 
 // Restart implements Driver. The command runs outside the cluster, so the cluster could not stop it
 // if another operator had taken the roll over. Restart therefore first renews the claim on the
@@ -62,8 +64,8 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	}
 	// Cancelling the command could leave the node stopped, so the command runs to its end even if
 	// another operator takes the roll over.
-	err = Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
-	if d.reboots() {
+	err = remote.Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
+	if d.Reboots() {
 		return machine.RebootError(err)
 	}
 	return err
@@ -72,7 +74,7 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 // RenewClaim renews the claim on the drain of node n, if n is live. A driver calls it right before
 // it stops the node from outside the cluster. If RenewClaim fails, the driver must leave the node
 // alone and return the error.
-func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
+func RenewClaim(ctx context.Context, c System, n Node, h Hold) error {
 	if n.Live() {
 		owned, err := c.Drain(ctx, n.ID, h)
 		if err != nil {
@@ -96,12 +98,23 @@ func expandCommand(command string, n Node) (string, error) {
 	words := []string{}
 	for _, w := range []struct{ name, word string }{{"node", n.ID}, {"host", host}, {"label", label}, {"address", n.Address}} {
 		// CheckWord would refuse the brackets of an IPv6 address, which a URL needs.
-		if err := CheckWord("the "+w.name+" of node "+n.ID, strings.NewReplacer("[", "", "]", "").Replace(w.word)); err != nil {
+		if err := remote.CheckWord("the "+w.name+" of node "+n.ID, strings.NewReplacer("[", "", "]", "").Replace(w.word)); err != nil {
 			return "", err
 		}
 		words = append(words, "{"+w.name+"}", w.word)
 	}
 	return strings.NewReplacer(words...).Replace(command), nil
+}
+
+// MachineOf returns the machine that runs a node, as the presets reach it.
+func MachineOf(n Node) machine.Machine { return machine.New(shellOf(n)) }
+
+// shellOf returns a shell whose commands have the same placeholders as those of Exec.
+func shellOf(n Node) machine.LocalShell {
+	return machine.LocalShell{
+		Placeholders: func(command string) (string, error) { return expandCommand(command, n) },
+		Summarize:    func(failed *remote.CommandError) string { return clip.Fit(failed.Exit(), remote.OutputShown) },
+	}
 }
 
 // host returns the host in the node's address, which is a URL or, in a recipe, a host itself.

@@ -15,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
@@ -50,7 +51,7 @@ func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 		t.Error("the command ran for a node that owns tables")
 	}
 	d.Command = "echo no such unit; exit 5"
-	failed, ok := errors.AsType[*roll.CommandError](d.Restart(t.Context(), n, roll.Hold{Epoch: 1}))
+	failed, ok := errors.AsType[*remote.CommandError](d.Restart(t.Context(), n, roll.Hold{Epoch: 1}))
 	if !ok || !strings.Contains(failed.Error(), "exit status 5: no such unit") {
 		t.Errorf("a command that fails: %v", failed)
 	}
@@ -165,7 +166,7 @@ func (f failing) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	if err := f.fakeCluster.Restart(ctx, n, h); err != nil {
 		return err
 	}
-	return &roll.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}
+	return &remote.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}
 }
 
 func fileExists(path string) bool {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/roll/canary"
 )
 
 // earlierRuns holds the results from before a roll was resumed. Each pause stores a report that
@@ -120,14 +121,14 @@ func (e *earlierRuns) mergeGaps(was, now string) string {
 }
 
 // joinCanaries returns the results of a canary in this run and in the earlier ones. Each of the three may be nil.
-func (e *earlierRuns) joinCanaries(now, was *CanaryReport) *CanaryReport {
+func (e *earlierRuns) joinCanaries(now, was *canary.Report) *canary.Report {
 	switch {
 	case now == nil:
 		now = was
 	case was != nil:
-		now.Before.add(&was.Before)
-		now.During.add(&was.During)
-		now.After.add(&was.After)
+		now.Before.Add(&was.Before)
+		now.During.Add(&was.During)
+		now.After.Add(&was.After)
 		now.LostWrites += was.LostWrites
 		now.Unknown = joinGaps(was.Unknown, now.Unknown)
 	}

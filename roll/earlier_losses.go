@@ -34,7 +34,7 @@ type EarlierLoss struct {
 //
 // A plan has the check "losses" exactly if there was such a loss when it was made. So the search ends at the newest roll
 // whose plan lacks that check.
-func EarlierLosses(ctx context.Context, history History, cluster Cluster) ([]EarlierLoss, error) {
+func EarlierLosses(ctx context.Context, history History, cluster System) ([]EarlierLoss, error) {
 	var losses []EarlierLoss
 	for id := uint64(0); ; {
 		earlier, err := history.Roll(ctx, id)
@@ -65,7 +65,7 @@ func EarlierLosses(ctx context.Context, history History, cluster Cluster) ([]Ear
 	}
 }
 
-func lossesOfAbortedRoll(ctx context.Context, aborted *api.Roll, plan *Plan, cluster Cluster) ([]EarlierLoss, error) {
+func lossesOfAbortedRoll(ctx context.Context, aborted *api.Roll, plan *Plan, cluster System) ([]EarlierLoss, error) {
 	records, err := loadNodeRecords(plan, aborted.Nodes)
 	if err != nil {
 		return nil, err

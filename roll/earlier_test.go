@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // meets adds client requests to the counts of node c.
@@ -37,7 +38,7 @@ func (s *fakeCluster) dies(t *testing.T, o roll.Options, at roll.State) {
 	t.Helper()
 	ctx, die := context.WithCancel(t.Context())
 	_, err := s.run(t, o, func(r *roll.Runner) {
-		r.Cluster = killableView{s, ctx}
+		r.System = killableView{s, ctx}
 		r.Say = func(e roll.Event) {
 			if e.State == at {
 				s.meets(50, 2) // which it had no time to count
@@ -176,7 +177,7 @@ func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 		run := func(o roll.Options, how string) (*roll.Report, error) {
 			failed := false
 			return s.run(t, o, func(r *roll.Runner) {
-				r.Canary = &roll.Canary{Every: 250 * time.Millisecond, Around: time.Second, Attempt: func(context.Context, uint64) string {
+				r.Canary = &canary.Canary{Every: 250 * time.Millisecond, Around: time.Second, Attempt: func(context.Context, uint64) string {
 					s.mu.Lock()
 					defer s.mu.Unlock()
 					if strings.HasSuffix(s.last(), "owners-back") && !failed {

@@ -15,7 +15,7 @@ import (
 // commandFailed handles a restart command that has failed. It normally remembers the failure and
 // returns nil, because later views will show whether the node has restarted anyway. They cannot
 // show that if the node's old incarnation is unknown, so in that case it pauses the roll.
-func (r *Runner) commandFailed(at Node, failed *CommandError) error {
+func (r *Runner) commandFailed(at Node, failed *remote.CommandError) error {
 	if at.Incarnation == "" {
 		return &TroubleError{
 			Node: at.ID,
@@ -48,11 +48,11 @@ func (r *Runner) unexcusedCommandFailure(id string, d *nodeData) string {
 	if failed == nil || isRebootOfPreset || onlyDeletesPod || options.goesBack() || isCutOffByReboot(failed) {
 		return ""
 	}
-	return clip.Fit(failed.Exit(), outputShown)
+	return clip.Fit(failed.Exit(), remote.OutputShown)
 }
 
 // isCutOffByReboot recognises an operator's own command, such as `ssh {host} reboot`, that has ended its own connection.
-func isCutOffByReboot(failed *CommandError) bool {
+func isCutOffByReboot(failed *remote.CommandError) bool {
 	asksForReboot := regexp.MustCompile(`\b(reboot|shutdown|kexec)\b`).MatchString(failed.Command)
 	return asksForReboot && remote.ExitCodeOf(failed) == remote.ExitOfSSH
 }

@@ -35,7 +35,7 @@ func (n *nodeRecords) checkNoneRestarted(v *View) error {
 func (n *nodeRecords) checkFinishedAnswer(v *View) error {
 	for _, done := range n.finished() {
 		if now, member := v.Node(done.id); member && !now.Live() {
-			return &unobservedError{fmt.Sprintf("node %s is down since the roll finished it: %s", done.id, now.why())}
+			return &unobservedError{fmt.Sprintf("node %s is down since the roll finished it: %s", done.id, now.Why())}
 		}
 	}
 	return nil
@@ -68,7 +68,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 			now, member := v.Node(done.id)
 			isUnhealthy := member && !now.Ready() && !now.Draining
 			if period > 0 && isUnhealthy {
-				return false, "", &unobservedError{fmt.Sprintf("node %s is not ready: %s", done.id, now.why())}
+				return false, "", &unobservedError{fmt.Sprintf("node %s is not ready: %s", done.id, now.Why())}
 			}
 		}
 		left := time.Until(end)
@@ -132,7 +132,7 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) e
 		case !member: // The check "members" reports a missing node.
 			return true, "", nil
 		case !now.Live():
-			return false, "", &unobservedError{now.why()}
+			return false, "", &unobservedError{now.Why()}
 		}
 		incarnation = now.Incarnation
 		return true, "", r.checkRelease(ctx, id, now.Version)
@@ -149,8 +149,8 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) e
 // gracefully. Only a graceful stop passes the request counts on to the next incarnation, so their
 // presence is the proof.
 func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) bool {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, NodeTimeout)
 	defer cancel()
-	counts, err := r.Cluster.Requests(ctx, id)
+	counts, err := r.System.Requests(ctx, id)
 	return err == nil && counts.Before != nil && counts.Before.Incarnation.String() == incarnation
 }

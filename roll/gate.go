@@ -122,11 +122,11 @@ func checkMembers(v *View, q Question) Check {
 	switch {
 	case len(missing) > 0:
 		c.Level = Block
-		c.Detail = fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), names(missing))
+		c.Detail = fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), FirstNames(missing))
 		c.Hint = "if the change is intended, " + newRollHint
 	case len(more) > 0:
 		c.Level = Block
-		c.Detail = "nodes that the plan does not know: " + names(more)
+		c.Detail = "nodes that the plan does not know: " + FirstNames(more)
 		c.Hint = newRollHint
 	}
 	return c
@@ -142,7 +142,7 @@ func checkBudget(v *View, q Question) Check {
 	}
 	if len(q.Excused) > 0 {
 		c.Level = Warn
-		c.Detail = "skipped, and not ready when the roll was planned: " + names(q.Excused)
+		c.Detail = "skipped, and not ready when the roll was planned: " + FirstNames(q.Excused)
 	}
 
 	var down, inOtherZones []string
@@ -153,7 +153,7 @@ func checkBudget(v *View, q Question) Check {
 		}
 		rolled := slices.Contains(q.Nodes, v.Nodes[i].ID)
 		if !n.Ready() && !rolled {
-			down = append(down, fmt.Sprintf("%s (%s)", n.ID, n.why()))
+			down = append(down, fmt.Sprintf("%s (%s)", n.ID, n.Why()))
 		}
 		wouldBeDown := !n.Ready() || rolled
 		isInOtherZone := q.ByZone && len(q.Nodes) > 0 && q.zone(v, n.ID) != q.zone(v, q.Nodes[0])
@@ -164,7 +164,7 @@ func checkBudget(v *View, q Question) Check {
 
 	if len(down) > 0 {
 		c.Level = Warn
-		c.Detail = "not ready: " + names(down)
+		c.Detail = "not ready: " + FirstNames(down)
 	}
 	switch {
 	case len(down) > 0 && len(down)+len(q.Nodes) > limit:
@@ -172,7 +172,7 @@ func checkBudget(v *View, q Question) Check {
 		c.Detail += fmt.Sprintf("; with %s that would be %d, and %d may be down at once", strings.Join(q.Nodes, ", "), len(down)+len(q.Nodes), limit)
 	case len(inOtherZones) > 0:
 		c.Level = Block
-		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], names(inOtherZones))
+		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], FirstNames(inOtherZones))
 	}
 	if c.Level == Block {
 		c.Hint = "bring it back, or roll it first; the node's /health shows why it is not ready"
@@ -209,19 +209,19 @@ func checkMeta(v *View, q Question) Check {
 	}
 
 	c.Level = Block
-	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), names(kept), verdict.Needed)
+	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), FirstNames(kept), verdict.Needed)
 	c.Hint = "bring the other voters back first: tidal status"
 
 	var lost []string
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.MetaVoter && !n.available() && !slices.Contains(q.Nodes, n.ID) {
-			lost = append(lost, fmt.Sprintf("%s (%s)", n.ID, n.why()))
+			lost = append(lost, fmt.Sprintf("%s (%s)", n.ID, n.Why()))
 		}
 	}
 
 	switch {
 	case len(lost) > 0:
-		c.Detail += "; not available: " + names(lost)
+		c.Detail += "; not available: " + FirstNames(lost)
 	case len(voters) == 0:
 		c.Detail = "the metadata has no known voter"
 		c.Hint = "see whether the nodes answer: tidal status"
@@ -243,7 +243,7 @@ func checkMeta(v *View, q Question) Check {
 // each other. A broken link between any other two remaining nodes gives only a warning. So does a
 // node whose release cannot probe its links.
 func checkLinks(v *View, q Question) Check {
-	if v.linksSkipped {
+	if v.LinksSkipped {
 		return Check{
 			Name:   checkname.Links,
 			Level:  Block,
@@ -276,7 +276,7 @@ func describeLinks(broken []quorum.Link) string {
 	for i, link := range broken {
 		texts[i] = link.String()
 	}
-	return names(texts)
+	return FirstNames(texts)
 }
 
 // checkCrashes warns if a quorum would depend on a node that keeps crashing. It never blocks,
@@ -286,7 +286,7 @@ func checkCrashes(v *View, q Question) Check {
 	steady := v.availableNodes()
 	var crashing []string
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.crashing && !slices.Contains(q.Nodes, n.ID) {
+		if n := &v.Nodes[i]; n.Crashing && !slices.Contains(q.Nodes, n.ID) {
 			crashing = append(crashing, n.ID)
 			delete(steady, n.ID)
 		}
@@ -298,7 +298,7 @@ func checkCrashes(v *View, q Question) Check {
 		return Check{
 			Name:   checkname.Crashes,
 			Level:  Warn,
-			Detail: "a quorum would depend on nodes that crash repeatedly: " + names(crashing),
+			Detail: "a quorum would depend on nodes that crash repeatedly: " + FirstNames(crashing),
 		}
 	}
 	return Check{Name: checkname.Crashes, Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
@@ -318,7 +318,7 @@ func checkTables(v *View, q Question) Check {
 		held++
 		if verdict := available.AfterStop(t.group(), q.Nodes...); !verdict.HasMajority() {
 			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d",
-				t.Name, len(verdict.Remaining), len(t.Replicas), names(verdict.Remaining), verdict.Needed))
+				t.Name, len(verdict.Remaining), len(t.Replicas), FirstNames(verdict.Remaining), verdict.Needed))
 		}
 	}
 
@@ -328,7 +328,7 @@ func checkTables(v *View, q Question) Check {
 	}
 	if len(lost) > 0 {
 		c.Level = Block
-		c.Detail = listed("table ", lost, "; ")
+		c.Detail = FirstItems("table ", lost, "; ")
 		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
 			"a table with two replicas needs a third"
 	}
@@ -345,7 +345,7 @@ func checkSingles(v *View, q Question) Check {
 	}
 	if len(alone) > 0 {
 		c.Level = Warn
-		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + names(alone)
+		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + FirstNames(alone)
 		needed := slices.DeleteFunc(alone, func(table string) bool { return slices.Contains(q.Disposable, table) })
 		if len(needed) > 0 && !q.AllowUnavailable {
 			c.Level = Block
@@ -374,14 +374,14 @@ func checkOwners(v *View, q Question) Check {
 	switch {
 	case len(here) > 0:
 		c.Level = Block
-		c.Detail = "tables without an owner have replicas here: " + names(here)
+		c.Detail = "tables without an owner have replicas here: " + FirstNames(here)
 		c.Hint = "see what they wait for: tidal tables show NAME"
 	case len(elsewhere) > 0:
 		c.Level = Warn
-		c.Detail = "tables without an owner: " + names(elsewhere)
+		c.Detail = "tables without an owner: " + FirstNames(elsewhere)
 	case len(v.closedTables()) > 0:
 		c.Level = Warn
-		c.Detail = "an unfinished restore has closed " + listed("table ", v.closedTables(), ", ") +
+		c.Detail = "an unfinished restore has closed " + FirstItems("table ", v.closedTables(), ", ") +
 			"; each request to a closed table counts as refused, and pauses a roll"
 		c.Hint = closedTablesHint
 	}
@@ -398,10 +398,10 @@ func checkMoves(v *View, q Question) Check {
 	}
 	if len(moving) > 0 {
 		c.Level = Block
-		c.Detail = "replicas are moving: " + names(moving)
+		c.Detail = "replicas are moving: " + FirstNames(moving)
 		c.Hint = "wait until the moves have finished"
 		if i := slices.IndexFunc(v.Nodes, func(n Node) bool { return !n.Live() }); i >= 0 {
-			c.Detail += fmt.Sprintf("; not available: %s (%s)", v.Nodes[i].ID, v.Nodes[i].why())
+			c.Detail += fmt.Sprintf("; not available: %s (%s)", v.Nodes[i].ID, v.Nodes[i].Why())
 			c.Hint += "; a move to an unavailable node finishes once the node is back: tidal status"
 		}
 	}
@@ -439,15 +439,15 @@ func (t *Table) hasReplicaOn(nodes []string) bool {
 	return slices.ContainsFunc(t.Replicas, func(r Replica) bool { return slices.Contains(nodes, r.Node) })
 }
 
-// names joins the first few names of a list.
-func names(list []string) string {
+// FirstNames joins the first few names of a list.
+func FirstNames(list []string) string {
 	if len(list) == 0 {
 		return "none"
 	}
-	return listed("", list, ", ")
+	return FirstItems("", list, ", ")
 }
 
-func listed(before string, list []string, between string) string {
+func FirstItems(before string, list []string, between string) string {
 	more := ""
 	if n := len(list) - shownNames; n > 0 {
 		list = list[:shownNames]

@@ -213,3 +213,14 @@ func TestPlanSelectsNodesAndDetectsChanges(t *testing.T) {
 		}
 	}
 }
+
+// TestCutOffVoterDoesNotCount, even where the budget allows two nodes to be down.
+func TestCutOffVoterDoesNotCount(t *testing.T) {
+	v := healthyView()
+	n, _ := v.Node("c")
+	n.CutOff, n.Wrong = true, []string{"it is not heard"}
+	blocked := roll.Blocked(roll.Checks(v, roll.Question{Nodes: []string{"b"}, MaxUnavailable: 2}))
+	if len(blocked) == 0 || !strings.HasSuffix(blocked[0].Detail, "not available: c (it is not heard)") {
+		t.Errorf("%+v", blocked)
+	}
+}

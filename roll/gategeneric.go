@@ -107,7 +107,7 @@ func checkGroups(v *View, q Question) []Check {
 				return []Check{{
 					Name:   checkname.Groups,
 					Level:  Block,
-					Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.why(), groupText(n, other)),
+					Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.Why(), groupText(n, other)),
 					Hint:   "bring it back, or roll it first with --only " + other.ID,
 				}}
 			}
@@ -166,7 +166,7 @@ func checkLeaders(v *View) []Check {
 		return []Check{{
 			Name:   checkname.Leader,
 			Level:  Warn,
-			Detail: "the leader probe gets no answer from " + names(byRole[RoleUnknown]),
+			Detail: "the leader probe gets no answer from " + FirstNames(byRole[RoleUnknown]),
 		}}
 	case len(byRole[RoleLeader]) == 0 && v.Profile != "":
 		return nil // The profile knows whether its system needs a leader. NATS without streams has none.
@@ -177,7 +177,7 @@ func checkLeaders(v *View) []Check {
 			Detail: "no node leads: if one does, the leader probe is wrong, and the roll would stop the leader like any node",
 		}}
 	}
-	return []Check{{Name: checkname.Leader, Level: OK, Detail: "leading: " + names(byRole[RoleLeader])}}
+	return []Check{{Name: checkname.Leader, Level: OK, Detail: "leading: " + FirstNames(byRole[RoleLeader])}}
 }
 
 // equalIncarnations returns a warning if all nodes report the same incarnation: the probe probably
@@ -230,7 +230,7 @@ func checkCount(v *View, q Question) Check {
 
 	c.Level = Block
 	c.Detail = fmt.Sprintf("without %s %d of %d nodes would be ready (%s), and %s",
-		strings.Join(q.Nodes, ", "), len(left), len(counted), names(left), needed)
+		strings.Join(q.Nodes, ", "), len(left), len(counted), FirstNames(left), needed)
 	switch {
 	case hasSingleNode:
 		c.Hint = "accept the outage with --allow-unavailable, or add nodes first"

@@ -62,7 +62,7 @@ func TestHookAfterAHandoverRunsUntilItHasSucceeded(t *testing.T) {
 		var calls []string
 		hookFailure := errors.New("no balancer")
 		withHooks := func(r *roll.Runner) {
-			r.Cluster = cluster
+			r.System = cluster
 			r.BeforeHandover = func(_ context.Context, node, successor string) error {
 				calls = append(calls, "before "+node+" "+successor)
 				return nil

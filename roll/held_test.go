@@ -48,7 +48,7 @@ func TestFailedRecheckUndrainsNode(t *testing.T) {
 			}
 			<-time.After(time.Second)
 			_, err = o.run(t, roll.Options{}, func(r *roll.Runner) {
-				r.Cluster = o
+				r.System = o
 				r.Say = func(e roll.Event) {
 					if e.State == roll.StatePeersAcked {
 						o.mu.Lock()

@@ -50,7 +50,7 @@ func (r *Runner) awaitAnswerAfterHook(ctx context.Context, id string) (incarnati
 		case !isMember:
 			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
 		case !n.Live():
-			return false, "", &unobservedError{n.why()}
+			return false, "", &unobservedError{n.Why()}
 		}
 		incarnation = n.Incarnation
 		return true, "", nil

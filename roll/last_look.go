@@ -59,7 +59,7 @@ func (r *Runner) blockedAfterRoll(ctx context.Context, v *View) []Check {
 			continue
 		}
 		if !node.Ready() {
-			return []Check{{Name: checkname.Budget, Level: Block, Detail: fmt.Sprintf("node %s is not ready: %s", node.ID, node.why())}}
+			return []Check{{Name: checkname.Budget, Level: Block, Detail: fmt.Sprintf("node %s is not ready: %s", node.ID, node.Why())}}
 		}
 		if !r.Plan.plannedNode(node.ID).Ready {
 			continue

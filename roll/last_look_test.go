@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
 	for why, damage := range map[string]func(s *fakeCluster, isSafe *bool){
 		"node b is not ready":  func(s *fakeCluster, _ *bool) { s.nodeLocked("b").Wrong = []string{"it replicates nothing"} },
 		"the check safe fails": func(_ *fakeCluster, isSafe *bool) { *isSafe = false },
-		"the check links":      func(s *fakeCluster, _ *bool) { s.nodeLocked("b").CannotReach("c") },
+		"the check links":      func(s *fakeCluster, _ *bool) { s.nodeLocked("b").Unreached = []string{"c"} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
@@ -37,7 +38,7 @@ func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
 			wantPause(t, err, why, "looks again")
 
 			s.nodeLocked("b").Wrong = nil
-			s.nodeLocked("b").CannotReach()
+			s.nodeLocked("b").Unreached = nil
 			s.next()
 			if _, err = s.run(t, roll.Options{}, nil); err != nil {
 				t.Errorf("after the repair: %v", err)
@@ -51,7 +52,7 @@ func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
 func withCanaryThatBreaks(afterNode string, broken func(context.Context) string) func(*roll.Runner) {
 	return func(r *roll.Runner) {
 		var isBroken atomic.Bool
-		r.Canary = &roll.Canary{Every: time.Second, Around: time.Second, Attempt: func(ctx context.Context, _ uint64) string {
+		r.Canary = &canary.Canary{Every: time.Second, Around: time.Second, Attempt: func(ctx context.Context, _ uint64) string {
 			if isBroken.Load() {
 				return broken(ctx)
 			}
@@ -101,7 +102,7 @@ func TestNodeThatIsDownIsStartedAlthoughTheCanaryFails(t *testing.T) {
 			s := newFakeCluster()
 			s.nodeLocked("c").Incarnation = ""
 			report, err := s.run(t, roll.Options{AllowUnavailable: true}, func(r *roll.Runner) {
-				r.Canary = &roll.Canary{Every: time.Second, Attempt: func(context.Context, uint64) string {
+				r.Canary = &canary.Canary{Every: time.Second, Attempt: func(context.Context, uint64) string {
 					s.mu.Lock()
 					defer s.mu.Unlock()
 					if startHelps && s.starts["c"] > 1 {
@@ -133,7 +134,7 @@ func (store *countingStore) withCanary(acceptsLoss bool) func(*roll.Runner) {
 	return func(r *roll.Runner) {
 		var acknowledged atomic.Int64
 		r.AcceptLoss = acceptsLoss
-		r.Canary = &roll.Canary{
+		r.Canary = &canary.Canary{
 			Every:   time.Second,
 			Attempt: func(context.Context, uint64) string { acknowledged.Add(1); store.stored.Add(1); return "" },
 			Save:    func() []byte { return strconv.AppendInt(nil, acknowledged.Load(), 10) },

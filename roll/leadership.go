@@ -8,7 +8,7 @@ import (
 // leadership follows the leaders of another system through a roll: it says where a handover has moved one, and
 // moves it back after the reboot of a shared machine.
 type leadership struct {
-	cluster Cluster
+	cluster System
 	plan    *Plan
 	hold    Hold
 	// takeOver is Capabilities.TakeOver. It may be nil.

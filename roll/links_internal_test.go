@@ -13,16 +13,16 @@ func TestChecksOfLinksCrashesAndUnfitNodes(t *testing.T) {
 		faulty   Node
 		want     string // the checks that do not pass
 	}{
-		"a link of the metadata":  {"a", Node{ID: "b", unreached: []string{"c"}}, "links block"},
-		"a link of a table":       {"c", Node{ID: "e", unreached: []string{"d"}}, "links block"},
-		"a link of another group": {"a", Node{ID: "e", unreached: []string{"d"}}, "links warn"},
-		"a link of a batch":       {"ad", Node{ID: "e", unreached: []string{"c"}}, "links block"},
-		"a link to the node":      {"a", Node{ID: "b", unreached: []string{"a"}}, ""},
-		"a needed node crashes":   {"a", Node{ID: "b", crashing: true}, "crashes warn"},
-		"another node crashes":    {"a", Node{ID: "e", crashing: true}, ""},
-		"the node itself crashes": {"a", Node{ID: "a", crashing: true}, ""},
-		"a stalled voter":         {"a", Node{ID: "b", unfit: true}, "meta-quorum block"},
-		"a stalled replica":       {"d", Node{ID: "e", unfit: true}, "table-quorum block"},
+		"a link of the metadata":  {"a", Node{ID: "b", Unreached: []string{"c"}}, "links block"},
+		"a link of a table":       {"c", Node{ID: "e", Unreached: []string{"d"}}, "links block"},
+		"a link of another group": {"a", Node{ID: "e", Unreached: []string{"d"}}, "links warn"},
+		"a link of a batch":       {"ad", Node{ID: "e", Unreached: []string{"c"}}, "links block"},
+		"a link to the node":      {"a", Node{ID: "b", Unreached: []string{"a"}}, ""},
+		"a needed node crashes":   {"a", Node{ID: "b", Crashing: true}, "crashes warn"},
+		"another node crashes":    {"a", Node{ID: "e", Crashing: true}, ""},
+		"the node itself crashes": {"a", Node{ID: "a", Crashing: true}, ""},
+		"a stalled voter":         {"a", Node{ID: "b", Unfit: true}, "meta-quorum block"},
+		"a stalled replica":       {"d", Node{ID: "e", Unfit: true}, "table-quorum block"},
 	} {
 		v := &View{At: time.Unix(1, 0), Tables: []Table{{Owner: "c", Replicas: []Replica{{"c", true}, {"d", true}, {"e", true}}}}}
 		for _, id := range []string{"a", "b", "c", "d", "e"} {
@@ -47,7 +47,7 @@ func TestChecksOfLinksCrashesAndUnfitNodes(t *testing.T) {
 }
 
 func TestCrashingNodeIsRolledFirst(t *testing.T) {
-	v := &View{MetaLeader: "b", Nodes: []Node{{ID: "a", Incarnation: "a.1"}, {ID: "b", Incarnation: "b.9", crashing: true}}}
+	v := &View{MetaLeader: "b", Nodes: []Node{{ID: "a", Incarnation: "a.1"}, {ID: "b", Incarnation: "b.9", Crashing: true}}}
 	if got := Order(v, v.IDs()); got[0] != "b" {
 		t.Errorf("the order is %v", got)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
+	"tidal/roll/canary"
 	"tidal/roll/systems"
 )
 
@@ -38,7 +39,7 @@ func (w *canaryWatch) adoptEarlierRuns(acceptsFailedSearch bool) {
 	record.IsAccepted = record.IsAccepted || (acceptsFailedSearch && record.HasPaused)
 	record.HasPaused = false
 
-	hasUnsearchedWrites := strings.Contains(w.earlierCanaryReport().Unknown, searchFailedNote)
+	hasUnsearchedWrites := strings.Contains(w.earlierCanaryReport().Unknown, canary.SearchFailedNote)
 	if hasUnsearchedWrites && record.Saved == nil {
 		record.Forgotten = "the search of an earlier run has failed, and that run has not saved what it wrote"
 	}
@@ -46,9 +47,9 @@ func (w *canaryWatch) adoptEarlierRuns(acceptsFailedSearch bool) {
 }
 
 // earlierCanaryReport returns the canary's results in the earlier runs, which may be empty.
-func (w *canaryWatch) earlierCanaryReport() *CanaryReport {
+func (w *canaryWatch) earlierCanaryReport() *canary.Report {
 	if w.earlierReport == nil || w.earlierReport.Canary == nil {
-		return &CanaryReport{}
+		return &canary.Report{}
 	}
 	return w.earlierReport.Canary
 }
@@ -69,7 +70,7 @@ func (w *canaryWatch) begin() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.canary.Begin(w.mu.record.Saved, away); err != nil {
-		w.mu.record.Forgotten = clip.Fit("what an earlier run has saved does not fit this canary: "+err.Error(), canaryTextBytes)
+		w.mu.record.Forgotten = clip.Fit("what an earlier run has saved does not fit this canary: "+err.Error(), canary.TextBytes)
 	}
 	w.mu.hasBegun = true
 }
@@ -166,11 +167,11 @@ func (w *canaryWatch) searchAllRuns(ctx context.Context, patience time.Duration)
 	var countedEarlier uint64
 	if coversEarlierRuns {
 		countedEarlier = earlier.LostWrites
-		earlier.Unknown, _, _ = strings.Cut(earlier.Unknown, searchFailedNote)
+		earlier.Unknown, _, _ = strings.Cut(earlier.Unknown, canary.SearchFailedNote)
 		earlier.Unknown = strings.TrimSuffix(earlier.Unknown, "; ")
 	}
 
-	lostSince, err := w.canary.countLostWrites(ctx, patience, countedEarlier)
+	lostSince, err := w.canary.CountLostWrites(ctx, patience, countedEarlier)
 	if err == nil && forgotten != "" {
 		err = errors.New(forgotten)
 	}

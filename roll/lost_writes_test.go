@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // withLostWrites gives a runner a canary that always succeeds, and whose search for its writes has that result.
 func withLostWrites(search func() (uint64, error)) func(*roll.Runner) {
 	return func(r *roll.Runner) {
-		r.Canary = &roll.Canary{
+		r.Canary = &canary.Canary{
 			Every:      time.Second,
 			Attempt:    func(context.Context, uint64) string { return "" },
 			LostWrites: func(context.Context) (uint64, error) { return search() },
@@ -83,7 +84,7 @@ func TestCanaryMayFailInAnAcceptedOutageUnlessALimitIsSet(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			report, _ := newFakeCluster().run(t, roll.Options{AllowUnavailable: true, MaxRefusals: tc.limit}, func(r *roll.Runner) {
 				r.Plan.Outages = tc.outages
-				r.Canary = &roll.Canary{Every: time.Second, Attempt: func(_ context.Context, n uint64) string {
+				r.Canary = &canary.Canary{Every: time.Second, Attempt: func(_ context.Context, n uint64) string {
 					return map[uint64]string{3: "down", 4: "down"}[n]
 				}}
 			})

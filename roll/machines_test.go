@@ -16,7 +16,7 @@ func TestLeaderOnAMachineOfItsOwnDoesNotTakeOverAgain(t *testing.T) {
 				t.Errorf("node %s takes over", node)
 				return nil
 			}
-			r.Cluster = capableCluster{r.Cluster, roll.Capabilities{TakeOver: takeOver}}
+			r.System = capableCluster{r.System, roll.Capabilities{TakeOver: takeOver}}
 		})
 		if err != nil {
 			t.Error(err)

@@ -26,7 +26,7 @@ const (
 // leadersByGroup has a ready leader for each group of a cluster. Without groups, its only key is "".
 type leadersByGroup map[string]Node
 
-func leadersOf(ctx context.Context, cluster Cluster) (leadersByGroup, error) {
+func leadersOf(ctx context.Context, cluster System) (leadersByGroup, error) {
 	view, err := viewOfNeighbour(ctx, cluster)
 	if err != nil {
 		return nil, fmt.Errorf("it cannot be asked: %w", err)
@@ -34,7 +34,7 @@ func leadersOf(ctx context.Context, cluster Cluster) (leadersByGroup, error) {
 	return leadersIn(view)
 }
 
-func viewOfNeighbour(ctx context.Context, cluster Cluster) (*View, error) {
+func viewOfNeighbour(ctx context.Context, cluster System) (*View, error) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourViewLimit)
 	defer cancel()
 	return viewWithoutLinks(ctx, cluster)
@@ -58,7 +58,7 @@ func leadersIn(view *View) (leadersByGroup, error) {
 // neighbourWatch notices if a cluster that shares the hosts loses its leader during a run.
 type neighbourWatch struct {
 	// watched holds all such clusters by their names, and rolled those whose nodes the roll stops too.
-	watched map[string]Cluster
+	watched map[string]System
 	rolled  map[string]*Runner
 	plan    *Plan
 	records *nodeRecords
@@ -85,7 +85,7 @@ func (w *neighbourWatch) rememberLeaders(ctx context.Context) {
 // CheckStore returns a check that blocks the stop of nodes of Patroni while an etcd among the neighbours is known to
 // have no leader. In failsafe mode, the primary then keeps leading only as long as every member answers. Nodes that are
 // down may be started. profile is that of the rolled cluster, and neighbours has the clusters that share its hosts.
-func CheckStore(ctx context.Context, profile string, nodes []Node, neighbours map[string]Cluster) []Check {
+func CheckStore(ctx context.Context, profile string, nodes []Node, neighbours map[string]System) []Check {
 	stopsRunningNode := slices.ContainsFunc(nodes, func(n Node) bool { return n.Live() })
 	if profile != systems.Patroni || !stopsRunningNode {
 		return nil

@@ -13,7 +13,7 @@ import (
 
 // dependentCluster is a neighbour of one node, whose lock is in the rolled cluster.
 type dependentCluster struct {
-	roll.Cluster // A watch calls only the methods below.
+	roll.System // A watch calls only the methods below.
 
 	node              roll.Node
 	profile           string
@@ -49,7 +49,7 @@ func TestRollPausesWhenANeighbourLosesItsLeader(t *testing.T) {
 				rolled := newFakeCluster()
 				neighbour := newDependentCluster()
 				_, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) {
-					r.Watched = map[string]roll.Cluster{"pg": neighbour}
+					r.Watched = map[string]roll.System{"pg": neighbour}
 					r.After = func(_ context.Context, node string) error {
 						if node == restarted[len(restarted)-1] {
 							fault(neighbour)
@@ -68,7 +68,7 @@ func TestRollPausesWhenANeighbourLosesItsLeader(t *testing.T) {
 func TestNeighbourThatHadNoLeaderOnlyGetsAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rolled := newFakeCluster()
-		watched := map[string]roll.Cluster{
+		watched := map[string]roll.System{
 			"healthy":    newDependentCluster(),
 			"leaderless": &dependentCluster{node: roll.Node{ID: "x"}},
 			"silent":     &dependentCluster{viewErr: errors.New("refused")},
@@ -100,7 +100,7 @@ func TestOnlyPatroniWaitsForTheLeaderOfItsEtcd(t *testing.T) {
 			leaderless := &dependentCluster{profile: test.neighbour, node: roll.Node{ID: "x"}}
 			_, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) {
 				r.Plan.Profile = test.rolled
-				r.Watched = map[string]roll.Cluster{"other": leaderless}
+				r.Watched = map[string]roll.System{"other": leaderless}
 			})
 			if (err == nil) != test.mayStop || (len(rolled.touched) > 0) != test.mayStop {
 				t.Errorf("%+v: the roll has restarted %v: %v", test, rolled.touched, err)

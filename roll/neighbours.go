@@ -188,7 +188,7 @@ func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
 }
 
 func (c *companion) blockingChecks(ctx context.Context) []Check {
-	view, err := c.runner.Cluster.View(ctx)
+	view, err := c.runner.System.View(ctx)
 	if err != nil {
 		return []Check{{
 			Name:   checkname.View,
@@ -228,7 +228,7 @@ func (c *companion) wrapReboot(ctx context.Context, reboot func() error) func() 
 	return func() error {
 		reached := false
 		err := c.runner.aroundReboot(ctx, c.node, func() error {
-			if err := RenewClaim(ctx, c.runner.Cluster, c.node, c.runner.identity()); err != nil {
+			if err := RenewClaim(ctx, c.runner.System, c.node, c.runner.identity()); err != nil {
 				return err
 			}
 			reached = true

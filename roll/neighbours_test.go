@@ -25,7 +25,7 @@ func newSharedMachine(t *testing.T) *sharedMachine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.cacheRunner = &roll.Runner{Cluster: m.cache, Journal: m.cache, Plan: plan, Roll: m.cache.roll}
+	m.cacheRunner = &roll.Runner{System: m.cache, Journal: m.cache, Plan: plan, Roll: m.cache.roll}
 	return m
 }
 

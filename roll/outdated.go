@@ -67,7 +67,7 @@ func (c *restartCondition) stillOutdated(ctx context.Context) []OutdatedNode {
 	ids := slices.Sorted(slices.Values(c.plan.Expected()))
 	nodes := make([]OutdatedNode, len(ids))
 	var queries errgroup.Group
-	queries.SetLimit(queryConcurrency)
+	queries.SetLimit(QueryConcurrency)
 	for i, id := range ids {
 		queries.Go(func() error {
 			outdated, err := c.outdated(ctx, id)

@@ -30,7 +30,7 @@ func (r *Runner) hasNothingToPatch(ctx context.Context, stop *pendingStop) (bool
 		return false, nil
 	}
 
-	hasUpgrades, err := machineOf(stop.node).HasPendingUpgrades(ctx)
+	hasUpgrades, err := MachineOf(stop.node).HasPendingUpgrades(ctx)
 	if errors.Is(err, machine.ErrPackageManagerFails) {
 		return false, &TroubleError{Node: stop.node.ID, Why: fmt.Sprintf("the machine of node %s cannot be patched, because %v", stop.node.ID, err)}
 	}
@@ -68,14 +68,14 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 	}
 
 	for runner, nodes := range before {
-		runner.patcher.noteRestartsByPackage(ctx, runner.Cluster, nodes)
+		runner.patcher.noteRestartsByPackage(ctx, runner.System, nodes)
 	}
 	return &retryError{"a package has restarted a node on its machine"}
 }
 
 // noteRestartsByPackage compares nodes with their state right before the installation. A node that does not answer now
 // is left out, because its cause is unknown.
-func (p *patcher) noteRestartsByPackage(ctx context.Context, cluster Cluster, nodes []Node) {
+func (p *patcher) noteRestartsByPackage(ctx context.Context, cluster System, nodes []Node) {
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return

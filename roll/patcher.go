@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/kit/clip"
 	"tidal/roll/internal/machine"
+	"tidal/roll/remote"
 )
 
 // Service restarts a node without its machine, and knows its systemd unit.
@@ -101,8 +102,11 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 		p.emit(Event{Event: "note", Node: n.ID, Note: "the downloads are complete, and the installation begins"})
 	})
 
+	shell := shellOf(n)
+	shell.Process.MayStopNode = true
+
 	var refusal error
-	err := machine.New(nodeShell{node: n, mayStopNode: true}).Patch(ctx, machine.PatchOptions{
+	err := machine.New(shell).Patch(ctx, machine.PatchOptions{
 		Limit:          p.driver.Limit,
 		RollBegan:      p.since,
 		ProtectedUnits: units,
@@ -122,7 +126,7 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 		},
 	})
 
-	failed, hasFailed := errors.AsType[*CommandError](err)
+	failed, hasFailed := errors.AsType[*remote.CommandError](err)
 	if !hasFailed || refusal != nil {
 		return err
 	}
@@ -139,11 +143,11 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 
 // listKeptBack asks the machine of node n for the upgrades that a patch has left out.
 func (p *patcher) listKeptBack(ctx context.Context, n Node) patchData {
-	packages, err := machineOf(n).KeptBackPackages(ctx)
+	packages, err := MachineOf(n).KeptBackPackages(ctx)
 	if err != nil {
-		return patchData{KeptBackUnknown: clip.Fit(err.Error(), outputShown)}
+		return patchData{KeptBackUnknown: clip.Fit(err.Error(), remote.OutputShown)}
 	}
-	return patchData{KeptBack: clip.Fit(strings.Join(packages, ", "), outputShown)}
+	return patchData{KeptBack: clip.Fit(strings.Join(packages, ", "), remote.OutputShown)}
 }
 
 // unitOf returns the systemd unit of a node, or "" if that is unknown.
@@ -157,7 +161,7 @@ func (p *patcher) unitOf(id string) string {
 // checkNotPatching keeps a roll from rebooting a machine on which an aborted roll has left a patch running. A machine
 // that cannot answer has run no such script for tidal either.
 func checkNotPatching(ctx context.Context, n Node) error {
-	if isPatching, err := machineOf(n).IsPatching(ctx); err != nil || !isPatching {
+	if isPatching, err := MachineOf(n).IsPatching(ctx); err != nil || !isPatching {
 		return nil //nolint:nilerr // See above.
 	}
 	return &TroubleError{
@@ -174,7 +178,7 @@ func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 	}
 
 	found := p.listKeptBack(ctx, n)
-	packages, err := machineOf(n).PackagesInstalledSince(ctx, p.since)
+	packages, err := MachineOf(n).PackagesInstalledSince(ctx, p.since)
 	if err != nil {
 		found.PackagesUnknown = err.Error()
 		return found
@@ -189,9 +193,9 @@ func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 // addOtherServices records the services on a machine that still run a replaced file, except for ownUnits. The roll
 // restarts none of them, because it cannot know when that is safe.
 func (d *patchData) addOtherServices(ctx context.Context, n Node, ownUnits []string) {
-	services, err := machineOf(n).ServicesWithReplacedFiles(ctx)
+	services, err := MachineOf(n).ServicesWithReplacedFiles(ctx)
 	if err != nil {
-		d.OtherServicesUnknown = clip.Fit(err.Error(), outputShown)
+		d.OtherServicesUnknown = clip.Fit(err.Error(), remote.OutputShown)
 	}
 
 	services = slices.DeleteFunc(services, func(service string) bool {
@@ -207,8 +211,8 @@ func (p *patcher) replacedFile(ctx context.Context, n Node) (string, error) {
 		return "", errors.New("the recipe names no systemd unit that its restart would restart")
 	}
 
-	file, err := machineOf(n).ReplacedFile(ctx, unit)
-	return clip.Fit(file, outputShown), err
+	file, err := MachineOf(n).ReplacedFile(ctx, unit)
+	return clip.Fit(file, remote.OutputShown), err
 }
 
 // isKnownToBeCurrent reports whether node n is up, and certainly runs no replaced file.

@@ -388,7 +388,7 @@ func Order(v *View, ids []string) []string {
 		}
 		return cmp.Or(
 			compareBool(x.Ready(), y.Ready()),
-			compareBool(y.crashing, x.crashing),
+			compareBool(y.Crashing, x.Crashing),
 			compareBool(v.leads(a), v.leads(b)),
 			cmp.Compare(x.Owned, y.Owned),
 			cmp.Compare(a, b),

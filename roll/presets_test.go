@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/preflight"
 )
 
 func TestUnitMustExistAndBeEnabledForAReboot(t *testing.T) {
@@ -27,7 +28,7 @@ func TestUnitMustExistAndBeEnabledForAReboot(t *testing.T) {
 	} {
 		onlySSH(t, "case $* in *LoadState*) "+tc.show+";; *is-enabled*) "+tc.isEnabled+";; esac")
 		driver := roll.Exec{Preset: tc.preset}
-		checks := roll.CheckUnit(t.Context(), &driver, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		checks := preflight.CheckUnit(t.Context(), &driver, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
 		if len(checks) != 1 || checks[0].Level != tc.want {
 			t.Errorf("%+v: the checks are %+v", tc, checks)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/preflight"
 )
 
 // renewals records the last claim on each incarnation.
@@ -38,7 +39,7 @@ func (c renewals) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 func TestClaimLastsAsLongAsTheOldIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, began := renewals{newFakeCluster(), map[int]time.Time{}}, time.Now()
-		if _, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.Cluster, r.Driver = c, c }); err != nil {
+		if _, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.System, r.Driver = c, c }); err != nil {
 			t.Fatal(err)
 		}
 		if renewed := c.lastClaim[1].Sub(began); renewed < 115*time.Second || len(c.lastClaim) != 1 {
@@ -139,7 +140,7 @@ func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
 	onlySSH(t, "echo 5s")
 	for _, preset := range []string{"systemd-ssh", "reboot-ssh", "patch-ssh"} {
 		d := roll.Exec{Preset: preset, Command: roll.Preset(preset)}
-		c := roll.CheckKillTime(t.Context(), &d, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		c := preflight.CheckKillTime(t.Context(), &d, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
 		if c.Level != roll.Block || !strings.Contains(c.Detail, "b after 5s") {
 			t.Errorf("%s: %+v", preset, c)
 		}
@@ -173,7 +174,7 @@ func TestLateRenewalDoesNotDrainANodeAfterAPause(t *testing.T) {
 		defer pause()
 		c := slowRenewals{newFakeCluster(), pause}
 		_, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-			r.Cluster = c
+			r.System = c
 			r.Stop = paused.Done()
 		})
 		if err == nil || c.claimed["b"] {

@@ -58,13 +58,13 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		case n.Incarnation == "" && n.Silent != "":
 			return false, "", &unobservedError{n.Silent}
 		case n.Incarnation == "":
-			return false, n.why(), nil
+			return false, n.Why(), nil
 		case restartIsInDoubt && n.Incarnation == d.Before && n.Live():
 			return false, "", &retryError{"it runs as before, and was not restarted"}
 		case n.Incarnation == d.Before && n.Silent != "":
 			return false, "", &unobservedError{fmt.Sprintf("its peers still see incarnation %s, and it does not answer: %s", d.Before, n.Silent)}
 		case n.Incarnation == d.Before:
-			return false, fmt.Sprintf(r.Plan.traits().oldIncarnation, d.Before, n.why()), nil
+			return false, fmt.Sprintf(r.Plan.traits().oldIncarnation, d.Before, n.Why()), nil
 		}
 		d.After = n.Incarnation
 		d.RestartIsUnproven = false
@@ -300,12 +300,12 @@ func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
 	if n.Draining && x.restartsTolerated > 0 {
 		return false, "it drains"
 	}
-	return n.Live(), n.why()
+	return n.Live(), n.Why()
 }
 
 func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 	if !n.Ready() {
-		return false, n.why()
+		return false, n.Why()
 	}
 	var behind []string
 	for i := range v.Tables {
@@ -315,7 +315,7 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 			}
 		}
 	}
-	return len(behind) == 0, "not level in " + names(behind)
+	return len(behind) == 0, "not level in " + FirstNames(behind)
 }
 
 // awaitOwners waits until the given node owns all tables for which it is the preferred owner. If
@@ -380,11 +380,11 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 			if lost > maxFlaps {
 				return false, "", &TroubleError{
 					Node: id,
-					Why:  fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.why()),
+					Why:  fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.Why()),
 					Hint: "the node's log shows the cause; when it stays ready: `tidal roll resume`",
 				}
 			}
-			return false, "", &unobservedError{n.why()}
+			return false, "", &unobservedError{n.Why()}
 		}
 		ready = true
 		left := r.Plan.Options.Settle - time.Since(began)

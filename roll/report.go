@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/clip"
+	"tidal/roll/canary"
 )
 
 // sampleEvery is the interval at which the nodes' request counts are read during a roll. A graceful
@@ -46,9 +47,9 @@ type Report struct {
 	// Dropped is api.RequestCounts.Dropped for all nodes. Refused does not include those connections.
 	Dropped uint64 `json:"dropped_connections,omitempty"`
 	// Canary holds the canary's results, if there was one. Its failures are included in Refused.
-	Canary *CanaryReport `json:"canary,omitempty"`
+	Canary *canary.Report `json:"canary,omitempty"`
 	// Route holds the results of Canary.Route, if there was one. Refused does not include its failures.
-	Route *CanaryReport `json:"route,omitempty"`
+	Route *canary.Report `json:"route,omitempty"`
 	// Epoch is the epoch of the run that wrote the report. The figures include all earlier runs.
 	Epoch uint64 `json:"epoch,omitempty"`
 	// Unknown holds an explanation if the effect on clients was not measured. Refused is then
@@ -113,7 +114,7 @@ type NodeReport struct {
 
 // requestCounter sums the nodes' request counts during a roll.
 type requestCounter struct {
-	cluster Cluster
+	cluster System
 	nodes   []string
 	emit    func(Event)
 

@@ -10,13 +10,14 @@ import (
 
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // withRoute gives a roll a canary that always succeeds, and a route that behaves as attempt does.
 func withRoute(attempt func() string) func(*roll.Runner) {
 	return func(r *roll.Runner) {
-		r.Canary = &roll.Canary{Every: time.Second, Around: time.Second, Attempt: func(context.Context, uint64) string { return "" }}
-		r.Canary.Route = &roll.Canary{
+		r.Canary = &canary.Canary{Every: time.Second, Around: time.Second, Attempt: func(context.Context, uint64) string { return "" }}
+		r.Canary.Route = &canary.Canary{
 			Address: "db:6432",
 			Every:   500 * time.Millisecond,
 			Attempt: func(context.Context, uint64) string { return attempt() },

@@ -18,6 +18,7 @@ import (
 	"tidal/node/kit/clip"
 	"tidal/node/kit/plural"
 	"tidal/node/rules/trial"
+	"tidal/roll/remote"
 )
 
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
@@ -66,8 +67,8 @@ func (s State) stopped() bool {
 
 // Times and limits of a run.
 const (
-	queryConcurrency = 10                     // the nodes that are asked at once
-	nodeTimeout      = 3 * time.Second        // the limit of one query
+	QueryConcurrency = 10                     // the nodes that are asked at once
+	NodeTimeout      = 3 * time.Second        // the limit of one query
 	pollInterval     = 150 * time.Millisecond // the pause between two views
 	settleInterval   = time.Second            // the longest pause between two views while a node settles
 	renewInterval    = 2 * time.Second        // how often the lock and the claims are renewed
@@ -101,7 +102,7 @@ type Runner struct {
 	Hooks
 	Operator
 
-	Cluster Cluster
+	System  System
 	Journal Journal
 	Plan    *Plan
 	// Roll is the roll that the caller has started or taken over. Its epoch belongs to this runner.
@@ -114,7 +115,7 @@ type Runner struct {
 	Neighbours map[string]*Runner
 	// Watched holds all clusters that share the hosts, by their names, even if the roll stops none of their
 	// nodes. The roll pauses if one of them loses its leader.
-	Watched map[string]Cluster
+	Watched map[string]System
 	// Change is applied to each node, if it is set. The roll then restarts only the nodes that
 	// cannot apply it while they run.
 	Change Change
@@ -150,7 +151,7 @@ type Runner struct {
 		// lastPassedView is the time of the newest view that passed the checks.
 		lastPassedView time.Time
 		// commandErrors holds the error of each node whose restart command has failed.
-		commandErrors map[string]*CommandError
+		commandErrors map[string]*remote.CommandError
 		// closedTables names the tables that were closed to clients in the last view.
 		closedTables []string
 	}
@@ -363,7 +364,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	}
 
 	if closed := r.closedTablesThatExplain(trouble, report); len(closed) > 0 {
-		trouble.Hint = "the refusals are probably those of " + listed("table ", closed, ", ") + ", which an unfinished restore has closed: " +
+		trouble.Hint = "the refusals are probably those of " + FirstItems("table ", closed, ", ") + ", which an unfinished restore has closed: " +
 			closedTablesHint + "; then `tidal roll resume`"
 		return
 	}

@@ -1,6 +1,10 @@
 package roll
 
-import "context"
+import (
+	"context"
+
+	"tidal/roll/remote"
+)
 
 // The parts get these methods of the Runner as functions.
 type (
@@ -15,13 +19,13 @@ func (r *Runner) assemble() error {
 	if err != nil {
 		return err
 	}
-	r.capabilities = r.Cluster.Capabilities()
+	r.capabilities = r.System.Capabilities()
 	records.sources = incarnationSources{sourceOf: r.capabilities.IncarnationSource, plan: r.Plan}
 	r.records = records
 	r.earlier = earlierOf(&r.Roll)
-	r.mu.commandErrors = map[string]*CommandError{}
+	r.mu.commandErrors = map[string]*remote.CommandError{}
 
-	r.counter.cluster = r.Cluster
+	r.counter.cluster = r.System
 	r.counter.nodes = r.Plan.Expected()
 	r.counter.emit = r.emit
 
@@ -35,7 +39,7 @@ func (r *Runner) assemble() error {
 	}
 
 	r.claims = &drainClaims{
-		cluster: r.Cluster,
+		cluster: r.System,
 		plan:    r.Plan,
 		hold:    r.identity(),
 		records: records,
@@ -82,7 +86,7 @@ func (r *Runner) assemble() error {
 		giveUp:        r.giveUp,
 	}
 
-	r.comparison = &comparison{cluster: r.Cluster, driver: r.Driver, plan: r.Plan, records: records, emit: r.emit, await: r.await}
+	r.comparison = &comparison{cluster: r.System, driver: r.Driver, plan: r.Plan, records: records, emit: r.emit, await: r.await}
 	r.writer.comparison = r.comparison
 	r.writer.canaryWatch = r.canaryWatch
 
@@ -91,7 +95,7 @@ func (r *Runner) assemble() error {
 	r.canaryWatch.adoptEarlierRuns(acceptsLoss)
 
 	r.condition = &restartCondition{plan: r.Plan, runForNode: r.capabilities.RunForNode, outdated: r.Outdated, emit: r.emit}
-	r.leadership = &leadership{cluster: r.Cluster, plan: r.Plan, hold: r.identity(), takeOver: r.capabilities.TakeOver, emit: r.emit}
+	r.leadership = &leadership{cluster: r.System, plan: r.Plan, hold: r.identity(), takeOver: r.capabilities.TakeOver, emit: r.emit}
 	r.neighbourWatch = &neighbourWatch{watched: r.Watched, rolled: r.Neighbours, plan: r.Plan, records: records, emit: r.emit}
 	return nil
 }

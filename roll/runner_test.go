@@ -112,7 +112,7 @@ func (*fakeCluster) Capabilities() roll.Capabilities { return roll.Capabilities{
 
 // capableCluster gives a cluster other capabilities.
 type capableCluster struct {
-	roll.Cluster
+	roll.System
 
 	capabilities roll.Capabilities
 }
@@ -208,7 +208,7 @@ func (s *fakeCluster) run(t *testing.T, o roll.Options, change func(r *roll.Runn
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann", Operator: roll.Operator{Say: s.say}}
+	r := &roll.Runner{System: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann", Operator: roll.Operator{Say: s.say}}
 	if change != nil {
 		change(r)
 	}
@@ -459,7 +459,7 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			first := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann"}
+			first := &roll.Runner{System: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: s.roll, By: "ann"}
 			first.Say = func(e roll.Event) {
 				if e.State == at && e.Node == "c" {
 					die()
@@ -476,7 +476,7 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 			s.mu.Unlock()
 			<-time.After(time.Minute) // its claims have run out
 			s.claimed = map[string]bool{}
-			second := &roll.Runner{Cluster: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: now, By: "bob", Operator: roll.Operator{Say: s.say}}
+			second := &roll.Runner{System: s, Journal: s, Procedure: roll.Procedure{Driver: s}, Plan: p, Roll: now, By: "bob", Operator: roll.Operator{Say: s.say}}
 			if _, err := second.Run(t.Context()); err != nil {
 				t.Fatalf("resumed in %s: %v", at, err)
 			}

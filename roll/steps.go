@@ -12,6 +12,7 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/node/rules/quorum"
 	"tidal/roll/checkname"
+	"tidal/roll/remote"
 	"tidal/roll/systems"
 )
 
@@ -255,7 +256,7 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 			}
 		}
 		err := r.callDriver(ctx, node, stop.companions, d.Patch.ServiceOnly)
-		if failed, ok := errors.AsType[*CommandError](err); ok {
+		if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 			return r.commandFailed(node, failed)
 		}
 		switch code := api.CodeOf(err); {
@@ -364,7 +365,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		n, _ := v.Node(id)
 		// In a rollback, wait for a crashed node: its supervisor is about to start the old binary.
 		if r.Plan.Options.goesBack() && !n.Live() {
-			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.why())}
+			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.Why())}
 		}
 		node = *n
 		stoppedAnswering = answered && n.Silent != ""
@@ -429,7 +430,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 		return err
 	}
 
-	owned, err := r.Cluster.Drain(ctx, id, r.identity())
+	owned, err := r.System.Drain(ctx, id, r.identity())
 	switch code := api.CodeOf(err); {
 	case code == api.CodeStaleEpoch:
 		return ErrTaken
@@ -466,7 +467,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 		node:          id,
 		interruptible: true,
 	}, func(*View) (bool, string, error) {
-		routes, routesErr := r.Cluster.Routes(ctx, id)
+		routes, routesErr := r.System.Routes(ctx, id)
 		if routesErr != nil {
 			return false, "", &unobservedError{routesErr.Error()}
 		}
@@ -488,7 +489,7 @@ func isTrouble(err error) bool {
 // drainProgress renews the claim on the drain of the given node. It reports whether the node has
 // handed over its tables and its leadership, and returns a status text.
 func (r *Runner) drainProgress(ctx context.Context, id string, v *View) (done bool, how string, _ error) {
-	owned, err := r.Cluster.Drain(ctx, id, r.identity())
+	owned, err := r.System.Drain(ctx, id, r.identity())
 	n, known := v.Node(id)
 	switch {
 	case api.CodeOf(err) == api.CodeStaleEpoch:

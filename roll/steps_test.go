@@ -35,7 +35,7 @@ func (d *expiringClaims) Restart(ctx context.Context, n roll.Node, h roll.Hold) 
 
 func TestNoNodeStopsWhileARequestBeforeItsStopKeepsFailing(t *testing.T) {
 	for why, fault := range map[string]func(*fakeCluster, *roll.Runner){
-		"the peers are unknown": func(s *fakeCluster, r *roll.Runner) { r.Cluster = unknownRoutes{s} },
+		"the peers are unknown": func(s *fakeCluster, r *roll.Runner) { r.System = unknownRoutes{s} },
 		"was not stopped in 4 attempts": func(s *fakeCluster, r *roll.Runner) {
 			r.Driver = &expiringClaims{fakeCluster: s, times: 4}
 		},
@@ -90,7 +90,7 @@ func TestNoFurtherNodeStopsUntilTheRestartedOneIsKnownToBeWell(t *testing.T) {
 		"its running binary is unknown": func(_ *fakeCluster, r *roll.Runner) {
 			r.Plan.Options.Binary = "new"
 			running := func(context.Context, string) (string, error) { return "", errors.New("no answer") }
-			r.Cluster = capableCluster{r.Cluster, roll.Capabilities{Running: running}}
+			r.System = capableCluster{r.System, roll.Capabilities{Running: running}}
 		},
 		"the hook after node b": func(_ *fakeCluster, r *roll.Runner) {
 			r.After = func(context.Context, string) error { return errors.New("the smoke test failed") }

@@ -5,17 +5,18 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/roll/canary"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 )
 
-// Cluster is all that a roll knows of the cluster that it restarts. Package store implements it for tidal's nodes, and
+// System is all that a roll knows of the cluster that it restarts. Package store implements it for tidal's nodes, and
 // package recipe for other systems.
 //
 // The Kind in its views decides which checks run,
 // whether the claim on a drain expires, and whether the nodes count their requests. Its methods are
 // safe for concurrent use, and return within seconds.
-type Cluster interface {
+type System interface {
 	// View returns the state of the cluster, confirmed by a quorum after the call began.
 	View(ctx context.Context) (*View, error)
 	// Drain tells node to hand over its tables, and returns how many it still owns. The call claims
@@ -87,7 +88,7 @@ type Procedure struct {
 	// If it is nil, such a node keeps running.
 	Service Service
 	// Canary counts failures for a cluster that counts no requests.
-	Canary *Canary
+	Canary *canary.Canary
 	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now.
 	Safe func(ctx context.Context, nodes []Node) Check
 }

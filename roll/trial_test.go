@@ -122,13 +122,13 @@ func (s *supervised) takeOver(t *testing.T, states int) (*roll.Report, error) {
 	defer die()
 	s.roll.Epoch++
 	s.roll.Status = api.RollRunning
-	r := &roll.Runner{Cluster: s, Journal: mortal{s}, Procedure: roll.Procedure{Driver: s}, Plan: s.plan, Roll: s.roll}
+	r := &roll.Runner{System: s, Journal: mortal{s}, Procedure: roll.Procedure{Driver: s}, Plan: s.plan, Roll: s.roll}
 	r.Roll.Nodes = slices.Clone(s.roll.Nodes)
 	running := func(ctx context.Context, id string) (string, error) {
 		binaries, err := s.programs(ctx, id)
 		return binaries.Running.SHA256, err
 	}
-	r.Cluster = capableCluster{s, roll.Capabilities{Programs: s.programs, Running: running}}
+	r.System = capableCluster{s, roll.Capabilities{Programs: s.programs, Running: running}}
 	r.Say = func(e roll.Event) {
 		s.say(e)
 		if e.Event == "state" && len(s.journal) == states {
@@ -224,7 +224,7 @@ func TestUpgradeFailsIfANodeCannotBeAskedWhatItHasInstalled(t *testing.T) {
 		unanswered := func(context.Context, string) (api.Programs, error) { return api.Programs{}, errors.New("no answer") }
 
 		_, err := newFakeCluster().run(t, upgradeOptions(), func(r *roll.Runner) {
-			r.Cluster = capableCluster{r.Cluster, roll.Capabilities{Programs: unanswered}}
+			r.System = capableCluster{r.System, roll.Capabilities{Programs: unanswered}}
 		})
 		if err == nil || !strings.Contains(err.Error(), "may run its former binary: no answer") {
 			t.Errorf("got %v", err)

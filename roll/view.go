@@ -26,8 +26,8 @@ type View struct {
 	Nodes      []Node // every member, in the order of their ids
 	Tables     []Table
 
-	// linksSkipped is set if the links between the nodes were not probed. See viewWithoutLinks.
-	linksSkipped bool
+	// LinksSkipped is set if the links between the nodes were not probed. See viewWithoutLinks.
+	LinksSkipped bool
 }
 
 // These are the roles of a node. In a tidal cluster, they describe its role in the metadata's raft
@@ -80,10 +80,10 @@ type Node struct {
 	Claim  string   // who has claimed its drain; empty if nobody has, or if a roll has
 	CutOff bool     // it answers, but its peers cannot reach it or reject it
 
-	unreached []string // the live peers that it cannot reach
-	// unfit is set if the node reports that it acknowledges no writes, or that it is about to stop.
-	unfit    bool
-	crashing bool // it has crashed repeatedly in the last minutes
+	Unreached []string // the live peers that it cannot reach
+	// Unfit is set if the node reports that it acknowledges no writes, or that it is about to stop.
+	Unfit    bool
+	Crashing bool // it has crashed repeatedly in the last minutes
 }
 
 // Live reports whether the node has a lease and answered.
@@ -91,13 +91,13 @@ func (n *Node) Live() bool { return n.Incarnation != "" && n.Silent == "" }
 
 // available reports whether the node counts towards a quorum. A draining node does not, because it
 // may be about to stop.
-func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff && !n.unfit }
+func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff && !n.Unfit }
 
 // Ready reports whether the node may be sent traffic.
 func (n *Node) Ready() bool { return n.Live() && len(n.Wrong) == 0 }
 
-// why returns the reason why the node is not ready, or otherwise says that it is draining or ready.
-func (n *Node) why() string {
+// Why returns the reason why the node is not ready, or otherwise says that it is draining or ready.
+func (n *Node) Why() string {
 	switch {
 	case n.Silent != "":
 		return n.Silent
@@ -119,8 +119,8 @@ type Table struct {
 	Moving   bool   // a replica is being added or removed
 	Replicas []Replica
 
-	closed  bool             // an unfinished restore has closed it to clients
-	lagging []laggingReplica // the replicas that are not level, as far as their lag is known
+	Closed  bool             // an unfinished restore has closed it to clients
+	Lagging []LaggingReplica // the replicas that are not level, as far as their lag is known
 }
 
 // Replica is a copy of a table that counts for its quorum.
@@ -176,7 +176,7 @@ func (v *View) IDs() []string {
 func (v *View) closedTables() []string {
 	var closed []string
 	for i := range v.Tables {
-		if v.Tables[i].closed {
+		if v.Tables[i].Closed {
 			closed = append(closed, v.Tables[i].Name)
 		}
 	}
@@ -188,7 +188,7 @@ func (v *View) availableNodes() quorum.Nodes {
 	nodes := quorum.Nodes{}
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.available() {
-			nodes[n.ID] = n.unreached
+			nodes[n.ID] = n.Unreached
 		}
 	}
 	return nodes

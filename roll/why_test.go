@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // The reason for a pause reaches the journal even if it is too long or invalid UTF-8.
@@ -49,7 +50,7 @@ func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 		s := newFakeCluster()
 		s.restarts = func(s *fakeCluster, id string) error {
 			if id == "b" {
-				return &roll.CommandError{Command: "delete the pod", Output: "broken pipe", Err: errors.New("no answer")}
+				return &remote.CommandError{Command: "delete the pod", Output: "broken pipe", Err: errors.New("no answer")}
 			}
 			s.away[id] = time.Time{}
 			return nil

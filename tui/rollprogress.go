@@ -12,6 +12,7 @@ import (
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // plannedNode is a node in the plan of a roll.
@@ -228,7 +229,7 @@ func canaryReport(r *api.Roll) []line {
 		return []line{{}, fact("clients", unsure, "not measured: there was no canary")}
 	}
 	out := []line{{}, fact("CANARY", faint, "%8s %8s %12s", "ATTEMPTS", "FAILED", "LONGEST GAP")}
-	add := func(name string, phase roll.CanaryPhase) {
+	add := func(name string, phase canary.Phase) {
 		l := fact(name, plain, "%8d", phase.Attempts)
 		l.add(refusedStyle(phase.Failed), " %8d", phase.Failed)
 		l.add(plain, " %12s", secondsText(float64(phase.GapMS)/1000))

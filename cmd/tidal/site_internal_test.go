@@ -28,6 +28,7 @@ import (
 	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/store"
 )
 
 // site is a cluster of the nodes a, b and c. Its client shop writes to the table orders.
@@ -190,7 +191,7 @@ func (s *site) expect(line string, code int, pattern string) string {
 
 // startRoll begins a roll of node b, whose operator then falls silent.
 func (s *site) startRoll() {
-	cluster := roll.Tidal{Client: s.connect("admin")}
+	cluster := store.Cluster{Client: s.connect("admin")}
 	v, err := cluster.View(s.Context())
 	s.check(err)
 	plan, err := roll.NewPlan(v, roll.Options{Only: []string{"b"}, MaxUnavailable: 1, Stall: 3 * time.Second, Driver: roll.DriverInPlace})

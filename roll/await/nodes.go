@@ -13,8 +13,8 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/poll"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/store"
 )
 
 // NodeInterval is the interval for polling a node.
@@ -71,7 +71,7 @@ func (c *Condition) Check(ctx context.Context) error {
 // checkReplicas demands that the nodes' voters have applied what their owners have committed. A node stays
 // ready when a replica falls behind, so this takes the verdict of a roll.
 func (c *Condition) checkReplicas(ctx context.Context) error {
-	cluster := roll.Tidal{Client: c.Client}
+	cluster := store.Cluster{Client: c.Client}
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return err

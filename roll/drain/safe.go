@@ -18,6 +18,7 @@ import (
 	"tidal/roll/await"
 	"tidal/roll/checkname"
 	"tidal/roll/impact"
+	"tidal/roll/store"
 )
 
 // maxBackoff is the longest pause between two attempts to claim. Its random length keeps contenders from colliding twice.
@@ -43,7 +44,7 @@ func (d *Drain) contend(ctx context.Context) (string, error) {
 // sees the drain of the other, and yields. A roll checks after its claim too. The admitted node then keeps all others
 // out: first by its claim, and from its stop by not being ready.
 func (d *Drain) admit(ctx context.Context) (string, error) {
-	cluster := &roll.Tidal{Client: d.Client}
+	cluster := &store.Cluster{Client: d.Client}
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return "", err
@@ -143,7 +144,7 @@ func describeHandOver(v *roll.View, node string) string {
 }
 
 // checkStart returns a final error if the node could not start again.
-func (d *Drain) checkStart(ctx context.Context, cluster *roll.Tidal, n *roll.Node) error {
+func (d *Drain) checkStart(ctx context.Context, cluster *store.Cluster, n *roll.Node) error {
 	c := impact.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
 	if c.Level == roll.Block {
 		err := fault.WithCode(fault.Refused, errors.New("it would not start again: "+c.Detail))

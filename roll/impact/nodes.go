@@ -15,6 +15,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/certs/authority"
 	"tidal/roll/checkname"
+	"tidal/roll/store"
 )
 
 // patience bounds the requests for a warning.
@@ -34,7 +35,7 @@ func warn(notes phrase.Notes, warnings []string) {
 func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll.Check, error) {
 	ctx, cancel := progress.WithTimeout(ctx, stopPatience)
 	defer cancel()
-	cluster := roll.Tidal{Client: cl}
+	cluster := store.Cluster{Client: cl}
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return nil, err

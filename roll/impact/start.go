@@ -10,6 +10,7 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/roll"
 	"tidal/roll/checkname"
+	"tidal/roll/store"
 )
 
 // startFailure is the answer of a node that is not known to start again with its files.
@@ -19,7 +20,7 @@ type startFailure struct {
 }
 
 // CheckStart has each node run the check that precedes its restart in place, with its installed binary.
-func CheckStart(ctx context.Context, t *roll.Tidal, nodes []roll.Node, o roll.Options) roll.Check {
+func CheckStart(ctx context.Context, t *store.Cluster, nodes []roll.Node, o roll.Options) roll.Check {
 	var failures []startFailure
 	var changes []string
 	for _, n := range nodes {
@@ -130,7 +131,7 @@ func operatorMayChangeFiles(o roll.Options) bool {
 }
 
 // checkInstalled returns an error unless a node's installed binary passes the check.
-func checkInstalled(ctx context.Context, t *roll.Tidal, n roll.Node, list *api.Programs) error {
+func checkInstalled(ctx context.Context, t *store.Cluster, n roll.Node, list *api.Programs) error {
 	if !n.Live() {
 		return errors.New("it does not serve")
 	}

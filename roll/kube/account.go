@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"tidal/node/kit/files"
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 const (
@@ -38,7 +38,7 @@ func (a account) mayDelete(ctx context.Context, o object) error {
 
 func (a account) delete(ctx context.Context, o object) error {
 	if _, err := a.call(ctx, http.MethodDelete, o, ""); err != nil {
-		return &roll.CommandError{Command: "delete " + o.String(), Err: err}
+		return &remote.CommandError{Command: "delete " + o.String(), Err: err}
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/checkname"
+	"tidal/roll/store"
 )
 
 // pods is the part of the Kubernetes API that the driver uses.
@@ -41,7 +42,7 @@ type (
 // is long enough for the node to stop. It also renews the claim on the node's drain, which fails if
 // another operator has taken the roll over. A Driver is safe for concurrent use.
 type Driver struct {
-	cluster roll.Cluster
+	cluster roll.System
 	pods    pods
 	// resolve looks up a node's host, so that its addresses can be compared with those of the pod.
 	// It is set only if kubectl may point at another Kubernetes cluster than the one that the nodes
@@ -52,7 +53,7 @@ type Driver struct {
 // NewDriver returns a driver for a cluster. If the client has a Tunnel, the driver uses the same
 // kubectl context. Otherwise it uses the service account if it runs inside a pod, and the current
 // context of kubectl if it does not.
-func NewDriver(c *roll.Tidal, env func(string) (string, bool)) *Driver {
+func NewDriver(c *store.Cluster, env func(string) (string, bool)) *Driver {
 	if t, ok := c.Client.Tunnel().(*Tunnel); ok {
 		return &Driver{cluster: c, pods: &t.kubectl}
 	}

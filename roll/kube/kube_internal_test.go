@@ -36,7 +36,7 @@ func TestAddressGivesPodAndNamespace(t *testing.T) {
 
 // claims answers the renewal of a drain.
 type claims struct {
-	roll.Cluster
+	roll.System
 	err error
 }
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // callLimit bounds one call of the API server.
@@ -28,7 +28,7 @@ type kubectl struct {
 // user switches to another during a roll.
 func (k *kubectl) command(ctx context.Context, verb string, o object, args ...string) ([]string, error) {
 	if k.context.Load() == nil {
-		out, err := roll.Process{
+		out, err := remote.Process{
 			Argv:  []string{"kubectl", "config", "current-context"},
 			Env:   []string{noPreferences},
 			Limit: callLimit,
@@ -46,7 +46,7 @@ func (k *kubectl) run(ctx context.Context, verb string, o object, args ...string
 	if err != nil {
 		return nil, err
 	}
-	out, err := roll.Process{Argv: argv, Env: []string{noPreferences}, Limit: callLimit}.Run(ctx)
+	out, err := remote.Process{Argv: argv, Env: []string{noPreferences}, Limit: callLimit}.Run(ctx)
 	return []byte(out), err
 }
 

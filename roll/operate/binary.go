@@ -9,19 +9,20 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // ReadBinary reads the file of a new release.
-func ReadBinary(ctx context.Context, path string) (*roll.Binary, error) {
-	return files.Interruptible(ctx, func() (*roll.Binary, error) {
-		b, err := roll.ReadBinary(path)
+func ReadBinary(ctx context.Context, path string) (*store.Binary, error) {
+	return files.Interruptible(ctx, func() (*store.Binary, error) {
+		b, err := store.ReadBinary(path)
 		return b, fault.WithHint(fault.WithCode(fault.Config, err), "--binary takes the tidal executable of the new release")
 	})
 }
 
 // requestedBinary reads the binary that a request names, and stores its hash in the options. It
 // returns nil if the request names none.
-func requestedBinary(ctx context.Context, request Request, o *roll.Options) (*roll.Binary, error) {
+func requestedBinary(ctx context.Context, request Request, o *roll.Options) (*store.Binary, error) {
 	if request.binaryFile() == "" {
 		return nil, nil
 	}
@@ -38,7 +39,7 @@ func requestedBinary(ctx context.Context, request Request, o *roll.Options) (*ro
 }
 
 // Stage uploads a binary to every node and has it checked there, without a restart.
-func (w *Session) Stage(ctx context.Context, b *roll.Binary) ([]roll.Staged, error) {
+func (w *Session) Stage(ctx context.Context, b *store.Binary) ([]store.Staged, error) {
 	nodes, err := w.cluster.binaries(w.Command)
 	if err != nil {
 		return nil, err
@@ -48,10 +49,10 @@ func (w *Session) Stage(ctx context.Context, b *roll.Binary) ([]roll.Staged, err
 	if err != nil {
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
 	}
-	var all []roll.Staged
-	if err = nodes.Stage(ctx, v.IDs(), b.SHA256, b, func(s roll.Staged) { all = append(all, s) }); err != nil {
+	var all []store.Staged
+	if err = nodes.Stage(ctx, v.IDs(), b.SHA256, b, func(s store.Staged) { all = append(all, s) }); err != nil {
 		return nil, fault.WithCode(fault.Refused, err)
 	}
-	slices.SortFunc(all, func(x, y roll.Staged) int { return strings.Compare(x.Node, y.Node) })
+	slices.SortFunc(all, func(x, y store.Staged) int { return strings.Compare(x.Node, y.Node) })
 	return all, nil
 }

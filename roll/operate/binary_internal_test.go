@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // machine is a fake cluster of node a, which runs version 1.0 and has a binary installed.
@@ -62,7 +63,7 @@ func clusterOf(t *testing.T, m *machine) storeCluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	return storeCluster{Tidal: &roll.Tidal{Client: cl}}
+	return storeCluster{Cluster: &store.Cluster{Client: cl}}
 }
 
 // upgradeTo plans a roll of a machine to version 1.1, and returns its checks.

@@ -87,7 +87,7 @@ func (w *Session) addDelivery(ctx context.Context, r *roll.Runner) error {
 	r.Change = change
 
 	if change.RepairsProbes() {
-		r.Cluster = unverifiable{w.cluster, w.Recipe.Config}
+		r.System = unverifiable{w.cluster, w.Recipe.Config}
 		r.Canary = nil
 	}
 	return nil
@@ -95,14 +95,14 @@ func (w *Session) addDelivery(ctx context.Context, r *roll.Runner) error {
 
 // unverifiable is a cluster whose probes may all fail, because its certificates have expired.
 type unverifiable struct {
-	roll.Cluster
+	roll.System
 
 	config *recipe.Config
 }
 
 // View returns a view even if no node answers. The checks of a roll then still forbid a restart.
 func (u unverifiable) View(ctx context.Context) (*roll.View, error) {
-	view, err := u.Cluster.View(ctx)
+	view, err := u.System.View(ctx)
 	silence, isSilent := errors.AsType[*recipe.SilentError](err)
 	if !isSilent {
 		return view, err

@@ -5,12 +5,13 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // cluster is the target of a roll: a storeCluster or a recipeCluster. The commands
 // treat both alike.
 type cluster interface {
-	roll.Cluster
+	roll.System
 	planner
 	executor
 	sharedLock
@@ -30,12 +31,12 @@ type planner interface {
 	// fitOptions adapts the options to the cluster, and refuses those that it does not support.
 	fitOptions(request Request, o roll.Options) (roll.Options, error)
 	// plan makes a plan for a view. b is the binary to upload, or nil.
-	plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error)
+	plan(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error)
 	// stage uploads and checks the binary that a plan needs.
-	stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error
+	stage(ctx context.Context, p *roll.Plan, b *store.Binary) error
 	// binaries returns the client that lists and uploads the nodes' binaries. For a generic cluster
 	// it returns a usage error, which begins with the name of the command.
-	binaries(command string) (*roll.Tidal, error)
+	binaries(command string) (*store.Cluster, error)
 	// checkResume returns an error if the roll with the given id cannot be resumed here, for
 	// example because its plan p belongs to another cluster.
 	checkResume(id uint64, p *roll.Plan) error

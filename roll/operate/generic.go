@@ -10,8 +10,10 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/preflight"
 	"tidal/roll/profile"
 	"tidal/roll/recipe"
+	"tidal/roll/store"
 )
 
 // recipeCluster implements cluster for another system, with the commands and probes of its recipe.
@@ -126,7 +128,7 @@ func canaryChange(was, now string) string {
 	return "using the current canary of the operator's file: the plan had another"
 }
 
-func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
+func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *store.Binary) (*roll.Plan, error) {
 	if err := profile.CheckConverted(g.target); err != nil {
 		return nil, err
 	}
@@ -141,9 +143,9 @@ func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _
 
 	rolled := p.Pick(v)
 	p.Checks = append(p.Checks, g.CheckHandover(ctx, rolled)...)
-	p.Checks = append(p.Checks, checkLogins(ctx, g.Cluster, &g.target.Settings, o, rolled)...)
+	p.Checks = append(p.Checks, preflight.CheckLogins(ctx, g.Cluster, &g.target.Settings, o, rolled)...)
 	if o.Reboots() { // planSharedHosts looks for unlisted members, because it knows all machines that reboot.
-		p.Checks = append(p.Checks, checkUnits(ctx, g.Cluster, p.Rolled()))
+		p.Checks = append(p.Checks, preflight.CheckUnits(ctx, g.Cluster, p.Rolled()))
 	} else {
 		p.Checks = append(p.Checks, refuseIncompleteRoll(&o, g.checkUnlisted(ctx, nil))...)
 	}
@@ -151,9 +153,9 @@ func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _
 }
 
 // stage has nothing to do: the cluster's own commands install a new version.
-func (recipeCluster) stage(context.Context, *roll.Plan, *roll.Binary) error { return nil }
+func (recipeCluster) stage(context.Context, *roll.Plan, *store.Binary) error { return nil }
 
-func (recipeCluster) binaries(command string) (*roll.Tidal, error) {
+func (recipeCluster) binaries(command string) (*store.Cluster, error) {
 	return nil, fault.WithHint(fault.Usagef("%s: only tidal nodes accept binaries", command), "install the binary yourself, then roll")
 }
 

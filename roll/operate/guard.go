@@ -13,9 +13,9 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/sleep"
 	"tidal/pki"
-	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
+	"tidal/roll/remote"
 )
 
 // This file starts and runs the guard of a command, whose purpose roll/remote/guard.go explains.
@@ -49,7 +49,7 @@ func (w *Session) withGuard(ctx context.Context, locks []*recipe.HeldLock) conte
 		return ctx
 	}
 
-	return roll.WithGuard(ctx, func(command roll.Process) (roll.Process, error) {
+	return remote.WithGuard(ctx, func(command remote.Process) (remote.Process, error) {
 		order, err := json.Marshal(guardOrder{Argv: command.Argv, Limit: command.Limit, RollPID: os.Getpid(), Locks: locks})
 
 		guard := command
@@ -80,7 +80,7 @@ func GuardCommand(ctx context.Context, text string, stdin io.Reader, stdout, std
 	defer keepers.Wait()
 	defer stopRenewing()
 
-	return roll.RunAsGuard(order.Argv, order.Limit, stdin, stdout, stderr)
+	return remote.RunAsGuard(order.Argv, order.Limit, stdin, stdout, stderr)
 }
 
 // keepUpLock renews a lock until ctx ends.

@@ -10,12 +10,13 @@ import (
 
 	"tidal/roll"
 	"tidal/roll/recipe"
+	"tidal/roll/remote"
 )
 
 // A hook may stop its node, so the lock must last as long as the hook of a killed roll does.
 func TestHookRunsThroughTheGuard(t *testing.T) {
 	guarded := errors.New("guarded")
-	ctx := roll.WithGuard(t.Context(), func(command roll.Process) (roll.Process, error) { return command, guarded })
+	ctx := remote.WithGuard(t.Context(), func(command remote.Process) (remote.Process, error) { return command, guarded })
 
 	hook := (&Session{}).hook("true", &roll.Plan{}, 1)
 	if err := hook(ctx, "a"); !errors.Is(err, guarded) {

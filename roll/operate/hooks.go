@@ -12,6 +12,7 @@ import (
 	"tidal/roll/checkname"
 	"tidal/roll/contexts"
 	"tidal/roll/handover"
+	"tidal/roll/remote"
 )
 
 // This file deals with the commands that the operator adds to a roll: the hooks and the condition.
@@ -38,14 +39,14 @@ func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Con
 }
 
 // hookProcess has what all hooks have in common.
-func (w *Session) hookProcess(p *roll.Plan, variables []string) roll.Process {
-	return roll.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.Target.Secrets, MayStopNode: true}
+func (w *Session) hookProcess(p *roll.Plan, variables []string) remote.Process {
+	return remote.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.Target.Secrets, MayStopNode: true}
 }
 
 // checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
 // journal would store it, and the roll would pass it on as an argument.
 func checkHasNoSecret(origin string, t contexts.Target, o *roll.Options) error {
-	secrets := roll.Secrets(t.Secrets).WithThoseOfEnvironment()
+	secrets := remote.Secrets(t.Secrets).WithThoseOfEnvironment()
 
 	for _, command := range []string{o.Command, o.If, o.HookBefore, o.HookAfter, o.HookUndo, o.HookBeforeHandover, o.HookAfterHandover} {
 		if name := secrets.SpeltOutIn(command); name != "" {

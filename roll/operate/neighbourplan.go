@@ -15,6 +15,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/contexts"
+	"tidal/roll/preflight"
 	"tidal/roll/recipe"
 )
 
@@ -26,13 +27,13 @@ type hostPlanner struct {
 	machines machines
 	views    []*roll.View // The plan's cluster comes first, and then each neighbour.
 	// covered says what the roll looks after on the machine of each of the plan's nodes.
-	covered map[string]roll.Covered
+	covered map[string]preflight.Covered
 }
 
 // checkStore blocks a plan while the cluster that holds its lock has no leader. The roll itself warns of a neighbour
 // that cannot be opened.
 func (w *Session) checkStore(ctx context.Context, v *roll.View, p *roll.Plan) []roll.Check {
-	neighbours := map[string]roll.Cluster{}
+	neighbours := map[string]roll.System{}
 	for _, name := range w.clustersOnSameHosts(p) {
 		if n, err := w.openNeighbour(name); err == nil {
 			defer n.Journal.Close()
@@ -45,14 +46,14 @@ func (w *Session) checkStore(ctx context.Context, v *roll.View, p *roll.Plan) []
 // planSharedHosts extends p, a plan that reboots machines. It adds the nodes that other clusters
 // have on those machines, and the checks for the machines and for those clusters.
 func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Plan) error {
-	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}, covered: map[string]roll.Covered{}}
+	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}, covered: map[string]preflight.Covered{}}
 	h.machines.resolve(ctx, addressesOf(v))
 
 	rebooted := p.Pick(v)
 	p.Checks = append(p.Checks, h.machines.checkHosts(v, rebooted))
 	p.Checks = append(p.Checks, refuseIncompleteRoll(&p.Options, w.cluster.checkBystanders(ctx, rebooted))...)
 	firstOnMachines := slices.DeleteFunc(slices.Clone(rebooted), func(n roll.Node) bool { return !p.IsFirstOnMachine(n.ID) })
-	p.Checks = append(p.Checks, roll.CheckListeners(ctx, firstOnMachines), roll.CheckAutomaticUpdates(ctx, firstOnMachines))
+	p.Checks = append(p.Checks, preflight.CheckListeners(ctx, firstOnMachines), preflight.CheckAutomaticUpdates(ctx, firstOnMachines))
 
 	for _, name := range p.Options.SharesHosts {
 		if err := h.addNeighbour(ctx, name); err != nil {
@@ -65,7 +66,7 @@ func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Pla
 	}
 
 	h.cover(w, v)
-	p.Checks = append(p.Checks, roll.CheckOtherSystems(ctx, firstOnMachines, h.covered))
+	p.Checks = append(p.Checks, preflight.CheckOtherSystems(ctx, firstOnMachines, h.covered))
 	return nil
 }
 

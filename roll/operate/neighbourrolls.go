@@ -129,7 +129,7 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report,
 
 	main.Neighbours = map[string]*roll.Runner{}
 	neighbours := map[string]cluster{}
-	main.Watched = map[string]roll.Cluster{}
+	main.Watched = map[string]roll.System{}
 	for _, name := range w.clustersOnSameHosts(main.Plan) {
 		hasPart := slices.Contains(NeighboursOf(main.Plan), name)
 		n, err := w.openNeighbour(name)

@@ -10,6 +10,7 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/preflight"
 )
 
 // These are the values of a roll for which neither the request nor the operator's file has one.
@@ -198,8 +199,8 @@ func readMachineOptions(request Request, file contexts.RollDefaults, o *roll.Opt
 	o.If = givenOr(request.If, file.If)
 
 	for _, system := range o.StopUnchecked {
-		if !slices.Contains(roll.SystemNames(), system) {
-			return fault.Usagef("%s: --stop-unchecked is %q: want one of %s", name, system, strings.Join(roll.SystemNames(), ", "))
+		if !slices.Contains(preflight.SystemNames(), system) {
+			return fault.Usagef("%s: --stop-unchecked is %q: want one of %s", name, system, strings.Join(preflight.SystemNames(), ", "))
 		}
 	}
 

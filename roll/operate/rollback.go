@@ -16,6 +16,7 @@ import (
 	"tidal/node/kit/poll"
 	"tidal/node/rules/trial"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // anyRefusals is the default of --max-refusals in a rollback. Crashing nodes refuse requests, and
@@ -103,7 +104,7 @@ func checkNoOpenRestart(last *api.Roll) error {
 type pendingRollback struct {
 	*Session
 
-	nodes    *roll.Tidal
+	nodes    *store.Cluster
 	options  roll.Options
 	view     *roll.View              // the newest view of the cluster
 	answers  map[string]api.Programs // the last answer of each node

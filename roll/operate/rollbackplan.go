@@ -16,6 +16,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/impact"
+	"tidal/roll/store"
 )
 
 const (
@@ -113,7 +114,7 @@ func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o r
 		}
 	}
 
-	p.Checks = append(p.Checks, roll.CheckBinary(p, nil, b.answers, nil))
+	p.Checks = append(p.Checks, store.CheckBinary(p, nil, b.answers, nil))
 	if o.Undoes == 0 {
 		p.Checks = append(p.Checks, checkTrial(ctx, b.nodes.Client, p, b.view, b.answers))
 	}

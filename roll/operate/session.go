@@ -9,6 +9,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
+	"tidal/roll/store"
 )
 
 // Display is the operator's side of a session. It shows what the session does, and asks for consent.
@@ -98,7 +99,7 @@ func Open(caller Caller, t contexts.Target) (*Session, error) {
 
 // OpenWithClient returns a session for a tidal cluster to which the caller is connected already.
 func OpenWithClient(caller Caller, t contexts.Target, cl *client.Client) *Session {
-	nodes := storeCluster{Tidal: &roll.Tidal{Client: cl}, notes: caller.Display, env: caller.Selector.Env}
+	nodes := storeCluster{Cluster: &store.Cluster{Client: cl}, notes: caller.Display, env: caller.Selector.Env}
 	return &Session{Caller: caller, Target: t, Journal: cl, cluster: nodes, title: t.String(), operator: t.Operator()}
 }
 

@@ -18,10 +18,11 @@ import (
 	"tidal/roll/checkname"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
+	"tidal/roll/store"
 )
 
 // options returns the options of a new plan, and the binary to upload or nil.
-func (w *Session) options(ctx context.Context, request Request) (roll.Options, *roll.Binary, error) {
+func (w *Session) options(ctx context.Context, request Request) (roll.Options, *store.Binary, error) {
 	o, err := w.optionsWithoutBinary(request)
 	if err != nil {
 		return o, nil, err
@@ -71,7 +72,7 @@ func (w *Session) Preview(ctx context.Context, request Request, outFile string) 
 // stageForPreview has the nodes check the binary of a dry run, and records a refusal in the plan's
 // checks. Only the binary itself can tell whether it accepts a node's machine, files and data, so
 // a dry run has to upload it too.
-func (w *Session) stageForPreview(ctx context.Context, p *roll.Plan, b *roll.Binary) {
+func (w *Session) stageForPreview(ctx context.Context, p *roll.Plan, b *store.Binary) {
 	err := w.cluster.stage(ctx, p, b)
 	if err != nil && Refusal(p) == nil {
 		detail := strings.Join(strings.Fields(err.Error()), " ")
@@ -124,7 +125,7 @@ func (w *Session) preview(p *roll.Plan, outFile string) error {
 }
 
 // plan makes a plan from a fresh view. b is the binary to upload, or nil.
-func (w *Session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+func (w *Session) plan(ctx context.Context, o roll.Options, b *store.Binary) (*roll.Plan, error) {
 	v, err := w.cluster.View(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
@@ -134,7 +135,7 @@ func (w *Session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*ro
 
 // planFromView makes a plan from the view v. If the roll reboots machines, the plan also covers the
 // other clusters on those machines.
-func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error) {
 	p, err := w.cluster.plan(ctx, v, o, b)
 	if err != nil {
 		return nil, err
@@ -225,7 +226,7 @@ func (w *Session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
 
 // choosePlan returns the plan to run. It reads the plan that is saved at path and repeats its checks,
 // and fails if the cluster has changed since then. If path is empty, it makes a new plan.
-func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b *store.Binary) (*roll.Plan, error) {
 	if path == "" {
 		return w.plan(ctx, o, b)
 	}
@@ -319,7 +320,7 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 // runner returns the runner of a roll. The caller sets Say and Stop.
 func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runner {
 	out := &roll.Runner{
-		Cluster: w.cluster,
+		System:  w.cluster,
 		Journal: w.Journal,
 		Plan:    p,
 		Roll:    r,

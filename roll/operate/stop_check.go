@@ -7,6 +7,7 @@ import (
 	"tidal/roll/checkname"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
+	"tidal/roll/preflight"
 	"tidal/roll/recipe"
 )
 
@@ -39,5 +40,5 @@ func (g recipeCluster) checkStopOf(ctx context.Context, v *roll.View, id string)
 	}
 
 	node, _ := v.Node(id) // CheckStops has refused any other id.
-	return append(checks, checkLogins(ctx, g.Cluster, &g.target.Settings, o, []roll.Node{*node})...), nil
+	return append(checks, preflight.CheckLogins(ctx, g.Cluster, &g.target.Settings, o, []roll.Node{*node})...), nil
 }

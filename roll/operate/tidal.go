@@ -16,6 +16,8 @@ import (
 	"tidal/roll/await"
 	"tidal/roll/impact"
 	"tidal/roll/kube"
+	"tidal/roll/preflight"
+	"tidal/roll/store"
 )
 
 // recheckPause is the pause after a failed check of a node's files. Each check starts a process on
@@ -24,7 +26,7 @@ const recheckPause = 2 * time.Second
 
 // storeCluster implements cluster for tidal nodes.
 type storeCluster struct {
-	*roll.Tidal
+	*store.Cluster
 
 	notes phrase.Notes
 	env   func(name string) (value string, isSet bool)
@@ -38,7 +40,7 @@ func (storeCluster) fitOptions(request Request, o roll.Options) (roll.Options, e
 	return o, nil
 }
 
-func (t storeCluster) binaries(string) (*roll.Tidal, error) { return t.Tidal, nil }
+func (t storeCluster) binaries(string) (*store.Cluster, error) { return t.Cluster, nil }
 
 // checkResume refuses the command of a roll that began on nodes which are too old. Its stored plan may not say that the
 // command is a preset, so a reboot would lack its checks.
@@ -56,13 +58,13 @@ func (storeCluster) checkResume(id uint64, p *roll.Plan) error {
 	return nil
 }
 
-func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error) {
 	var checks []func(p *roll.Plan) roll.Check
 	var all map[string]api.Programs
 	if o.Binary != "" || o.Version != "" {
 		var problems map[string]error
 		all, problems = t.Ask(ctx, v)
-		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckBinary(p, b, all, problems) })
+		checks = append(checks, func(p *roll.Plan) roll.Check { return store.CheckBinary(p, b, all, problems) })
 		if o.Binary != "" {
 			checks = append(checks, func(p *roll.Plan) roll.Check { return checkTrial(ctx, t.Client, p, v, all) })
 		}
@@ -70,10 +72,10 @@ func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 
 	if o.Driver == roll.DriverExec {
 		d := t.execDriver(&o)
-		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckKillTime(ctx, d, p.Pick(v)) })
+		checks = append(checks, func(p *roll.Plan) roll.Check { return preflight.CheckKillTime(ctx, d, p.Pick(v)) })
 	}
 	if o.Driver == roll.DriverKubernetes {
-		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Tidal, t.env).CheckPods(ctx, p.Pick(v)) })
+		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Cluster, t.env).CheckPods(ctx, p.Pick(v)) })
 	}
 
 	p, err := planBinaries(v, o, all)
@@ -84,24 +86,24 @@ func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 		p.Checks = append(p.Checks, check(p))
 	}
 	if o.Driver == roll.DriverExec {
-		p.Checks = append(p.Checks, roll.CheckUnit(ctx, t.execDriver(&o), p.Pick(v))...)
+		p.Checks = append(p.Checks, preflight.CheckUnit(ctx, t.execDriver(&o), p.Pick(v))...)
 	}
-	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Tidal, p.Pick(v), o))
+	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Cluster, p.Pick(v), o))
 	return p, nil
 }
 
 func (t storeCluster) execDriver(o *roll.Options) *roll.Exec {
-	return &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: t.Tidal, Limit: o.Limit()}
+	return &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: t.Cluster, Limit: o.Limit()}
 }
 
 // stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
-func (t storeCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error {
+func (t storeCluster) stage(ctx context.Context, p *roll.Plan, b *store.Binary) error {
 	if p.Options.Binary == "" {
 		return nil
 	}
 
 	var release api.Release
-	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s roll.Staged) {
+	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s store.Staged) {
 		release = s.Release
 		t.notes.Notef("node %s: %s", s.Node, stagedText(s))
 	})
@@ -116,7 +118,7 @@ func (t storeCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	return Refusal(p)
 }
 
-func stagedText(s roll.Staged) string {
+func stagedText(s store.Staged) string {
 	if s.Sent {
 		return s.Version + " was sent, and passed the check"
 	}
@@ -137,11 +139,11 @@ func (t storeCluster) prepare(r *roll.Runner, tell func(string)) {
 	case roll.DriverExec:
 		r.Driver = t.execDriver(o)
 	case roll.DriverKubernetes:
-		r.Driver = kube.NewDriver(t.Tidal, t.env)
+		r.Driver = kube.NewDriver(t.Cluster, t.env)
 	case roll.DriverManual:
 		r.Driver = &roll.Manual{Tell: tell}
 	default:
-		r.Driver = t.Tidal
+		r.Driver = t.Cluster
 		return // A node that restarts in place checks its configuration files itself.
 	}
 	t.checkFilesBeforeEachStop(r)
@@ -163,7 +165,7 @@ func (t storeCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 		if _, hookHasRun := nodesAfterHook.Load(nodes[0].ID); hookHasRun {
 			options.HookBefore = ""
 		}
-		c := impact.CheckStart(ctx, t.Tidal, nodes, options)
+		c := impact.CheckStart(ctx, t.Cluster, nodes, options)
 		if c.Level == roll.Block {
 			sleep.For(ctx, recheckPause)
 		}

@@ -14,7 +14,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/duration"
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // check validates c, and returns the first problem. A value that is inserted into a command without
@@ -112,7 +112,7 @@ func checkValue(key, value string) error {
 	case key == valueCatchUpLimit && !isPositiveDuration(value):
 		return fmt.Errorf("the value %s is %q: want a duration above 0, such as 3s", key, value)
 	}
-	return roll.CheckWord("the value "+key, value)
+	return remote.CheckWord("the value "+key, value)
 }
 
 func isPositiveDuration(text string) bool {
@@ -131,16 +131,16 @@ func (c Cluster) checkUsesTLS() error {
 func (c Cluster) checkRestart() error {
 	if c.Unit != "" {
 		sample := strings.NewReplacer("{node}", "NODE", "{port}", "PORT").Replace(c.Unit)
-		return roll.CheckWord("the unit", sample)
+		return remote.CheckWord("the unit", sample)
 	}
 	if c.StatefulSet == "" {
 		return nil
 	}
-	if err := roll.CheckWord("the namespace", c.Namespace); err != nil {
+	if err := remote.CheckWord("the namespace", c.Namespace); err != nil {
 		return err
 	}
 	if c.KubeContext != "" {
-		if err := roll.CheckWord("the kubectl context", c.KubeContext); err != nil {
+		if err := remote.CheckWord("the kubectl context", c.KubeContext); err != nil {
 			return err
 		}
 	}

@@ -1,12 +1,13 @@
 package provision
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,7 +19,6 @@ import (
 
 const (
 	scriptTimeout = 3 * time.Minute // for one script, which may wait for the cluster
-	sshFailed     = 255             // exit code of ssh itself
 	// These marks enclose a script's output, because a login shell may print before and after it.
 	outputMark = "tidal-output-follows\n"
 	endMark    = "tidal-output-ends\n"
@@ -48,35 +48,40 @@ func (h *host) run(ctx context.Context, what, script string) (string, error) {
 
 // SSH is the Runner that uses the system's ssh. The script goes through stdin, so that the login shell does not matter.
 func SSH(ctx context.Context, s Script) (string, error) {
-	limited, cancel := context.WithTimeout(ctx, scriptTimeout)
-	defer cancel()
-	//nolint:gosec // the operator names the destination, and -- keeps it from being an option
-	cmd := exec.CommandContext(limited, "ssh", append(strings.Fields(remote.Unattended), "-T", "--", s.Login, "sh")...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin = strings.NewReader(asRoot(s.Text))
-	cmd.Stdout = &stdout
-	cmd.Stderr = &stderr
-	cmd.WaitDelay = time.Second // a ControlMaster keeps the pipes open
-	err := cmd.Run()
-	_, output, began := strings.Cut(stdout.String(), outputMark)
+	began := time.Now()
+	stdout, err := remote.Process{
+		// The argument -- keeps the destination from being an option.
+		Argv:         slices.Concat([]string{"ssh"}, strings.Fields(remote.Unattended), []string{"-T", "--", s.Login, "sh"}),
+		Limit:        scriptTimeout,
+		Input:        asRoot(s.Text),
+		StdoutKept:   math.MaxInt,
+		InForeground: true,
+	}.Run(ctx)
+
+	_, output, hasRun := strings.Cut(stdout, outputMark)
 	output, _, _ = strings.Cut(output, endMark)
-	failure := fmt.Errorf("%s: %s", s.Task, cmp.Or(lastLines(stderr.String()), fmt.Sprint(err)))
+	failed, hasFailed := errors.AsType[*remote.CommandError](err)
+
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
-	case began && (err == nil || errors.Is(err, exec.ErrWaitDelay)):
+	case !hasFailed && hasRun:
 		return output, nil
+	case !hasFailed:
+		return "", fmt.Errorf("%s: the login runs no shell", s.Task)
+	}
+
+	failure := fmt.Errorf("%s: %s", s.Task, cmp.Or(lastLines(failed.Stderr), failed.Err.Error()))
+	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return "", fault.WithHint(fault.WithCode(fault.Config, errors.New("this machine has no ssh")), "install the OpenSSH client")
-	case limited.Err() != nil:
+	case time.Since(began) >= scriptTimeout:
 		return "", fault.WithCode(fault.Unreachable, fmt.Errorf("%s: no result within %s", s.Task, scriptTimeout))
-	case cmd.ProcessState.ExitCode() == sshFailed:
+	case remote.ExitCodeOf(err) == remote.ExitOfSSH:
 		return "", fault.WithHint(fault.WithCode(fault.Unreachable, failure), "`ssh "+s.Login+"` must log in without a question: accept its host key, and use a key or an agent")
-	case !began && err == nil:
-		return "", fmt.Errorf("%s: the login runs no shell", s.Task)
-	case !began && strings.Contains(stderr.String(), "must have a tty"):
+	case !hasRun && strings.Contains(failed.Stderr, "must have a tty"):
 		return "", fault.WithHint(fault.WithCode(fault.Auth, failure), "sudo has requiretty there: add `Defaults:USER !requiretty` with visudo, or log in as root")
-	case !began:
+	case !hasRun:
 		return "", fault.WithHint(fault.WithCode(fault.Auth, failure), "log in as root, or as a user who may use sudo without a password")
 	}
 	return "", failure

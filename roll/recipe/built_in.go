@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tidal/roll"
+	"tidal/roll/canary"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/system"
 )
@@ -163,10 +164,10 @@ func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.C
 	return []roll.Check{check}
 }
 
-func (c *Cluster) builtInCanary() *roll.Canary {
+func (c *Cluster) builtInCanary() *canary.Canary {
 	config := c.Config
 	writer := c.builtIn().Canary()
-	return &roll.Canary{
+	return &canary.Canary{
 		Every:  config.every,
 		Around: config.canaryAround,
 		Route:  c.routeCanary(),

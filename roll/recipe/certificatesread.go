@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 const (
@@ -138,7 +138,7 @@ func (r *certificateReader) readClient(name string) error {
 	}
 
 	for i, host := range settings.Hosts {
-		if err := roll.CheckWord("a host in "+table+".hosts", host); err != nil {
+		if err := remote.CheckWord("a host in "+table+".hosts", host); err != nil {
 			return err
 		}
 		if slices.Contains(settings.Hosts[:i], host) {
@@ -242,15 +242,15 @@ func (c Certificate) checkFiles(table string) error {
 		if !isOnlyRead && !isPlainPath {
 			return fmt.Errorf("%s names the file %q: want a plain name of a file in %[1]s.dir, or its path", table, name)
 		}
-		if err := roll.CheckWord("a file of "+table, name); err != nil {
+		if err := remote.CheckWord("a file of "+table, name); err != nil {
 			return err
 		}
 	}
 
 	if c.Owner != "" {
-		if err := roll.CheckWord(table+".owner", c.Owner); err != nil {
+		if err := remote.CheckWord(table+".owner", c.Owner); err != nil {
 			return err
 		}
 	}
-	return roll.CheckWord(table+".dir", c.Dir)
+	return remote.CheckWord(table+".dir", c.Dir)
 }

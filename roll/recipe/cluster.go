@@ -18,6 +18,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/canary"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/remote"
@@ -225,17 +226,17 @@ func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, l
 		argv[len(argv)-1] = remote.Update(argv[len(argv)-1])
 	}
 
-	process := roll.Process{
+	process := remote.Process{
 		Argv:        argv,
 		Limit:       limit,
 		Env:         slices.Concat(c.Env, env),
 		Input:       t.input,
 		StdoutKept:  t.stdoutKept,
-		Secrets:     roll.Secrets(c.Config.secrets).WithThoseOfEnvironment(),
+		Secrets:     remote.Secrets(c.Config.secrets).WithThoseOfEnvironment(),
 		MayStopNode: t.mayStopNode,
 	}
 	out, err := process.Run(ctx)
-	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+	if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 		failed.Command = t.verbatim(vars)
 	}
 	return out, err
@@ -267,7 +268,7 @@ func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h 
 
 // failureText returns a short description of the error of a command.
 func failureText(err error) string {
-	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+	if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 		return withoutTimesAndIDs(shortened(failed.Exit()))
 	}
 	return err.Error()
@@ -385,7 +386,7 @@ func (c *Cluster) Requests(context.Context, string) (api.RequestReport, error) {
 }
 
 // Canary returns the configured canary, or nil.
-func (c *Cluster) Canary() *roll.Canary {
+func (c *Cluster) Canary() *canary.Canary {
 	cfg := c.Config
 	if cfg.canary.empty() {
 		return nil
@@ -393,7 +394,7 @@ func (c *Cluster) Canary() *roll.Canary {
 	if cfg.canary.builtIn {
 		return c.builtInCanary()
 	}
-	return &roll.Canary{Every: cfg.every, Around: cfg.canaryAround, Route: c.routeCanary(), Attempt: func(ctx context.Context, n uint64) string {
+	return &canary.Canary{Every: cfg.every, Around: cfg.canaryAround, Route: c.routeCanary(), Attempt: func(ctx context.Context, n uint64) string {
 		_, err := c.run(ctx, cfg.canary, cfg.attempt(strconv.FormatUint(n, 10)), cfg.canaryLimit)
 		if err == nil {
 			return ""

@@ -148,7 +148,7 @@ func newOperator(t *testing.T, s *recipe.Settings) *operator {
 		return err
 	}}
 	o.runner = &roll.Runner{
-		Cluster: o.cluster, Journal: f, Look: 20 * time.Millisecond,
+		System: o.cluster, Journal: f, Look: 20 * time.Millisecond,
 		Procedure: roll.Procedure{Driver: o.cluster, Canary: o.cluster.Canary(), Safe: o.cluster.CheckSafe},
 		Operator:  roll.Operator{Say: func(e roll.Event) { o.events = append(o.events, e) }},
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // installOutputKept leaves room for a system's bundle of authorities, which has about 200 KiB.
@@ -70,7 +71,7 @@ func (c *Cluster) runTLSCommand(ctx context.Context, certificate Certificate, ke
 	}
 
 	out, err := c.run(ctx, command, certificate.vars, limit, "TIDAL_NODE="+certificate.vars["node"])
-	failed, hasFailed := errors.AsType[*roll.CommandError](err)
+	failed, hasFailed := errors.AsType[*remote.CommandError](err)
 	if !hasFailed {
 		return out, err
 	}

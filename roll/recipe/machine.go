@@ -1,17 +1,15 @@
 package recipe
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
+	"tidal/roll/remote"
 )
 
 // This file lets a profile ask the machines of its nodes.
@@ -22,7 +20,7 @@ func (c *Cluster) machineOf(node string) system.Machine {
 	if err != nil {
 		return machine.WithoutLogin()
 	}
-	shell := memberShell{cluster: c, member: m}
+	shell := c.shellOf(m)
 	restartMentions := func(placeholder string) bool {
 		return slices.ContainsFunc(c.Config.restart.words, func(word string) bool { return strings.Contains(word, placeholder) })
 	}
@@ -42,39 +40,13 @@ func (c *Cluster) machineOf(node string) system.Machine {
 	return machine.WithoutLogin()
 }
 
-// memberShell implements machine.Shell with the values and the environment of a recipe.
-type memberShell struct {
-	cluster *Cluster
-	member  *member
-	// input and stdoutKept are those of each roll.Process.
-	input      string
-	stdoutKept int
-}
-
-// Fill implements machine.Shell.
-func (s memberShell) Fill(command string) (string, error) {
-	return fill(command, s.member.vars), checkText(command, s.member.vars)
-}
-
-// Run implements machine.Shell.
-func (s memberShell) Run(ctx context.Context, line string, limit time.Duration) machine.Result {
-	process := roll.Process{
-		Argv:  []string{"/bin/sh", "-c", line},
-		Limit: limit,
-		Env:   slices.Concat(s.cluster.Env, []string{"TIDAL_NODE=" + s.member.id}),
-
-		Input:      s.input,
-		StdoutKept: s.stdoutKept,
-		Secrets:    roll.Secrets(s.cluster.Config.secrets),
+// shellOf returns a shell with the values of a member, and the environment of the recipe.
+func (c *Cluster) shellOf(m *member) machine.LocalShell {
+	return machine.LocalShell{
+		Placeholders: func(command string) (string, error) { return fill(command, m.vars), checkText(command, m.vars) },
+		Process:      remote.Process{Env: slices.Concat(c.Env, []string{"TIDAL_NODE=" + m.id}), Secrets: remote.Secrets(c.Config.secrets)},
+		Summarize:    func(failed *remote.CommandError) string { return failureText(failed) },
 	}
-	stdout, err := process.Run(ctx)
-
-	result := machine.Result{Stdout: stdout, Err: err}
-	if failed, hasFailed := errors.AsType[*roll.CommandError](result.Err); hasFailed {
-		result.FailureOutput = failed.Output
-		result.FailureSummary = failureText(failed)
-	}
-	return result
 }
 
 // uncheckedChecks returns a check for each question about the stops of a plan that the profile could not answer.

@@ -110,7 +110,7 @@ func (s *sharedMachines) run(p *roll.Plan, journal *File, held api.Roll, killAft
 
 	cluster := s.open()
 	cluster.StopsWith = p.StopsWith
-	runner := &roll.Runner{Cluster: cluster, Journal: killableJournal{journal}, Plan: p, Roll: held, Look: time.Millisecond}
+	runner := &roll.Runner{System: cluster, Journal: killableJournal{journal}, Plan: p, Roll: held, Look: time.Millisecond}
 	runner.Driver = s
 	runner.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return cluster.CheckSafeInPlan(ctx, p, nodes) }
 	runner.Say = func(e roll.Event) {

@@ -15,8 +15,8 @@ import (
 
 	"tidal/node/kit/clip"
 	"tidal/node/kit/shelltext"
-	"tidal/roll"
 	"tidal/roll/internal/jq"
+	"tidal/roll/remote"
 )
 
 // pageMax limits the bytes that a probe reads of an HTTP response.
@@ -150,7 +150,7 @@ func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) an
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return answer{text, noAnswerError{error: errors.New("it did not answer in time")}}
 	}
-	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+	if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 		err = commandAnswer(failed)
 	}
 	return answer{text, err}
@@ -231,10 +231,10 @@ const (
 // commandAnswer converts the failure of a probe's command into the probe's error. If the command
 // was killed or could not run, the result is a noAnswerError. Any other failure is a negative
 // answer.
-func commandAnswer(failed *roll.CommandError) error {
+func commandAnswer(failed *remote.CommandError) error {
 	err := errors.New(failureText(failed))
-	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
-		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
+	if code := remote.ExitCodeOf(failed); code != remote.NoExitCode {
+		if code != exitNotExecutable && code != exitNotFound {
 			return exitError{error: err, code: code}
 		}
 		return noAnswerError{error: err, cannotRun: true}

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // stopInterval is the interval at which stopByDrain checks whether the node's process has ended.
@@ -104,7 +105,7 @@ func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]
 	if failed != nil {
 		return failed
 	}
-	return &roll.CommandError{Command: cfg.drain.verbatim(vars), Err: fmt.Errorf("the node's process did not end within %s of this drain", patience)}
+	return &remote.CommandError{Command: cfg.drain.verbatim(vars), Err: fmt.Errorf("the node's process did not end within %s of this drain", patience)}
 }
 
 // processHasEnded reports whether a drain has ended the node's process. The probe "drained" decides

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/canary"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
@@ -58,7 +59,7 @@ func (p *problems) route(c *Config, s *Settings) {
 }
 
 // routeCanary returns the canary that takes the applications' route, or nil.
-func (c *Cluster) routeCanary() *roll.Canary {
+func (c *Cluster) routeCanary() *canary.Canary {
 	address := c.Config.route
 	if address.Host == "" {
 		return nil
@@ -69,7 +70,7 @@ func (c *Cluster) routeCanary() *roll.Canary {
 	}
 
 	places := newRoutePlaces()
-	return &roll.Canary{
+	return &canary.Canary{
 		Address: address.String(),
 		Every:   system.RouteInterval,
 		Attempt: func(ctx context.Context, _ uint64) string {
@@ -198,7 +199,9 @@ func (c *Cluster) poolerAt(address systems.Address, password string) system.Pool
 		login = "{ssh}"
 	}
 
-	shell := memberShell{cluster: c, member: &member{vars: values}, input: password + "\n", stdoutKept: poolerOutputLimit}
+	shell := c.shellOf(&member{vars: values})
+	shell.Process.Input = password + "\n"
+	shell.Process.StdoutKept = poolerOutputLimit
 	return machine.OfRecipe(shell, login, "").Pooler(address.Port)
 }
 

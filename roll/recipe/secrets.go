@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // secrets holds the names of environment variables whose values must not appear in the plan, in the
@@ -58,7 +58,7 @@ func (s secrets) checkIsNoArgument(t Template) error {
 }
 
 func (s secrets) inURL(text string) string {
-	return s.replace(text, func(name string) string { return roll.EscapeForURL(os.Getenv(name)) })
+	return s.replace(text, func(name string) string { return remote.EscapeForURL(os.Getenv(name)) })
 }
 
-func (s secrets) hide(text string) string { return roll.Secrets(s).Hide(text) }
+func (s secrets) hide(text string) string { return remote.Secrets(s).Hide(text) }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 // These limits apply to Settings.Values. One value may include others through placeholders, so they
@@ -74,7 +74,7 @@ func (p *problems) members(c *Config, s *Settings) {
 		p.add("nodes."+id, api.CheckNode(id))
 		vars := p.texts("nodes."+id, s.Nodes[id])
 		for _, key := range slices.Sorted(maps.Keys(vars)) {
-			p.add("", roll.CheckWord("nodes."+id+"."+key, vars[key]))
+			p.add("", remote.CheckWord("nodes."+id+"."+key, vars[key]))
 		}
 		m := member{id: id, zone: vars["zone"], group: vars["group"], vars: vars}
 		if m.group != "" && s.Group != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -143,15 +142,15 @@ func (m Machine) askScriptWithin(ctx context.Context, limit time.Duration, scrip
 		return false, "", errors.New("its machine has not run the question, as with a forced command of ssh")
 	}
 
-	ended, hasExited := errors.AsType[*exec.ExitError](result.Err)
-	hasAnswered := hasExited && (ended.ExitCode() == exitYes || ended.ExitCode() == exitNo)
+	exitCode := remote.ExitCodeOf(result.Err)
+	hasAnswered := exitCode == exitYes || exitCode == exitNo
 	if !hasAnswered && strings.Contains(result.FailureOutput, "Unmatched '") {
 		return false, "", errLoginShell
 	}
 	if !hasAnswered {
 		return false, "", errors.New(result.FailureSummary)
 	}
-	return ended.ExitCode() == exitYes, enclosedAnswer(result.Stdout), nil
+	return exitCode == exitYes, enclosedAnswer(result.Stdout), nil
 }
 
 // scriptLine returns the local command that runs a script as root on the machine.
@@ -164,4 +163,32 @@ func (m Machine) scriptLine(script string, arguments []string) (string, error) {
 
 	remoteCommand := shelltext.Join(slices.Concat([]string{"sh", "-c", script, "sh"}, arguments))
 	return login + shelltext.QuoteAlways(remoteCommand), nil
+}
+
+// LocalShell implements Shell with /bin/sh.
+type LocalShell struct {
+	// Placeholders does the work of Fill.
+	Placeholders func(command string) (line string, _ error)
+	// Process has the settings of each command, except for its arguments and its limit.
+	Process remote.Process
+	// Summarize returns Result.FailureSummary.
+	Summarize func(failed *remote.CommandError) string
+}
+
+// Fill implements Shell.
+func (s LocalShell) Fill(command string) (string, error) { return s.Placeholders(command) }
+
+// Run implements Shell. The error in its result is a *remote.CommandError.
+func (s LocalShell) Run(ctx context.Context, line string, limit time.Duration) Result {
+	process := s.Process
+	process.Argv = []string{"/bin/sh", "-c", line}
+	process.Limit = limit
+	stdout, err := process.Run(ctx)
+
+	result := Result{Stdout: stdout, Err: err}
+	if failed, hasFailed := errors.AsType[*remote.CommandError](err); hasFailed {
+		result.FailureOutput = failed.Output
+		result.FailureSummary = s.Summarize(failed)
+	}
+	return result
 }

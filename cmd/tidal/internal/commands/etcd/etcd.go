@@ -15,8 +15,8 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/load/etcdmove"
-	"tidal/roll"
 	"tidal/roll/impact"
+	"tidal/roll/remote"
 )
 
 // app is the receiver of the commands in this package.
@@ -154,7 +154,7 @@ func (o operator) WarnOfRefusals(ctx context.Context, tidal *client.Client, refu
 func (o operator) AwaitWriters(ctx context.Context, source string) error {
 	if command := o.c.String("stop-writers"); command != "" {
 		o.Notef("stopping the writers of %s", source) // the command may hold a password
-		if err := roll.Shell(ctx, stopTimeout, command); err != nil {
+		if err := remote.Shell(ctx, stopTimeout, command); err != nil {
 			return fmt.Errorf("--stop-writers: %w", err)
 		}
 		return nil

@@ -14,6 +14,7 @@ import (
 	"tidal/node/kit/plural"
 	"tidal/roll"
 	"tidal/roll/operate"
+	"tidal/roll/store"
 )
 
 // ShowPlan implements operate.Display.
@@ -332,7 +333,7 @@ func conditionNote(o *roll.Options) string {
 }
 
 // printStaged lists the binaries that `tidal roll stage` has left on the nodes.
-func (w *printer) printStaged(all []roll.Staged) error {
+func (w *printer) printStaged(all []store.Staged) error {
 	if w.printsJSON {
 		return w.WriteJSON(map[string]any{"staged": all})
 	}

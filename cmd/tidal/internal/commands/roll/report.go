@@ -12,6 +12,7 @@ import (
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
 	"tidal/roll"
+	"tidal/roll/canary"
 	"tidal/roll/systems"
 )
 
@@ -207,7 +208,7 @@ func (w *printer) printCanary(r *roll.Report) error {
 
 	type namedPhase struct {
 		name  string
-		phase roll.CanaryPhase
+		phase canary.Phase
 	}
 	phases := []namedPhase{{"before", r.Canary.Before}, {"during", r.Canary.During}, {"after", r.Canary.After}}
 	if r.Route != nil {
@@ -254,7 +255,7 @@ func lastLineOfReport(r *roll.Report) string {
 }
 
 // printRoute says what the applications have felt, or that this is unknown.
-func (w *printer) printRoute(route *roll.CanaryReport) {
+func (w *printer) printRoute(route *canary.Report) {
 	if route != nil && route.SinceFirstStep().Attempts == 0 {
 		w.Notef("on the applications' route through %s, nothing was measured during the roll; before it, %d of %d attempts failed",
 			route.Address, route.Before.Failed, route.Before.Attempts)

@@ -7,6 +7,7 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/roll"
+	"tidal/roll/canary"
 )
 
 // Scripts read the last line of a report, so the caveats must come before it.
@@ -24,13 +25,13 @@ func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 }
 
 func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
-	report := roll.Report{Roll: 1, Status: "done", Refused: 1, Canary: &roll.CanaryReport{During: roll.CanaryPhase{Attempts: 168, Failed: 1}}}
+	report := roll.Report{Roll: 1, Status: "done", Refused: 1, Canary: &canary.Report{During: canary.Phase{Attempts: 168, Failed: 1}}}
 	const ofCanary = "roll 1 is done: 1 of 168 attempts of the canary failed"
 	if got := lastLineOfReport(&report); got != ofCanary {
 		t.Errorf("without a route, the line is %q", got)
 	}
 
-	report.Route = &roll.CanaryReport{Address: "pooler:6432", During: roll.CanaryPhase{Attempts: 336}}
+	report.Route = &canary.Report{Address: "pooler:6432", During: canary.Phase{Attempts: 336}}
 	if got := lastLineOfReport(&report); got != ofCanary+"; through pooler:6432, 0 of 336 attempts failed" {
 		t.Errorf("with a route, the line is %q", got)
 	}

@@ -1,4 +1,4 @@
-package roll_test
+package store_test
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // threeNodes answers the requests of a roll for the healthy nodes a, b and c, in a synctest bubble.
@@ -73,7 +74,7 @@ func statusOfThreeNodes() api.Status {
 }
 
 // serve returns the cluster as a roll sees it, and its first view.
-func (c threeNodes) serve(t *testing.T) (*roll.Tidal, *roll.View) {
+func (c threeNodes) serve(t *testing.T) (*store.Cluster, *roll.View) {
 	t.Helper()
 	cl, err := client.New(client.Options{Endpoints: []string{"http://a"}, Dial: inmemory.Serve(t, c).Dial})
 	if err != nil {
@@ -81,7 +82,7 @@ func (c threeNodes) serve(t *testing.T) (*roll.Tidal, *roll.View) {
 	}
 	t.Cleanup(cl.Close)
 
-	cluster := &roll.Tidal{Client: cl}
+	cluster := &store.Cluster{Client: cl}
 	view, err := cluster.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -147,7 +148,7 @@ func TestStagingFailsIfOneNodeRefusesTheBinary(t *testing.T) {
 		cluster, view := threeNodes{refusals: map[string]api.Code{"/v1/node/binary": api.CodeCheckFailed}}.serve(t)
 
 		var staged []string
-		err := cluster.Stage(t.Context(), view.IDs(), "new", nil, func(s roll.Staged) { staged = append(staged, s.Node) })
+		err := cluster.Stage(t.Context(), view.IDs(), "new", nil, func(s store.Staged) { staged = append(staged, s.Node) })
 		if err == nil || !strings.Contains(err.Error(), "node b") || !slices.Equal(staged, []string{"a", "c"}) {
 			t.Errorf("the binary is staged on %v, and the error is %v", staged, err)
 		}
@@ -182,7 +183,7 @@ func TestOnlyARunningNodeThatIsTooOldPreventsAView(t *testing.T) {
 			}
 			defer cl.Close()
 
-			_, err = (&roll.Tidal{Client: cl}).View(t.Context())
+			_, err = (&store.Cluster{Client: cl}).View(t.Context())
 			if isRefused := api.CodeOf(err) == api.CodeConflict; isRefused != isLive {
 				t.Errorf("with a node that is live=%t: %v", isLive, err)
 			}
@@ -196,7 +197,7 @@ func TestStagingFailsForABinaryThatIsTooOld(t *testing.T) {
 		cluster, view := threeNodes{changeReport: func(report *api.LocalStatus) { report.Version = "v0.7.0" }}.serve(t)
 
 		// The stand-in answers the check of a binary with its report, which also has a version.
-		err := cluster.Stage(t.Context(), view.IDs(), "old", nil, func(roll.Staged) {})
+		err := cluster.Stage(t.Context(), view.IDs(), "old", nil, func(store.Staged) {})
 		if err == nil || !strings.Contains(err.Error(), "the binary is v0.7.0") {
 			t.Errorf("the error is %v", err)
 		}

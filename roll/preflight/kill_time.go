@@ -1,4 +1,4 @@
-package roll
+package preflight
 
 import (
 	"context"
@@ -9,35 +9,36 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 )
 
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
-func CheckKillTime(ctx context.Context, d *Exec, nodes []Node) Check {
-	if !d.usesSystemd() {
-		return Check{
+func CheckKillTime(ctx context.Context, d *roll.Exec, nodes []roll.Node) roll.Check {
+	if !d.UsesSystemd() {
+		return roll.Check{
 			Name:   checkname.KillTime,
-			Level:  Warn,
+			Level:  roll.Warn,
 			Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost),
 		}
 	}
-	return checkKillTime(ctx, nodes, machineOf)
+	return checkKillTime(ctx, nodes, roll.MachineOf)
 }
 
 // checkKillTime asks the machine of each node how long systemd lets the node take to stop.
 // The check blocks if that time is shorter than api.StopMost, or cannot be read.
-func checkKillTime(ctx context.Context, nodes []Node, reach func(Node) machine.Machine) Check {
-	c := Check{
+func checkKillTime(ctx context.Context, nodes []roll.Node, reach func(roll.Node) machine.Machine) roll.Check {
+	c := roll.Check{
 		Name:   checkname.KillTime,
-		Level:  OK,
+		Level:  roll.OK,
 		Detail: fmt.Sprintf("every node is given at least %s to stop", api.StopMost),
 	}
 
 	var mu sync.Mutex
 	var short, unknown []string
 	var g errgroup.Group
-	g.SetLimit(queryConcurrency)
+	g.SetLimit(roll.QueryConcurrency)
 	for _, n := range nodes {
 		g.Go(func() error {
 			given, err := reach(n).UnitStopTimeout(ctx)
@@ -58,12 +59,12 @@ func checkKillTime(ctx context.Context, nodes []Node, reach func(Node) machine.M
 	slices.Sort(unknown)
 	switch {
 	case len(short) > 0:
-		c.Level = Block
-		c.Detail = fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, names(short))
+		c.Level = roll.Block
+		c.Detail = fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, roll.FirstNames(short))
 		c.Hint = "set TimeoutStopSec=30s in the unit"
 	case len(unknown) > 0:
-		c.Level = Block
-		c.Detail = "systemd's stop timeout cannot be read: " + names(unknown)
+		c.Level = roll.Block
+		c.Detail = "systemd's stop timeout cannot be read: " + roll.FirstNames(unknown)
 		c.Hint = "check the ssh connection, which the restart command uses too"
 	}
 	return c

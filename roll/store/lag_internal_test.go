@@ -1,10 +1,11 @@
-package roll
+package store
 
 import (
 	"slices"
 	"testing"
 
 	"tidal/node/api"
+	"tidal/roll"
 )
 
 func TestViewHasTheLagAndTheSnapshotThatANodeReports(t *testing.T) {
@@ -14,9 +15,9 @@ func TestViewHasTheLagAndTheSnapshotThatANodeReports(t *testing.T) {
 		"b": {1: {Applied: 8, SnapshotBytes: 5000}},
 	}
 
-	got := tableOf(&table, catchUpTargets{1: 30}, reports).lagging
+	got := tableOf(&table, catchUpTargets{1: 30}, reports).Lagging
 
-	want := []laggingReplica{{node: "b", missingEntries: 22, snapshotBytes: 5000}}
+	want := []roll.LaggingReplica{{Node: "b", MissingEntries: 22, SnapshotBytes: 5000}}
 	if !slices.Equal(got, want) {
 		t.Errorf("the lagging replicas are %+v, want %+v", got, want)
 	}

@@ -1,6 +1,6 @@
 //go:build unix
 
-package roll
+package remote
 
 import (
 	"context"

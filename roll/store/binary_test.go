@@ -1,4 +1,4 @@
-package roll_test
+package store_test
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // Each node that is silent or has no lease gets an error. The
@@ -21,7 +22,7 @@ func TestBinaryQueryFailsForEachAbsentNode(t *testing.T) {
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
-	all, problems := (&roll.Tidal{}).Ask(t.Context(), v)
+	all, problems := (&store.Cluster{}).Ask(t.Context(), v)
 	if len(all) != 0 || len(problems) != len(v.Nodes) {
 		t.Fatalf("%d answered, and %d have an error", len(all), len(problems))
 	}
@@ -33,7 +34,7 @@ func TestBinaryQueryFailsForEachAbsentNode(t *testing.T) {
 }
 
 func TestUpgradeIsBlockedUnlessEveryNodeIsKnownToRunTheBinary(t *testing.T) {
-	upload := &roll.Binary{Name: "tidal", Platform: "linux/amd64"}
+	upload := &store.Binary{Name: "tidal", Platform: "linux/amd64"}
 	onARM := api.Programs{Running: api.Program{Release: api.Release{OS: "linux", Arch: "arm64"}}}
 	for detail, problem := range map[string]error{
 		"node a is linux/arm64, and tidal is for linux/amd64": nil,
@@ -41,7 +42,7 @@ func TestUpgradeIsBlockedUnlessEveryNodeIsKnownToRunTheBinary(t *testing.T) {
 	} {
 		plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}, Options: roll.Options{Binary: "new", Driver: roll.DriverInPlace}}
 
-		check := roll.CheckBinary(plan, upload, map[string]api.Programs{"a": onARM}, map[string]error{"a": problem})
+		check := store.CheckBinary(plan, upload, map[string]api.Programs{"a": onARM}, map[string]error{"a": problem})
 		if check.Level != roll.Block || !strings.Contains(check.Detail, detail) {
 			t.Errorf("got %+v, want it blocked with %q", check, detail)
 		}

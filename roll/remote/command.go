@@ -1,4 +1,4 @@
-package roll
+package remote
 
 import (
 	"cmp"
@@ -18,13 +18,14 @@ const (
 	outputKept = 64 << 10        // bytes kept from the end of the output
 )
 
-// outputShown is the number of bytes of a command's output that a message shows.
-const outputShown = 500
+// OutputShown is the number of bytes of a command's output that a message shows.
+const OutputShown = 500
 
 // CommandError is the failure of an operator's command. The node may have restarted nevertheless.
 type CommandError struct {
 	Command string
 	Output  string // the end of stdout, then the end of stderr
+	Stderr  string // the end of stderr alone
 	Err     error
 }
 
@@ -34,7 +35,7 @@ func (e *CommandError) Error() string {
 	if errOutput == "" {
 		return fmt.Sprintf("%s: %v", e.Command, e.Err)
 	}
-	return fmt.Sprintf("%s: %v: %s", e.Command, e.Err, errOutput[max(0, len(errOutput)-outputShown):])
+	return fmt.Sprintf("%s: %v: %s", e.Command, e.Err, errOutput[max(0, len(errOutput)-OutputShown):])
 }
 
 // Unwrap returns the cause.
@@ -43,8 +44,8 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // Exit returns a short form of the error: the exit code and the last line of output.
 func (e *CommandError) Exit() string {
 	how := e.Err.Error()
-	if ended, ok := errors.AsType[*exec.ExitError](e.Err); ok && ended.Exited() {
-		how = fmt.Sprintf("exit %d", ended.ExitCode())
+	if code := ExitCodeOf(e); code != NoExitCode {
+		how = fmt.Sprintf("exit %d", code)
 	}
 	if last := shelltext.LastLine(e.Output); last != "" {
 		how += ": " + last
@@ -66,6 +67,9 @@ type Process struct {
 	Secrets Secrets
 	// MayStopNode is set if the locks of the roll must last as long as this command does. See WithGuard.
 	MayStopNode bool
+	// InForeground keeps the command in the caller's process group, so that Ctrl-C ends it, and a helper of ssh may ask
+	// a question on the terminal. A timeout then kills it at once, but not its children.
+	InForeground bool
 }
 
 // Shell runs an operator's command with /bin/sh, and kills it after limit. env is added to its environment. See
@@ -87,8 +91,8 @@ func (p Process) RunShell(ctx context.Context, command string) error {
 }
 
 // Run runs the command, and returns the end of its stdout. Stderr appears only
-// in the error, so that warnings do not change a probe's answer. The command has its own
-// process group: Ctrl-C does not reach it, and a timeout kills its children too. The error is
+// in the error, so that warnings do not change a probe's answer. Unless InForeground is set, the command
+// has its own process group: Ctrl-C does not reach it, and a timeout kills its children too. The error is
 // a *CommandError.
 func (p Process) Run(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, p.Limit, fmt.Errorf("it did not end within %s", p.Limit))
@@ -101,7 +105,7 @@ func (p Process) Run(ctx context.Context) (string, error) {
 
 	out := lastBytes{limit: cmp.Or(p.StdoutKept, outputKept)}
 	errOutput := lastBytes{limit: outputKept}
-	cmd := groupCommand(ctx, append([]string{cmp.Or(started.Program, started.Argv[0])}, started.Argv[1:]...))
+	cmd := p.command(ctx, append([]string{cmp.Or(started.Program, started.Argv[0])}, started.Argv[1:]...))
 	if started.Program != "" {
 		cmd.Args[0] = started.Argv[0]
 	}
@@ -111,13 +115,11 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	if p.Input != "" {
 		cmd.Stdin = strings.NewReader(p.Input)
 	}
-	// WaitDelay also limits the wait for child processes that keep the pipes open.
-	cmd.WaitDelay = killDelay
 
 	err = cmd.Run()
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
-		if cmd.Process != nil {
+		if cmd.Process != nil && !p.InForeground {
 			killGroup(cmd.Process)
 		}
 	}
@@ -129,8 +131,23 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	return string(out.kept), &CommandError{
 		Command: shelltext.Join(p.Argv),
 		Output:  withNewline(out.without(p.Secrets)) + errOutput.without(p.Secrets),
+		Stderr:  errOutput.without(p.Secrets),
 		Err:     err,
 	}
+}
+
+// command returns the command that starts argv. Its WaitDelay also limits the wait for child processes that keep the
+// pipes open, as a ControlMaster of ssh does.
+func (p Process) command(ctx context.Context, argv []string) *exec.Cmd {
+	if p.InForeground {
+		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // the operator's own command
+		cmd.WaitDelay = time.Second
+		return cmd
+	}
+
+	cmd := groupCommand(ctx, argv)
+	cmd.WaitDelay = killDelay
+	return cmd
 }
 
 // withNewline appends a newline to a text, unless it is empty or already ends with one.

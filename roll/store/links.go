@@ -1,4 +1,4 @@
-package roll
+package store
 
 import (
 	"context"
@@ -8,12 +8,13 @@ import (
 
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
+	"tidal/roll"
 )
 
 // addLinks asks each live node which of its peers it can reach, and stores the answers in v. Each
 // node is asked directly, so the result does not depend on which endpoint supplied the cluster's
 // status.
-func (c *Tidal) addLinks(ctx context.Context, v *View) {
+func (c *Cluster) addLinks(ctx context.Context, v *roll.View) {
 	var live []string
 	for i := range v.Nodes {
 		if v.Nodes[i].Live() {
@@ -22,12 +23,12 @@ func (c *Tidal) addLinks(ctx context.Context, v *View) {
 	}
 
 	var g errgroup.Group
-	g.SetLimit(queryConcurrency)
+	g.SetLimit(roll.QueryConcurrency)
 	for _, id := range live {
 		n, _ := v.Node(id)
 		g.Go(func() error {
 			err := c.askLinks(ctx, n, live)
-			if err == nil && len(n.unreached) > 0 {
+			if err == nil && len(n.Unreached) > 0 {
 				err = c.askLinksAgain(ctx, n, live)
 			}
 			if err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
@@ -42,16 +43,16 @@ func (c *Tidal) addLinks(ctx context.Context, v *View) {
 // askLinksAgain follows a failed probe. On a busy machine one probe can fail although the link works,
 // but on a link that loses packets one can also pass. So the failure stands unless two further
 // probes pass.
-func (c *Tidal) askLinksAgain(ctx context.Context, n *Node, peers []string) error {
+func (c *Cluster) askLinksAgain(ctx context.Context, n *roll.Node, peers []string) error {
 	const passesNeeded = 2
-	unreachedAtFirst := n.unreached
+	unreachedAtFirst := n.Unreached
 	for range passesNeeded {
 		if !sleep.For(ctx, catchUpInterval) {
-			n.unreached = unreachedAtFirst
+			n.Unreached = unreachedAtFirst
 			return nil
 		}
 		err := c.askLinks(ctx, n, peers)
-		if err != nil || len(n.unreached) > 0 {
+		if err != nil || len(n.Unreached) > 0 {
 			return err
 		}
 	}
@@ -59,15 +60,15 @@ func (c *Tidal) askLinksAgain(ctx context.Context, n *Node, peers []string) erro
 }
 
 // askLinks asks node n which peers it can reach, and stores the remaining peers in n.unreached.
-func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
-	ctx, cancel := progress.WithTimeout(ctx, nodeTimeout)
+func (c *Cluster) askLinks(ctx context.Context, n *roll.Node, peers []string) error {
+	ctx, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 	defer cancel()
 	links, err := c.Client.Links(ctx, n.Address)
 	if err != nil {
 		return err
 	}
 
-	n.unreached = slices.DeleteFunc(slices.Clone(peers), func(peer string) bool {
+	n.Unreached = slices.DeleteFunc(slices.Clone(peers), func(peer string) bool {
 		return peer == n.ID || slices.Contains(links.Reached, peer)
 	})
 	return nil

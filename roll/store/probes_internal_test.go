@@ -1,4 +1,4 @@
-package roll
+package store
 
 import (
 	"encoding/json"
@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/roll"
 )
 
 func TestFailedProbeStandsUnlessTwoFurtherOnesPass(t *testing.T) {
@@ -30,12 +31,12 @@ func TestFailedProbeStandsUnlessTwoFurtherOnesPass(t *testing.T) {
 		}
 		t.Cleanup(cl.Close)
 
-		v := &View{Nodes: []Node{
+		v := &roll.View{Nodes: []roll.Node{
 			{ID: "a", Incarnation: "a.1", Address: node.URL},
 			{ID: "b", Incarnation: "b.1", Address: strings.Replace(node.URL, "127.0.0.1", "localhost", 1)},
 		}}
-		(&Tidal{Client: cl}).addLinks(t.Context(), v)
-		if a := v.Nodes[0]; a.Silent != "" || (len(a.unreached) == 0) != isReached {
+		(&Cluster{Client: cl}).addLinks(t.Context(), v)
+		if a := v.Nodes[0]; a.Silent != "" || (len(a.Unreached) == 0) != isReached {
 			t.Errorf("after the probes %s, node a is %+v", probes, a)
 		}
 	}

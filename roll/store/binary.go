@@ -1,4 +1,4 @@
-package roll
+package store
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/files"
+	"tidal/roll"
 	"tidal/roll/checkname"
 )
 
@@ -66,7 +67,7 @@ func platform(content []byte) string {
 }
 
 // Programs asks a node for the list of its binaries.
-func (c *Tidal) Programs(ctx context.Context, node string) (api.Programs, error) {
+func (c *Cluster) Programs(ctx context.Context, node string) (api.Programs, error) {
 	a, err := c.address(node)
 	if err != nil {
 		return api.Programs{}, err
@@ -75,7 +76,7 @@ func (c *Tidal) Programs(ctx context.Context, node string) (api.Programs, error)
 }
 
 // Running returns the SHA-256 of a node's running binary.
-func (c *Tidal) Running(ctx context.Context, node string) (string, error) {
+func (c *Cluster) Running(ctx context.Context, node string) (string, error) {
 	p, err := c.Programs(ctx, node)
 	return p.Running.SHA256, err
 }
@@ -83,18 +84,18 @@ func (c *Tidal) Running(ctx context.Context, node string) (string, error) {
 // Ask asks each node of v for the list of its binaries, and stores the hash of the running one in
 // Node.Binary. It returns the lists, and the errors of the nodes that did not answer. Both maps are
 // keyed by node id.
-func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, problems map[string]error) {
+func (c *Cluster) Ask(ctx context.Context, v *roll.View) (all map[string]api.Programs, problems map[string]error) {
 	all = map[string]api.Programs{}
 	problems = map[string]error{}
 
 	var mu sync.Mutex
 	var g errgroup.Group
-	g.SetLimit(queryConcurrency)
+	g.SetLimit(roll.QueryConcurrency)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		g.Go(func() error {
 			var p api.Programs
-			err := errors.New(n.why())
+			err := errors.New(n.Why())
 			if n.Live() {
 				p, err = c.Programs(ctx, n.ID)
 			}
@@ -117,10 +118,10 @@ func (c *Tidal) Ask(ctx context.Context, v *View) (all map[string]api.Programs, 
 // CheckBinary checks that the nodes of p can get the wanted binary or version. b is the file to
 // upload, or nil. The maps all and problems are the results of Ask. With any driver but
 // DriverInPlace, a mismatch is only a warning, because the driver may install the binary itself.
-func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[string]error) Check {
-	c := Check{Name: checkname.Binary, Level: OK}
+func CheckBinary(p *roll.Plan, b *Binary, all map[string]api.Programs, problems map[string]error) roll.Check {
+	c := roll.Check{Name: checkname.Binary, Level: roll.OK}
 	if tooOld, isRefused := errors.AsType[*api.Error](api.CheckBinaryRelease(p.Options.Version)); isRefused {
-		return Check{Name: checkname.Binary, Level: Block, Detail: tooOld.Message, Hint: tooOld.Hint}
+		return roll.Check{Name: checkname.Binary, Level: roll.Block, Detail: tooOld.Message, Hint: tooOld.Hint}
 	}
 
 	want := wantedText(p.Options, b)
@@ -137,26 +138,26 @@ func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[s
 
 	switch {
 	case len(wrong) > 0:
-		c.Level = Block
-		c.Detail = listed("node ", wrong, "; ")
+		c.Level = roll.Block
+		c.Detail = roll.FirstItems("node ", wrong, "; ")
 		c.Hint = unfitHint(p.Options, b)
-		if p.Options.Driver != DriverInPlace {
-			c.Level = Warn
+		if p.Options.Driver != roll.DriverInPlace {
+			c.Level = roll.Warn
 			c.Hint = ""
 			c.Detail += "; the restart must install it"
 		}
 	case len(unknown) > 0 && p.Options.Binary != "":
-		c.Level = Block
-		c.Detail = "the binaries of these nodes are unknown: " + names(unknown)
+		c.Level = roll.Block
+		c.Detail = "the binaries of these nodes are unknown: " + roll.FirstNames(unknown)
 		c.Hint = "bring them back first, or leave them out with --skip"
 	case len(unknown) > 0:
-		c.Level = Warn
-		c.Detail = "the installed binaries of these nodes are unknown: " + names(unknown)
+		c.Level = roll.Warn
+		c.Detail = "the installed binaries of these nodes are unknown: " + roll.FirstNames(unknown)
 	case b != nil:
 		c.Detail = want + " is sent and checked on every node before the first stop"
 	default:
 		c.Detail = want + " is present on every node"
-		if p.Options.Driver == DriverInPlace {
+		if p.Options.Driver == roll.DriverInPlace {
 			c.Detail += ", and is checked there before the first stop"
 		}
 	}
@@ -164,7 +165,7 @@ func CheckBinary(p *Plan, b *Binary, all map[string]api.Programs, problems map[s
 }
 
 // wantedText names the wanted binary or version for the operator.
-func wantedText(o Options, b *Binary) string {
+func wantedText(o roll.Options, b *Binary) string {
 	switch {
 	case len(o.Targets) > 0:
 		return "its own former binary"
@@ -182,7 +183,7 @@ func wantedText(o Options, b *Binary) string {
 // depends on the kind of roll. A saved plan cannot be combined with --binary, so its binary must be
 // uploaded beforehand with `tidal roll stage`. Such an upload would not help --upgrade-to, which
 // uses only the installed binary.
-func unfitHint(o Options, b *Binary) string {
+func unfitHint(o roll.Options, b *Binary) string {
 	switch {
 	case b != nil:
 		return "roll each platform separately, with --only and its own --binary"
@@ -193,7 +194,7 @@ func unfitHint(o Options, b *Binary) string {
 }
 
 // whyUnfit returns the reason that a node cannot get the wanted binary or version, or "".
-func whyUnfit(p api.Programs, wanted Target, b *Binary) string {
+func whyUnfit(p api.Programs, wanted roll.Target, b *Binary) string {
 	machine := p.Running.OS + "/" + p.Running.Arch
 	here := slices.Concat([]api.Program{p.Running}, p.Staged)
 	for _, x := range []*api.Program{p.Installed, p.Previous} {
@@ -232,7 +233,7 @@ type Staged struct {
 // a time. Each node verifies the hash, and checks that it could start with that binary. b may be
 // nil if all nodes are expected to have the binary already. Stage calls say for each node that
 // succeeds, and returns an error that names the nodes that failed.
-func (c *Tidal) Stage(ctx context.Context, nodes []string, sum string, b *Binary, say func(Staged)) error {
+func (c *Cluster) Stage(ctx context.Context, nodes []string, sum string, b *Binary, say func(Staged)) error {
 	failed := map[string][]string{} // nodes by message
 	var hint string
 	for _, id := range nodes {
@@ -263,7 +264,7 @@ func (c *Tidal) Stage(ctx context.Context, nodes []string, sum string, b *Binary
 	return &api.Error{Code: api.CodeCheckFailed, Message: strings.Join(parts, "; "), Hint: hint}
 }
 
-func (c *Tidal) stage(ctx context.Context, node, sum string, b *Binary) (Staged, error) {
+func (c *Cluster) stage(ctx context.Context, node, sum string, b *Binary) (Staged, error) {
 	s := Staged{Node: node}
 	a, err := c.address(node)
 	if err != nil {

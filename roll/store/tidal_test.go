@@ -1,21 +1,20 @@
-package roll_test
+package store_test
 
 import (
 	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync/atomic"
 	"testing"
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/roll"
+	"tidal/roll/store"
 )
 
 // singleNode is a fake cluster of node a. tables and local supply each status and local status.
-func singleNode(t *testing.T, tables func() []api.Table, local []api.LocalTable, change ...func(*api.Member)) *roll.Tidal {
+func singleNode(t *testing.T, tables func() []api.Table, local []api.LocalTable, change ...func(*api.Member)) *store.Cluster {
 	t.Helper()
 	run, err := api.ParseIncarnation("a.1.00000001")
 	if err != nil {
@@ -45,7 +44,7 @@ func singleNode(t *testing.T, tables func() []api.Table, local []api.LocalTable,
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	return &roll.Tidal{Client: cl}
+	return &store.Cluster{Client: cl}
 }
 
 // oneTable is table t, with its one replica on node a.
@@ -117,16 +116,5 @@ func TestViewTakesANodesStateFromTheNodeItself(t *testing.T) {
 	}
 	if n := v.Nodes[0]; !n.Ready() || n.CutOff {
 		t.Errorf("%+v", n)
-	}
-}
-
-// TestCutOffVoterDoesNotCount, even where the budget allows two nodes to be down.
-func TestCutOffVoterDoesNotCount(t *testing.T) {
-	v := healthyView()
-	n, _ := v.Node("c")
-	n.CutOff, n.Wrong = true, []string{"it is not heard"}
-	blocked := roll.Blocked(roll.Checks(v, roll.Question{Nodes: []string{"b"}, MaxUnavailable: 2}))
-	if len(blocked) == 0 || !strings.HasSuffix(blocked[0].Detail, "not available: c (it is not heard)") {
-		t.Errorf("%+v", blocked)
 	}
 }

@@ -1,4 +1,4 @@
-package roll
+package store
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
+	"tidal/roll"
 )
 
 // Limits for querying the nodes.
@@ -34,15 +35,15 @@ const (
 	catchUpInterval = 150 * time.Millisecond
 )
 
-// Tidal implements Cluster for a cluster of tidal nodes. It is also the Driver that restarts them
+// Cluster implements Cluster for a cluster of tidal nodes. It is also the Driver that restarts them
 // in place.
-type Tidal struct {
+type Cluster struct {
 	Client *client.Client
 	// Binary is the SHA-256 of the binary to restart the nodes with. If it is empty, they use their
 	// installed binary.
 	Binary string
 	// Targets replaces Binary for some nodes, as in Options.
-	Targets map[string]Target
+	Targets map[string]roll.Target
 
 	mu struct {
 		sync.Mutex
@@ -51,20 +52,20 @@ type Tidal struct {
 }
 
 // Capabilities implements Cluster.
-func (c *Tidal) Capabilities() Capabilities {
-	return Capabilities{ViewWithoutLinks: c.ViewWithoutLinks, Running: c.Running, Programs: c.Programs}
+func (c *Cluster) Capabilities() roll.Capabilities {
+	return roll.Capabilities{ViewWithoutLinks: c.ViewWithoutLinks, Running: c.Running, Programs: c.Programs}
 }
 
 // View implements Cluster. It queries each node directly. A node that does not answer counts
 // as unhealthy.
-func (c *Tidal) View(ctx context.Context) (*View, error) { return c.view(ctx, c.addLinks) }
+func (c *Cluster) View(ctx context.Context) (*roll.View, error) { return c.view(ctx, c.addLinks) }
 
 // ViewWithoutLinks is View without the probes of the links between the nodes.
-func (c *Tidal) ViewWithoutLinks(ctx context.Context) (*View, error) {
-	return c.view(ctx, func(_ context.Context, v *View) { v.linksSkipped = true })
+func (c *Cluster) ViewWithoutLinks(ctx context.Context) (*roll.View, error) {
+	return c.view(ctx, func(_ context.Context, v *roll.View) { v.LinksSkipped = true })
 }
 
-func (c *Tidal) view(ctx context.Context, addLinks func(context.Context, *View)) (*View, error) {
+func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *roll.View)) (*roll.View, error) {
 	at := time.Now()
 	s, err := c.freshStatus(ctx)
 	if err != nil {
@@ -104,7 +105,7 @@ func (c *Tidal) view(ctx context.Context, addLinks func(context.Context, *View))
 		for _, t := range s.Tables {
 			v.Tables = append(v.Tables, tableOf(&t, targets, held))
 		}
-		if !slices.ContainsFunc(v.Tables, func(t Table) bool { return hasLaggingReplica(v, &t) }) {
+		if !slices.ContainsFunc(v.Tables, func(t roll.Table) bool { return hasLaggingReplica(v, &t) }) {
 			break
 		}
 	}
@@ -127,7 +128,7 @@ func checkReleases(s *api.Status) error {
 
 // freshStatus returns the cluster's status, confirmed by a quorum. If that fails because the
 // cluster is degraded, the error lists the problems that `tidal status` would show.
-func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
+func (c *Cluster) freshStatus(ctx context.Context) (api.Status, error) {
 	s, err := c.confirmedStatus(ctx)
 	if err == nil {
 		return s, nil
@@ -145,12 +146,12 @@ func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 	if len(causes) == 0 { // the cluster is only slow
 		return c.Client.FreshStatus(ctx)
 	}
-	return s, fmt.Errorf("%s: %w", listed("", causes, "; "), err)
+	return s, fmt.Errorf("%s: %w", roll.FirstItems("", causes, "; "), err)
 }
 
 // confirmedStatus asks the endpoints for a status that a quorum confirms. An endpoint that is cut
 // off from the metadata leader cannot give one, so the leader is then asked at its own address.
-func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
+func (c *Cluster) confirmedStatus(ctx context.Context) (api.Status, error) {
 	ctx, cancel := progress.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	var fromLeader *api.Status
@@ -174,7 +175,7 @@ func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
 }
 
 // leaderStatus returns a confirmed status from the metadata leader, or nil.
-func (c *Tidal) leaderStatus(ctx context.Context) *api.Status {
+func (c *Cluster) leaderStatus(ctx context.Context) *api.Status {
 	best, err := c.Client.BestStatus(ctx, api.TableQuery{})
 	if err != nil {
 		return nil
@@ -191,13 +192,13 @@ func (c *Tidal) leaderStatus(ctx context.Context) *api.Status {
 }
 
 // membersOf returns a view that has a node for each member in s, and no tables yet.
-func membersOf(s *api.Status) *View {
-	v := &View{}
+func membersOf(s *api.Status) *roll.View {
+	v := &roll.View{}
 	v.Cluster = s.Cluster
 	v.ClusterID = s.ClusterID.String()
 	v.MetaLeader = s.MetaLeader
 	for _, m := range s.Members {
-		n := Node{ID: m.Node, Address: m.Address, Disk: m.Disk.String(), MetaVoter: m.Voter}
+		n := roll.Node{ID: m.Node, Address: m.Address, Disk: m.Disk.String(), MetaVoter: m.Voter}
 		if l := m.Lease; l != nil {
 			n.Address = l.Address
 			n.Zone = l.Zone
@@ -207,19 +208,19 @@ func membersOf(s *api.Status) *View {
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
-	slices.SortFunc(v.Nodes, func(a, b Node) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortFunc(v.Nodes, func(a, b roll.Node) int { return strings.Compare(a.ID, b.ID) })
 	return v
 }
 
 // hasLaggingReplica reports whether the table has a lagging replica on a live node.
-func hasLaggingReplica(v *View, t *Table) bool {
-	return slices.ContainsFunc(t.Replicas, func(r Replica) bool {
+func hasLaggingReplica(v *roll.View, t *roll.Table) bool {
+	return slices.ContainsFunc(t.Replicas, func(r roll.Replica) bool {
 		n, ok := v.Node(r.Node)
 		return ok && n.Live() && !r.Level
 	})
 }
 
-func (c *Tidal) remember(v *View) {
+func (c *Cluster) remember(v *roll.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.addresses == nil {
@@ -230,7 +231,7 @@ func (c *Tidal) remember(v *View) {
 	}
 }
 
-func (c *Tidal) address(node string) (string, error) {
+func (c *Cluster) address(node string) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a, ok := c.mu.addresses[node]
@@ -242,10 +243,10 @@ func (c *Tidal) address(node string) (string, error) {
 
 // queryNodes asks each node that has a lease for its local status, and updates the node in the
 // view. It returns the tables that each node holds.
-func (c *Tidal) queryNodes(ctx context.Context, v *View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
+func (c *Cluster) queryNodes(ctx context.Context, v *roll.View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
 	out := make([]map[api.TableID]api.LocalTable, len(v.Nodes))
 	var g errgroup.Group
-	g.SetLimit(queryConcurrency)
+	g.SetLimit(roll.QueryConcurrency)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		if n.Incarnation == "" || n.Silent != "" {
@@ -267,8 +268,8 @@ func (c *Tidal) queryNodes(ctx context.Context, v *View, s *api.Status) map[stri
 	return all
 }
 
-func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
-	ctx, cancel := progress.WithTimeout(ctx, nodeTimeout)
+func (c *Cluster) queryNode(ctx context.Context, n *roll.Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
+	ctx, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 	defer cancel()
 	l, err := c.Client.LocalStatus(ctx, n.Address)
 	if err != nil {
@@ -288,8 +289,8 @@ func (c *Tidal) queryNode(ctx context.Context, n *Node, s *api.Status) (map[api.
 	seen := (&api.Overview{Status: *s}).View(&member, &l, "")
 	n.Wrong = notReady(&seen)
 	n.CutOff = l.Apart()
-	n.crashing = l.CrashesRepeatedly()
-	n.unfit = slices.ContainsFunc(l.Reasons, func(r api.Reason) bool {
+	n.Crashing = l.CrashesRepeatedly()
+	n.Unfit = slices.ContainsFunc(l.Reasons, func(r api.Reason) bool {
 		return slices.Contains([]string{"stalled", "disk-full", "meta-behind", "draining", "stopping"}, r.Code)
 	})
 
@@ -364,8 +365,8 @@ func (f catchUpTargets) addMissing(tables []api.Table, held map[string]map[api.T
 }
 
 // tableOf converts a table for the view, and marks the replicas that have caught up.
-func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.TableID]api.LocalTable) Table {
-	out := Table{Name: t.Name, Owner: t.Owner, Place: t.Place, closed: t.Restore.Closed}
+func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.TableID]api.LocalTable) roll.Table {
+	out := roll.Table{Name: t.Name, Owner: t.Owner, Place: t.Place, Closed: t.Restore.Closed}
 	target, known := targets[t.ID]
 	for _, r := range t.Replicas {
 		out.Moving = out.Moving || r.Leaving || !r.Voter
@@ -375,34 +376,34 @@ func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.Table
 		l, ok := held[r.Node][t.ID]
 		// A node that has lost its disk holds a replica with another id, which does not count.
 		present := ok && l.Replica == r.ID
-		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && present && l.Applied >= target})
+		out.Replicas = append(out.Replicas, roll.Replica{Node: r.Node, Level: known && present && l.Applied >= target})
 
 		if known && present && l.Applied < target {
-			out.lagging = append(out.lagging, laggingReplica{node: r.Node, missingEntries: target - l.Applied, snapshotBytes: l.SnapshotBytes})
+			out.Lagging = append(out.Lagging, roll.LaggingReplica{Node: r.Node, MissingEntries: target - l.Applied, SnapshotBytes: l.SnapshotBytes})
 		}
 	}
 	return out
 }
 
-func nodeOrder(h Hold) api.NodeOrder {
+func nodeOrder(h roll.Hold) api.NodeOrder {
 	return api.NodeOrder{TTL: api.DefaultClaim.String(), Roll: h.Roll, Epoch: h.Epoch, By: h.By}
 }
 
 // Drain implements Cluster.
-func (c *Tidal) Drain(ctx context.Context, node string, h Hold) (int, error) {
+func (c *Cluster) Drain(ctx context.Context, node string, h roll.Hold) (int, error) {
 	r, err := c.Client.DrainNode(ctx, node, nodeOrder(h))
 	return r.Owned, err
 }
 
 // Undrain implements Cluster.
-func (c *Tidal) Undrain(ctx context.Context, node string, h Hold) error {
+func (c *Cluster) Undrain(ctx context.Context, node string, h roll.Hold) error {
 	_, err := c.Client.UndrainNode(ctx, node, nodeOrder(h))
 	return err
 }
 
 // Restart implements Driver: the node execs its binary and rereads its configuration, with its
 // port open.
-func (c *Tidal) Restart(ctx context.Context, n Node, h Hold) error {
+func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	o := nodeOrder(h)
 	o.Binary = cmp.Or(c.Targets[n.ID].Binary, c.Binary)
 	_, err := c.Client.RestartNode(ctx, n.ID, o)
@@ -413,7 +414,7 @@ func (c *Tidal) Restart(ctx context.Context, n Node, h Hold) error {
 }
 
 // Routes implements Cluster.
-func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
+func (c *Cluster) Routes(ctx context.Context, node string) ([]string, error) {
 	s, err := c.Client.Status(ctx)
 	if err != nil {
 		return nil, err
@@ -422,13 +423,13 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 	var mu sync.Mutex
 	var out []string
 	var g errgroup.Group
-	g.SetLimit(queryConcurrency)
+	g.SetLimit(roll.QueryConcurrency)
 	for _, m := range s.Members {
 		if m.Lease == nil || m.Node == node {
 			continue
 		}
 		g.Go(func() error {
-			call, cancel := progress.WithTimeout(ctx, nodeTimeout)
+			call, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 			defer cancel()
 			now, err := c.Client.StatusOf(call, m.Lease.Address)
 			mu.Lock()
@@ -448,7 +449,7 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 
 // discover fetches the nodes' addresses, unless they are known already. View normally stores them,
 // but a resumed roll reads the request counts before it takes its first view.
-func (c *Tidal) discover(ctx context.Context) error {
+func (c *Cluster) discover(ctx context.Context) error {
 	c.mu.Lock()
 	knowsAddresses := c.mu.addresses != nil
 	c.mu.Unlock()
@@ -463,7 +464,7 @@ func (c *Tidal) discover(ctx context.Context) error {
 }
 
 // Requests implements Cluster.
-func (c *Tidal) Requests(ctx context.Context, node string) (api.RequestReport, error) {
+func (c *Cluster) Requests(ctx context.Context, node string) (api.RequestReport, error) {
 	if err := c.discover(ctx); err != nil {
 		return api.RequestReport{}, err
 	}

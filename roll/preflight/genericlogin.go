@@ -1,4 +1,4 @@
-package operate
+package preflight
 
 import (
 	"context"
@@ -54,9 +54,9 @@ func loginOf(settings *recipe.Settings, o roll.Options) (login, bool) {
 	}, true
 }
 
-// checkLogins tries ssh, sudo and the unit on the machine of each node, so that a mistake shows in the
+// CheckLogins tries ssh, sudo and the unit on the machine of each node, so that a mistake shows in the
 // plan instead of after the first drain. It changes nothing on the machines.
-func checkLogins(ctx context.Context, cluster *recipe.Cluster, settings *recipe.Settings, o roll.Options, nodes []roll.Node) []roll.Check {
+func CheckLogins(ctx context.Context, cluster *recipe.Cluster, settings *recipe.Settings, o roll.Options, nodes []roll.Node) []roll.Check {
 	way, isKnown := loginOf(settings, o)
 	if !isKnown {
 		return nil
@@ -100,7 +100,7 @@ func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll
 	if err == nil {
 		return roll.Check{Level: roll.OK}
 	}
-	failed, hasRun := errors.AsType[*roll.CommandError](err)
+	failed, hasRun := errors.AsType[*remote.CommandError](err)
 	if !hasRun {
 		return loginNotChecked(n, err.Error())
 	}
@@ -127,7 +127,7 @@ func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll
 // without a password as soon as one command needs none.
 func sudoRefusesEverything(ctx context.Context, cluster *recipe.Cluster, way login, n *roll.Node) bool {
 	_, err := cluster.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
-	failed, hasFailed := errors.AsType[*roll.CommandError](err)
+	failed, hasFailed := errors.AsType[*remote.CommandError](err)
 	return hasFailed && regexp.MustCompile(`(?m)^sudo: |may not run sudo`).MatchString(failed.Output)
 }
 

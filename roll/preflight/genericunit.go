@@ -1,4 +1,4 @@
-package operate
+package preflight
 
 import (
 	"context"
@@ -11,11 +11,12 @@ import (
 	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 	"tidal/roll/recipe"
+	"tidal/roll/remote"
 )
 
-// checkUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
+// CheckUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
 // node at boot. It takes the name of the systemd unit from the recipe's value "unit".
-func checkUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) roll.Check {
+func CheckUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) roll.Check {
 	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd starts every node at boot"}
 	var queries errgroup.Group
 	queries.SetLimit(machineConcurrency)
@@ -30,7 +31,7 @@ func checkUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) ro
 		}
 		queries.Go(func() error {
 			_, err := cluster.RunForNode(ctx, id, command, machineTimeout)
-			if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+			if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 				return fmt.Errorf("node %s is not known to return from a reboot: %.300s", id, failed.Exit())
 			}
 			return err

@@ -1,6 +1,6 @@
 //go:build unix
 
-package roll_test
+package remote_test
 
 import (
 	"errors"
@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/remote"
 )
 
 func TestNoPartOfASecretSurvivesTheCutsOfAnOutput(t *testing.T) {
@@ -19,9 +19,9 @@ func TestNoPartOfASecretSurvivesTheCutsOfAnOutput(t *testing.T) {
 	// An error shows the last 500 bytes, and keeps the last 64 KiB. The secret lies across each of these cuts.
 	for _, limit := range []int{500, 64 << 10} {
 		command := fmt.Sprintf(`printf %%s "$BALANCER_TOKEN"; head -c %d /dev/zero | tr '\0' 0; exit 1`, limit-len(secret)/2)
-		err := roll.Shell(t.Context(), time.Minute, command)
+		err := remote.Shell(t.Context(), time.Minute, command)
 
-		failed, hasFailed := errors.AsType[*roll.CommandError](err)
+		failed, hasFailed := errors.AsType[*remote.CommandError](err)
 		if !hasFailed {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func TestOrdinaryWordsAreNotTakenForSecrets(t *testing.T) {
 	t.Setenv("USE_TOKEN", "true")
 	t.Setenv("PGPASSWORD", "postgres")
 	t.Setenv("VAULT_TOKEN", "hvs.made-up-token")
-	secrets := roll.Secrets(nil).WithThoseOfEnvironment()
+	secrets := remote.Secrets(nil).WithThoseOfEnvironment()
 
 	if got := secrets.Hide("true hvs.made-up-token"); got != "true ${VAULT_TOKEN}" {
 		t.Errorf("the output becomes %q", got)

@@ -1,4 +1,4 @@
-package roll
+package preflight
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/machine"
 	"tidal/roll/systems"
@@ -28,9 +29,9 @@ func SystemNames() []string { return append(systems.Names(), machine.SystemTidal
 
 // CheckOtherSystems blocks the reboot of a machine on which a supported system listens that the roll does not cover. The
 // reboot would stop that node without a check or a handover. It asks each machine over ssh.
-func CheckOtherSystems(ctx context.Context, nodes []Node, coveredByNode map[string]Covered) Check {
-	found, failure := askMachines(nodes, func(n Node) ([]string, error) {
-		running, err := machineOf(n).RunningSystems(ctx)
+func CheckOtherSystems(ctx context.Context, nodes []roll.Node, coveredByNode map[string]Covered) roll.Check {
+	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+		running, err := roll.MachineOf(n).RunningSystems(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("not checked: whether another system runs on the machine of node %s, because %w", n.ID, err)
 		}
@@ -44,16 +45,16 @@ func CheckOtherSystems(ctx context.Context, nodes []Node, coveredByNode map[stri
 
 	if found != "" {
 		firstSystem, _, _ := strings.Cut(found, " ")
-		return Check{
+		return roll.Check{
 			Name:   checkname.OtherSystems,
-			Level:  Block,
+			Level:  roll.Block,
 			Detail: "a reboot would also stop, without a check or a handover: " + found,
 			Hint: "describe that cluster with `tidal context add`, and name it with --shares-hosts; " +
 				"or accept what its stop costs with --stop-unchecked " + firstSystem,
 		}
 	}
 	if failure != nil {
-		return Check{Name: checkname.OtherSystems, Level: Unknown, Detail: failure.Error()}
+		return roll.Check{Name: checkname.OtherSystems, Level: roll.Unknown, Detail: failure.Error()}
 	}
-	return Check{Name: checkname.OtherSystems, Level: OK, Detail: "the roll names each supported system that listens on the machines"}
+	return roll.Check{Name: checkname.OtherSystems, Level: roll.OK, Detail: "the roll names each supported system that listens on the machines"}
 }

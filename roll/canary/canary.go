@@ -1,4 +1,4 @@
-package roll
+package canary
 
 import (
 	"cmp"
@@ -22,16 +22,16 @@ const (
 	routeConcurrency = 64
 	// canaryTexts limits the different failure texts that a report lists for one phase.
 	canaryTexts = 10
-	// canaryTextBytes limits the length of each failure text.
-	canaryTextBytes = 200
-	canaryOther     = "other"
+	// TextBytes limits the length of each failure text.
+	TextBytes   = 200
+	canaryOther = "other"
 
 	// canaryHangsAfter is the least time from which an attempt that has not ended shows that clients fail now.
 	canaryHangsAfter = 2 * time.Second
 )
 
-// errAttemptHangs cancels the attempts that do not end with their run.
-var errAttemptHangs = errors.New("it still had no answer when the run ended")
+// ErrAttemptHangs cancels the attempts that do not end with their run.
+var ErrAttemptHangs = errors.New("it still had no answer when the run ended")
 
 // Canary sends requests like a client and records the results, for clusters that count no
 // requests themselves.
@@ -64,7 +64,7 @@ type Canary struct {
 		// lastSuccess is the time of the last successful attempt in any phase, or zero if there was
 		// none.
 		lastSuccess time.Time
-		phases      [3]CanaryPhase
+		phases      [3]Phase
 		// newestBegan is the beginning of the newest attempt that has ended, and newestFailure its
 		// result. An older attempt that ends later says nothing about the present.
 		newestBegan   time.Time
@@ -82,14 +82,14 @@ type Canary struct {
 	}
 }
 
-// CanaryReport is a canary's results.
-type CanaryReport struct {
+// Report is a canary's results.
+type Report struct {
 	// Address is set for the canary on the applications' route.
-	Address string      `json:"address,omitempty"`
-	EveryMS int64       `json:"every_ms"`
-	Before  CanaryPhase `json:"before"`
-	During  CanaryPhase `json:"during"`
-	After   CanaryPhase `json:"after"`
+	Address string `json:"address,omitempty"`
+	EveryMS int64  `json:"every_ms"`
+	Before  Phase  `json:"before"`
+	During  Phase  `json:"during"`
+	After   Phase  `json:"after"`
 	// LostWrites is the number of writes that were acknowledged to the canary, and were missing when a
 	// run of the roll ended. Only the canary of a built-in profile looks for them.
 	LostWrites uint64 `json:"lost_writes,omitempty"`
@@ -98,46 +98,46 @@ type CanaryReport struct {
 }
 
 // SinceFirstStep returns the results of During and After together.
-func (r *CanaryReport) SinceFirstStep() CanaryPhase {
-	var total CanaryPhase
-	total.add(&r.During)
-	total.add(&r.After)
+func (r *Report) SinceFirstStep() Phase {
+	var total Phase
+	total.Add(&r.During)
+	total.Add(&r.After)
 	return total
 }
 
-// CanaryPhase is a canary's results in one phase of a roll.
-type CanaryPhase struct {
-	Attempts  uint64          `json:"attempts"`
-	Failed    uint64          `json:"failed"`
-	GapMS     int64           `json:"longest_gap_ms"` // the longest time between two successes
-	SlowestMS int64           `json:"slowest_ms"`     // the duration of the slowest success
-	Failures  []CanaryFailure `json:"failures,omitempty"`
+// Phase is a canary's results in one phase of a roll.
+type Phase struct {
+	Attempts  uint64    `json:"attempts"`
+	Failed    uint64    `json:"failed"`
+	GapMS     int64     `json:"longest_gap_ms"` // the longest time between two successes
+	SlowestMS int64     `json:"slowest_ms"`     // the duration of the slowest success
+	Failures  []Failure `json:"failures,omitempty"`
 }
 
-// CanaryFailure counts the attempts that failed with one text.
-type CanaryFailure struct {
+// Failure counts the attempts that failed with one text.
+type Failure struct {
 	How   string `json:"how"` // the exit code and the last line of output
 	Count uint64 `json:"count"`
 }
 
 // A canary keeps separate results for the time before, during and after the work on the nodes.
 const (
-	canaryBefore = iota
-	canaryDuring
-	canaryAfter
+	BeforeRoll = iota
+	DuringRoll
+	AfterRoll
 )
 
-// withRoute returns the canary and its Route, if it has one.
-func (c *Canary) withRoute() []*Canary {
+// WithRoute returns the canary and its Route, if it has one.
+func (c *Canary) WithRoute() []*Canary {
 	if c.Route == nil {
 		return []*Canary{c}
 	}
 	return []*Canary{c, c.Route}
 }
 
-// describeFailure returns a sentence about the present failure, or "" if there is none.
-func (c *Canary) describeFailure() string {
-	switch failure := c.presentFailure(); {
+// DescribeFailure returns a sentence about the present failure, or "" if there is none.
+func (c *Canary) DescribeFailure() string {
+	switch failure := c.PresentFailure(); {
 	case failure == "":
 		return ""
 	case c.Address != "":
@@ -147,8 +147,8 @@ func (c *Canary) describeFailure() string {
 	}
 }
 
-// run begins attempts until stop is closed, and waits for those in flight. The end of ctx cancels them.
-func (c *Canary) run(ctx context.Context, stop <-chan struct{}) {
+// Run begins attempts until stop is closed, and waits for those in flight. The end of ctx cancels them.
+func (c *Canary) Run(ctx context.Context, stop <-chan struct{}) {
 	tick := time.NewTicker(c.Every)
 	defer tick.Stop()
 	defer c.end()
@@ -172,8 +172,8 @@ func (c *Canary) run(ctx context.Context, stop <-chan struct{}) {
 		attempts.Go(func() {
 			defer func() { <-free }()
 			how := c.Attempt(ctx, n)
-			if errors.Is(context.Cause(ctx), errAttemptHangs) {
-				c.record(n, errAttemptHangs.Error())
+			if errors.Is(context.Cause(ctx), ErrAttemptHangs) {
+				c.record(n, ErrAttemptHangs.Error())
 			} else if ctx.Err() == nil { // An attempt of a run that was interrupted is not counted.
 				c.record(n, how)
 			}
@@ -203,8 +203,8 @@ func (c *Canary) end() {
 	c.mu.hasEnded = true
 }
 
-// enter begins a phase. An attempt counts for the phase in which it ends.
-func (c *Canary) enter(phase int) {
+// Enter begins a phase. An attempt counts for the phase in which it ends.
+func (c *Canary) Enter(phase int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.updateGapLocked(time.Now())
@@ -213,14 +213,14 @@ func (c *Canary) enter(phase int) {
 	c.mu.began = time.Now()
 }
 
-// enterWithFirstSuccess is enter(canaryDuring) for a cluster that fails already, whose failures no roll has caused.
-func (c *Canary) enterWithFirstSuccess() {
+// EnterWithFirstSuccess is enter(canaryDuring) for a cluster that fails already, whose failures no roll has caused.
+func (c *Canary) EnterWithFirstSuccess() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.failuresBeginWithSuccess = true
 }
 
-func (c *Canary) hasSucceeded() bool {
+func (c *Canary) HasSucceeded() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.mu.lastSuccess.IsZero()
@@ -251,37 +251,37 @@ func (c *Canary) record(n uint64, how string) {
 	p.Attempts++
 	if !began.Before(c.mu.newestBegan) {
 		c.mu.newestBegan = began
-		c.mu.newestFailure = clip.Fit(how, canaryTextBytes)
+		c.mu.newestFailure = clip.Fit(how, TextBytes)
 	}
 	if how == "" {
 		c.updateGapLocked(now)
 		c.mu.lastSuccess = now
 		p.SlowestMS = max(p.SlowestMS, now.Sub(began).Milliseconds())
-		if c.mu.failuresBeginWithSuccess && c.mu.phase == canaryBefore {
-			c.mu.phase = canaryDuring
+		if c.mu.failuresBeginWithSuccess && c.mu.phase == BeforeRoll {
+			c.mu.phase = DuringRoll
 		}
 		return
 	}
 	p.Failed++
-	p.countFailures(clip.Fit(how, canaryTextBytes), 1)
+	p.countFailures(clip.Fit(how, TextBytes), 1)
 }
 
-// failed returns the number of attempts that failed during or after the work on the nodes. Failures
+// Failed returns the number of attempts that failed during or after the work on the nodes. Failures
 // in the phase before that work do not count.
-func (c *Canary) failed() uint64 {
+func (c *Canary) Failed() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.phases[canaryDuring].Failed + c.mu.phases[canaryAfter].Failed
+	return c.mu.phases[DuringRoll].Failed + c.mu.phases[AfterRoll].Failed
 }
 
-// presentFailure returns the failure of the newest attempt that has ended, or "" if it has succeeded. An attempt that
+// PresentFailure returns the failure of the newest attempt that has ended, or "" if it has succeeded. An attempt that
 // began later and hangs is a failure too, although it may succeed in the end.
-func (c *Canary) presentFailure() string {
+func (c *Canary) PresentFailure() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	// A canary that runs a slow command must not always seem to hang.
-	usualTime := time.Duration(c.mu.phases[canaryBefore].SlowestMS) * time.Millisecond
+	usualTime := time.Duration(c.mu.phases[BeforeRoll].SlowestMS) * time.Millisecond
 	hangsAfter := max(canaryHangsAfter, 2*usualTime)
 
 	for _, began := range c.mu.running {
@@ -292,31 +292,31 @@ func (c *Canary) presentFailure() string {
 	return c.mu.newestFailure
 }
 
-// report returns the results so far.
-func (c *Canary) report() *CanaryReport {
+// Report returns the results so far.
+func (c *Canary) Report() *Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.updateGapLocked(time.Now())
-	var out [3]CanaryPhase
+	var out [3]Phase
 	for i, p := range c.mu.phases {
 		p.Failures = mostFrequentFirst(p.Failures)
 		out[i] = p
 	}
-	return &CanaryReport{
+	return &Report{
 		Address: c.Address,
 		EveryMS: c.Every.Milliseconds(),
-		Before:  out[canaryBefore],
-		During:  out[canaryDuring],
-		After:   out[canaryAfter],
+		Before:  out[BeforeRoll],
+		During:  out[DuringRoll],
+		After:   out[AfterRoll],
 
 		LostWrites: c.mu.lostWrites,
 		Unknown:    c.mu.uncheckedWrites,
 	}
 }
 
-// countLostWrites calls LostWrites until it succeeds or patience is over, and keeps the result for the report. It
+// CountLostWrites calls LostWrites until it succeeds or patience is over, and keeps the result for the report. It
 // leaves out the losses that the report of an earlier run has counted already.
-func (c *Canary) countLostWrites(ctx context.Context, patience time.Duration, countedEarlier uint64) (uint64, error) {
+func (c *Canary) CountLostWrites(ctx context.Context, patience time.Duration, countedEarlier uint64) (uint64, error) {
 	began := time.Now()
 	lost, err := c.LostWrites(ctx)
 	for err != nil && time.Since(began) < patience && sleep.For(ctx, lostWritesInterval) {
@@ -326,18 +326,18 @@ func (c *Canary) countLostWrites(ctx context.Context, patience time.Duration, co
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.mu.uncheckedWrites = searchFailedNote + clip.Fit(err.Error(), canaryTextBytes)
+		c.mu.uncheckedWrites = SearchFailedNote + clip.Fit(err.Error(), TextBytes)
 		return 0, err
 	}
 	c.mu.lostWrites = lost - min(lost, countedEarlier)
 	return c.mu.lostWrites, nil
 }
 
-// searchFailedNote begins the report's sentence about writes that no search has covered.
-const searchFailedNote = "whether the cluster has kept the canary's writes of one run, because the search failed: "
+// SearchFailedNote begins the report's sentence about writes that no search has covered.
+const SearchFailedNote = "whether the cluster has kept the canary's writes of one run, because the search failed: "
 
-// add adds an earlier run's results for the same phase.
-func (p *CanaryPhase) add(was *CanaryPhase) {
+// Add adds an earlier run's results for the same phase.
+func (p *Phase) Add(was *Phase) {
 	p.Attempts += was.Attempts
 	p.Failed += was.Failed
 	p.GapMS = max(p.GapMS, was.GapMS)
@@ -350,8 +350,8 @@ func (p *CanaryPhase) add(was *CanaryPhase) {
 
 // countFailures adds to the count of failures with this text. Once the phase has canaryTexts
 // different texts, failures with a new text are counted as "other".
-func (p *CanaryPhase) countFailures(how string, count uint64) {
-	find := func() int { return slices.IndexFunc(p.Failures, func(f CanaryFailure) bool { return f.How == how }) }
+func (p *Phase) countFailures(how string, count uint64) {
+	find := func() int { return slices.IndexFunc(p.Failures, func(f Failure) bool { return f.How == how }) }
 	i := find()
 	if i < 0 && len(p.Failures) >= canaryTexts {
 		how = canaryOther
@@ -359,13 +359,13 @@ func (p *CanaryPhase) countFailures(how string, count uint64) {
 	}
 	if i < 0 {
 		i = len(p.Failures)
-		p.Failures = append(p.Failures, CanaryFailure{How: how})
+		p.Failures = append(p.Failures, Failure{How: how})
 	}
 	p.Failures[i].Count += count
 }
 
-func mostFrequentFirst(all []CanaryFailure) []CanaryFailure {
-	return slices.SortedFunc(slices.Values(all), func(a, b CanaryFailure) int {
+func mostFrequentFirst(all []Failure) []Failure {
+	return slices.SortedFunc(slices.Values(all), func(a, b Failure) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.How, b.How))
 	})
 }

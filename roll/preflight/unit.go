@@ -1,4 +1,4 @@
-package roll
+package preflight
 
 import (
 	"context"
@@ -7,19 +7,20 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tidal/roll"
 	"tidal/roll/checkname"
 )
 
 // CheckUnit checks that systemd would start the nodes again: their unit must exist, and it must be
 // enabled if the preset reboots the machine. It returns no check for a command that uses no systemd.
-func CheckUnit(ctx context.Context, d *Exec, nodes []Node) []Check {
-	if !d.usesSystemd() {
+func CheckUnit(ctx context.Context, d *roll.Exec, nodes []roll.Node) []roll.Check {
+	if !d.UsesSystemd() {
 		return nil
 	}
 	problems := make([]string, len(nodes))
 	unanswered := make([]string, len(nodes))
 	var queries errgroup.Group
-	queries.SetLimit(queryConcurrency)
+	queries.SetLimit(roll.QueryConcurrency)
 	for i, n := range nodes {
 		queries.Go(func() error {
 			var err error
@@ -35,36 +36,36 @@ func CheckUnit(ctx context.Context, d *Exec, nodes []Node) []Check {
 	problems = slices.DeleteFunc(problems, isEmpty)
 	unanswered = slices.DeleteFunc(unanswered, isEmpty)
 
-	check := Check{Name: checkname.Unit, Level: OK, Detail: "systemd can start every node"}
+	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd can start every node"}
 	switch {
 	case len(problems) > 0:
-		check.Level = Block
-		check.Detail = "systemd would not start every node again: " + names(problems)
+		check.Level = roll.Block
+		check.Detail = "systemd would not start every node again: " + roll.FirstNames(problems)
 		check.Hint = "install tidal's units on that machine, and run `sudo systemctl enable tidal` there"
 	case len(unanswered) > 0:
 		// This is only a warning, because the ssh key may be restricted to the commands that
 		// restart a node, and so may not permit this query. If ssh does not work at all, the
 		// check "kill-time" blocks the roll.
-		check.Level = Warn
-		check.Detail = "the state of the unit tidal cannot be read on " + names(unanswered)
+		check.Level = roll.Warn
+		check.Detail = "the state of the unit tidal cannot be read on " + roll.FirstNames(unanswered)
 	}
-	return []Check{check}
+	return []roll.Check{check}
 }
 
 // unitProblem returns the reason why systemd would not start a node again, or "" if there is none.
-func unitProblem(ctx context.Context, d *Exec, n Node) (string, error) {
-	loadState, err := machineOf(n).UnitLoadState(ctx)
+func unitProblem(ctx context.Context, d *roll.Exec, n roll.Node) (string, error) {
+	loadState, err := roll.MachineOf(n).UnitLoadState(ctx)
 	if err != nil {
 		return "", err
 	}
 	if loadState.PreventsStart {
 		return fmt.Sprintf("the unit tidal of node %s is %s", n.ID, loadState.Word), nil
 	}
-	if !d.reboots() {
+	if !d.Reboots() {
 		return "", nil
 	}
 
-	bootState, err := machineOf(n).UnitBootState(ctx)
+	bootState, err := roll.MachineOf(n).UnitBootState(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -1,18 +1,19 @@
-package roll
+package preflight
 
 import (
 	"context"
 	"fmt"
 
+	"tidal/roll"
 	"tidal/roll/checkname"
 )
 
 // CheckAutomaticUpdates warns of the machines that install updates by themselves. A package may then restart a node at
 // any time, without the checks of a roll, and on several machines at once. It asks each machine over ssh, and never
 // blocks a roll.
-func CheckAutomaticUpdates(ctx context.Context, nodes []Node) Check {
-	found, failure := askMachines(nodes, func(n Node) ([]string, error) {
-		timer, err := machineOf(n).TimerOfAutomaticUpdates(ctx)
+func CheckAutomaticUpdates(ctx context.Context, nodes []roll.Node) roll.Check {
+	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+		timer, err := roll.MachineOf(n).TimerOfAutomaticUpdates(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("not checked: whether the machine of node %s installs updates by itself, because %w", n.ID, err)
 		}
@@ -24,14 +25,14 @@ func CheckAutomaticUpdates(ctx context.Context, nodes []Node) Check {
 
 	switch {
 	case found != "":
-		return Check{
+		return roll.Check{
 			Name:   checkname.Updates,
-			Level:  Warn,
+			Level:  roll.Warn,
 			Detail: "automatic updates can restart a node outside any roll: " + found,
 			Hint:   "turn them off with `sudo systemctl disable --now TIMER`, and patch with rolls instead",
 		}
 	case failure != nil:
-		return Check{Name: checkname.Updates, Level: Unknown, Detail: failure.Error()}
+		return roll.Check{Name: checkname.Updates, Level: roll.Unknown, Detail: failure.Error()}
 	}
-	return Check{Name: checkname.Updates, Level: OK, Detail: "no machine installs updates by itself"}
+	return roll.Check{Name: checkname.Updates, Level: roll.OK, Detail: "no machine installs updates by itself"}
 }
