@@ -47,7 +47,7 @@ func (d directory) describe(certs []*x509.Certificate, now time.Time) ([]Root, e
 			Fingerprint: fp,
 			Subject:     c.Subject.CommonName,
 			NotAfter:    c.NotAfter.UTC(),
-			State:       string(stateOf(c, now)),
+			State:       string(StateOf(c, now)),
 			Use:         uses[fp],
 		})
 	}

@@ -16,6 +16,7 @@ import (
 
 	"tidal/node/kit/clip"
 	"tidal/pki/certrules"
+	"tidal/pki/handshake"
 )
 
 // The sides of a connection that can be at fault.
@@ -112,7 +113,7 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 	leaf := certs[0]
 	x.Serial = Serial(leaf)
 	x.Identity = uriOf(leaf)
-	x.State = stateOf(leaf, now)
+	x.State = StateOf(leaf, now)
 	x.NotBefore = leaf.NotBefore.UTC()
 	x.NotAfter = leaf.NotAfter.UTC()
 
@@ -257,7 +258,7 @@ func (x *Exam) explainRefusal(err error, own *tls.Certificate, now time.Time) {
 	case own == nil:
 		x.fail("accepted", SideServer, "check the server's log", "the connection failed after the handshake: %s", alert)
 	case has("expired certificate"):
-		if stateOf(own.Leaf, now) == StateOK || stateOf(own.Leaf, now) == StateDue {
+		if StateOf(own.Leaf, now) == StateOK || StateOf(own.Leaf, now) == StateDue {
 			x.fail("accepted", SideClocks, "compare the clocks of both machines", "by its clock our certificate is not valid; by ours it is, from %s to %s, and it is %s here", stamp(own.Leaf.NotBefore), stamp(own.Leaf.NotAfter), stamp(now))
 			return
 		}
@@ -294,4 +295,58 @@ func nameHint(leaf *x509.Certificate) string {
 		return "dial it by one of its names, or add this name: tidal certs names add"
 	}
 	return "dial it by one of its names, or make it a certificate with this one: tidal certs gen --overwrite"
+}
+
+// ExamineHandshake checks a handshake as any TLS client with a configuration would, without tidal's rules for identities
+// and roles.
+func ExamineHandshake(host string, config *tls.Config, result handshake.Result, now time.Time) Exam {
+	leaf := result.Chain[0]
+	x := Exam{Host: host, Serial: Serial(leaf), State: StateOf(leaf, now), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}
+	x.pass("handshake", "%s; it is no node of tidal, so only TLS is checked", tls.VersionName(result.Version))
+
+	// Wrong dates are a check of their own, so the chain is verified at a time when the leaf is valid.
+	dates := fmt.Sprintf("valid from %s until %s (%s)", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339), x.State)
+	verifyAt := leaf.NotAfter
+	switch x.State {
+	case StateExpired:
+		x.fail("dates", SideServer, "renew its certificate, and have the server reload it", "%s", dates)
+	case StateEarly:
+		x.fail("dates", SideClocks, "check the clock of this machine, then the one that signed it", "%s", dates)
+	default:
+		x.pass("dates", "%s", dates)
+		verifyAt = now
+	}
+	x.checkGeneralChain(result.Chain, config.RootCAs, verifyAt)
+
+	if err := leaf.VerifyHostname(host); err != nil {
+		x.fail("name", SideServer, "dial it by one of its names, or give it a certificate with this one", "%s", err)
+	} else {
+		x.pass("name", "the certificate is valid for %s", host)
+	}
+
+	switch {
+	case result.Refusal == nil && !result.AsksForCertificate:
+		x.pass("accepted", "the server asks for no client certificate")
+	case result.Refusal == nil:
+		x.pass("accepted", "the handshake admits this client; logins and permissions are not checked")
+	case len(config.Certificates) > 0:
+		x.fail("accepted", SideThis, "use a valid client certificate from an authority that the server trusts", "the server refuses our certificate: %s", result.Refusal)
+	default:
+		x.fail("accepted", SideThis, "give --cert and --key", "the server requires a client certificate, and none was given")
+	}
+	return x
+}
+
+func (x *Exam) checkGeneralChain(chain []*x509.Certificate, roots *x509.CertPool, at time.Time) {
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: certrules.Pool(chain[1:]...), CurrentTime: at})
+	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](err)
+	switch {
+	case isUnknown:
+		x.fail("chain", SideThis, "name its root with --ca; if that issuer is an intermediate, the server has to send it",
+			"no root that is trusted here signed its chain, which ends at the issuer %q", chain[len(chain)-1].Issuer.CommonName)
+	case err != nil:
+		x.fail("chain", SideServer, "", "%s", err)
+	default:
+		x.pass("chain", "it leads to a root that is trusted here")
+	}
 }

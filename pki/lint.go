@@ -156,7 +156,7 @@ func (f *findings) lintChain(certs []*x509.Certificate, leaf int) {
 
 // lintCommon checks the rules common to leaves and authorities.
 func (f *findings) lintCommon(c *x509.Certificate, now time.Time) {
-	switch stateOf(c, now) {
+	switch StateOf(c, now) {
 	case StateExpired, StateEarly:
 		chain := []*x509.Certificate{c}
 		f.fail(dateHint(now, chain), "%s", dateProblem(now, chain))

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tidal/node/kit/clip"
+	"tidal/node/kit/fault"
 )
 
 // Name is one host name or address in a certificate.
@@ -227,4 +228,60 @@ func (s StatefulSet) Expand() ([]Node, error) {
 		nodes = append(nodes, Node{ID: fmt.Sprintf("%s-%d", s.Name, i), Names: names, Within: within})
 	}
 	return nodes, nil
+}
+
+// ParseNodes reads nodes of the form ID[=NAME-OR-IP,…].
+func ParseNodes(flags []string) ([]Node, error) {
+	var nodes []Node
+	for _, s := range flags {
+		id, names, ok := strings.Cut(s, "=")
+		n := Node{ID: id}
+		if ok {
+			if names == "" {
+				return nil, fault.WithHint(fault.Usagef("node %s has no name or address after the =", s), "write "+id+"=NAME-OR-IP, or "+id+" for this machine alone")
+			}
+			n.Names = strings.Split(names, ",")
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes, nil
+}
+
+// ParseClients reads clients of the form NAME=ROLE.
+func ParseClients(words []string) ([]Client, error) {
+	var clients []Client
+	for _, s := range words {
+		name, role, ok := strings.Cut(s, "=")
+		if !ok {
+			return nil, fault.WithHint(fault.Usagef("client %s has no role", s), "write it as "+s+"=writer; the roles are "+strings.Join(Roles(), ", "))
+		}
+		clients = append(clients, Client{Name: name, Role: role})
+	}
+	return clients, nil
+}
+
+// AddWildcard changes the plan so that all nodes share one certificate, and adds wildcard to that
+// certificate's names.
+func (p *Plan) AddWildcard(wildcard string) error {
+	if !strings.HasPrefix(wildcard, "*.") {
+		return fault.WithHint(fault.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")
+	}
+	pattern, err := ParseName(wildcard)
+	if err != nil {
+		return err
+	}
+	if len(p.Nodes) == 0 {
+		p.Nodes = []Node{{ID: "any"}} // a placeholder, since a shared certificate names no node
+	}
+	p.SharedLeaf = true
+	for i, n := range p.Nodes {
+		// Drop the names that the wildcard covers, so that an existing certificate need not list them.
+		others := slices.DeleteFunc(slices.Clone(n.Names), func(text string) bool {
+			name, err := ParseName(text)
+			_, domain, _ := strings.Cut(name.DNS, ".")
+			return err == nil && "*."+domain == pattern.DNS
+		})
+		p.Nodes[i].Names = append(others, wildcard)
+	}
+	return nil
 }

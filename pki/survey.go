@@ -43,8 +43,8 @@ type Entry struct {
 	Hint      string    `json:"hint,omitempty"`
 }
 
-// stateOf returns a certificate's state, based only on its dates.
-func stateOf(c *x509.Certificate, now time.Time) State {
+// StateOf returns the state of a certificate as far as its dates decide it.
+func StateOf(c *x509.Certificate, now time.Time) State {
 	switch {
 	case now.Before(c.NotBefore):
 		return StateEarly
@@ -246,7 +246,7 @@ func entryOf(kind, name, path string, c *x509.Certificate, now time.Time) Entry 
 	e := Entry{
 		Kind:      kind,
 		Name:      name,
-		State:     stateOf(c, now),
+		State:     StateOf(c, now),
 		NotBefore: c.NotBefore.UTC(),
 		NotAfter:  c.NotAfter.UTC(),
 		Serial:    Serial(c),
@@ -354,3 +354,17 @@ func Worst(all []Entry) State {
 	}
 	return order[worst]
 }
+
+// shownSerial is the number of digits to which serial numbers are shortened in the output.
+const shownSerial = 8
+
+// ShortSerial returns the digits by which a serial number is shown: usually its first ones.
+func ShortSerial(serial string) string {
+	if strings.HasPrefix(serial, strings.Repeat("0", shownSerial)) { // Other authorities may count from 1.
+		return EndOfSerial(serial)
+	}
+	return serial[:min(shownSerial, len(serial))]
+}
+
+// EndOfSerial returns the last digits of a serial number, for numbers that begin alike.
+func EndOfSerial(serial string) string { return serial[max(0, len(serial)-shownSerial):] }

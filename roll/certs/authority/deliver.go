@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/pki"
@@ -135,4 +136,43 @@ func (c Courier) DeliverAll(ctx context.Context, notes phrase.Notes, mayDrop fun
 		notes.Notef("no node needs a delivery from %s", c.Dir)
 	}
 	return nil
+}
+
+// Reloaded is one node's answer to a reload.
+type Reloaded struct {
+	Node string `json:"node"`
+	*api.Certificates
+	Error string `json:"error,omitempty"` // set if the request failed
+}
+
+// Reload makes the named nodes, or else all nodes, read their files again. It returns their answers, and a line for each
+// node that has failed.
+func Reload(ctx context.Context, cl *client.Client, names []string) (all []Reloaded, wrong []string, _ error) {
+	if len(names) == 0 {
+		nodes, err := cl.Nodes(ctx)
+		if err != nil {
+			return nil, nil, fmt.Errorf("list the nodes: %w", err)
+		}
+		for _, n := range nodes {
+			names = append(names, n.Node)
+		}
+	}
+
+	for _, name := range names {
+		one := Reloaded{Node: name}
+		report, err := cl.ReloadCerts(ctx, name)
+		switch {
+		case err != nil:
+			one.Error = err.Error()
+			wrong = append(wrong, name+": "+one.Error)
+		case report.Certificates == nil:
+			one.Error = "the node reports no certificates"
+			wrong = append(wrong, name+": "+one.Error)
+		case report.Certificates.Problem != "":
+			wrong = append(wrong, name+": "+report.Certificates.Problem)
+		}
+		one.Certificates = report.Certificates
+		all = append(all, one)
+	}
+	return all, wrong, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
 	"tidal/pki/certrules"
 	"tidal/roll/contexts"
@@ -142,6 +143,31 @@ func RefuseOther(dir string, all []*Member) error {
 			return fault.WithHint(fault.WithCode(fault.Refused,
 				fmt.Errorf("%s is not the authority of this cluster: node %s does not trust its root %q", dir, m.Node, root.Subject.CommonName)), hint)
 		}
+	}
+	return nil
+}
+
+// CheckSecret refuses a Kubernetes Secret with a certificate of dir that the cluster would not accept.
+func CheckSecret(notes phrase.Notes, dir string, secret pki.Secret, exportsAllNodes bool) error {
+	leaves, err := Leaves(dir)
+	if err != nil {
+		return err
+	}
+
+	for _, leaf := range leaves {
+		isExportedNode := leaf.Kind == "node" && (exportsAllNodes || leaf.Name == secret.Node)
+		isExportedClient := leaf.Kind == "client" && leaf.Name == secret.Client
+		isExported := isExportedNode || isExportedClient
+		if !isExported || leaf.Problem == "" {
+			continue
+		}
+
+		// A revoked node is probably gone, and the other nodes still need their Secret.
+		if !exportsAllNodes || leaf.State != pki.StateRevoked {
+			err = fmt.Errorf("%s would be refused: %s", leaf.Path, leaf.Problem)
+			return fault.WithHint(fault.WithCode(fault.Refused, err), leaf.Hint)
+		}
+		notes.Notef("warning: the Secret holds %s, which would be refused: %s", leaf.Path, leaf.Problem)
 	}
 	return nil
 }

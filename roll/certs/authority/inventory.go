@@ -278,3 +278,10 @@ func (v *Inventory) Backlog() Backlog {
 // IsRotating reports whether the directory is between two authorities. The rotation then decides
 // when the nodes may get their files.
 func (v *Inventory) IsRotating() bool { return len(ownRoots(v.Dir)) > 1 }
+
+// EnrolmentsOf returns the enrolled keys and unused tokens of a node or client.
+func (v *Inventory) EnrolmentsOf(holder Holder) []api.Enrolment {
+	return slices.DeleteFunc(slices.Clone(v.Registry.Enrolled), func(e api.Enrolment) bool {
+		return HolderOf(e.Identity) != holder
+	})
+}

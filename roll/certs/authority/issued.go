@@ -10,10 +10,12 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/usertext"
 	"tidal/pki"
 )
@@ -173,4 +175,27 @@ func (v *Inventory) addFile(file *pki.Entry) {
 	}
 	v.issued[i].Key = file.Key
 	v.current[holder] = v.issued[i]
+}
+
+// ParseHolder reads CLIENT, client/CLIENT or node/ID, and reports whether the name is valid.
+func ParseHolder(argument string) (Holder, bool) {
+	if node, isNode := strings.CutPrefix(argument, "node/"); isNode {
+		return NodeHolder(node), node == pki.Shared || api.CheckNode(node) == nil
+	}
+	name := strings.TrimPrefix(argument, "client/")
+	return Holder{Kind: "client", Name: name}, api.CheckClient(name) == nil
+}
+
+// DroppedZeros is the maximum number of leading zeros that other programs may have dropped from a
+// serial number. If more digits are missing, the user has probably copied an abbreviated number
+// from tidal's output, and is asked for the whole one.
+const DroppedZeros = 8
+
+// Argument returns the argument of `certs revoke` that selects a node or client. A client
+// gets the prefix client/ only if its name could be mistaken for a file or a serial number.
+func (h Holder) Argument() string {
+	if h.IsNode() || files.IsFile(h.Name) || len(h.Name) >= api.MinSerial-DroppedZeros {
+		return h.Kind + "/" + h.Name
+	}
+	return h.Name
 }

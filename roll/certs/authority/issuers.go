@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/kit/phrase"
@@ -81,4 +82,24 @@ func TopUpIssuers(ctx context.Context, notes phrase.Notes, cl Cluster, dir strin
 	notes.Notef("the cluster had too few issuers of certificates, and has got %s", strings.Join(added, " and "))
 	_, err = AwaitNodes(ctx, cl, FollowTimeout, func(m *Member) bool { return m.Renewal.Issuer || !slices.Contains(added, m.Node) })
 	return err
+}
+
+// AddIssuer lets a member sign certificates, and waits until the nodes follow. It needs the root's key in dir.
+func AddIssuer(ctx context.Context, notes phrase.Notes, cl Cluster, dir, node string, timeout time.Duration) error {
+	d, rotation, err := EditTrust(ctx, cl, dir)
+	if err != nil {
+		return err
+	}
+	s, err := cl.FreshStatus(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+
+	if err = d.AddIssuer(ctx, s.Members, node); err != nil {
+		return err
+	}
+	if err = d.Publish(ctx, rotation); err != nil {
+		return err
+	}
+	return d.Report(ctx, notes, timeout)
 }

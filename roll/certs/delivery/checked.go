@@ -46,7 +46,7 @@ func describe(kind, name, path string, certificate *x509.Certificate) *Checked {
 		Kind:      kind,
 		Name:      name,
 		Path:      path,
-		State:     StateByDates(certificate),
+		State:     pki.StateOf(certificate, time.Now()),
 		Serial:    pki.Serial(certificate),
 		Issuer:    certificate.Issuer.CommonName,
 		NotBefore: certificate.NotBefore,
@@ -68,19 +68,6 @@ func (c *Checked) markStale(problem string) {
 // is later than it becomes due, so that a renewal does not fail before anybody could copy its result to a client.
 func (c *Checked) IsAboutToExpire(at time.Time) bool {
 	return c.certificate != nil && c.NotAfter.Sub(at) < min(pki.Lifetime(c.certificate)/4, longestNotice)
-}
-
-// StateByDates returns the state of any certificate, judged only by its dates.
-func StateByDates(leaf *x509.Certificate) pki.State {
-	switch now := time.Now(); {
-	case now.Before(leaf.NotBefore):
-		return pki.StateEarly
-	case now.After(leaf.NotAfter):
-		return pki.StateExpired
-	case pki.Due(leaf, now):
-		return pki.StateDue
-	}
-	return pki.StateOK
 }
 
 // ShowsFailedDelivery reports whether an address of the recipe lacks a working certificate of the last delivery.

@@ -84,12 +84,12 @@ func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
 	if err := a.printRoots(c, roots); err != nil {
 		return err
 	}
-	s, err := a.standingOf(c, dir)
+	s, err := a.clusters(c).Compare(c.Context, dir)
 	if err != nil {
 		return err
 	}
-	s.noteSilence()
-	s.noteBacklog()
+	s.NoteSilence()
+	s.NoteBacklog()
 	if !s.Answered() {
 		a.Notef("note: this is the file %s; nodes and clients trust their own copies of it", authority.BundleFile(dir))
 	}

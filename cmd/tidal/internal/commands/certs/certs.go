@@ -1,8 +1,6 @@
 package certs
 
 import (
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -10,10 +8,9 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
-	"tidal/node/kit/shelltext"
-	"tidal/pki"
-	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/standing"
+	"tidal/roll/contexts"
 )
 
 // app is the receiver of the commands in this package.
@@ -49,6 +46,11 @@ func Command(sh console.App) *cli.Command {
 			a.rotateCommand(),
 		},
 	}
+}
+
+// clusters returns the way to the operator's clusters, of which the command line may select one.
+func (a *app) clusters(c *cli.Context) standing.Clusters {
+	return standing.Clusters{Selector: a.Selector(), Selected: func() (contexts.Target, error) { return a.Target(c) }}
 }
 
 // dirFlag returns --dir, the directory of certificates.
@@ -113,6 +115,12 @@ func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.Act
 	}
 }
 
+// namesCluster reports whether the command line selects a cluster, for commands that also work
+// without one.
+func namesCluster(c *cli.Context) bool {
+	return c.IsSet(flagCluster) || c.IsSet(flagEndpoint) || c.IsSet(flagCA) || c.IsSet(flagCert) || c.IsSet(flagKey)
+}
+
 // lifeFlag returns --cert-ttl, for the commands that sign.
 func lifeFlag(preset string) cli.Flag {
 	return &cli.StringFlag{
@@ -135,75 +143,33 @@ func lifeOf(c *cli.Context) (time.Duration, error) {
 	return d, nil
 }
 
-func (a *app) noteRemarks(r pki.Report) {
-	for _, n := range r.Notes {
-		a.Notef("note: %s", n)
-	}
+func followTimeoutFlag() cli.Flag {
+	return console.TimeoutFlag("time limit for the nodes to follow", authority.FollowTimeout)
 }
 
-// printCerts prints the files that a command created, renewed or kept.
-func (a *app) printCerts(r pki.Report, format string) error {
-	if format == console.FormatJSON {
-		a.noteRemarks(r)
-		return a.WriteJSON(r)
-	}
-	return a.printCertsTable(r, nil)
+// yesOnTerminalFlag returns the --yes of a command that calls ConfirmPermanent.
+func yesOnTerminalFlag() cli.Flag {
+	return &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for only on a terminal"}
 }
 
-// printCertsTable prints a row for each file. If inUse is not nil, it has the cells of a last column.
-func (a *app) printCertsTable(r pki.Report, inUse []usage) error {
-	a.noteRemarks(r)
+// dialogue asks the user of one command for confirmations. It implements revocation.Operator.
+type dialogue struct {
+	*app
 
-	headings := []string{"KIND", "NAME", "STATE", "EXPIRES", "FILE"}
-	if inUse != nil {
-		headings = append(headings, "IN USE")
-	}
-	var rows [][]string
-	for i, f := range r.Files {
-		expires := ""
-		if !f.NotAfter.IsZero() {
-			expires = f.NotAfter.Format(time.DateOnly)
-			if time.Until(f.NotAfter) < 48*time.Hour { // the date alone is too coarse
-				expires = f.NotAfter.Format(time.RFC3339)
-			}
-		}
-		row := []string{f.Kind, f.Name, f.State, expires, f.Path}
-		if inUse != nil {
-			row = append(row, string(inUse[i]))
-		}
-		rows = append(rows, row)
-	}
-	if err := a.WriteTable(headings, rows); err != nil {
-		return err
-	}
+	command *cli.Context
+}
 
-	made := r.Made()
-	if made == 0 {
-		a.Notef("folder %s: nothing to do, all %d files are there", r.Dir, len(r.Files))
-	} else {
-		a.Notef("folder %s: %s, %d kept", r.Dir, madeText(r), len(r.Files)-made)
+// Confirm asks the user to type a word, unless --yes is given.
+func (d dialogue) Confirm(change, word string) error { return d.app.Confirm(d.command, change, word) }
+
+// ConfirmPermanent announces a change that cannot be undone, and asks the user to confirm it unless
+// --yes is given. It asks only on a terminal, because scripts that were written for earlier
+// releases do not pass --yes.
+func (d dialogue) ConfirmPermanent(change, word string) error {
+	announcement := change + " This cannot be undone."
+	if console.IsTerminal(d.Stdin) && !d.command.Bool(flagYes) {
+		return d.Confirm(announcement, word)
 	}
-	for _, f := range r.Files {
-		if f.State == string(pki.StateRevoked) {
-			holder := certrules.RenewalName(f.Kind, f.Name)
-			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey --dir %s` gives it a new key", f.Kind, f.Name, holder, shelltext.Quote(r.Dir))
-		}
-	}
+	d.Notef("%s", announcement)
 	return nil
-}
-
-func madeText(r pki.Report) string {
-	var parts []string
-	for _, state := range []string{"made", "renewed"} {
-		n := 0
-		for _, f := range r.Files {
-			if f.State == state {
-				n++
-			}
-		}
-		if n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, state))
-		}
-	}
-	return strings.Join(parts, ", ")
 }

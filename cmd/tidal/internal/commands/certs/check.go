@@ -2,31 +2,23 @@ package certs
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"net"
-	"slices"
+	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/audit"
 	"tidal/roll/certs/authority"
-	"tidal/roll/certs/delivery"
-	"tidal/roll/contexts"
 )
-
-// shownSerial is the number of digits to which serial numbers are shortened in the output.
-const shownSerial = 8
 
 // checkOptions holds the flags of `certs check`.
 type checkOptions struct {
@@ -75,21 +67,15 @@ func (a *app) checkCommand() *cli.Command {
 	}
 }
 
-// checkEntry is a checked certificate, from a file or from a server.
-type checkEntry struct {
-	pki.Entry
-
-	// Served is set if the certificate comes from a server, whose address is in Path.
-	Served bool `json:"served,omitempty"`
-	// Stale is set if the node serves a different certificate than its file holds.
-	Stale bool `json:"stale,omitempty"`
-	// Silent is set if the server did not answer, so that the certificate and its State are unknown.
-	Silent bool `json:"silent,omitempty"`
-
-	Unused      bool `json:"unused,omitempty"`      // no running node serves this file
-	Undelivered bool `json:"undelivered,omitempty"` // a running node should serve this file, and does not
-
-	isUnusable bool // The file on a node is missing, or is a link.
+// checkAnySystem is the action of `certs check`.
+func (a *app) checkAnySystem(c *cli.Context, opts *checkOptions) error {
+	namesOnlyFiles := (c.NArg() > 0 || c.IsSet(flagDir)) && !namesCluster(c)
+	if namesOnlyFiles || c.IsSet(flagServer) || c.IsSet(flagNode) {
+		return a.check(c, opts)
+	}
+	forTidal := func(c *cli.Context) error { return a.check(c, opts) }
+	forOther := func(o *otherSystem, c *cli.Context) error { return o.checkServed(c, opts) }
+	return a.bySystem(forTidal, forOther)(c)
 }
 
 func (a *app) check(c *cli.Context, opts *checkOptions) error {
@@ -104,246 +90,23 @@ func (a *app) check(c *cli.Context, opts *checkOptions) error {
 	if err := console.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
 		return err
 	}
-	names, err := wantedNames(opts)
-	if err != nil {
+	names := opts.names.Value()
+	if err := audit.ValidateNames(names); err != nil {
 		return err
 	}
 
-	all, err := surveyFiles(paths)
+	request := audit.Request{Paths: paths, Names: names, AsksCluster: len(paths) == 0 || namesCluster(c)}
+	report, err := audit.Run(c.Context, a.clusters(c), request)
 	if err != nil {
 		return err
 	}
-	report := checkReport{Certificates: all}
-	if len(paths) == 0 || namesCluster(c) {
-		if err = a.checkCluster(c, &report); err != nil {
-			return err
-		}
-	}
-
-	standings, err := a.compareWithClusters(c, paths, &report)
-	if err != nil {
+	if err = a.printChecked(report, console.Format(c)); err != nil {
 		return err
 	}
-	report.Findings = findMistakes(paths, &report)
-	if report.Names, err = a.checkNames(c.Context, &report, names); err != nil {
-		return err
-	}
-
-	if err = a.printChecked(&report, console.Format(c)); err != nil {
-		return err
-	}
-	a.noteFindings(report.Findings)
-	a.noteNames(report.Names)
-	for _, s := range standings {
-		s.noteChecked()
-		report.addUnready(s.doubts()...)
-	}
-
-	verdict := cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
-	if verdict == nil {
-		return unreadyVerdict(report.unready)
-	}
-	for _, cause := range report.unready {
-		a.Notef("warning: %s", cause)
-	}
-	return verdict
+	return report.Conclude(a)
 }
 
-// surveyFiles returns the certificates in some files and directories.
-func surveyFiles(paths []string) ([]checkEntry, error) {
-	var all []checkEntry
-	for _, path := range paths {
-		entries, err := pki.Survey(path, time.Now())
-		if err != nil {
-			return nil, err
-		}
-		for _, e := range entries {
-			if !superseded(path, &e) {
-				all = append(all, checkEntry{Entry: e})
-			}
-		}
-	}
-	return all, nil
-}
-
-// checkReport is the output of the command.
-type checkReport struct {
-	Certificates []checkEntry          `json:"certificates"`
-	Handshakes   []authority.Handshake `json:"handshakes,omitempty"`
-	Renewals     []renewal             `json:"renewals,omitempty"`
-	Findings     []pki.Finding         `json:"findings,omitempty"`
-	Names        []checkedName         `json:"names,omitempty"`
-	Replaced     []authority.Former    `json:"replaced,omitempty"`
-
-	members    []*authority.Member
-	revoked    []api.Revocation
-	dueClients []string
-	// unready describes the refused clients, the unusable or outdated files of nodes, and the nodes that cannot tell.
-	unready []string
-	// own holds the credentials with which this command has connected to the nodes. It is nil if
-	// only files were checked.
-	own *pki.Keypair
-}
-
-// addUnready adds the causes that the report does not have yet.
-func (r *checkReport) addUnready(causes ...string) {
-	for _, cause := range causes {
-		if !slices.Contains(r.unready, cause) {
-			r.unready = append(r.unready, cause)
-		}
-	}
-}
-
-// checkCluster asks the nodes for their certificates, revocations and recent handshakes, and adds
-// them to the report.
-func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
-	t, err := a.Target(c)
-	if err != nil {
-		return err
-	}
-	cl, err := t.Connect()
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-
-	if t.CA == "" {
-		return fault.WithHint(fault.WithCode(fault.Config, errors.New("no cluster with TLS is selected, so there is no certificate to check")),
-			"name a context with --cluster, or files as in `tidal certs check DIR`")
-	}
-	pair, err := pki.LoadClient(t.Files(), time.Now())
-	if err != nil {
-		return err
-	}
-
-	files := report.Certificates
-	report.own = pair
-	markForeign(files, pair)
-
-	// Ask the servers, and the members about their handshakes.
-	var all sync.WaitGroup
-	servers, err := membersServed(c.Context, cl)
-	if err != nil {
-		report.addUnready("the members cannot be listed, so their files are unknown: " + err.Error())
-		for _, address := range t.Endpoints {
-			servers = append(servers, serverEntry(address, ""))
-		}
-	} else {
-		all.Go(func() { checkHandshakes(c.Context, cl, report) })
-	}
-	for i := range servers { // in parallel, since a silent server takes the whole timeout
-		all.Go(func() { a.probe(c.Context, &servers[i], pair, files) })
-	}
-	all.Wait()
-
-	report.Certificates = append(files, servers...)
-	if err == nil {
-		markRevoked(c.Context, cl, report)
-	}
-	return nil
-}
-
-// markRevoked fetches the cluster's revocations, and marks the matching certificates in the report
-// as revoked.
-func markRevoked(ctx context.Context, cl *client.Client, report *checkReport) {
-	list, err := cl.Revoked(ctx)
-	if err != nil {
-		report.addUnready("the revoked certificates cannot be listed: " + err.Error())
-	}
-	report.revoked = list
-	all := report.Certificates
-	for i := range all {
-		if authority.IsRevoked(&all[i].Entry, list) {
-			all[i].MarkRevoked()
-		}
-	}
-}
-
-// serverEntry returns the entry of a server that was not probed yet.
-func serverEntry(address, node string) checkEntry {
-	return checkEntry{Entry: pki.Entry{Kind: "served", Name: node, Path: address}, Served: true}
-}
-
-// membersServed returns an entry for each member, with its current address.
-func membersServed(ctx context.Context, cl *client.Client) ([]checkEntry, error) {
-	s, err := cl.Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var all []checkEntry
-	for _, m := range s.Members {
-		address := m.Address
-		if m.Lease != nil {
-			address = m.Lease.Address
-		}
-		all = append(all, serverEntry(address, m.Node))
-	}
-	return all, nil
-}
-
-// probe connects to the server at e.Path, and fills in e from the certificate that the server
-// presents. It marks e as stale if files has a different certificate for the same node.
-func (a *app) probe(ctx context.Context, e *checkEntry, pair *pki.Keypair, files []checkEntry) {
-	fail := func(problem, hint string) {
-		e.State = pki.StateBroken
-		e.Problem = problem
-		e.Hint = hint
-	}
-
-	host, port, err := hostPort(e.Path)
-	if err != nil {
-		fail(err.Error(), "")
-		return
-	}
-	exam, err := a.examine(ctx, net.JoinHostPort(host, port), host, "", pair)
-	if err != nil {
-		e.Silent = true
-		e.Problem = err.Error()
-		e.Hint = contexts.HintOf(err)
-		return
-	}
-
-	e.Serial = exam.Serial
-	e.Identity = exam.Identity
-	e.NotBefore = exam.NotBefore
-	e.NotAfter = exam.NotAfter
-	e.State = exam.State
-	if id, ok := authority.NodeFolder(exam.Identity); ok {
-		e.Name = id
-	}
-
-	if bad := exam.Failed(); bad != nil {
-		// An error status or a wrong clock is not a fault of the certificate.
-		concernsCertificate := bad.Name != "role" && bad.Name != "clock"
-		hasBadDates := e.State == pki.StateExpired || e.State == pki.StateEarly
-		if concernsCertificate && !hasBadDates {
-			fail(bad.Side+" is at fault: "+bad.Detail, bad.Hint)
-			return
-		}
-		e.Problem = bad.Detail
-		e.Hint = bad.Hint
-	}
-
-	for _, f := range files {
-		isFileOfNode := f.Kind == "node" && f.Name == e.Name
-		if isFileOfNode && f.Serial != "" && f.Serial != e.Serial {
-			e.Stale = true
-			e.Problem = fmt.Sprintf("serves %s, and the file %s holds %s", shortSerial(e.Serial), f.Path, shortSerial(f.Serial))
-			e.Hint = "`tidal certs renew --cluster NAME` delivers a certificate, but a new key must be copied to the node"
-		}
-	}
-}
-
-func shortSerial(serial string) string {
-	if strings.HasPrefix(serial, strings.Repeat("0", shownSerial)) { // Other authorities may count from 1.
-		return endOfSerial(serial)
-	}
-	return serial[:min(shownSerial, len(serial))]
-}
-
-func endOfSerial(serial string) string { return serial[max(0, len(serial)-shownSerial):] }
-
-func (a *app) printChecked(report *checkReport, format string) error {
+func (a *app) printChecked(report *audit.Report, format string) error {
 	if format == console.FormatJSON {
 		return a.WriteJSON(report)
 	}
@@ -368,7 +131,7 @@ func (a *app) printChecked(report *checkReport, format string) error {
 		case e.Unused && e.State == pki.StateOK:
 			state = "unused"
 		}
-		rows = append(rows, []string{e.Kind, phrase.OrDash(e.Name), state, expires, left, phrase.OrDash(shortSerial(e.Serial)), e.Path})
+		rows = append(rows, []string{e.Kind, phrase.OrDash(e.Name), state, expires, left, phrase.OrDash(pki.ShortSerial(e.Serial)), e.Path})
 	}
 	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE"}, rows); err != nil {
 		return err
@@ -392,64 +155,115 @@ func (a *app) printChecked(report *checkReport, format string) error {
 	return nil
 }
 
-// checkedVerdict summarizes the problems of the entries as an error with an exit code, or returns nil.
-func checkedVerdict(all []checkEntry) error {
-	entries := make([]pki.Entry, 0, len(all))
-	counts := map[pki.State]int{}
-	served := 0
-	stale := 0
-	silent := 0
-	undelivered := 0
-	unusable := 0
-	for _, e := range all {
-		entries = append(entries, e.Entry)
-		counts[e.State]++
-		if e.Served {
-			served++
-		}
-		if e.Stale {
-			stale++
-		}
-		if e.Undelivered {
-			undelivered++
-		}
-		if e.Silent {
-			silent++
-		}
-		if e.isUnusable {
-			unusable++
-		}
-	}
-
-	var parts []string
-	for _, s := range []pki.State{pki.StateBroken, pki.StateRevoked, pki.StateExpired, pki.StateEarly, pki.StateDue, delivery.StateNotConfirmed} {
-		if n := counts[s]; n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, s))
-		}
-	}
-	if stale > 0 {
-		parts = append(parts, fmt.Sprintf("%d served from an older file", stale))
-	} else if undelivered > 0 {
-		parts = append(parts, fmt.Sprintf("%d not delivered to the nodes", undelivered))
-	}
-	if silent > 0 {
-		parts = append(parts, fmt.Sprintf("%d not known, since the server does not answer", silent))
-	}
-	if unusable > 0 {
-		parts = append(parts, fmt.Sprintf("%d in files that tidal cannot renew", unusable))
-	}
-	if len(parts) == 0 {
+func (a *app) printRenewals(all []audit.Renewal) error {
+	if len(all) == 0 {
 		return nil
 	}
-
-	err := errors.New("certificates: " + strings.Join(parts, ", "))
-	switch worst := pki.Worst(entries); {
-	case worst != pki.StateOK && worst != pki.StateDue:
-		return fault.WithCode(fault.Failed, err)
-	case served > 0 && silent == served:
-		return fault.WithCode(fault.Unreachable, err)
-	case worst == pki.StateDue:
-		err = fault.WithHint(err, "tidal certs renew --cluster NAME renews and delivers the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
+	var rows [][]string
+	for _, r := range all {
+		signs := "no"
+		if r.Issuer {
+			signs = "yes"
+		}
+		rows = append(rows, []string{r.Node, signs, cmp.Or(r.IssuedBy, "the operator"), phrase.TimeText(r.Next)})
 	}
-	return fault.WithCode(fault.Degraded, err)
+	if _, err := fmt.Fprintln(a.Stdout); err != nil {
+		return err
+	}
+	return a.WriteTable([]string{"NODE", "IS ISSUER", "SIGNED BY", "NEXT RENEWAL"}, rows)
+}
+
+func (a *app) printHandshakes(report *audit.Report) error {
+	all := report.Handshakes
+	if len(all) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, h := range all {
+		rows = append(rows, []string{
+			certrules.Holder(h.Identity), duration.Left(max(h.Age(), time.Second)) + " ago", h.Node, report.HandshakeState(&h), duration.Left(time.Until(h.NotAfter)), pki.ShortSerial(h.Serial), h.Issuer,
+		})
+	}
+	if _, err := fmt.Fprintln(a.Stdout); err != nil {
+		return err
+	}
+	return a.WriteTable([]string{"HOLDER", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
+}
+
+// checkServer is certs check with --server. It prints each step of a connection to that server.
+func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
+	if !c.IsSet(flagServer) {
+		return fault.Usagef("certs check: --node goes with --server")
+	}
+	if c.NArg() > 0 || c.IsSet(flagName) || c.IsSet(flagEndpoint) {
+		return fault.Usagef("certs check: --server takes neither files nor --name or --endpoint")
+	}
+
+	address, err := audit.ServerAddress(opts.server)
+	if err != nil {
+		return err
+	}
+	if err = checkServerFlags(c, opts); err != nil {
+		return err
+	}
+
+	own := pki.Files{CA: c.String(flagCA), Cert: c.String(flagCert), Key: c.String(flagKey)}
+	if dir := opts.dir; dir != "" {
+		own = pki.Files{CA: authority.BundleFile(dir), Cert: filepath.Join(dir, certrules.CertFile), Key: filepath.Join(dir, certrules.KeyFile)}
+	}
+	if own == (pki.Files{}) {
+		t, targetErr := a.Target(c)
+		if targetErr != nil {
+			return fault.WithHint(targetErr, "give --ca, --cert and --key, or a context with --cluster")
+		}
+		own = t.Files()
+	}
+
+	exam, err := audit.ExamineServer(c.Context, a.Dial, address, opts.node, own)
+	if err != nil {
+		return err
+	}
+
+	if console.Format(c) == console.FormatJSON {
+		err = a.WriteJSON(exam)
+	} else {
+		err = a.printExam(exam)
+	}
+	if err != nil {
+		return err
+	}
+
+	if bad := exam.Failed(); bad != nil {
+		return fault.WithHint(fault.WithCode(fault.Auth, fmt.Errorf("%s: %s is at fault: %s", address.Host, bad.Side, bad.Detail)), bad.Hint)
+	}
+	return nil
+}
+
+// checkServerFlags refuses conflicting flags.
+func checkServerFlags(c *cli.Context, opts *checkOptions) error {
+	own := c.IsSet(flagCert) || c.IsSet(flagKey)
+	switch {
+	case c.IsSet(flagCluster) && (own || c.IsSet(flagCA)):
+		return fault.Usagef("certs check: --cluster cannot be combined with --ca, --cert or --key")
+	case c.IsSet(flagDir) && (own || c.IsSet(flagCA) || c.IsSet(flagCluster)):
+		return fault.Usagef("certs check: --dir cannot be combined with --cluster, --ca, --cert or --key")
+	case own && !c.IsSet(flagCA):
+		return fault.Usagef("certs check: --cert and --key go with --ca")
+	}
+	if node := opts.node; node != "" {
+		return fault.WithCode(fault.Usage, api.CheckNode(node))
+	}
+	return nil
+}
+
+func (a *app) printExam(x pki.Exam) error {
+	var rows [][]string
+	for _, check := range x.Checks {
+		verdict := "ok"
+		if !check.OK {
+			verdict = "failed: " + check.Side
+		}
+		rows = append(rows, []string{check.Name, verdict, check.Detail})
+	}
+	return a.WriteTable([]string{"CHECK", "VERDICT", "DETAIL"}, rows)
 }

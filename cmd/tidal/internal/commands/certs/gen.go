@@ -2,14 +2,16 @@ package certs
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/grants"
+	"tidal/roll/certs/standing"
 )
 
 // genOptions holds the flags of `certs gen`.
@@ -140,9 +142,9 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 		return err
 	}
 	if console.Format(c) != console.FormatJSON {
-		a.noteNextSteps(c, opts, s, plan, report)
+		a.noteNextSteps(c, opts, s, standing.Generated{Plan: plan, Report: report, Wildcard: opts.wildcard})
 	}
-	a.noteAccessOfIssued(c, report.Dir, plan.Clients)
+	grants.NoteIssued(c.Context, a.clusters(c), report.Dir, plan.Clients)
 	return nil
 }
 
@@ -170,14 +172,14 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 				return plan, fault.WithHint(fault.Usagef("certs gen: --%s is for pods, and no --statefulset is given", name), "name nodes with --node, or the StatefulSet with --statefulset")
 			}
 		}
-		plan.Nodes, err = parseNodes(opts.nodes.Value())
+		plan.Nodes, err = pki.ParseNodes(opts.nodes.Value())
 	}
 	if err != nil {
 		return plan, err
 	}
 
 	if c.IsSet(flagWildcard) {
-		if err = addWildcard(&plan, opts.wildcard); err != nil {
+		if err = plan.AddWildcard(opts.wildcard); err != nil {
 			return plan, err
 		}
 	}
@@ -185,62 +187,70 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 		plan.Nodes[i].Names = append(slices.Clone(plan.Nodes[i].Names), opts.names.Value()...)
 	}
 
-	plan.Clients, err = parseClients(opts.clients.Value())
+	plan.Clients, err = pki.ParseClients(opts.clients.Value())
 	return plan, err
 }
 
-// addWildcard changes plan so that all nodes share one certificate, and adds wildcard to that
-// certificate's names.
-func addWildcard(plan *pki.Plan, wildcard string) error {
-	if !strings.HasPrefix(wildcard, "*.") {
-		return fault.WithHint(fault.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")
+func (a *app) noteNextSteps(c *cli.Context, opts *genOptions, s *standing.Standing, gen standing.Generated) {
+	if set := opts.statefulSet; set != "" {
+		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shelltext.Quote(gen.Report.Dir), opts.namespace)
+		return
 	}
-	pattern, err := pki.ParseName(wildcard)
+	gen.Named, _ = pki.ParseNodes(opts.nodes.Value()) // genPlan has already validated them.
+	s.NoteNextSteps(a.clusters(c), &gen)
+}
+
+// caInitOptions holds the flags of `certs ca init`.
+type caInitOptions struct {
+	cluster string
+	allow   cli.StringSlice
+	anyName bool
+}
+
+func (a *app) caCommand() *cli.Command {
+	opts := &caInitOptions{}
+	return &cli.Command{
+		Name:  "ca",
+		Usage: "create a certificate authority",
+		Subcommands: []*cli.Command{{
+			Name:      "init",
+			Usage:     "create an authority and its trust bundle, without issuing certificates",
+			UsageText: "tidal certs ca init --dir DIR --cluster NAME [--allow DOMAIN …]",
+			Description: "The authority may sign for the cluster's identities, localhost, all addresses, and the\n" +
+				"domains of --allow. An existing authority is kept.",
+			Flags: []cli.Flag{
+				dirFlag(),
+				&cli.StringFlag{
+					Name:        flagCluster,
+					Usage:       "`NAME` of the cluster, as in the nodes' configuration",
+					Destination: &opts.cluster,
+				},
+				&cli.StringSliceFlag{
+					Name:        "allow",
+					Usage:       "allow signing for a `DOMAIN` with its subdomains (may be repeated)",
+					Destination: &opts.allow,
+				},
+				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name", Destination: &opts.anyName},
+				console.OutputFlag(),
+			},
+			Action: inDir(func(c *cli.Context, dir string) error { return a.caInit(c, opts, dir) }),
+		}},
+	}
+}
+
+func (a *app) caInit(c *cli.Context, opts *caInitOptions, dir string) error {
+	if _, err := console.Args(c); err != nil {
+		return err
+	}
+	if opts.cluster == "" {
+		return fault.WithHint(fault.Usagef("certs ca init: --cluster is missing"), "tidal certs ca init --dir certs --cluster prod --allow example.com")
+	}
+	r, err := pki.InitCA(c.Context, dir, opts.cluster, pki.Scope{Allow: opts.allow.Value(), AnyName: opts.anyName}, time.Now())
 	if err != nil {
 		return err
 	}
-	if len(plan.Nodes) == 0 {
-		plan.Nodes = []pki.Node{{ID: "any"}} // a placeholder, since a shared certificate names no node
+	if err = a.printCerts(r, console.Format(c)); err == nil && console.Format(c) != console.FormatJSON {
+		a.Notef("next: issue a certificate for each node:\n  tidal certs issue node ID=HOST --dir %s", shelltext.Quote(dir))
 	}
-	plan.SharedLeaf = true
-	for i, n := range plan.Nodes {
-		// Drop the names that the wildcard covers, so that an existing certificate need not list them.
-		others := slices.DeleteFunc(slices.Clone(n.Names), func(text string) bool {
-			name, err := pki.ParseName(text)
-			_, domain, _ := strings.Cut(name.DNS, ".")
-			return err == nil && "*."+domain == pattern.DNS
-		})
-		plan.Nodes[i].Names = append(others, wildcard)
-	}
-	return nil
-}
-
-// parseClients reads clients of the form NAME=ROLE.
-func parseClients(words []string) ([]pki.Client, error) {
-	var clients []pki.Client
-	for _, s := range words {
-		name, role, ok := strings.Cut(s, "=")
-		if !ok {
-			return nil, fault.WithHint(fault.Usagef("client %s has no role", s), "write it as "+s+"=writer; the roles are "+strings.Join(pki.Roles(), ", "))
-		}
-		clients = append(clients, pki.Client{Name: name, Role: role})
-	}
-	return clients, nil
-}
-
-// parseNodes reads nodes of the form ID[=NAME-OR-IP,…].
-func parseNodes(flags []string) ([]pki.Node, error) {
-	var nodes []pki.Node
-	for _, s := range flags {
-		id, names, ok := strings.Cut(s, "=")
-		n := pki.Node{ID: id}
-		if ok {
-			if names == "" {
-				return nil, fault.WithHint(fault.Usagef("node %s has no name or address after the =", s), "write "+id+"=NAME-OR-IP, or "+id+" for this machine alone")
-			}
-			n.Names = strings.Split(names, ",")
-		}
-		nodes = append(nodes, n)
-	}
-	return nodes, nil
+	return err
 }

@@ -14,20 +14,11 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/audit"
 	"tidal/roll/certs/authority"
 	"tidal/roll/certs/delivery"
+	"tidal/roll/certs/standing"
 )
-
-// checkAnySystem is the action of `certs check`.
-func (a *app) checkAnySystem(c *cli.Context, opts *checkOptions) error {
-	namesOnlyFiles := (c.NArg() > 0 || c.IsSet(flagDir)) && !namesCluster(c)
-	if namesOnlyFiles || c.IsSet(flagServer) || c.IsSet(flagNode) {
-		return a.check(c, opts)
-	}
-	forTidal := func(c *cli.Context) error { return a.check(c, opts) }
-	forOther := func(o *otherSystem, c *cli.Context) error { return o.checkServed(c, opts) }
-	return a.bySystem(forTidal, forOther)(c)
-}
 
 // checkServed implements `certs check` for another system. It compares the certificates that the
 // nodes serve with those that were issued for them.
@@ -38,8 +29,8 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 			return fault.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`, and with none under tls.sign")
 		}
 	}
-	names, err := wantedNames(opts)
-	if err != nil {
+	names := opts.names.Value()
+	if err := audit.ValidateNames(names); err != nil {
 		return err
 	}
 	incomplete := o.warnOfUnlistedMembers(c)
@@ -61,25 +52,14 @@ func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
 
 	var progress delivery.Progress
 	if o.system.Dir != "" && !o.hasSigner() {
-		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
+		standing.Note(c.Context, o, o.target, o.system.Dir, (*standing.Standing).NoteRisky)
 		progress, _ = delivery.ReadProgress(o.system.Dir) // Check has read it already.
 	}
 	if progress.Phase != "" {
 		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
 	}
 
-	var entries []checkEntry
-	for _, checked := range all {
-		entries = append(entries, checkEntry{
-			Entry:  checked.Entry,
-			Served: checked.Kind == delivery.KindServed || checked.Silent,
-			Stale:  checked.Stale,
-			Silent: checked.Silent && !checked.IsUnusable,
-
-			isUnusable: checked.IsUnusable,
-		})
-	}
-	return cmp.Or(fault.WithHint(checkedVerdict(entries), o.hintAfterCheck(all, progress)), incomplete)
+	return cmp.Or(fault.WithHint(audit.VerdictOfDelivered(all), o.hintAfterCheck(all, progress)), incomplete)
 }
 
 // hintAfterCheck returns the next step for the first certificate that needs one.
@@ -128,14 +108,14 @@ func serialShortener(all []*delivery.Checked) func(serial string) string {
 	serialOfShortForm := map[string]string{}
 	for _, checked := range all {
 		for _, serial := range []string{checked.Serial, checked.Issued} {
-			short := shortSerial(serial)
+			short := pki.ShortSerial(serial)
 			if other, isTaken := serialOfShortForm[short]; isTaken && other != serial {
-				return endOfSerial
+				return pki.EndOfSerial
 			}
 			serialOfShortForm[short] = serial
 		}
 	}
-	return shortSerial
+	return pki.ShortSerial
 }
 
 func checkedRow(s *delivery.Checked, shorten func(serial string) string) []string {
@@ -162,4 +142,80 @@ func checkedRow(s *delivery.Checked, shorten func(serial string) string) []strin
 		s.Path,
 		phrase.OrDash(shorten(s.Issued)),
 	}
+}
+
+// confirmCopyOptions holds the flags of `certs confirm`.
+type confirmCopyOptions struct {
+	file    string
+	retired bool
+}
+
+func (a *app) confirmCopyCommand() *cli.Command {
+	opts := &confirmCopyOptions{}
+	forTidal := func(c *cli.Context) error {
+		if _, err := a.Target(c); err != nil {
+			return err
+		}
+		return fault.WithHint(fault.Usagef("certs confirm: this is only for clusters of other systems"), "a tidal cluster sees its clients: tidal clients list")
+	}
+	forOther := func(o *otherSystem, c *cli.Context) error { return o.confirmCopy(c, opts) }
+
+	return &cli.Command{
+		Name:      "confirm",
+		Usage:     "record which certificate a client of another system has",
+		UsageText: "tidal certs confirm CLIENT [--file FILE | --retired] [--cluster NAME]",
+		Description: "tidal cannot see the clients of a system such as etcd. So certs check and certs renew go by the certificate\n" +
+			"that each client was last known to have. Run this once a client uses its new one.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: flagCluster, Usage: "`NAME` of the cluster's context", DefaultText: "TIDAL_CLUSTER, or the current context"},
+			authorityFlag(),
+			&cli.StringFlag{
+				Name:        "file",
+				Usage:       "`FILE` with a copy of the client's certificate",
+				DefaultText: "the one that tidal last issued to it",
+				Destination: &opts.file,
+			},
+			&cli.BoolFlag{Name: "retired", Usage: "the client no longer exists, so stop watching it", Destination: &opts.retired},
+		},
+		Action: func(c *cli.Context) error {
+			if _, err := console.Args(c, "CLIENT"); err != nil {
+				return err
+			}
+			if opts.retired && opts.file != "" {
+				return fault.Usagef("certs confirm: --file and --retired exclude each other")
+			}
+			return a.bySystem(forTidal, forOther)(c)
+		},
+	}
+}
+
+func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) error {
+	client := c.Args().First()
+	err := o.checkHasAuthority()
+	if err != nil {
+		return err
+	}
+
+	if opts.retired {
+		if err = o.system.RemoveCopy(client); err != nil {
+			return err
+		}
+		o.Notef("client %s is no longer watched", client)
+		return nil
+	}
+
+	wasTracking := o.system.TracksClients()
+	entry, err := o.system.ConfirmCopy(client, opts.file)
+	if err != nil {
+		return err
+	}
+	o.Notef("client %s has the certificate %s from %q, which expires on %s",
+		client, pki.ShortSerial(entry.Serial), entry.Issuer, entry.NotAfter.Format(time.DateOnly))
+	if entry.State != pki.StateOK {
+		o.Notef("warning: that certificate is %s", entry.State)
+	}
+	if !wasTracking {
+		o.Notef("note: from now on, certs renew exits with 10 if a certificate that it watches and cannot renew is about to expire")
+	}
+	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"tidal/pki"
 	"tidal/roll/certs/authority"
 	"tidal/roll/certs/delivery"
+	"tidal/roll/certs/standing"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
 )
@@ -158,7 +159,7 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts 
 		return err
 	}
 	if !o.hasSigner() {
-		o.noteStanding(c, o.target, o.system.Dir, (*standing).noteRisky)
+		standing.Note(c.Context, o, o.target, o.system.Dir, (*standing.Standing).NoteRisky)
 	}
 	return cmp.Or(o.reportDelivered(c), incomplete)
 }

@@ -2,19 +2,21 @@ package certs
 
 import (
 	"cmp"
-	"os"
-	"path/filepath"
-	"slices"
+	"errors"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/node/client"
+	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/delivery"
+	"tidal/roll/certs/renewal"
+	"tidal/roll/certs/standing"
 	"tidal/roll/contexts"
 )
 
@@ -25,11 +27,6 @@ type renewOptions struct {
 	force      bool
 	dryRun     bool
 	noDelivery bool
-}
-
-func (opts *renewOptions) renewal(c *cli.Context) (pki.Renewal, error) {
-	life, err := lifeOf(c)
-	return pki.Renewal{What: renewedNames(c.Args().Slice()), All: opts.all, Rekey: opts.rekey, Life: life}, err
 }
 
 func (a *app) renewCommand() *cli.Command {
@@ -70,11 +67,12 @@ func (a *app) renewCommand() *cli.Command {
 
 // renew selects the cluster that gets the renewed certificates.
 func (a *app) renew(c *cli.Context, opts *renewOptions) error {
-	renewal, err := opts.renewal(c)
+	life, err := lifeOf(c)
 	if err != nil {
 		return err
 	}
-	r := &renewalJob{app: a, opts: opts, renewal: renewal}
+	wanted := pki.Renewal{What: renewal.Names(c.Args().Slice()), All: opts.all, Rekey: opts.rekey, Life: life}
+	r := &renewalRun{app: a, opts: opts, job: renewal.Job{Renewal: wanted, Force: opts.force, Notes: a, Slow: a.NoteSlow}}
 
 	switch {
 	case opts.noDelivery:
@@ -91,42 +89,28 @@ func (a *app) currentContextHasNoFolder(c *cli.Context) bool {
 	return err == nil && t.IsGeneric() && !c.IsSet(flagDir) && authority.DirectoryOf(t) == ""
 }
 
-// namesCluster reports whether the command line selects a cluster, for commands that also work
-// without one.
-func namesCluster(c *cli.Context) bool {
-	return c.IsSet(flagCluster) || c.IsSet(flagEndpoint) || c.IsSet(flagCA) || c.IsSet(flagCert) || c.IsSet(flagKey)
-}
-
-// renewalJob is one run of `certs renew`.
-type renewalJob struct {
+// renewalRun is one run of `certs renew`.
+type renewalRun struct {
 	*app
 
-	opts    *renewOptions
-	renewal pki.Renewal
+	opts *renewOptions
+	job  renewal.Job
 }
 
-func (r *renewalJob) forOtherSystem(o *otherSystem, c *cli.Context) error {
-	return o.renewAndDeliver(c, r.renewal, r.opts)
-}
-
-func (r *renewalJob) renewFiles(c *cli.Context, dir string) (pki.Report, error) {
-	report, err := pki.Renew(c.Context, dir, r.renewal, time.Now())
-	if err != nil {
-		return report, enrolledHint(err, dir)
-	}
-	return report, nil
+func (r *renewalRun) forOtherSystem(o *otherSystem, c *cli.Context) error {
+	return o.renewAndDeliver(c, r.job.Renewal, r.opts)
 }
 
 // onlyInFolder renews the files, and prints the steps that remain.
-func (r *renewalJob) onlyInFolder(c *cli.Context, dir string) error {
+func (r *renewalRun) onlyInFolder(c *cli.Context, dir string) error {
 	if r.opts.force {
 		return fault.WithHint(fault.Usagef("certs renew: --force concerns the delivery, and nothing is delivered"), "omit it, or add --cluster NAME")
 	}
 	if r.opts.dryRun {
-		return r.previewRenewalInDir(c, r.renewal, dir)
+		return r.preview(c, dir)
 	}
 
-	report, err := r.renewFiles(c, dir)
+	report, err := r.job.RenewFiles(c.Context, dir)
 	if err != nil {
 		return err
 	}
@@ -134,8 +118,8 @@ func (r *renewalJob) onlyInFolder(c *cli.Context, dir string) error {
 	return err
 }
 
-// forNamedCluster signs nothing until the cluster has confirmed that dir has its authority.
-func (r *renewalJob) forNamedCluster(c *cli.Context, dir string) error {
+// forNamedCluster delivers to the cluster that the command line selects.
+func (r *renewalRun) forNamedCluster(c *cli.Context, dir string) error {
 	target, err := r.Target(c)
 	if err != nil {
 		return err
@@ -144,26 +128,19 @@ func (r *renewalJob) forNamedCluster(c *cli.Context, dir string) error {
 		return r.previewDelivery(c, target, dir)
 	}
 
-	cl, err := r.connectWithAuthority(c, target, dir)
+	outcome, err := r.job.CheckThenRenew(c.Context, target, dir)
 	if err != nil {
 		return err
 	}
-	defer cl.Close()
-
-	report, err := r.renewFiles(c, dir)
-	if err != nil {
-		return err
-	}
-	deliveryErr := r.deliverToMembers(c, r.opts, cl, dir)
-	_, err = r.reportWritten(c, report)
-	return cmp.Or(deliveryErr, err)
+	_, err = r.reportWritten(c, outcome.Report)
+	return cmp.Or(outcome.DeliveryErr, err)
 }
 
 // forClusterOfFolder delivers to the cluster whose context uses the authority in dir.
-func (r *renewalJob) forClusterOfFolder(c *cli.Context, dir string) error {
-	target := r.clusterOf(c, dir)
+func (r *renewalRun) forClusterOfFolder(c *cli.Context, dir string) error {
+	target := r.clusters(c).Of(dir)
 	switch {
-	case !r.hasFilesToDeliver(target, dir):
+	case !r.job.HasFilesToDeliver(target, dir):
 		return r.inAuthority(r.onlyInFolder)(c)
 	case target.IsGeneric():
 		return r.runOnOtherSystem(c, target, r.forOtherSystem)
@@ -171,97 +148,124 @@ func (r *renewalJob) forClusterOfFolder(c *cli.Context, dir string) error {
 		return r.previewDelivery(c, target, dir)
 	}
 
-	// The files come first, because the certificate of this command may be among the expired ones.
-	report, err := r.renewFiles(c, dir)
+	outcome, err := r.job.RenewThenCheck(c.Context, target, dir)
 	if err != nil {
 		return err
 	}
-	cl, deliveryErr := r.connectWithAuthority(c, target, dir)
-	if deliveryErr == nil {
-		defer cl.Close()
-		deliveryErr = r.deliverToMembers(c, r.opts, cl, dir)
-	}
-	_, err = r.reportWritten(c, report)
-	return cmp.Or(deliveryErr, err)
+	_, err = r.reportWritten(c, outcome.Report)
+	return cmp.Or(outcome.DeliveryErr, err)
 }
 
-// hasFilesToDeliver reports whether target uses the authority in dir, and tidal can deliver what the renewal selects.
-func (r *renewalJob) hasFilesToDeliver(target contexts.Target, dir string) bool {
-	root, err := pki.ReadCert(authority.RootFile(dir))
-	if err != nil || !trusts(target, root) || authority.IsAutomatic(dir) {
-		return false
+// previewDelivery implements `certs renew --dry-run` for a tidal cluster.
+func (r *renewalRun) previewDelivery(c *cli.Context, target contexts.Target, dir string) error {
+	if err := r.preview(c, dir); err != nil {
+		return err
 	}
-	if target.TLS != nil && target.TLS.Sign != nil {
-		return false // Another authority signs for this cluster.
-	}
-
-	isDelivered := func(name string) bool {
-		if clientName, isClient := strings.CutPrefix(name, "client/"); isClient && target.TLS != nil {
-			_, isInRecipe := target.TLS.Clients[clientName]
-			return isInRecipe
-		}
-		// The API of a tidal node takes no key, so the operator copies that.
-		return strings.HasPrefix(name, "node/") && (target.IsGeneric() || !r.renewal.Rekey)
-	}
-	return len(r.renewal.What) == 0 || slices.ContainsFunc(r.renewal.What, isDelivered)
-}
-
-// connectWithAuthority returns a client for a cluster that uses the authority in dir. The caller closes it.
-func (a *app) connectWithAuthority(c *cli.Context, target contexts.Target, dir string) (*client.Client, error) {
-	cl, err := target.ConnectWith(client.Options{Slow: a.NoteSlow})
-	if err != nil {
-		return nil, offlineHint(err)
-	}
-	a.Notef("cluster %s", target)
-
-	if err = authority.Check(c.Context, cl, dir); err != nil {
-		cl.Close()
-		return nil, offlineHint(err)
-	}
-	return cl, nil
-}
-
-func (a *app) deliverToMembers(c *cli.Context, opts *renewOptions, cl authority.Cluster, dir string) error {
-	registry, err := authority.ReadRegistry(c.Context, cl)
+	cl, err := r.job.Connect(c.Context, target, dir)
 	if err != nil {
 		return err
 	}
-	if registry.Trust != nil {
-		// The certificates are automatic. The nodes renew them by themselves, so
-		// nothing has to be delivered.
-		return nil
-	}
-	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return opts.force })
+	cl.Close()
+	return nil
 }
 
-// enrolledHint adds a hint about `certs enrol` to an error of pki.Renew, if the user may have tried
-// to renew an application's automatic certificate.
-func enrolledHint(err error, dir string) error {
-	_, ownErr := os.Stat(filepath.Join(dir, "tls.crt"))
-	if ownErr == nil || (authority.IsAutomatic(dir) && fault.CodeOf(err) == fault.Usage) {
-		return fault.WithHint(err, "an enrolled application renews its certificate on its own machine: `tidal certs enrol --dir DIR`")
+// preview implements `certs renew --dry-run` for a folder.
+func (r *renewalRun) preview(c *cli.Context, dir string) error {
+	plan, err := r.job.Preview(dir)
+	if err != nil {
+		return err
 	}
-	return err
+	return r.printPlanned(c, plan)
 }
 
-// offlineHint adds a hint to copy the files by hand, if the error may come from an expired
-// certificate.
-func offlineHint(err error) error {
-	if contexts.Expired(err) {
-		return fault.WithHint(err, "renew with --no-delivery, and copy the files to the nodes whose certificates have expired")
+// previewRenewal implements `certs renew --dry-run` for another system.
+func (o *otherSystem) previewRenewal(c *cli.Context, wanted pki.Renewal) error {
+	plan, err := o.system.PreviewRenewal(c.Context, wanted)
+	if plan == nil {
+		return err
 	}
-	return err
+	return cmp.Or(o.printPlanned(c, plan), err)
 }
 
-// renewedNames converts the arguments to the form that pki.Renewal expects. For example, "app"
-// becomes "client/app".
-func renewedNames(args []string) []string {
-	var names []string
-	for _, name := range args {
-		if name != "ca" && !strings.Contains(name, "/") {
-			name = "client/" + name
+func (a *app) printPlanned(c *cli.Context, plan []delivery.Planned) error {
+	if console.Format(c) == console.FormatJSON {
+		return a.WriteJSON(map[string][]delivery.Planned{"certificates": plan})
+	}
+
+	var rows [][]string
+	for _, planned := range plan {
+		expires := "-"
+		if !planned.NotAfter.IsZero() {
+			expires = planned.NotAfter.Format(time.DateOnly)
 		}
-		names = append(names, name)
+		rows = append(rows, []string{planned.Name, planned.Action, expires, planned.Path})
 	}
-	return names
+	err := a.WriteTable([]string{"NAME", "ACTION", "EXPIRES", "WHERE"}, rows)
+	a.Notef("this was a dry run: nothing was signed or copied")
+	return err
+}
+
+func (a *app) reloadCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "reload",
+		Usage:     "make nodes reload their certificate files, and show the certificates in use",
+		UsageText: "tidal certs reload [NODE …] [--cluster NAME]",
+		Description: "Without NODE, reloads all nodes. Nodes also reload every few seconds and on SIGHUP. A node with unusable\n" +
+			"files keeps its previous certificates; the command then prints the cause and exits with code 1.",
+		Flags:  append(console.ConnectFlags(), console.OutputFlag()),
+		Action: a.reload,
+	}
+}
+
+func (a *app) reload(c *cli.Context) error {
+	names := c.Args().Slice()
+	for _, name := range names {
+		if err := api.CheckNode(name); err != nil {
+			return fault.WithCode(fault.Usage, err)
+		}
+	}
+
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+
+	all, wrong, err := authority.Reload(c.Context, cl, names)
+	if err != nil {
+		return err
+	}
+
+	if err = a.printReloaded(all, console.Format(c)); err != nil {
+		return err
+	}
+	if len(wrong) == 0 && !c.Args().Present() {
+		a.clusters(c).NoteSelected(c.Context, (*standing.Standing).NoteBacklog)
+	}
+	if len(wrong) > 0 {
+		return fault.WithHint(fault.WithCode(fault.Failed, errors.New(strings.Join(wrong, "\n"))),
+			"a node with unusable files keeps its previous certificate; each running node reads its files again every few seconds")
+	}
+	return nil
+}
+
+func (a *app) printReloaded(all []authority.Reloaded, format string) error {
+	if format == console.FormatJSON {
+		return a.WriteJSON(struct {
+			Nodes []authority.Reloaded `json:"nodes"`
+		}{all})
+	}
+	var rows [][]string
+	for _, r := range all {
+		row := []string{r.Node, "-", "-", "-", "no answer"}
+		if c := r.Certificates; c != nil {
+			state := "in use since " + c.Since.Format(time.RFC3339)
+			if c.Problem != "" {
+				state = "not taken: the old ones stay in use"
+			}
+			row = []string{r.Node, pki.ShortSerial(c.Serial), c.NotAfter.Format(time.DateOnly), strconv.Itoa(len(c.Roots)), state}
+		}
+		rows = append(rows, row)
+	}
+	return a.WriteTable([]string{"NODE", "SERIAL", "EXPIRES", "ROOTS", "FILES"}, rows)
 }

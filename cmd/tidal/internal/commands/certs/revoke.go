@@ -1,15 +1,10 @@
 package certs
 
 import (
-	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,27 +12,15 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
-	"tidal/node/kit/sleep"
-	"tidal/pki"
+	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
 	"tidal/roll/certs/authority"
-	"tidal/roll/contexts"
-	"tidal/roll/impact"
+	"tidal/roll/certs/revocation"
+	"tidal/roll/certs/standing"
 )
 
-// revokeTimeout is the time limit for a node to learn of a revocation.
-const revokeTimeout = 10 * time.Second
-
-// revokeOptions holds the flags of `certs revoke`.
-type revokeOptions struct {
-	reason     string
-	serialOnly bool
-	dir        string
-	force      bool
-	replaced   bool
-}
-
 func (a *app) revokeCommand() *cli.Command {
-	opts := &revokeOptions{}
+	request := &revocation.Request{}
 	return &cli.Command{
 		Name:  "revoke",
 		Usage: "shut out a client, or revoke one certificate and its key",
@@ -51,250 +34,175 @@ func (a *app) revokeCommand() *cli.Command {
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",
 		Flags: append(console.ConnectFlags(),
-			&cli.StringFlag{Name: flagReason, Usage: "`TEXT` to store with the revocation", Destination: &opts.reason},
+			&cli.StringFlag{Name: flagReason, Usage: "`TEXT` to store with the revocation", Destination: &request.Reason},
 			&cli.BoolFlag{
 				Name:        flagSerialOnly,
 				Usage:       "leave other certificates of the same key valid",
-				Destination: &opts.serialOnly,
+				Destination: &request.SerialOnly,
 			},
 			&cli.StringFlag{
 				Name:        flagDir,
 				Usage:       "`DIR` of the certificates, which records the key",
 				DefaultText: "that of FILE, or of the context's bundle",
-				Destination: &opts.dir,
+				Destination: &request.Dir,
 			},
 			&cli.BoolFlag{
 				Name:        flagForce,
 				Usage:       "revoke even a certificate of a live node, of this client or of another cluster",
-				Destination: &opts.force,
+				Destination: &request.Force,
 			},
 			&cli.BoolFlag{
 				Name:        "replaced",
 				Usage:       "with a name, revoke only the certificates with a former key, role or host name",
-				Destination: &opts.replaced,
+				Destination: &request.OnlyReplaced,
 			},
 			yesOnTerminalFlag(),
 			console.OutputFlag()),
-		Action: func(c *cli.Context) error { return a.revoke(c, opts) },
+		Action: func(c *cli.Context) error { return a.revoke(c, request) },
 	}
 }
 
-func (a *app) revoke(c *cli.Context, opts *revokeOptions) error {
+func (a *app) revoke(c *cli.Context, request *revocation.Request) error {
 	args, err := console.Args(c, "FILE-OR-SERIAL")
 	if err != nil {
 		return err
 	}
-	serial, cert, err := serialOf(args[0])
-	holder, isName := parseHolder(args[0])
+	request.Argument = args[0]
+	request.Operator = dialogue{a, c}
+
+	serial, cert, noCertificate := revocation.SerialOf(args[0])
+	holder, isName := authority.ParseHolder(args[0])
+	namesHolder := isName && !files.IsFile(args[0])
 	switch {
-	case err != nil && isName && !isFile(args[0]):
-		return a.revokeHolder(c, opts, holder, err)
-	case err != nil:
-		return err
-	case opts.replaced:
+	case noCertificate != nil && !namesHolder:
+		return noCertificate
+	case noCertificate == nil && request.OnlyReplaced:
 		return fault.Usagef("certs revoke: --replaced needs a client or node/ID, not a file or a serial number")
 	}
-	return a.revokeCertificate(c, opts, serial, cert)
+
+	if request.Target, err = a.Target(c); err != nil {
+		return err
+	}
+	if noCertificate == nil {
+		return a.revokeCertificate(c, request, serial, cert)
+	}
+
+	revoked, err := revocation.OfHolder(c.Context, request, holder, func() (*client.Client, error) { return a.ConnectToChange(c) })
+	if errors.Is(err, revocation.ErrUnknownHolder) {
+		return noCertificate
+	}
+	if err != nil {
+		return err
+	}
+	if console.Format(c) == console.FormatJSON {
+		return a.WriteJSON(api.RevocationList{Revoked: revoked.Committed()})
+	}
+	return a.WriteTextf("%s\n", strings.Join(revoked.Summary(), "\n"))
 }
 
-// revokeCertificate implements `certs revoke` for a file or a serial number. cert is nil if only a
-// serial number was given.
-func (a *app) revokeCertificate(c *cli.Context, opts *revokeOptions, serial string, cert *x509.Certificate) error {
-	argument := c.Args().First()
-	t, err := a.Target(c)
+func (a *app) revokeCertificate(c *cli.Context, request *revocation.Request, serial string, cert *x509.Certificate) error {
+	revoked, err := revocation.OfCertificate(c.Context, request, serial, cert)
 	if err != nil {
-		return err
-	}
-	cl, err := t.Connect()
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	a.Notef("cluster %s", t)
-
-	if cert != nil && !opts.force {
-		if err = refuseForeign(t, argument); err != nil {
-			return err
-		}
-	}
-	if err = a.mayRevoke(c, opts, cl, t, serial); err != nil {
-		return err
-	}
-
-	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: opts.force}
-	if k.dir, err = renewingDir(opts.dir, argument, t); err != nil {
-		return err
-	}
-	if err = a.confirmPermanent(c, "Certificate "+serial+" will be revoked.", "revoke"); err != nil {
-		return err
-	}
-
-	r := api.Revocation{Serial: serial, Reason: opts.reason}
-	if err = k.commit(c.Context, &r, !opts.serialOnly); err != nil {
-		return err
-	}
-	if err = awaitRefused(c.Context, cl, r); err != nil {
 		return err
 	}
 
 	if console.Format(c) == console.FormatJSON {
-		err = a.WriteJSON(r)
+		err = a.WriteJSON(revoked.Revocation)
 	} else {
-		err = a.WriteTextf("%s\n", refusalText(&r))
+		err = a.WriteTextf("%s\n", revocation.RefusalText(&revoked.Revocation))
 	}
-	a.noteStanding(c, t, k.dir, func(s *standing) {
-		if cert != nil && len(cert.URIs) > 0 {
-			s.noteStillAccepted(authority.HolderOf(cert.URIs[0].String()))
-		} else if issued, found := s.Find(serial); found {
-			s.noteStillAccepted(issued.Holder())
-		}
-	})
+	revoked.NoteStillAccepted(c.Context)
 	return err
 }
 
-// droppedZeros is the maximum number of leading zeros that other programs may have dropped from a
-// serial number. If more digits are missing, the user has probably copied an abbreviated number
-// from tidal's output, so serialOf rejects it.
-const droppedZeros = 8
-
-// serialOf returns the serial number that an argument names, either in hex or as a certificate
-// file. For a file it also returns the certificate.
-func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
-	serial = strings.ToLower(strings.ReplaceAll(arg, ":", "")) // other programs print colons
-	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}
-	if _, err := os.Stat(arg); errors.Is(err, fs.ErrNotExist) && r.Check() == nil {
-		if len(serial) < api.MinSerial-droppedZeros {
-			return "", nil, fault.WithHint(fault.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
-				"name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
-		}
-		return r.Serial, nil, nil
+func (a *app) forgetCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "remove",
+		Usage:     "revoke enrolled keys and withdraw tokens",
+		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
+		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
+			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
+		Flags:  append(console.ConnectFlags(), &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
+		Action: a.forget,
 	}
-	cert, err := pki.ReadCert(arg)
-	if err == nil {
-		return pki.Serial(cert), cert, nil
-	}
-	if holder, isName := parseHolder(arg); isName && !isFile(arg) && !strings.Contains(arg, ".") {
-		return "", nil, fault.WithHint(err, "the selected cluster has no certificate of "+holder.String()+" either; `tidal certs check DIR` and `tidal certs enrolled` list them")
-	}
-	return "", nil, err
 }
 
-// refuseForeign returns an error if the certificate at path belongs to another cluster or
-// authority. The cluster rejects such a certificate anyway, so the operator has probably named the
-// wrong file or cluster.
-func refuseForeign(t contexts.Target, path string) error {
-	if t.CA == "" {
-		return nil // a cluster without TLS checks no certificates
-	}
-	own, err := pki.LoadClient(t.Files(), time.Now())
+func (a *app) forget(c *cli.Context) error {
+	args, err := console.Args(c, "HOLDER")
 	if err != nil {
 		return err
 	}
-	why, err := own.Foreign(path)
-	if err != nil || why == "" {
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
 		return err
 	}
-	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s: %s: the nodes refuse it already", path, why)),
-		"--cluster selects another cluster; --force revokes the certificate here anyway")
+	defer cl.Close()
+
+	holder, err := revocation.OfEnrolled(c.Context, dialogue{a, c}, cl, args[0])
+	if err == nil && !holder.IsNode() {
+		a.clusters(c).NoteSelected(c.Context, func(s *standing.Standing) { s.NoteStillAccepted(holder) })
+	}
+	return err
 }
 
-// inUseError returns the error for an attempt to revoke a certificate that is in use. Its hint
-// mentions that --force overrides the check.
-func inUseError(format string, args ...any) error {
-	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
-}
-
-// mayRevoke returns an error if this command or a live node depends on the certificate with the
-// given serial number. If other clients have connected with the certificate, it only prints
-// warnings.
-func (a *app) mayRevoke(c *cli.Context, opts *revokeOptions, cl *client.Client, t contexts.Target, serial string) error {
-	force := opts.force
-	if t.Cert != "" {
-		own, err := pki.LoadClient(t.Files(), time.Now())
-		switch {
-		case err != nil:
+// recordingRevocations makes a command that revokes end by copying the cluster's list into the authority's directory.
+// That also covers what the command cannot name itself, such as the key behind an automatic certificate.
+func (a *app) recordingRevocations(command *cli.Command) *cli.Command {
+	revoke := command.Action
+	command.Action = func(c *cli.Context) error {
+		err := revoke(c)
+		mayBeCommitted := err == nil || fault.CodeOf(err) == fault.NotReady
+		if !mayBeCommitted {
 			return err
-		case slices.ContainsFunc(own.Issuers(), func(i *x509.Certificate) bool { return pki.Serial(i) == serial }):
-			return issuerError("the client certificate of this command")
-		case pki.Serial(own.Leaf()) == serial && !force:
-			return inUseError("this is the client certificate of this command: the cluster would refuse you")
 		}
-	}
 
-	nodes, err := cl.Nodes(c.Context)
+		// The command has already used this target, so it cannot fail.
+		target, _ := a.Target(c)
+		revocation.Record(c.Context, a, target, c.String(flagDir), c.Args().First())
+		return err
+	}
+	return command
+}
+
+func (a *app) revokedCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoked",
+		Usage:     "list the revoked certificates and keys",
+		UsageText: "tidal certs revoked [--cluster NAME]",
+		Flags:     append(console.ConnectFlags(), console.OutputFlag()),
+		Action:    a.listRevoked,
+	}
+}
+
+func (a *app) listRevoked(c *cli.Context) error {
+	if _, err := console.Args(c); err != nil {
+		return err
+	}
+	cl, err := a.Connect(c)
 	if err != nil {
-		return fmt.Errorf("list the nodes: %w", err)
+		return err
 	}
-	for _, n := range nodes {
-		switch {
-		case n.Certificates == nil:
-			a.Notef("warning: node %s does not report its certificate: if this is it, the node is cut off", n.Node)
-		case slices.Contains(n.Certificates.Issuers, serial):
-			return issuerError("the certificate of node " + n.Node)
-		case n.Certificates.Serial == serial && !force:
-			return inUseError("node %s is live and uses this certificate: it would lose its peers", n.Node)
-		case sameKey(serial, n.Certificates.Serial) && !force:
-			return inUseError("this is an automatic certificate of node %s, which is live: revoking one revokes its key", n.Node)
-		case sameKey(serial, n.Certificates.Serial):
-			impact.WarnOfStop(c.Context, a, cl, n.Node)
-		}
-	}
-
-	for _, name := range clientsWith(c.Context, cl, func(h api.Handshake) bool { return sameKey(serial, h.Serial) }) {
-		a.Notef("warning: client %s has connected with this certificate, and is refused if it still uses it", name)
-	}
-	return nil
-}
-
-// sameKey reports whether the serial numbers a and b are equal, or belong to two automatic
-// certificates for the same key.
-func sameKey(a, b string) bool { return a == b || (keyDigits(a) != "" && keyDigits(a) == keyDigits(b)) }
-
-// issuerError returns the error for an attempt to revoke an authority that is in use. --force does
-// not override it, because the nodes would reject each other, and a revocation is permanent.
-func issuerError(what string) error {
-	return fault.WithHint(fault.WithCode(fault.Refused, errors.New("this is an authority under which "+what+" was signed: all that it signed would be refused for ever")),
-		"tidal certs rotate puts another authority in its place while the cluster serves; --force does not help here")
-}
-
-// awaitRefused waits until every live node enforces a revocation.
-func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) error {
-	behind := []string{"the node that was asked"}
-	for end := time.Now().Add(revokeTimeout); ; {
-		list, err := cl.Revoked(ctx)
-		if err != nil {
-			return fmt.Errorf("list the revoked certificates: %w", err)
-		}
-		// The answering node may not have applied the revocation yet.
-		if slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Key == want.Key && r.Covers(want.Serial, want.Key) }) {
-			if behind, err = nodesBehind(ctx, cl, len(list)); err != nil {
-				return err
-			}
-		}
-		if len(behind) == 0 {
-			return nil
-		}
-		if time.Now().After(end) {
-			return fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("the revocation is committed, but not yet confirmed by %s", strings.Join(behind, ", "))),
-				"nodes apply the revocation when they catch up; run the command again to check")
-		}
-		if !sleep.For(ctx, 100*time.Millisecond) {
-			return ctx.Err()
-		}
-	}
-}
-
-// nodesBehind returns the live nodes that know fewer than the given number of revocations.
-func nodesBehind(ctx context.Context, cl *client.Client, than int) ([]string, error) {
-	nodes, err := cl.Nodes(ctx)
+	defer cl.Close()
+	list, err := cl.Revoked(c.Context)
 	if err != nil {
-		return nil, fmt.Errorf("ask the nodes: %w", err)
+		return fmt.Errorf("list the revoked certificates: %w", err)
 	}
-	var behind []string
-	for _, n := range nodes {
-		if n.Live && (n.Certificates == nil || n.Certificates.Revoked < uint64(than)) {
-			behind = append(behind, "node "+n.Node)
-		}
+	if console.Format(c) == console.FormatJSON {
+		return a.WriteJSON(api.RevocationList{Revoked: append([]api.Revocation{}, list...)})
 	}
-	return behind, nil
+	rows := make([][]string, 0, len(list))
+	for _, r := range list {
+		rows = append(rows, []string{phrase.OrDash(r.Serial), phrase.OrDash(r.By), phrase.OrDash(r.Reason), phrase.OrDash(fmt.Sprintf("%.16s", r.Key)), revocationState(&r)})
+	}
+	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY", "STATE"}, rows)
+}
+
+func revocationState(r *api.Revocation) string {
+	switch {
+	case r.Deferred:
+		return "deferred: a node depends on it"
+	case !r.Until.IsZero():
+		return "refused; listed until " + phrase.TimeText(r.Until)
+	}
+	return "refused"
 }

@@ -18,6 +18,7 @@ import (
 	"tidal/pki"
 	"tidal/roll/certs/authority"
 	"tidal/roll/certs/rotation"
+	"tidal/roll/certs/standing"
 )
 
 // rotateOptions holds the flags of `certs rotate` and its subcommands. They can share it, because
@@ -157,7 +158,7 @@ func (r *rotateRun) forward(ctx context.Context) error {
 	}
 	if state := r.rotation.State(); !state.Active() {
 		const change = "The last phase will drop the old authority, and lock out every client that still depends on it."
-		if err := r.confirmPermanent(r.command, change, "rotate"); err != nil {
+		if err := (dialogue{r.app, r.command}).ConfirmPermanent(change, "rotate"); err != nil {
 			return err
 		}
 	}
@@ -175,7 +176,7 @@ func (r *rotateRun) rollback(ctx context.Context) error {
 	}
 	// The rollback has restored the old authority, so the keys that the rotation had replaced are
 	// valid again. Warn about them.
-	r.noteStanding(r.command, r.clusterOf(r.command, r.dir), r.dir, (*standing).noteRisky)
+	standing.Note(ctx, r, r.clusters(r.command).Of(r.dir), r.dir, (*standing.Standing).NoteRisky)
 	return r.printResult(result)
 }
 

@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/pki"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/standing"
 )
 
 func TestStepForPodsExportsTheirSecret(t *testing.T) {
@@ -31,9 +32,9 @@ func TestStepForPodsExportsTheirSecret(t *testing.T) {
 	}}
 	var secret, said strings.Builder
 	sh := console.App{Stdout: &secret, Stderr: &said, Env: func(string) (string, bool) { return "", false }}
-	s := &standing{Inventory: inventory, notes: &sh}
-	s.target.KubeContext = "east"
-	s.noteBacklog()
+	s := &standing.Standing{Inventory: inventory, Notes: &sh}
+	s.Target.KubeContext = "east"
+	s.NoteBacklog()
 
 	step := regexp.MustCompile(`  (tidal certs export k8s) (\S+) (.*) \| kubectl --context east apply -f -`).FindStringSubmatch(said.String())
 	if step == nil {

@@ -1,14 +1,11 @@
 package certs
 
 import (
-	"cmp"
-	"context"
+	"bufio"
+	"errors"
 	"fmt"
-	"net"
-	"net/url"
+	"io"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -16,11 +13,15 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/config"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/phrase"
+	"tidal/node/kit/usertext"
 	"tidal/pki"
+	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/enrolment"
+	"tidal/roll/certs/standing"
 )
 
 // tokenOptions holds the flags of `certs token node` and `certs token client`.
@@ -53,7 +54,7 @@ func (a *app) tokenCommand() *cli.Command {
 				Description: "HOST is the name or address by which the others reach the node; the port defaults to that of the members.\n" +
 					"Further names go into its certificate too. For a node that has lost its key, the id alone is enough.",
 				Flags:  flags(),
-				Action: a.token(opts, "ID=HOST", nodeOrder, "tidal join -"),
+				Action: a.token(opts, "ID=HOST", enrolment.ForNode, "tidal join -"),
 			},
 			{
 				Name:      "client",
@@ -63,16 +64,13 @@ func (a *app) tokenCommand() *cli.Command {
 					"token of its own. Give a long --cert-ttl to a program that reads its certificate only when it starts. --table grants\n" +
 					"the role on a table, as `tidal access grant` does. In a new cluster, a client reaches no other table.",
 				Flags:  flags(append(grantFlags(), lifeFlag("the cluster's"))...),
-				Action: a.token(opts, "NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
+				Action: a.token(opts, "NAME=ROLE", enrolment.ForClient, "tidal certs enrol - --dir DIR"),
 			},
 		},
 	}
 }
 
-// orderFunc builds the request for a token from the command's argument.
-type orderFunc func(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error)
-
-func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem string) cli.ActionFunc {
+func (a *app) token(opts *tokenOptions, argument string, subject enrolment.Subject, redeem string) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		args, err := console.Args(c, argument)
 		if err != nil {
@@ -89,51 +87,28 @@ func (a *app) token(opts *tokenOptions, argument string, order orderFunc, redeem
 		if err != nil {
 			return err
 		}
+
 		cl, err := a.ConnectToChange(c)
 		if err != nil {
 			return err
 		}
 		defer cl.Close()
-		retired := "" // the node whose issuer is retired when the token is used
-		t, err := createToken(c.Context, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) {
-			o, orderErr := order(args[0], s, r)
-			node := api.NodeOf(o.Identity)
-			if authority.IsIssuer(r, node) {
-				retired = node
-			}
-			o.Life = wholeSeconds(life)
-			o.TTL = wholeSeconds(console.Duration(c, flagTTL))
-			o.Endpoints = opts.via.Value()
-			return o, orderErr
+
+		t, err := enrolment.CreateToken(c.Context, a, cl, &enrolment.TokenRequest{
+			Subject:   subject,
+			Argument:  args[0],
+			Life:      life,
+			TTL:       console.Duration(c, flagTTL),
+			Endpoints: opts.via.Value(),
+			Grant:     grant,
 		})
 		if err != nil {
 			return err
 		}
-		// Confine the client before the token is printed, so that nobody can use it with wider rights.
-		if err = a.grantToHolder(c.Context, cl, t.Identity, grant); err != nil {
-			return fmt.Errorf("no token is given out: %w", err)
-		}
-		if retired != "" {
-			a.Notef("%s", reinstateAdvice(retired))
-		}
 		if !authority.HolderOf(t.Identity).IsNode() {
-			a.noteOwnStanding(c, func(s *standing) { s.noteOutlastsToken(t.Identity) })
+			a.clusters(c).NoteSelected(c.Context, func(s *standing.Standing) { s.NoteOutlastsToken(t.Identity) })
 		}
 		return a.printToken(c, &t, redeem)
-	}
-}
-
-// noteOutlastsToken lists a client's existing credentials. They stay valid, although an operator
-// may expect the new token to replace them.
-func (s *standing) noteOutlastsToken(identity string) {
-	holder := authority.HolderOf(identity)
-	for _, certificate := range s.Valid(holder) {
-		s.notes.Notef("note: %s keeps its certificate in files; `%s` revokes it permanently", holder, s.command("revoke "+certificate.Serial))
-	}
-	for _, entry := range enrolmentsOf(s.Inventory, holder) {
-		if entry.Identity != identity {
-			s.notes.Notef("note: %s is also enrolled as %s; `tidal certs remove %.16s %s` ends that permanently", holder, entry.Identity, entry.ID, s.clusterFlags())
-		}
 	}
 }
 
@@ -146,125 +121,107 @@ func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
 	return err
 }
 
-// grantToHolder gives the client of a token its tables, or says how it gets some. It does nothing for a node.
-func (a *app) grantToHolder(ctx context.Context, cl *client.Client, identity string, grant api.AccessGrant) error {
-	id, err := pki.ParseIdentity(identity)
-	if err != nil || id.Node != "" {
+func (a *app) enrolledCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "enrolled",
+		Usage:     "list the keys that get automatic certificates, and the open tokens",
+		UsageText: "tidal certs enrolled [--cluster NAME]",
+		Flags:     append(console.ConnectFlags(), console.OutputFlag()),
+		Action:    a.enrolled,
+	}
+}
+
+func (a *app) enrolled(c *cli.Context) error {
+	q, err := a.Open(c)
+	if err != nil {
 		return err
 	}
-	holder := pki.Client{Name: id.Name, Role: id.Role}
+	defer q.Client.Close()
 
-	list, err := cl.Access(ctx)
+	keys, err := enrolment.Keys(c.Context, q.Client)
 	if err != nil {
-		return fmt.Errorf("read the access list: %w", err)
-	}
-	if len(grant.Tables) == 0 {
-		a.noteAccess(&list, holder)
-		return nil
-	}
-
-	if err = checkKeepsRights(&list, holder, grant); err != nil {
 		return err
 	}
-	return a.grantTables(ctx, cl, &list, holder, grant)
-}
-
-func reinstateAdvice(node string) string {
-	return fmt.Sprintf("the token retires the issuer of node %[1]s: when the node serves again, run `tidal certs issuer add %[1]s`", node)
-}
-
-// wholeSeconds converts a duration to seconds. It rounds up, because a result of 0 would select the
-// default.
-func wholeSeconds(d time.Duration) int64 {
-	seconds := int64(d / time.Second)
-	if d%time.Second > 0 {
-		seconds++
-	}
-	return seconds
-}
-
-func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
-	r, err := authority.AutomaticRegistry(ctx, cl)
-	if err != nil {
-		return api.Token{}, err
-	}
-	s, err := cl.Status(ctx)
-	if err != nil {
-		return api.Token{}, fmt.Errorf("ask for the members: %w", err)
-	}
-	o, err := order(&s, &r)
-	if err != nil {
-		return api.Token{}, err
-	}
-	t, err := cl.CreateToken(ctx, o)
-	if api.CodeOf(err) == api.CodeBadRequest {
-		err = fault.WithCode(fault.Usage, err)
-	}
-	return t, err
-}
-
-func clientOrder(arg string, s *api.Status, _ *api.Registry) (api.TokenOrder, error) {
-	clients, err := parseClients([]string{arg})
-	if err != nil {
-		return api.TokenOrder{}, err
-	}
-	return api.TokenOrder{Identity: pki.Identity{
-		Cluster: s.Cluster,
-		Role:    clients[0].Role,
-		Name:    clients[0].Name,
-	}.String()}, nil
-}
-
-func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error) {
-	nodes, err := parseNodes([]string{arg})
-	if err != nil {
-		return api.TokenOrder{}, err
-	}
-	id := nodes[0].ID
-	names := nodes[0].Names
-	if api.CheckNode(id) != nil {
-		return api.TokenOrder{}, fault.Usagef("%q is not a node id", id)
+	if q.Format == console.FormatJSON {
+		return a.WriteJSON(keys)
 	}
 
-	o := api.TokenOrder{Identity: pki.Identity{Cluster: s.Cluster, Node: id}.String()}
-	if len(names) > 0 {
-		host, port, splitErr := net.SplitHostPort(names[0])
-		if splitErr != nil {
-			host = strings.Trim(names[0], "[]")
-			port = membersPort(s)
+	var rows [][]string
+	for _, e := range keys {
+		state := "enrolled"
+		if e.Key == "" {
+			state = "token until " + phrase.TimeText(e.Expires)
 		}
-		o.Advertise = "https://" + net.JoinHostPort(host, port)
-		o.Names = names[1:]
-		return o, nil
+		id, _ := pki.ParseIdentity(e.Identity)
+		rows = append(rows, []string{certrules.Holder(e.Identity), phrase.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, phrase.TimeText(e.LastHandshake)})
 	}
-
-	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == id })
-	if i < 0 {
-		return o, fault.WithHint(fault.Usagef("node %s is not a member, so its host is needed", id), "write it as "+id+"=HOST")
-	}
-	o.Advertise = s.Members[i].Address
-	if e := slices.IndexFunc(r.Enrolled, func(e api.Enrolment) bool { return e.Identity == o.Identity }); e >= 0 {
-		o.Names = r.Enrolled[e].Names
-	}
-	return o, nil
+	return a.WriteTable([]string{"HOLDER", "ROLE", "ID", "STATE", "LAST HANDSHAKE"}, rows)
 }
 
-func membersPort(s *api.Status) string {
-	var port string
-	if len(s.Members) > 0 {
-		if u, err := url.Parse(s.Members[0].Address); err == nil {
-			port = u.Port()
+// JoinCommand returns `tidal join`.
+func JoinCommand(sh console.App) *cli.Command {
+	a := &app{sh}
+	joiner := &enrolment.Joiner{Env: a.Env, Dial: a.Dial, Notes: a}
+	return &cli.Command{
+		Name:      "join",
+		Usage:     "prepare this machine as a node of a cluster, with a token",
+		UsageText: "tidal join TOKEN|- [--config FILE] [--data DIR]",
+		Description: "It creates the node's key and gets its certificate. - reads the token from stdin, which keeps it out of the process list.\n" +
+			"A configuration of the token's node is kept. Otherwise one is written, and a file that was there is renamed to FILE.old,\n" +
+			"unless its node has data. The node joins when it is started. `tidal certs token node ID=HOST` prints the token.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{
+				Name:        "config",
+				Usage:       "`FILE` of the node's configuration",
+				Value:       enrolment.PackageConfig,
+				Destination: &joiner.ConfigFile,
+			},
+			&cli.StringFlag{
+				Name:        "data",
+				Usage:       "data `DIR`, for a new configuration",
+				Value:       enrolment.PackageData,
+				Destination: &joiner.DataDir,
+			},
+		},
+		Action: func(c *cli.Context) error {
+			token, order, err := a.tokenArgument(c)
+			if err != nil {
+				return err
+			}
+			return joiner.Join(c.Context, token, &order)
+		},
+	}
+}
+
+const maxTokenInput = 16 << 10
+
+// tokenArgument returns the token in the command's only argument, as text and decoded. If the
+// argument is "-", it reads the token from stdin.
+func (a *app) tokenArgument(c *cli.Context) (string, api.TokenOrder, error) {
+	args, err := console.Args(c, "TOKEN|-")
+	if err != nil {
+		return "", api.TokenOrder{}, err
+	}
+	text := args[0]
+	if text == "-" {
+		if text, err = files.Interruptible(c.Context, a.readToken); err != nil {
+			return "", api.TokenOrder{}, fmt.Errorf("read the token: %w", err)
 		}
 	}
-	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
+	o, err := client.ReadToken(text)
+	return text, o, fault.WithHint(fault.WithCode(fault.Usage, err), "give the whole line that `tidal certs token` prints, or - to read it from stdin")
 }
 
-// OfferToken tells the user how a member gets a new key, if certificates are automatic.
-func OfferToken(ctx context.Context, sh console.App, cl *client.Client, node string) {
-	r, err := cl.Registry(ctx)
-	if err != nil || r.Trust == nil {
-		return
+func (a *app) readToken() (string, error) {
+	in := io.LimitReader(a.Stdin, maxTokenInput)
+	if !console.IsTerminal(a.Stdin) {
+		text, err := io.ReadAll(in)
+		return string(usertext.Decode(text)), err
 	}
-	sh.Notef("if node %[1]s has lost its folder of certificates too, `tidal node add %[1]s=HOST` sets it up again over ssh", node)
-	sh.Notef("without ssh, first give the output of `tidal certs token node %s` to `tidal join -` there", node)
+	a.Notef("paste the token, and press Enter")
+	line, err := bufio.NewReader(in).ReadString('\n')
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return line, err
 }

@@ -8,12 +8,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/roll/await"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/revocation"
 	"tidal/roll/impact"
 )
 
@@ -79,7 +79,8 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		return nil
 	case !console.Waits(c):
 		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
-		certs.NoteUnfinishedRemoval(c, a.App)
+		t, _ := a.Target(c) // The command has already connected to it.
+		revocation.NoteUnfinishedRemoval(c.Context, a, t)
 		a.Notef("%s", disableFirst)
 		return nil
 	}
@@ -114,5 +115,5 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 			formerMembers = append(formerMembers, m.Node)
 		}
 	}
-	return certs.ShutOutRemovedNodes(c, a.App, t, nodes, formerMembers)
+	return revocation.ShutOutRemovedNodes(c.Context, a, t, nodes, formerMembers)
 }

@@ -9,12 +9,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/recovery"
+	"tidal/roll/certs/enrolment"
 	"tidal/roll/impact"
 )
 
@@ -53,7 +53,7 @@ func (a *app) nodeReplace(c *cli.Context) error {
 	a.adviseOnReplacedDisk(c.Context, cl, node)
 	a.Notef("node %s may rejoin with an empty disk: start it; `tidal status` shows when it is live", node)
 	a.adviseOnJoin(c.Context, cl, node)
-	certs.OfferToken(c.Context, a.App, cl, node)
+	enrolment.OfferToken(c.Context, a, cl, node)
 	return nil
 }
 
