@@ -73,13 +73,13 @@ func usageHint(err error, l *commandLine, program string) string {
 	return "`" + l.called(program) + " --help` shows the usage"
 }
 
-// hintCompleter is the shell.Completer of a command line.
+// hintCompleter is the console.Completer of a command line.
 type hintCompleter struct {
 	app  *app
 	line *commandLine
 }
 
-// CompleteNote implements shell.Completer.
+// CompleteNote implements console.Completer.
 func (c hintCompleter) CompleteNote(note string) string {
 	cluster := c.clusterToAdd(note)
 	if cluster == "" {
@@ -88,7 +88,7 @@ func (c hintCompleter) CompleteNote(note string) string {
 	return addClusterToQuotedCommands(note, c.app.root(), cluster)
 }
 
-// CompleteAdvice implements shell.Completer.
+// CompleteAdvice implements console.Completer.
 func (c hintCompleter) CompleteAdvice(advice string) string {
 	cluster := c.clusterToAdd(advice)
 	if cluster == "" {

@@ -3,7 +3,9 @@ package main
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -269,4 +271,72 @@ func dashed(name string) string {
 		return "-" + name
 	}
 	return "--" + name
+}
+
+// flagError rewords an error of the flag library for the user.
+func flagError(c *cli.Context, err error) error {
+	m := regexp.MustCompile(`^(?:Incorrect Usage: )?invalid (?:boolean )?value "(.*)" for (?:flag )?-+([a-z-]+): `).FindStringSubmatch(err.Error())
+	if m == nil {
+		return fault.Usagef("%s: %w", c.Command.HelpName, err)
+	}
+	value := m[1]
+	name := m[2]
+	return fault.WithHint(fault.Usagef("%s: %s: %q is not %s", c.Command.HelpName, dashed(name), value, flagType(c.Command.Flags, name)),
+		"`"+c.Command.HelpName+" --help` lists the flags and their values")
+}
+
+// flagType describes the type of a flag's value.
+func flagType(flags []cli.Flag, name string) string {
+	for _, f := range flags {
+		for _, n := range f.Names() {
+			if n != name {
+				continue
+			}
+			switch f.(type) {
+			case *cli.IntFlag, *cli.Int64Flag:
+				return "a whole number"
+			case *cli.UintFlag, *cli.Uint64Flag:
+				return "a whole number of 0 or more"
+			case *cli.Float64Flag:
+				return "a number"
+			case *cli.BoolFlag:
+				return "true or false"
+			}
+		}
+	}
+	return "a valid value"
+}
+
+// onlyLooks reports whether the line's command only looks at a cluster, and may read rows for that.
+//
+// The reads of the other commands stay unmarked. Even `rows put` begins with a read, and a command that only looks must
+// not be able to block it.
+func (l *commandLine) onlyLooks() bool {
+	var names []string
+	for _, command := range l.path {
+		names = append(names, command.Name)
+	}
+
+	switch strings.Join(names, " ") {
+	case "rows get", "rows show", "rows list", "rows watch", "rows log",
+		"leases list", "leases show", "leases locks",
+		"tables list", "tables show", "tables usage", "tables check",
+		"backup create", "backup run", "backup status", "etcd export",
+		"roll status", "roll watch", "roll history", "roll show",
+		"status", "top", "check", "debug bundle":
+		return true
+	}
+	return l.isDryRun()
+}
+
+// isDryRun reports whether the line has --dry-run, and has not switched it off as in --dry-run=false.
+func (l *commandLine) isDryRun() bool {
+	for _, word := range slices.Backward(l.flags) {
+		name, value, hasValue := strings.Cut(word, "=")
+		if name == "--dry-run" || name == "-dry-run" {
+			isOn, _ := strconv.ParseBool(value) // The command refuses any other value.
+			return isOn || !hasValue
+		}
+	}
+	return false
 }

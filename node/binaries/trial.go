@@ -1,17 +1,25 @@
 package binaries
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"tidal/node/api"
+	"tidal/node/kit/clip"
 	"tidal/node/kit/files"
 	"tidal/node/rules/trial"
 )
@@ -173,4 +181,177 @@ func (t *Trials) End() error {
 		current.close()
 	}
 	return os.RemoveAll(t.folder)
+}
+
+// Limits of the excerpt of a failed trial's log.
+const (
+	excerptLines     = 20
+	linesBeforeCrash = 5
+	excerptLineBytes = 400
+	readBytes        = 16 << 20 // from the end of the file; a dump of all goroutines can be long
+)
+
+// List implements node.Program.
+func (t *Trials) List(ctx context.Context) (api.Programs, error) {
+	list, err := t.Store.List(ctx)
+	list.FailedTrial = t.failed
+	return list, err
+}
+
+// NoteFailure looks for a trial that has ended with the previous process, and keeps the result
+// for List. It is called once, at the start, and returns nil if there is no such trial.
+func (t *Trials) NoteFailure() *api.FailedTrial {
+	var terms trial.Terms
+	if t.current.Load() != nil || json.Unmarshal([]byte(t.readEnd(termsFile)), &terms) != nil {
+		return nil
+	}
+	t.failed = &api.FailedTrial{
+		Roll:   terms.Roll,
+		SHA256: terms.SHA256,
+		Why:    cmp.Or(t.readEnd(verdictFile), "its process ended"),
+		Log:    excerpt(t.readEnd(logFile)),
+	}
+	return t.failed
+}
+
+// ForgetFailure removes the files of a failed trial, except its log, so that later starts do not
+// report it again. The node must hold its data directory: a second process that was started by
+// mistake would otherwise remove the files of a running trial.
+func (t *Trials) ForgetFailure() error {
+	if t.failed == nil {
+		return nil
+	}
+	if err := remove(t.binary()); err != nil {
+		return err
+	}
+	return remove(filepath.Join(t.folder, termsFile))
+}
+
+// readEnd returns the end of a file of the trial, or "" if it cannot be read.
+func (t *Trials) readEnd(name string) string {
+	file, err := os.Open(filepath.Join(t.folder, name))
+	if err != nil {
+		return ""
+	}
+	defer file.Close()                       //nolint:errcheck // it is only read
+	_, _ = file.Seek(-readBytes, io.SeekEnd) // it fails for a shorter file, which is read whole
+	text, _ := io.ReadAll(io.LimitReader(file, readBytes))
+	return string(text)
+}
+
+// excerpt returns the lines of a log that best explain its end. Those are the last lines, unless
+// the Go runtime has reported a crash: its report has the cause at the top.
+func excerpt(log string) []string {
+	lines := strings.FieldsFunc(log, func(r rune) bool { return r == '\n' })
+	first := max(len(lines)-excerptLines, 0)
+	if crash := slices.IndexFunc(lines, beginsCrashReport); crash >= 0 {
+		first = max(crash-linesBeforeCrash, 0)
+	}
+	shown := []string{}
+	for _, line := range lines[first:min(first+excerptLines, len(lines))] {
+		line = strings.ReplaceAll(line, "\t", "    ")                             // commands escape control characters
+		shown = append(shown, strings.Clone(clip.Marked(line, excerptLineBytes))) // the clone frees the log
+	}
+	return shown
+}
+
+func beginsCrashReport(line string) bool {
+	return slices.ContainsFunc([]string{"panic: ", "fatal error: ", "SIG", "goroutine "}, func(prefix string) bool {
+		return strings.HasPrefix(line, prefix)
+	})
+}
+
+// Fingerprint implements trial.Process.
+func (t *Trials) Fingerprint() (text string, isRunning bool) {
+	text = fingerprintOf(t.path) + "; " + fingerprintOf(t.ConfigFile)
+
+	installed, err := os.Stat(t.path)
+	if err != nil || t.ownFile == nil {
+		return text, false
+	}
+	isExecutable := unix.Access(t.path, unix.X_OK) == nil
+	return text, isExecutable && isUnchanged(t.ownFile, installed)
+}
+
+// fingerprintOf describes the state of a file. It uses the time of the inode's last change, because
+// tools such as rsync preserve the time of modification.
+func fingerprintOf(path string) string {
+	var file unix.Stat_t
+	if err := unix.Stat(path, &file); err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(file.Dev, file.Ino, file.Size, file.Mode, file.Ctim)
+}
+
+// The node's path is no safe place for the binary that a rollback needs, because other tools write
+// there too. For example, configuration management may install the new release before the roll, or
+// during the trial. So a node also keeps that binary as a staged one, until it has become
+// tidal.previous or the next upload arrives.
+//
+// A failure to keep it stops nothing: the folder may be read-only on purpose, and a rollback names
+// each node that has no way back.
+
+// Check implements node.Program. It finds the running binary even if its file was replaced.
+func (t *Trials) Check(ctx context.Context, sum string) (api.Program, error) {
+	if running, err := t.running(); err == nil && running == sum {
+		_ = t.rescueRunning(running) // Otherwise the check reports that the binary is missing.
+	}
+	return t.Store.Check(ctx, sum)
+}
+
+// Prepare implements node.Program. It also keeps the binary to which a rollback would return.
+func (t *Trials) Prepare(sum, checked string) error {
+	if err := t.Store.Prepare(sum, checked); err != nil {
+		return err
+	}
+
+	// The way back from a trial was kept before the trial began.
+	if sum != "" && t.current.Load() == nil {
+		_ = t.keepWayBack(sum) // The top of this file explains why a failure stops nothing.
+		_ = t.keepRunningInstead(sum)
+	}
+	return nil
+}
+
+// keepWayBack stages the binary that the node leaves behind when it changes to the binary next.
+func (t *Trials) keepWayBack(next string) error {
+	running, err := t.running()
+	if err != nil {
+		return err
+	}
+	installed, err := t.hash(t.path)
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case next == running && installed == running:
+		return nil
+	case next == running: // This repair may make a foreign file the previous binary.
+		return t.stageFile(t.previous())
+	case installed == running:
+		return t.stageFile(t.hidden("kept"))
+	}
+
+	if path, err := t.find(running); err == nil {
+		return t.stageFile(path)
+	}
+	return t.rescueRunning(running)
+}
+
+// stageFile keeps the binary at a path as a staged binary too.
+func (t *Trials) stageFile(path string) error {
+	sum, err := t.hash(path)
+	if err != nil {
+		return err
+	}
+	return t.linkOrCopy(path, t.staged(sum))
+}
+
+// rescueRunning stages a copy of the running binary, if no file beside the node's path has it any more.
+func (t *Trials) rescueRunning(running string) error {
+	if _, err := t.find(running); api.CodeOf(err) != api.CodeNotFound {
+		return err
+	}
+	return t.copyContent(t.ownExecutable(), t.staged(running))
 }

@@ -1,2 +1,3 @@
-// Package inquiry asks all members of a cluster at once, and says whose answers are missing.
+// Package inquiry asks all members of a cluster at once, for example for their events, their clients or a bundle for a bug
+// report, and says whose answers are missing.
 package inquiry

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -160,3 +161,75 @@ func (p *Plan) latest(t *wire.Table) *wire.Table {
 
 // RaisesLevel reports whether the new cluster gets a higher feature level than the old one, because a restore needs that.
 func (p *Plan) RaisesLevel() bool { return max(p.view.Level, p.rights.Level) < backup.RestoreLevel }
+
+// pipeListener stands in for every address, within the process. It needs neither a port nor a file.
+type pipeListener struct {
+	accepted chan net.Conn
+	closed   chan struct{}
+	closing  sync.Once
+}
+
+func newPipeListener() *pipeListener {
+	return &pipeListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	near, far := net.Pipe()
+	select {
+	case l.accepted <- far:
+		return near, nil
+	case <-l.closed:
+		return nil, &net.OpError{Op: "dial", Net: "pipe", Err: net.ErrClosed}
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.accepted:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error {
+	l.closing.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "recovery", Net: "pipe"} }
+
+// certificates returns the revocations and the enrolled keys for the new cluster, without which every automatic
+// certificate would expire. The survivor adds the trust record and the active issuers from its folder when it starts.
+func (p *Plan) certificates() *backup.Certificates {
+	v := p.rights
+	survivor := p.Survivors[0].Node
+	c := &backup.Certificates{Life: int64(v.Trust.Life), Time: time.Now(), PrunedUntil: time.Unix(int64(v.KeyHistory.PrunedUntil), 0)}
+	for i := range v.Revoked {
+		r := v.Revoked[i].Public()
+		// No node could join a survivor whose key is refused, so it replaces that key first.
+		r.Deferred = slices.Contains(v.Dependents(&v.Revoked[i]), survivor)
+		c.Revoked = append(c.Revoked, r)
+	}
+	for _, i := range v.Trust.Issuers {
+		if i.Retired {
+			c.Issuers = append(c.Issuers, api.Issuer{Node: i.Node, Key: i.Key, State: api.IssuerRetired})
+		}
+	}
+	for _, e := range v.Enrolled {
+		if e.Key != "" {
+			c.Enrolled = append(c.Enrolled, api.Enrolment{Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Life: int64(e.Life)})
+		}
+	}
+	return c
+}
+
+// Automatic reports whether the cluster has automatic certificates.
+func (p *Plan) Automatic() bool { return p.rights.Automatic() }
+
+// Issues reports whether the first survivor signs automatic certificates.
+func (p *Plan) Issues() bool {
+	return slices.Contains(p.rights.ReachableSigners(), p.Survivors[0].Node)
+}

@@ -202,7 +202,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 		return nil, &UnsupportedError{Why: why}
 	}
 	if silent == len(v.Nodes) {
-		return nil, &SilentError{Nodes: silent, Why: v.Nodes[0].Silent}
+		return nil, NewSilentError(silent, v.Nodes[0].Silent)
 	}
 	return v, nil
 }

@@ -15,7 +15,7 @@ func TestSilentNodesThatWantTLSGetAHintWithItsFlags(t *testing.T) {
 		"gRPC: write tcp 10.0.0.1:2379: write: connection reset by peer":         "--cert",
 		"remote error: tls: certificate required":                                "--cert",
 	} {
-		if hint := fault.HintOf(&SilentError{Nodes: 3, Why: why}); !strings.Contains(hint, flag) {
+		if hint := fault.HintOf(NewSilentError(3, why)); !strings.Contains(hint, flag) {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}
 	}
@@ -28,7 +28,7 @@ func TestEachSignOfARefusedClientCertificateGetsAHintAboutTrust(t *testing.T) {
 		"gRPC: error reading server preface: EOF",
 		"gRPC: write tcp 10.0.0.1:2379: write: broken pipe",
 	} {
-		if hint := fault.HintOf(&SilentError{Nodes: 1, Why: why}); !strings.Contains(hint, "trust") {
+		if hint := fault.HintOf(NewSilentError(1, why)); !strings.Contains(hint, "trust") {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}
 	}
@@ -40,7 +40,7 @@ func TestSilentNodesWithoutTLSGetAHintThatRemovesIt(t *testing.T) {
 		"tls: first record does not look like a TLS handshake",
 		"http: server gave HTTP response to HTTPS client",
 	} {
-		hint := fault.HintOf(&SilentError{Nodes: 1, Why: why})
+		hint := fault.HintOf(NewSilentError(1, why))
 		if !strings.Contains(hint, "without --ca") || !strings.Contains(hint, "replaces the whole recipe") {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}

@@ -66,7 +66,6 @@ type Error struct {
 func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
-
 func (e *Error) Unwrap() error { return e.Err }
 
 // WithCode attaches an exit code to err. It returns nil for a nil err.

@@ -19,7 +19,7 @@ func (e *FinalError) Error() string { return e.Err.Error() }
 
 func (e *FinalError) Unwrap() error { return e.Err }
 
-// Until polls f until it succeeds. After the timeout it returns ExitNotReady with the error
+// Until polls f until it succeeds. After the timeout it returns fault.NotReady with the error
 // of the last call that had enough time to reach the nodes.
 func Until(ctx context.Context, timeout, every time.Duration, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)

@@ -15,6 +15,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/sleep"
 )
 
@@ -33,7 +34,7 @@ type site struct {
 }
 
 func (s *site) Notef(format string, args ...any)                                           { s.t.Logf(format, args...) }
-func (s *site) StartProgress() Progress                                                    { return s }
+func (s *site) StartProgress() phrase.Progress                                             { return s }
 func (*site) Show(string, int64)                                                           {}
 func (*site) End() time.Duration                                                           { return 0 }
 func (*site) WarnOfRefusals(context.Context, *client.Client, func(api.ClientTraffic) bool) {}
@@ -196,3 +197,5 @@ func TestImportBeginsWithSmallBatchesAndGrowsThem(t *testing.T) {
 		}
 	})
 }
+
+func (*site) SetTotal(string, int64) {}

@@ -3,10 +3,14 @@ package console
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/node/api"
+	"tidal/node/backup/moment"
+	"tidal/node/client"
+	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 )
 
@@ -88,3 +92,119 @@ func TableArgs(c *cli.Context, names ...string) ([]string, error) {
 	}
 	return args, fault.WithCode(fault.Usage, api.CheckTable(args[0]))
 }
+
+// MomentsText explains the value of a flag that takes a moment.
+const MomentsText = "A MOMENT is a time (14:05 in your zone, or 2027-01-12T14:05:00Z), an age (10m), a version (2-1f3) or a revision (499)."
+
+// Moment reads a flag that takes a moment. The result is the present if the flag is not set.
+func Moment(c *cli.Context, flag string) (moment.Moment, error) {
+	if !c.IsSet(flag) {
+		return moment.Moment{}, nil
+	}
+	m, err := moment.Parse(c.String(flag), time.Now())
+	if err != nil {
+		return m, fault.WithHint(fault.Usagef("--%s: %w", flag, err), moment.Forms)
+	}
+	return m, nil
+}
+
+// RowFlags returns the flags of every command for rows or leases.
+func RowFlags() []cli.Flag { return append(ConnectFlags(), RequestTimeoutFlag()) }
+
+// ConsistencyFlag returns --consistency.
+func ConsistencyFlag() cli.Flag {
+	return &cli.StringFlag{
+		Name:  "consistency",
+		Usage: "read `MODE`: linearizable, or local for the answering node's replica, which may lag",
+		Value: "linearizable",
+	}
+}
+
+// ReadOptions reads ConsistencyFlag.
+func ReadOptions(c *cli.Context) (o client.ReadOptions, err error) {
+	switch how := c.String("consistency"); how {
+	case "local":
+		o.Local = true
+	case "linearizable":
+	default:
+		return o, fault.WithHint(fault.Usagef("unknown --consistency %q", how), "use linearizable or local")
+	}
+	return o, nil
+}
+
+// TTLFlag returns --ttl.
+func TTLFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "ttl", Usage: usage} }
+
+// TTL reads TTLFlag. The result is 0 if the flag is not set.
+func TTL(c *cli.Context) (time.Duration, error) {
+	if !c.IsSet("ttl") {
+		return 0, nil
+	}
+	ttl, err := api.ParseTTL(c.String("ttl"))
+	if err != nil {
+		return 0, fault.WithHint(fault.Usagef("--ttl: %s", api.AsError(err).Message), api.AsError(err).Hint)
+	}
+	return ttl, nil
+}
+
+// ParseLease reads the id of a lease from the argument or flag that what names.
+func ParseLease(what, text string) (api.LeaseID, error) {
+	id, err := api.ParseLeaseID(text)
+	if err != nil {
+		return 0, fault.WithHint(fault.Usagef("%s: %s", what, api.AsError(err).Message), "`tidal leases grant` creates one, and `tidal leases list` lists them")
+	}
+	return id, nil
+}
+
+// TimeoutFlag returns --timeout. The flag refuses all but positive durations before the
+// command runs.
+func TimeoutFlag(usage string, preset time.Duration) cli.Flag {
+	return &cli.StringFlag{
+		Name: "timeout", Usage: usage + ", a `DURATION`", Value: preset.String(),
+		Action: func(c *cli.Context, _ string) error {
+			if Timeout(c) <= 0 {
+				return BadDuration(c, "timeout", "a duration above 0")
+			}
+			return nil
+		},
+	}
+}
+
+// Timeout returns the value of --timeout, or 0 for a command without that flag.
+func Timeout(c *cli.Context) time.Duration { return Duration(c, "timeout") }
+
+// Duration returns the value of a flag, or 0 if that is absent or no duration.
+func Duration(c *cli.Context, flag string) time.Duration {
+	d, _ := duration.Parse(c.String(flag))
+	return d
+}
+
+// BadDuration returns the error for a flag whose value is not the duration that want describes.
+func BadDuration(c *cli.Context, flag, want string) error {
+	return fault.WithHint(fault.Usagef("%s: --%s is %q: want %s", c.Command.HelpName, flag, c.String(flag), want), duration.Units)
+}
+
+// CopyTimeoutFlag returns --timeout for commands that wait while tables are copied.
+func CopyTimeoutFlag() cli.Flag {
+	return TimeoutFlag("time limit for the moves", time.Hour)
+}
+
+// WaitFlag returns --wait, for a command whose work goes on in the cluster. until completes "return when". Released
+// commands differ in their defaults, so each also takes NoWaitFlag.
+func WaitFlag(byDefault bool, until string) cli.Flag {
+	return &cli.BoolFlag{Name: "wait", Usage: "return when " + until, Value: byDefault}
+}
+
+// NoWaitFlag returns --no-wait.
+func NoWaitFlag() cli.Flag {
+	excludesWait := func(c *cli.Context, noWait bool) error {
+		if noWait && c.IsSet("wait") && c.Bool("wait") {
+			return fault.Usagef("--wait and --no-wait exclude each other")
+		}
+		return nil
+	}
+	return &cli.BoolFlag{Name: "no-wait", Usage: "return once the work has started", DisableDefaultText: true, Action: excludesWait}
+}
+
+// Waits reports whether a command with WaitFlag waits.
+func Waits(c *cli.Context) bool { return c.Bool("wait") && !c.Bool("no-wait") }

@@ -2,7 +2,6 @@ package access
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/inquiry"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/roll/certs/authority"
@@ -115,8 +115,8 @@ func (a *app) accessGrant(c *cli.Context) error {
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		impact.WarnOfGrant(c.Context, a, cl, name, g)
-		known, _, _ := knownClients(c.Context, cl) // the grant reports a failure
-		reads := func(k knownClient) bool { return k.Client == name && k.lowest == api.RoleReader }
+		known, _, _ := inquiry.KnownClients(c.Context, cl) // the grant reports a failure
+		reads := func(k inquiry.KnownClient) bool { return k.Client == name && k.Lowest == api.RoleReader }
 		if role == api.RoleWriter.String() && slices.ContainsFunc(known, reads) {
 			a.Notef("warning: client %s has a certificate as reader, which this grant lets write", name)
 		}
@@ -144,7 +144,7 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		if unknown := a.checkRevokedClient(c, cl, name); unknown != nil {
 			return api.AccessResult{}, unknown
 		}
-		if unknown := checkRevokedTables(c.Context, cl, name, r.Tables); unknown != nil {
+		if unknown := inquiry.CheckRevokedTables(c.Context, cl, name, r.Tables); unknown != nil {
 			return api.AccessResult{}, unknown
 		}
 		all := r.All || slices.Contains(r.Tables, api.AllTables)
@@ -168,36 +168,16 @@ func (a *app) checkRevokedClient(c *cli.Context, cl *client.Client, name string)
 		return nil
 	}
 
-	known, _, err := knownClients(c.Context, cl)
+	known, _, err := inquiry.KnownClients(c.Context, cl)
 	if err != nil {
 		return err
 	}
 	// A cluster without TLS knows no client.
-	if len(known) == 0 || isKnown(a.withIssued(c, known), name) {
+	if len(known) == 0 || inquiry.IsKnown(a.withIssued(c, known), name) {
 		return nil
 	}
 	return fault.WithHint(fault.WithCode(fault.Failed, errors.New("the cluster knows no such client")),
 		"`tidal access list` has the names; --force closes out a client that has not connected yet")
-}
-
-// checkRevokedTables refuses a name that is neither a table nor a grant of the client. If it is misspelt, the client
-// would keep the table. A table without a grant passes, so that the command can be repeated.
-func checkRevokedTables(ctx context.Context, cl *client.Client, name string, tables []string) error {
-	list, err := cl.Access(ctx)
-	if err != nil {
-		return err
-	}
-
-	for _, table := range tables {
-		grantsTable := func(a api.Access) bool { return a.Client == name && a.RoleOn(table) != api.RoleNone }
-		if table == api.AllTables || slices.ContainsFunc(list.Clients, grantsTable) {
-			continue
-		}
-		if _, err = cl.Table(ctx, table); err != nil {
-			return fmt.Errorf("it has no grant on table %s: %w", table, err)
-		}
-	}
-	return nil
 }
 
 func (a *app) accessReset(c *cli.Context) error {
@@ -256,9 +236,9 @@ func (a *app) recordGrants(c *cli.Context, cl *client.Client) {
 func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result *api.AccessResult) error {
 	// These two only add to the notes, and the change is made.
 	list, _ := cl.Access(c.Context)
-	known, _, _ := knownClients(c.Context, cl)
+	known, _, _ := inquiry.KnownClients(c.Context, cl)
 	known = a.withIssued(c, known)
-	if result.Access != nil && len(known) > 0 && !isKnown(known, name) {
+	if result.Access != nil && len(known) > 0 && !inquiry.IsKnown(known, name) {
 		defer a.noteUnknown(name, known, &list)
 	}
 	switch {
@@ -279,10 +259,10 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 }
 
 // noteUnknown warns of a name that may be a typing error, which leaves the client that was meant as it is.
-func (a *app) noteUnknown(name string, known []knownClient, list *api.AccessList) {
+func (a *app) noteUnknown(name string, known []inquiry.KnownClient, list *api.AccessList) {
 	a.Notef("warning: client %s is unknown: it is not enrolled, was not issued here, and has not connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
-	open := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
+	open := slices.DeleteFunc(inquiry.WithoutGrants(known, list.Clients), inquiry.IsAdmin)
 	if len(open) > 0 && !list.NoAccess {
-		a.Notef("these clients have no grants, and reach every table: %s", phrase.FirstFew(namesOf(open)))
+		a.Notef("these clients have no grants, and reach every table: %s", phrase.FirstFew(inquiry.NamesOf(open)))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/inquiry"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 )
@@ -23,11 +24,7 @@ func (a *app) accessDefault(c *cli.Context) error {
 	if len(args) > 0 && args[0] != "none" && args[0] != "all" {
 		return fault.Usagef("access default: %q is neither none nor all", args[0])
 	}
-	connect := a.ConnectToChange
-	if len(args) == 0 {
-		connect = a.Connect
-	}
-	cl, err := connect(c)
+	cl, err := a.ConnectFor(c, len(args) > 0)
 	if err != nil {
 		return err
 	}
@@ -77,14 +74,14 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 	if err != nil {
 		return fmt.Errorf("list the grants: %w", err)
 	}
-	known, silent, err := knownClients(c.Context, cl)
+	known, silent, err := inquiry.KnownClients(c.Context, cl)
 	if err != nil {
 		return err
 	}
-	open := withoutGrants(known, list.Clients)
+	open := inquiry.WithoutGrants(known, list.Clients)
 	for _, k := range open {
-		if k.lowest.String() != k.Role {
-			err = fmt.Errorf("the default is unchanged: client %s has certificates as %s and as %s, and a grant has one role", k.Client, k.lowest, k.Role)
+		if k.Lowest.String() != k.Role {
+			err = fmt.Errorf("the default is unchanged: client %s has certificates as %s and as %s, and a grant has one role", k.Client, k.Lowest, k.Role)
 			return fault.WithHint(fault.WithCode(fault.Refused, err), "choose the role with `tidal access grant "+k.Client+"=ROLE --table '*'`")
 		}
 	}
@@ -94,7 +91,7 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 			return err
 		}
 	}
-	kept := slices.DeleteFunc(open, isAdmin)
+	kept := slices.DeleteFunc(open, inquiry.IsAdmin)
 	for _, k := range kept {
 		all := api.Access{Client: k.Client, Grants: []api.TableGrant{{Table: api.AllTables, Role: k.Role}}, Etcd: api.DefaultEtcdTable}
 		if _, err = cl.PutAccess(c.Context, all); err != nil && api.CodeOf(err) != api.CodePreconditionFailed { // it has just got grants
@@ -102,7 +99,7 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 		}
 	}
 	if len(kept) > 0 {
-		a.Notef("these clients keep every table, by a grant on %q: %s", api.AllTables, phrase.FirstFew(namesOf(kept)))
+		a.Notef("these clients keep every table, by a grant on %q: %s", api.AllTables, phrase.FirstFew(inquiry.NamesOf(kept)))
 		a.Notef("`tidal access grant` confines each of them, and `tidal access revoke CLIENT --all` closes one out")
 	}
 	return nil

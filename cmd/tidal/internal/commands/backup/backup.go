@@ -1,9 +1,13 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -11,11 +15,13 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/backup/archive"
 	"tidal/node/backup/storage"
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
+	"tidal/node/kit/shelltext"
 )
 
 // app is the receiver of the commands in this package.
@@ -178,4 +184,105 @@ func readSelection(c *cli.Context) (backup.Selection, error) {
 		}
 	}
 	return s, nil
+}
+
+// commandLine is a command of `tidal backup` for a hint. It begins as the command that the user gave,
+// so that the hint has the same cluster, bucket and keys, and works as it is printed.
+type commandLine struct {
+	command   string
+	arguments []string
+	flags     map[string][]string // a switch has no values
+}
+
+func commandLineOf(c *cli.Context) commandLine {
+	l := commandLine{command: c.Command.Name, arguments: c.Args().Slice(), flags: map[string][]string{}}
+	for _, flag := range c.Command.Flags {
+		name := flag.Names()[0]
+		if !c.IsSet(name) {
+			continue
+		}
+		switch flag.(type) {
+		case *cli.BoolFlag:
+			if c.Bool(name) {
+				l.flags[name] = nil
+			}
+		case *cli.StringSliceFlag:
+			l.flags[name] = c.StringSlice(name)
+		default:
+			l.flags[name] = []string{c.String(name)}
+		}
+	}
+	return l
+}
+
+// with returns the line with other values of a flag, or with a switch.
+func (l commandLine) with(flag string, values ...string) commandLine {
+	l.flags = maps.Clone(l.flags)
+	l.flags[flag] = values
+	return l
+}
+
+// forCommand returns the line of status, verify or list for the same archive or backup.
+func (l commandLine) forCommand(command string) commandLine {
+	l.command = command
+	l.arguments = l.arguments[len(l.arguments)-1:] // the last file of a chain has all tables
+	l.flags = maps.Clone(l.flags)
+	maps.DeleteFunc(l.flags, func(name string, _ []string) bool {
+		if name == "identity" {
+			return command == "status"
+		}
+		return name != "s3-endpoint" && name != "instance-credentials"
+	})
+	return l
+}
+
+// String returns the line for a shell.
+func (l commandLine) String() string {
+	words := []string{"tidal", "backup", l.command}
+	for _, argument := range l.arguments {
+		if argument != "-" && strings.HasPrefix(argument, "-") {
+			argument = "./" + argument
+		}
+		words = append(words, shelltext.Quote(argument))
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.flags)) {
+		if len(l.flags[name]) == 0 {
+			words = append(words, "--"+name)
+		}
+		for _, value := range l.flags[name] {
+			words = append(words, "--"+name, shelltext.Quote(value))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func (a *app) backupKeygenCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "keygen",
+		Usage:     "make a key for encrypted backups",
+		UsageText: "tidal backup keygen FILE",
+		Description: "Writes the private key to FILE, for --identity, and prints the public key, for --recipient. Only a restore needs FILE:\n" +
+			"keep it away from the servers and the bucket. Keys of the program age work too.",
+		Action: a.backupKeygen,
+	}
+}
+
+func (a *app) backupKeygen(c *cli.Context) error {
+	args, err := console.Args(c, "FILE")
+	if err != nil {
+		return err
+	}
+	if args[0] == "-" {
+		return fault.Usagef("backup keygen: stdout gets the public key: name a file for the private one")
+	}
+	public, err := archive.GenerateKey(args[0], time.Now())
+	if errors.Is(err, fs.ErrExist) {
+		return fault.WithHint(fault.WithCode(fault.Refused, err), "a key is never replaced, because backups may need it; its public key is in the file's comment")
+	}
+	if err != nil {
+		return fault.WithCode(fault.Config, fmt.Errorf("write the key: %w", err))
+	}
+	a.Notef("wrote the private key to %s; without it nothing can be restored, so keep a copy in another place", args[0])
+	_, err = fmt.Fprintln(a.Stdout, public)
+	return err
 }

@@ -1,38 +1,22 @@
 package bundle
 
 import (
-	"archive/tar"
 	"cmp"
-	"compress/gzip"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/inquiry"
-	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
-	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
 )
-
-// collectTime is the time for the whole cluster, whatever its nodes do.
-const collectTime = 25 * time.Second
-
-// folder holds all files of the archive.
-const folder = "tidal-bundle/"
 
 // app is the receiver of the commands in this package.
 type app struct{ console.App }
@@ -63,9 +47,9 @@ func (a *app) bundle(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	contents, missing, err := a.collect(c.Context, q.Client)
+	contents, missing, err := inquiry.CollectBundle(c.Context, q.Client, a.Version, a)
 	if err == nil {
-		err = writeArchive(out, contents)
+		err = inquiry.WriteBundle(out, contents)
 	}
 	if err = finish(err); err != nil {
 		return err
@@ -95,83 +79,4 @@ func (a *app) create(path string) (_ io.Writer, finish func(failure error) error
 		}
 		return draft.Finish(path, failure)
 	}, nil
-}
-
-// collect returns the files of the bundle, and a line for each thing that it lacks.
-func (a *app) collect(ctx context.Context, cl *client.Client) (contents []file, missing []string, _ error) {
-	end := time.Now().Add(collectTime)
-	overview, err := cl.Overview(ctx, inquiry.AllTables())
-	if err != nil {
-		return nil, nil, fmt.Errorf("ask for the status: %w", err)
-	}
-	status, err := json.MarshalIndent(overview.Status, "", "  ")
-	if err != nil {
-		return nil, nil, err
-	}
-	members := overview.Status.Members
-	if len(members) == 0 { // the node is in no cluster yet
-		members = []api.Member{{Node: overview.Status.Node, Address: cl.Endpoints()[0]}}
-	}
-	a.Notef("profiling %s for %d s", plural.Count(len(members), "node"), profileSeconds)
-	answers := inquiry.AskEach(ctx, members, time.Until(end), func(ctx context.Context, node, address string) ([]file, error) {
-		return collectNode(ctx, cl, node, address)
-	})
-	for _, answer := range answers {
-		if api.CodeOf(answer.Err) == api.CodeForbidden {
-			return nil, nil, api.AsError(answer.Err)
-		}
-		contents = append(contents, answer.Value...)
-		if answer.Err == nil {
-			continue
-		}
-		for line := range strings.SplitSeq(answer.Err.Error(), "\n") {
-			missing = append(missing, "node "+answer.Node+": "+line)
-		}
-	}
-	head := []file{{"README.txt", a.readme(overview, missing)}, {"status.json", status}}
-	return append(head, contents...), missing, ctx.Err()
-}
-
-func (a *app) readme(o *api.Overview, missing []string) []byte {
-	var text strings.Builder
-	fmt.Fprintf(&text, "Bundle of cluster %s, made by tidal %s at %s.\n\n", o.Status.Cluster, a.Version, phrase.TimeText(o.At))
-	text.WriteString("It names nodes, tables, clients, addresses, certificates and the paths of files.\n" +
-		"It has no keys or values of rows, no tokens and no private keys. `go tool pprof FILE` opens a profile.\n")
-	section := func(heading string, lines []string) {
-		if len(lines) > 0 {
-			fmt.Fprintf(&text, "\n%s:\n- %s\n", heading, strings.Join(lines, "\n- "))
-		}
-	}
-
-	// A bundle is meant for strangers, and the reason for a pause may quote an operator's command with its secrets.
-	if o.Roll != nil {
-		o.Roll.Why = "the bundle leaves the reason out"
-	}
-
-	var problems []string
-	for _, f := range o.Findings() {
-		problems = append(problems, f.Text)
-	}
-	section("Problems", problems)
-	section("Missing from this bundle", missing)
-	return []byte(escape.Lines(text.String()))
-}
-
-func writeArchive(out io.Writer, contents []file) error {
-	compressed := gzip.NewWriter(out)
-	archive := tar.NewWriter(compressed)
-	now := time.Now()
-	for _, f := range contents {
-		err := archive.WriteHeader(&tar.Header{Name: folder + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now})
-		if err == nil {
-			_, err = archive.Write(f.content)
-		}
-		if err != nil {
-			return fmt.Errorf("write the bundle: %w", err)
-		}
-	}
-	if err := errors.Join(archive.Close(), compressed.Close()); err != nil {
-		return fmt.Errorf("write the bundle: %w", err)
-	}
-	return nil
 }

@@ -69,12 +69,8 @@ func (a *app) clusterBalance(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	connect := a.Connect
 	changes := settings != api.BalanceSettings{}
-	if changes {
-		connect = a.ConnectToChange
-	}
-	cl, err := connect(c)
+	cl, err := a.ConnectFor(c, changes)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -98,12 +99,8 @@ func claimFolder(dir string) error {
 	if err != nil {
 		return fault.WithCode(fault.Config, err)
 	}
-	for _, e := range entries {
-		if e.Name() == "dev.lock" {
-			return nil
-		}
-	}
-	if len(entries) > 0 {
+	isOwn := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "dev.lock" })
+	if len(entries) > 0 && !isOwn {
 		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s holds %s, which `tidal dev` did not make", dir, entries[0].Name())),
 			"use an empty or new directory")
 	}

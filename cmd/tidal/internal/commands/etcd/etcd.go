@@ -1,11 +1,13 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/node/load/etcdmove"
 	"tidal/roll/impact"
 	"tidal/roll/remote"
@@ -79,7 +82,7 @@ func (a *app) runImport(c *cli.Context) error {
 	if _, err := history.Retention(); err != nil && c.IsSet("history") {
 		return fault.WithCode(fault.Usage, err)
 	}
-	return a.move(c, "from", func(m *etcdmove.Move, _ *client.Client) (etcdmove.Summary, error) {
+	return a.move(c, "from", func(m *etcdmove.Move) (etcdmove.Summary, error) {
 		if err := m.CheckRoles(c.Context, c.Bool("drop-roles")); err != nil {
 			return etcdmove.Summary{}, err
 		}
@@ -91,13 +94,13 @@ func (a *app) runImport(c *cli.Context) error {
 }
 
 func (a *app) runExport(c *cli.Context) error {
-	return a.move(c, "to", func(m *etcdmove.Move, tidal *client.Client) (etcdmove.Summary, error) {
+	return a.move(c, "to", func(m *etcdmove.Move) (etcdmove.Summary, error) {
 		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision"), MayStayWritable: c.Bool("leave-writable")})
 	})
 }
 
 // move validates the common flags, runs a move and prints its summary. urlFlag names etcd.
-func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move, *client.Client) (etcdmove.Summary, error)) error {
+func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etcdmove.Summary, error)) error {
 	if _, err := console.Args(c); err != nil {
 		return err
 	}
@@ -125,7 +128,7 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move, *cli
 		}
 		defer tidal.Close()
 	}
-	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")), tidal)
+	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")))
 	if err != nil {
 		return err
 	}
@@ -143,7 +146,7 @@ type operator struct {
 }
 
 // StartProgress implements etcdmove.Operator.
-func (o operator) StartProgress() etcdmove.Progress { return o.NewProgressLine() }
+func (o operator) StartProgress() phrase.Progress { return o.NewProgressLine() }
 
 // WarnOfRefusals implements etcdmove.Operator.
 func (o operator) WarnOfRefusals(ctx context.Context, tidal *client.Client, refuses func(api.ClientTraffic) bool) {
@@ -177,4 +180,44 @@ func (a *app) writeSummary(c *cli.Context, s etcdmove.Summary) error {
 	}
 	return a.WriteTable([]string{"TABLE", "ROWS", "LEASES", "REVISION", "SWITCH"},
 		[][]string{{s.Table, strconv.Itoa(s.Rows), strconv.Itoa(s.Leases), strconv.FormatInt(s.Revision, 10), fmt.Sprintf("%.1fs", s.Switch)}})
+}
+
+// etcdFlags returns etcdctl's flags for TLS and passwords. They have a prefix, because --cert and --key are tidal's.
+func etcdFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "etcd-cacert", Usage: "verify etcd by the authorities in `FILE`", DefaultText: "$ETCDCTL_CACERT, or those of the system"},
+		&cli.StringFlag{Name: "etcd-cert", Usage: "`FILE` with a client certificate for etcd", DefaultText: "$ETCDCTL_CERT"},
+		&cli.StringFlag{Name: "etcd-key", Usage: "`FILE` with the key of that certificate", DefaultText: "$ETCDCTL_KEY"},
+		&cli.StringFlag{Name: "etcd-user", Usage: "`USER` of etcd, whose password is in $ETCDCTL_PASSWORD", DefaultText: "$ETCDCTL_USER"},
+	}
+}
+
+// setting returns the value of a flag of etcdFlags, or of etcdctl's variable.
+func (a *app) setting(c *cli.Context, name string) string {
+	variable, _ := a.Env("ETCDCTL_" + strings.ToUpper(name))
+	return cmp.Or(c.String("etcd-"+name), variable)
+}
+
+const passwordHint = "give only the name of the user, and export ETCDCTL_PASSWORD"
+
+// connectEtcd returns a client for the URLs in a flag, without dialing.
+func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error) {
+	if strings.Contains(c.String("etcd-user"), ":") {
+		err := fault.Usagef("--etcd-user has a password, and other users of this machine can read the arguments of a process")
+		return nil, fault.WithHint(err, passwordHint)
+	}
+
+	o := etcdmove.EtcdOptions{
+		URLs: c.String(urlFlag), URLFlag: urlFlag, Patience: console.Timeout(c), User: a.setting(c, "user"),
+		CA: a.setting(c, "cacert"), Cert: a.setting(c, "cert"), Key: a.setting(c, "key"),
+		RequireTLS: c.IsSet("etcd-cacert") || c.IsSet("etcd-cert") || c.IsSet("etcd-key"),
+	}
+	o.Password, _ = a.Env("ETCDCTL_PASSWORD")
+	if o.Password == "" && o.User != "" {
+		o.User, o.Password, _ = strings.Cut(o.User, ":")
+		if o.Password == "" {
+			return nil, fault.WithHint(fault.Usagef("--etcd-user has no password"), passwordHint)
+		}
+	}
+	return etcdmove.Connect(o)
 }

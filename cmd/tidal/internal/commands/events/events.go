@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
+	"tidal/node/inquiry"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
@@ -87,14 +88,14 @@ func (a *app) events(c *cli.Context) error {
 		return err
 	}
 	defer q.Client.Close()
-	k := &collector{cl: q.Client, after: map[string]string{}, isFirst: api.FirstReports()}
-	if err = k.findMembers(c.Context); err != nil {
+	k := inquiry.NewEventCollector(q.Client)
+	if err = k.FindMembers(c.Context); err != nil {
 		return err
 	}
 	if c.Bool("follow") {
 		return a.follow(c, k, &selected)
 	}
-	list, incomplete := k.collect(c.Context)
+	list, incomplete := k.Collect(c.Context)
 	list = selected.apply(list)
 	if len(list) == 0 {
 		a.Notef("no event matches; a node keeps its last 1,024 events until it restarts, and its log has all of them")
@@ -103,9 +104,9 @@ func (a *app) events(c *cli.Context) error {
 }
 
 // follow prints new events until the command is interrupted. It outlasts the restart of any node.
-func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
+func (a *app) follow(c *cli.Context, k *inquiry.EventCollector, selected *selection) error {
 	for polls, complete := 1, true; ; polls++ {
-		list, incomplete := k.collect(c.Context)
+		list, incomplete := k.Collect(c.Context)
 		joined := slices.ContainsFunc(list, func(e api.Event) bool { return e.Kind == api.EventNodeJoined })
 		if err := a.print(console.Format(c), selected.apply(list)); err != nil {
 			return err
@@ -118,7 +119,7 @@ func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 		}
 		complete = incomplete == nil
 		if joined || polls%membersEvery == 0 {
-			_ = k.findMembers(c.Context) // the known members stay
+			_ = k.FindMembers(c.Context) // the known members stay
 		}
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
+	"tidal/roll/impact"
 )
 
 // app is the receiver of the commands in this package.
@@ -71,13 +71,6 @@ func wantedZones(c *cli.Context) (*api.Zones, error) {
 	return &zones, nil
 }
 
-func (a *app) connect(c *cli.Context, wanted *api.Zones) (*client.Client, error) {
-	if wanted == nil {
-		return a.Connect(c)
-	}
-	return a.ConnectToChange(c)
-}
-
 func (a *app) preferForCluster(c *cli.Context) error {
 	if _, err := console.Args(c); err != nil {
 		return fault.WithHint(err, "tidal cluster prefer --zone ZONE")
@@ -86,12 +79,12 @@ func (a *app) preferForCluster(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := a.connect(c, wanted)
+	cl, err := a.ConnectFor(c, wanted != nil)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	if err = a.checkZones(c.Context, cl, wanted); err != nil {
+	if err = impact.CheckZones(c.Context, a, cl, wanted); err != nil {
 		return err
 	}
 	var result api.DefaultsResult
@@ -120,12 +113,12 @@ func (a *app) preferForTable(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := a.connect(c, wanted)
+	cl, err := a.ConnectFor(c, wanted != nil)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	if err = a.checkZones(c.Context, cl, wanted); err != nil {
+	if err = impact.CheckZones(c.Context, a, cl, wanted); err != nil {
 		return err
 	}
 	var table api.Table

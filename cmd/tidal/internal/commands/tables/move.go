@@ -2,9 +2,9 @@ package tables
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -15,11 +15,9 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/plural"
 	"tidal/roll/await"
+	"tidal/roll/contexts"
 	"tidal/roll/impact"
 )
-
-// quickMove is the time for which the command asks for no cause of a delay: that makes all nodes report.
-const quickMove = 5 * time.Second
 
 // moveTimeout is the default timeout of a move: it copies a table.
 const moveTimeout = 10 * time.Minute
@@ -67,7 +65,7 @@ func (a *app) tablesMove(c *cli.Context) error {
 		return fmt.Errorf("move a replica of table %s: %w", name, err)
 	}
 	if console.Waits(c) {
-		if table, err = a.awaitMove(c.Context, cl, table, replicaMove{from, to, console.Timeout(c)}); err != nil {
+		if table, err = await.Move(c.Context, a, cl, table, await.ReplicaMove{From: from, To: to, Wait: console.Timeout(c)}); err != nil {
 			return err
 		}
 		a.Notef("table %s: the replica is on %s", name, to)
@@ -75,92 +73,111 @@ func (a *app) tablesMove(c *cli.Context) error {
 	return a.printTable(console.Format(c), table)
 }
 
-type replicaMove struct {
-	from, to string
-	wait     time.Duration
+func (a *app) tablesHandoverCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "handover",
+		Usage:     "make another node the owner of a table",
+		UsageText: "tidal tables handover NAME [--to NODE] [--ttl 10m]",
+		Description: "Requests wait for milliseconds during the hand-over. The table does not return to its preferred node\n" +
+			"until --ttl has passed, or the new owner drains or stops.",
+		Flags: append(console.ConnectFlags(), console.OutputFlag(),
+			&cli.StringFlag{Name: "to", Usage: "the new owner, a `NODE`", DefaultText: "any other eligible node"},
+			&cli.StringFlag{Name: "ttl", Usage: "`DURATION` for which the table stays on the new owner", Value: api.DefaultStay.String()}),
+		Action: a.tablesHandover,
+	}
 }
 
-// awaitMove polls until the move is done, and prints its progress.
-func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table, m replicaMove) (api.Table, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.wait)
-	defer cancel()
-	name := table.Name
-	printed := ""
-	began := time.Now()
-	t := time.NewTicker(await.MoveInterval)
-	defer t.Stop()
-	arrives := func(r api.Replica) bool { return r.Node == m.to && !r.Leaving }
-	for !moved(table, m) {
-		progress := progressOf(table, m.to)
-		if time.Since(began) > quickMove {
-			if !slices.ContainsFunc(table.Replicas, arrives) {
-				err := fmt.Errorf("the move of table %s to node %s was given up", name, m.to)
-				return table, fault.WithHint(fault.WithCode(fault.NotReady, err), "`tidal events` shows the cause")
-			}
-			progress += waitOf(ctx, cl, name)
-		}
-		if progress != printed {
-			a.Notef("table %s: %s", name, progress)
-			printed = progress
-		}
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.Canceled) {
-				return table, ctx.Err()
-			}
-			return table, fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("the replica of table %s is not on %s within %s: %s", name, m.to, m.wait, printed)),
-				"the move continues: tidal tables show "+name)
-		}
-		now, err := cl.Table(ctx, name)
-		if err != nil && ctx.Err() == nil {
-			return table, fmt.Errorf("get the progress of the move of table %s: %w", name, err)
-		}
-		if err == nil {
-			table = now
-		}
+func (a *app) tablesHandover(c *cli.Context) error {
+	args, err := console.TableArgs(c, "NAME")
+	if err != nil {
+		return err
 	}
-	return table, nil
+	name := args[0]
+	o := api.HandOver{To: c.String("to"), TTL: c.String("ttl"), By: contexts.Claimant()}
+	if o.To != "" && api.CheckNode(o.To) != nil {
+		return fault.Usagef("tables handover: --to is %q: want a node id", o.To)
+	}
+	stay, err := o.Duration()
+	if err != nil {
+		return console.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	table, err := cl.HandTable(c.Context, name, o)
+	if err != nil {
+		return fmt.Errorf("hand table %s over: %w", name, err)
+	}
+	a.Notef("table %s is owned by %s, and stays there for %s", name, table.Owner, stay)
+	return a.printTable(console.Format(c), table)
 }
 
-func moved(t api.Table, m replicaMove) bool {
-	there := false
-	for _, r := range t.Replicas {
-		if r.Node == m.from {
-			return false
-		}
-		there = there || (r.Node == m.to && r.Voter && !r.Leaving)
+func (a *app) tablesReplicasCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "replicas",
+		Usage:     "change the number of replicas of a table",
+		UsageText: "tidal tables replicas NAME N [--yes] [--no-wait] [--timeout 1h]",
+		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
+			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.\n" +
+			"The command asks before it deletes replicas.",
+		Flags: append(console.ConnectFlags(), console.OutputFlag(), console.CopyTimeoutFlag(),
+			console.WaitFlag(true, "the table has its replicas"), console.NoWaitFlag(),
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+		Action: a.tablesReplicas,
 	}
-	return there
 }
 
-// waitOf returns the cause, after a semicolon, if a table's move makes no progress, and otherwise "".
-func waitOf(ctx context.Context, cl *client.Client, table string) string {
-	b, err := cl.Balance(ctx)
-	switch {
-	case api.CodeOf(err) == api.CodeNotReady:
-		return "; " + api.AsError(err).Message
-	case err != nil: // the next poll of the table reports other errors
-		return ""
+func (a *app) tablesReplicas(c *cli.Context) error {
+	args, err := console.TableArgs(c, "NAME", "N")
+	if err != nil {
+		return err
 	}
-	if i := slices.IndexFunc(b.Moves, func(m api.Transfer) bool { return m.Table == table && m.Waiting != "" }); i >= 0 {
-		return "; " + b.Moves[i].Waiting
+	name := args[0]
+	n, err := strconv.Atoi(args[1])
+	if err != nil || (api.ReplicaCount{Replicas: n}).Check() != nil {
+		return fault.Usagef("tables replicas: N is %q: want 1 to %d", args[1], api.MaxReplicas)
 	}
-	return ""
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if n < api.DefaultReplicas {
+		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", plural.Count(n, "replica"), name)
+	}
+	impact.WarnOfCount(c.Context, a, cl, name, n)
+	if err = a.confirmFewerReplicas(c, cl, name, n); err != nil {
+		return err
+	}
+	if err = cl.SetReplicas(c.Context, name, n); err != nil {
+		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
+	}
+	if console.Waits(c) {
+		if err = await.Moves(c.Context, a, console.Timeout(c), func(ctx context.Context) (string, error) { return await.ResizeLeft(ctx, cl, name, n) }); err != nil {
+			return err
+		}
+		a.Notef("table %s has %s", name, plural.Count(n, "replica"))
+	}
+	table, err := cl.Table(c.Context, name)
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", name, err)
+	}
+	return a.printTable(console.Format(c), table)
 }
 
-// progressOf describes the progress of the new replica.
-func progressOf(t api.Table, to string) string {
-	for _, r := range t.Replicas {
-		switch {
-		case r.Node != to:
-		case r.Voter:
-			return "the replica on " + to + " is a voter"
-		case r.Lag != nil:
-			return fmt.Sprintf("the replica on %s lacks %s", to, plural.Count(*r.Lag, "entry"))
-		default:
-			return "the replica on " + to + " catches up"
-		}
+// confirmFewerReplicas asks before a count that deletes copies of a table's rows.
+func (a *app) confirmFewerReplicas(c *cli.Context, cl *client.Client, name string, count int) error {
+	table, err := cl.Table(c.Context, name)
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", name, err)
 	}
-	return "the move is decided"
+
+	// A replica that is still being filled is no copy yet, and one that is leaving has been given up before.
+	copies := slices.DeleteFunc(table.Replicas, func(r api.Replica) bool { return !r.Voter || r.Leaving })
+	if count >= len(copies) {
+		return nil
+	}
+	return a.Confirm(c, fmt.Sprintf("This deletes %d of the %d replicas of table %s.", len(copies)-count, len(copies), name), name)
 }

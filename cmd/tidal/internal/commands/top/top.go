@@ -280,12 +280,7 @@ func (a *app) topOptions(c *cli.Context, flags *topFlags) (tui.Options, error) {
 func (a *app) detectTerminal(o *tui.Options) {
 	env := func(name string) string { v, _ := a.Env(name); return v }
 
-	locale := env("LC_ALL")
-	for _, name := range []string{"LC_CTYPE", "LANG"} {
-		if locale == "" {
-			locale = env(name)
-		}
-	}
+	locale := cmp.Or(env("LC_ALL"), env("LC_CTYPE"), env("LANG"))
 	utf8 := strings.Contains(strings.ToLower(strings.ReplaceAll(locale, "-", "")), "utf8")
 	o.ASCII = o.ASCII || !utf8
 
@@ -310,7 +305,7 @@ func (a *app) detectTerminal(o *tui.Options) {
 	}
 }
 
-// topError returns err, with the exit code shell.ExitInterrupted attached if the screen was
+// topError returns err, with the exit code fault.Interrupted attached if the screen was
 // interrupted.
 func topError(err error) error {
 	if errors.Is(err, tui.ErrInterrupted) {
@@ -356,4 +351,45 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 		return fault.WithCode(fault.Degraded, errors.New("degraded: "+strings.Join(monitor.Degrading(r.Findings), "; ")))
 	}
 	return nil
+}
+
+// maxCachedAdvice limits the cache, because some texts name an age, and so change every second.
+const maxCachedAdvice = 1000
+
+// cachingAdviser remembers completed texts, because the screen asks for each in every frame, and a completion reads the
+// operator's file.
+type cachingAdviser struct {
+	source    tui.Adviser
+	completed map[string]string
+}
+
+func newCachingAdviser(source tui.Adviser) *cachingAdviser {
+	return &cachingAdviser{source: source, completed: map[string]string{}}
+}
+
+// CompleteAdvice implements tui.Adviser.
+func (c *cachingAdviser) CompleteAdvice(advice string) string {
+	if completed, isKnown := c.completed[advice]; isKnown {
+		return completed
+	}
+
+	if len(c.completed) >= maxCachedAdvice {
+		clear(c.completed)
+	}
+	c.completed[advice] = c.source.CompleteAdvice(advice)
+	return c.completed[advice]
+}
+
+// withCompletedAdvice returns a copy of a report for people to read. Programs get the findings as they were found.
+func withCompletedAdvice(report tui.Report, adviser tui.Adviser) *tui.Report {
+	report.Problems = slices.Clone(report.Problems)
+	for i, text := range report.Problems {
+		report.Problems[i] = adviser.CompleteAdvice(text)
+	}
+
+	report.Findings = slices.Clone(report.Findings)
+	for i := range report.Findings {
+		report.Findings[i].Text = adviser.CompleteAdvice(report.Findings[i].Text)
+	}
+	return &report
 }

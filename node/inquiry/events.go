@@ -1,4 +1,4 @@
-package events
+package inquiry
 
 import (
 	"bytes"
@@ -11,20 +11,25 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/inquiry"
 )
 
-const answerTime = 2 * time.Second
+const eventsTime = 2 * time.Second
 
-// collector gathers the events of all members.
-type collector struct {
+// EventCollector gathers the events of all members.
+type EventCollector struct {
 	cl      *client.Client
 	members []api.Member
 	after   map[string]string // the id of each node's last event
 	isFirst func(api.Event) bool
 }
 
-func (k *collector) findMembers(ctx context.Context) error {
+// NewEventCollector returns a collector that knows no members yet.
+func NewEventCollector(cl *client.Client) *EventCollector {
+	return &EventCollector{cl: cl, after: map[string]string{}, isFirst: api.FirstReports()}
+}
+
+// FindMembers learns which members to ask.
+func (k *EventCollector) FindMembers(ctx context.Context) error {
 	overview, err := k.cl.Overview(ctx, api.TableQuery{})
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
@@ -33,9 +38,9 @@ func (k *collector) findMembers(ctx context.Context) error {
 	return nil
 }
 
-// collect returns the events since its last call, the oldest first. The error is that of view.Incomplete.
-func (k *collector) collect(ctx context.Context) (all []api.Event, _ error) {
-	answers := inquiry.AskEach(ctx, k.members, answerTime, k.fetch)
+// Collect returns the events since its last call, the oldest first. The error is that of Incomplete.
+func (k *EventCollector) Collect(ctx context.Context) (all []api.Event, _ error) {
+	answers := AskEach(ctx, k.members, eventsTime, k.fetch)
 	for _, a := range answers {
 		for _, e := range a.Value {
 			k.after[a.Node] = e.ID
@@ -44,10 +49,10 @@ func (k *collector) collect(ctx context.Context) (all []api.Event, _ error) {
 	}
 	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
 	all = slices.DeleteFunc(all, func(e api.Event) bool { return !k.isFirst(e) })
-	return all, inquiry.Incomplete(answers)
+	return all, Incomplete(answers)
 }
 
-func (k *collector) fetch(ctx context.Context, node, address string) (list []api.Event, _ error) {
+func (k *EventCollector) fetch(ctx context.Context, node, address string) (list []api.Event, _ error) {
 	body, err := k.cl.Fetch(ctx, address, "/cluster/events?follow=false&after="+url.QueryEscape(k.after[node]))
 	if err != nil {
 		return nil, err
