@@ -4,9 +4,9 @@
 //
 // The function Checks, also called the gate, decides whether nodes may stop. It is a pure function
 // from a View of the cluster to a list of named checks. The Runner reaches the cluster through the
-// interface Cluster, and records each step in a Journal before taking it, so that another process
+// interface System, and records each step in a Journal before taking it, so that another process
 // can resume the roll. On a problem the runner pauses: it never forces a step or goes on to another
 // node.
 //
-// This package is meant for tools that roll a cluster.
+// Package operate makes a Runner for the commands. DESIGN.md says where a new check or a new step belongs.
 package roll

@@ -228,7 +228,7 @@ func (c *companion) wrapReboot(ctx context.Context, reboot func() error) func() 
 	return func() error {
 		reached := false
 		err := c.runner.aroundReboot(ctx, c.node, func() error {
-			if err := RenewClaim(ctx, c.runner.System, c.node, c.runner.identity()); err != nil {
+			if err := RenewClaim(ctx, c.runner.System, c.node, c.runner.Hold()); err != nil {
 				return err
 			}
 			reached = true
@@ -246,5 +246,5 @@ func (r *Runner) aroundReboot(ctx context.Context, n Node, reboot func() error) 
 	if r.AroundReboot == nil {
 		return reboot()
 	}
-	return r.AroundReboot(ctx, n, r.identity(), reboot)
+	return r.AroundReboot(ctx, n, r.Hold(), reboot)
 }

@@ -300,6 +300,15 @@ func (p *Plan) Rolled() []string {
 	return out
 }
 
+// PlannedNode returns a node of the plan, or the zero value if the plan lacks it.
+func (p *Plan) PlannedNode(id string) Planned {
+	at := slices.IndexFunc(p.Nodes, func(n Planned) bool { return n.Node == id })
+	if at < 0 {
+		return Planned{}
+	}
+	return p.Nodes[at]
+}
+
 // answered reports whether a node answered when the plan was made.
 func (p *Plan) answered(id string) bool {
 	return slices.ContainsFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Incarnation != "" && n.Silent == "" })
@@ -438,7 +447,8 @@ func (p *Plan) Changes(v *View) []string {
 		case now.Disk != was.Disk:
 			out = append(out, "node "+was.Node+" has another disk")
 		case now.Incarnation != was.Incarnation:
-			out = append(out, fmt.Sprintf("node %s is %s, and was %s", was.Node, orNone(now.Incarnation), orNone(was.Incarnation)))
+			const none = "without a lease"
+			out = append(out, fmt.Sprintf("node %s is %s, and was %s", was.Node, cmp.Or(now.Incarnation, none), cmp.Or(was.Incarnation, none)))
 		case now.Version != was.Version:
 			out = append(out, fmt.Sprintf("node %s runs %s, and ran %s", was.Node, now.Version, was.Version))
 		}
@@ -453,11 +463,4 @@ func (p *Plan) Changes(v *View) []string {
 		out = append(out, "the tables or the nodes of their replicas have changed")
 	}
 	return out
-}
-
-func orNone(s string) string {
-	if s == "" {
-		return "without a lease"
-	}
-	return s
 }

@@ -1,24 +1,17 @@
 package roll
 
 import (
-	"context"
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"tidal/node/api"
-	"tidal/node/kit/clip"
+	"tidal/node/kit/plural"
 	"tidal/roll/canary"
 )
-
-// sampleEvery is the interval at which the nodes' request counts are read during a roll. A graceful
-// restart between two readings loses nothing, because the node passes its final counts to its next
-// incarnation.
-const sampleEvery = time.Second
 
 // Event is a progress message of a roll.
 type Event struct {
@@ -112,223 +105,207 @@ type NodeReport struct {
 	StalledTransfers int `json:"stalled_transfers,omitempty"`
 }
 
-// requestCounter sums the nodes' request counts during a roll.
-type requestCounter struct {
-	cluster System
-	nodes   []string
-	emit    func(Event)
+// Action says what a roll has done to a node.
+type Action string
 
-	mu struct {
-		sync.Mutex
-		byNode map[string]*readings
-	}
+// These are the actions.
+const (
+	Rebooted    Action = "rebooted"
+	Restarted   Action = "restarted"
+	LeftRunning Action = "left running"
+)
+
+// Outcome is the result for a node that a roll with reboots has finished.
+type Outcome struct {
+	Node   string `json:"node"` // A node of another cluster on the same machines is named CLUSTER/NODE.
+	Action Action `json:"action"`
+	// RestartedBy is "a package" or "its handover" if that is known to have restarted the node. The roll may have
+	// restarted or rebooted it afterwards too.
+	RestartedBy string `json:"restarted_by,omitempty"`
+	// Replaced names the file for whose sake the node was restarted after a patch.
+	Replaced string `json:"replaced,omitempty"`
+	// ReplacedUnknown is the reason why tidal could not tell whether the node runs a replaced file.
+	ReplacedUnknown string `json:"replaced_unknown,omitempty"`
+	// StillReplaced names a replaced file that the node runs even after its restart.
+	StillReplaced string `json:"still_replaced,omitempty"`
+	// Packages lists what the node's machine has installed, each as "NAME VERSION". MorePackages counts those
+	// beyond the first hundred. Of several nodes on one machine, only one has the list.
+	Packages        []string `json:"packages,omitempty"`
+	MorePackages    int      `json:"more_packages,omitempty"`
+	PackagesUnknown string   `json:"packages_unknown,omitempty"`
+	// KeptBack names the packages that are not on hold, and whose upgrades the patch has left out. KeptBackUnknown is the
+	// reason why tidal could not ask for those.
+	KeptBack        string `json:"kept_back,omitempty"`
+	KeptBackUnknown string `json:"kept_back_unknown,omitempty"`
+	// OtherServices lists the systemd units on the node's machine that belong to no node of the roll, and still run a
+	// replaced file. OtherServicesUnknown is the reason why tidal could not ask for those.
+	OtherServices        []string `json:"other_services,omitempty"`
+	OtherServicesUnknown string   `json:"other_services_unknown,omitempty"`
 }
 
-// neverAnswered is the value of NodeReport.Unknown for a node whose counts could never be read.
-const neverAnswered = "everything: it never answered"
-
-// readings holds the readings of one node's counts.
-type readings struct {
-	seen        bool
-	lastFailed  bool              // the last reading failed
-	at          time.Time         // time of the last successful reading, or of the start
-	firstFailed bool              // the first reading failed
-	last        api.RequestReport // the newest reading
-	before      api.RequestCounts
-	during      api.RequestCounts
-	shut        int64
-	backlog     backlog
-	unknown     string
-
-	unusedConnections int
-	stalledTransfers  int
+// actionOn returns what the roll has done to a node that is done. One that the roll meant to leave running
+// may have restarted all the same, through a switchover or the script of a package.
+func (n *nodeRecords) actionOn(planned *Planned) Action {
+	data := n.entryOf(planned.Node).data
+	hasSameProcess := data.After == "" || !n.sources.hasRestartedSincePlan(planned.Node, data.After, data.Source)
+	switch {
+	case data.LeftRunning && hasSameProcess:
+		return LeftRunning
+	case !data.LeftRunning && !data.Patch.ServiceOnly && n.plan.Options.Reboots():
+		return Rebooted
+	}
+	return Restarted
 }
 
-// begin takes the baseline readings.
-func (c *requestCounter) begin(ctx context.Context) {
-	c.mu.Lock()
-	c.mu.byNode = map[string]*readings{}
-	for _, id := range c.nodes {
-		c.mu.byNode[id] = &readings{at: time.Now()}
-	}
-	c.mu.Unlock()
-	c.sample(ctx)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, x := range c.mu.byNode {
-		x.firstFailed = !x.seen
-	}
-}
-
-// run reads the counts until ctx ends.
-func (c *requestCounter) run(ctx context.Context) {
-	t := time.NewTicker(sampleEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			c.sample(ctx)
-		case <-ctx.Done():
-			return
+// leftRunning returns the nodes that were not restarted because the roll's condition did not hold.
+func (n *nodeRecords) leftRunning() []string {
+	var ids []string
+	for i := range n.plan.Nodes {
+		if planned := &n.plan.Nodes[i]; planned.Skip == "" && n.actionOn(planned) == LeftRunning {
+			ids = append(ids, planned.Node)
 		}
 	}
+	return slices.Sorted(slices.Values(ids))
 }
 
-// sample reads the counts of all nodes that answer.
-func (c *requestCounter) sample(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	var g errgroup.Group
-	for _, id := range c.nodes {
-		g.Go(func() error {
-			shut := c.sampleNode(ctx, id)
-			if warning := shutWarning(shut); warning != "" {
-				c.emit(Event{Event: "note", Node: id, Note: "warning: " + warning})
-			}
-			return nil
+// outcomes returns the result for each finished node, if the roll reboots machines.
+func (n *nodeRecords) outcomes() []Outcome {
+	if !n.plan.Options.Reboots() {
+		return nil
+	}
+
+	var outcomes []Outcome
+	for i := range n.plan.Nodes {
+		planned := &n.plan.Nodes[i]
+		entry := n.entryOf(planned.Node)
+		if entry.state != StateDone {
+			continue
+		}
+		patch := entry.data.Patch
+		outcomes = append(outcomes, Outcome{
+			Node:            planned.Node,
+			Action:          n.actionOn(planned),
+			RestartedBy:     patch.RestartedBy,
+			OtherServices:   patch.OtherServices,
+			Replaced:        patch.Replaced,
+			ReplacedUnknown: patch.ReplacedUnknown,
+			StillReplaced:   patch.StillReplaced,
+			Packages:        patch.Packages,
+			MorePackages:    patch.MorePackages,
+			PackagesUnknown: patch.PackagesUnknown,
+			KeptBack:        patch.KeptBack,
+			KeptBackUnknown: patch.KeptBackUnknown,
+
+			OtherServicesUnknown: patch.OtherServicesUnknown,
 		})
 	}
-	_ = g.Wait() // the functions return no errors
+	slices.SortFunc(outcomes, func(a, b Outcome) int { return cmp.Compare(a.Node, b.Node) })
+	return outcomes
 }
 
-// sampleNode reads the counts of a node, and returns the time for which its port was shut since the
-// last reading.
-func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duration {
-	asked := time.Now()
-	now, err := c.cluster.Requests(ctx, id)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	x := c.mu.byNode[id]
-	if err != nil {
-		x.lastFailed = true
-		return 0
-	}
-	return x.read(asked, &now)
-}
-
-// read adds a new reading. The parameter asked is the time at which the reading was requested. The
-// result is the time for which the node's port was shut since the previous reading. If all earlier
-// readings have failed, it notes in x.unknown that the node's requests up to now are missing.
-func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
-	if x.firstFailed && !x.seen {
-		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))
-	}
-	shut := x.addReading(now)
-	x.backlog.read(answeredAt{time.Now(), x.during.Answered}, shut)
-	x.lastFailed = false
-	x.at = asked
-	return shut
-}
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-// addReading adds a reading, and returns the time for which the port was shut since the last one.
-func (x *readings) addReading(now *api.RequestReport) (shut time.Duration) {
-	if now.Incarnation == x.last.Incarnation && now.Total.Answered < x.last.Total.Answered {
-		return 0 // a stale reading
-	}
-	switch {
-	case !x.seen:
-		x.seen = true
-		// The node's requests of the last minute serve as the baseline. If the first reading has
-		// failed, that minute overlaps the roll, so the node gets no baseline.
-		if !x.firstFailed {
-			x.before = now.Recent
+// addNeighbours adds the results of the other clusters on the machines to a report.
+func (r *Runner) addNeighbours(report *Report) {
+	for _, name := range slices.Sorted(maps.Keys(r.Neighbours)) {
+		ofNeighbour := r.Neighbours[name].finalReport
+		if ofNeighbour == nil {
+			continue
 		}
-	case now.Incarnation == x.last.Incarnation:
-		d := now.Total.Since(&x.last.Total)
-		x.during.Add(&d)
-	case now.Incarnation.Compare(x.last.Incarnation) < 0:
-		return 0
+		for _, outcome := range ofNeighbour.Outcomes {
+			outcome.Node = name + "/" + outcome.Node
+			report.Outcomes = append(report.Outcomes, outcome)
+		}
+		for _, note := range ofNeighbour.NotCompared {
+			report.NotCompared = append(report.NotCompared, "in cluster "+name+" "+note)
+		}
+		for _, loss := range ofNeighbour.AcceptedLosses {
+			report.AcceptedLosses = append(report.AcceptedLosses, loss+" in cluster "+name)
+		}
+		for _, outdated := range ofNeighbour.Outdated {
+			outdated.Node = name + "/" + outdated.Node
+			report.Outdated = append(report.Outdated, outdated)
+		}
+	}
+}
+
+// maxReportedPackages keeps the report of a large cluster within the size that the journal takes.
+const maxReportedPackages = 2000
+
+// limitPackages replaces the lists of packages by their counts once the report has listed enough.
+func (r *Report) limitPackages() {
+	room := maxReportedPackages
+	for i := range r.Outcomes {
+		outcome := &r.Outcomes[i]
+		kept := min(len(outcome.Packages), room)
+		outcome.MorePackages += len(outcome.Packages) - kept
+		outcome.Packages = outcome.Packages[:kept]
+		room -= kept
+	}
+}
+
+// noteCaveats adds notes to r.Caveats about what the request counts cannot show, so that nobody
+// takes "0 of 0 requests were refused" as proof that clients would have noticed nothing.
+func (r *Report) noteCaveats(o *Options) {
+	if !traitsOf(r.Kind).countsRequests {
+		return
+	}
+	countsAreComplete := !slices.ContainsFunc(r.Nodes, func(n NodeReport) bool { return n.Unknown != "" })
+	if r.Requests == 0 {
+		cause := "no client sent a request"
+		if !countsAreComplete {
+			cause = "no request was counted"
+		}
+		r.Caveats = append(r.Caveats, cause+" during the roll, so the count proves nothing. To measure a roll, run `tidal bench` beside it")
+	}
+
+	r.noteClosings()
+	r.noteAbandonedConnections()
+	if r.Dropped > 0 {
+		r.Caveats = append(r.Caveats, "clients of gRPC dropped "+plural.Count(r.Dropped, "connection")+" while a node's port was shut. "+
+			"A client with several endpoints has lost nothing by that, but one with a single endpoint has failed, so check your clients' errors")
+	}
+
+	const uncounted = "The nodes cannot count refused connections, so check your clients' errors too"
+	switch {
+	case o.Driver == DriverInPlace || o.Driver == "":
+	case o.Preset == PresetSystemd:
+		r.Caveats = append(r.Caveats, "this driver closes a node's port, unless tidal.socket holds it open. "+uncounted)
+	case o.Driver == DriverKubernetes || o.Preset != "":
+		r.Caveats = append(r.Caveats, "this driver closes a node's port. "+uncounted)
 	default:
-		if b := now.Before; b != nil && b.Incarnation == x.last.Incarnation {
-			d := b.Total.Since(&x.last.Total)
-			x.during.Add(&d)
-			x.shut = max(x.shut, b.ShutMillis)
-			x.unusedConnections += b.UnusedConnections
-			x.stalledTransfers += b.StalledTransfers
-			shut = time.Duration(b.ShutMillis) * time.Millisecond
-		} else {
-			x.unknown = joinGaps(x.unknown, fmt.Sprintf("the last requests of %s: it did not stop gracefully", x.last.Incarnation))
+		r.Caveats = append(r.Caveats, "this driver may close a node's port. "+uncounted)
+	}
+}
+
+// noteAbandonedConnections explains the refusals that no node has answered.
+func (r *Report) noteAbandonedConnections() {
+	abandoned := r.ByReason["abandoned"]
+	if abandoned == 0 {
+		return
+	}
+	r.Caveats = append(r.Caveats, "clients gave up "+plural.Count(abandoned, "connection")+" while a node's port was shut, "+
+		"and each counts as a refused request. Under TLS, that includes the health checks of a load balancer")
+}
+
+// noteClosings adds caveats if nodes have closed connections before their first request, or have cut
+// stalled transfers. A node cannot know whether those clients still wanted anything, so neither counts
+// as a refusal.
+func (r *Report) noteClosings() {
+	var unused, stalled []string
+	for _, n := range r.Nodes {
+		if n.UnusedConnections > 0 {
+			unused = append(unused, fmt.Sprintf("node %s closed %s", n.Node, plural.Count(n.UnusedConnections, "unused connection")))
 		}
-		x.during.Add(&now.Total)
-	}
-	x.last = *now
-	return shut
-}
-
-// gaps describes which of the node's requests are missing from the counts. It returns "" if none are.
-func (x *readings) gaps() string {
-	switch {
-	case !x.seen:
-		return neverAnswered
-	case x.lastFailed:
-		return joinGaps(x.unknown, fmt.Sprintf("requests of %s since %s: it does not answer", x.last.Incarnation, stamp(x.at)))
-	}
-	return x.unknown
-}
-
-// maxUnknown limits the length of NodeReport.Unknown, in bytes, because a report has a size limit.
-const maxUnknown = 512
-
-// joinGaps joins two descriptions of requests that are missing from a report. It leaves out the
-// second if the first already contains it.
-func joinGaps(was, more string) string {
-	switch {
-	case was == "" || more == "":
-		return was + more
-	case strings.Contains(was, more):
-		return was
-	}
-	return clip.Fit(was+"; "+more, maxUnknown)
-}
-
-func (c *requestCounter) refused() uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var n uint64
-	for _, x := range c.mu.byNode {
-		n += x.during.RefusedSum()
-	}
-	return n
-}
-
-func millis(micros int64) float64 { return float64(micros/10) / 100 }
-
-// report returns the counts so far.
-func (c *requestCounter) report(roll uint64, p *Plan) *Report {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	out := &Report{Event: "report", Roll: roll, Nodes: []NodeReport{}}
-	var before, during api.RequestCounts
-	for _, id := range slices.Sorted(slices.Values(p.Expected())) {
-		x := c.mu.byNode[id]
-		seen := x.backlog.waits()
-		seen.Add(&x.during)
-		n := NodeReport{
-			Node:      id,
-			Requests:  x.during.Answered,
-			Refused:   x.during.RefusedSum(),
-			ByReason:  x.during.Refused,
-			LongestMS: max(millis(x.during.LongestMicros), float64(x.shut)),
-			ShutMS:    x.shut,
-			Unknown:   x.gaps(),
-			P99Before: millis(x.before.Quantile(.99)),
-			P99During: millis(seen.Quantile(.99)),
-
-			UnusedConnections: x.unusedConnections,
-			StalledTransfers:  x.stalledTransfers,
+		if n.StalledTransfers > 0 {
+			stalled = append(stalled, fmt.Sprintf("node %s cut %s", n.Node, plural.Count(n.StalledTransfers, "stalled transfer")))
 		}
-		out.Nodes = append(out.Nodes, n)
-		out.LongestMS = max(out.LongestMS, n.LongestMS)
-		before.Add(&x.before)
-		during.Add(&seen)
 	}
-	out.Requests = during.Answered
-	out.Refused = during.RefusedSum()
-	out.ByReason = during.Refused
-	out.Dropped = during.Dropped
-	out.P99Before = millis(before.Quantile(.99))
-	out.P99During = millis(during.Quantile(.99))
-	return out
+
+	if len(unused) > 0 {
+		r.Caveats = append(r.Caveats, strings.Join(unused, ", and ")+
+			". Clients often keep such spare connections. A first request that was sent just then has failed, and is not counted")
+	}
+	if len(stalled) > 0 {
+		r.Caveats = append(r.Caveats, strings.Join(stalled, ", and ")+
+			". A transfer that has stopped moving does not count as refused, and the node's log names its client")
+	}
 }

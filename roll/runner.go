@@ -1,9 +1,7 @@
 package roll
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,64 +13,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/kit/clip"
 	"tidal/node/kit/plural"
-	"tidal/node/rules/trial"
 	"tidal/roll/remote"
 )
 
-// State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
-type State string
-
-// These are the states, in the order in which a node passes through them.
-const (
-	StateCheck      State = "check"       // the safety checks run
-	StateClaim      State = "claim"       // its drain is claimed
-	StateDrain      State = "drain"       // the node hands over its tables
-	StateHandedOver State = "handed-over" // it owns nothing
-	StatePeersAcked State = "peers-acked" // no peer routes requests to it
-	StateStop       State = "stop"        // the driver restarts it
-	StateStarted    State = "started"     // its peers see a new incarnation
-	StateJoined     State = "joined"      // the incarnation has a lease and answers
-	StateLevel      State = "level"       // its replicas have caught up
-	StateOwnersBack State = "owners-back" // its tables have returned
-	StateSettled    State = "settled"     // it stayed ready for the settle time
-	StateDone       State = "done"
-)
-
-// States returns all states in order.
-func States() []State {
-	return []State{
-		StateCheck, StateClaim, StateDrain, StateHandedOver, StatePeersAcked, StateStop,
-		StateStarted, StateJoined, StateLevel, StateOwnersBack, StateSettled, StateDone,
-	}
-}
-
-// Label names the state for a person who follows a roll. The journal records some states only when their step is over,
-// so their labels name the step that follows. For example, the roll still compares a node that has settled.
-func (s State) Label() string {
-	if s == StateOwnersBack {
-		return "settling"
-	}
-	if s == StateSettled {
-		return "last checks"
-	}
-	return string(s)
-}
-
-// stopped reports whether the state is StateStop or later.
-func (s State) stopped() bool {
-	return slices.Index(States(), s) >= slices.Index(States(), StateStop)
-}
-
 // Times and limits of a run.
 const (
-	QueryConcurrency = 10                     // the nodes that are asked at once
-	NodeTimeout      = 3 * time.Second        // the limit of one query
-	pollInterval     = 150 * time.Millisecond // the pause between two views
-	settleInterval   = time.Second            // the longest pause between two views while a node settles
-	renewInterval    = 2 * time.Second        // how often the lock and the claims are renewed
-	statusInterval   = 5 * time.Second        // how often a wait reports its status
+	pollInterval   = 150 * time.Millisecond // the pause between two views
+	settleInterval = time.Second            // the longest pause between two views while a node settles
+	renewInterval  = 2 * time.Second        // how often the lock and the claims are renewed
+	statusInterval = 5 * time.Second        // how often a wait reports its status
 	// ownersStall ends the wait for a node's tables to return, if none has returned for this long.
 	ownersStall = 2 * time.Second
 	// maxAttempts limits the attempts to drain and stop a node. Its handover and a package may each cost one.
@@ -157,75 +107,6 @@ type Runner struct {
 	}
 }
 
-// journalEntry is the journal's record of a node.
-type journalEntry struct {
-	state State
-	note  string
-	data  nodeData
-}
-
-// nodeData is stored with each state of a node.
-type nodeData struct {
-	Before string `json:"before"`          // incarnation before the restart
-	After  string `json:"after,omitempty"` // incarnation after the restart
-	// Trial asks the node to run the new binary on trial. The node reads it from the journal when
-	// it is told to restart.
-	Trial trial.Terms `json:"trial,omitzero"`
-	// LeftRunning is set if the node needed no restart, for example because the roll's condition
-	// did not hold.
-	LeftRunning bool `json:"left_running,omitempty"`
-	// AwaitsUndo is set from the start of the hook Before until the hook After or Undo has succeeded.
-	AwaitsUndo bool      `json:"awaits_undo,omitempty"`
-	Patch      patchData `json:"patch,omitzero"`
-	// Source says how Before and After were read. It is nil without a recipe.
-	Source *incarnationSource `json:"source,omitempty"`
-	// RestartIsUnproven is set in StateStop if the probe may have changed, so that no incarnation can prove the restart.
-	RestartIsUnproven bool `json:"restart_is_unproven,omitempty"`
-	// CommandFailure is set if the node has restarted although its command has failed. RepeatsCommand is set once the roll
-	// has paused for that.
-	CommandFailure string `json:"command_failure,omitempty"`
-	RepeatsCommand bool   `json:"repeats_command,omitempty"`
-}
-
-// TroubleError is the reason that a roll paused.
-type TroubleError struct {
-	Node string // empty if no particular node is the cause
-	Why  string
-	Hint string // advice for the operator
-
-	requested bool // the operator wanted this pause
-	byCrash   bool // a crash of the node could explain the problem
-	// isAboutLostWrites is set if the cluster has lost writes of the canary.
-	isAboutLostWrites bool
-}
-
-// Error implements error.
-func (e *TroubleError) Error() string { return e.Why }
-
-// UntoldError is a failure to record a roll's end in the journal.
-type UntoldError struct {
-	Err  error
-	Hint string // advice for the operator
-}
-
-// Error implements error.
-func (e *UntoldError) Error() string {
-	return fmt.Sprintf("the journal could not be updated, and still shows the roll as running: %v", e.Err)
-}
-
-// Unwrap returns the journal's error.
-func (e *UntoldError) Unwrap() error { return e.Err }
-
-var (
-	// ErrAborted is returned when a roll was aborted on request, and has given up its drains.
-	ErrAborted = errors.New("the roll was aborted, and no node is kept from owning tables")
-	// ErrTaken is returned to a runner whose roll was taken over or unlocked.
-	ErrTaken = errors.New("another operator holds the roll now")
-	// errStopRequested ends the work on a node that was not stopped yet, after a request to pause
-	// or abort.
-	errStopRequested = errors.New("asked to stop")
-)
-
 // Run rolls the plan's remaining nodes, and returns a report that includes earlier runs. It returns
 // a *TroubleError if the roll has paused, ErrAborted if it was aborted, and ErrTaken if another
 // operator holds it now. If ctx ends, Run returns the cause, and the roll stays open for a
@@ -271,146 +152,6 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Re
 		return report, err
 	}
 	return report, r.awaitInstalled(ctx)
-}
-
-// finish builds the report and records the end of the run in the journal.
-func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
-	}
-
-	// Build the report of this run, together with that of the earlier runs.
-	r.counter.sample(ctx)
-	report := r.counter.report(r.Roll.ID, r.Plan)
-	report.Epoch = r.Roll.Epoch
-	if r.Change == nil {
-		report.NotRestarted = r.records.leftRunning()
-	}
-	report.Outcomes = r.records.outcomes()
-	if err == nil {
-		report.Outdated = r.condition.stillOutdated(ctx)
-	}
-	r.comparison.addTo(report)
-	r.addNeighbours(report)
-	report.limitPackages()
-	r.canaryWatch.addTo(report)
-	r.earlier.addTo(report)
-	report.noteUnmeasured()
-	report.noteLongRestarts()
-	report.noteCaveats(&r.Plan.Options)
-
-	if errors.Is(err, ErrTaken) {
-		report.Status = "taken"
-		return report, err
-	}
-
-	// Decide whether the roll is done, aborted or paused.
-	end := api.RollChange{Epoch: r.Roll.Epoch, Status: api.RollDone}
-	var trouble *TroubleError
-	switch {
-	case err == nil:
-		if c := r.Plan.traits().checkRefused(r.question(nil)); c.Level == Block {
-			trouble = &TroubleError{Why: c.Detail, Hint: c.Hint}
-			err = trouble
-		}
-	case errors.Is(err, ErrAborted):
-		end.Status = api.RollAborted
-		end.Why = "asked for"
-	case !errors.As(err, &trouble):
-		trouble = &TroubleError{Why: err.Error()}
-	}
-	if trouble != nil {
-		end.Status = api.RollPaused
-		end.Why = trouble.Why
-		r.explainPause(trouble, report)
-		report.Hint = clip.Fit(trouble.Hint, api.MaxRollText)
-		err = trouble
-	}
-
-	report.GoesBack = end.Status == api.RollDone && r.Plan.Options.goesBack()
-	report.Status = string(end.Status)
-	report.Why = end.Why
-	data, encodeErr := json.Marshal(report)
-	if encodeErr != nil {
-		return report, errors.Join(err, fmt.Errorf("write the report: %w", encodeErr))
-	}
-	end.Data = data
-	end.Why = clip.Fit(end.Why, api.MaxRollText)
-
-	// Record the end in the journal, which also releases the lock.
-	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); isLockLost(endErr) {
-		err = ErrTaken // the new operator deals with the original error
-	} else if endErr != nil {
-		untold := &UntoldError{Err: endErr, Hint: untoldHint(end.Status)}
-		if trouble != nil {
-			trouble.Hint = untold.Hint
-		}
-		err = errors.Join(err, untold)
-	}
-	return report, err
-}
-
-// explainPause completes trouble.Hint for a roll that pauses. It also notes in report whether a
-// failure caused the pause, and at which node.
-func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
-	if trouble.Hint == "" {
-		trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
-	}
-	stopped := r.records.stoppedNodes()
-	report.Failed = !trouble.requested
-	report.PausedForLostWrites = trouble.isAboutLostWrites
-	if slices.Contains(stopped, trouble.Node) {
-		report.FailedNode = trouble.Node
-	}
-
-	if closed := r.closedTablesThatExplain(trouble, report); len(closed) > 0 {
-		trouble.Hint = "the refusals are probably those of " + FirstItems("table ", closed, ", ") + ", which an unfinished restore has closed: " +
-			closedTablesHint + "; then `tidal roll resume`"
-		return
-	}
-
-	isOrdinaryRoll := r.main == nil && r.Change == nil
-	failedOrUpgrades := report.Failed || r.Plan.Options.Binary != ""
-	// Going back brings no write back.
-	mayWantBack := isOrdinaryRoll && len(stopped) > 0 && failedOrUpgrades && !trouble.isAboutLostWrites
-	if mayWantBack || r.Plan.Options.goesBack() {
-		trouble.Hint += ". " + r.rollbackHint(report)
-	}
-}
-
-// closedTablesThatExplain returns the closed tables, if the roll has paused for refusals of the kind
-// that such tables cause. The nodes cannot count those apart, but the release is then hardly to blame.
-func (r *Runner) closedTablesThatExplain(trouble *TroubleError, report *Report) []string {
-	refusals := r.Plan.traits().checkRefused(r.question(nil))
-	pausedForRefusals := refusals.Level == Block && trouble.Hint == refusals.Hint
-	if !pausedForRefusals || report.ByReason[api.CodeNotReady] != report.Refused {
-		return nil
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.closedTables
-}
-
-// isLockLost reports whether a journal error means that this runner has lost the roll: its epoch
-// is stale, or the roll has ended or left the history.
-func isLockLost(err error) bool {
-	return slices.Contains([]api.Code{api.CodeStaleEpoch, api.CodeConflict, api.CodeRollNotFound}, api.CodeOf(err))
-}
-
-// untoldHint returns the hint for an UntoldError. s is the status that could not be recorded in the
-// journal.
-func untoldHint(s api.RollStatus) string {
-	var next string
-	switch s {
-	case api.RollPaused:
-		next = "`tidal roll resume`, from where all nodes can be reached"
-	case api.RollDone:
-		next = "`tidal roll resume`, which records that the roll is done"
-	case api.RollAborted:
-		next = "`tidal roll abort`"
-	case api.RollRunning: // A run never ends with this status.
-	}
-	return fmt.Sprintf("its lock is free within %s: then %s", api.RollSilence, next)
 }
 
 // rollAll rolls the remaining nodes. If it has to stop early, it undrains the nodes that it has
@@ -494,61 +235,6 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 	return nil
 }
 
-// reportLateRequest tells the operator if a request to pause or abort came too late, because the
-// last node was already being restarted.
-func (r *Runner) reportLateRequest() {
-	r.mu.Lock()
-	ask := r.mu.stopRequest
-	r.mu.Unlock()
-	if ask != "" {
-		r.emit(Event{Event: "note", Note: "asked to " + ask + " when no node was left to roll: all are done"})
-	}
-}
-
-// giveUp undrains the nodes whose claims the roll holds and undoes their hooks, after err has ended the
-// run. It returns err, except that it turns errStopRequested into the error for a pause or an abort.
-func (r *Runner) giveUp(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return err
-	}
-	undrainFailure := "" // the last failure to release a claim
-	for _, id := range r.claims.claimedNodes() {
-		r.claims.stopRenewing(id)
-		if undrainErr := r.claims.undrainUnstopped(ctx, id); undrainErr != nil {
-			note := fmt.Sprintf(r.Plan.traits().undrainFailed, undrainErr)
-			undrainFailure = "node " + id + ": " + note
-			r.emit(Event{Event: "note", Node: id, Note: note})
-		}
-	}
-
-	r.mu.Lock()
-	isAborted := errors.Is(err, errStopRequested) && r.mu.stopRequest == api.RollAskAbort
-	r.mu.Unlock()
-	undoFailure := ""
-	if !errors.Is(err, ErrTaken) { // The new operator may be working on those nodes.
-		undoFailure = r.hook.undoAll(ctx, isAborted)
-	}
-
-	if !errors.Is(err, errStopRequested) {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch {
-	case isAborted && undoFailure != "":
-		return &TroubleError{Why: "asked to abort, but " + undoFailure, Hint: "mend the cause, then run `tidal roll abort` again"}
-	case r.mu.stopRequest == api.RollAskAbort && undrainFailure != "" && !r.Plan.traits().claimsExpire:
-		return &TroubleError{Why: "asked to abort, but a node is still drained: " + undrainFailure, Hint: "fix the undrain command, then run `tidal roll abort` again"}
-	case r.mu.stopRequest == api.RollAskAbort:
-		return ErrAborted
-	}
-	return &TroubleError{
-		Why:       cmp.Or(r.mu.stopReason, "asked to pause"),
-		Hint:      "continue with `tidal roll resume`, or end the roll with `tidal roll abort`",
-		requested: true,
-	}
-}
-
 // nextBatch chooses the nodes of rest that are rolled next. If an earlier run has left nodes in
 // progress, it returns those. Otherwise it forms a new batch, whose size is limited by the
 // parameter most.
@@ -584,7 +270,8 @@ func (r *Runner) question(nodes []string) Question {
 	return q
 }
 
-func (r *Runner) identity() Hold { return Hold{Roll: r.Roll.ID, Epoch: r.Roll.Epoch, By: r.By} }
+// Hold identifies this run in its requests to the nodes.
+func (r *Runner) Hold() Hold { return Hold{Roll: r.Roll.ID, Epoch: r.Roll.Epoch, By: r.By} }
 
 func (r *Runner) emit(e Event) {
 	if r.main != nil {
@@ -597,46 +284,6 @@ func (r *Runner) emit(e Event) {
 	r.emitting.Lock()
 	defer r.emitting.Unlock()
 	r.Say(e)
-}
-
-// recordAttempts limits the attempts to record a state. Together they may take the plan's stall
-// time, but at most a minute.
-const recordAttempts = 4
-
-// record records a node's state in the journal, and then emits an event. A step is taken only
-// after this succeeds.
-func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, text string) error {
-	d.AwaitsUndo = r.hook.awaitsUndo(node)
-	d.Source = r.records.sources.current(node)
-	e := journalEntry{state: s, note: text, data: d}
-	c, err := r.writer.changeFor(node, e, "")
-	if err != nil {
-		return err
-	}
-
-	for range recordAttempts {
-		err = r.writer.writeOnce(ctx, c)
-		// Only an unknown outcome is retried. That is safe because the write is idempotent.
-		outcomeIsUnknown := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
-		if !outcomeIsUnknown {
-			break
-		}
-	}
-
-	switch {
-	case isLockLost(err):
-		return ErrTaken
-	case err != nil:
-		return &TroubleError{
-			Node:    node,
-			Why:     fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err),
-			byCrash: true,
-		}
-	}
-
-	r.records.set(node, e)
-	r.emit(Event{Event: "state", Node: node, State: s, Note: text})
-	return nil
 }
 
 // renewLoop renews the lock and the claims until ctx ends, and cancels the run after a takeover.
@@ -661,4 +308,98 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 			return
 		}
 	}
+}
+
+// The parts get these methods of the Runner as functions.
+type (
+	awaitFunc  func(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error
+	recordFunc func(ctx context.Context, node string, s State, d nodeData, text string) error
+)
+
+// assemble creates the parts of a run from the Runner's exported fields, and gives them what earlier runs of the
+// roll have recorded. It contacts no node.
+func (r *Runner) assemble() error {
+	records, err := loadNodeRecords(r.Plan, r.Roll.Nodes)
+	if err != nil {
+		return err
+	}
+	r.capabilities = r.System.Capabilities()
+	records.sources = incarnationSources{sourceOf: r.capabilities.IncarnationSource, plan: r.Plan}
+	r.records = records
+	r.earlier = earlierOf(&r.Roll)
+	r.mu.commandErrors = map[string]*remote.CommandError{}
+
+	r.counter.cluster = r.System
+	r.counter.nodes = r.Plan.Expected()
+	r.counter.emit = r.emit
+
+	r.writer = &journalWriter{
+		journal: r.Journal,
+		plan:    r.Plan,
+		hold:    r.Hold(),
+		records: records,
+		counter: &r.counter,
+		earlier: &r.earlier,
+	}
+
+	r.claims = &drainClaims{
+		cluster: r.System,
+		plan:    r.Plan,
+		hold:    r.Hold(),
+		records: records,
+		emit:    r.emit,
+		await:   r.await,
+	}
+	r.claims.adoptEarlierClaims()
+
+	r.hook = &undoableHook{
+		before:  r.Before,
+		undo:    r.Undo,
+		change:  r.Change,
+		plan:    r.Plan,
+		records: records,
+		record:  r.record,
+		emit:    r.emit,
+	}
+	r.hook.adoptEarlierHooks()
+
+	r.handovers = &handovers{before: r.BeforeHandover, after: r.AfterHandover, records: records, save: r.writer.refresh, emit: r.emit}
+	r.handovers.adoptEarlierRuns()
+	r.writer.handovers = r.handovers
+	if r.capabilities.WatchHandovers != nil {
+		r.capabilities.WatchHandovers(r.handovers)
+	}
+
+	r.patcher = &patcher{
+		driver:    patchingDriver(r.Driver),
+		service:   r.Service,
+		plan:      r.Plan,
+		since:     earliestPatchTime(r.Roll.Began),
+		emit:      r.emit,
+		checkStop: r.checkStop,
+	}
+
+	r.canaryWatch = &canaryWatch{
+		canary:        r.Canary,
+		plan:          r.Plan,
+		records:       records,
+		earlierReport: r.earlier.report,
+		saveRecord:    r.writer.refreshAnyNode,
+		emit:          r.emit,
+		checkStop:     r.checkStop,
+		giveUp:        r.giveUp,
+	}
+
+	r.comparison = &comparison{cluster: r.System, driver: r.Driver, plan: r.Plan, records: records, emit: r.emit, await: r.await}
+	r.writer.comparison = r.comparison
+	r.writer.canaryWatch = r.canaryWatch
+
+	acceptsLoss := r.AcceptLoss || (r.main != nil && r.main.AcceptLoss)
+	r.comparison.adoptEarlierRuns(acceptsLoss)
+	r.canaryWatch.adoptEarlierRuns(acceptsLoss)
+
+	r.condition = &restartCondition{plan: r.Plan, runForNode: r.capabilities.RunForNode, outdated: r.Outdated, emit: r.emit}
+	r.leadership = &leadership{cluster: r.System, plan: r.Plan, hold: r.Hold(), takeOver: r.capabilities.TakeOver, emit: r.emit}
+	r.neighbourWatch = &neighbourWatch{watched: r.Watched, rolled: r.Neighbours, plan: r.Plan, records: records, emit: r.emit}
+	return nil
 }

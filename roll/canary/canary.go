@@ -72,7 +72,7 @@ type Canary struct {
 		// running has the beginning of each attempt that has not ended, by its number.
 		running map[uint64]time.Time
 		// failuresBeginWithSuccess is set while a repair works on a cluster that has not served yet. The first success
-		// then ends the phase canaryBefore.
+		// then ends the phase BeforeRoll.
 		failuresBeginWithSuccess bool
 		// hasEnded is set once no further attempt is made, so that later time counts as no gap.
 		hasEnded bool
@@ -213,13 +213,14 @@ func (c *Canary) Enter(phase int) {
 	c.mu.began = time.Now()
 }
 
-// EnterWithFirstSuccess is enter(canaryDuring) for a cluster that fails already, whose failures no roll has caused.
+// EnterWithFirstSuccess is Enter(DuringRoll) for a cluster that fails already, whose failures no roll has caused.
 func (c *Canary) EnterWithFirstSuccess() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.failuresBeginWithSuccess = true
 }
 
+// HasSucceeded reports whether any attempt has succeeded.
 func (c *Canary) HasSucceeded() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

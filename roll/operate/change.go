@@ -80,7 +80,7 @@ func (w *Session) addDelivery(ctx context.Context, r *roll.Runner) error {
 		return errors.New("the plan delivers certificates, which needs the recipe of another system")
 	}
 
-	change, err := w.NewDelivery(ctx, w.Recipe, w.Target.Files(), r.Plan, roll.Hold{Roll: r.Roll.ID, Epoch: r.Roll.Epoch, By: r.By})
+	change, err := w.NewDelivery(ctx, w.Recipe, w.Target.Files(), r.Plan, r.Hold())
 	if err != nil {
 		return err
 	}

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"tidal/node/api"
-	"tidal/node/kit/clip"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
@@ -112,77 +110,6 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		o.Driver = roll.KindGeneric
 	}
 	return w.cluster.fitOptions(emptyRequest(w.Target), o)
-}
-
-// execute runs a roll, together with its parts in the clusters that share the machines. If it
-// cannot get the lock of one of those clusters, it pauses the roll at once.
-func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report, error) {
-	if err := w.addDelivery(ctx, main); err != nil {
-		return nil, pauseUnstarted(ctx, main, err)
-	}
-	tell := func(text string) {
-		main.Say(roll.Event{Event: "note", Roll: main.Roll.ID, Time: time.Now().UTC(), Note: text})
-	}
-	release := w.cluster.HoldLock(ctx, main, tell)
-	defer release()
-	locks := w.heldLocks()
-
-	main.Neighbours = map[string]*roll.Runner{}
-	neighbours := map[string]cluster{}
-	main.Watched = map[string]roll.System{}
-	for _, name := range w.clustersOnSameHosts(main.Plan) {
-		hasPart := slices.Contains(NeighboursOf(main.Plan), name)
-		n, err := w.openNeighbour(name)
-		if err != nil && hasPart {
-			return nil, pauseUnstarted(ctx, main, err)
-		}
-		if err != nil {
-			tell(fmt.Sprintf("warning: cluster %s is not watched: %v", name, err))
-			continue
-		}
-		defer n.Journal.Close()
-
-		neighbours[name] = n.cluster
-		main.Watched[name] = n.cluster
-		if !hasPart {
-			continue
-		}
-
-		part, p, err := n.lockAsNeighbour(ctx, main, w.Target.ShortName())
-		if err != nil {
-			return nil, pauseUnstarted(ctx, main, fmt.Errorf("take the lock of cluster %s: %w", name, err))
-		}
-		// Discard the messages about changed commands. A part's plan lists no commands, so there is
-		// nothing to compare with.
-		main.Neighbours[name] = n.runner(part, p, func(string) {})
-
-		releaseNeighbour := n.cluster.HoldLock(ctx, main.Neighbours[name], tell)
-		defer releaseNeighbour()
-		locks = append(locks, n.heldLocks()...)
-	}
-	w.checkBystandersBeforeEachReboot(main, neighbours)
-	return main.Run(w.withGuard(ctx, locks))
-}
-
-// pauseUnstarted pauses the main roll when an error has kept its runner from starting. It also
-// pauses the parts in the neighbours that were locked so far. Each of these rolls keeps its last
-// report.
-func pauseUnstarted(ctx context.Context, main *roll.Runner, cause error) error {
-	pause := func(r *roll.Runner) error {
-		end := api.RollChange{
-			Epoch:  r.Roll.Epoch,
-			Status: api.RollPaused,
-			Why:    clip.To(cause.Error(), api.MaxRollText),
-			Data:   r.Roll.Report,
-		}
-		_, err := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end)
-		return err
-	}
-	all := []error{&roll.TroubleError{Why: cause.Error(), Hint: "fix the cause, then `tidal roll resume`, or end the roll with `tidal roll abort`"}}
-	for _, part := range main.Neighbours {
-		all = append(all, pause(part))
-	}
-	return errors.Join(append(all, pause(main))...)
 }
 
 // lockAsNeighbour takes this cluster's lock for the main roll. It takes over the roll's part in

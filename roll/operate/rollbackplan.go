@@ -289,11 +289,4 @@ func optionsToUndo(last upgrade, way wayBack, o roll.Options) roll.Options {
 }
 
 // binaryOf returns the SHA-256 of the binary that a node ran before the upgrade, or "".
-func (u upgrade) binaryOf(id string) string {
-	for i := range u.Nodes {
-		if u.Nodes[i].Node == id {
-			return u.Nodes[i].Binary
-		}
-	}
-	return ""
-}
+func (u upgrade) binaryOf(id string) string { return u.PlannedNode(id).Binary }

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
-	"tidal/node/kit/phrase"
-	"tidal/node/kit/shelltext"
+	"tidal/node/kit/sleep"
 	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/contexts"
@@ -224,138 +224,29 @@ func (w *Session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
 	return r, nil
 }
 
-// choosePlan returns the plan to run. It reads the plan that is saved at path and repeats its checks,
-// and fails if the cluster has changed since then. If path is empty, it makes a new plan.
-func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b *store.Binary) (*roll.Plan, error) {
-	if path == "" {
-		return w.plan(ctx, o, b)
+// replanInterval is the pause before a plan is made again.
+const replanInterval = 2 * time.Second
+
+// awaitPlan calls makePlan again while only passing states block the plan, such as a delay of replay. A running roll would
+// wait --stall for those, and a timer that starts one should not lose its window either. It returns the last plan, which
+// may still be blocked. tell prints a message for the operator.
+func awaitPlan(ctx context.Context, makePlan func() (*roll.Plan, error), tell func(string)) (*roll.Plan, error) {
+	began := time.Now()
+	p, err := makePlan()
+	if err == nil && isBlockedOnlyForNow(p) {
+		tell("waiting up to " + p.Options.Stall.String() + " before the roll begins: " + roll.Blocked(p.Checks)[0].Detail)
 	}
 
-	text, err := files.Interruptible(ctx, func() ([]byte, error) {
-		text, err := files.ReadLimited(path, maxPlan)
-		return text, fault.WithCode(fault.Config, err)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("read the plan: %w", err)
-	}
-	saved, err := parsePlan(text)
-	if err != nil {
-		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s is not a plan: %w", path, err)), "`tidal roll --dry-run --out FILE` writes one")
-	}
-
-	v, err := w.cluster.View(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("get the state of the cluster: %w", err)
-	}
-	if changes := saved.Changes(v); len(changes) > 0 {
-		return nil, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster has changed since the plan was made: %s", phrase.FirstFew(changes))),
-			newPlanHint(path))
-	}
-
-	p, err := w.planFromView(ctx, v, saved.Options, nil) // repeats the checks
-	if err != nil {
-		return nil, err
-	}
-	return p, cmp.Or(checkSets(saved, p, path), checkLosses(saved, p, path))
-}
-
-// checkLosses fails if the plan that was just made would erase something that the saved one does not list.
-func checkLosses(saved, now *roll.Plan, path string) error {
-	for _, loss := range now.Losses {
-		if !saved.ListsLoss(loss.Subject) {
-			change := fmt.Errorf("the cluster has changed since the plan was made: %s %s", loss.Subject, loss.Detail)
-			return fault.WithHint(fault.WithCode(fault.Refused, change), newPlanHint(path))
+	for err == nil && isBlockedOnlyForNow(p) && time.Since(began) < p.Options.Stall {
+		if !sleep.For(ctx, replanInterval) {
+			return nil, ctx.Err()
 		}
+		p, err = makePlan()
 	}
-	return nil
+	return p, err
 }
 
-// checkSets compares a saved plan with the plan that was just made from its options. It fails if
-// the new plan would stop two nodes together that the saved plan stops separately.
-func checkSets(saved, now *roll.Plan, path string) error {
-	for _, id := range now.Rolled() {
-		for _, other := range now.StopsWith(id) {
-			if !slices.Contains(saved.StopsWith(id), other) {
-				return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster has changed since the plan was made: %s and %s would stop together", id, other)),
-					newPlanHint(path))
-			}
-		}
-	}
-	return nil
-}
-
-// run executes a roll, and prints its events and its report. The report may be nil.
-func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Report, error) {
-	progress, endProgress := w.Display.Follow()
-	defer endProgress()
-	w.Display.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
-
-	runner := w.runner(r, p, progress.Message)
-	runner.AcceptLoss = w.acceptsLoss
-	runner.Say = progress.Event
-	runner.Stop = ctx.Done()
-	runner.Unheard = progress.Unheard
-
-	// A signal must not cancel the run. It pauses the roll through Stop instead.
-	report, err := w.execute(context.WithoutCancel(ctx), runner)
-	printErr := progress.Finish(p, report, err == nil)
-	if _, isPaused := errors.AsType[*roll.TroubleError](err); isPaused {
-		w.warnOfPausedPoolers(ctx, &r)
-	}
-	if err != nil {
-		// printErr is not needed here. If the output has failed during the roll, that has paused
-		// the roll, and err says so.
-		return report, rollError(r.ID, err)
-	}
-
-	if isAutomaticRollback(p) {
-		return report, rolledBackError(p)
-	}
-	if advice := w.cluster.nextStep(ctx, p); advice != "" {
-		w.Display.Notef("%s", advice)
-	}
-	return report, cmp.Or(checkAllWentBack(p), checkChangeIsInEffect(p, report), printErr)
-}
-
-// runner returns the runner of a roll. The caller sets Say and Stop.
-func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runner {
-	out := &roll.Runner{
-		System:  w.cluster,
-		Journal: w.Journal,
-		Plan:    p,
-		Roll:    r,
-		By:      r.By,
-		Hooks:   w.hooksOf(p, r.ID),
-	}
-	w.cluster.prepare(out, tell)
-	return out
-}
-
-// rollError attaches the exit code and hint to the error of a run.
-func rollError(id uint64, err error) error {
-	trouble, paused := errors.AsType[*roll.TroubleError](err)
-	untold, isUntold := errors.AsType[*roll.UntoldError](err)
-	switch {
-	case err == nil:
-		return nil
-	case paused:
-		return fault.WithHint(fault.WithCode(fault.Paused, fmt.Errorf("roll %d is paused: %w", id, err)), trouble.Hint)
-	case isUntold && errors.Is(err, roll.ErrAborted):
-		return fault.WithHint(fault.WithCode(fault.Aborted, fmt.Errorf("roll %d: %w", id, err)), untold.Hint)
-	case isUntold:
-		return fault.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
-	case errors.Is(err, roll.ErrAborted):
-		return fault.WithCode(fault.Aborted, fmt.Errorf("roll %d: %w", id, err))
-	// A node has not installed its binary. The usual exit code 7 would wrongly say that nothing has
-	// changed.
-	case api.CodeOf(err) == api.CodeCheckFailed:
-		return fault.WithCode(fault.Failed, fmt.Errorf("roll %d: %w", id, err))
-	case errors.Is(err, roll.ErrTaken):
-		return fault.WithHint(fault.WithCode(fault.Locked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "`tidal roll status` shows who has the roll now")
-	}
-	return fmt.Errorf("roll %d: %w", id, err)
-}
-
-func newPlanHint(path string) string {
-	return "make a new plan with `tidal roll --dry-run --out " + shelltext.Quote(path) + "`"
+func isBlockedOnlyForNow(p *roll.Plan) bool {
+	blocking := roll.Blocked(p.Checks)
+	return len(blocking) > 0 && !slices.ContainsFunc(blocking, func(c roll.Check) bool { return !c.MayPass })
 }

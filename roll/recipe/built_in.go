@@ -12,7 +12,9 @@ import (
 	"tidal/roll"
 	"tidal/roll/canary"
 	"tidal/roll/checkname"
+	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
+	"tidal/roll/probed"
 )
 
 // This file runs the drain and the canary that a built-in profile supplies. node_sources.go reads its states.
@@ -190,4 +192,65 @@ func (c *Cluster) builtInCanary() *canary.Canary {
 			return writer.Begin(system.CanaryStart{Earlier: saved, Away: away})
 		},
 	}
+}
+
+// profileFacts frees the profile's texts of the recipe's secrets, because they may come from a server.
+type profileFacts struct {
+	facts.Source
+
+	cluster *Cluster
+}
+
+// Facts implements facts.Source.
+func (p profileFacts) Facts(ctx context.Context, node string) facts.Set {
+	set := p.Source.Facts(ctx, node)
+	for i, unread := range set.Unread {
+		set.Unread[i].Why = p.cluster.profileError(errors.New(unread.Why)).Error()
+	}
+	return set
+}
+
+// acceptsLoss implements system.Recipe.Tolerance.
+func (c *Cluster) acceptsLoss(kind, name string) bool {
+	tolerates := c.tolerates.Load()
+	return tolerates != nil && (*tolerates)(kind, name)
+}
+
+// checkDamage asks the system whether each node could stop alone, and disregards what that stop would cost.
+func (c *Cluster) checkDamage(ctx context.Context, plan *roll.Plan, nodes []roll.Node) roll.Check {
+	oneAtATime := roll.Plan{Profile: plan.Profile, Options: roll.Options{Skip: plan.Options.Skip}}
+	for i, planned := range plan.Nodes {
+		oneAtATime.Nodes = append(oneAtATime.Nodes, roll.Planned{Node: planned.Node, Ready: planned.Ready, Set: i + 1})
+	}
+
+	questionAbout := func(n *roll.Node) system.Question {
+		question := c.questionFor(&oneAtATime, n)
+		question.IsLastLook = true
+		return question
+	}
+	for _, answer := range c.askEach(ctx, nodes, questionAbout) {
+		if answer.err != nil {
+			return c.refusalCheck(answer.node, answer.err)
+		}
+	}
+	return roll.Check{Level: roll.OK}
+}
+
+// UnlistedMembers returns the members that the system knows, and that the recipe lacks. A recipe without a profile has
+// none. It fails if no node tells the list of members.
+func (c *Cluster) UnlistedMembers(ctx context.Context) ([]probed.Member, error) {
+	if c.Config.profile == nil {
+		return nil, nil
+	}
+
+	members, err := c.builtIn().UnlistedMembers(ctx)
+	if err != nil {
+		return nil, c.profileError(err)
+	}
+
+	var unlisted []probed.Member
+	for _, m := range members {
+		unlisted = append(unlisted, probed.Member{Name: m.Name, Host: m.Host, Port: m.Port})
+	}
+	return unlisted, nil
 }

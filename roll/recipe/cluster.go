@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
 	"tidal/node/api"
@@ -25,10 +24,9 @@ import (
 )
 
 const (
-	probeConcurrency = 10              // nodes that are probed concurrently
-	drainRetry       = 2 * time.Second // the pause after a failed drain command
-	maxLabel         = 80              // the size limit of an incarnation or a group, in bytes
-	maxVersion       = 500             // the size limit of a version, in bytes
+	drainRetry = 2 * time.Second // the pause after a failed drain command
+	maxLabel   = 80              // the size limit of an incarnation or a group, in bytes
+	maxVersion = 500             // the size limit of a version, in bytes
 )
 
 // errCountsNothing is the error that Requests returns, because generic nodes do not count their
@@ -45,7 +43,7 @@ func (e *UnsupportedError) Error() string { return e.Why }
 // ExitCode implements fault.Coded.
 func (*UnsupportedError) ExitCode() fault.Code { return fault.Config }
 
-// Cluster implements roll.Cluster and roll.Driver for another system, such as etcd, with the
+// Cluster implements roll.System and roll.Driver for another system, such as etcd, with the
 // commands and probes of its Config. For example, Drain runs the configured drain command, and View
 // runs the probes of every node.
 //
@@ -138,7 +136,7 @@ func (c *Config) member(id string) (*member, error) {
 	return nil, fmt.Errorf("there is no node %s in the configuration of cluster %s", id, c.Name)
 }
 
-// Capabilities implements roll.Cluster.
+// Capabilities implements roll.System.
 func (c *Cluster) Capabilities() roll.Capabilities {
 	capabilities := roll.Capabilities{
 		DrainStops:        c.Config.drainStops,
@@ -155,7 +153,7 @@ func (c *Cluster) Capabilities() roll.Capabilities {
 	return capabilities
 }
 
-// View implements roll.Cluster by probing every node. It fails if none answers, since the
+// View implements roll.System by probing every node. It fails if none answers, since the
 // fault is then probably local.
 func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	cfg := c.Config
@@ -174,17 +172,11 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	}
 
 	unsupported := make([]string, len(cfg.members))
-	var g errgroup.Group
-	g.SetLimit(probeConcurrency)
-	for i := range cfg.members {
-		g.Go(func() error {
-			answers := c.lookAtNode(ctx, &cfg.members[i])
-			v.Nodes[i] = answers.node
-			unsupported[i] = answers.unsupportedMode()
-			return nil
-		})
-	}
-	_ = g.Wait() // the functions return no errors
+	roll.AskEach(cfg.members, func(i int, _ member) {
+		answers := c.lookAtNode(ctx, &cfg.members[i])
+		v.Nodes[i] = answers.node
+		unsupported[i] = answers.unsupportedMode()
+	})
 	// Only a cancellation fails the view. After a deadline, the slow nodes count as silent instead.
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return nil, context.Cause(ctx)
@@ -274,7 +266,7 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// Drain implements roll.Cluster. Each call runs the drain command, until the command has succeeded
+// Drain implements roll.System. Each call runs the drain command, until the command has succeeded
 // once. From then on, each call runs the probe "drained". The node stays drained until Undrain. If
 // the drain command ends the node's process, Drain runs only the handover of a
 // profile, and leaves that command to Restart.
@@ -351,7 +343,7 @@ func (c *Cluster) runDrain(ctx context.Context, m *member, h roll.Hold) error {
 	return c.commandWithPeer(ctx, c.Config.drain, m, h)
 }
 
-// Undrain implements roll.Cluster.
+// Undrain implements roll.System.
 func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 	m, err := c.Config.member(id)
 	if err != nil {
@@ -376,11 +368,11 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 	return nil
 }
 
-// Routes implements roll.Cluster. It returns no nodes, because a roll cannot see where a generic
+// Routes implements roll.System. It returns no nodes, because a roll cannot see where a generic
 // cluster routes its requests.
 func (c *Cluster) Routes(context.Context, string) ([]string, error) { return nil, nil }
 
-// Requests implements roll.Cluster.
+// Requests implements roll.System.
 func (c *Cluster) Requests(context.Context, string) (api.RequestReport, error) {
 	return api.RequestReport{}, errCountsNothing
 }
@@ -401,4 +393,18 @@ func (c *Cluster) Canary() *canary.Canary {
 		}
 		return failureText(err)
 	}}
+}
+
+// AwaitStoreContact waits for evidence that a leader still reaches the store that has its lock, as Patroni's
+// leader must reach etcd. It returns false at once if the recipe's profile knows no such store. The text of
+// the error continues a sentence that begins with the node.
+func (c *Cluster) AwaitStoreContact(ctx context.Context, leader string) (hasStore bool, _ error) {
+	if _, err := c.Config.member(leader); err != nil || c.Config.profile == nil {
+		return false, err
+	}
+	client, hasStore := c.builtIn().(system.StoreClient)
+	if !hasStore {
+		return false, nil
+	}
+	return true, c.profileError(client.AwaitStoreContact(ctx, leader))
 }

@@ -149,8 +149,11 @@ func newOperator(t *testing.T, s *recipe.Settings) *operator {
 	}}
 	o.runner = &roll.Runner{
 		System: o.cluster, Journal: f, Look: 20 * time.Millisecond,
-		Procedure: roll.Procedure{Driver: o.cluster, Canary: o.cluster.Canary(), Safe: o.cluster.CheckSafe},
+		Procedure: roll.Procedure{Driver: o.cluster, Canary: o.cluster.Canary()},
 		Operator:  roll.Operator{Say: func(e roll.Event) { o.events = append(o.events, e) }},
+	}
+	o.runner.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
+		return o.cluster.CheckSafeInPlan(ctx, &roll.Plan{}, nodes)
 	}
 	return o
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
+	"tidal/node/kit/plural"
+	"tidal/node/kit/shelltext"
 	"tidal/roll"
 	"tidal/roll/checkname"
 	"tidal/roll/internal/system"
@@ -19,11 +19,6 @@ const unknownHint = "tidal stops no node without evidence, so mend that first; `
 
 // hasSafe reports whether anything asks the system before a node stops.
 func (c *Config) hasSafe() bool { return c.profile != nil || !c.safe.empty() }
-
-// CheckSafe is CheckSafeInPlan for nodes that stop one at a time, with the default options.
-func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
-	return c.CheckSafeInPlan(ctx, &roll.Plan{}, nodes)
-}
 
 // CheckSafeInPlan asks the system whether each of the nodes may stop now, and returns the first refusal.
 // It accepts only the harm that the options of the plan accept.
@@ -51,19 +46,13 @@ func (c *Cluster) askAbout(ctx context.Context, p *roll.Plan, nodes []roll.Node)
 
 func (c *Cluster) askEach(ctx context.Context, nodes []roll.Node, questionAbout func(*roll.Node) system.Question) []stopAnswer {
 	answers := make([]stopAnswer, len(nodes))
-	var g errgroup.Group
-	g.SetLimit(probeConcurrency)
-	for i := range nodes {
-		g.Go(func() error {
-			m, err := c.Config.member(nodes[i].ID)
-			answers[i] = stopAnswer{node: nodes[i].ID, err: err}
-			if err == nil {
-				answers[i].effects, answers[i].err = c.askSafe(ctx, m, questionAbout(&nodes[i]), nodes[i].Live())
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // the functions return no errors
+	roll.AskEach(nodes, func(i int, _ roll.Node) {
+		m, err := c.Config.member(nodes[i].ID)
+		answers[i] = stopAnswer{node: nodes[i].ID, err: err}
+		if err == nil {
+			answers[i].effects, answers[i].err = c.askSafe(ctx, m, questionAbout(&nodes[i]), nodes[i].Live())
+		}
+	})
 	return answers
 }
 
@@ -184,4 +173,114 @@ func (c *Cluster) refusalCheck(node string, err error) roll.Check {
 		check.Hint = unknownHint
 	}
 	return check
+}
+
+// The rest of this file decides whether the operator has accepted the outages and the losses that a profile foresees.
+
+// listHarms writes the outages and the losses of all answers into a plan.
+func listHarms(p *roll.Plan, answers []stopAnswer) {
+	isListed := map[string]bool{}
+	for _, answer := range answers {
+		if isListed[answer.node] || answer.err != nil {
+			continue
+		}
+		// The answer about a node also covers those that stop with it.
+		for _, other := range p.StopsWith(answer.node) {
+			isListed[other] = true
+		}
+		p.Outages = append(p.Outages, harmsForPlan(p, answer.effects.Outages)...)
+		p.Losses = append(p.Losses, harmsForPlan(p, answer.effects.Losses)...)
+	}
+	p.Outages = slices.Compact(p.Outages)
+}
+
+func harmsForPlan(p *roll.Plan, harms []system.Harm) []roll.Harm {
+	var listed []roll.Harm
+	for _, harm := range harms {
+		listed = append(listed, roll.Harm{Subject: harm.Subject, Detail: harm.Detail, IsDisposable: harm.IsCoveredBy(p.Options.Disposable)})
+	}
+	return listed
+}
+
+// withoutDisposable leaves out the harms that concern only the named streams and tables.
+func withoutDisposable(harms []system.Harm, disposable []string) []system.Harm {
+	return slices.DeleteFunc(slices.Clone(harms), func(harm system.Harm) bool { return harm.IsCoveredBy(disposable) })
+}
+
+// unacceptedHarm returns a refusal, and the node that it concerns, if a stop would do harm that the operator
+// has not accepted. A loss comes first, so that no hint recommends a flag and hides what would be erased.
+func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal error) {
+	for _, answer := range answers {
+		losses := withoutDisposable(answer.effects.Losses, p.Options.Disposable)
+		if len(losses) > 0 && !p.Options.AllowDataLoss {
+			flags := "--allow-data-loss"
+			if len(answer.effects.Outages) > 0 && !p.Options.AllowUnavailable {
+				flags += " --allow-unavailable"
+			}
+			return answer.node, refuseHarms(p, losses, "; or start the roll with "+flags+", which erases for good what its plan lists")
+		}
+
+		unlisted := slices.DeleteFunc(losses, func(loss system.Harm) bool { return p.ListsLoss(loss.Subject) })
+		if len(unlisted) > 0 {
+			return answer.node, refuseHarms(p, unlisted, "; --allow-data-loss covers only what the plan has listed, so this loss needs a new roll")
+		}
+	}
+
+	for _, answer := range answers {
+		outages := withoutDisposable(answer.effects.Outages, p.Options.Disposable)
+		if len(outages) > 0 && !p.Options.AllowUnavailable {
+			otherWay := "; or accept the outage with --allow-unavailable, which loses no data"
+			if len(p.Losses) > 0 {
+				otherWay = "; or add --allow-unavailable, and the roll then erases what its plan lists"
+			}
+			return answer.node, refuseHarms(p, outages, otherWay)
+		}
+	}
+	return "", nil
+}
+
+// refuseHarms returns a refusal that names the first harm. Its hint is that harm's remedy, followed by otherWay, and by
+// the narrower consent if there is one.
+func refuseHarms(p *roll.Plan, harms []system.Harm, otherWay string) error {
+	hint := harms[0].Remedy + otherWay
+
+	names := harms[0].Names
+	if at := slices.IndexFunc(names, func(name string) bool { return !slices.Contains(p.Options.Disposable, name) }); at >= 0 {
+		hint += "; or give up only this one, with --disposable " + shelltext.Join([]string{shortened(names[at])})
+	}
+	return system.Refuse(firstHarmText(harms), hint)
+}
+
+// firstHarmText describes the first harm, and counts the others.
+func firstHarmText(harms []system.Harm) string {
+	text := shortened(harms[0].String())
+	if len(harms) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(harms)-1)
+	}
+	return text
+}
+
+// worstHarmText describes the gravest effect of a stop that needs the operator's consent, or returns "".
+func worstHarmText(effects *system.Effects, accepted Consent) string {
+	losses := withoutDisposable(effects.Losses, accepted.Disposable)
+	outages := withoutDisposable(effects.Outages, accepted.Disposable)
+	switch {
+	case len(losses) > 0:
+		return firstHarmText(losses)
+	case len(outages) > 0 && !accepted.AllowUnavailable:
+		return firstHarmText(outages)
+	}
+	return ""
+}
+
+// acceptedHarmWarnings reminds the operator of the harm that the flags of a plan accept without naming it.
+func acceptedHarmWarnings(p *roll.Plan) []string {
+	var warnings []string
+	if losses := roll.WithoutDisposable(p.Losses); len(losses) > 0 {
+		warnings = append(warnings, "--allow-data-loss accepts that the roll erases data in "+plural.Count(len(losses), "place"))
+	}
+	if outages := roll.WithoutDisposable(p.Outages); len(outages) > 0 {
+		warnings = append(warnings, "--allow-unavailable accepts "+plural.Count(len(outages), "outage"))
+	}
+	return warnings
 }

@@ -201,3 +201,17 @@ func CheckWord(what, word string) error {
 	}
 	return nil
 }
+
+// These results of ExitCodeOf show that a command has not ended by itself on its machine.
+const (
+	ExitOfSSH  = 255 // ssh reports a failure of its own.
+	NoExitCode = -1  // The command has not started, has run out of time, or has died of a signal.
+)
+
+// ExitCodeOf returns the exit code in the error of a command, or NoExitCode.
+func ExitCodeOf(err error) int {
+	if ended, hasExited := errors.AsType[*exec.ExitError](err); hasExited {
+		return ended.ExitCode()
+	}
+	return NoExitCode
+}

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
 	"tidal/node/api"
 	"tidal/node/kit/files"
 	"tidal/roll"
@@ -89,29 +87,22 @@ func (c *Cluster) Ask(ctx context.Context, v *roll.View) (all map[string]api.Pro
 	problems = map[string]error{}
 
 	var mu sync.Mutex
-	var g errgroup.Group
-	g.SetLimit(roll.QueryConcurrency)
-	for i := range v.Nodes {
+	roll.AskEach(v.Nodes, func(i int, _ roll.Node) {
 		n := &v.Nodes[i]
-		g.Go(func() error {
-			var p api.Programs
-			err := errors.New(n.Why())
-			if n.Live() {
-				p, err = c.Programs(ctx, n.ID)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				problems[n.ID] = err
-				return nil
-			}
-			all[n.ID] = p
-			n.Binary = p.Running.SHA256
-			return nil
-		})
-	}
-
-	_ = g.Wait() // the functions return no errors
+		var p api.Programs
+		err := errors.New(n.Why())
+		if n.Live() {
+			p, err = c.Programs(ctx, n.ID)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			problems[n.ID] = err
+			return
+		}
+		all[n.ID] = p
+		n.Binary = p.Running.SHA256
+	})
 	return all, problems
 }
 

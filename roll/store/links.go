@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
 	"tidal/roll"
@@ -22,22 +20,16 @@ func (c *Cluster) addLinks(ctx context.Context, v *roll.View) {
 		}
 	}
 
-	var g errgroup.Group
-	g.SetLimit(roll.QueryConcurrency)
-	for _, id := range live {
+	roll.AskEach(live, func(_ int, id string) {
 		n, _ := v.Node(id)
-		g.Go(func() error {
-			err := c.askLinks(ctx, n, live)
-			if err == nil && len(n.Unreached) > 0 {
-				err = c.askLinksAgain(ctx, n, live)
-			}
-			if err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
-				n.Silent = err.Error()
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // the functions return no errors
+		err := c.askLinks(ctx, n, live)
+		if err == nil && len(n.Unreached) > 0 {
+			err = c.askLinksAgain(ctx, n, live)
+		}
+		if err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
+			n.Silent = err.Error()
+		}
+	})
 }
 
 // askLinksAgain follows a failed probe. On a busy machine one probe can fail although the link works,

@@ -13,6 +13,7 @@ import (
 	"tidal/node/kit/clip"
 	"tidal/node/kit/shelltext"
 	"tidal/node/kit/sleep"
+	"tidal/roll/remote"
 )
 
 // PatchCommand says in one line what Patch does, and identifies the preset in plans. Patch itself runs patch.sh.
@@ -54,8 +55,6 @@ const (
 	lockPatience      = 10 * time.Minute
 	reconnectPatience = 2 * time.Minute
 	obstacleInterval  = 5 * time.Second
-
-	exitOfSSH = 255
 )
 
 // LogOfFailedPatch is the file on the machine that keeps the whole output of the latest failure.
@@ -161,12 +160,12 @@ func (m Machine) downloadAndInstall(ctx context.Context, options *PatchOptions, 
 
 // obstacleIn reads the result of a failed stage.
 func obstacleIn(result Result, hasBegun bool, limit time.Duration) (met obstacle, isPassing bool) {
-	ended, hasExited := errors.AsType[*exec.ExitError](result.Err)
+	_, hasExited := errors.AsType[*exec.ExitError](result.Err)
 
 	switch {
 	case strings.Contains(result.Stdout, patchIsStillRunning):
 		return obstacle{what: "the patch that is still running on its machine", patience: max(limit, leastPatchLimit), hidesPatch: true}, true
-	case hasBegun && hasExited && ended.ExitCode() == exitOfSSH:
+	case hasBegun && remote.ExitCodeOf(result.Err) == remote.ExitOfSSH:
 		return obstacle{what: "ssh to reach its machine again; the patch goes on there", patience: reconnectPatience, hidesPatch: true}, true
 	case isAboutLock(result.FailureOutput):
 		return obstacle{what: "another package manager on its machine to release its lock", patience: lockPatience}, true

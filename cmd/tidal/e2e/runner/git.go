@@ -79,7 +79,7 @@ func (r repository) cleanHead(ctx context.Context) (string, error) {
 	return commit, nil
 }
 
-// nameSome names the first of some files, and counts the others, as in "roll/back.go and 2 more".
+// nameSome names the first of some files, and counts the others, as in "roll/plan.go and 2 more".
 func nameSome(files []string) string {
 	if len(files) == 1 {
 		return files[0]

@@ -1,0 +1,264 @@
+package roll
+
+import (
+	"fmt"
+	"slices"
+
+	"tidal/node/rules/quorum"
+	"tidal/roll/checkname"
+)
+
+// tidalChecks returns the checks before a stop of tidal's own nodes.
+func tidalChecks(v *View, q Question) []Check {
+	return []Check{
+		checkView(v, q), checkMembers(v, q), checkBudget(v, q), checkClaims(v, q), checkMeta(v, q), checkLinks(v, q),
+		checkTables(v, q), checkSingles(v, q), checkOwners(v, q), checkMoves(v, q), checkCrashes(v, q), checkRefused(q),
+	}
+}
+
+func checkClaims(v *View, q Question) Check {
+	c := Check{Name: checkname.Claims, Level: OK, Detail: "no other operator claims the node"}
+	for _, id := range q.Nodes {
+		if n, ok := v.Node(id); ok && n.Claim != "" {
+			c.Level = Block
+			c.Detail = fmt.Sprintf("the drain of node %s is claimed by %s", id, n.Claim)
+			c.Hint = "wait until the claim is released, or end it: tidal node undrain " + id
+		}
+	}
+	return c
+}
+
+// checkMeta checks that the metadata keeps its quorum without the nodes in q. If the quorum would
+// be lost only because the cluster has too few voters, the hint suggests adding nodes.
+func checkMeta(v *View, q Question) Check {
+	metadata := v.metadataGroup()
+	verdict := v.availableNodes().AfterStop(metadata, q.Nodes...)
+	voters := metadata.Voters
+	kept := verdict.Remaining
+	c := Check{
+		Name:   checkname.MetaQuorum,
+		Level:  OK,
+		Detail: fmt.Sprintf("the metadata keeps %d of its %d voters", len(kept), len(voters)),
+	}
+	if verdict.HasMajority() {
+		return c
+	}
+
+	c.Level = Block
+	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), FirstNames(kept), verdict.Needed)
+	c.Hint = "bring the other voters back first: tidal status"
+
+	var lost []string
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.MetaVoter && !n.available() && !slices.Contains(q.Nodes, n.ID) {
+			lost = append(lost, fmt.Sprintf("%s (%s)", n.ID, n.Why()))
+		}
+	}
+
+	switch {
+	case len(lost) > 0:
+		c.Detail += "; not available: " + FirstNames(lost)
+	case len(voters) == 0:
+		c.Detail = "the metadata has no known voter"
+		c.Hint = "see whether the nodes answer: tidal status"
+	case len(voters) == 1:
+		c.Detail = "the only voter of the metadata is restarted: the metadata is unavailable meanwhile"
+		c.Hint = "accept it with --allow-unavailable, or add nodes first"
+		if q.AllowUnavailable {
+			c.Level = Warn
+			c.Hint = ""
+		}
+	case len(voters) == 2:
+		c.Detail += ": with two voters, restarting either loses the quorum"
+		c.Hint = "add a third node first"
+	}
+	return c
+}
+
+// checkLinks checks that, in each raft group of the stopping nodes, the remaining voters can reach
+// each other. A broken link between any other two remaining nodes gives only a warning. So does a
+// node whose release cannot probe its links.
+func checkLinks(v *View, q Question) Check {
+	if v.LinksSkipped {
+		return Check{
+			Name:   checkname.Links,
+			Level:  Block,
+			Detail: "the links were not probed for this view",
+			Hint:   "report this as a bug",
+		}
+	}
+
+	available := v.availableNodes()
+	for _, group := range v.groupsOn(q.Nodes) {
+		if broken := available.AfterStop(group, q.Nodes...).Broken; len(broken) > 0 {
+			return Check{
+				Name:   checkname.Links,
+				Level:  Block,
+				Detail: "a link between the remaining voters is broken: " + describeLinks(broken),
+				Hint:   "mend the network between these nodes first; a node at either end of the link may be restarted, with --only",
+			}
+		}
+	}
+
+	others := available.AfterStop(quorum.Group{Voters: v.IDs()}, q.Nodes...)
+	if len(others.Broken) > 0 {
+		return Check{Name: checkname.Links, Level: Warn, Detail: "a link is broken: " + describeLinks(others.Broken)}
+	}
+	return Check{Name: checkname.Links, Level: OK, Detail: "the other nodes reach each other"}
+}
+
+func describeLinks(broken []quorum.Link) string {
+	texts := make([]string, len(broken))
+	for i, link := range broken {
+		texts[i] = link.String()
+	}
+	return FirstNames(texts)
+}
+
+// checkCrashes warns if a quorum would depend on a node that keeps crashing. It never blocks,
+// because a roll is the way to replace the binary or the setting that causes the crashes.
+func checkCrashes(v *View, q Question) Check {
+	available := v.availableNodes()
+	steady := v.availableNodes()
+	var crashing []string
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.Crashing && !slices.Contains(q.Nodes, n.ID) {
+			crashing = append(crashing, n.ID)
+			delete(steady, n.ID)
+		}
+	}
+	needsCrashingNode := func(group quorum.Group) bool {
+		return available.AfterStop(group, q.Nodes...).HasMajority() && !steady.AfterStop(group, q.Nodes...).HasMajority()
+	}
+	if len(crashing) > 0 && slices.ContainsFunc(v.groupsOn(q.Nodes), needsCrashingNode) {
+		return Check{
+			Name:   checkname.Crashes,
+			Level:  Warn,
+			Detail: "a quorum would depend on nodes that crash repeatedly: " + FirstNames(crashing),
+		}
+	}
+	return Check{Name: checkname.Crashes, Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
+}
+
+// checkTables checks that every table keeps its quorum.
+func checkTables(v *View, q Question) Check {
+	c := Check{Name: checkname.TableQuorum, Level: OK}
+	var lost []string
+	held := 0
+	available := v.availableNodes()
+	for i := range v.Tables {
+		t := &v.Tables[i]
+		if !t.hasReplicaOn(q.Nodes) || len(t.Replicas) == 1 {
+			continue
+		}
+		held++
+		if verdict := available.AfterStop(t.group(), q.Nodes...); !verdict.HasMajority() {
+			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d",
+				t.Name, len(verdict.Remaining), len(t.Replicas), FirstNames(verdict.Remaining), verdict.Needed))
+		}
+	}
+
+	c.Detail = fmt.Sprintf("each of %d tables keeps its quorum", held)
+	if held == 1 {
+		c.Detail = "its one table keeps its quorum"
+	}
+	if len(lost) > 0 {
+		c.Level = Block
+		c.Detail = FirstItems("table ", lost, "; ")
+		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
+			"a table with two replicas needs a third"
+	}
+	return c
+}
+
+func checkSingles(v *View, q Question) Check {
+	c := Check{Name: checkname.TableSingle, Level: OK, Detail: "no table depends on this node alone"}
+	var alone []string
+	for i := range v.Tables {
+		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.hasReplicaOn(q.Nodes) {
+			alone = append(alone, t.Name)
+		}
+	}
+	if len(alone) > 0 {
+		c.Level = Warn
+		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + FirstNames(alone)
+		needed := slices.DeleteFunc(alone, func(table string) bool { return slices.Contains(q.Disposable, table) })
+		if len(needed) > 0 && !q.AllowUnavailable {
+			c.Level = Block
+			c.Hint = "give them more replicas, or accept it with --allow-unavailable, or for one table with --disposable " + needed[0]
+		}
+	}
+	return c
+}
+
+// closedTablesHint is the advice for a roll beside tables that refuse every request.
+const closedTablesHint = "repeat `tidal backup restore` to finish it, or accept the refusals with --max-refusals"
+
+func checkOwners(v *View, q Question) Check {
+	c := Check{Name: checkname.Owners, Level: OK, Detail: "every table has an owner"}
+	var here, elsewhere []string
+	for i := range v.Tables {
+		switch t := &v.Tables[i]; {
+		case t.Owner != "":
+		case t.hasReplicaOn(q.Nodes) && len(t.Replicas) > 1:
+			here = append(here, t.Name)
+		default:
+			elsewhere = append(elsewhere, t.Name)
+		}
+	}
+
+	switch {
+	case len(here) > 0:
+		c.Level = Block
+		c.Detail = "tables without an owner have replicas here: " + FirstNames(here)
+		c.Hint = "see what they wait for: tidal tables show NAME"
+	case len(elsewhere) > 0:
+		c.Level = Warn
+		c.Detail = "tables without an owner: " + FirstNames(elsewhere)
+	case len(v.closedTables()) > 0:
+		c.Level = Warn
+		c.Detail = "an unfinished restore has closed " + FirstItems("table ", v.closedTables(), ", ") +
+			"; each request to a closed table counts as refused, and pauses a roll"
+		c.Hint = closedTablesHint
+	}
+	return c
+}
+
+func checkMoves(v *View, q Question) Check {
+	c := Check{Name: checkname.Moves, Level: OK, Detail: "no replica is moving"}
+	var moving []string
+	for i := range v.Tables {
+		if t := &v.Tables[i]; t.Moving && t.hasReplicaOn(q.Nodes) {
+			moving = append(moving, t.Name)
+		}
+	}
+	if len(moving) > 0 {
+		c.Level = Block
+		c.Detail = "replicas are moving: " + FirstNames(moving)
+		c.Hint = "wait until the moves have finished"
+		if i := slices.IndexFunc(v.Nodes, func(n Node) bool { return !n.Live() }); i >= 0 {
+			c.Detail += fmt.Sprintf("; not available: %s (%s)", v.Nodes[i].ID, v.Nodes[i].Why())
+			c.Hint += "; a move to an unavailable node finishes once the node is back: tidal status"
+		}
+	}
+	return c
+}
+
+func checkRefused(q Question) Check {
+	c := Check{
+		Name:   checkname.Refused,
+		Level:  OK,
+		Detail: fmt.Sprintf("%d requests were refused since the roll began", q.Refused),
+	}
+	if q.Refused > q.MaxRefusals {
+		c.Level = Block
+		c.Detail += fmt.Sprintf("; the limit is %d", q.MaxRefusals)
+		c.Hint = "GET /v1/node/requests and the nodes' logs show the nodes and the reasons; " + refusalLimitHint
+	}
+	return c
+}
+
+// hasReplicaOn reports whether the table has a replica on one of the nodes.
+func (t *Table) hasReplicaOn(nodes []string) bool {
+	return slices.ContainsFunc(t.Replicas, func(r Replica) bool { return slices.Contains(nodes, r.Node) })
+}

@@ -1,0 +1,135 @@
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidal/roll"
+	"tidal/roll/checkname"
+	"tidal/roll/internal/machine"
+	"tidal/roll/systems"
+)
+
+// Covered names what a roll looks after on one machine, or may stop there unchecked.
+type Covered struct {
+	Systems []string
+	// Units has the systemd units of its nodes. They identify the system of a recipe without a profile.
+	Units []string
+}
+
+func (c Covered) includes(running machine.RunningSystem) bool {
+	isItsUnit := func(unit string) bool { return unit != "" && (running.Unit == unit || running.Unit == unit+".service") }
+	return slices.Contains(c.Systems, running.Name) || slices.ContainsFunc(c.Units, isItsUnit)
+}
+
+// SystemNames returns the names of all systems that CheckOtherSystems recognises.
+func SystemNames() []string { return append(systems.Names(), machine.SystemTidal) }
+
+// CheckOtherSystems blocks the reboot of a machine on which a supported system listens that the roll does not cover. The
+// reboot would stop that node without a check or a handover. It asks each machine over ssh.
+func CheckOtherSystems(ctx context.Context, nodes []roll.Node, coveredByNode map[string]Covered) roll.Check {
+	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+		running, err := roll.MachineOf(n).RunningSystems(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("not checked: whether another system runs on the machine of node %s, because %w", n.ID, err)
+		}
+
+		var names []string
+		for _, system := range slices.DeleteFunc(running, coveredByNode[n.ID].includes) {
+			names = append(names, system.Name)
+		}
+		return slices.Compact(slices.Sorted(slices.Values(names))), nil
+	})
+
+	if found != "" {
+		firstSystem, _, _ := strings.Cut(found, " ")
+		return roll.Check{
+			Name:   checkname.OtherSystems,
+			Level:  roll.Block,
+			Detail: "a reboot would also stop, without a check or a handover: " + found,
+			Hint: "describe that cluster with `tidal context add`, and name it with --shares-hosts; " +
+				"or accept what its stop costs with --stop-unchecked " + firstSystem,
+		}
+	}
+	if failure != nil {
+		return roll.Check{Name: checkname.OtherSystems, Level: roll.Unknown, Detail: failure.Error()}
+	}
+	return roll.Check{Name: checkname.OtherSystems, Level: roll.OK, Detail: "the roll names each supported system that listens on the machines"}
+}
+
+// CheckListeners warns of the services that listen on a TCP port of the nodes' machines, and that nothing would start
+// after a reboot. It asks each machine over ssh, and never blocks a roll.
+func CheckListeners(ctx context.Context, nodes []roll.Node) roll.Check {
+	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+		services, err := roll.MachineOf(n).ServicesNotStartedAtBoot(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("not checked: the services on the machine of node %s, because %w", n.ID, err)
+		}
+		return services, nil
+	})
+
+	if found != "" {
+		detail := "the roll pauses if a service does not return from the reboot: " + found
+		return roll.Check{Name: checkname.Listeners, Level: roll.Warn, Detail: detail, Hint: "enable its unit with `sudo systemctl enable`, or stop the service"}
+	}
+	if failure != nil {
+		return roll.Check{Name: checkname.Listeners, Level: roll.Unknown, Detail: failure.Error()}
+	}
+	return roll.Check{Name: checkname.Listeners, Level: roll.OK, Detail: "no listening service is known to stay down after a reboot"}
+}
+
+// CheckAutomaticUpdates warns of the machines that install updates by themselves. A package may then restart a node at
+// any time, without the checks of a roll, and on several machines at once. It asks each machine over ssh, and never
+// blocks a roll.
+func CheckAutomaticUpdates(ctx context.Context, nodes []roll.Node) roll.Check {
+	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+		timer, err := roll.MachineOf(n).TimerOfAutomaticUpdates(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("not checked: whether the machine of node %s installs updates by itself, because %w", n.ID, err)
+		}
+		if timer == "" {
+			return nil, nil
+		}
+		return []string{timer}, nil
+	})
+
+	switch {
+	case found != "":
+		return roll.Check{
+			Name:   checkname.Updates,
+			Level:  roll.Warn,
+			Detail: "automatic updates can restart a node outside any roll: " + found,
+			Hint:   "turn them off with `sudo systemctl disable --now TIMER`, and patch with rolls instead",
+		}
+	case failure != nil:
+		return roll.Check{Name: checkname.Updates, Level: roll.Unknown, Detail: failure.Error()}
+	}
+	return roll.Check{Name: checkname.Updates, Level: roll.OK, Detail: "no machine installs updates by itself"}
+}
+
+// askMachines asks the machines of several nodes at once. It describes what they have found, as in "X on the machine of
+// a, b; Y on the machine of c", and returns the first failure.
+func askMachines(nodes []roll.Node, ask func(roll.Node) ([]string, error)) (description string, firstFailure error) {
+	findings := make([][]string, len(nodes))
+	failures := make([]error, len(nodes))
+	roll.AskEach(nodes, func(i int, n roll.Node) {
+		findings[i], failures[i] = ask(n)
+	})
+
+	nodesByFinding := map[string][]string{}
+	for i, n := range nodes {
+		for _, found := range findings[i] {
+			nodesByFinding[found] = append(nodesByFinding[found], n.ID)
+		}
+	}
+
+	var parts []string
+	for _, found := range slices.Sorted(maps.Keys(nodesByFinding)) {
+		parts = append(parts, found+" on the machine of "+roll.FirstNames(nodesByFinding[found]))
+	}
+	return strings.Join(parts, "; "), cmp.Or(failures...)
+}
