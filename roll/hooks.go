@@ -10,8 +10,8 @@ import (
 	"tidal/node/api"
 )
 
-// This file undoes the hook Before for a node on which the roll gives up. The journal says for which nodes
-// that is due, so that an abort in another process knows it too.
+// This file runs the hooks before and after a node, and undoes the first for a node on which the roll gives up. The
+// journal says for which nodes that is due, so that an abort in another process knows it too.
 
 // AwaitsUndo reports whether the hook Before has begun for a node, and neither the hook After nor the hook
 // Undo has succeeded since.

@@ -14,8 +14,8 @@ import (
 	"tidal/roll/remote"
 )
 
-// This file completes a patch that needs no reboot. The services on the machine may still run the files
-// that the patch has replaced, so each such service restarts while it is drained.
+// This file patches machines, and completes a patch that needs no reboot. The services on the machine may then still
+// run the files that the patch has replaced, so each such service restarts while it is drained.
 
 // These are the values of Outcome.RestartedBy.
 const (

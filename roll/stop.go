@@ -319,8 +319,8 @@ func notRestarted(id string, err error) *TroubleError {
 	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err), byCrash: !refused}
 }
 
-// This file deals with a restart command that has failed. Such a command may have restarted its node, and have left out
-// a later step, so a new incarnation alone does not show that it has done its job.
+// The rest of this file deals with a restart command that has failed. Such a command may have restarted its node, and have
+// left out a later step, so a new incarnation alone does not show that it has done its job.
 
 // commandFailed handles a restart command that has failed. It normally remembers the failure and
 // returns nil, because later views will show whether the node has restarted anyway. They cannot

@@ -14,7 +14,7 @@ import (
 	"tidal/roll/recipe"
 )
 
-// This file deals with the members of a cluster that its recipe lacks. A reboot would stop such a member without a
+// This file first deals with the members of a cluster that its recipe lacks. A reboot would stop such a member without a
 // handover, and without asking whether it may stop.
 
 // checkBystanders looks for what a reboot would stop although it is no node: unlisted members, and poolers.
@@ -113,7 +113,7 @@ func (w *Session) checkBystandersBeforeEachReboot(r *roll.Runner, neighbours map
 	}
 }
 
-// This file deals with the poolers that hold their clients during a switchover.
+// The rest of this file deals with the poolers that hold their clients during a switchover.
 
 // checkPoolerMachines blocks a roll that would patch or reboot the machine of a pooler.
 func (g recipeCluster) checkPoolerMachines(ctx context.Context, rebooted []roll.Node) []roll.Check {

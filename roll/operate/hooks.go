@@ -136,7 +136,7 @@ func checkHandoverHooks(origin string, t contexts.Target, o *roll.Options) error
 		"use --hook-before and --hook-after")
 }
 
-// hookBeforeHandover returns roll.Runner.BeforeHandover for roll id.
+// hookBeforeHandover returns roll.Hooks.BeforeHandover for roll id.
 func (w *Session) hookBeforeHandover(p *roll.Plan, id uint64) func(context.Context, string, string) error {
 	if p.Options.HookBeforeHandover == "" {
 		return nil
@@ -146,7 +146,7 @@ func (w *Session) hookBeforeHandover(p *roll.Plan, id uint64) func(context.Conte
 	}
 }
 
-// hookAfterHandover returns roll.Runner.AfterHandover for roll id.
+// hookAfterHandover returns roll.Hooks.AfterHandover for roll id.
 func (w *Session) hookAfterHandover(p *roll.Plan, id uint64) func(context.Context, string, string, bool) error {
 	if p.Options.HookAfterHandover == "" {
 		return nil

@@ -262,7 +262,7 @@ type recipeService struct{ *recipe.Cluster }
 
 func (s recipeService) Unit(node string) string { return s.Config.Value(node, "unit") }
 
-// This file deals with a recipe that the operator has edited while a roll is open.
+// The next methods deal with a recipe that the operator has edited while a roll is open.
 
 // Capabilities implements roll.System.
 func (g recipeCluster) Capabilities() roll.Capabilities {

@@ -230,7 +230,7 @@ func (b *pendingRollback) checkTarget(ctx context.Context, id string, target rol
 }
 
 // retry calls step until it succeeds, for up to the time of --stall. It gives up at once if a node
-// refuses the request, or if step returns a *shell.FinalError.
+// refuses the request, or if step returns a *poll.FinalError.
 func (b *pendingRollback) retry(ctx context.Context, step func() error) error {
 	refusals := []api.Code{api.CodeConflict, api.CodeCheckFailed, api.CodeNotFound, api.CodeForbidden, api.CodeBadRequest}
 	deadline := time.Now().Add(b.options.Stall)

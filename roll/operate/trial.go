@@ -82,7 +82,7 @@ func checkTrial(ctx context.Context, cl *client.Client, p *roll.Plan, v *roll.Vi
 }
 
 // trialObstacle returns the reason why a crash of the wanted binary would not return a node to its
-// old one, or "". next and checkErr are the results of harm.NextStart.
+// old one, or "". next and checkErr are the results of impact.NextStart.
 func trialObstacle(binaries *api.Programs, wanted string, next api.NextStart, checkErr error) string {
 	installedIsWanted := binaries.Installed != nil && binaries.Installed.SHA256 == wanted
 	// A node that runs the wanted binary already is on trial, with its old binary installed.
