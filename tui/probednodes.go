@@ -18,7 +18,7 @@ import (
 	"tidal/roll/probed"
 )
 
-// This file renders the list and the details of nodes for a cluster of another system, such as etcd.
+// This file follows the nodes of another system, such as etcd, and renders their list and their details.
 
 func (p *Picture) probedRows(th *theme) []nodeRow {
 	rows := make([]nodeRow, len(p.probed.Nodes))
