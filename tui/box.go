@@ -121,9 +121,7 @@ func (rd renderer) helpBox(h int) []line {
 	from := max(0, min(rd.helpScroll, len(all)-room))
 	var lines []line
 	for _, text := range all[from:min(len(all), from+room)] {
-		var l line
-		l.add(plain, "%s", text)
-		lines = append(lines, l)
+		lines = append(lines, lineOf(plain, "%s", text))
 	}
 	head := "help: any key closes it"
 	if len(all) > room {

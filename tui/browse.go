@@ -189,16 +189,12 @@ func (rd renderer) entryStatus(c *content, w int) []line {
 	case len(rd.browser.pageStarts) > 0:
 		text = "the last page; [ shows the previous"
 	}
-	var l line
-	l.add(faint, "  %s", text)
-	return []line{l}
+	return []line{lineOf(faint, "  %s", text)}
 }
 
 func errorLines(err error, w int) (out []line) {
 	for _, part := range wrap(escape.Controls(err.Error()), w-4) {
-		var l line
-		l.add(bad, "  %s", part)
-		out = append(out, l)
+		out = append(out, lineOf(bad, "  %s", part))
 	}
 	return out
 }
@@ -222,9 +218,7 @@ func (rd renderer) rowDetail(w int) []line {
 	out = append(out, line{})
 	for text := range strings.SplitSeq(e.value, "\n") {
 		for _, part := range breakLines(text, w-4) {
-			var l line
-			l.add(plain, "  %s", part)
-			out = append(out, l)
+			out = append(out, lineOf(plain, "  %s", part))
 		}
 	}
 	return out

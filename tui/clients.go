@@ -10,6 +10,7 @@ import (
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 )
 
 // busiestFirst is the default order of clients.
@@ -143,17 +144,17 @@ func clientCells(c *api.ClientTraffic) []cell {
 	number := func(column string) float64 { return c.Field(column).Number }
 	return []cell{
 		{cmp.Or(escape.Controls(c.Client), "(others)"), strong},
-		{orNone(escape.Controls(c.Table)), rest},
+		{phrase.OrDash(escape.Controls(c.Table)), rest},
 		{amount(c.Load), rest},
 		{amount(c.Requests), rest},
 		{amount(c.Writes), rest},
 		{bytesize.Compact(number("bytes")), rest},
 		{secondsText(number("p99")), rest},
 		{amount(number("refused")), refused},
-		{orNone(escape.Controls(string(c.MainRefusal()))), refused},
+		{phrase.OrDash(escape.Controls(string(c.MainRefusal()))), refused},
 		{amount(number("watches")), rest},
 		{amount(number("behind")), behind},
-		{orNone(escape.Controls(c.Address)), faint},
+		{phrase.OrDash(escape.Controls(c.Address)), faint},
 	}
 }
 
@@ -187,12 +188,12 @@ func (rd renderer) slowList(w, h int) []string {
 		cells := []cell{
 			{rd.p.clock(r.Time, time.TimeOnly), faint},
 			{escape.Controls(r.Client), strong},
-			{orNone(escape.Controls(r.Table)), plain},
-			{orNone(escape.Controls(r.Op)), plain},
+			{phrase.OrDash(escape.Controls(r.Table)), plain},
+			{phrase.OrDash(escape.Controls(r.Op)), plain},
 			{duration.Compact(time.Duration(r.Micros) * time.Microsecond), moving},
 			{stagesText(r.Stages), plain},
 			{escape.Controls(r.Node), faint},
-			{orNone(escape.Controls(r.Key)), faint},
+			{phrase.OrDash(escape.Controls(r.Key)), faint},
 		}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, false), w, false))
 	}

@@ -14,6 +14,7 @@ import (
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 	"tidal/pki/certrules"
 )
 
@@ -41,10 +42,19 @@ func fact(name string, st style, format string, args ...any) line {
 	return l
 }
 
+// continuation renders a long text in the column of the values, on a screen or a pane of w cells.
+func continuation(st style, text string, w int) []line {
+	const margins = 17 // The label takes 15 cells.
+
+	var out []line
+	for _, part := range wrap(text, w-margins) {
+		out = append(out, fact("", st, "%s", escape.Controls(part)))
+	}
+	return out
+}
+
 func heading(format string, args ...any) line {
-	var l line
-	l.add(title, "  "+format, args...)
-	return l
+	return lineOf(title, "  "+format, args...)
 }
 
 // nodeDetail renders the detail view of a node.
@@ -64,11 +74,7 @@ func (rd renderer) nodeLines(r *nodeRow, w int) []line {
 	out := []line{heading("node %s", r.id)}
 	state := fact("state", r.style, "%s %s", r.symbol, stateText(r))
 	out = append(out, state)
-	if r.why != "" {
-		for _, text := range wrap(r.why, w-17) {
-			out = append(out, fact("", plain, "%s", text))
-		}
-	}
+	out = append(out, continuation(plain, r.why, w)...)
 
 	version := "version"
 	if r.state == api.MemberDown {
@@ -78,12 +84,12 @@ func (rd renderer) nodeLines(r *nodeRow, w int) []line {
 		out = append(out, fact("down since", plain, "%s", rd.p.clock(r.down, time.DateTime)))
 	}
 	out = append(out,
-		fact("incarnation", plain, "%s", orNone(r.incarnation)),
+		fact("incarnation", plain, "%s", phrase.OrDash(r.incarnation)),
 		fact("lease", plain, "%s", rd.leaseText(r)),
-		fact("address", plain, "%s", orNone(r.address)),
+		fact("address", plain, "%s", phrase.OrDash(r.address)),
 		fact("disk id", plain, "%s", r.member.Disk),
-		fact("zone", plain, "%s", orNone(r.zone)),
-		fact(version, plain, "%s", orNone(r.version)),
+		fact("zone", plain, "%s", phrase.OrDash(r.zone)),
+		fact(version, plain, "%s", phrase.OrDash(r.version)),
 		fact("metadata", plain, "%s", r.meta),
 		fact("tables", plain, "owns %s, holds %s", amount(r.owned), amount(r.held)),
 	)
@@ -109,9 +115,7 @@ func (rd renderer) leaseText(r *nodeRow) string {
 func (rd renderer) localLines(r *nodeRow, w int) []line {
 	if r.local.At.IsZero() {
 		out := []line{fact("", faint, "nothing yet")}
-		for _, text := range wrap(escape.Controls(r.local.Err), w-17) {
-			out = append(out, fact("", faint, "%s", text))
-		}
+		out = append(out, continuation(faint, escape.Controls(r.local.Err), w)...)
 		return out
 	}
 
@@ -134,9 +138,7 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 			out = append(out, fact("", faint, "and %d more reasons", len(s.Reasons)-i))
 			break
 		}
-		for _, text := range wrap(x.Code+": "+x.String(), w-17) {
-			out = append(out, fact("", joining, "%s", escape.Controls(text)))
-		}
+		out = append(out, continuation(joining, x.Code+": "+x.String(), w)...)
 	}
 
 	if s.Claim != nil {
@@ -169,14 +171,10 @@ func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []li
 		out = append(out, fact("renewal", st, "in %s, signed by %s", duration.Compact(max(r.Next.Sub(rd.p.Now), 0)), escape.Controls(r.IssuedBy)))
 	}
 	if r.Problem != "" {
-		for _, text := range wrap("not renewed: "+r.Problem, w-17) {
-			out = append(out, fact("", bad, "%s", escape.Controls(text)))
-		}
+		out = append(out, continuation(bad, "not renewed: "+r.Problem, w)...)
 	}
 	if r.Unsaved != "" {
-		for _, text := range wrap("only in memory: "+r.Unsaved, w-17) {
-			out = append(out, fact("", bad, "%s", escape.Controls(text)))
-		}
+		out = append(out, continuation(bad, "only in memory: "+r.Unsaved, w)...)
 	}
 	if r.Issuer {
 		out = append(out, fact("issuer", st, "signs certificates"))
@@ -251,8 +249,8 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 	out := []line{
 		heading("table %s", escape.Controls(t.Name)),
 		fact("state", st, "%s %s", symbol, word),
-		fact("owner", plain, "%s in term %d", orNone(escape.Controls(t.Owner)), t.Term),
-		fact("prefers node", plain, "%s", orNone(escape.Controls(t.Place))),
+		fact("owner", plain, "%s in term %d", phrase.OrDash(escape.Controls(t.Owner)), t.Term),
+		fact("prefers node", plain, "%s", phrase.OrDash(escape.Controls(t.Place))),
 		fact("id", plain, "%s", t.ID),
 		fact("committed", plain, "%s", committed),
 		fact("size", plain, "%s in %s rows", size, rows),
@@ -382,13 +380,7 @@ type chartData struct {
 // chart draws a series on a scale from 0 to its largest value. If the user has fixed the scales,
 // the chart keeps the maximum that it had at that moment.
 func (rd renderer) chart(c chartData, w, h int) []line {
-	top := 0.0
-	for _, v := range c.series {
-		if !math.IsNaN(v) && !math.IsInf(v, 0) {
-			top = max(top, v)
-		}
-	}
-
+	top := peak(c.series)
 	how := "up to"
 	if rd.scalesFixed {
 		how = "fixed at"
@@ -410,24 +402,18 @@ func (rd renderer) chart(c chartData, w, h int) []line {
 	}
 
 	for _, row := range chart(c.series, min(w-4, 120), h, top, rd.th.columns()) {
-		var l line
-		l.add(good, "  %s", row)
-		out = append(out, l)
+		out = append(out, lineOf(good, "  %s", row))
 	}
 	return out
 }
 
 // tableEvents renders the newest events of a table.
 func (rd renderer) tableEvents(t *api.Table) []line {
-	out := []line{{}, {}}
-	out[1].add(faint, "  LAST EVENTS")
+	out := []line{{}, lineOf(faint, "  LAST EVENTS")}
 	for i := len(rd.p.Events) - 1; i >= 0 && len(out) < 12; i-- {
 		e := &rd.p.Events[i]
 		if slices.Contains(e.Tables, t.Name) {
-			var l line
-			l.add(faint, "  %s  ", rd.p.clock(e.Time, "15:04:05"))
-			l.add(eventStyle(e), "%s", sentence(e))
-			out = append(out, l)
+			out = append(out, rd.eventLine(e))
 		}
 	}
 	if len(out) == 2 {

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
 )
 
@@ -102,12 +103,7 @@ func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 // incarnationChange returns "" if the given incarnation of a node still holds the node's lease.
 // Otherwise it returns a text that says whether the node has lost its lease or has restarted.
 func (p *Picture) incarnationChange(was api.Incarnation) string {
-	var now *api.Lease
-	for _, x := range p.Status.Members {
-		if x.Node == was.Node {
-			now = x.Lease
-		}
-	}
+	now := p.lease(was.Node)
 	switch {
 	case now == nil:
 		return "it has no lease any more"
@@ -201,9 +197,7 @@ func (rd renderer) dialogBox() []line {
 	var lines []line
 	for _, text := range d.text {
 		for _, part := range wrap(text, min(60, rd.w-4)) {
-			var l line
-			l.add(plain, "%s", part)
-			lines = append(lines, l)
+			lines = append(lines, lineOf(plain, "%s", part))
 		}
 	}
 
@@ -279,7 +273,7 @@ func (m *model) askHandOver() {
 		return
 	}
 
-	owner := m.lease(t.Owner)
+	owner := m.p.lease(t.Owner)
 	if owner == nil {
 		m.notify(true, "node %s has no lease: table %s cannot be handed over", escape.Controls(t.Owner), escape.Controls(t.Name))
 		return
@@ -312,7 +306,7 @@ func (m *model) askHandOver() {
 		}
 		for i := range p.Status.Tables {
 			if x := &p.Status.Tables[i]; x.ID == id && x.Owner != was.Node {
-				return "its owner is " + orNone(escape.Controls(x.Owner)) + " now"
+				return "its owner is " + phrase.OrDash(escape.Controls(x.Owner)) + " now"
 			}
 		}
 		return ""
@@ -334,9 +328,9 @@ func (m *model) askHandOver() {
 }
 
 // lease returns a node's lease, nil if it has none.
-func (vs *viewState) lease(node string) *api.Lease {
-	for i := range vs.p.Status.Members {
-		if x := &vs.p.Status.Members[i]; x.Node == node {
+func (p *Picture) lease(node string) *api.Lease {
+	for i := range p.Status.Members {
+		if x := &p.Status.Members[i]; x.Node == node {
 			return x.Lease
 		}
 	}
@@ -347,7 +341,7 @@ func (vs *viewState) lease(node string) *api.Lease {
 func (vs *viewState) ownerCandidates(t *api.Table) []string {
 	var out []string
 	for _, r := range t.Replicas {
-		l := vs.lease(r.Node)
+		l := vs.p.lease(r.Node)
 		isStableVoter := r.Voter && r.Live && !r.Leaving
 		takesTables := l != nil && !l.Draining
 		if r.Node != t.Owner && isStableVoter && takesTables {

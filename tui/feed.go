@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client"
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
 )
@@ -20,9 +21,7 @@ const minPollPause = 20 * time.Millisecond
 
 // Source provides the dashboard's data. *client.Client implements it.
 type Source interface {
-	Endpoints() []string
-	Window(ctx context.Context, endpoint string, q api.TableQuery) (api.Status, error)
-	Brief(ctx context.Context, endpoint string) (api.LocalStatus, error)
+	client.Source
 	Events(ctx context.Context, endpoint, after string, f func(api.Event)) error
 	Orders
 }
@@ -369,14 +368,10 @@ func (f *feed) recordStatus(a answer) {
 
 // sample appends a value to a series without modifying the existing values.
 func sample(series []float64, v *float64) []float64 {
-	n := math.NaN()
-	if v != nil {
-		n = *v
-	}
 	if len(series) >= samples {
 		series = append(make([]float64, 0, samples+60), series[len(series)-samples+1:]...)
 	}
-	return append(series, n)
+	return append(series, orNaN(v))
 }
 
 // followNodes starts and stops the per-node pollers to match the membership.
@@ -443,8 +438,7 @@ func (f *feed) recordLocal(node string, s api.LocalStatus, err error) time.Durat
 		return f.interval
 	}
 
-	locals := make(map[string]Local, len(f.mu.picture.Locals)+1)
-	maps.Copy(locals, f.mu.picture.Locals)
+	locals := maps.Clone(f.mu.picture.Locals)
 	l := locals[node]
 	rest := f.interval * time.Duration(1+(len(f.mu.nodes)-1)/nodesPerStep)
 	f.mu.picture.localSlack = max(0, rest-DefaultInterval)

@@ -23,15 +23,8 @@ func (l *list) sync(n, height int, find func(string) (int, bool), keyOf func(int
 		// The cursor was never moved, or is on a row that was not loaded.
 	case found:
 		l.index = i
-	default: // the row is gone: select its neighbour
+	default: // The row is gone, so the lines below select its neighbour.
 		l.key = ""
-		i = min(l.index, n-1)
-		if i > 0 {
-			l.index = i
-			l.key = keyOf(i)
-		} else {
-			l.index = 0
-		}
 	}
 	l.index = max(0, min(l.index, n-1))
 	if l.key == "" && l.index > 0 {

@@ -172,9 +172,7 @@ func cutStopReasons(rows []nodeRow, columnWidth, w int) []line {
 		out = append(out, line{})
 		question := "may " + strings.Join(nodesByReason[reason], " or ") + " stop? "
 		for _, text := range wrap(question+strings.TrimPrefix(reason, "? "), w-gutter) {
-			var l line
-			l.add(plain, "  %s", text)
-			out = append(out, l)
+			out = append(out, lineOf(plain, "  %s", text))
 		}
 	}
 	return out

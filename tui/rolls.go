@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
 	"tidal/roll"
 	"tidal/roll/canary"
@@ -78,7 +79,7 @@ func (rd renderer) rollList(w, h int) []string {
 			{escape.Controls(string(r.Status)), rollStyle(r.Status)},
 			{rd.p.clock(r.Began, time.DateTime), plain},
 			{duration.Compact(last.Sub(r.Began)), plain},
-			{orNone(escape.Controls(r.Why)), plain},
+			{phrase.OrDash(escape.Controls(r.Why)), plain},
 			{escape.Controls(r.By), faint},
 		}
 		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, i == rd.rolls.index), w, false))
@@ -304,9 +305,7 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 	}
 	for _, caveat := range report.Caveats {
 		for _, part := range wrap(escape.Controls(caveat), max(w-2, 1)) {
-			var l line
-			l.add(unsure, "  %s", part)
-			out = append(out, l)
+			out = append(out, lineOf(unsure, "  %s", part))
 		}
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 	"tidal/node/kit/bytesize"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
+	"tidal/node/kit/phrase"
 )
 
 func nodeColumns() []column {
@@ -104,21 +105,22 @@ func (rd renderer) latest(room int) []line {
 	if room < 4 || len(rd.p.Events) == 0 {
 		return nil
 	}
-	out := []line{{}, {}}
-	out[1].add(faint, "  WHAT HAPPENED LAST")
+	out := []line{{}, lineOf(faint, "  WHAT HAPPENED LAST")}
 	for _, e := range slices.Backward(rd.p.Events) {
 		if len(out) == room {
 			break
 		}
-		if isDetail(&e) {
-			continue
+		if !isDetail(&e) {
+			out = append(out, rd.eventLine(&e))
 		}
-		var l line
-		l.add(faint, "  %s  ", rd.p.clock(e.Time, "15:04:05"))
-		l.add(eventStyle(&e), "%s", sentence(&e))
-		out = append(out, l)
 	}
 	return out
+}
+
+func (rd renderer) eventLine(e *api.Event) line {
+	l := lineOf(faint, "  %s  ", rd.p.clock(e.Time, "15:04:05"))
+	l.add(eventStyle(e), "%s", sentence(e))
+	return l
 }
 
 // nameWidth returns the minimum width of the name column.
@@ -176,10 +178,10 @@ func nodeCells(r *nodeRow) []cell {
 		{amount(r.conns), rest},
 		free, cert,
 		{secondsText(r.up), rest},
-		{orNone(r.zone), rest},
-		{orNone(r.version), rest},
-		{orNone(r.incarnation), rest},
-		{orNone(r.address), faint},
+		{phrase.OrDash(r.zone), rest},
+		{phrase.OrDash(r.version), rest},
+		{phrase.OrDash(r.incarnation), rest},
+		{phrase.OrDash(r.address), faint},
 		lagCell(r.lag, rest),
 	}
 }
@@ -213,13 +215,6 @@ func stateText(r *nodeRow) string {
 
 // leaving reports whether the node is being removed, and nothing is wrong with it.
 func (r *nodeRow) leaving() bool { return r.member.Leaving && r.state == api.MemberDraining }
-
-func orNone(s string) string {
-	if s == "" {
-		return none
-	}
-	return s
-}
 
 func tableColumns() []column {
 	return []column{
@@ -313,9 +308,9 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		rest = faint
 	}
 
-	owner := cell{orNone(escape.Controls(t.Owner)), rest}
+	owner := cell{phrase.OrDash(escape.Controls(t.Owner)), rest}
 	if t.State == api.TableUnsure || rd.p.stale() {
-		owner = cell{orNone(escape.Controls(t.Owner)) + "?", faint}
+		owner = cell{phrase.OrDash(escape.Controls(t.Owner)) + "?", faint}
 	}
 	frontier := none
 	if t.Frontier != nil {
@@ -336,7 +331,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		limitCell(t, rest),
 		{bars(lastMinute(rd.p.Tables[t.ID].Writes, rd.o.Interval, 12), 12, rd.th.bars()), good},
 		{rd.holders(t), rest},
-		{orNone(escape.Controls(t.Place)), rest},
+		{phrase.OrDash(escape.Controls(t.Place)), rest},
 		{amount(float64(t.Term)), rest},
 		{frontier, rest},
 		{t.ID.String(), faint},

@@ -116,18 +116,24 @@ func lastMinute(values []float64, every time.Duration, n int) []float64 {
 	return out
 }
 
-// bars draws the newest values as a sparkline of w cells, scaled to their maximum. NaN leaves a gap.
-func bars(values []float64, w int, glyphs []string) string {
-	if w <= 0 {
-		return ""
-	}
-	values = values[max(0, len(values)-w):]
+// peak returns the largest finite value, and at least 0.
+func peak(values []float64) float64 {
 	top := 0.0
 	for _, v := range values {
 		if !math.IsNaN(v) && !math.IsInf(v, 0) {
 			top = max(top, v)
 		}
 	}
+	return top
+}
+
+// bars draws the newest values as a sparkline of w cells, scaled to their maximum. NaN leaves a gap.
+func bars(values []float64, w int, glyphs []string) string {
+	if w <= 0 {
+		return ""
+	}
+	values = values[max(0, len(values)-w):]
+	top := peak(values)
 	var b strings.Builder
 	b.WriteString(strings.Repeat(" ", w-len(values)))
 	for _, v := range values {

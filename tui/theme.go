@@ -200,3 +200,10 @@ func (t *theme) draw(l line, w int, fill bool) string {
 	}
 	return b.String()
 }
+
+// lineOf returns a line that has one part.
+func lineOf(st style, format string, args ...any) line {
+	var l line
+	l.add(st, format, args...)
+	return l
+}

@@ -361,9 +361,7 @@ func (rd renderer) footer(most int) []line {
 			st = bad
 		}
 		for _, text := range wrap(rd.notice.text, rd.w-2) {
-			var l line
-			l.add(st, " %s", text)
-			out = append(out, l)
+			out = append(out, lineOf(st, " %s", text))
 		}
 	}
 
@@ -432,19 +430,10 @@ func (rd renderer) footerKeys() []string {
 		keys = slices.DeleteFunc(keys, needsTidal)
 	}
 	if rd.o.ReadOnly {
-		keys = withoutActions(keys)
+		isAction := func(key string) bool { return strings.ContainsRune("duoR", rune(key[0])) }
+		keys = slices.DeleteFunc(keys, isAction)
 	}
 	return append([]string{"? help", "q quit"}, append(keys, "p freeze screen", "y copy", "tab next")...)
-}
-
-func withoutActions(keys []string) []string {
-	var out []string
-	for _, k := range keys {
-		if !strings.ContainsRune("duoR", rune(k[0])) {
-			out = append(out, k)
-		}
-	}
-	return out
 }
 
 // body renders the current list or detail view.
@@ -520,30 +509,22 @@ func (rd renderer) lines(list []line, h int) []string {
 		out = append(out, rd.th.draw(l, rd.w, false))
 	}
 	if rest := len(list) - h; rest > 0 && h > 1 {
-		var l line
-		l.add(faint, "  %s %d more lines: j", rd.th.glyph("▾", "v"), rest+1)
-		out[h-1] = rd.th.draw(l, rd.w, false)
+		out[h-1] = rd.th.draw(lineOf(faint, "  %s %d more lines: j", rd.th.glyph("▾", "v"), rest+1), rd.w, false)
 	}
 	return out
 }
 
 // waiting renders the body before the first response.
 func (rd renderer) waiting() []string {
-	var asking line
-	asking.add(plain, "  asking the nodes of %s", escape.Controls(rd.p.Cluster))
-	out := []string{"", rd.th.draw(asking, rd.w, false), ""}
+	out := []string{"", rd.th.draw(lineOf(plain, "  asking the nodes of %s", escape.Controls(rd.p.Cluster)), rd.w, false), ""}
 
 	for _, text := range wrap(escape.Controls(rd.p.Err), rd.w-2) {
-		var cause line
-		cause.add(faint, "  %s", text)
-		out = append(out, rd.th.draw(cause, rd.w, false))
+		out = append(out, rd.th.draw(lineOf(faint, "  %s", text), rd.w, false))
 	}
 	return out
 }
 
 // empty renders the placeholder of an empty list.
 func (rd renderer) empty(w int, text string) string {
-	var l line
-	l.add(faint, "  %s", text)
-	return rd.th.draw(l, w, true)
+	return rd.th.draw(lineOf(faint, "  %s", text), w, true)
 }

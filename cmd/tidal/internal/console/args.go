@@ -84,7 +84,7 @@ func FlagNames(flags []cli.Flag) []string {
 	return out
 }
 
-// TableArgs is ArgsOf for a command whose first argument is the name of a table.
+// TableArgs is Args for a command whose first argument is the name of a table.
 func TableArgs(c *cli.Context, names ...string) ([]string, error) {
 	args, err := Args(c, names...)
 	if err != nil {

@@ -96,7 +96,7 @@ func (p *linesPrinter) add(row *api.Row, lifetime time.Duration) error {
 func (p *linesPrinter) finish() error { return p.out.Flush() }
 
 // jsonPrinter prints the object {"rows":[…]} row by row, with the fields of rowOut and in the layout of
-// shell.App.WriteJSON. A general encoder would take longer than all other work of the list.
+// console.App.WriteJSON. A general encoder would take longer than all other work of the list.
 type jsonPrinter struct {
 	out            *bufio.Writer
 	table          string

@@ -16,26 +16,12 @@ import (
 	"tidal/node/kit/phrase"
 )
 
-// debugFlags holds the values of the flags of a command that inspects a stopped node.
-type debugFlags struct {
-	data string
-
-	// Only `tidal debug log` has these flags.
-	group string
-	from  uint64
-	limit int
-}
-
 // DebugCommands returns the commands of `tidal debug` that inspect a stopped node.
 func DebugCommands(sh console.App) []*cli.Command {
 	a := &app{sh}
-	flags := &debugFlags{} // The commands can share it, because only one of them runs.
 	commonFlags := func(more ...cli.Flag) []cli.Flag {
-		return append([]cli.Flag{&cli.StringFlag{
-			Name:        "data",
-			Destination: &flags.data,
-			Usage:       "data `DIR` of a stopped node",
-		}, console.OutputFlag()}, more...)
+		data := &cli.StringFlag{Name: "data", Usage: "data `DIR` of a stopped node"}
+		return append([]cli.Flag{data, console.OutputFlag()}, more...)
 	}
 	return []*cli.Command{
 		{
@@ -43,40 +29,36 @@ func DebugCommands(sh console.App) []*cli.Command {
 			Usage:     "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
 			UsageText: "tidal debug identity --data DIR",
 			Flags:     commonFlags(),
-			Action:    func(c *cli.Context) error { return a.debugIdentity(c, flags) },
+			Action:    a.debugIdentity,
 		},
 		{
 			Name:      "state",
 			Usage:     "list the replicas: applied position, terms, logs, rows, configuration",
 			UsageText: "tidal debug state --data DIR",
 			Flags:     commonFlags(),
-			Action:    func(c *cli.Context) error { return a.debugState(c, flags) },
+			Action:    a.debugState,
 		},
 		{
 			Name:      "log",
 			Usage:     "list the entries of a group's log",
 			UsageText: "tidal debug log --data DIR [--group TABLE] [--from INDEX] [--limit N]",
 			Flags: commonFlags(
-				&cli.StringFlag{
-					Name:        "group",
-					Destination: &flags.group,
-					Usage:       "`TABLE`, its id, or meta",
-					Value:       "meta",
-				},
-				&cli.Uint64Flag{Name: "from", Destination: &flags.from, Usage: "`INDEX` of the first entry"},
-				&cli.IntFlag{Name: "limit", Destination: &flags.limit, Usage: "list at most `N` entries", Value: 100},
+				&cli.StringFlag{Name: "group", Usage: "`TABLE`, its id, or meta", Value: "meta"},
+				&cli.Uint64Flag{Name: "from", Usage: "`INDEX` of the first entry"},
+				&cli.IntFlag{Name: "limit", Usage: "list at most `N` entries", Value: 100},
 			),
-			Action: func(c *cli.Context) error { return a.debugLog(c, flags) },
+			Action: a.debugLog,
 		},
 	}
 }
 
 // inspect opens the data directory of a stopped node, which --data names, and calls f with it and
 // the output format.
-func (a *app) inspect(c *cli.Context, dir string, f func(s *node.Stopped, format string) error) error {
+func (a *app) inspect(c *cli.Context, f func(s *node.Stopped, format string) error) error {
 	if _, err := console.Args(c); err != nil {
 		return err
 	}
+	dir := c.String("data")
 	if dir == "" {
 		return fault.WithHint(fault.Usagef("%s: --data is missing", c.Command.HelpName), "use node.data from the node's configuration")
 	}
@@ -95,8 +77,8 @@ func (a *app) inspect(c *cli.Context, dir string, f func(s *node.Stopped, format
 	return fault.WithCode(fault.Config, f(s, console.Format(c)))
 }
 
-func (a *app) debugIdentity(c *cli.Context, flags *debugFlags) error {
-	return a.inspect(c, flags.data, func(s *node.Stopped, format string) error {
+func (a *app) debugIdentity(c *cli.Context) error {
+	return a.inspect(c, func(s *node.Stopped, format string) error {
 		id, err := s.Identity()
 		if err != nil {
 			return err
@@ -125,8 +107,8 @@ func (a *app) debugIdentity(c *cli.Context, flags *debugFlags) error {
 	})
 }
 
-func (a *app) debugState(c *cli.Context, flags *debugFlags) error {
-	return a.inspect(c, flags.data, func(s *node.Stopped, format string) error {
+func (a *app) debugState(c *cli.Context) error {
+	return a.inspect(c, func(s *node.Stopped, format string) error {
 		all, err := s.State()
 		if err != nil {
 			return err
@@ -161,12 +143,12 @@ func stateRow(r api.DiskReplica) []string {
 	}
 }
 
-func (a *app) debugLog(c *cli.Context, flags *debugFlags) error {
-	if flags.limit < 1 {
-		return fault.Usagef("debug log: --limit is %d: want 1 or more", flags.limit)
+func (a *app) debugLog(c *cli.Context) error {
+	if c.Int("limit") < 1 {
+		return fault.Usagef("debug log: --limit is %d: want 1 or more", c.Int("limit"))
 	}
-	return a.inspect(c, flags.data, func(s *node.Stopped, format string) error {
-		entries, err := s.Log(flags.group, flags.from, flags.limit)
+	return a.inspect(c, func(s *node.Stopped, format string) error {
+		entries, err := s.Log(c.String("group"), c.Uint64("from"), c.Int("limit"))
 		if err != nil {
 			return err
 		}
