@@ -165,23 +165,14 @@ func clampExpiry(issuer *x509.Certificate, now time.Time, life time.Duration) (t
 	left := issuer.NotAfter.Sub(now)
 	switch {
 	case now.Before(issuer.NotBefore):
-		return time.Time{}, &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now)),
-			Hint:    "check this machine's clock",
-		}
+		return time.Time{}, refusal("check this machine's clock",
+			"the authority %q is not valid before %s, and the clock says %s", name, stamp(issuer.NotBefore), stamp(now))
 	case left <= 0:
-		return time.Time{}, &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter)),
-			Hint:    issuerHint(issuer),
-		}
+		return time.Time{}, refusal(issuerHint(issuer),
+			"the authority %q expired at %s, so it cannot issue certificates", name, stamp(issuer.NotAfter))
 	case left < life/minIssuerLifeDivisor:
-		return time.Time{}, &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour)),
-			Hint:    issuerHint(issuer),
-		}
+		return time.Time{}, refusal(issuerHint(issuer),
+			"the authority %q has %d days left, too little for a certificate of %d days", name, left/(24*time.Hour), life/(24*time.Hour))
 	case left < life:
 		return issuer.NotAfter, nil
 	}
@@ -231,11 +222,9 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 }
 
 func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) error {
-	roots := certrules.Pool(a.root)
-	inter := certrules.Pool(a.inter)
 	_, err := verify(c, x509.VerifyOptions{
-		Roots:         roots,
-		Intermediates: inter,
+		Roots:         certrules.Pool(a.root),
+		Intermediates: certrules.Pool(a.inter),
 		CurrentTime:   now,
 		KeyUsages:     l.id.keyUsages(),
 	})

@@ -128,6 +128,6 @@ func withBridges(pair *tls.Certificate, bridges ...*x509.Certificate) *tls.Certi
 
 // appendBridges adds the bridges of the active authority to a node's new chain.
 func (d directory) appendBridges(chain []*x509.Certificate) []*x509.Certificate {
-	stored, _ := readCerts(d.join(caDir + "/" + bridgeFile)) // An authority without a predecessor has none.
+	stored, _ := ReadCerts(d.join(caDir + "/" + bridgeFile)) // An authority without a predecessor has none.
 	return append(chain, bridgesAbove(chain, stored)...)
 }

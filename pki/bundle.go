@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
-	"tidal/node/kit/fault"
 	"tidal/pki/certrules"
 )
 
@@ -28,7 +27,7 @@ func Fingerprint(c *x509.Certificate) string { return certrules.Fingerprint(c.Ra
 // Bundle lists the roots in a directory's trust bundle.
 func Bundle(dir string, now time.Time) ([]Root, error) {
 	d := directory{path: dir}
-	certs, err := readCerts(d.join(bundleFile))
+	certs, err := ReadCerts(d.join(bundleFile))
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +67,7 @@ func (d directory) usersOfRoots(roots []*x509.Certificate) (map[string][]string,
 
 	uses := map[string][]string{}
 	for _, o := range all {
-		certs, err := readCerts(d.join(o.folder() + "/tls.crt"))
+		certs, err := ReadCerts(d.join(o.folder() + "/tls.crt"))
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +87,7 @@ func (d directory) usersOfRoots(roots []*x509.Certificate) (map[string][]string,
 
 // AddRoots adds the roots in a file to a directory's trust bundle, skipping duplicates.
 func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, error) {
-	more, err := readCerts(file)
+	more, err := ReadCerts(file)
 	if err != nil {
 		return nil, err
 	}
@@ -103,18 +102,15 @@ func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, err
 		}
 	}
 	return changeBundle(ctx, dir, now, func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error) {
-		var added []*x509.Certificate
+		had := len(certs)
 		for _, c := range more {
 			if !slices.ContainsFunc(certs, c.Equal) {
 				certs = append(certs, c)
-				added = append(added, c)
 			}
 		}
 		roots, err := r.dir.describe(certs, now)
-		for i := range roots {
-			if i >= len(certs)-len(added) {
-				roots[i].State = "added"
-			}
+		for i := had; i < len(roots); i++ {
+			roots[i].State = "added"
 		}
 		return certs, roots, err
 	})
@@ -156,11 +152,7 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 }
 
 func refusedTrust(path, format string, args ...any) error {
-	return &Error{
-		Code:    fault.Refused,
-		Message: path + ": the root stays: " + fmt.Sprintf(format, args...),
-		Hint:    "make certificates under another authority first",
-	}
+	return refusal("make certificates under another authority first", "%s: the root stays: %s", path, fmt.Sprintf(format, args...))
 }
 
 // bundleChange adds roots to a trust bundle or removes some. It returns the new bundle, and the
@@ -171,7 +163,7 @@ func changeBundle(ctx context.Context, dir string, now time.Time, change bundleC
 	r := newRun(ctx, directory{path: dir}, Plan{}, now)
 	var roots []Root
 	_, err := r.work(func() error {
-		certs, err := readCerts(r.dir.join(bundleFile))
+		certs, err := ReadCerts(r.dir.join(bundleFile))
 		if err != nil {
 			return err
 		}

@@ -44,3 +44,7 @@ func badFile(path, hint, format string, args ...any) *Error {
 func fileError(path string, err error) *Error {
 	return &Error{Code: fault.Config, Message: path + ": " + reason(err), Err: err}
 }
+
+func refusal(hint, format string, args ...any) *Error {
+	return &Error{Code: fault.Refused, Message: fmt.Sprintf(format, args...), Hint: hint}
+}

@@ -152,7 +152,6 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 }
 
 func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) {
-	inter := certrules.Pool(chain[1:]...)
 	// The leaf's dates are checked separately, so verify the chain at a time when the leaf is valid.
 	at := now
 	if now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
@@ -160,7 +159,7 @@ func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now t
 	}
 	_, err := verify(chain[0], x509.VerifyOptions{
 		Roots:         roots,
-		Intermediates: inter,
+		Intermediates: certrules.Pool(chain[1:]...),
 		CurrentTime:   at,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
@@ -250,6 +249,7 @@ func (x *Exam) get(ctx context.Context, c *tls.Conn, br *bufio.Reader, path stri
 // explainRefusal turns the TLS alert with which the server rejected our certificate into a failed
 // check.
 func (x *Exam) explainRefusal(err error, own *tls.Certificate, now time.Time) {
+	// crypto/tls has no exported value for an alert that it has received, so its text must decide.
 	alert := err.Error()
 	has := func(word string) bool { return strings.Contains(alert, word) }
 	switch {

@@ -126,7 +126,7 @@ func (d directory) exportable(name string) ([]byte, error) {
 	if strings.HasSuffix(name, ".key") {
 		_, err = readKey(path)
 	} else {
-		_, err = readCerts(path)
+		_, err = ReadCerts(path)
 	}
 	if err != nil {
 		return nil, err

@@ -78,7 +78,7 @@ func Lint(path string, now time.Time) ([]Finding, error) {
 
 // lintFile checks one file. It also returns the leaf's root, if it finds a trust bundle nearby.
 func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, err error) {
-	certs, err := readCerts(path)
+	certs, err := ReadCerts(path)
 	if err != nil {
 		return f, nil, err
 	}
@@ -108,7 +108,7 @@ func rootBeside(path string, chain []*x509.Certificate) *x509.Certificate {
 	folder := filepath.Dir(path)
 	for _, dir := range []string{folder, filepath.Join(folder, "..", "..")} {
 		if bundle, there, err := (directory{path: dir}).bundle(); there && err == nil {
-			if roots, err := readCerts(bundle); err == nil {
+			if roots, err := ReadCerts(bundle); err == nil {
 				return issuerOf(chain[len(chain)-1], roots)
 			}
 		}

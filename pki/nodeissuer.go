@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
-	"tidal/node/kit/fault"
 	"tidal/pki/certrules"
 )
 
@@ -59,11 +58,7 @@ func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 		}
 		return &RootKey{dir: dir, ca: authority{root: root, rootKey: key}}, nil
 	}
-	return nil, &Error{
-		Code:    fault.Refused,
-		Message: fmt.Sprintf("%s does not have the root %.16s", dir, fingerprint),
-		Hint:    "name the directory of this cluster's authority",
-	}
+	return nil, refusal("name the directory of this cluster's authority", "%s does not have the root %.16s", dir, fingerprint)
 }
 
 // Certificate returns the root's certificate.
@@ -88,7 +83,7 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 		return nil, err
 	}
 
-	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, KeyFingerprint(publicKey))
+	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, certrules.Fingerprint(publicKey))
 	c, err := sign(ctx, &x509.Certificate{
 		Subject: pkix.Name{
 			CommonName:         name,
@@ -156,11 +151,8 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	out := make([]string, 0, len(parsed))
 	for _, n := range parsed {
 		if !permits(root, n) {
-			return nil, &Error{
-				Code:    fault.Refused,
-				Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, describeConstraints(root)),
-				Hint:    "use one of those names, or another authority: " + widenHint,
-			}
+			return nil, refusal("use one of those names, or another authority: "+widenHint,
+				"the authority may not sign for %s; it may for %s", n, describeConstraints(root))
 		}
 		out = append(out, n.String())
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 func newNodeIssuer(t *testing.T, s pki.Scope) (pki.NodeIssuer, []byte) {
@@ -59,7 +60,7 @@ func TestAutomaticCertificateHasItsLifetimeAndNamesItsKeyInTheSerial(t *testing.
 	if err != nil {
 		t.Fatal(err)
 	}
-	if serial, key := pki.Serial(c), pki.KeyFingerprint(public); serial[16:] != key[:16] || pki.Lifetime(c) != 10*time.Second {
+	if serial, key := pki.Serial(c), certrules.Fingerprint(public); serial[16:] != key[:16] || pki.Lifetime(c) != 10*time.Second {
 		t.Errorf("serial %s, key %s, lifetime %s", serial, key, pki.Lifetime(c))
 	}
 }

@@ -18,11 +18,12 @@ const maxPEM = 4 << 20
 // maxSerials limits the size of serials.jsonl, in bytes. It is enough for about 250,000 certificates.
 const maxSerials = 64 << 20
 
-func readCerts(path string) ([]*x509.Certificate, error) {
+// ReadCerts returns the certificates in a file, of which there must be one. It ignores other blocks.
+func ReadCerts(path string) ([]*x509.Certificate, error) {
 	return parseFile(path, anyMode, pemfile.Certificates)
 }
 
-// readOtherBlocks returns, in PEM, the blocks of a file that readCerts ignores.
+// readOtherBlocks returns, in PEM, the blocks of a file that ReadCerts ignores.
 func readOtherBlocks(path string) ([]byte, error) {
 	return parseFile(path, anyMode, pemfile.OtherBlocks)
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
-	"tidal/node/kit/fault"
 	"tidal/pki/certrules"
 )
 
@@ -105,11 +104,8 @@ func (r *run) refuseIfKeyMoved(l leaf) error {
 	if !keyWasMoved {
 		return nil
 	}
-	return &Error{
-		Code:    fault.Refused,
-		Hint:    "make the request on its machine, or with another --dir",
-		Message: fmt.Sprintf("%s: the key of %s is elsewhere, and its certificate is here: a new key beside it would not fit", r.dir.join(l.folder()), l),
-	}
+	return refusal("make the request on its machine, or with another --dir",
+		"%s: the key of %s is elsewhere, and its certificate is here: a new key beside it would not fit", r.dir.join(l.folder()), l)
 }
 
 // checkSameRequest fails if the existing request has a different identity or different names than l.
@@ -123,11 +119,8 @@ func (r *run) checkSameRequest(path string, l leaf) error {
 		return err
 	}
 	if ids, want := uriTexts(csr.URIs), l.id.String(); ids != want || !slices.Equal(nameTexts(have), nameTexts(l.names)) {
-		return &Error{
-			Code:    fault.Refused,
-			Hint:    "--overwrite makes a new request; the key stays",
-			Message: fmt.Sprintf("%s: a request is there for %s with the names %s, and another is asked for", r.dir.join(path), ids, strings.Join(nameTexts(have), ", ")),
-		}
+		return refusal("--overwrite makes a new request; the key stays",
+			"%s: a request is there for %s with the names %s, and another is asked for", r.dir.join(path), ids, strings.Join(nameTexts(have), ", "))
 	}
 	return nil
 }
@@ -214,11 +207,8 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 // agreedNames checks a request against the plan and returns the names for its certificate.
 func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNames bool) ([]Name, error) {
 	if ids := uriTexts(csr.URIs); ids != "" && ids != l.id.String() {
-		return nil, &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),
-			Hint:    "sign it for the identity that it names, or create a new request",
-		}
+		return nil, refusal("sign it for the identity that it names, or create a new request",
+			"%s: asks to be %s, and it is to be signed for %s", path, ids, l.id)
 	}
 
 	names, err := requestNames(csr, path)
@@ -235,11 +225,8 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 	local := []string{"localhost", "127.0.0.1", "::1"}
 	for _, n := range names {
 		if planListsNames && !slices.Contains(nameTexts(l.names), n.String()) {
-			return nil, &Error{
-				Code:    fault.Refused,
-				Message: fmt.Sprintf("%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", ")),
-				Hint:    "allow it behind --node " + l.name() + "=, or have the request made again",
-			}
+			return nil, refusal("allow it behind --node "+l.name()+"=, or have the request made again",
+				"%s: asks for the name %s, which is not among those allowed: %s", path, n, strings.Join(nameTexts(l.names), ", "))
 		}
 	}
 
@@ -257,11 +244,7 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, planListsNam
 
 func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) error {
 	if err := r.refuseRevoked(subjectOf(l.id), csr.PublicKey); err != nil {
-		return &Error{
-			Code:    fault.Refused,
-			Message: csrPath + ": " + err.Error(),
-			Hint:    "make the request with a new key: tidal certs csr with another --dir",
-		}
+		return refusal("make the request with a new key: tidal certs csr with another --dir", "%s: %s", csrPath, err)
 	}
 	if err := r.refuseKeyOfOther(csr, csrPath, l); err != nil {
 		return err
@@ -273,7 +256,7 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 		return err
 	}
 	if there && !r.plan.Overwrite {
-		certs, readErr := readCerts(r.dir.join(path))
+		certs, readErr := ReadCerts(r.dir.join(path))
 		if readErr != nil {
 			return readErr
 		}
@@ -284,11 +267,8 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 			r.add(l.kind(), l.name(), "kept", path, c)
 			return nil
 		}
-		return &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("%s: a certificate of %s is there", r.dir.join(path), l),
-			Hint:    "--overwrite puts the one for this request in its place",
-		}
+		return refusal("--overwrite puts the one for this request in its place",
+			"%s: a certificate of %s is there", r.dir.join(path), l)
 	}
 
 	key, err := r.key(l.folder() + "/tls.key")
@@ -296,11 +276,8 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 		return err
 	}
 	if key != nil && !sameKey(key.Public(), csr.PublicKey) {
-		return &Error{
-			Code:    fault.Refused,
-			Message: fmt.Sprintf("%s: is not the key of the request %s", r.dir.join(l.folder()+"/tls.key"), csrPath),
-			Hint:    "take this key to its machine or delete it; the request has its own",
-		}
+		return refusal("take this key to its machine or delete it; the request has its own",
+			"%s: is not the key of the request %s", r.dir.join(l.folder()+"/tls.key"), csrPath)
 	}
 
 	if r.ca.interKey == nil {
@@ -323,13 +300,10 @@ func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l l
 	}
 	for _, other := range all {
 		// A damaged certificate is skipped here, and `certs check` reports it.
-		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt"))
+		certs, _ := ReadCerts(r.dir.join(other.folder() + "/tls.crt"))
 		if other != subjectOf(l.id) && len(certs) > 0 && sameKey(certs[0].PublicKey, csr.PublicKey) {
-			return &Error{
-				Code:    fault.Refused,
-				Message: fmt.Sprintf("%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other),
-				Hint:    "delete that tls.key on the machine of " + l.String() + ", and make the request again with --overwrite",
-			}
+			return refusal("delete that tls.key on the machine of "+l.String()+", and make the request again with --overwrite",
+				"%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other)
 		}
 	}
 	return nil

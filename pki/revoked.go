@@ -14,14 +14,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/kit/fault"
 	"tidal/pki/certrules"
 	"tidal/pki/internal/pemfile"
 )
-
-// KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo,
-// as in x509.Certificate.RawSubjectPublicKeyInfo.
-func KeyFingerprint(spki []byte) string { return certrules.Fingerprint(spki) }
 
 func setOf(all []string) *map[string]bool {
 	set := make(map[string]bool, len(all))
@@ -35,7 +30,7 @@ func setOf(all []string) *map[string]bool {
 // Revoking an issuer revokes all certificates that it signed.
 func (k *Keypair) Revoke(serials []string) { k.revoked.Store(setOf(serials)) }
 
-// RevokeKeys replaces the list of revoked public keys, given as fingerprints (see KeyFingerprint).
+// RevokeKeys replaces the list of revoked public keys, given as fingerprints (see certrules.Fingerprint).
 // Every certificate for one of these keys is then revoked, as with Revoke.
 func (k *Keypair) RevokeKeys(keys []string) { k.revokedKeys.Store(setOf(keys)) }
 
@@ -87,7 +82,7 @@ func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
 
 // revokedRecord is a line of revoked.jsonl, a key that the directory never signs again, or one revoked certificate.
 type revokedRecord struct {
-	Key    string    `json:"key"`              // see KeyFingerprint
+	Key    string    `json:"key"`              // see certrules.Fingerprint
 	Serial string    `json:"serial,omitempty"` // only without a key
 	Time   time.Time `json:"time"`
 }
@@ -95,7 +90,7 @@ type revokedRecord struct {
 func (r revokedRecord) name() string { return cmp.Or(r.Key, r.Serial) }
 
 // RecordRevoked records in a directory that the keys with these fingerprints are revoked (see
-// KeyFingerprint). They are never signed there again, and Survey reports their certificates as
+// certrules.Fingerprint). They are never signed there again, and Survey reports their certificates as
 // revoked. It is idempotent.
 func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time) error {
 	var records []revokedRecord
@@ -173,14 +168,10 @@ func readLog[T serialRecord | revokedRecord](path string) ([]T, error) {
 // refuseRevoked returns an error if the directory must not sign a key.
 func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
 	spki, err := x509.MarshalPKIXPublicKey(pub)
-	if err != nil || !r.revoked[KeyFingerprint(spki)] {
+	if err != nil || !r.revoked[certrules.Fingerprint(spki)] {
 		return err
 	}
-	return &Error{
-		Code:    fault.Refused,
-		Message: "the key of " + o.String() + " was revoked, and gets no new certificate",
-		Hint:    rekeyHint(o),
-	}
+	return refusal(rekeyHint(o), "the key of %s was revoked, and gets no new certificate", o)
 }
 
 // skipRevoked reports whether a certificate's key is revoked. If so, it lists the certificate as

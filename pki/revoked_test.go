@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/kit/fault"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // withRevoked returns a directory with nodes a to c, and a client billing whose key is revoked.
@@ -18,7 +19,7 @@ func withRevoked(t *testing.T) (dir string, p pki.Plan, lost *x509.Certificate) 
 	p.Clients = []pki.Client{{Name: "billing", Role: "writer"}}
 	mustGen(t, dir, p, start())
 	lost = cert(t, dir+"/clients/billing/tls.crt")
-	if err := pki.RecordRevoked(t.Context(), dir, []string{pki.KeyFingerprint(lost.RawSubjectPublicKeyInfo)}, start()); err != nil {
+	if err := pki.RecordRevoked(t.Context(), dir, []string{certrules.KeyOf(lost)}, start()); err != nil {
 		t.Fatal(err)
 	}
 	return dir, p, lost
@@ -78,14 +79,14 @@ func TestRevokedKeyIsRefusedInEveryCertificate(t *testing.T) {
 		return k.Revoked(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert(t, dir+"/nodes/"+node+"/tls.crt"), inter}}) != nil
 	}
 	k.Revoke([]string{pki.Serial(cert(t, dir+"/nodes/c/tls.crt"))})
-	k.RevokeKeys([]string{pki.KeyFingerprint(cert(t, dir+"/nodes/b/tls.crt").RawSubjectPublicKeyInfo)})
+	k.RevokeKeys([]string{certrules.Fingerprint(cert(t, dir+"/nodes/b/tls.crt").RawSubjectPublicKeyInfo)})
 	if _, err = pki.Renew(t.Context(), dir, pki.Renewal{All: true}, start()); err != nil {
 		t.Fatal(err)
 	}
 	if !refused("b") || refused("c") {
 		t.Errorf("after a renewal, the revoked key is refused: %t; the key of the revoked serial: %t", refused("b"), refused("c"))
 	}
-	k.RevokeKeys([]string{pki.KeyFingerprint(inter.RawSubjectPublicKeyInfo)})
+	k.RevokeKeys([]string{certrules.KeyOf(inter)})
 	if !refused("c") {
 		t.Error("a certificate under a revoked key is accepted")
 	}

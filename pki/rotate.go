@@ -69,11 +69,8 @@ func StartWiderRotation(ctx context.Context, dir string, domains []string, now t
 				r.domains = append(r.domains, strings.TrimPrefix(n.DNS, "*."))
 			}
 			if r.next.root != nil && !permits(r.next.root, n) {
-				return &Error{
-					Code:    fault.Refused,
-					Message: "the new authority exists, and may not sign for " + n.String(),
-					Hint:    "complete this rotation, or roll it back, and rotate again",
-				}
+				return refusal("complete this rotation, or roll it back, and rotate again",
+					"the new authority exists, and may not sign for %s", n)
 			}
 		}
 		return r.start()
@@ -184,7 +181,7 @@ func RetireAuthority(dir string) (string, error) {
 		if !there {
 			continue
 		}
-		certs, err := readCerts(d.join(from + "/root.crt"))
+		certs, err := ReadCerts(d.join(from + "/root.crt"))
 		if err != nil {
 			return "", err
 		}
@@ -342,7 +339,7 @@ func (r *rotating) prepareNext() error {
 // trust adds the given roots to the trust bundle, and removes the rotation's old or new root if it
 // is not among them. Unrelated roots are kept.
 func (r *rotating) trust(roots ...*x509.Certificate) error {
-	certs, err := readCerts(r.dir.join(bundleFile))
+	certs, err := ReadCerts(r.dir.join(bundleFile))
 	if err != nil {
 		return err
 	}

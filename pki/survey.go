@@ -35,7 +35,7 @@ type Entry struct {
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
 	Serial    string    `json:"serial"`        // hex; "" if it cannot be read
-	Key       string    `json:"key,omitempty"` // see KeyFingerprint
+	Key       string    `json:"key,omitempty"` // see certrules.Fingerprint
 	Issuer    string    `json:"issuer,omitempty"`
 	Identity  string    `json:"identity,omitempty"`
 	Path      string    `json:"path"`
@@ -86,7 +86,10 @@ func Survey(path string, now time.Time) ([]Entry, error) {
 	var rootsErr error
 	if there || len(all) > 0 {
 		out = append(out, surveyFile("bundle", bundle, now)...)
-		roots, rootsErr = loadRoots(bundle)
+		var trusted []*x509.Certificate
+		if trusted, rootsErr = readRoots(bundle); rootsErr == nil {
+			roots = certrules.Pool(trusted...)
+		}
 	}
 
 	add := func(e Entry) {
@@ -104,7 +107,7 @@ func Survey(path string, now time.Time) ([]Entry, error) {
 		return nil, err
 	}
 	for _, name := range loose {
-		if certs, err := readCerts(d.join(name)); err == nil && firstLeaf(certs).IsCA {
+		if certs, err := ReadCerts(d.join(name)); err == nil && firstLeaf(certs).IsCA {
 			out = append(out, surveyFile("file", d.join(name), now)...)
 			continue
 		}
@@ -217,7 +220,7 @@ func (d directory) topLevelCerts(bundle string) ([]string, error) {
 			continue // a dangling link, or a folder
 		}
 		// Skip a .pem file that has no readable certificate, because it may be a private key.
-		if _, err := readCerts(path); err == nil || ext != ".pem" {
+		if _, err := ReadCerts(path); err == nil || ext != ".pem" {
 			names = append(names, e.Name())
 		}
 	}
@@ -225,7 +228,7 @@ func (d directory) topLevelCerts(bundle string) ([]string, error) {
 }
 
 func surveyFile(kind, path string, now time.Time) []Entry {
-	certs, err := readCerts(path)
+	certs, err := ReadCerts(path)
 	if err != nil {
 		e := Entry{Kind: kind, Path: path}
 		e.setProblem(err)
@@ -276,7 +279,7 @@ func (e *Entry) setProblem(err error) {
 // key may be missing. folder is the node or client to which the certificate must belong. If it is
 // zero, any identity is accepted.
 func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) Entry {
-	certs, err := readCerts(f.Cert)
+	certs, err := ReadCerts(f.Cert)
 	if err != nil {
 		e := Entry{Kind: cmp.Or(folder.kind, "file"), Name: folder.name, Path: f.Cert}
 		e.setProblem(err)
@@ -318,11 +321,9 @@ func surveyLeaf(f Files, folder subject, roots *x509.CertPool, now time.Time) En
 	if o.kind == "node" {
 		uses = append(uses, x509.ExtKeyUsageServerAuth)
 	}
-	for _, use := range uses {
-		if err = verifyLeaf(f, ownChainOf(leaf, certs), verifyFor{roots, now, use}); err != nil {
-			e.setProblem(err)
-			return e
-		}
+	if err = verifyLeaf(f, ownChainOf(leaf, certs), verifyFor{roots, now, uses}); err != nil {
+		e.setProblem(err)
+		return e
 	}
 
 	if idErr != nil {

@@ -8,9 +8,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"tidal/node/kit/clip"
 	"tidal/node/kit/fault"
@@ -70,11 +73,10 @@ type material struct {
 // server and client authentication, and identify this node of this cluster. Errors name the file
 // and the reason.
 func LoadServer(f Files, cluster, node string, now time.Time) (*Keypair, error) {
-	id := Identity{Cluster: cluster, Node: node}
 	if err := errors.Join(CheckCluster(cluster), checkNode(node)); err != nil {
 		return nil, err
 	}
-	k := &Keypair{files: f, cluster: id.Cluster, node: id.Node}
+	k := &Keypair{files: f, cluster: cluster, node: node}
 	if _, err := k.Reload(now); err != nil {
 		return nil, err
 	}
@@ -131,7 +133,7 @@ func (k *Keypair) read(f Files, now time.Time) (*material, error) {
 		return nil, err
 	}
 
-	certs, err := readCerts(f.Cert)
+	certs, err := ReadCerts(f.Cert)
 	if err != nil {
 		return nil, err
 	}
@@ -271,14 +273,6 @@ func (k *Keypair) Names(cs *tls.ConnectionState, node string) error {
 	return k.Revoked(cs)
 }
 
-func loadRoots(path string) (*x509.CertPool, error) {
-	certs, err := readRoots(path)
-	if err != nil {
-		return nil, err
-	}
-	return certrules.Pool(certs...), nil
-}
-
 // readRoots reads a trust bundle.
 func readRoots(path string) ([]*x509.Certificate, error) {
 	if path == "" {
@@ -288,7 +282,7 @@ func readRoots(path string) ([]*x509.Certificate, error) {
 			Hint:    "name the bundle.crt that tidal certs gen made",
 		}
 	}
-	certs, err := readCerts(path)
+	certs, err := ReadCerts(path)
 	if err != nil {
 		return nil, err
 	}
@@ -314,29 +308,21 @@ func loadPair(f Files, roots *x509.CertPool, now time.Time, uses []x509.ExtKeyUs
 	if err != nil {
 		return nil, nil, err
 	}
-	certs, err := readCerts(f.Cert)
+	certs, err := ReadCerts(f.Cert)
 	if err != nil {
 		return nil, nil, err
 	}
-	return makePair(f, key, certs, verifyPair{roots, now, uses})
+	return makePair(f, key, certs, verifyFor{roots, now, uses})
 }
 
-type verifyPair struct {
-	roots *x509.CertPool
-	now   time.Time
-	uses  []x509.ExtKeyUsage
-}
-
-func makePair(f Files, key crypto.Signer, certs []*x509.Certificate, v verifyPair) (*tls.Certificate, []*x509.Certificate, error) {
+func makePair(f Files, key crypto.Signer, certs []*x509.Certificate, v verifyFor) (*tls.Certificate, []*x509.Certificate, error) {
 	leaf := leafOf(certs, key)
 	if leaf == nil {
 		return nil, nil, badFile(f.Cert, "take tls.crt and tls.key from the same directory", "no certificate in it fits the private key in %s", f.Key)
 	}
 	chain := ownChainOf(leaf, certs)
-	for _, use := range v.uses {
-		if err := verifyLeaf(f, chain, verifyFor{v.roots, v.now, use}); err != nil {
-			return nil, nil, err
-		}
+	if err := verifyLeaf(f, chain, v); err != nil {
+		return nil, nil, err
 	}
 	pair := &tls.Certificate{PrivateKey: key, Leaf: leaf}
 	for _, c := range chain {
@@ -383,25 +369,26 @@ func issuerOf(c *x509.Certificate, certs []*x509.Certificate) *x509.Certificate 
 	return nil
 }
 
+// verifyFor holds the roots, the time and the uses for which a chain must be valid.
 type verifyFor struct {
 	roots *x509.CertPool
 	now   time.Time
-	use   x509.ExtKeyUsage
+	uses  []x509.ExtKeyUsage
 }
 
+// verifyLeaf tries each use alone, because x509 is content with any one of several.
 func verifyLeaf(f Files, chain []*x509.Certificate, v verifyFor) error {
-	leaf := chain[0]
-	inter := certrules.Pool(chain[1:]...)
-	_, err := verify(leaf, x509.VerifyOptions{
-		Roots:         v.roots,
-		Intermediates: inter,
-		CurrentTime:   v.now,
-		KeyUsages:     []x509.ExtKeyUsage{v.use},
-	})
-	if err == nil {
-		return nil
+	for _, use := range v.uses {
+		options := x509.VerifyOptions{Roots: v.roots, Intermediates: certrules.Pool(chain[1:]...), CurrentTime: v.now, KeyUsages: []x509.ExtKeyUsage{use}}
+		if _, err := verify(chain[0], options); err != nil {
+			return explainInvalid(err, f, chain, use, v.now)
+		}
 	}
+	return nil
+}
 
+// explainInvalid returns the error for a chain that x509 has refused for a use, with its remedy.
+func explainInvalid(err error, f Files, chain []*x509.Certificate, use x509.ExtKeyUsage, now time.Time) error {
 	fail := func(hint, format string, args ...any) error {
 		e := badFile(f.Cert, hint, format, args...)
 		e.Err = err
@@ -417,10 +404,10 @@ func verifyLeaf(f Files, chain []*x509.Certificate, v verifyFor) error {
 		return fail("tls.crt holds the certificate and then its intermediate; the bundle holds the root; both must be of the same authority",
 			"no root in %s has signed it: it ends at an issuer %q, which is in neither file", f.CA, clip.Input(last.Issuer.CommonName))
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fail(dateHint(v.now, chain), "%s", dateProblem(v.now, chain))
+		return fail(dateHint(now, chain), "%s", dateProblem(now, chain))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		what := "serving (server authentication)"
-		if v.use == x509.ExtKeyUsageClientAuth {
+		if use == x509.ExtKeyUsageClientAuth {
 			what = "dialling (client authentication)"
 		}
 		return fail("a node's certificate needs both server and client authentication, a client's the latter", "the certificate is not made for %s", what)
@@ -471,3 +458,44 @@ func renewalHint(c *x509.Certificate) string {
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// certCache lets all connections from the same client share one parsed copy of the client's
+// certificates, which saves 5 KB per connection. crypto/tls has such a cache only for server
+// certificates.
+type certCache struct {
+	// certs maps the SHA-256 of a certificate's DER to a weak.Pointer[x509.Certificate].
+	certs sync.Map
+}
+
+// internAll replaces the certificates in cs with their cached copies. Although cs is a copy of the
+// connection's state, it shares its slices with the connection, so the change reaches the
+// connection too.
+func (s *certCache) internAll(cs *tls.ConnectionState) {
+	for i, c := range cs.PeerCertificates {
+		cs.PeerCertificates[i] = s.intern(c)
+	}
+	for _, chain := range cs.VerifiedChains {
+		for i, c := range chain {
+			chain[i] = s.intern(c)
+		}
+	}
+}
+
+// intern returns the cached copy of a certificate. The entry is deleted when the copy is garbage
+// collected.
+func (s *certCache) intern(c *x509.Certificate) *x509.Certificate {
+	key := sha256.Sum256(c.Raw)
+	pointer := weak.Make(c)
+	for {
+		have, loaded := s.certs.LoadOrStore(key, pointer)
+		if !loaded {
+			runtime.AddCleanup(c, func(weak.Pointer[x509.Certificate]) { s.certs.CompareAndDelete(key, pointer) }, pointer)
+			return c
+		}
+		cached, _ := have.(weak.Pointer[x509.Certificate]) // The map has no other values.
+		if there := cached.Value(); there != nil {
+			return there
+		}
+		s.certs.CompareAndDelete(key, have)
+	}
+}

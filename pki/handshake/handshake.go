@@ -45,17 +45,13 @@ type verdictReader func(*tls.Conn) error
 // Try makes a handshake, and sends no request. The schemes postgres and nats select protocols that
 // begin without TLS. The client presents the first certificate in own, if there is one.
 func Try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols ...string) (Result, error) {
-	result, err := try(ctx, address, own, protocols, awaitRefusal)
-	if ctx.Err() != nil {
-		return Result{}, ErrTimeout
-	}
-	return result, err
+	return try(ctx, address, own, protocols, awaitRefusal)
 }
 
 // TryNATS is like Try, and also waits for a word of the server. NATS compares a key with its pinned_certs only
 // after the handshake, and then hangs up without an alert.
 func TryNATS(ctx context.Context, address *url.URL, own []tls.Certificate) (Result, error) {
-	result, err := try(ctx, address, own, nil, func(conn *tls.Conn) error {
+	return try(ctx, address, own, nil, func(conn *tls.Conn) error {
 		if address.Scheme == "nats" { // The server has greeted before the handshake, and says no more by itself.
 			_, _ = io.WriteString(conn, "PING\r\n") // If the server is gone already, the read shows why.
 		}
@@ -70,14 +66,16 @@ func TryNATS(ctx context.Context, address *url.URL, own []tls.Certificate) (Resu
 		}
 		return ErrHungUp
 	})
-	if ctx.Err() != nil {
-		return Result{}, ErrTimeout
-	}
-	return result, err
 }
 
-func try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols []string, readVerdict verdictReader) (Result, error) {
-	var result Result
+func try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols []string, readVerdict verdictReader) (result Result, err error) {
+	defer func() {
+		if ctx.Err() != nil { // Its end closes the connection, and the error of that would mislead.
+			result = Result{}
+			err = ErrTimeout
+		}
+	}()
+
 	conn, err := new(dialer.Dialer).DialContext(ctx, "tcp", address.Host)
 	if err != nil {
 		return result, err

@@ -145,7 +145,7 @@ func (ad *addition) topUpIssuers(ctx context.Context, all Hosts) {
 // volume may be running, on its first files.
 func (ad *addition) needsToken(h *host) bool {
 	live := slices.ContainsFunc(ad.status.Members, func(m api.Member) bool { return m.Node == h.id && m.Live })
-	enrolled := slices.ContainsFunc(ad.registry.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) == h.id })
+	enrolled := authority.HasEnrolled(&ad.registry, h.id)
 	return ad.automatic && !live && (!h.found.inUse() || !h.found.automatic || !enrolled || slices.Contains(ad.registry.CutOff, h.id))
 }
 

@@ -353,7 +353,7 @@ func (d *Draft) KeysOf(node string) (issuers, own []string) {
 	r := &d.Registry
 	for _, i := range d.issuers { // these are signed, and the thief may have changed the registry
 		if i.Node == node {
-			issuers = append(issuers, pki.KeyFingerprint(i.PublicKey))
+			issuers = append(issuers, certrules.Fingerprint(i.PublicKey))
 		}
 	}
 	for _, i := range r.Issuers {

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 
+	"tidal/pki/certchain"
 	"tidal/pki/handshake"
 	"tidal/roll/recipe"
 	"tidal/roll/systems"
@@ -142,7 +143,7 @@ func (c *comparison) hintAfterRefusal(refusal error) string {
 // checkListenersNameIssuer is for a certificate that tidal cannot present, such as one that is only for servers. Peers
 // verify it with the authorities that they name in a handshake, so it notices one that is only in their files.
 func (c *comparison) checkListenersNameIssuer(ctx context.Context, listeners []listener) error {
-	if !leadsTo(c.want.chain, slices.Concat(c.installed.bundles...)) {
+	if !certchain.LeadsTo(c.want.chain, slices.Concat(c.installed.bundles...)) {
 		return nil
 	}
 
@@ -182,20 +183,21 @@ type admission struct {
 	wasVerified bool
 }
 
-// witnessesBeside returns the recipe's own certificate, and one for each table of the recipe from another machine.
+// witnessesBeside returns client certificates with which to test whether node still admits its clients and peers: the
+// recipe's own, and one of each kind from another machine, since the files of node are about to change.
 func (f *folder) witnessesBeside(ctx context.Context, cluster *recipe.Cluster, node string) []witness {
 	var all []witness
 	for _, pair := range f.client {
 		all = append(all, witness{name: "the recipe's client certificate", pair: pair})
 	}
 
-	var oneOfEachTable []holder
+	var oneOfEachKind []holder
 	for _, h := range slices.Backward(holdersOf(cluster)) {
-		if h.Node != node && !slices.ContainsFunc(oneOfEachTable, h.isOfSameTable) {
-			oneOfEachTable = append(oneOfEachTable, h)
+		if h.Node != node && !slices.ContainsFunc(oneOfEachKind, h.isOfSameKind) {
+			oneOfEachKind = append(oneOfEachKind, h)
 		}
 	}
-	for _, h := range oneOfEachTable {
+	for _, h := range oneOfEachKind {
 		// The command reports a machine that cannot be read when it comes to that machine's own files.
 		if pair, err := h.readPair(ctx, nil); err == nil && mayDial(pair.Leaf) {
 			all = append(all, witness{name: "the certificate of " + h.String(), pair: pair})
@@ -223,9 +225,9 @@ func admissionsAt(ctx context.Context, listeners []listener, witnesses []witness
 	})...)
 }
 
-// checkStillHolds makes a new connection.
+// checkStillHolds fails unless the listener admits the witness in a new connection. An expired witness proves nothing.
 func (a admission) checkStillHolds(ctx context.Context) error {
-	if hasExpired([]*x509.Certificate{a.witness.pair.Leaf}) {
+	if certchain.HasExpired([]*x509.Certificate{a.witness.pair.Leaf}) {
 		return nil
 	}
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/pki"
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 )
 
@@ -34,7 +35,7 @@ type answer struct {
 // chainInAnswer returns the certificate for the requested key, followed by its authorities. A signer such as cfssl
 // prints none of those, so the known ones are used too.
 func (i *inspection) chainInAnswer(output string, publicKey []byte, known []*x509.Certificate) ([]*x509.Certificate, error) {
-	printed, err := parseCertificates([]byte(output))
+	printed, err := certchain.Parse([]byte(output))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +45,7 @@ func (i *inspection) chainInAnswer(output string, publicKey []byte, known []*x50
 	}
 
 	leaf := printed[at]
-	return chainSources{printed: printed, former: i.chainsToReplace(leaf), known: known}.complete(leaf, time.Now())
+	return certchain.Sources{Printed: printed, Former: i.chainsToReplace(leaf), Known: known}.Complete(leaf, time.Now())
 }
 
 // checkUsable fails if the new certificate would not work somewhere that the present one does.
@@ -81,7 +82,7 @@ func (a answer) checkKeepsUsages() error {
 
 func (a answer) checkDates() error {
 	renewed := a.renewed[0]
-	if renewed.NotBefore.Sub(a.now) > longestWaitForClocks {
+	if renewed.NotBefore.Sub(a.now) > certchain.LongestWaitForClocks {
 		return fmt.Errorf("it is not valid before %s", renewed.NotBefore.Format(time.RFC3339))
 	}
 	if pki.Due(renewed, a.now) || !a.now.Before(renewed.NotAfter) {
@@ -93,7 +94,7 @@ func (a answer) checkDates() error {
 // checkTrusted requires that whoever trusts the present certificate accepts the new one, in each of its roles.
 func (a answer) checkTrusted() error {
 	for _, store := range a.stores {
-		if err := a.verify(store); err != nil && leadsTo(a.present, store.authorities) {
+		if err := a.verify(store); err != nil && certchain.LeadsTo(a.present, store.authorities) {
 			return fmt.Errorf("it comes from %q, and those who trust %s would refuse it: %w", a.renewed[0].Issuer, store.place, err)
 		}
 	}
@@ -149,7 +150,7 @@ func (a answer) remarks() []string {
 	renewed := a.renewed[0]
 	var remarks []string
 
-	for _, authority := range authoritiesAbove(renewed, slices.Concat(a.renewed[1:], authoritiesIn(a.stores))) {
+	for _, authority := range certchain.AuthoritiesAbove(renewed, slices.Concat(a.renewed[1:], authoritiesIn(a.stores))) {
 		if authority.NotAfter.Before(renewed.NotAfter) {
 			remarks = append(remarks, fmt.Sprintf("outlives its authority %q, and stops working with it on %s",
 				authority.Subject.CommonName, authority.NotAfter.Format(time.DateOnly)))
@@ -180,14 +181,14 @@ func authoritiesIn(stores []trustStore) []*x509.Certificate {
 func (a answer) changesOfTrust() []string {
 	known := slices.Concat(a.present[1:], a.renewed[1:], authoritiesIn(a.stores))
 	for _, store := range a.stores {
-		if leadsTo(a.renewed, store.authorities) && !leadsTo(a.present, store.authorities) {
+		if certchain.LeadsTo(a.renewed, store.authorities) && !certchain.LeadsTo(a.present, store.authorities) {
 			return []string{"those who trust " + store.place + " would accept it, although they refuse the present one"}
 		}
 	}
 
 	// A store may have two roots, while a client that tidal does not know has only the one in use.
-	presentAuthorities := authoritiesAbove(a.present[0], known)
-	if len(without(presentAuthorities, authoritiesAbove(a.renewed[0], known))) == len(presentAuthorities) {
+	presentAuthorities := certchain.AuthoritiesAbove(a.present[0], known)
+	if len(certchain.Without(presentAuthorities, certchain.AuthoritiesAbove(a.renewed[0], known))) == len(presentAuthorities) {
 		return []string{fmt.Sprintf("it comes from %q, under another root than the present one, which other clients may not trust", a.renewed[0].Issuer)}
 	}
 	return nil
@@ -234,4 +235,35 @@ func permits(certificate *x509.Certificate, usage x509.KeyUsage) bool {
 // missingFrom returns those of the wanted items that a list lacks.
 func missingFrom[Item comparable](list, wanted []Item) []Item {
 	return slices.DeleteFunc(slices.Clone(wanted), func(item Item) bool { return slices.Contains(list, item) })
+}
+
+// chainsToReplace returns those of the holder's files. If the issuer changes, it adds those that are served, because a
+// server with OpenSSL completes a lone certificate from its trusted authorities, which may lack the new issuer.
+func (i *inspection) chainsToReplace(leaf *x509.Certificate) [][]*x509.Certificate {
+	if certchain.HaveSameIssuer(leaf, i.installed.leaf()) {
+		return i.installed.chains
+	}
+	return i.chainsInUse()
+}
+
+// chainForFile returns what one of tls.cert_files gets. A file with a lone certificate beside one with the chain, as
+// cert.pem is beside fullchain.pem, stays so unless its readers need the chain to reach a new issuer.
+func (i *inspection) chainForFile(at int, renewed []*x509.Certificate) []*x509.Certificate {
+	present := i.installed.chains[at]
+	isLoneBesideChain := len(present) == 1 && len(i.installed.longestChain()) > 1
+	if i.cluster.Config.HasSigner() && isLoneBesideChain && certchain.HaveSameIssuer(present[0], renewed[0]) {
+		return renewed[:1]
+	}
+	return renewed
+}
+
+// checkKeepsChain fails if an address serves its certificate without the intermediate that has issued it, although
+// it served a chain before.
+func (e endpoint) checkKeepsChain(former endpoint, wanted []*x509.Certificate) error {
+	hasLostChain := len(certchain.IntermediatesOf(former.chain)) > 0 && len(certchain.IntermediatesOf(e.chain)) == 0
+	needsChain := len(certchain.IntermediatesOf(slices.Concat(e.chain[:1], former.chain, wanted))) > 0
+	if hasLostChain && needsChain {
+		return fmt.Errorf("%s no longer serves its intermediate authority, so clients that trust only the root refuse it", e.address.Host)
+	}
+	return nil
 }

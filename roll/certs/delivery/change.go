@@ -6,14 +6,21 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"tidal/node/kit/files"
 	"tidal/node/kit/sleep"
+	"tidal/pki/certchain"
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
+	"tidal/roll/systems"
 )
 
 const pollInterval = 500 * time.Millisecond
@@ -290,3 +297,161 @@ func (c *change) await(ctx context.Context, id string, check func() error) error
 		}
 	}
 }
+
+// Undo implements roll.Change.
+func (c *change) Undo(ctx context.Context, id string, wasStopped bool) string {
+	before := c.begun[id]
+	switch {
+	case before == nil && !wasStopped, c.cluster.Holds(ctx, c.hold) != nil:
+		return ""
+	case slices.ContainsFunc(before, (*comparison).hasNoWayBack):
+		return "its former certificate has expired, and does not return: " + c.adviceForNewFiles(id)
+	case wasStopped && c.worksWithItsFiles(ctx, id): // The pause has another cause, such as the canary.
+		return ""
+	}
+
+	for _, h := range c.holders[id] {
+		if err := h.restore(ctx); err != nil {
+			return "its former files could not be put back: " + err.Error()
+		}
+	}
+	if err := c.loadFormerFiles(ctx, id, wasStopped); err != nil {
+		return "its former files are back, but it may not use them: " + err.Error()
+	}
+	if err := c.await(ctx, id, func() error { return c.noteLockouts(ctx, id) }); err != nil {
+		return "its former files are back, but " + err.Error()
+	}
+	return "its former files are back, and it is ready"
+}
+
+// adviceForNewFiles says how the operator can make a node use its new files, without a loss.
+func (c *change) adviceForNewFiles(id string) string {
+	const riskOfRestart = "a restart erases whatever the node keeps only in memory"
+	if !c.holders[id][0].CanReload {
+		return "restart the node yourself once it has the new files, but save its data first, because " + riskOfRestart
+	}
+
+	advice := "once it has the new files, have it reload them"
+	if c.cluster.Config.ProfileName() == systems.Valkey {
+		advice += " with `CONFIG SET tls-cert-file PATH`, which `valkey-cli --tls --insecure` can send"
+	}
+	return advice + "; " + riskOfRestart
+}
+
+func (c *change) worksWithItsFiles(ctx context.Context, id string) bool {
+	expected, err := c.expectAfterRestart(ctx, id)
+	return err == nil && c.checkMeets(ctx, expected) == nil
+}
+
+// loadFormerFiles restarts a node without the roll's checks only if the roll has stopped it and it
+// is not ready, so that the cluster loses nothing. After a mere reload, a node whose probes fail
+// may still be serving its open connections.
+func (c *change) loadFormerFiles(ctx context.Context, id string, wasStopped bool) error {
+	var err error
+	state := c.cluster.Probe(ctx, id)
+	if wasStopped && !state.Ready() {
+		err = c.cluster.Restart(ctx, state, c.hold)
+	} else {
+		err = c.reloadAll(ctx, id)
+	}
+	if err != nil {
+		return err
+	}
+
+	return c.await(ctx, id, func() error {
+		if wasStopped {
+			if stillDrained := c.cluster.Undrain(ctx, id, c.hold); stillDrained != nil {
+				return stillDrained
+			}
+		}
+		return c.checkReady(ctx, id)
+	})
+}
+
+// reloadAll goes on after a failure, because each certificate may belong to a program of its own.
+func (c *change) reloadAll(ctx context.Context, id string) error {
+	var firstFailure error
+	for _, h := range c.holders[id] {
+		firstFailure = cmp.Or(firstFailure, h.reload(ctx))
+	}
+	return firstFailure
+}
+
+// A reload must not lock out a peer or a client. It also loads the node's authorities, and putting
+// its former certificate back does not undo that.
+
+// lockoutsFile lists the admissions that a node has lost in the open roll, one on each line. Without it, a resumed roll
+// would take the lockout for the normal state, and go on to the next node.
+const lockoutsFile = "lockouts"
+
+func (a admission) String() string { return a.listener.String() + " admits " + a.witness.name }
+
+// checkFilesStillTrust refuses a reload after which a node would no longer trust somebody whom it admits now. Under
+// tidal's own authority, the delivery itself writes those files.
+func (c *change) checkFilesStillTrust(id string, states []*comparison) error {
+	if c.folder.hasAuthority() {
+		return nil
+	}
+
+	for _, state := range states {
+		trusted := slices.Concat(state.installed.bundles...)
+		if len(trusted) == 0 || !state.reloadsTrust() {
+			continue
+		}
+
+		for _, admitted := range c.admitted[id] {
+			isOfHolder := slices.ContainsFunc(state.Served, func(address *url.URL) bool { return address.Host == admitted.listener.address.Host })
+			if !isOfHolder || !admitted.wasVerified || certchain.LeadsTo(admitted.witness.chain(), trusted) {
+				continue
+			}
+			return fmt.Errorf("%s, but none of its ca_files trusts %q, so its reload would lock that out; add that authority to %s, "+
+				"or name the file that has it in ca_files", admitted, admitted.witness.pair.Leaf.Issuer, state.placeOf(state.CAFiles[0]))
+		}
+	}
+	return nil
+}
+
+// noteLockouts records the admissions that a node no longer grants, and returns the first such failure.
+func (c *change) noteLockouts(ctx context.Context, id string) error {
+	var lost []string
+	var firstFailure error
+	for _, admitted := range c.admitted[id] {
+		if err := admitted.checkStillHolds(ctx); err != nil {
+			lost = append(lost, admitted.String())
+			firstFailure = cmp.Or(firstFailure, err)
+		}
+	}
+
+	if firstFailure == nil {
+		return nil
+	}
+	return errors.Join(firstFailure, writePrivateFile(filepath.Join(c.folder.dir, lockoutsFile), []byte(strings.Join(lost, "\n"))))
+}
+
+// checkNoLockoutLasts lets the roll go on only when the recorded admissions are back. One whose witness has left the
+// recipe no longer counts.
+func (c *change) checkNoLockoutLasts(ctx context.Context) error {
+	text, err := files.ReadLimited(filepath.Join(c.folder.dir, lockoutsFile), maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	lost := strings.Split(string(text), "\n")
+	for _, l := range c.listeners {
+		for _, w := range c.witnesses {
+			former := admission{listener: l, witness: w}
+			if !slices.Contains(lost, former.String()) {
+				continue
+			}
+			if err = former.checkStillHolds(ctx); err != nil {
+				return fmt.Errorf("%w; mend that and reload the node, or end the roll with `tidal roll abort` if it is intended", err)
+			}
+		}
+	}
+	return c.folder.forgetLockouts()
+}
+
+func (f *folder) forgetLockouts() error { return os.RemoveAll(filepath.Join(f.dir, lockoutsFile)) }

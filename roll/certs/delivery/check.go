@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
+	"tidal/node/kit/files"
 	"tidal/pki"
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
@@ -18,7 +21,7 @@ import (
 // Check judges every certificate that can stop the cluster or a known client. Those for clients must also be
 // valid for the given names. It logs in to a machine only for tls.sign and tls.clients.
 func (s *System) Check(ctx context.Context, names []string) ([]*Checked, error) {
-	clientTLS, err := contexts.ClientTLS(s.Client)
+	clientTLS, err := contexts.ClientTLS(s.Target.Files())
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +169,7 @@ func (c checker) checkAddress(ctx context.Context, h holder, address *url.URL, i
 	if err = c.verifyAsClient(h, found, installed); err != nil && !checked.stopsClients() {
 		checked.State = pki.StateBroken
 		checked.Problem = fmt.Sprintf("clients refuse the certificate at %s: %v", address.Host, err)
-		if h.Name != "" && !leadsTo(found.chain, slices.Concat(installed.bundles...)) {
+		if h.Name != "" && !certchain.LeadsTo(found.chain, slices.Concat(installed.bundles...)) {
 			checked.Hint = unnamedAuthorityHint
 		}
 	}
@@ -191,7 +194,7 @@ func (c checker) verifyAsClient(h holder, found endpoint, installed installedFil
 		for _, store := range c.ownStores {
 			trusted = append(trusted, store.authorities...)
 		}
-		return verifyServer(found.chain, certrules.Pool(trusted...), "")
+		return certchain.VerifyServer(found.chain, certrules.Pool(trusted...), "")
 	}
 
 	// tls.sign keeps the names that the team has chosen. Clients of PostgreSQL and Valkey often verify none.
@@ -200,7 +203,7 @@ func (c checker) verifyAsClient(h holder, found endpoint, installed installedFil
 		host = ""
 	}
 	for _, name := range append([]string{host}, c.names...) {
-		if err := verifyServer(found.chain, c.roots, name); err != nil {
+		if err := certchain.VerifyServer(found.chain, c.roots, name); err != nil {
 			return err
 		}
 	}
@@ -240,7 +243,7 @@ func (c checker) checkAuthorities(h holder, installed installedFiles, at int) []
 	var all []*Checked
 	for _, store := range stores {
 		intermediates := slices.DeleteFunc(slices.Clone(chain[1:]), func(ca *x509.Certificate) bool { return ca.CheckSignatureFrom(ca) == nil })
-		for _, ca := range authoritiesAbove(chain[0], slices.Concat(store.authorities, intermediates)) {
+		for _, ca := range certchain.AuthoritiesAbove(chain[0], slices.Concat(store.authorities, intermediates)) {
 			if slices.ContainsFunc(store.authorities, ca.Equal) {
 				all = append(all, describeAuthority(ca, store.place, h.cluster))
 			}
@@ -258,7 +261,7 @@ func describeAuthority(ca *x509.Certificate, place string, cluster *recipe.Clust
 	checked := describe(kindAuthority, ca.Subject.CommonName, place, ca)
 	checked.Hint = fmt.Sprintf("have the authority %q renewed, replace it wherever it is trusted, and %s; then this renews the chains: %s --all",
 		checked.Name, reading, renewCommand(cluster))
-	if !isRoot(ca) && cluster.Config.HasSigner() {
+	if !certchain.IsRoot(ca) && cluster.Config.HasSigner() {
 		checked.Hint += "; tls.sign must print the renewed intermediate after the certificate, unless the recipe's ca or its ca_files have it"
 	}
 	if checked.State == pki.StateDue && !checked.IsAboutToExpire(time.Now()) { // The last third of an authority's life takes years.
@@ -315,13 +318,39 @@ func (s *System) checkRecipeCertificate(f *folder, listed []*Checked) []*Checked
 	}
 	own := f.client[0].Leaf
 	isListed := slices.ContainsFunc(listed, func(checked *Checked) bool {
-		return own.Equal(checked.certificate) || isSameFile(checked.Path, s.Client.Cert)
+		return own.Equal(checked.certificate) || files.AreSame(checked.Path, s.Target.Cert)
 	})
 	if isListed {
 		return nil
 	}
 
-	checked := describe(kindClient, "tidal", s.Client.Cert, own)
-	checked.Hint = fmt.Sprintf("replace %s, with which tidal itself connects, or name it in tls.clients; see %s#clients", s.Client.Cert, referencePage)
+	checked := describe(kindClient, "tidal", s.Target.Cert, own)
+	checked.Hint = fmt.Sprintf("replace %s, with which tidal itself connects, or name it in tls.clients; see %s#clients", s.Target.Cert, referencePage)
 	return []*Checked{checked}
+}
+
+// NoteUnnamedFiles names the files with certificates that lie beside those of the nodes, and that the recipe does not
+// mention. A node may present one when it dials its peers, as etcd does with --peer-client-cert-file, and no port shows
+// that. It may also be a leftover, so this is no failure.
+func (s *System) NoteUnnamedFiles(ctx context.Context) {
+	holders := holdersOf(s.Cluster)
+	named := namedPlaces(holders)
+
+	ofNodes := slices.DeleteFunc(holders, func(h holder) bool { return h.Name != "" })
+	listed := concurrently(ofNodes, func(h holder) []string {
+		names, _ := h.filesWith(ctx, "BEGIN CERTIFICATE") // The check itself reports a machine that cannot be read.
+		return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(named, h.placeOf(name)) })
+	})
+
+	names := slices.Compact(slices.Sorted(slices.Values(slices.Concat(listed...))))
+	if len(names) > 0 {
+		s.Notef("note: nothing watches the certificates in %q on the nodes, because the recipe does not name them; "+
+			"if a node or a client uses one, see %s#several-certificates", names, referencePage)
+	}
+}
+
+// filesWith returns the names of the files in the holder's folder that contain a text.
+func (h holder) filesWith(ctx context.Context, text string) ([]string, error) {
+	output, err := h.run(ctx, command("list_files_with", text))
+	return strings.FieldsFunc(output, func(r rune) bool { return r == '\n' }), err
 }

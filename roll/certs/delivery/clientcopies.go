@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/pki"
 	"tidal/pki/certrules"
 )
@@ -45,13 +46,7 @@ func (s *System) namesIn(part string) ([]string, error) {
 // delivers it, or because it is the recipe's own and is read in the folder.
 func (s *System) needsNoCopying(client string) bool {
 	isDelivered := slices.ContainsFunc(holdersOf(s.Cluster), func(h holder) bool { return h.IsClient() && h.Name == client })
-	return isDelivered || isSameFile(s.Client.Cert, pki.ClientFiles(s.Dir, client).Cert)
-}
-
-func isSameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+	return isDelivered || files.AreSame(s.Target.Cert, pki.ClientFiles(s.Dir, client).Cert)
 }
 
 // rememberCopies records that the clients have the certificates that are now in the folder. Unless
@@ -63,8 +58,7 @@ func (s *System) rememberCopies(areConfirmed bool) error {
 	}
 
 	for _, client := range clients {
-		_, unknown := os.Stat(s.copyPath(client))
-		keepsRecord := unknown == nil && !areConfirmed
+		keepsRecord := files.Exists(s.copyPath(client)) && !areConfirmed
 		issued, unreadable := pki.ReadCert(pki.ClientFiles(s.Dir, client).Cert) // `certs check` reports a broken file.
 		if keepsRecord || unreadable != nil || s.needsNoCopying(client) {
 			continue
@@ -96,7 +90,7 @@ func (s *System) ConfirmCopy(client, path string) (pki.Entry, error) {
 	if err != nil {
 		return pki.Entry{}, err
 	}
-	if certificate.IsCA || !slices.Contains(rolesOf(certificate), x509.ExtKeyUsageClientAuth) {
+	if certificate.IsCA || !mayDial(certificate) {
 		return pki.Entry{}, refusef("name the file with the client's own certificate",
 			"%s has the certificate of %q, which is an authority or a server, and no client", path, certificate.Subject)
 	}
@@ -179,4 +173,37 @@ func (s *System) checkCopies(issued []pki.Entry) ([]*Checked, error) {
 		all = append(all, checked)
 	}
 	return all, nil
+}
+
+// confirmationMarker is an empty file in copiesFolder, which the first `certs confirm` writes. The records
+// beside it prove no confirmation, because each renewal writes them too.
+const confirmationMarker = "confirmed-by-operator"
+
+func (s *System) confirmationMarkerPath() string {
+	return filepath.Join(s.Dir, copiesFolder, confirmationMarker)
+}
+
+// TracksClients reports whether the operator has begun to confirm or deliver the certificates of clients.
+// Until then, a job such as `tidal certs renew && COPY` may be what keeps the clients valid, and tidal
+// cannot see its work.
+//
+// With tls.sign it is always true, because the folder then has no certificate that such a job could copy.
+func (s *System) TracksClients() bool {
+	deliversClients := slices.ContainsFunc(holdersOf(s.Cluster), holder.IsClient)
+	return s.Cluster.Config.HasSigner() || deliversClients || files.Exists(s.confirmationMarkerPath()) || s.hasRecordFromOtherFile()
+}
+
+// hasRecordFromOtherFile recognises a `certs confirm --file` of release 0.7.0, which wrote no marker. A renewal
+// records only the folder's own clients, whose certificates have the client's name or no common name.
+func (s *System) hasRecordFromOtherFile() bool {
+	names, _ := s.namesIn(copiesFolder) // Check reports a folder that cannot be read.
+	return slices.ContainsFunc(names, func(name string) bool {
+		client := strings.TrimSuffix(name, ".crt")
+		certificate, err := pki.ReadCert(s.copyPath(client))
+		if err != nil {
+			return false
+		}
+		commonName := certificate.Subject.CommonName
+		return commonName != "" && commonName != client
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
 )
@@ -18,7 +19,7 @@ type comparison struct {
 	want   wantedFiles
 }
 
-// compareAll changes nothing. It fails only for a problem of the folder.
+// compareAll inspects some holders, and finds the files that each should have. It changes nothing, and fails only for a problem of the folder.
 func (f *folder) compareAll(ctx context.Context, holders []holder) ([]*comparison, error) {
 	var all []*comparison
 	for _, found := range f.inspectAll(ctx, holders) {
@@ -125,7 +126,7 @@ func (c *comparison) checkNoTrustIsLost() error {
 	}
 
 	f := c.folder
-	for _, lost := range without(slices.Concat(c.installed.bundles...), f.bundle) {
+	for _, lost := range certchain.Without(slices.Concat(c.installed.bundles...), f.bundle) {
 		if time.Now().Before(lost.NotAfter) && !f.progress.drops(lost) {
 			hint := "keep it with `" + command("tidal", "certs", "bundle", "add", "FILE", "--dir", f.dir) + "`, where FILE has it as `openssl x509` prints it; " +
 				"`tidal certs renew --force` drops it"

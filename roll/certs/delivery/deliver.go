@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -258,4 +260,151 @@ func (w *workList) addNode(c *comparison) {
 	if !c.needsRestart() && c.trustChanges() && c.hasWantedLeaf() {
 		w.reissue = append(w.reissue, "node/"+c.folder.certificateNameOf(c.Node))
 	}
+}
+
+// checkClientKeepsIdentity refuses a certificate of tidal's authority that would change who the client is.
+func (c *comparison) checkClientKeepsIdentity() error {
+	present := c.installed.leaf().Subject.CommonName
+	issued := c.want.chain[0].Subject.CommonName
+	isMove := c.folder.isForeign(c.installed.chains[0])
+
+	switch {
+	case issued == present || issued == "":
+		return nil
+	case present == "":
+		return refusef(c.folder.issueCommand(c.holder)+" --no-common-name --overwrite",
+			"%s has a certificate without a common name, as etcd's gateway demands, and its new one has %q", c, issued)
+	case !isMove:
+		return refusef("name the table below tls.clients after the client whose certificate those files hold",
+			"%s has the certificate of %q, and would get that of %q", c, present, issued)
+	}
+	return nil
+}
+
+// checkNodesAdmit tries a client's new certificate at the nodes. Their files do not show everything,
+// because a node may admit only certain names, or may have read its authorities long ago.
+func (c *comparison) checkNodesAdmit(ctx context.Context, all []*comparison) error {
+	if c.want.chain == nil {
+		return nil
+	}
+	pair, err := c.wantedPair(ctx)
+	if errors.Is(err, errUnusableKey) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	// The recipe does not say which of a node's ports the client uses, so one is enough.
+	for _, node := range all {
+		isAdmitted := slices.ContainsFunc(node.endpoints, func(e endpoint) bool {
+			result, silence := shakeHands(ctx, e.address, pair)
+			return silence == nil && result.Refusal == nil
+		})
+		servesClients := node.Name == "" && node.silence == nil
+		if servesClients && !isAdmitted {
+			return refusef("nothing was copied; the node's log may show the cause", "%s does not admit the new certificate of %s", node, c)
+		}
+	}
+	return nil
+}
+
+// deliverToClients returns the failures. After a client has failed on one machine, its other machines keep their files.
+func (s *System) deliverToClients(ctx context.Context, clients []*comparison) []error {
+	var failures []error
+	hasFailed := map[string]bool{}
+	for _, client := range clients {
+		if hasFailed[client.Name] {
+			continue
+		}
+
+		if err := client.installAndReload(ctx); err != nil {
+			hasFailed[client.Name] = true
+			failures = append(failures, err)
+			continue
+		}
+		s.Notef("%s has its new files in %s", client, client.Dir)
+		if err := client.folder.unstage(client.inspection); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	return failures
+}
+
+func (c *comparison) installAndReload(ctx context.Context) error {
+	if err := c.install(ctx, c.want); err != nil {
+		return err
+	}
+
+	// From here on, an interrupt must not leave the client between its two sets of files.
+	ctx = context.WithoutCancel(ctx)
+	failure := c.reload(ctx)
+	if failure == nil {
+		return c.confirm(ctx)
+	}
+
+	if c.hasNoWayBack() {
+		return fmt.Errorf("%w; it keeps its new files, and the next renewal repeats the reload", failure)
+	}
+	if err := c.restore(ctx); err != nil {
+		return fmt.Errorf("%w; its former files could not be put back: %w", failure, err)
+	}
+	if c.reload(ctx) != nil {
+		return fmt.Errorf("%w; its former files are back, but the reload fails with them too", failure)
+	}
+	return fmt.Errorf("%w; its former files are back", failure)
+}
+
+// FinishResumed follows a roll that `tidal roll resume` has completed. That roll has only the nodes which answered
+// when it was planned, so this fails if any holder still lacks its certificate.
+func (s *System) FinishResumed(ctx context.Context) error {
+	f, err := s.readFolder()
+	if err != nil {
+		return err
+	}
+	if !f.hasAuthority() {
+		return errors.Join(f.removeStaged(), s.unfinished(f.settleAsked(ctx, holdersOf(s.Cluster))))
+	}
+
+	holders := holdersOf(s.Cluster)
+	f.postponeDropIfNeeded(ctx, holders)
+	all, err := f.compareAll(ctx, holders)
+	if err != nil {
+		return err
+	}
+
+	var failures []error
+	for _, c := range all {
+		if c.silence != nil {
+			failures = append(failures, c.silence)
+		} else if !c.isCurrent() {
+			failures = append(failures, fmt.Errorf("%s has not got its new files", c))
+		}
+	}
+	return s.unfinished(errors.Join(failures...))
+}
+
+// unfinished reports the holders that a delivery has left out. It returns nil for a nil cause.
+func (s *System) unfinished(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	err := fault.WithCode(fault.Degraded, fmt.Errorf("not all certificates are known to be up to date: %w", cause))
+	return fault.WithHint(err, "once those machines and their nodes answer, this delivers the rest: "+renewCommand(s.Cluster))
+}
+
+// Abandon follows the abort of a delivery's roll. It forgets what was asked, and removes the keys that were waiting. If
+// a kill has left links on a machine, it turns those into plain files again.
+func (s *System) Abandon(ctx context.Context) error {
+	for _, err := range concurrently(holdersOf(s.Cluster), func(h holder) error { return h.finishKilledChange(ctx) }) {
+		if err != nil {
+			s.Notef("warning: a change that was killed may have left links, until the next renewal: %v", err)
+		}
+	}
+
+	f := &folder{dir: s.Dir}
+	if !s.Cluster.Config.HasSigner() {
+		return f.forgetLockouts()
+	}
+	return errors.Join(f.forgetLockouts(), f.removeStaged(), os.RemoveAll(filepath.Join(s.Dir, askedFolder)))
 }

@@ -1,18 +1,24 @@
 package delivery
 
 import (
+	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
 	"tidal/pki"
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
 	"tidal/roll/contexts"
@@ -50,14 +56,16 @@ func readFolder(dir string, config *recipe.Config, client pki.Files) (*folder, e
 	if f.root, err = pki.ReadCert(authority.RootFile(dir)); err != nil {
 		return nil, err
 	}
-	if f.bundle, err = readCertificates(authority.BundleFile(dir)); err != nil {
+	if f.bundle, err = certchain.Read(authority.BundleFile(dir)); err != nil {
 		return nil, err
 	}
 	f.progress, err = ReadProgress(dir)
 	return f, err
 }
 
-func (s *System) readFolder() (*folder, error) { return readFolder(s.Dir, s.Cluster.Config, s.Client) }
+func (s *System) readFolder() (*folder, error) {
+	return readFolder(s.Dir, s.Cluster.Config, s.Target.Files())
+}
 
 func (f *folder) hasAuthority() bool { return f.root != nil }
 
@@ -68,9 +76,7 @@ func (f *folder) hasExpiredClient() bool {
 
 // certificateNameOf returns the name below nodes/ of a node's certificate, which all nodes may share.
 func (f *folder) certificateNameOf(id string) string {
-	_, ownErr := os.Stat(pki.NodeFiles(f.dir, id).Cert)
-	_, sharedErr := os.Stat(pki.NodeFiles(f.dir, pki.Shared).Cert)
-	if ownErr != nil && sharedErr == nil {
+	if !files.Exists(pki.NodeFiles(f.dir, id).Cert) && files.Exists(pki.NodeFiles(f.dir, pki.Shared).Cert) {
 		return pki.Shared
 	}
 	return id
@@ -113,7 +119,7 @@ func (f *folder) wantedBy(found *inspection) (wantedFiles, error) {
 // issuedTo returns a holder's certificate and key, unless clients would refuse them.
 func (f *folder) issuedTo(h holder) (wantedFiles, error) {
 	paths := f.filesOf(h)
-	chain, err := readCertificates(paths.Cert)
+	chain, err := certchain.Read(paths.Cert)
 	if err != nil {
 		return wantedFiles{}, refusef(f.issueCommand(h), "%s has no certificate: %v", h, err)
 	}
@@ -121,7 +127,7 @@ func (f *folder) issuedTo(h holder) (wantedFiles, error) {
 		return wantedFiles{}, refusef(renewCommand(h.cluster), "%s has expired", paths.Cert)
 	}
 	for _, address := range h.Served {
-		if err = verifyServer(chain, certrules.Pool(f.bundle...), address.Hostname()); err != nil {
+		if err = certchain.VerifyServer(chain, certrules.Pool(f.bundle...), address.Hostname()); err != nil {
 			hint := "make a certificate with all names of the node: " + f.issueCommand(h) + " --overwrite"
 			return wantedFiles{}, refusef(hint, "clients of %s would refuse %s: %v", address.Host, paths.Cert, err)
 		}
@@ -158,12 +164,167 @@ func restartCommand(cluster *recipe.Cluster) string {
 
 // equalsBundle reports whether each of the bundles has exactly the folder's authorities.
 func (f *folder) equalsBundle(bundles [][]*x509.Certificate) bool {
-	return !slices.ContainsFunc(bundles, func(bundle []*x509.Certificate) bool { return !isSameSet(bundle, f.bundle) })
+	return !slices.ContainsFunc(bundles, func(bundle []*x509.Certificate) bool { return !certchain.IsSameSet(bundle, f.bundle) })
 }
 
 // isForeign reports whether a chain comes from another authority than the folder's present one.
-func (f *folder) isForeign(chain []*x509.Certificate) bool { return !comesFrom(chain, f.root) }
+func (f *folder) isForeign(chain []*x509.Certificate) bool {
+	return !certchain.ComesFrom(chain, f.root)
+}
 
 func refusef(hint, format string, args ...any) error {
 	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf(format, args...)), hint)
+}
+
+// stagedFolder holds the certificates of tls.sign until they are delivered, so that a roll can be
+// resumed. Each file has a private key, followed by its chain. If the key stays on its machine, it has only the chain.
+const stagedFolder = "staged"
+
+// stagedPath depends on the certificate that is to be replaced. So a staged file no longer applies
+// once the holder has any other certificate, and applies again after its installation is undone.
+func (f *folder) stagedPath(found *inspection) string {
+	sum := sha256.Sum256(slices.Concat([]byte(found.ID), found.installed.leaf().Raw))
+	return filepath.Join(f.dir, stagedFolder, hex.EncodeToString(sum[:])+".pem")
+}
+
+func (f *folder) stage(found *inspection, renewed wantedFiles) error {
+	return writePrivateFile(f.stagedPath(found), slices.Concat(renewed.key, certrules.EncodePEM(renewed.chain...)))
+}
+
+func (f *folder) hasStaged(found *inspection) bool {
+	return files.Exists(f.stagedPath(found))
+}
+
+// stagedFor returns no files if the holder is to keep its own.
+func (f *folder) stagedFor(found *inspection) (wantedFiles, error) {
+	if !found.hasFiles() {
+		return wantedFiles{}, nil
+	}
+	if err := found.checkRecipeFits(); err != nil {
+		return wantedFiles{}, err
+	}
+
+	path := f.stagedPath(found)
+	staged, err := readStaged(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return wantedFiles{}, nil
+	}
+	if err == nil && staged.key == nil && certrules.KeyOf(staged.chain[0]) != certrules.KeyOf(found.installed.leaf()) {
+		err = errors.New("it lacks its key")
+	}
+	if err != nil {
+		return wantedFiles{}, refusef("this signs it anew: "+renewCommand(found.cluster), "the new certificate of %s in %s is unusable: %v", found, path, err)
+	}
+	return staged, nil
+}
+
+func readStaged(path string) (wantedFiles, error) {
+	text, err := files.ReadLimited(path, maxFile)
+	if err != nil {
+		return wantedFiles{}, err
+	}
+	chain, err := certchain.Parse(text)
+	if err != nil {
+		return wantedFiles{}, errors.New("it is incomplete")
+	}
+	if certchain.HasExpired(chain) {
+		return wantedFiles{}, errors.New("it has expired")
+	}
+
+	firstBlock, _ := pem.Decode(text)
+	if firstBlock == nil || firstBlock.Type == "CERTIFICATE" {
+		return wantedFiles{chain: chain}, nil
+	}
+	staged := wantedFiles{chain: chain, key: pem.EncodeToMemory(firstBlock)}
+	_, err = staged.keyPair()
+	return staged, err
+}
+
+// unstage removes the key of a holder that has it now. found describes the holder before that.
+func (f *folder) unstage(found *inspection) error {
+	if f.hasAuthority() {
+		return nil
+	}
+	return os.RemoveAll(f.stagedPath(found))
+}
+
+// removeStaged leaves no private key of a node on the operator's machine.
+func (f *folder) removeStaged() error {
+	if err := os.RemoveAll(filepath.Join(f.dir, stagedFolder)); err != nil {
+		return fmt.Errorf("remove the delivered keys: %w", err)
+	}
+	return nil
+}
+
+func writePrivateFile(path string, content []byte) error {
+	err := os.MkdirAll(filepath.Dir(path), 0o700)
+	if err == nil {
+		err = files.Replace(path, content, files.Private)
+	}
+	return fault.WithCode(fault.Config, err)
+}
+
+// askedFolder lists what a renewal under tls.sign was asked to renew, until that is done or its roll is aborted. It has
+// a file for each such holder, with the certificate to replace. The file is empty if that could not be read.
+//
+// tidal's own authority needs no such list, because its folder has each certificate that should be in use.
+const askedFolder = "asked"
+
+func (f *folder) askedPath(h holder) string {
+	return filepath.Join(f.dir, askedFolder, fileNameFor(h.ID)+".crt")
+}
+
+func (f *folder) isAsked(h holder) bool {
+	return files.Exists(f.askedPath(h))
+}
+
+// ask puts a holder on the list.
+func (f *folder) ask(found *inspection) error {
+	if !found.hasFiles() {
+		return writePrivateFile(f.askedPath(found.holder), nil)
+	}
+	return writePrivateFile(f.askedPath(found.holder), certrules.EncodePEM(found.installed.leaf()))
+}
+
+func (f *folder) forgetAsked(h holder) error {
+	if err := os.Remove(f.askedPath(h)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fault.WithCode(fault.Config, err)
+	}
+	return nil
+}
+
+func (f *folder) forgetAskedExcept(kept, all []holder) error {
+	var failures []error
+	for _, h := range all {
+		if !slices.ContainsFunc(kept, func(other holder) bool { return other.ID == h.ID }) {
+			failures = append(failures, f.forgetAsked(h))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// awaitsRenewal reports whether a holder is on the list, and is not known to have another certificate by now.
+func (f *folder) awaitsRenewal(found *inspection) bool {
+	if !f.isAsked(found.holder) {
+		return false
+	}
+	text, _ := files.ReadLimited(f.askedPath(found.holder), maxFile) // A record that cannot be read proves no renewal.
+	toReplace, err := certchain.Parse(text)
+	return err != nil || !found.hasFiles() || found.installed.leaf().Equal(toReplace[0])
+}
+
+// settleAsked takes the renewed holders off the list, and returns an error that names each of the others.
+func (f *folder) settleAsked(ctx context.Context, holders []holder) error {
+	asked := slices.DeleteFunc(slices.Clone(holders), func(h holder) bool { return !f.isAsked(h) })
+	failures := concurrently(asked, func(h holder) error {
+		installed, err := h.readFiles(ctx)
+		if err != nil {
+			return fmt.Errorf("%s is not known to be renewed: %w", h, err)
+		}
+		if installed.isUnconfirmed || f.awaitsRenewal(&inspection{holder: h, installed: installed}) {
+			return fmt.Errorf("%s was to be renewed, and is not", h)
+		}
+		return f.forgetAsked(h)
+	})
+	return errors.Join(failures...)
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"tidal/node/kit/fault"
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 )
 
@@ -92,7 +93,7 @@ func (f *folder) replacedTrust(ctx context.Context, h holder, installed installe
 	if path == "" {
 		return nil, nil
 	}
-	loaded, err := readCertificates(path)
+	loaded, err := certchain.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -102,10 +103,10 @@ func (f *folder) replacedTrust(ctx context.Context, h holder, installed installe
 
 	chain := installed.longestChain()
 	inFiles := slices.Concat(installed.bundles...)
-	needed := authoritiesAbove(chain[0], slices.Concat(chain[1:], loaded))
-	return slices.DeleteFunc(without(loaded, inFiles), func(ca *x509.Certificate) bool {
+	needed := certchain.AuthoritiesAbove(chain[0], slices.Concat(chain[1:], loaded))
+	return slices.DeleteFunc(certchain.Without(loaded, inFiles), func(ca *x509.Certificate) bool {
 		hasSameSubject := func(other *x509.Certificate) bool { return bytes.Equal(other.RawSubject, ca.RawSubject) }
-		isRenewed := slices.ContainsFunc(without(inFiles, loaded), hasSameSubject)
+		isRenewed := slices.ContainsFunc(certchain.Without(inFiles, loaded), hasSameSubject)
 		hasLoadedSuccessor := slices.ContainsFunc(loaded, func(other *x509.Certificate) bool {
 			return hasSameSubject(other) && other.NotAfter.After(ca.NotAfter)
 		})

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidal/pki"
+	"tidal/pki/certchain"
 	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
 )
@@ -73,7 +74,7 @@ func (c *comparison) checkMovable() error {
 	}
 
 	for i, bundle := range c.installed.bundles {
-		if !isSameSet(bundle, c.installed.bundles[0]) {
+		if !certchain.IsSameSet(bundle, c.installed.bundles[0]) {
 			return refusef(signerInstead, "%s trusts different authorities in %s and %s. tidal's authority is one for all, "+
 				"so the move would admit every client as a peer", c, c.CAFiles[0], c.CAFiles[i])
 		}
@@ -99,7 +100,7 @@ func (c *comparison) checkMovable() error {
 
 // checkNotExpiredForMove refuses the first phase of a move, which restarts a node with its present certificate.
 func (c *comparison) checkNotExpiredForMove() error {
-	if c.IsClient() || !slices.ContainsFunc(c.chainsInUse(), hasExpired) {
+	if c.IsClient() || !slices.ContainsFunc(c.chainsInUse(), certchain.HasExpired) {
 		return nil
 	}
 
@@ -159,7 +160,7 @@ func (c *comparison) otherAuthorities() ([]string, error) {
 
 		known := len(found)
 		for _, root := range f.bundle {
-			if comesFrom(chain, root) {
+			if certchain.ComesFrom(chain, root) {
 				found = append(found, pki.Fingerprint(root))
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	"strings"
 	"testing"
 )
 
@@ -83,18 +82,6 @@ func TestRequestRepeatsThatACertificateIsNoAuthority(t *testing.T) {
 		}
 		if len(parsed.Extensions) != want {
 			t.Errorf("with IsCA %v, the request has %d extensions, want %d", isAuthority, len(parsed.Extensions), want)
-		}
-	}
-}
-
-func TestIssuerWithTheNameOfThePresentOneIsPointedOut(t *testing.T) {
-	t.Parallel()
-	present := []*x509.Certificate{{RawSubject: []byte("issuing")}}
-
-	for issuer, want := range map[string]bool{"issuing": true, "another": false} {
-		err := shortChainError(&x509.Certificate{RawIssuer: []byte(issuer)}, present)
-		if strings.Contains(err.Error(), "another key") != want {
-			t.Errorf("the issuer %s gets the error: %v", issuer, err)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func systemOfRoll(session *operate.Session, plan *roll.Plan) *System {
 	if session.Recipe == nil || plan.Options.Certificates == "" {
 		return nil
 	}
-	return &System{Cluster: session.Recipe, Client: session.Target.Files(), Dir: plan.Options.Certificates, Notef: session.Display.Notef}
+	return &System{Cluster: session.Recipe, Target: session.Target, Dir: plan.Options.Certificates, Notef: session.Display.Notef}
 }
 
 // NewChange returns the change that delivers the folder which a plan names. client has the recipe's own files.

@@ -12,10 +12,8 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/sleep"
 	"tidal/pki"
+	"tidal/pki/certchain"
 )
-
-// longestWaitForClocks limits the wait until every machine takes a new certificate for valid.
-const longestWaitForClocks = time.Minute
 
 const unnamedAuthorityHint = "name the file of its authority in ca_files of its table in the recipe; " +
 	"for peers with an authority of their own, a profile takes --set peer_ca=FILE and --set peer_sign=COMMAND"
@@ -237,8 +235,8 @@ func (s *System) signAll(ctx context.Context, selected, all []*inspection, choic
 			return nil, err
 		}
 	}
-	for _, files := range renewed {
-		if err = awaitClocks(ctx, files.chain[0].NotBefore, all); err != nil {
+	for _, wanted := range renewed {
+		if err = awaitClocks(ctx, wanted.chain[0].NotBefore, all); err != nil {
 			return nil, err
 		}
 	}
@@ -259,12 +257,12 @@ func (s *System) trustStores(all []*inspection) ([]trustStore, error) {
 	for _, found := range all {
 		stores = append(stores, found.storesIn(found.installed)...)
 	}
-	if s.Client.CA == "" {
+	if s.Target.CA == "" {
 		return stores, nil
 	}
 
-	own, err := readCertificates(s.Client.CA)
-	return append(stores, trustStore{place: s.Client.CA, authorities: own}), err
+	own, err := certchain.Read(s.Target.CA)
+	return append(stores, trustStore{place: s.Target.CA, authorities: own}), err
 }
 
 func (s *System) sign(ctx context.Context, found *inspection, run signing) (wantedFiles, error) {
@@ -272,7 +270,7 @@ func (s *System) sign(ctx context.Context, found *inspection, run signing) (want
 		"and print the certificate and its chain without a prompt"
 
 	present := found.installed.longestChain()
-	if !slices.ContainsFunc(run.stores, func(store trustStore) bool { return leadsTo(present, store.authorities) }) {
+	if !slices.ContainsFunc(run.stores, func(store trustStore) bool { return certchain.LeadsTo(present, store.authorities) }) {
 		return wantedFiles{}, refusef("nothing was copied; "+unnamedAuthorityHint,
 			"the certificate of %s comes from %q, which neither the recipe's ca nor any of its ca_files trusts, "+
 				"so tidal cannot tell who would refuse a new one", found, present[0].Issuer)
@@ -340,7 +338,7 @@ func awaitClocks(ctx context.Context, validFrom time.Time, all []*inspection) er
 	for _, found := range all {
 		lag := max(found.installed.clockLag, 0)
 		wait := time.Until(validFrom.Add(lag))
-		if wait > longestWaitForClocks {
+		if wait > certchain.LongestWaitForClocks {
 			return refusef("nothing was copied; set the clocks of that machine and of the signer",
 				"by the clock of %s, a new certificate would not be valid for another %s", found, wait.Round(time.Second))
 		}

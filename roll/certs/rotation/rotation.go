@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"strings"
 	"time"
 
@@ -111,7 +113,7 @@ func (r *Rotation) Forward(ctx context.Context) (Result, error) {
 	steps := []struct {
 		phase, next string
 		do          func(context.Context) error
-		open        func(context.Context) ([]string, error)
+		open        gate
 	}{
 		{api.RotateTrust, api.RotateIssue, r.startFiles, r.trustsBoth},
 		{api.RotateIssue, api.RotateSoak, r.switchFiles, r.usesNew},
@@ -188,7 +190,7 @@ func refusedBy(open []string) error {
 }
 
 // runPhase performs the idempotent step of a phase, and waits for the gate of the next phase.
-func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.Context) error, open func(context.Context) ([]string, error)) error {
+func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.Context) error, open gate) error {
 	if r.auto != nil {
 		do, open = r.autoPhase(do, open)
 	}
@@ -199,7 +201,7 @@ func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.C
 }
 
 // awaitGate waits until open names no obstacle, and pauses the rotation if that takes too long.
-func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(context.Context) ([]string, error)) error {
+func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error {
 	begun := time.Now()
 	printed := ""
 	blocked := begun // start of the wait for an obstacle other than the soak
@@ -320,4 +322,76 @@ func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
 		return r.usesOld(ctx)
 	}
 	return r.trustsNewAlone(ctx)
+}
+
+// Rollback undoes a rotation.
+func (r *Rotation) Rollback(ctx context.Context) (Result, error) {
+	if !r.state.Active() {
+		return Result{}, fault.WithCode(fault.Refused, errors.New("no rotation is under way"))
+	}
+	if r.state.Phase == api.RotateDrop {
+		return Result{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("the old root is being dropped: there is no way back to it")), "tidal certs rotate completes the rotation; rotate again afterwards if needed")
+	}
+	if err := r.load(ctx); err != nil {
+		return Result{Abandoned: true}, r.abandon(ctx, err)
+	}
+	if r.lost {
+		return Result{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("the old authority is lost: there is no way back to it")), "tidal certs rotate completes the rotation")
+	}
+	if err := r.undo(ctx); err != nil {
+		return Result{}, err
+	}
+	return r.finish()
+}
+
+func (r *Rotation) undo(ctx context.Context) error {
+	r.delivers = r.auto == nil
+	if r.state.Phase != api.RotateUndo {
+		if err := r.advance(ctx, api.RotateUndo); err != nil {
+			return err
+		}
+	}
+	if err := r.runPhase(ctx, api.RotateUndo, r.undoFiles, r.usesOld); err != nil {
+		return err
+	}
+	if err := r.runPhase(ctx, api.RotateUndo, r.endUndo, r.trustsOldAlone); err != nil {
+		return err
+	}
+	return r.advance(ctx, api.RotateUndone)
+}
+
+func (r *Rotation) undoFiles(ctx context.Context) (err error) {
+	if err = authority.LearnRevoked(ctx, r.o.Cluster, r.o.Dir); err != nil {
+		return err
+	}
+	r.files, err = pki.UndoRotation(ctx, r.o.Dir, time.Now())
+	return err
+}
+
+func (r *Rotation) endUndo(ctx context.Context) (err error) {
+	r.files, err = pki.EndUndo(ctx, r.o.Dir, time.Now())
+	return err
+}
+
+// abandon ends a rotation without its directory, if no member trusts its new root. Otherwise it returns notHere, the
+// reason why the directory is not the rotation's.
+func (r *Rotation) abandon(ctx context.Context, notHere error) error {
+	if !errors.Is(notHere, fs.ErrNotExist) && fault.CodeOf(notHere) != fault.Refused {
+		return notHere
+	}
+	all, open, err := r.members(ctx)
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(all, func(m *authority.Member) bool { return m.Trusts(r.state.New) }):
+		return notHere
+	case len(open) > 0:
+		return refusedBy(open)
+	}
+	for _, phase := range []string{api.RotateUndo, api.RotateUndone} {
+		if err = r.advance(ctx, phase); err != nil {
+			return err
+		}
+	}
+	return nil
 }

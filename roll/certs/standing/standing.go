@@ -1,7 +1,6 @@
 package standing
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -153,8 +152,8 @@ func TrustsAuthority(target contexts.Target, dir string) bool {
 	if err != nil {
 		return false
 	}
-	bundle, _ := pki.PublicPEM(target.CA) // A context without a readable bundle trusts nothing.
-	return bytes.Contains(bundle, certrules.EncodePEM(root))
+	bundle, _ := pki.ReadCerts(target.CA) // A context without a readable bundle trusts nothing.
+	return slices.ContainsFunc(bundle, root.Equal)
 }
 
 func isOfCluster(certificateFile, cluster string) bool {

@@ -1,11 +1,16 @@
 package certwatch
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"io/fs"
 	"maps"
+	"net"
 	"os"
 	"slices"
 	"sync"
@@ -16,6 +21,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 const (
@@ -43,7 +49,7 @@ func (r *Handshakes) Record(cs tls.ConnectionState, now time.Time) {
 	chain := cs.VerifiedChains[0]
 	leaf := chain[0]
 	r.add(api.Handshake{
-		Identity: identityIn(leaf), Serial: pki.Serial(leaf), Key: pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo),
+		Identity: identityIn(leaf), Serial: pki.Serial(leaf), Key: certrules.KeyOf(leaf),
 		Issuer: leaf.Issuer.CommonName, Root: pki.Fingerprint(chain[len(chain)-1]),
 		NotAfter: pki.ValidUntil(chain).UTC(), DueAt: leaf.NotAfter.Add(-pki.Lifetime(leaf) / 3).UTC(), Last: now,
 	})
@@ -128,4 +134,167 @@ func (r *Handshakes) Save(path string) error {
 		return err
 	}
 	return store.WriteFile(vfs.Default, path, text)
+}
+
+// maxRefusals limits the record of refusals, to which anybody who reaches the port can add.
+const maxRefusals = 256
+
+// refusal is the last refused handshake with a certificate.
+type refusal struct {
+	api.RefusedHandshake
+
+	at time.Time
+	// isKnown means that this node has accepted the key before.
+	isKnown bool
+}
+
+// RecordRefusal notes a failed handshake, if its cause is a client's certificate that cannot be
+// verified. It ignores all other failures, such as those of port scanners.
+func (r *Handshakes) RecordRefusal(from net.Addr, err error, now time.Time) {
+	unverified, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if !ok || len(unverified.UnverifiedCertificates) == 0 {
+		return
+	}
+	leaf := unverified.UnverifiedCertificates[0]
+	identity, err := pki.ParseIdentity(identityIn(leaf))
+	if err != nil || identity.Node != "" {
+		return
+	}
+
+	host, _, _ := net.SplitHostPort(from.String()) // An address without a port leaves the host empty.
+	latest := refusal{at: now}
+	latest.Identity = identity.String()
+	latest.Serial = pki.Serial(leaf)
+	latest.Key = certrules.KeyOf(leaf)
+	latest.Host = host
+	latest.Cause = causeOf(unverified.Err)
+	if len(latest.Serial) <= api.MaxSerial {
+		r.addRefusal(latest)
+	}
+}
+
+// causeOf does not quote the error, whose text may come from the refused certificate.
+func causeOf(err error) string {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return "its authority is not trusted"
+	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return "it has expired, or is not valid yet"
+	}
+	return "it is not valid"
+}
+
+func (r *Handshakes) addRefusal(latest refusal) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refused == nil {
+		r.refused = map[string]refusal{}
+	}
+	maps.DeleteFunc(r.refused, func(_ string, old refusal) bool { return latest.at.Sub(old.at) >= api.RefusalMemory })
+	previous, isRepeated := r.refused[latest.Serial+latest.Key]
+
+	wasAcceptedMeanwhile := false
+	for _, accepted := range r.last {
+		if accepted.Identity == latest.Identity {
+			latest.isKnown = latest.isKnown || accepted.Key == latest.Key
+			wasAcceptedMeanwhile = wasAcceptedMeanwhile || accepted.Last.After(previous.at)
+		}
+	}
+	if isRepeated {
+		latest.Persists = previous.Persists || wasAcceptedMeanwhile
+		latest.LongestPause = max(previous.LongestPause, latest.at.Sub(previous.at).Milliseconds())
+	}
+	r.refused[latest.Serial+latest.Key] = latest
+
+	if len(r.refused) > maxRefusals {
+		evicted := slices.MinFunc(slices.Collect(maps.Values(r.refused)), compareForEviction)
+		delete(r.refused, evicted.Serial+evicted.Key)
+	}
+}
+
+// compareForEviction puts strangers first, so that they cannot displace a known client.
+func compareForEviction(a, b refusal) int {
+	switch {
+	case a.isKnown == b.isKnown:
+		return a.at.Compare(b.at)
+	case a.isKnown:
+		return 1
+	}
+	return -1
+}
+
+// ListRefused returns the refusals within api.RefusalMemory, the most recent first.
+func (r *Handshakes) ListRefused(now time.Time) []api.RefusedHandshake {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []api.RefusedHandshake
+	for _, recorded := range r.refused {
+		if age := now.Sub(recorded.at); age < api.RefusalMemory {
+			recorded.Ago = max(0, age.Milliseconds())
+			all = append(all, recorded.RefusedHandshake)
+		}
+	}
+	slices.SortFunc(all, func(a, b api.RefusedHandshake) int { return cmp.Compare(a.Ago, b.Ago) })
+	return all
+}
+
+const (
+	announceEvery = 24 * time.Hour      // for each certificate that is due
+	recentClient  = time.Hour           // a client without a connection counts for this long after its last handshake
+	issuerMargin  = 30 * 24 * time.Hour // a third of an authority's lifetime would be years
+)
+
+// announceDue logs a warning and emits an event for each certificate that is due: the node's own, its
+// issuers', and those of its clients.
+func (w *Watcher) announceDue(ctx context.Context, now time.Time) {
+	if w.keys == nil {
+		return
+	}
+	maps.DeleteFunc(w.announced, func(_ string, at time.Time) bool { return now.Sub(at) >= announceEvery })
+	announce := func(name, serial string, end time.Time) {
+		if _, done := w.announced[serial]; done {
+			return
+		}
+		w.announced[serial] = now
+		w.log.WarnContext(ctx, "a certificate is due for renewal", "certificate", name, "serial", serial, "not_after", end)
+		w.events(api.Event{Kind: api.EventCertificateDue, Member: w.node, From: name, To: end.UTC().Format(time.RFC3339)})
+	}
+	if leaf := w.keys.Leaf(); pki.Due(leaf, now) {
+		announce(identityIn(leaf), pki.Serial(leaf), leaf.NotAfter)
+	}
+	for _, issuer := range w.keys.Issuers() {
+		if pki.Due(issuer, now) && issuer.NotAfter.Sub(now) < marginOf(issuer) {
+			announce(issuer.Subject.CommonName, pki.Serial(issuer), issuer.NotAfter)
+		}
+	}
+	for _, h := range w.dueClients(now) {
+		announce(h.Identity, h.Serial, h.NotAfter)
+	}
+}
+
+// dueClients returns the connected and recent clients whose certificates are due, and not revoked.
+func (w *Watcher) dueClients(now time.Time) []api.Handshake {
+	seen := w.Handshakes(now)
+	if !slices.ContainsFunc(seen, func(h api.Handshake) bool { return h.OfClient() && now.After(h.DueAt) }) {
+		return nil // without counting thousands of connections
+	}
+	return api.DueClients(now, recentClient, &api.LocalStatus{Handshakes: seen, Connections: w.Connections()})
+}
+
+// identityIn returns the identity in a verified certificate, which may have other URIs too.
+func identityIn(c *x509.Certificate) string {
+	for _, u := range c.URIs {
+		if u.Scheme == "spiffe" {
+			return u.String()
+		}
+	}
+	return ""
+}
+
+// marginOf returns the time before its end from which an authority is announced.
+func marginOf(authority *x509.Certificate) time.Duration {
+	if bytes.Equal(authority.RawIssuer, authority.RawSubject) {
+		return certrules.RootMargin
+	}
+	return issuerMargin
 }

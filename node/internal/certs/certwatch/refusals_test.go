@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/certs/certwatch"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 func refuse(seen *certwatch.Handshakes, leaf *x509.Certificate, at time.Time) {
@@ -37,7 +38,7 @@ func TestOnlyRefusedCertificatesOfClientsAreRecordedAndForgottenAfterAnHour(t *t
 	refuse(&seen, admin, now)
 
 	want := api.RefusedHandshake{
-		Identity: "spiffe://prod/role/admin/admin", Serial: pki.Serial(admin), Key: pki.KeyFingerprint(admin.RawSubjectPublicKeyInfo),
+		Identity: "spiffe://prod/role/admin/admin", Serial: pki.Serial(admin), Key: certrules.KeyOf(admin),
 		Host: "192.0.2.7", Cause: "its authority is not trusted", Ago: 60_000,
 	}
 	if got := seen.ListRefused(now.Add(time.Minute)); len(got) != 1 || got[0] != want {

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/state/meta"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // missedWait is the time for which a starting node holds its clients back, unless it learns earlier what it has missed.
@@ -89,7 +90,7 @@ func (w *Watcher) Revoked() []api.Revocation {
 // nodes would reject each other, irreversibly.
 func (w *Watcher) Revoke(ctx context.Context, r api.Revocation) error {
 	covered := func(c *x509.Certificate) bool {
-		return r.Covers(pki.Serial(c), pki.KeyFingerprint(c.RawSubjectPublicKeyInfo))
+		return r.Covers(pki.Serial(c), certrules.KeyOf(c))
 	}
 	if w.keys != nil && slices.ContainsFunc(w.keys.Issuers(), covered) {
 		return &api.Error{

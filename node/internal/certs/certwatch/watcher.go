@@ -17,6 +17,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
+	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/pki/certrules"
 )
@@ -232,7 +233,7 @@ func (w *Watcher) Report() *api.Certificates {
 		Due: pki.Due(leaf, time.Now()), Revoked: w.revokedCount(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
 	}
 	c.Identity = identityIn(leaf)
-	c.Key = pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
+	c.Key = certrules.KeyOf(leaf)
 	c.Condemned = w.condemned(c.Serial, c.Key)
 	c.Names = certrules.NamesOf(leaf)
 	if len(chain) > 1 {
@@ -359,4 +360,27 @@ func (w *Watcher) CheckNotRevoked(cs *tls.ConnectionState) error {
 		return &api.Error{Code: api.CodeUnauthorized, Message: err.Error()}
 	}
 	return nil
+}
+
+// Deliver implements server.Certs.
+func (w *Watcher) Deliver(ctx context.Context, d api.Delivery) (*api.Certificates, error) {
+	if w.keys == nil {
+		return nil, errNoCertificates()
+	}
+	if err := w.MayDeliver(); err != nil {
+		return nil, err
+	}
+	err := w.keys.Deliver([]byte(d.Bundle), []byte(d.Chain), time.Now())
+	w.Reload(ctx) // also after an error: the bundle may have been stored
+	if err == nil {
+		return w.Report(), nil
+	}
+	refusal := &api.Error{Code: api.CodeConflict, Message: err.Error()}
+	if known, ok := errors.AsType[*pki.Error](err); ok {
+		refusal.Hint = known.Hint
+		if known.Code == fault.Usage {
+			refusal.Code = api.CodeBadRequest
+		}
+	}
+	return nil, refusal
 }

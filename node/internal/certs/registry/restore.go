@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // RestoreKey enrols a key without a token, unless it is revoked or its node has another.
@@ -31,7 +31,7 @@ func (s *Service) restoredEntry(e *api.Enrolment) (wire.Enrolment, error) {
 	if err != nil {
 		return wire.Enrolment{}, err
 	}
-	key := pki.KeyFingerprint(e.PublicKey)
+	key := certrules.Fingerprint(e.PublicKey)
 	return wire.Enrolment{ID: key, Identity: e.Identity, Names: names, PublicKey: e.PublicKey, Key: key, Life: uint64(e.Life), Used: unix(s.o.Folder.Now())}, nil
 }
 

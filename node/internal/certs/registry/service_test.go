@@ -190,7 +190,7 @@ func (f *fixture) enrol(name string) string {
 	if err := f.RestoreKey(f.t.Context(), api.Enrolment{Identity: "spiffe://prod/role/writer/" + name, PublicKey: public}); err != nil {
 		f.t.Fatal(err)
 	}
-	return pki.KeyFingerprint(public)
+	return certrules.Fingerprint(public)
 }
 
 func (f *fixture) certificate(key string) (string, error) {
@@ -222,7 +222,7 @@ func TestStrangerGetsNoCertificateNoWriteAndFewQuorumReads(t *testing.T) {
 		open := must(f.CreateToken(f.t.Context(), api.TokenOrder{Identity: "spiffe://prod/role/reader/r"}))
 		reads, writes := f.meta.reads, f.meta.writes
 		secret := must(renew.ParseToken(open.Token)).Secret
-		for _, other := range []string{pki.KeyFingerprint(f.newKey()), renew.TokenID(secret[:]), ""} {
+		for _, other := range []string{certrules.Fingerprint(f.newKey()), renew.TokenID(secret[:]), ""} {
 			if chain, err := f.certificate(other); api.CodeOf(err) != api.CodeNotFound {
 				f.t.Errorf("key %q: %v %s", other, err, chain)
 			}
@@ -256,7 +256,7 @@ func TestClientIsNotRenewedAfterAYearWithoutAHandshake(t *testing.T) {
 func TestChangedMetadataMakesNoAdminAndNoTrustRecord(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		public := f.newKey()
-		key := pki.KeyFingerprint(public)
+		key := certrules.Fingerprint(public)
 		admin := wire.Enrolment{ID: key, Identity: "spiffe://prod/role/admin/thief", PublicKey: public, Key: key, Used: uint64(time.Now().Unix())}
 		f.propose(wire.MetaCommand{Kind: wire.MetaRegistry, Registry: wire.RegistryCommand{Action: wire.RegistryRestore, Entry: admin}})
 		if _, err := f.certificate(key); err == nil || !strings.Contains(err.Error(), "may not sign") {

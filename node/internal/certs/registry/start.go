@@ -131,13 +131,8 @@ func (s *Setup) held(h *renew.Holder, added []*x509.Certificate) pki.Held {
 
 // addedRoots returns the roots in the file to which an operator can add one. Only those that are newer than the trust
 // record count.
-func (s *Setup) addedRoots() (roots []*x509.Certificate) {
-	text, _ := pki.PublicPEM(cmp.Or(s.Files.CA, filepath.Join(s.Folder.Dir, certrules.AddedFile))) // most nodes have none
-	for _, der := range certrules.DecodePEM(text) {
-		if root, err := x509.ParseCertificate(der); err == nil {
-			roots = append(roots, root)
-		}
-	}
+func (s *Setup) addedRoots() []*x509.Certificate {
+	roots, _ := pki.ReadCerts(cmp.Or(s.Files.CA, filepath.Join(s.Folder.Dir, certrules.AddedFile))) // most nodes have none
 	return roots
 }
 
@@ -171,7 +166,7 @@ func newIssuerKey(signer crypto.Signer) (*issuerKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &issuerKey{signer, public, pki.KeyFingerprint(public)}, nil
+	return &issuerKey{signer, public, certrules.Fingerprint(public)}, nil
 }
 
 // readIssuer returns the node's issuer key, or nil if it has none.

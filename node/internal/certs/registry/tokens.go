@@ -18,6 +18,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/pki"
+	"tidal/pki/certrules"
 )
 
 // Limits of lifetimes, in seconds.
@@ -162,7 +163,7 @@ func (s *Service) Redeem(ctx context.Context, r api.Redemption) error {
 	if err != nil {
 		return apierr.BadRequest("the signing request: %v", err)
 	}
-	key := pki.KeyFingerprint(csr.RawSubjectPublicKeyInfo)
+	key := certrules.Fingerprint(csr.RawSubjectPublicKeyInfo)
 	cmd := wire.RegistryCommand{Action: wire.RegistryRedeem, Now: unix(s.o.Folder.Now()), Entry: wire.Enrolment{ID: id, PublicKey: csr.RawSubjectPublicKeyInfo, Key: key}}
 	// A spent or expired token is refused locally, so that whoever finds one cannot fill the log.
 	v := s.o.Metadata.View()

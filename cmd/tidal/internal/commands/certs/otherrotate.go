@@ -2,7 +2,6 @@ package certs
 
 import (
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -10,9 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
-	"tidal/roll/certs/authority"
 	"tidal/roll/certs/delivery"
-	"tidal/roll/contexts"
 )
 
 func clientsReadyFlag(opts *rotateOptions) cli.Flag {
@@ -60,29 +57,29 @@ func (o *otherSystem) rotationChoices(c *cli.Context, opts *rotateOptions) (deli
 		return console.IsTerminal(o.Stdin) && o.Confirm(c, "Are the clients ready?", string(next)) == nil
 	}
 
-	if o.hasSigner() {
-		err := fmt.Errorf("tidal cannot replace the authority of cluster %s, because it has none of its keys: tls.sign signs the certificates", o.target.Name)
-		hint := "this replaces all certificates and their keys: tidal certs renew --all --rekey --cluster " + shelltext.Quote(o.target.Name)
+	if o.system.Cluster.Config.HasSigner() {
+		err := fmt.Errorf("tidal cannot replace the authority of cluster %s, because it has none of its keys: tls.sign signs the certificates", o.system.Target.Name)
+		hint := "this replaces all certificates and their keys: tidal certs renew --all --rekey --cluster " + shelltext.Quote(o.system.Target.Name)
 		return choices, fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 	}
 	if err := checkOtherRotationFlags(c, opts); err != nil {
 		return choices, err
 	}
-	if err := o.checkDeliverable(); err != nil {
+	if err := o.system.CheckDeliverable(); err != nil {
 		return choices, err
 	}
 
-	_ = o.warnOfUnlistedMembers(c) // The rotation itself refuses to cut them off.
+	_ = o.system.WarnOfUnlistedMembers(c.Context) // The rotation itself refuses to cut them off.
 
 	progress, err := delivery.ReadProgress(o.system.Dir)
 	if err != nil {
 		return choices, err
 	}
 	if progress.Phase == "" && c.IsSet(flagClientsReady) { // No client can be ready for an authority that does not exist yet.
-		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.target.Name)
+		err = fmt.Errorf("no rotation of cluster %s is under way, so there is nothing to confirm", o.system.Target.Name)
 		return choices, fault.WithHint(fault.WithCode(fault.Refused, err), "this begins one: "+o.system.NextCommand(progress))
 	}
-	return choices, o.checkSoleUserOfFolder()
+	return choices, o.system.CheckSoleUserOfFolder(o.Selector())
 }
 
 func checkOtherRotationFlags(c *cli.Context, opts *rotateOptions) error {
@@ -104,41 +101,6 @@ func checkOtherRotationFlags(c *cli.Context, opts *rotateOptions) error {
 	}
 	_, err := console.Args(c)
 	return err
-}
-
-// checkSoleUserOfFolder checks that the selected context uses the directory's trust bundle, and
-// that no other context does. The selected context must use it so that its probes will trust the
-// new authority. Any other context would be locked out of its cluster, because the rotation removes
-// the old authority from the bundle while that cluster's nodes still use it.
-func (o *otherSystem) checkSoleUserOfFolder() error {
-	bundlePath := authority.BundleFile(o.system.Dir)
-	bundle, err := os.Stat(bundlePath)
-	if err != nil {
-		return err
-	}
-
-	path, err := o.Selector().ContextsPath()
-	if err != nil {
-		return err
-	}
-	file, err := contexts.ReadContexts(path)
-	if err != nil {
-		return err
-	}
-
-	for name, context := range file.Clusters {
-		trusted, unreadable := os.Stat(context.CA)
-		usesBundle := unreadable == nil && os.SameFile(trusted, bundle)
-		if name == o.target.Name && !usesBundle {
-			err = fmt.Errorf("the probes of cluster %s would not trust the new authority", name)
-			return fault.WithHint(fault.WithCode(fault.Refused, err), fmt.Sprintf("set ca = %q in its recipe", bundlePath))
-		}
-		if name != o.target.Name && usesBundle {
-			err = fmt.Errorf("cluster %s uses %s too, and a rotation would lock you out of it", name, o.system.Dir)
-			return fault.WithHint(fault.WithCode(fault.Refused, err), "copy the folder with `cp -a`, and point that cluster's ca, cert and key at the copy")
-		}
-	}
-	return nil
 }
 
 func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation) error {
@@ -178,7 +140,7 @@ func (o *otherSystem) previewRotation(c *cli.Context, choices delivery.Rotation)
 		}
 	}
 
-	if settings := o.target.TLS; settings.Reload == nil || settings.RestartForTrust || progress.Adopts {
+	if settings := o.system.Target.TLS; settings.Reload == nil || settings.RestartForTrust || progress.Adopts {
 		o.Notef("this rotation restarts the nodes, one at a time and with the checks of a roll")
 	}
 	o.Notef("the command would begin with the phase %s", progress.Phase)
@@ -189,7 +151,7 @@ func (o *otherSystem) rotationStatus(c *cli.Context) error {
 	if _, err := console.Args(c); err != nil {
 		return err
 	}
-	if err := o.checkDeliverable(); err != nil {
+	if err := o.system.CheckDeliverable(); err != nil {
 		return err
 	}
 	progress, err := delivery.ReadProgress(o.system.Dir)

@@ -2,9 +2,7 @@ package certs
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -12,16 +10,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	rollcommand "tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
-	"tidal/node/kit/plural"
-	"tidal/node/kit/shelltext"
+	"tidal/node/kit/phrase"
 	"tidal/pki"
+	"tidal/roll/certs/audit"
 	"tidal/roll/certs/authority"
 	"tidal/roll/certs/delivery"
 	"tidal/roll/certs/standing"
 	"tidal/roll/contexts"
-	"tidal/roll/monitor"
 )
 
 // otherSystem holds the state of a command that works on a cluster of another system, such as etcd.
@@ -29,7 +27,6 @@ import (
 type otherSystem struct {
 	*app
 
-	target contexts.Target
 	system *delivery.System
 	began  time.Time
 }
@@ -56,20 +53,20 @@ func (a *app) runOnOtherSystem(c *cli.Context, t contexts.Target, action func(*o
 	defer journal.Close()
 	system := &delivery.System{
 		Cluster: cluster,
-		Client:  t.Files(),
+		Target:  t,
 		Rolls:   rollcommand.CertificateRolls(a.App, t),
 		Notef:   a.Notef,
 	}
 	if system.Dir, err = a.folderOfOtherSystem(c, t, cluster.Config.HasSigner()); err != nil {
 		return err
 	}
-	return action(&otherSystem{app: a, target: t, system: system, began: time.Now()}, c)
+	return action(&otherSystem{app: a, system: system, began: time.Now()}, c)
 }
 
 // folderOfOtherSystem returns the absolute path of a cluster's folder of certificates, or "" if it has none.
 func (a *app) folderOfOtherSystem(c *cli.Context, t contexts.Target, hasSigner bool) (string, error) {
 	if !hasSigner {
-		if dir := cmp.Or(c.String(flagDir), folderOfRecipe(t)); dir != "" {
+		if dir := cmp.Or(c.String(flagDir), delivery.FolderOfRecipe(t)); dir != "" {
 			return filepath.Abs(dir)
 		}
 		return "", nil
@@ -85,72 +82,12 @@ func (a *app) folderOfOtherSystem(c *cli.Context, t contexts.Target, hasSigner b
 	return filepath.Abs(filepath.Join(filepath.Dir(operatorFile), "renewals", t.Name))
 }
 
-func (o *otherSystem) hasSigner() bool { return o.system.Cluster.Config.HasSigner() }
-
-// folderOfRecipe returns the certificate directory that holds a recipe's trust bundle, or "" if
-// tidal does not manage that bundle. It first looks for a rotation in progress, because an
-// interrupted one can leave the directory without an active authority.
-func folderOfRecipe(t contexts.Target) string {
-	dir := filepath.Dir(t.CA)
-	if progress, _ := delivery.ReadProgress(dir); t.CA != "" && progress.Phase != "" {
-		return dir
-	}
-	return authority.DirectoryOf(t)
-}
-
-// signerAdvice is for a cluster of another system that has neither a signer nor an authority of tidal's.
-const signerAdvice = "let tidal renew under your own authority with the recipe's key tls.sign; see docs/operate/certificates.md#name-the-files-and-the-signer"
-
-// checkDeliverable checks that the recipe says how to install certificates, and who signs them.
-func (o *otherSystem) checkDeliverable() error {
-	if o.target.TLS == nil || o.target.TLS.Install == nil {
-		return fault.WithHint(fault.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", o.target.Name),
-			"repeat `tidal context add` with --force, --ca and --set tls_dir=DIR; see docs/operate/certificates.md#name-the-files-and-the-signer")
-	}
-	if err := o.checkHasAuthority(); err != nil {
-		return err
-	}
-
-	if o.hasSigner() {
-		o.Notef("cluster %s, with the authority of tls.sign", o.target)
-	} else {
-		o.Notef("cluster %s, with the authority in %s", o.target, o.system.Dir)
-	}
-	return contexts.CheckSecrets(o.system.Cluster.Config)
-}
-
-// warnOfUnlistedMembers names the members that the recipe lacks, whose certificates nothing replaces. It returns
-// the error with which a command ends that has done its work on the others.
-func (o *otherSystem) warnOfUnlistedMembers(c *cli.Context) (incomplete error) {
-	// An expired certificate may hide the list, and must not keep the command from renewing it.
-	members, _ := o.system.Cluster.UnlistedMembers(c.Context)
-	for _, warning := range monitor.UnlistedWarnings(o.target, members) {
-		o.Notef("warning: %s", warning)
-	}
-	if len(members) == 0 {
-		return nil
-	}
-	err := fmt.Errorf("the recipe of cluster %s lacks %s, so not every certificate is renewed", o.target.Name, plural.Count(len(members), "member"))
-	return fault.WithCode(fault.Degraded, err)
-}
-
-func (o *otherSystem) checkHasAuthority() error {
-	_, missing := os.Stat(authority.BundleFile(o.system.Dir))
-	hasFolder := o.system.Dir != "" && missing == nil
-	if hasFolder || o.hasSigner() {
-		return nil
-	}
-
-	err := fmt.Errorf("nothing signs for cluster %s: its recipe has no tls.sign, and its ca is in no folder of `tidal certs gen`", o.target.Name)
-	return fault.WithHint(fault.WithCode(fault.Config, err), signerAdvice)
-}
-
 func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts *renewOptions) error {
-	err := o.checkDeliverable()
+	err := o.system.CheckDeliverable()
 	if err != nil {
 		return err
 	}
-	incomplete := o.warnOfUnlistedMembers(c)
+	incomplete := o.system.WarnOfUnlistedMembers(c.Context)
 
 	if opts.dryRun {
 		return cmp.Or(o.previewRenewal(c, renewal), incomplete)
@@ -158,8 +95,8 @@ func (o *otherSystem) renewAndDeliver(c *cli.Context, renewal pki.Renewal, opts 
 	if err = o.system.Renew(c.Context, renewal, opts.force); err != nil {
 		return err
 	}
-	if !o.hasSigner() {
-		standing.Note(c.Context, o, o.target, o.system.Dir, (*standing.Standing).NoteRisky)
+	if !o.system.Cluster.Config.HasSigner() {
+		standing.Note(c.Context, o, o.system.Target, o.system.Dir, (*standing.Standing).NoteRisky)
 	}
 	return cmp.Or(o.reportDelivered(c), incomplete)
 }
@@ -175,62 +112,187 @@ func (o *otherSystem) reportDelivered(c *cli.Context) error {
 	if err = o.printChecked(c, inUse); err != nil {
 		return err
 	}
+	return o.system.JudgeDelivered(inUse, o.began)
+}
 
-	// A job such as `tidal certs renew && COPY` must go on to copy. `certs check` fails for these.
-	inUse = slices.DeleteFunc(inUse, func(checked *delivery.Checked) bool { return checked.State == delivery.StateNotConfirmed })
-	if !o.system.TracksClients() {
-		inUse = o.warnUnlessDeliveryFailed(inUse)
-	}
-
-	for _, checked := range inUse {
-		if err = o.checkLasts(checked); err != nil {
-			return fault.WithHint(fault.WithCode(fault.Degraded, err), cmp.Or(checked.Hint, o.renewalHint()))
+// checkServed implements `certs check` for another system. It compares the certificates that the
+// nodes serve with those that were issued for them.
+func (o *otherSystem) checkServed(c *cli.Context, opts *checkOptions) error {
+	if c.NArg() > 0 {
+		o.system.Dir = c.Args().First()
+		if c.NArg() > 1 || o.system.Cluster.Config.HasSigner() || !authority.IsIn(o.system.Dir) {
+			return fault.Usagef("certs check: a cluster of another system is compared only with one folder of `tidal certs gen`, and with none under tls.sign")
 		}
 	}
-	for _, checked := range inUse {
-		if checked.Problem != "" {
-			err = fmt.Errorf("the files are delivered, but not every certificate is known to work: %s: %s", checked.Name, checked.Problem)
-			return fault.WithHint(fault.WithCode(fault.Degraded, err), checked.Hint)
+	names := opts.names.Value()
+	if err := audit.ValidateNames(names); err != nil {
+		return err
+	}
+	incomplete := o.system.WarnOfUnlistedMembers(c.Context)
+	all, err := o.system.Check(c.Context, names)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(all, func(checked *delivery.Checked) bool { return checked.Kind == delivery.KindServed }) {
+		err = fmt.Errorf("the recipe of cluster %s names no address with a certificate", o.system.Target.Name)
+		return fault.WithHint(fault.WithCode(fault.Config, err), "list them in tls.served")
+	}
+	if err = o.printChecked(c, all); err != nil {
+		return err
+	}
+
+	if o.system.Cluster.Config.HasSigner() {
+		o.system.NoteUnnamedFiles(c.Context)
+	}
+
+	var progress delivery.Progress
+	if o.system.Dir != "" && !o.system.Cluster.Config.HasSigner() {
+		standing.Note(c.Context, o, o.system.Target, o.system.Dir, (*standing.Standing).NoteRisky)
+		progress, _ = delivery.ReadProgress(o.system.Dir) // Check has read it already.
+	}
+	if progress.Phase != "" {
+		o.Notef("note: a rotation is in phase %s; continue it with: %s", progress.Phase, o.system.NextCommand(progress))
+	}
+
+	return cmp.Or(fault.WithHint(audit.VerdictOfDelivered(all), o.system.HintAfterCheck(all, progress)), incomplete)
+}
+
+func (o *otherSystem) printChecked(c *cli.Context, all []*delivery.Checked) error {
+	if console.Format(c) == console.FormatJSON {
+		return o.WriteJSON(map[string][]*delivery.Checked{"certificates": all})
+	}
+
+	shorten := serialShortener(all)
+	var rows [][]string
+	for _, s := range all {
+		rows = append(rows, checkedRow(s, shorten))
+	}
+	err := o.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE", "ISSUED"}, rows)
+	for _, s := range all {
+		if s.Problem != "" {
+			o.Notef("%s: %s", s.Name, s.Problem)
+		}
+		if s.IsLeftBehind && o.system.Dir != "" {
+			o.Notef("note: %s: %s", s.Name, s.Hint)
 		}
 	}
-	o.Notef("cluster %s: every node serves the certificate that was last issued to it", o.target.Name)
+	return err
+}
+
+// serialShortener returns the function that shortens the serial numbers in a table. It keeps their ends if their
+// beginnings are alike, as those of openssl are, which counts up from a random number.
+func serialShortener(all []*delivery.Checked) func(serial string) string {
+	serialOfShortForm := map[string]string{}
+	for _, checked := range all {
+		for _, serial := range []string{checked.Serial, checked.Issued} {
+			short := pki.ShortSerial(serial)
+			if other, isTaken := serialOfShortForm[short]; isTaken && other != serial {
+				return pki.EndOfSerial
+			}
+			serialOfShortForm[short] = serial
+		}
+	}
+	return pki.ShortSerial
+}
+
+func checkedRow(s *delivery.Checked, shorten func(serial string) string) []string {
+	state := string(s.State)
+	if s.Silent {
+		state = "no answer"
+	}
+	if s.Stale && s.State == pki.StateOK {
+		state = "differs"
+	}
+	if s.IsUnusable {
+		state = "unusable"
+	}
+	if s.Serial == "" {
+		return []string{s.Kind, phrase.OrDash(s.Name), state, "-", "-", "-", phrase.OrDash(s.Path), "-"}
+	}
+	return []string{
+		s.Kind,
+		phrase.OrDash(s.Name),
+		state,
+		s.NotAfter.Format(time.DateOnly),
+		duration.Left(time.Until(s.NotAfter)),
+		shorten(s.Serial),
+		s.Path,
+		phrase.OrDash(shorten(s.Issued)),
+	}
+}
+
+// confirmCopyOptions holds the flags of `certs confirm`.
+type confirmCopyOptions struct {
+	file    string
+	retired bool
+}
+
+func (a *app) confirmCopyCommand() *cli.Command {
+	opts := &confirmCopyOptions{}
+	forTidal := func(c *cli.Context) error {
+		if _, err := a.Target(c); err != nil {
+			return err
+		}
+		return fault.WithHint(fault.Usagef("certs confirm: this is only for clusters of other systems"), "a tidal cluster sees its clients: tidal clients list")
+	}
+	forOther := func(o *otherSystem, c *cli.Context) error { return o.confirmCopy(c, opts) }
+
+	return &cli.Command{
+		Name:      "confirm",
+		Usage:     "record which certificate a client of another system has",
+		UsageText: "tidal certs confirm CLIENT [--file FILE | --retired] [--cluster NAME]",
+		Description: "tidal cannot see the clients of a system such as etcd. So certs check and certs renew go by the certificate\n" +
+			"that each client was last known to have. Run this once a client uses its new one.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: flagCluster, Usage: "`NAME` of the cluster's context", DefaultText: "TIDAL_CLUSTER, or the current context"},
+			authorityFlag(),
+			&cli.StringFlag{
+				Name:        "file",
+				Usage:       "`FILE` with a copy of the client's certificate",
+				DefaultText: "the one that tidal last issued to it",
+				Destination: &opts.file,
+			},
+			&cli.BoolFlag{Name: "retired", Usage: "the client no longer exists, so stop watching it", Destination: &opts.retired},
+		},
+		Action: func(c *cli.Context) error {
+			if _, err := console.Args(c, "CLIENT"); err != nil {
+				return err
+			}
+			if opts.retired && opts.file != "" {
+				return fault.Usagef("certs confirm: --file and --retired exclude each other")
+			}
+			return a.bySystem(forTidal, forOther)(c)
+		},
+	}
+}
+
+func (o *otherSystem) confirmCopy(c *cli.Context, opts *confirmCopyOptions) error {
+	client := c.Args().First()
+	err := o.system.CheckHasAuthority()
+	if err != nil {
+		return err
+	}
+
+	if opts.retired {
+		if err = o.system.RemoveCopy(client); err != nil {
+			return err
+		}
+		o.Notef("client %s is no longer watched", client)
+		return nil
+	}
+
+	wasTracking := o.system.TracksClients()
+	entry, err := o.system.ConfirmCopy(client, opts.file)
+	if err != nil {
+		return err
+	}
+	o.Notef("client %s has the certificate %s from %q, which expires on %s",
+		client, pki.ShortSerial(entry.Serial), entry.Issuer, entry.NotAfter.Format(time.DateOnly))
+	if entry.State != pki.StateOK {
+		o.Notef("warning: that certificate is %s", entry.State)
+	}
+	if !wasTracking {
+		o.Notef("note: from now on, certs renew exits with 10 if a certificate that it watches and cannot renew is about to expire")
+	}
 	return nil
-}
-
-// warnUnlessDeliveryFailed returns the certificates whose delivery has failed, and only warns of the others.
-// An exit code for those would stop a job such as `tidal certs renew && COPY`, whose clients would then expire.
-func (o *otherSystem) warnUnlessDeliveryFailed(inUse []*delivery.Checked) []*delivery.Checked {
-	var failed []*delivery.Checked
-	for _, checked := range inUse {
-		expiry := o.checkLasts(checked)
-		hint := cmp.Or(checked.Hint, o.renewalHint())
-
-		switch {
-		case checked.ShowsFailedDelivery(), checked.IsLeftBehind && expiry != nil:
-			failed = append(failed, checked)
-		case expiry != nil:
-			o.Notef("warning: %v; %s", expiry, hint)
-		case checked.Problem != "":
-			o.Notef("warning: the certificate of %s is not known to work: %s; %s", checked.Name, checked.Problem, hint)
-		}
-	}
-	return failed
-}
-
-// checkLasts goes by the start of the command, which has chosen the certificates to renew by that time.
-func (o *otherSystem) checkLasts(checked *delivery.Checked) error {
-	certificate := fmt.Sprintf("the certificate of %s at %s", checked.Name, checked.Path)
-	switch {
-	case checked.State == pki.StateExpired:
-		return errors.New(certificate + " has expired")
-	case checked.State == pki.StateEarly:
-		return errors.New(certificate + " is not valid yet")
-	case checked.IsAboutToExpire(o.began):
-		return fmt.Errorf("%s expires in %s", certificate, duration.Left(time.Until(checked.NotAfter)))
-	}
-	return nil
-}
-
-func (o *otherSystem) renewalHint() string {
-	return "this renews what is due, and delivers it: tidal certs renew --cluster " + shelltext.Quote(o.target.Name)
 }
