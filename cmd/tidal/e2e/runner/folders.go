@@ -34,11 +34,12 @@ func assignments() []assignment {
 		{"pki node/internal/certs roll/certs " + command + "certs", "random certs interop"},
 		{"pki/certrules", everyPart},
 		{"roll node/binaries " + command + "roll " + command + "serve", "random restart commands interop deploy"},
-		{"roll/monitor roll/certs/delivery", "random interop deploy"},
+		{"roll/monitor", "random commands interop deploy"},
+		{"roll/certs/delivery", "random interop deploy"},
 		{"node/load/etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
 		{"node/load node/bench", "random commands"},
 		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
-		{"roll/impact " + command + "nodes " + command + "cluster", "random restart scale commands"},
+		{"roll/impact roll/drain roll/await " + command + "nodes " + command + "cluster", "random restart scale commands"},
 		{"cmd/tidal tui", "random commands"},
 
 		// Tests run the examples, and follow the commands on the manual's pages.
