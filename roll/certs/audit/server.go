@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tidal/node/client"
+	"tidal/node/config"
 	"tidal/node/kit/dialer"
 	"tidal/node/kit/fault"
 	"tidal/pki"
@@ -25,10 +26,8 @@ import (
 	"tidal/roll/systems"
 )
 
-const (
-	defaultPort   = "8433"
-	verifyTimeout = 10 * time.Second // for one server
-)
+// verifyTimeout limits the examination of one server.
+const verifyTimeout = 10 * time.Second
 
 // ExamineServer checks the connection to a server. A tidal node gets all of tidal's checks, and
 // any other server only the general checks of TLS. If node is not empty, the server is taken to be
@@ -42,7 +41,7 @@ func ExamineServer(ctx context.Context, dial contexts.DialFunc, address *url.URL
 		return examine(ctx, dial, address.Host, address.Hostname(), node, pair)
 	}
 
-	config, err := contexts.ClientTLS(files)
+	clientTLS, err := contexts.ClientTLS(files)
 	if err != nil || node != "" {
 		// If the files are unreadable, examineNode gives a better explanation than err does.
 		return examineNode()
@@ -50,7 +49,7 @@ func ExamineServer(ctx context.Context, dial contexts.DialFunc, address *url.URL
 
 	limited, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	result, err := handshake.Try(limited, address, config.Certificates)
+	result, err := handshake.Try(limited, address, clientTLS.Certificates)
 	if errors.Is(err, handshake.ErrTimeout) {
 		err = fmt.Errorf("%w: %s sends nothing for %s", client.ErrUnreachable, address.Host, verifyTimeout)
 		return pki.Exam{}, fault.WithHint(err, "the server's process is frozen, its machine is overloaded, or a firewall drops the connection")
@@ -59,10 +58,10 @@ func ExamineServer(ctx context.Context, dial contexts.DialFunc, address *url.URL
 		return failedHandshake(address, err)
 	}
 
-	if address.Scheme == "" && mayBeTidal(limited, address, config, result) {
+	if address.Scheme == "" && mayBeTidal(limited, address, clientTLS, result) {
 		return examineNode()
 	}
-	return pki.ExamineHandshake(address.Hostname(), config, result, time.Now()), nil
+	return pki.ExamineHandshake(address.Hostname(), clientTLS, result, time.Now()), nil
 }
 
 func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
@@ -83,7 +82,7 @@ func failedHandshake(address *url.URL, cause error) (pki.Exam, error) {
 // certificate alone does not tell, since tidal issues certificates for other systems too. So
 // mayBeTidal also sends an HTTP request, but only if the server agrees to HTTP in the TLS
 // handshake. Valkey would log such a request as an attack.
-func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first handshake.Result) bool {
+func mayBeTidal(ctx context.Context, address *url.URL, clientTLS *tls.Config, first handshake.Result) bool {
 	hasIdentity := slices.ContainsFunc(certrules.Identities(first.Chain[0]), func(uri string) bool {
 		_, err := pki.ParseIdentity(uri)
 		return err == nil
@@ -91,11 +90,11 @@ func mayBeTidal(ctx context.Context, address *url.URL, config *tls.Config, first
 	if !hasIdentity {
 		return false
 	}
-	if offer, err := handshake.Try(ctx, address, config.Certificates, "http/1.1"); err != nil || offer.Protocol == "" {
+	if offer, err := handshake.Try(ctx, address, clientTLS.Certificates, "http/1.1"); err != nil || offer.Protocol == "" {
 		return false
 	}
 
-	unverified := config.Clone()
+	unverified := clientTLS.Clone()
 	// Skipping verification is safe, because the response only decides which checks to run, and
 	// those checks verify the server.
 	unverified.InsecureSkipVerify = true
@@ -164,7 +163,7 @@ func hostPort(text string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(text)
 	if err != nil { // no port
 		host = strings.Trim(text, "[]")
-		port = defaultPort
+		port = strconv.Itoa(config.DefaultPort)
 	}
 	_, notIP := netip.ParseAddr(host)
 	n, err := strconv.ParseUint(port, 10, 16)

@@ -45,6 +45,7 @@ func MakeAutomatic(ctx context.Context, notes phrase.Notes, cl Cluster, dir stri
 	if err != nil {
 		return err
 	}
+
 	s, err := cl.FreshStatus(ctx)
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
@@ -63,6 +64,7 @@ func MakeAutomatic(ctx context.Context, notes phrase.Notes, cl Cluster, dir stri
 	if err = d.refuseUnrecorded(); err != nil {
 		return err
 	}
+
 	d.life = cmp.Or(o.Life, d.life)
 	if len(o.Issuers) == 0 && len(d.issuers) == 0 {
 		o.Issuers = defaultIssuers(&s)
@@ -72,6 +74,7 @@ func MakeAutomatic(ctx context.Context, notes phrase.Notes, cl Cluster, dir stri
 			return err
 		}
 	}
+
 	if err = d.Publish(ctx, rotation); err != nil {
 		return err
 	}
@@ -202,6 +205,7 @@ func TopUpIssuers(ctx context.Context, notes phrase.Notes, cl Cluster, dir strin
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
+
 	signers := slices.DeleteFunc(signersIn(&r), func(node string) bool { return slices.Contains(without, node) })
 	var added []string
 	for _, m := range s.Members {
@@ -212,6 +216,7 @@ func TopUpIssuers(ctx context.Context, notes phrase.Notes, cl Cluster, dir strin
 	if len(added) == 0 {
 		return nil
 	}
+
 	d, rotation, err := EditTrust(ctx, cl, dir)
 	if err != nil {
 		return err
@@ -274,6 +279,7 @@ func ChangeNames(ctx context.Context, cl Renamer, change api.NameChange, timeout
 	if err = awaitEnrolled(ctx, cl, timeout); err != nil {
 		return nil, err
 	}
+
 	err = cl.ChangeNames(ctx, change)
 	if api.CodeOf(err) == api.CodeBadRequest { // the names are well formed, so the root excludes one
 		err = fault.WithCode(fault.Refused, err)

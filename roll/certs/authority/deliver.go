@@ -102,6 +102,7 @@ func (c Courier) DeliverAll(ctx context.Context, notes phrase.Notes, mayDrop fun
 		}
 		return !m.Answered()
 	})
+
 	hasChanged := map[string]bool{} // by node
 	pass := func(what string, deliver func(*Member) (bool, error)) {
 		for _, m := range all {

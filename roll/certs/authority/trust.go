@@ -157,6 +157,7 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 	if err != nil {
 		return err
 	}
+
 	next := d.base()
 	if next.Cluster, err = clusterName(ctx, d.cl); err != nil {
 		return err
@@ -177,6 +178,7 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 			return err
 		}
 	}
+
 	signed := d.signed
 	if !reflect.DeepEqual(next, d.Current) {
 		// The time orders the records of a cluster that is founded again under the same authority.
@@ -185,6 +187,7 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 			return err
 		}
 	}
+
 	switch err = d.cl.PublishTrust(ctx, *signed); {
 	case api.CodeOf(err) == api.CodeBadRequest: // the lifetime
 		return fault.WithCode(fault.Usage, err)
@@ -193,6 +196,8 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 	}
 	d.Current = next
 	d.signed = signed
+
+	// The copy in the directory lets the clients of a lost cluster follow a new one.
 	text, err := json.Marshal(signed)
 	if err != nil {
 		return err

@@ -110,6 +110,8 @@ func (r *Rotation) Forward(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	r.delivers = r.auto == nil
+
+	// Each phase changes the directory, and then waits at a gate until the members are ready for the next.
 	steps := []struct {
 		phase, next string
 		do          func(context.Context) error
@@ -153,6 +155,8 @@ func (r *Rotation) begin(ctx context.Context) error {
 	if r.replacesLost() {
 		return r.beginAfterLoss(ctx)
 	}
+
+	// The directory gets the new authority first, because the cluster records the fingerprints of both roots.
 	if err := r.startFiles(ctx); err != nil {
 		return err
 	}

@@ -214,8 +214,6 @@ func isLoopbackURL(url string) bool {
 	return strings.Contains(url, "//127.") || strings.Contains(url, "//localhost:") || strings.Contains(url, "//[::1]")
 }
 
-const firstPort = 8433
-
 // newNode is a node in the commands that `certs gen` prints.
 type newNode struct {
 	id, url, listen string
@@ -243,19 +241,19 @@ func (s *Standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
 
 // placeNode chooses a node's address for the printed commands. The host is the node's first name,
 // with its id in place of a wildcard, so node a with *.example.com runs on a.example.com. A node on
-// this machine gets the port firstPort+index.
+// this machine gets the port config.DefaultPort+index.
 func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 	node := newNode{id: n.ID, files: pki.NodeFiles(dir, n.ID)}
 	if plan.SharedLeaf {
 		node.files = pki.NodeFiles(dir, pki.Shared)
 	}
 	if len(n.Names) == 0 || slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, n.Names[0]) {
-		node.listen = fmt.Sprint("127.0.0.1:", firstPort+index)
+		node.listen = fmt.Sprint("127.0.0.1:", config.DefaultPort+index)
 		node.url = "https://" + node.listen
 		return node
 	}
 	name, _ := pki.ParseName(n.Names[0]) // pki has already validated the name
-	port := strconv.Itoa(firstPort)
+	port := strconv.Itoa(config.DefaultPort)
 	address := net.JoinHostPort(strings.Replace(name.String(), "*", n.ID, 1), port)
 	node.host = strings.TrimSuffix(address, ":"+port)
 	node.listen = "0.0.0.0:" + port // Go listens on IPv6 too

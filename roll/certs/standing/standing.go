@@ -64,7 +64,8 @@ func (s *Standing) askBriefly(ctx context.Context) error {
 	return err
 }
 
-// Note is like Clusters.NoteSelected, for a given cluster and directory.
+// Note compares a directory with a cluster, and passes the result to note. Commands call it after their change has
+// succeeded, so it only prints a warning if the comparison fails.
 func Note(ctx context.Context, notes phrase.Notes, target contexts.Target, dir string, note func(*Standing)) {
 	if target.CA == "" && !target.IsGeneric() {
 		return // A plaintext cluster has no certificates.
@@ -106,9 +107,7 @@ func (c Clusters) Compare(ctx context.Context, dir string) (*Standing, error) {
 	return Compare(ctx, c.Notes, c.Of(dir), dir)
 }
 
-// NoteSelected compares the selected cluster with its certificate directory, if it has one, and
-// passes the result to note. Commands call it after their change has succeeded, so it only prints a
-// warning if the comparison fails.
+// NoteSelected is Note for the selected cluster and its directory of certificates, if it has one.
 func (c Clusters) NoteSelected(ctx context.Context, note func(*Standing)) {
 	target, _ := c.Selected() // The error is ignored, because the command has already connected to this target.
 	Note(ctx, c.Notes, target, authority.DirectoryOf(target), note)

@@ -35,7 +35,7 @@ func assignments() []assignment {
 		{"pki/certrules", everyPart},
 		{"roll node/binaries " + command + "roll " + command + "serve", "random restart commands interop deploy"},
 		{"roll/monitor", "random commands interop deploy"},
-		{"roll/certs/delivery", "random interop deploy"},
+		{"roll/certs/delivery pki/certchain", "random interop deploy"},
 		{"node/load/etcdmove " + command + "etcd " + command + "proxy", "random etcd"},
 		{"node/load node/bench", "random commands"},
 		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
