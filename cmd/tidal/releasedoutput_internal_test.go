@@ -9,6 +9,7 @@ import (
 	"go/token"
 	"go/types"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -44,26 +45,32 @@ func commandSources(t *testing.T) (packages [][]string) {
 		t.Fatal(err)
 	}
 	for _, folder := range folders {
-		p, err := build.ImportDir(folder, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var paths []string
-		for _, name := range p.GoFiles {
-			paths = append(paths, filepath.Join(p.Dir, name))
-		}
-		packages = append(packages, paths)
+		packages = append(packages, sourcesIn(t, folder))
 	}
 	return packages
 }
 
-func readProgram(t *testing.T) *program {
+// sourcesIn returns the source files of the package in a folder.
+func sourcesIn(t *testing.T, folder string) (paths []string) {
+	t.Helper()
+	p, err := build.ImportDir(folder, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range p.GoFiles {
+		paths = append(paths, filepath.Join(p.Dir, name))
+	}
+	return paths
+}
+
+// readProgram reads the commands, and any further packages.
+func readProgram(t *testing.T, furtherPackages ...[]string) *program {
 	t.Helper()
 	p := &program{
 		Info: types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{}},
 		fset: token.NewFileSet(), funcs: map[string]*ast.FuncDecl{},
 	}
-	for _, paths := range commandSources(t) {
+	for _, paths := range append(commandSources(t), furtherPackages...) {
 		var files []*ast.File
 		for _, path := range paths {
 			f, err := parser.ParseFile(p.fset, path, nil, parser.SkipObjectResolution)
@@ -91,7 +98,8 @@ func readProgram(t *testing.T) *program {
 // the syntax of all functions that its action leads to.
 func outputToday(t *testing.T) releasedFacts {
 	t.Helper()
-	p, o := readProgram(t), releasedFacts{}
+	p, o := readProgram(t, sourcesIn(t, "../../roll/operate")), releasedFacts{}
+	p.linkDisplayOfRolls()
 	actions := p.actions()
 	closures := p.closures()
 	eachDocumentedCommand(func(called string, c *cli.Command) {
@@ -127,6 +135,19 @@ func outputToday(t *testing.T) releasedFacts {
 		}
 	})
 	return o
+}
+
+// linkDisplayOfRolls lets the methods of the interfaces through which package operate prints lead to the code of
+// `tidal roll` that implements them.
+func (p *program) linkDisplayOfRolls() {
+	interfaceOfType := map[string]string{"printer": "Display", "progress": "Progress"}
+	for name, declaration := range maps.Clone(p.funcs) {
+		for typeName, interfaceName := range interfaceOfType {
+			if method, isMethod := strings.CutPrefix(name, "(*tidal/cmd/tidal/internal/commands/roll."+typeName+")."); isMethod {
+				p.funcs["(tidal/roll/operate."+interfaceName+")."+method] = declaration
+			}
+		}
+	}
 }
 
 // closures returns the function of each variable that is defined as in `name := func() {}`.
