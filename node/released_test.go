@@ -17,7 +17,7 @@ import (
 	"tidal/node/config"
 )
 
-// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/e2e/restart writes
+// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/e2e/released writes
 // it.
 type releasedStatus struct {
 	Answers map[string]any    // by path

@@ -18,10 +18,10 @@ import (
 
 // This test works with the files that commands of each release have left with an
 // operator: contexts, a saved plan, journals of rolls, and certificates whose authority is
-// being rotated. TestReleasedDataIsRecorded of e2e/restart writes them.
+// being rotated. TestReleasedDataIsRecorded of e2e/released writes them.
 func TestReleasedOperatorFilesStillWork(t *testing.T) {
 	for _, version := range releases(t) {
-		if version == *record { // e2e/restart may be writing it
+		if version == *record { // e2e/released may be writing it
 			continue
 		}
 		t.Run(version, func(t *testing.T) {

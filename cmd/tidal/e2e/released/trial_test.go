@@ -1,4 +1,4 @@
-package restart_test
+package released_test
 
 import (
 	"crypto/sha256"
