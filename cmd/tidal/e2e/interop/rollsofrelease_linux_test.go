@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -14,12 +15,12 @@ func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) { //nolint:t
 	tier.SkipBelow(t, tier.Soak)
 
 	for profile, system := range map[string]struct {
-		start  func(t *testing.T) *foreignSystem
+		start  func(t *testing.T) *site.Cluster
 		rounds int
 	}{
-		"etcd":    {startEtcd, 12},
-		"nats":    {startNATS, 6},
-		"patroni": {startPatroni, 4},
+		"etcd":    {site.StartEtcd, 12},
+		"nats":    {site.StartNATS, 6},
+		"patroni": {site.StartPatroni, 4},
 	} {
 		t.Run(profile, func(t *testing.T) {
 			t.Parallel()
@@ -27,8 +28,8 @@ func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) { //nolint:t
 
 			var ofRelease, ofBuild []int
 			for range system.rounds {
-				ofRelease = append(ofRelease, c.failuresInRollOf(t, rig.Foreign(t, "tidal-0.6.0"), profile))
-				ofBuild = append(ofBuild, c.failuresInRollOf(t, rig.Binary(t), profile))
+				ofRelease = append(ofRelease, c.FailuresInRollOf(t, rig.Foreign(t, "tidal-0.6.0"), profile))
+				ofBuild = append(ofBuild, c.FailuresInRollOf(t, rig.Binary(t), profile))
 			}
 
 			tier.Figuref(t, "%s: the failed requests are %v with release 0.6.0, and %v with this build", profile, ofRelease, ofBuild)
@@ -37,14 +38,6 @@ func TestRollsFailNoMoreRequestsThanThoseOfTheRelease(t *testing.T) { //nolint:t
 			}
 		})
 	}
-}
-
-func (c *foreignSystem) failuresInRollOf(t *testing.T, binary, profile string) int {
-	t.Helper()
-	c.printFile(t, binary, profile)
-	c.awaitPlan(t)
-
-	return c.underLoad(t, func() { c.rollWith(t, binary, "--settle", "2s") }).failed
 }
 
 // isClearlyHigher reports whether the mean of the paired differences exceeds three times its standard error.

@@ -1,0 +1,32 @@
+package valkey_test
+
+import (
+	"net"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/healthy"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+func TestHealthyValkeyIsRolled(t *testing.T) {
+	rig.Need(t, "micromamba")
+	program := rig.Foreign(t, "valkey-server")
+	client := rig.Foreign(t, "valkey-cli")
+	c := foreign.NewServices(t, 6)
+	ports := foreign.ReservePorts(t, 2)
+
+	create := []string{"--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
+	for _, s := range c.All {
+		c.Launch(t, s, program, "--bind", s.Host, "--bind-source-addr", s.Host, "--port", ports[0], "--cluster-port", ports[1],
+			"--protected-mode", "no", "--repl-diskless-sync-delay", "0", "--cluster-enabled", "yes",
+			"--dir", c.Dir, "--cluster-config-file", s.ID+".conf", "--dbfilename", s.ID+".rdb")
+		rig.Eventually(t, healthy.Patience, func() error { return rig.Run(client, "-h", s.Host, "-p", ports[0], "-e", "ping") })
+		create = append(create, net.JoinHostPort(s.Host, ports[0]))
+	}
+	if err := rig.Run(client, create...); err != nil {
+		t.Fatal(err)
+	}
+
+	healthy.CheckRoll(t, c, "--profile=valkey", "--set=port="+ports[0])
+}
