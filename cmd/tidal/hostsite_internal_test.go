@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -70,7 +71,7 @@ func (s *hostSite) write(name, text string) {
 func (s *hostSite) startEtcd() (url string) {
 	ports, err := harness.ReservePorts(2, s.Cleanup)
 	s.check(err)
-	member := harness.EtcdMember{Name: "etcd", Data: s.TempDir(), ClientURL: "http://" + ports[0], PeerURL: "http://" + ports[1]}
+	member := serverconfig.Etcd{Name: "etcd", Data: s.TempDir(), ClientURL: "http://" + ports[0], PeerURL: "http://" + ports[1]}
 	rig.LaunchForeign(s.T, rig.Foreign(s.T, "etcd"), member.Args()...)
 	etcdctl := rig.Foreign(s.T, "etcdctl")
 	rig.Eventually(s.T, rig.Patience, func() error { return rig.Run(etcdctl, "--endpoints", member.ClientURL, "endpoint", "health") })

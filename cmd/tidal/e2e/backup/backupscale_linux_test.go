@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/backup"
@@ -117,7 +118,7 @@ func TestBackupScaleMeasuresEtcdForComparison(t *testing.T) {
 	dir, ports := t.TempDir(), rig.FreePorts(t, 3)
 	clients, peers, file := "http://"+ports[0], "http://"+ports[1], filepath.Join(dir, "snapshot.db")
 	gateway := "http://" + ports[2]
-	member := harness.EtcdMember{Name: "a", Data: filepath.Join(dir, "data"), ClientURL: clients, HTTPURL: gateway, PeerURL: peers}
+	member := serverconfig.Etcd{Name: "a", Data: filepath.Join(dir, "data"), ClientURL: clients, HTTPURL: gateway, PeerURL: peers}
 	rig.LaunchForeign(t, etcd, append(member.Args(), "--max-txn-ops", "1000")...)
 	rig.Eventually(t, time.Minute, func() error { return putSmallRowsInEtcd(gateway, 0, 1) })
 	var loaders errgroup.Group

@@ -16,7 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
@@ -342,7 +342,7 @@ func (s *copySite) copyThroughHTTP() {
 
 func (s *copySite) copyThroughEtcd() {
 	ports := rig.FreePorts(s.t, 2)
-	member := harness.EtcdMember{Name: "a", Data: s.t.TempDir(), ClientURL: "http://" + ports[0], PeerURL: "http://" + ports[1]}
+	member := serverconfig.Etcd{Name: "a", Data: s.t.TempDir(), ClientURL: "http://" + ports[0], PeerURL: "http://" + ports[1]}
 	etcdctl := rig.Install(s.t, "etcdctl")
 	rig.LaunchForeign(s.t, rig.Install(s.t, "etcd"), member.Args()...)
 	rig.Eventually(s.t, time.Minute, func() error { return rig.Run(etcdctl, "--endpoints", member.ClientURL, "get", "k") })

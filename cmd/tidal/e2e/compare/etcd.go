@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 )
 
 // etcdTable is the table that tidal serves over etcd's API.
@@ -69,7 +69,7 @@ func startEtcd(_ context.Context, t *trial) error {
 		members = append(members, name(i)+"=https://"+addrs[nodes+i])
 	}
 	for i := 0; i < nodes && err == nil; i++ {
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name: name(i), Data: t.path(name(i)), Members: members, TLS: t.nodeFiles(i),
 			ClientURL: "https://" + addrs[i], PeerURL: "https://" + addrs[nodes+i], HTTPURL: "https://" + t.webAddrs[i],
 		}

@@ -37,9 +37,10 @@ func (c Certs) files(kind, name string) Files {
 type Files struct{ CA, Cert, Key string }
 
 // Flags returns the flags with which a command of tidal uses the files.
-func (f Files) Flags() []string { return f.flags("--ca", "--cert", "--key") }
+func (f Files) Flags() []string { return f.FlagsNamed("--ca", "--cert", "--key") }
 
-func (f Files) flags(ca, cert, key string) []string {
+// FlagsNamed is like Flags, for a program whose flags have these names.
+func (f Files) FlagsNamed(ca, cert, key string) []string {
 	if f == (Files{}) {
 		return nil
 	}

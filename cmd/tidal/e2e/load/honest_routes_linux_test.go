@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -86,7 +87,7 @@ func startEtcdKV(t *testing.T, program string, c *rig.Cluster) (nodes kvCluster)
 	}
 	for i, n := range c.Nodes {
 		ports := rig.FreePorts(t, 2)
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name: n.ID, Data: t.TempDir(), Members: members, TLS: certs.Node(n.ID),
 			ClientURL: "https://" + ports[0], HTTPURL: "https://" + ports[1], PeerURL: "https://" + peers[i],
 		}

@@ -174,7 +174,7 @@ func checkDeliverySettings(t *testing.T, path string) {
 
 // planFromBuiltInProfile describes a roll without a cluster, because no stand-in can convince a built-in profile. The
 // rules and the canary are not in such a recipe, so only its commands, values and limits have to keep their meaning.
-// TestReleasedRollsResumeOnRealServers uses such recipes on the real systems.
+// TestReleasedRollsOfEtcdResumeOnRealServers and its like use such recipes on the real systems.
 func planFromBuiltInProfile(t *testing.T, path string) json.RawMessage {
 	t.Helper()
 	file, err := contexts.ReadContexts(path)

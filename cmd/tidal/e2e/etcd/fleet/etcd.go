@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 )
 
 // Etcd is a cluster of etcd with its default settings.
@@ -40,7 +40,7 @@ func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
 
 func (c *Etcd) start(name string) {
 	c.t.Helper()
-	member := harness.EtcdMember{
+	member := serverconfig.Etcd{
 		Name: name, Data: filepath.Join(c.Dir, name), Joins: slices.Contains(joiners, name), TLS: c.certs().Node(name),
 		ClientURL: c.url(name), HTTPURL: c.gateways[name], PeerURL: c.peers[name],
 		Members: mapped(c.members, func(member string) string { return member + "=" + c.peers[member] }),

@@ -17,28 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"tidal/cmd/tidal/e2e/etcd/fleet"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 )
-
-// configuration has the shortest TTL that Patroni allows.
-const configuration = `
-scope: test
-name: %[1]s
-restapi: {listen: "%[2]s", connect_address: "%[2]s"}
-etcd3: {protocol: https, hosts: "%[4]s", cacert: %[5]s, cert: %[6]s, key: %[7]s}
-bootstrap:
-  dcs: {ttl: 20, loop_wait: 2, retry_timeout: 5}
-  initdb: [no-sync, {auth: trust}]
-postgresql:
-  listen: "%[3]s"
-  connect_address: "%[3]s"
-  data_dir: %[8]s/%[1]s.data
-  pgpass: %[8]s/%[1]s.pgpass
-  bin_dir: %[9]s
-  parameters: {unix_socket_directories: %[8]s, shared_buffers: 16MB}
-  authentication:
-    superuser: {username: postgres}
-    replication: {username: replicator, password: test}
-`
 
 const leaderKey = "/service/test/leader"
 
@@ -102,10 +82,26 @@ func start(t *testing.T, cluster *fleet.Tidal, name string) member {
 		fleet.Must(t, os.WriteFile(path, content, 0o600))
 		return path
 	}
-	text := fmt.Sprintf(configuration, name, api, fleet.Address(t), strings.Join(cluster.Addresses(), ","),
-		own(files.CA), own(files.Cert), own(files.Key), dir, programs[0])
+	node := serverconfig.Patroni{
+		Scope:    "test",
+		Name:     name,
+		Home:     dir,
+		Programs: programs[0],
+		Store: serverconfig.Section{
+			"protocol": "https", "hosts": strings.Join(cluster.Addresses(), ","),
+			"cacert": own(files.CA), "cert": own(files.Cert), "key": own(files.Key),
+		},
+		APIAddress:      api,
+		PostgresAddress: fleet.Address(t),
+		SocketDir:       dir,
+		Superuser:       serverconfig.Section{"username": "postgres"},
+		Replicator:      serverconfig.Section{"username": "replicator", "password": "test"},
+		Shared:          serverconfig.Section{"ttl": 20, "loop_wait": 2, "retry_timeout": 5}, // Patroni allows no shorter TTL.
+		InitdbOptions:   []serverconfig.Section{{"auth": "trust"}},
+		InParameters:    serverconfig.Section{"shared_buffers": "16MB"},
+	}
 	path := filepath.Join(dir, "patroni.yaml")
-	fleet.Must(t, os.WriteFile(path, []byte(text), 0o600))
+	fleet.Must(t, os.WriteFile(path, []byte(node.File(t)), 0o600))
 	p := fleet.NewProcess(t, dir, name, "patroni", path)
 	p.User = unprivileged(t, dir)
 	p.Start()

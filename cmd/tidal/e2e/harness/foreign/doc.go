@@ -1,3 +1,3 @@
-// Package foreign configures and runs the servers of other systems, for the tests of e2e/interop. Each system has one
-// builder of its configuration: Etcd, NATS, Valkey and Patroni.
+// Package foreign runs the servers of other systems, such as etcd, for the tests of e2e/interop. Package serverconfig
+// builds their configurations.
 package foreign

@@ -1,15 +1,11 @@
 package foreign
 
 import (
-	"cmp"
 	"crypto/tls"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness"
@@ -79,29 +75,8 @@ func (c *Services) Files(s *Service) (ca, cert, key string) {
 	return filepath.Join(dir, "bundle.crt"), filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 }
 
-// PatroniHome makes a node's folder with its certificates. PostgreSQL refuses to run as root.
-func PatroniHome(t *testing.T, c *Services, s *Service) string {
-	t.Helper()
-	uid, gid := os.Getuid(), os.Getgid()
-	if uid == 0 {
-		postgres, err := user.Lookup("postgres")
-		if err != nil {
-			t.Fatal(err)
-		}
-		uid, _ = strconv.Atoi(postgres.Uid)
-		gid, _ = strconv.Atoi(postgres.Gid)
-		s.User = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-	}
-	dir := filepath.Join(c.Dir, s.ID)
-	err := cmp.Or(os.Mkdir(dir, 0o700), os.Chown(dir, uid, gid))
+// TLSFiles is like Files, for a builder of package serverconfig.
+func (c *Services) TLSFiles(s *Service) harness.Files {
 	ca, cert, key := c.Files(s)
-	for _, from := range []string{ca, cert, key} {
-		text, readErr := os.ReadFile(from)
-		to := filepath.Join(dir, filepath.Base(from))
-		err = cmp.Or(err, readErr, os.WriteFile(to, text, 0o600), os.Chown(to, uid, gid))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return dir
+	return harness.Files{CA: ca, Cert: cert, Key: key}
 }

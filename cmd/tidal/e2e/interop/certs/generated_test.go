@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +17,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -41,7 +41,7 @@ func TestEtcdTakesOurCertificates(t *testing.T) {
 		members = append(members, id+"=https://"+ports[3+i])
 	}
 	for i, id := range ids {
-		rig.LaunchForeign(t, bin, harness.EtcdMember{
+		rig.LaunchForeign(t, bin, serverconfig.Etcd{
 			Name: id, Data: filepath.Join(t.TempDir(), id), ClientURL: "https://" + ports[i], PeerURL: "https://" + ports[3+i],
 			Members: members, TLS: harness.Certs(dir).Node(id),
 		}.Args()...)
@@ -79,19 +79,14 @@ func TestNATSTakesOurCertificates(t *testing.T) {
 	bin := rig.Foreign(t, "nats-server")
 	dir, client := genCerts(t)
 	ports := rig.FreePorts(t, 9)
-	var routes []string
-	for i := range 3 {
-		routes = append(routes, fmt.Sprintf("%q", "nats-route://"+ports[3+i]))
-	}
 	for i, id := range []string{"a", "b", "c"} {
-		files := harness.Certs(dir).Node(id)
-		secure := fmt.Sprintf("tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true }", files.Cert, files.Key, files.CA)
-		conf := filepath.Join(t.TempDir(), "nats.conf")
-		text := fmt.Sprintf("server_name: %s\nlisten: %q\nhttp: %q\n%s\ncluster { name: prod, listen: %q, routes: [%s], %s }\n",
-			id, ports[i], ports[6+i], secure, ports[3+i], strings.Join(routes, ", "), secure)
-		if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+		secure := serverconfig.NATSTLS{Files: harness.Certs(dir).Node(id)}
+		server := serverconfig.NATS{
+			Name: id, ClientAddress: ports[i], MonitorAddress: ports[6+i], RouteAddress: ports[3+i], Routes: ports[3:6],
+			ClientTLS: secure, RouteTLS: secure,
 		}
+		conf := filepath.Join(t.TempDir(), "nats.conf")
+		foreign.WriteFile(t, conf, server.File(), 0o600)
 		rig.LaunchForeign(t, bin, "-c", conf)
 	}
 	for i := range 3 {

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -85,7 +86,7 @@ func TestEtcdRefusesOtherClustersAndTakesOurCertificates(t *testing.T) {
 	other := filepath.Join(t.TempDir(), "other")
 	rig.GenerateCerts(t, other, "staging", "a=127.0.0.1")
 	ports := rig.FreePorts(t, 2)
-	rig.LaunchForeign(t, bin, harness.EtcdMember{
+	rig.LaunchForeign(t, bin, serverconfig.Etcd{
 		Name: "a", Data: filepath.Join(t.TempDir(), "a"), ClientURL: "https://" + ports[0], PeerURL: "https://" + ports[1],
 		TLS: harness.Certs(dir).Node("a"),
 	}.Args()...)

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/pki"
@@ -126,11 +126,11 @@ func startTeamEtcd(t *testing.T, ofNodes, ofClients, ofPeers teamAuthority, flag
 		ofPeers.issue(t, peer+".crt", peer+".key", "member", s.Host)
 		runScript(t, "", "cp "+ofPeers.root+" "+peer+"-ca.crt")
 
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name: s.ID, Data: filepath.Join(c.Dir, s.ID), Members: members,
 			ClientURL: "https://" + net.JoinHostPort(s.Host, ports[0]), PeerURL: "https://" + net.JoinHostPort(s.Host, ports[1]),
+			TLS: c.TLSFiles(s),
 		}
-		member.TLS.CA, member.TLS.Cert, member.TLS.Key = c.Files(s)
 		peerFlags := []string{"--peer-trusted-ca-file", peer + "-ca.crt", "--peer-cert-file", peer + ".crt", "--peer-key-file", peer + ".key"}
 		c.Launch(t, s, slices.Concat([]string{program}, member.Args(), peerFlags, flags)...)
 	}

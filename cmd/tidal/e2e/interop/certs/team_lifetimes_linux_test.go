@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
@@ -166,7 +167,6 @@ type teamPatroni struct {
 func startTeamPatroni(t *testing.T, etcd teamEtcd, ofEtcd teamAuthority) teamPatroni {
 	t.Helper()
 	pgbouncer := rig.Foreign(t, "pgbouncer")
-	programs := foreign.PostgresPrograms(t)
 	authority := newOpenSSLAuthority(t, "postgres")
 	c := site.NewMachines(t, "patroni", 3)
 	useAuthority(t, c, authority, authority.forOneDay())
@@ -177,10 +177,11 @@ func startTeamPatroni(t *testing.T, etcd teamEtcd, ofEtcd teamAuthority) teamPat
 		ofEtcd.validBetween(-3600, 2*teamLifetimeSeconds).issue(t, dir+"/etcd-client.pem", dir+"/etcd-client-key.pem", "patroni", s.Host)
 		runScript(t, dir, "cp "+ofEtcd.root+" etcd-ca.pem; chown --reference=. etcd-*")
 
-		config := fmt.Sprintf(site.PatroniConfig, s.ID, s.Host, dir, ports[0], ports[1], s.Host+":"+etcd.clientPort, programs)
-		storeTLS := fmt.Sprintf("etcd3: {protocol: https, cacert: %[1]s/etcd-ca.pem, cert: %[1]s/etcd-client.pem, key: %[1]s/etcd-client-key.pem, ", dir)
-		foreign.WriteFile(t, dir+"/patroni.yml", strings.Replace(config, "etcd3: {", storeTLS, 1), 0o644)
-		c.Launch(t, s, foreign.Tool(t, "env"), "HOME="+dir, foreign.Tool(t, "patroni"), dir+"/patroni.yml")
+		store := serverconfig.Section{
+			"host": s.Host + ":" + etcd.clientPort, "protocol": "https",
+			"cacert": dir + "/etcd-ca.pem", "cert": dir + "/etcd-client.pem", "key": dir + "/etcd-client-key.pem",
+		}
+		c.LaunchPatroni(t, s, foreign.Tool(t, "patroni"), site.PatroniNode(t, s, dir, ports[0], ports[1], store))
 
 		// The user postgres may have no access to the folder of the installed programs.
 		runScript(t, dir, "cp "+pgbouncer+" .")

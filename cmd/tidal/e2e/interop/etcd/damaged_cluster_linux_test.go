@@ -28,6 +28,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/damaged"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -164,8 +165,8 @@ func (e *damageableEtcd) urlOf(member *foreign.Service, port string) string {
 }
 
 // memberSettings returns the settings of a member that begins with some known members, which include itself.
-func (e *damageableEtcd) memberSettings(member *foreign.Service, knownMembers []*foreign.Service) harness.EtcdMember {
-	settings := harness.EtcdMember{
+func (e *damageableEtcd) memberSettings(member *foreign.Service, knownMembers []*foreign.Service) serverconfig.Etcd {
+	settings := serverconfig.Etcd{
 		Name:      member.ID,
 		Data:      filepath.Join(e.Dir, member.ID),
 		ClientURL: e.urlOf(member, e.clientPort),
@@ -189,7 +190,7 @@ func (e *damageableEtcd) peerURLOf(member *foreign.Service) string {
 	return "http://" + net.JoinHostPort(member.Host, e.peerPort)
 }
 
-func (e *damageableEtcd) commandLine(settings harness.EtcdMember) []string {
+func (e *damageableEtcd) commandLine(settings serverconfig.Etcd) []string {
 	// The test's client logs in for each request, so the check of a password must be cheap.
 	return append([]string{e.version.program, "--bcrypt-cost=4"}, settings.Args()...)
 }

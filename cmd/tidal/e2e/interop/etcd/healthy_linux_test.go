@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/healthy"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -21,7 +21,7 @@ func TestHealthyEtcdIsRolled(t *testing.T) {
 		members = append(members, s.ID+"=http://"+net.JoinHostPort(s.Host, ports[1]))
 	}
 	for _, s := range c.All {
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name:      s.ID,
 			Data:      filepath.Join(c.Dir, s.ID),
 			Members:   members,

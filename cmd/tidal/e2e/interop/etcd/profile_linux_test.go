@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/pausedroll"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
@@ -42,7 +43,7 @@ func TestEtcdWithALearnerIsHealthy(t *testing.T) {
 	}
 	learner := c.All[3]
 	launch := func(s *foreign.Service, known []string) {
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name:      s.ID,
 			Data:      filepath.Join(c.Dir, s.ID),
 			ClientURL: clientURL(s),

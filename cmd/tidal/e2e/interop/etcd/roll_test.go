@@ -21,6 +21,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/roll"
@@ -96,7 +97,7 @@ func (e *etcdCluster) supervise(i int, id string) {
 		if rests {
 			continue
 		}
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name: id, Data: filepath.Join(e.dir, id), ClientURL: "http://" + e.ports[i], PeerURL: "http://" + e.ports[3+i], Members: e.members,
 		}
 		process, err := harness.Start(exec.Command(e.bin, member.Args()...), filepath.Join(e.dir, id+".log"))

@@ -18,6 +18,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/damaged"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -123,14 +124,6 @@ type damageableNATS struct {
 	writesMetadata atomic.Bool
 }
 
-// natsServerSettings are the parts of a server's configuration that a damage changes.
-type natsServerSettings struct {
-	storeDir string
-
-	// cluster is the content of the block of that name. If it is empty, the server runs alone.
-	cluster string
-}
-
 func (v natsVersion) start(t *testing.T, layout natsLayout) *damageableNATS {
 	t.Helper()
 
@@ -181,54 +174,52 @@ func (n *damageableNATS) routeAddress(server *foreign.Service) string {
 	return net.JoinHostPort(server.Host, n.routePort)
 }
 
-func (n *damageableNATS) usualSettings(server *foreign.Service) natsServerSettings {
-	var routes []string
+// usualSettings returns the configuration of a server that is not damaged.
+func (n *damageableNATS) usualSettings(server *foreign.Service) serverconfig.NATS {
+	_, certificate, key := n.Files(server)
+	leafTLS := serverconfig.NATSTLS{Files: harness.Files{Cert: certificate, Key: key}}
+
+	settings := serverconfig.NATS{
+		Name:           natsServerName(server),
+		ClientAddress:  net.JoinHostPort(server.Host, n.clientPort),
+		MonitorAddress: net.JoinHostPort(server.Host, n.monitorPort),
+		RouteAddress:   n.routeAddress(server),
+		StoreDir:       filepath.Join(n.Dir, server.ID),
+		InJetStream:    []string{"max_memory_store: 256MB", "max_file_store: 1GB"},
+		AtTop: []string{
+			fmt.Sprintf("server_tags: [%s]", strings.Join(n.placementTags(server), ", ")),
+			fmt.Sprintf("leafnodes { listen: %q, no_advertise: true, %s }", net.JoinHostPort(server.Host, n.leafPort), leafTLS.Block()),
+			`lame_duck_grace_period: "20s"`,
+			`lame_duck_duration: "30s"`,
+			natsAccountsBlock(),
+		},
+	}
 	for _, peer := range n.All {
-		routes = append(routes, fmt.Sprintf(`"nats-route://%s"`, n.routeAddress(peer)))
+		settings.Routes = append(settings.Routes, n.routeAddress(peer))
 	}
 
-	return natsServerSettings{
-		storeDir: filepath.Join(n.Dir, server.ID),
-		cluster:  fmt.Sprintf("listen: %q, routes: [%s]", n.routeAddress(server), strings.Join(routes, ", ")),
+	// These are other files than those for leaf nodes, which a damage replaces.
+	if n.layout.hasTLS {
+		settings.ClientTLS = serverconfig.NATSTLS{Files: harness.Certs(n.Certs).Node(server.ID), Further: []string{"timeout: 10"}}
 	}
+
+	return settings
 }
 
-// configure writes the file that a server reads at its next start.
-func (n *damageableNATS) configure(t *testing.T, server *foreign.Service, settings natsServerSettings) {
-	t.Helper()
-
-	_, certificate, key := n.Files(server)
-	leafTLS := fmt.Sprintf("tls { cert_file: %q, key_file: %q }", certificate, key)
-
-	lines := []string{
-		"server_name: " + natsServerName(server),
-		fmt.Sprintf("server_tags: [%s]", strings.Join(n.placementTags(server), ", ")),
-		fmt.Sprintf("listen: %q", net.JoinHostPort(server.Host, n.clientPort)),
-		fmt.Sprintf("http: %q", net.JoinHostPort(server.Host, n.monitorPort)),
-		fmt.Sprintf("leafnodes { listen: %q, no_advertise: true, %s }", net.JoinHostPort(server.Host, n.leafPort), leafTLS),
-		`lame_duck_grace_period: "20s"`,
-		`lame_duck_duration: "30s"`,
-		fmt.Sprintf("jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: 1GB }", settings.storeDir),
-		"accounts {",
-	}
-
+func natsAccountsBlock() string {
+	lines := []string{"accounts {"}
 	for _, account := range []string{natsOwnAccount, natsOtherAccount} {
 		user := fmt.Sprintf("{user: %q, password: %q}", natsUserOf(account), natsPassword)
 		lines = append(lines, fmt.Sprintf("%s { jetstream: enabled, users: [%s] }", account, user))
 	}
-	lines = append(lines, "}")
 
-	// These are other files than those for leaf nodes, which a damage replaces.
-	if n.layout.hasTLS {
-		issued := harness.Certs(n.Certs).Node(server.ID)
-		lines = append(lines, fmt.Sprintf("tls { ca_file: %q, cert_file: %q, key_file: %q, verify: true, timeout: 10 }", issued.CA, issued.Cert, issued.Key))
-	}
+	return strings.Join(append(lines, "}"), "\n")
+}
 
-	if settings.cluster != "" {
-		lines = append(lines, "cluster { name: prod, "+settings.cluster+" }")
-	}
-
-	foreign.WriteFile(t, n.configPath(server), strings.Join(lines, "\n")+"\n", 0o600)
+// configure writes the file that a server reads at its next start.
+func (n *damageableNATS) configure(t *testing.T, server *foreign.Service, settings serverconfig.NATS) {
+	t.Helper()
+	foreign.WriteFile(t, n.configPath(server), settings.File(), 0o600)
 }
 
 // placementTags names each set of servers that includes this one, such as "ace". So a seed can decide where a stream lies.

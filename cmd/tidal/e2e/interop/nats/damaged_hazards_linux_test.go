@@ -17,6 +17,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/damaged"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 )
 
 // The ballast takes two minutes to cross a slow link, which is longer than any outage that the first rule accepts.
@@ -225,7 +226,9 @@ func (n *damageableNATS) wipeHolder(t *testing.T, random *rand.Rand) (repair fun
 	// The server has only a route to itself. So it waits for its peers, which call it through the link.
 	hiddenAddress := net.JoinHostPort(server.Host, foreign.ReservePorts(t, 1)[0])
 	settings := n.usualSettings(server)
-	settings.cluster = fmt.Sprintf(`listen: %[1]q, advertise: %[2]q, routes: ["nats-route://%[1]s"]`, hiddenAddress, n.routeAddress(server))
+	settings.RouteAddress = hiddenAddress
+	settings.Routes = []string{hiddenAddress}
+	settings.InCluster = []string{fmt.Sprintf("advertise: %q", n.routeAddress(server))}
 	n.startWith(t, server, settings)
 
 	// After a roll of this server the link is fast, because that roll would otherwise wait for minutes.
@@ -252,7 +255,7 @@ func (n *damageableNATS) stopAndWipe(t *testing.T, server *foreign.Service) {
 	t.Helper()
 
 	server.Stop()
-	if err := os.RemoveAll(n.usualSettings(server).storeDir); err != nil {
+	if err := os.RemoveAll(n.usualSettings(server).StoreDir); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -279,14 +282,17 @@ func (n *damageableNATS) startHolderOnItsOwn(t *testing.T, random *rand.Rand) (r
 	n.avoidedServer.Store(server)
 	server.Stop()
 
-	n.startWith(t, server, natsServerSettings{storeDir: n.usualSettings(server).storeDir + "-empty"})
+	settings := n.usualSettings(server)
+	settings.RouteAddress = ""
+	settings.StoreDir += "-empty"
+	n.startWith(t, server, settings)
 	damaged.AwaitServers(t, func() error { return n.checkServerIsHealthy(server) })
 
 	return func() { n.returnToUsualSettings(t, server) }
 }
 
 // startWith starts a stopped server. It keeps the settings through a roll.
-func (n *damageableNATS) startWith(t *testing.T, server *foreign.Service, settings natsServerSettings) {
+func (n *damageableNATS) startWith(t *testing.T, server *foreign.Service, settings serverconfig.NATS) {
 	t.Helper()
 
 	n.configure(t, server, settings)

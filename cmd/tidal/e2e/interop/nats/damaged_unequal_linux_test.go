@@ -113,7 +113,7 @@ func (n *damageableNATS) removeBlockOfReplica(t *testing.T, random *rand.Rand) (
 	n.neededServers = holders[1:]
 
 	server.Stop()
-	blocks := filepath.Join(n.usualSettings(server).storeDir, "jetstream", natsOwnAccount, "streams", stream.name, "msgs")
+	blocks := filepath.Join(n.usualSettings(server).StoreDir, "jetstream", natsOwnAccount, "streams", stream.name, "msgs")
 	if err := os.Remove(filepath.Join(blocks, "2.blk")); err != nil {
 		t.Fatal(err)
 	}

@@ -3,11 +3,11 @@ package nats_test
 import (
 	"net"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/healthy"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -21,12 +21,18 @@ func TestHealthyNATSIsRolled(t *testing.T) {
 
 	var routes []string
 	for _, s := range c.All {
-		routes = append(routes, "nats://"+net.JoinHostPort(s.Host, ports[2]))
+		routes = append(routes, net.JoinHostPort(s.Host, ports[2]))
 	}
 	for i, s := range c.All {
-		c.Launch(t, s, program, "--name", s.ID, "--addr", s.Host, "--port", ports[0], "--http_port", ports[1],
-			"--cluster_name", "prod", "--cluster", routes[i], "--routes", strings.Join(routes, ","),
-			"--jetstream", "--store_dir", filepath.Join(c.Dir, s.ID))
+		server := serverconfig.NATS{
+			Name:           s.ID,
+			ClientAddress:  net.JoinHostPort(s.Host, ports[0]),
+			MonitorAddress: net.JoinHostPort(s.Host, ports[1]),
+			RouteAddress:   routes[i],
+			Routes:         routes,
+			StoreDir:       filepath.Join(c.Dir, s.ID),
+		}
+		c.Launch(t, s, append([]string{program}, server.Args()...)...)
 	}
 
 	healthy.CheckRoll(t, c, "--profile=nats", "--set=port="+ports[0], "--set=monitor_port="+ports[1], healthy.StartBalancer(t, c, ports[0]))

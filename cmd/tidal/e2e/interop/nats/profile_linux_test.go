@@ -10,8 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/pausedroll"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
@@ -79,11 +81,17 @@ func TestNATSWithoutJetStreamIsHealthy(t *testing.T) {
 	bin := rig.Foreign(t, "nats-server")
 	c := site.NewMachines(t, "nats-server", 3)
 	ports := foreign.ReservePorts(t, 3)
-	routeTo := func(s *foreign.Service) string { return "nats://" + net.JoinHostPort(s.Host, ports[2]) }
+	routeTo := func(s *foreign.Service) string { return net.JoinHostPort(s.Host, ports[2]) }
 	for _, s := range c.All {
 		_, cert, key := c.Files(s)
-		c.Launch(t, s, bin, "--addr", s.Host, "--port", ports[0], "--http_port", ports[1], "--tls", "--tlscert", cert, "--tlskey", key,
-			"--cluster_name", "prod", "--cluster", routeTo(s), "--routes", routeTo(c.All[0])+","+routeTo(c.All[1]))
+		server := serverconfig.NATS{
+			ClientAddress:  net.JoinHostPort(s.Host, ports[0]),
+			MonitorAddress: net.JoinHostPort(s.Host, ports[1]),
+			RouteAddress:   routeTo(s),
+			Routes:         []string{routeTo(c.All[0]), routeTo(c.All[1])},
+			ClientTLS:      serverconfig.NATSTLS{Files: harness.Files{Cert: cert, Key: key}},
+		}
+		c.Launch(t, s, append([]string{bin}, server.Args()...)...)
 	}
 	system := &site.Cluster{Machines: c, Flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[1]}}
 	system.CheckHealthy(t, "nats", `serving +no JetStream +\S+ +- +\S+ +yes`)

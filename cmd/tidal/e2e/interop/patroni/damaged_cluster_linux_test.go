@@ -3,7 +3,6 @@ package patroni_test
 // This file starts a Patroni cluster in a drawn layout.
 
 import (
-	"encoding/json"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -18,6 +17,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/damaged"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -169,9 +169,7 @@ type damageablePatroni struct {
 func (v patroniVersion) start(t *testing.T, layout patroniLayout) *damageablePatroni {
 	t.Helper()
 
-	storeAddresses := rig.FreePorts(t, 2)
-	store := harness.EtcdMember{Name: "store", Data: t.TempDir(), ClientURL: "http://" + storeAddresses[0], PeerURL: "http://" + storeAddresses[1]}
-	rig.LaunchForeign(t, rig.Foreign(t, "etcd"), store.Args()...)
+	storeAddress := foreign.StartPatroniStore(t)
 
 	nodeCount := 3
 	if layout.thirdNode == noThirdNode {
@@ -185,7 +183,7 @@ func (v patroniVersion) start(t *testing.T, layout patroniLayout) *damageablePat
 		layout:       layout,
 		apiPort:      ports[0],
 		postgresPort: ports[1],
-		storeAddress: storeAddresses[0],
+		storeAddress: storeAddress,
 	}
 
 	if layout.hasDependants {
@@ -219,16 +217,7 @@ func (p *damageablePatroni) launchNode(t *testing.T, node *foreign.Service) {
 	home := foreign.PatroniHome(t, p.Services, node)
 	p.needReadablePrograms(t, node)
 
-	// Patroni reads YAML, of which JSON is a part.
-	settings, err := json.Marshal(p.nodeSettings(node, home))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	settingsPath := filepath.Join(home, "patroni.yml")
-	foreign.WriteFile(t, settingsPath, string(settings), 0o644)
-
-	p.Launch(t, node, foreign.Tool(t, "env"), "HOME="+home, p.version.program, settingsPath)
+	p.LaunchPatroni(t, node, p.version.program, p.nodeSettings(node, home))
 
 	// A graceful stop would take long, and a paused Patroni would leave its PostgreSQL running.
 	t.Cleanup(func() { p.crash(node) })
@@ -274,54 +263,50 @@ func (p *damageablePatroni) signalPostgreSQL(node *foreign.Service, signal sysca
 	}
 }
 
-// patroniSection is a section of Patroni's settings.
-type patroniSection = map[string]any
+func (p *damageablePatroni) nodeSettings(node *foreign.Service, home string) serverconfig.Patroni {
+	settings := serverconfig.Patroni{
+		Scope:           "damaged",
+		Name:            node.ID,
+		Home:            home,
+		Programs:        p.version.postgresPrograms,
+		Store:           serverconfig.Section{"host": p.storeAddress},
+		APIAddress:      net.JoinHostPort(node.Host, p.apiPort),
+		PostgresAddress: net.JoinHostPort(node.Host, p.postgresPort),
+		HostRules:       p.hostRules(),
+		Superuser:       serverconfig.Section{"username": "postgres", "password": superuserPassword},
+		Replicator:      serverconfig.Section{"username": "replicator", "password": replicationPassword},
+		Shared:          p.sharedSettings(),
+		InPostgres:      serverconfig.Section{"basebackup": []any{serverconfig.Section{"checkpoint": "fast"}, "no-sync"}},
+		AtTop:           serverconfig.Section{"tags": serverconfig.Section{}},
+	}
 
-func (p *damageablePatroni) nodeSettings(node *foreign.Service, home string) patroniSection {
-	apiAddress := net.JoinHostPort(node.Host, p.apiPort)
-	api := patroniSection{"listen": apiAddress, "connect_address": apiAddress}
 	if p.layout.hasPasswords {
-		api["authentication"] = patroniSection{"username": patroniAPIUser, "password": patroniAPIPassword}
+		settings.InAPI = serverconfig.Section{"authentication": serverconfig.Section{"username": patroniAPIUser, "password": patroniAPIPassword}}
 	}
 
+	files := foreign.FilesInPatroniHome(home)
 	if p.layout.hasAPITLS {
-		api["certfile"] = filepath.Join(home, "tls.crt")
-		api["keyfile"] = filepath.Join(home, "tls.key")
-		api["cafile"] = filepath.Join(home, "bundle.crt")
+		settings.APITLS = files
 	}
-
-	postgres := p.postgresSettings(node, home)
-	tags := patroniSection{}
+	if p.layout.hasPostgresTLS {
+		settings.PostgresTLS = harness.Files{Cert: files.Cert, Key: files.Key}
+	}
 
 	if p.isDelayed(node) {
-		tags = patroniSection{"nofailover": true, "nosync": true}
-		postgres["recovery_conf"] = patroniSection{"recovery_min_apply_delay": "1h"}
+		settings.AtTop["tags"] = serverconfig.Section{"nofailover": true, "nosync": true}
+		settings.InPostgres["recovery_conf"] = serverconfig.Section{"recovery_min_apply_delay": "1h"}
 	}
-
 	if p.isCascading(node) {
-		tags = patroniSection{"replicatefrom": p.All[1].ID}
+		settings.AtTop["tags"] = serverconfig.Section{"replicatefrom": p.All[1].ID}
 	}
 
-	return patroniSection{
-		"scope":      "damaged",
-		"name":       node.ID,
-		"etcd3":      patroniSection{"host": p.storeAddress},
-		"restapi":    api,
-		"bootstrap":  patroniSection{"initdb": []string{"no-sync"}, "dcs": p.sharedSettings()},
-		"postgresql": postgres,
-		"tags":       tags,
-	}
+	return settings
 }
 
-func (p *damageablePatroni) postgresSettings(node *foreign.Service, home string) patroniSection {
-	parameters := patroniSection{"unix_socket_directories": ""}
-
+func (p *damageablePatroni) hostRules() []string {
 	connectionType := "host"
 	if p.layout.hasPostgresTLS {
 		connectionType = "hostssl"
-		parameters["ssl"] = "on"
-		parameters["ssl_cert_file"] = filepath.Join(home, "tls.crt")
-		parameters["ssl_key_file"] = filepath.Join(home, "tls.key")
 	}
 
 	superuserMethod := "trust"
@@ -329,41 +314,27 @@ func (p *damageablePatroni) postgresSettings(node *foreign.Service, home string)
 		superuserMethod = "scram-sha-256"
 	}
 
-	address := net.JoinHostPort(node.Host, p.postgresPort)
-	return patroniSection{
-		"listen":          address,
-		"connect_address": address,
-		"data_dir":        filepath.Join(home, "data"),
-		"bin_dir":         p.version.postgresPrograms,
-		"pgpass":          filepath.Join(home, "pgpass"),
-		"basebackup":      []any{patroniSection{"checkpoint": "fast"}, "no-sync"},
-		"parameters":      parameters,
-		"pg_hba": []string{
-			connectionType + " all postgres 127.0.0.0/8 " + superuserMethod,
-			connectionType + " postgres " + applicationUser + " 127.0.0.0/8 scram-sha-256",
-			connectionType + " replication replicator 127.0.0.0/8 scram-sha-256",
-		},
-		"authentication": patroniSection{
-			"superuser":   patroniSection{"username": "postgres", "password": superuserPassword},
-			"replication": patroniSection{"username": "replicator", "password": replicationPassword},
-		},
+	return []string{
+		connectionType + " all postgres 127.0.0.0/8 " + superuserMethod,
+		connectionType + " postgres " + applicationUser + " 127.0.0.0/8 scram-sha-256",
+		connectionType + " replication replicator 127.0.0.0/8 scram-sha-256",
 	}
 }
 
 // sharedSettings returns the settings that Patroni keeps in its store. Their times are short, so that repairs are quick.
-func (p *damageablePatroni) sharedSettings() patroniSection {
-	parameters := patroniSection{
+func (p *damageablePatroni) sharedSettings() serverconfig.Section {
+	parameters := serverconfig.Section{
 		"fsync":                       "off",
 		"shared_buffers":              "16MB",
 		"wal_retrieve_retry_interval": "500ms",
 		"max_standby_streaming_delay": "-1", // This lets a query hold the replay back.
 	}
 
-	shared := patroniSection{
+	shared := serverconfig.Section{
 		"ttl":           20,
 		"loop_wait":     1,
 		"retry_timeout": 8,
-		"postgresql":    patroniSection{"use_pg_rewind": true, "parameters": parameters},
+		"postgresql":    serverconfig.Section{"use_pg_rewind": true, "parameters": parameters},
 	}
 
 	if p.layout.hasDependants {

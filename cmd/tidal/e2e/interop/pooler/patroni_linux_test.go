@@ -18,6 +18,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -39,44 +40,13 @@ const (
 // clusterPatience is the time in which a cluster must become healthy, also on a busy machine.
 const clusterPatience = 2 * time.Minute
 
-// patroniSettings takes the node's name, host and folder, etcd's address, the folder of PostgreSQL's programs, the
-// callback, the host of HAProxy, and the superuser's password. Whoever comes through HAProxy must use TLS.
-const patroniSettings = `scope: prod
-name: %[1]s
-etcd3: {host: "%[4]s"}
-restapi: {listen: "%[2]s:8008", connect_address: "%[2]s:8008"}
-watchdog: {mode: "off"}
-bootstrap:
-  initdb: [no-sync]
-  dcs:
-    loop_wait: 2
-    postgresql:
-      parameters: {max_connections: 150, shared_buffers: 16MB, fsync: "off", wal_retrieve_retry_interval: 500ms}
-postgresql:
-  listen: 0.0.0.0:5432
-  connect_address: %[2]s:5432
-  data_dir: %[3]s/data
-  bin_dir: %[5]s
-  pgpass: %[3]s/pgpass
-  basebackup: [{checkpoint: fast}, no-sync]
-  callbacks: {on_role_change: "%[6]s"}
-  pg_hba:
-    - hostnossl all all %[7]s/32 reject
-    - host all all all scram-sha-256
-    - host replication replicator all scram-sha-256
-  authentication:
-    superuser: {username: postgres, password: %[8]s}
-    replication: {username: replicator, password: password-of-replicator}
-  parameters: {unix_socket_directories: "", ssl: "on", ssl_cert_file: %[3]s/tls.crt, ssl_key_file: %[3]s/tls.key}
-`
-
 // callbackPath returns the script that Patroni calls when a node changes its role. At first it does nothing.
 func (l *laboratory) callbackPath() string { return l.room.path("on-role-change") }
 
 func (l *laboratory) startPatroni(t *testing.T) {
 	t.Helper()
 
-	store := harness.EtcdMember{
+	store := serverconfig.Etcd{
 		Name:      "store",
 		Data:      l.balancerMachine.path("etcd"),
 		ClientURL: "http://" + l.balancerMachine.address(etcdPort),
@@ -101,12 +71,39 @@ func (l *laboratory) startPatroniOn(t *testing.T, node *machine) {
 		t.Skip("needs PostgreSQL, which is not installed")
 	}
 
-	settings := fmt.Sprintf(patroniSettings, node.name, node.host, node.folder, l.balancerMachine.address(etcdPort),
-		programFolders[0], l.callbackPath(), l.balancerMachine.host, superuserPassword)
-	foreign.WriteFile(t, node.path("patroni.yml"), settings, 0o644)
+	foreign.WriteFile(t, node.path("patroni.yml"), l.patroniSettings(node, programFolders[0]).File(t), 0o644)
 	foreign.WriteFile(t, node.path("host"), node.host, 0o644)
 
 	node.startService(t, "patroni", asPostgres("env", "HOME="+node.folder, foreign.Tool(t, "patroni"), node.path("patroni.yml"))...)
+}
+
+func (l *laboratory) patroniSettings(node *machine, postgresPrograms string) serverconfig.Patroni {
+	sharedParameters := serverconfig.Section{"max_connections": 150, "shared_buffers": "16MB", "fsync": "off", "wal_retrieve_retry_interval": "500ms"}
+
+	return serverconfig.Patroni{
+		Scope:           "prod",
+		Name:            node.name,
+		Home:            node.folder,
+		Programs:        postgresPrograms,
+		Store:           serverconfig.Section{"host": l.balancerMachine.address(etcdPort)},
+		APIAddress:      node.address(patroniPort),
+		PostgresAddress: node.address(postgresPort),
+		PostgresTLS:     harness.Files{Cert: node.path("tls.crt"), Key: node.path("tls.key")},
+		Superuser:       serverconfig.Section{"username": "postgres", "password": superuserPassword},
+		Replicator:      serverconfig.Section{"username": "replicator", "password": "password-of-replicator"},
+		Shared:          serverconfig.Section{"loop_wait": 2, "postgresql": serverconfig.Section{"parameters": sharedParameters}},
+		AtTop:           serverconfig.Section{"watchdog": serverconfig.Section{"mode": "off"}},
+		HostRules: []string{
+			"hostnossl all all " + l.balancerMachine.host + "/32 reject", // Whoever comes through HAProxy must use TLS.
+			"host all all all scram-sha-256",
+			"host replication replicator all scram-sha-256",
+		},
+		InPostgres: serverconfig.Section{
+			"listen":     fmt.Sprintf("0.0.0.0:%d", postgresPort),
+			"basebackup": []any{serverconfig.Section{"checkpoint": "fast"}, "no-sync"},
+			"callbacks":  serverconfig.Section{"on_role_change": l.callbackPath()},
+		},
+	}
 }
 
 func (l *laboratory) createApplicationDatabase(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/damaged"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -96,27 +97,18 @@ func (c *valkeyCluster) launchNode(t *testing.T, host string, ports valkeyPorts,
 		t.Fatal(err)
 	}
 
-	settings := []string{
+	settings := serverconfig.Valkey{Host: host, Port: ports.client, BusPort: ports.bus, Password: valkeyPassword}
+	if c.certificates != nil {
+		settings.TLS = c.certificates.TLSFiles(node)
+	}
+
+	further := []string{
 		"--dir", c.dataDirOf(node),
-		"--bind", host,
-		"--bind-source-addr", host,
-		"--port", ports.client,
-		"--requirepass", valkeyPassword,
-		"--primaryauth", valkeyPassword,
-		"--repl-diskless-sync-delay", "0",
-		"--cluster-enabled", "yes",
-		"--cluster-port", ports.bus,
 		"--cluster-node-timeout", strconv.FormatInt(valkeyNodeTimeout.Milliseconds(), 10),
 		"--cluster-allow-replica-migration", "no",
 		"--user", valkeyApplicationUser,
 	}
-	settings = append(settings, strings.Fields(valkeyApplicationRules)...)
-	if c.certificates != nil {
-		ca, certificate, key := c.certificates.Files(node)
-		settings = append(settings, "--port", "0", "--tls-port", ports.client, "--tls-cluster", "yes", "--tls-replication", "yes",
-			"--tls-ca-cert-file", ca, "--tls-cert-file", certificate, "--tls-key-file", key)
-	}
-	c.Launch(t, node, slices.Concat(command, settings)...)
+	c.Launch(t, node, slices.Concat(command, settings.Args(), further, strings.Fields(valkeyApplicationRules))...)
 
 	// A graceful stop would wait for replicas that are gone.
 	t.Cleanup(func() { node.Process().Kill() })

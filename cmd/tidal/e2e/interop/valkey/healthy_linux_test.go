@@ -2,10 +2,12 @@ package valkey_test
 
 import (
 	"net"
+	"slices"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/healthy"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -18,9 +20,9 @@ func TestHealthyValkeyIsRolled(t *testing.T) {
 
 	create := []string{"--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
 	for _, s := range c.All {
-		c.Launch(t, s, program, "--bind", s.Host, "--bind-source-addr", s.Host, "--port", ports[0], "--cluster-port", ports[1],
-			"--protected-mode", "no", "--repl-diskless-sync-delay", "0", "--cluster-enabled", "yes",
-			"--dir", c.Dir, "--cluster-config-file", s.ID+".conf", "--dbfilename", s.ID+".rdb")
+		node := serverconfig.Valkey{Host: s.Host, Port: ports[0], BusPort: ports[1]}
+		ownFiles := []string{"--dir", c.Dir, "--cluster-config-file", s.ID + ".conf", "--dbfilename", s.ID + ".rdb"}
+		c.Launch(t, s, slices.Concat([]string{program}, node.Args(), ownFiles)...)
 		rig.Eventually(t, healthy.Patience, func() error { return rig.Run(client, "-h", s.Host, "-p", ports[0], "-e", "ping") })
 		create = append(create, net.JoinHostPort(s.Host, ports[0]))
 	}

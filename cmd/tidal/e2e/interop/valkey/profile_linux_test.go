@@ -8,6 +8,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/pausedroll"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
@@ -39,9 +40,8 @@ func TestValkeyOutsideClusterModeIsRefusedInOneSentence(t *testing.T) {
 	c := site.NewMachines(t, "valkey-server", 2)
 	port := foreign.ReservePorts(t, 1)[0]
 	for _, s := range c.All {
-		ca, cert, key := c.Files(s)
-		c.Launch(t, s, bin, "--bind", s.Host, "--port", "0", "--tls-port", port, "--protected-mode", "no",
-			"--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key)
+		node := serverconfig.Valkey{Host: s.Host, Port: port, TLS: c.TLSFiles(s)}
+		c.Launch(t, s, append([]string{bin}, node.Args()...)...)
 	}
 	system := &site.Cluster{Machines: c, Flags: []string{"--set", "port=" + port}}
 	system.PrintFile(t, rig.Binary(t), "valkey")

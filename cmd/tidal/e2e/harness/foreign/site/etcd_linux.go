@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
-	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -29,11 +29,11 @@ func StartEtcd(t *testing.T) *Cluster {
 		members = append(members, s.ID+"=https://"+net.JoinHostPort(s.Host, ports[1]))
 	}
 	for _, s := range c.All {
-		member := harness.EtcdMember{
+		member := serverconfig.Etcd{
 			Name: s.ID, Data: filepath.Join(c.Dir, s.ID), Members: members,
 			ClientURL: "https://" + net.JoinHostPort(s.Host, ports[0]), PeerURL: "https://" + net.JoinHostPort(s.Host, ports[1]),
+			TLS: c.TLSFiles(s),
 		}
-		member.TLS.CA, member.TLS.Cert, member.TLS.Key = c.Files(s)
 		c.Launch(t, s, append([]string{bin}, member.Args()...)...)
 		// Members that start in one tick of the kernel's clock have the same incarnation, and the plan warns of that.
 		rig.Eventually(t, time.Minute, func() error {

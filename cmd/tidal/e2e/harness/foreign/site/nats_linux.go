@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -26,20 +27,23 @@ func StartNATS(t *testing.T) *Cluster {
 	c, ports := NewMachines(t, "nats-server", 3), foreign.ReservePorts(t, 3)
 	var routes []string
 	for _, s := range c.All {
-		routes = append(routes, fmt.Sprintf(`"nats-route://%s:%s"`, s.Host, ports[1]))
+		routes = append(routes, net.JoinHostPort(s.Host, ports[1]))
 	}
 	for _, s := range c.All {
-		ca, cert, key := c.Files(s)
-		secure, conf := fmt.Sprintf("tls { ca_file: %q, cert_file: %q, key_file: %q, verify: true }", ca, cert, key), filepath.Join(c.Dir, s.ID+".conf")
-		foreign.WriteFile(t, conf, fmt.Sprintf(`server_name: server-%[1]s
-listen: "%[2]s:%[3]s"
-https: "%[2]s:%[5]s"
-lame_duck_duration: "30s"
-lame_duck_grace_period: "2s"
-jetstream { store_dir: %[8]q }
-%[6]s
-cluster { name: prod, listen: "%[2]s:%[4]s", routes: [%[7]s], %[6]s }
-`, s.ID, s.Host, ports[0], ports[1], ports[2], secure, strings.Join(routes, ", "), filepath.Join(c.Dir, s.ID)), 0o600)
+		server := serverconfig.NATS{
+			Name:           "server-" + s.ID,
+			ClientAddress:  net.JoinHostPort(s.Host, ports[0]),
+			MonitorAddress: net.JoinHostPort(s.Host, ports[2]),
+			RouteAddress:   net.JoinHostPort(s.Host, ports[1]),
+			Routes:         routes,
+			StoreDir:       filepath.Join(c.Dir, s.ID),
+			ClientTLS:      serverconfig.NATSTLS{Files: c.TLSFiles(s)},
+			RouteTLS:       serverconfig.NATSTLS{Files: c.TLSFiles(s)},
+			MonitorHasTLS:  true,
+			AtTop:          []string{`lame_duck_duration: "30s"`, `lame_duck_grace_period: "2s"`},
+		}
+		conf := filepath.Join(c.Dir, s.ID+".conf")
+		foreign.WriteFile(t, conf, server.File(), 0o600)
 		c.Launch(t, s, bin, "-c", conf)
 	}
 	system := &Cluster{

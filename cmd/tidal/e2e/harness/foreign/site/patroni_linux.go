@@ -4,7 +4,6 @@ import (
 	"bytes"
 	encoding "encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -17,59 +16,61 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
 // PatroniAuth is the user and the password of Patroni's API.
 const PatroniAuth = "operator:password-of-patroni"
 
-// PatroniConfig has the node's id, host, folder, the ports of the API and of PostgreSQL, etcd's address
-// and the folder of PostgreSQL's programs. The plain loop can make a replica diverge. It is then cloned again, because
-// pg_rewind can leave it unable to start.
-const PatroniConfig = `scope: prod
-name: member-%[1]s
-etcd3: {host: "%[6]s"}
-restapi:
-  listen: %[2]s:%[4]s
-  connect_address: %[2]s:%[4]s
-  cafile: %[3]s/bundle.crt
-  certfile: %[3]s/tls.crt
-  keyfile: %[3]s/tls.key
-  verify_client: required
-  authentication: {username: operator, password: password-of-patroni}
-bootstrap:
-  dcs: {loop_wait: 2, postgresql: {remove_data_directory_on_diverged_timelines: true}}
-  initdb: [no-sync]
-postgresql:
-  listen: %[2]s:%[5]s
-  connect_address: %[2]s:%[5]s
-  data_dir: %[3]s/data
-  bin_dir: %[7]s
-  pgpass: %[3]s/pgpass
-  use_unix_socket: true
-  use_unix_socket_repl: true
-  pg_hba: ["local all all trust", "local replication all trust", "hostssl all all 127.0.0.0/8 trust clientcert=verify-ca", "hostssl replication all 127.0.0.0/8 trust clientcert=verify-ca"]
-  authentication:
-    superuser: {username: postgres, sslmode: verify-full, sslrootcert: %[3]s/bundle.crt, sslcert: %[3]s/tls.crt, sslkey: %[3]s/tls.key}
-    replication: {username: postgres, sslmode: verify-full, sslrootcert: %[3]s/bundle.crt, sslcert: %[3]s/tls.crt, sslkey: %[3]s/tls.key}
-  parameters: {unix_socket_directories: %[3]s, ssl: "on", ssl_ca_file: %[3]s/bundle.crt, ssl_cert_file: %[3]s/tls.crt, ssl_key_file: %[3]s/tls.key}
-`
+// PatroniNode returns a node with mutual TLS for the API and for PostgreSQL. Its home comes from foreign.PatroniHome.
+func PatroniNode(t *testing.T, s *foreign.Service, home, apiPort, postgresPort string, store serverconfig.Section) serverconfig.Patroni {
+	t.Helper()
+	files := foreign.FilesInPatroniHome(home)
+	login := serverconfig.Section{"username": "postgres", "sslmode": "verify-full", "sslrootcert": files.CA, "sslcert": files.Cert, "sslkey": files.Key}
+	apiUser, apiPassword, _ := strings.Cut(PatroniAuth, ":")
+
+	return serverconfig.Patroni{
+		Scope:    "prod",
+		Name:     "member-" + s.ID,
+		Home:     home,
+		Programs: foreign.PostgresPrograms(t),
+		Store:    store,
+
+		APIAddress: net.JoinHostPort(s.Host, apiPort),
+		APITLS:     files,
+		InAPI: serverconfig.Section{
+			"verify_client":  "required",
+			"authentication": serverconfig.Section{"username": apiUser, "password": apiPassword},
+		},
+
+		PostgresAddress: net.JoinHostPort(s.Host, postgresPort),
+		PostgresTLS:     files,
+		SocketDir:       home,
+		InPostgres:      serverconfig.Section{"use_unix_socket": true, "use_unix_socket_repl": true},
+		Superuser:       login,
+		Replicator:      login,
+		HostRules: []string{
+			"local all all trust",
+			"local replication all trust",
+			"hostssl all all 127.0.0.0/8 trust clientcert=verify-ca",
+			"hostssl replication all 127.0.0.0/8 trust clientcert=verify-ca",
+		},
+
+		// The plain loop can make a replica diverge. It is then cloned again, because pg_rewind can leave it unable to start.
+		Shared: serverconfig.Section{"loop_wait": 2, "postgresql": serverconfig.Section{"remove_data_directory_on_diverged_timelines": true}},
+	}
+}
 
 // StartPatroni starts three nodes with mutual TLS for the API and for PostgreSQL.
 func StartPatroni(t *testing.T) *Cluster {
 	t.Helper()
-	etcd := rig.Foreign(t, "etcd")
-	programs := foreign.PostgresPrograms(t)
-	store := rig.FreePorts(t, 2)
-	rig.LaunchForeign(t, etcd, harness.EtcdMember{Name: "a", Data: t.TempDir(), ClientURL: "http://" + store[0], PeerURL: "http://" + store[1]}.Args()...)
+	store := serverconfig.Section{"host": foreign.StartPatroniStore(t)}
 	c, ports := NewMachines(t, "patroni", 3), foreign.ReservePorts(t, 2)
 	for _, s := range c.All {
-		dir := foreign.PatroniHome(t, c.Services, s)
-		conf := filepath.Join(dir, "patroni.yml")
-		foreign.WriteFile(t, conf, fmt.Sprintf(PatroniConfig, s.ID, s.Host, dir, ports[0], ports[1], store[0], programs), 0o644)
-		c.Launch(t, s, foreign.Tool(t, "env"), "HOME="+dir, foreign.Tool(t, "patroni"), conf)
+		home := foreign.PatroniHome(t, c.Services, s)
+		c.LaunchPatroni(t, s, foreign.Tool(t, "patroni"), PatroniNode(t, s, home, ports[0], ports[1], store))
 	}
 	c.TLSDir = filepath.Join(c.Dir, "{node}")
 	system := &Cluster{

@@ -9,12 +9,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
+	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
@@ -29,11 +31,9 @@ func StartValkey(t *testing.T) *Cluster {
 	ca, cert, key := c.Files(c.All[0])
 	create := []string{"--tls", "--cacert", ca, "--cert", cert, "--key", key, "--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
 	for _, s := range c.All {
-		ca, cert, key = c.Files(s)
-		c.Launch(t, s, bin, "--bind", s.Host, "--bind-source-addr", s.Host, "--port", "0", "--tls-port", ports[0], "--cluster-port", ports[1],
-			"--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-cluster", "yes", "--tls-replication", "yes",
-			"--requirepass", ValkeyPassword, "--masterauth", ValkeyPassword, "--repl-diskless-sync-delay", "0",
-			"--cluster-enabled", "yes", "--cluster-config-file", filepath.Join(c.Dir, s.ID+".conf"), "--dbfilename", s.ID+".rdb")
+		node := serverconfig.Valkey{Host: s.Host, Port: ports[0], BusPort: ports[1], Password: ValkeyPassword, TLS: c.TLSFiles(s)}
+		ownFiles := []string{"--cluster-config-file", filepath.Join(c.Dir, s.ID+".conf"), "--dbfilename", s.ID + ".rdb"}
+		c.Launch(t, s, slices.Concat([]string{bin}, node.Args(), ownFiles)...)
 		create = append(create, net.JoinHostPort(s.Host, ports[0]))
 	}
 	ask := func(s *foreign.Service, command string) (string, error) {
