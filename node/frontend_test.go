@@ -13,13 +13,15 @@ import (
 	"tidal/node/client"
 	"tidal/node/internal/rows/kv"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
 // restartFunc is a roll's driver.
 type restartFunc func(id string)
 
-func (f restartFunc) Restart(_ context.Context, n roll.Node, _ roll.Hold) error {
+func (f restartFunc) Restart(_ context.Context, n clusterview.Node, _ roll.Hold) error {
 	f(n.ID)
 	return nil
 }
@@ -65,7 +67,7 @@ func TestRollReportsRefusalsOfAnyFrontEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runner.Plan, err = roll.NewPlan(view, roll.Options{Only: []string{"c"}, MaxUnavailable: 1, MaxRefusals: 5, Stall: time.Minute})
+	runner.Plan, err = plans.New(view, plans.Options{Only: []string{"c"}, MaxUnavailable: 1, MaxRefusals: 5, Stall: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
+	"tidal/roll/clusterview"
 )
 
 // waitOptions holds the options of await. Its first two fields are used in messages, and say what
@@ -30,14 +31,14 @@ type waitOptions struct {
 }
 
 // viewFunc takes a view of the cluster.
-type viewFunc func(ctx context.Context) (*View, error)
+type viewFunc func(ctx context.Context) (*clusterview.View, error)
 
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
 // if neither that text nor w.catchUps shows progress for the plan's stall time.
-func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error {
+func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *clusterview.View) (done bool, status string, err error)) error {
 	view := r.System.View
 	if !w.judgesStop {
-		view = func(ctx context.Context) (*View, error) { return viewWithoutLinks(ctx, r.System) }
+		view = func(ctx context.Context) (*clusterview.View, error) { return viewWithoutLinks(ctx, r.System) }
 	}
 
 	stall := r.Plan.Options.Stall
@@ -152,7 +153,7 @@ func (e *unobservedError) Error() string { return e.why }
 
 // poll takes a fresh view, calls f with it, and passes f's status text to p. It reports whether the
 // wait is over. A failure to observe the cluster is not returned as an error, so the wait goes on.
-func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f func(v *View) (done bool, status string, err error)) (bool, error) {
+func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f func(v *clusterview.View) (done bool, status string, err error)) (bool, error) {
 	call, cancel := context.WithTimeout(ctx, r.Plan.Options.Stall)
 	defer cancel()
 	v, err := view(call)
@@ -164,7 +165,7 @@ func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f fu
 		return false, nil
 	}
 	r.mu.Lock()
-	r.mu.closedTables = v.closedTables()
+	r.mu.closedTables = v.ClosedTables()
 	r.mu.Unlock()
 
 	if p.catchUps != nil && p.catchUps.observe(v) {
@@ -184,18 +185,11 @@ func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f fu
 }
 
 // viewWithoutLinks returns a view that need not decide whether a node may stop.
-func viewWithoutLinks(ctx context.Context, cluster System) (*View, error) {
+func viewWithoutLinks(ctx context.Context, cluster System) (*clusterview.View, error) {
 	if view := cluster.Capabilities().ViewWithoutLinks; view != nil {
 		return view(ctx)
 	}
 	return cluster.View(ctx)
-}
-
-// LaggingReplica says how far a replica is from being level.
-type LaggingReplica struct {
-	Node           string
-	MissingEntries uint64
-	SnapshotBytes  uint64 // These have arrived of a snapshot. It is 0 without one.
 }
 
 // catchUpWatcher decides whether lagging replicas advance. A wait's status text cannot tell that: the lag of a busy
@@ -205,7 +199,7 @@ type LaggingReplica struct {
 type catchUpWatcher struct {
 	// onlyNode is the node whose replicas count, or anyNode.
 	onlyNode string
-	best     map[replicaName]LaggingReplica
+	best     map[replicaName]clusterview.LaggingReplica
 }
 
 // anyNode makes a catchUpWatcher count the replicas of all nodes.
@@ -214,11 +208,11 @@ const anyNode = ""
 type replicaName struct{ table, node string }
 
 func newCatchUpWatcher(onlyNode string) *catchUpWatcher {
-	return &catchUpWatcher{onlyNode: onlyNode, best: map[replicaName]LaggingReplica{}}
+	return &catchUpWatcher{onlyNode: onlyNode, best: map[replicaName]clusterview.LaggingReplica{}}
 }
 
 // observe reports whether a replica has come further than in all earlier views.
-func (w *catchUpWatcher) observe(v *View) (hasAdvanced bool) {
+func (w *catchUpWatcher) observe(v *clusterview.View) (hasAdvanced bool) {
 	for i := range v.Tables {
 		table := &v.Tables[i]
 		for _, replica := range table.Lagging {
@@ -231,7 +225,7 @@ func (w *catchUpWatcher) observe(v *View) (hasAdvanced bool) {
 	return hasAdvanced
 }
 
-func (w *catchUpWatcher) observeReplica(table string, now LaggingReplica) (hasAdvanced bool) {
+func (w *catchUpWatcher) observeReplica(table string, now clusterview.LaggingReplica) (hasAdvanced bool) {
 	name := replicaName{table: table, node: now.Node}
 	best, wasSeen := w.best[name]
 

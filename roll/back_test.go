@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestRollbackSkipsOnlyANodeThatRunsTheOldBinaryAndHasInstalledIt(t *testing.T) {
@@ -19,7 +19,7 @@ func TestRollbackSkipsOnlyANodeThatRunsTheOldBinaryAndHasInstalledIt(t *testing.
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSupervised(t, "old", roll.Options{Binary: "old", Back: true, Undoes: 1})
+				s := newSupervised(t, "old", plans.Options{Binary: "old", Back: true, Undoes: 1})
 				tc.change(s)
 
 				if _, err := s.takeOver(t, 0); err != nil {

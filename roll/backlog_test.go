@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestLongRestartsWarnOfEachLimitThatTheyPass(t *testing.T) {
@@ -22,7 +23,7 @@ func TestLongRestartsWarnOfEachLimitThatTheyPass(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			s.shut = shut
-			report, err := s.run(t, roll.Options{}, nil)
+			report, err := s.run(t, plans.Options{}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,16 +13,19 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/clusterview/viewtest"
+	"tidal/roll/plans"
 )
 
 // sized returns a fakeCluster of up to five nodes, all voters, with one table on all.
 func sized(n int) *fakeCluster {
 	s := newFakeCluster()
 	ids := []string{"a", "b", "c", "d", "e"}[:n]
-	s.view.Nodes, s.view.Tables = nil, []roll.Table{table("all", "a", ids...)}
+	s.view.Nodes, s.view.Tables = nil, []clusterview.Table{viewtest.Table("all", "a", ids...)}
 	for _, id := range ids {
 		s.starts[id] = 1
-		s.view.Nodes = append(s.view.Nodes, roll.Node{
+		s.view.Nodes = append(s.view.Nodes, clusterview.Node{
 			ID: id, Address: "https://" + id, Disk: "d" + id, Incarnation: id + ".1.00000001", Version: "1.0", MetaVoter: true,
 		})
 	}
@@ -56,17 +59,17 @@ func TestBatchesAreAsLargeAsLimitQuorumsAndZonesAllow(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name    string
-		options roll.Options
+		options plans.Options
 		change  func(s *fakeCluster)
 		want    string
 	}{
-		{"one at a time", roll.Options{MaxUnavailable: 1}, nil, "b c d e a"},
-		{"two", roll.Options{MaxUnavailable: 2}, nil, "b+c d+e a"},
-		{"three, and the quorum is of five", roll.Options{MaxUnavailable: 3}, nil, "b+c d+e a"},
-		{"two, and a table of three", roll.Options{MaxUnavailable: 2}, func(s *fakeCluster) {
-			s.view.Tables = append(s.view.Tables, table("three", "a", "a", "b", "c"))
+		{"one at a time", plans.Options{MaxUnavailable: 1}, nil, "b c d e a"},
+		{"two", plans.Options{MaxUnavailable: 2}, nil, "b+c d+e a"},
+		{"three, and the quorum is of five", plans.Options{MaxUnavailable: 3}, nil, "b+c d+e a"},
+		{"two, and a table of three", plans.Options{MaxUnavailable: 2}, func(s *fakeCluster) {
+			s.view.Tables = append(s.view.Tables, viewtest.Table("three", "a", "a", "b", "c"))
 		}, "b+d c+e a"},
-		{"of one zone", roll.Options{MaxUnavailable: 2, ByZone: true}, zones, "b+d c+e a"},
+		{"of one zone", plans.Options{MaxUnavailable: 2, ByZone: true}, zones, "b+d c+e a"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sized(5)
@@ -98,7 +101,7 @@ func TestResumeFinishesStoppedBatchFirst(t *testing.T) {
 		s.nodeLocked("b").Incarnation, s.away["b"] = "", time.Now().Add(10*time.Second)
 		begun("c", roll.StateStarted, map[string]string{"before": "c.1.00000001", "after": "c.2.00000001"})
 		s.nodeLocked("c").Incarnation, s.nodeLocked("c").Owned, s.starts["c"] = "c.2.00000001", 9, 2 // the last by order
-		if _, err := s.run(t, roll.Options{MaxUnavailable: 2}, nil); err != nil {
+		if _, err := s.run(t, plans.Options{MaxUnavailable: 2}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if slices.Contains(s.touched, "b") || slices.Contains(s.touched, "c") || s.most > 2 {
@@ -117,7 +120,7 @@ func TestPauseAfterLimitsBatchSize(t *testing.T) {
 	for after, want := range map[int]string{1: "b", 3: "b+c d"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sized(5)
-			_, err := s.run(t, roll.Options{MaxUnavailable: 2, PauseAfter: after}, nil)
+			_, err := s.run(t, plans.Options{MaxUnavailable: 2, PauseAfter: after}, nil)
 			if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "--pause-after") {
 				t.Errorf("after %d: %v", after, err)
 			}
@@ -132,7 +135,7 @@ func TestStopRequestDuringLastNodeIsTooLate(t *testing.T) {
 	for _, ask := range []string{api.RollAskPause, api.RollAskAbort} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			report, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+			report, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Say = func(e roll.Event) {
 					s.say(e)
 					if e.Node != "a" || e.State != roll.StateOwnersBack {
@@ -167,7 +170,7 @@ func TestSingleNodeIsRolledOnRequestButNotTwo(t *testing.T) {
 			}
 			return nil
 		}
-		report, err := s.run(t, roll.Options{AllowUnavailable: true}, nil)
+		report, err := s.run(t, plans.Options{AllowUnavailable: true}, nil)
 		if err != nil || report.Status != "done" {
 			t.Errorf("of one: %+v, %v", report, err)
 		}
@@ -175,7 +178,7 @@ func TestSingleNodeIsRolledOnRequestButNotTwo(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		s := sized(2)
-		_, err := s.run(t, roll.Options{AllowUnavailable: true}, nil)
+		_, err := s.run(t, plans.Options{AllowUnavailable: true}, nil)
 		trouble, ok := errors.AsType[*roll.TroubleError](err)
 		if !ok || !strings.Contains(trouble.Why, "with two voters, restarting either loses the quorum") || !strings.Contains(trouble.Hint, "add a third node first") {
 			t.Errorf("of two: %+v", err)
@@ -203,20 +206,20 @@ func TestManualDriverPromptsOncePerNode(t *testing.T) {
 						after = time.Minute
 					}
 					time.AfterFunc(after, func() {
-						if err := s.Restart(context.Background(), roll.Node{ID: id}, roll.Hold{Epoch: 1}); err != nil {
+						if err := s.Restart(context.Background(), clusterview.Node{ID: id}, roll.Hold{Epoch: 1}); err != nil {
 							t.Error(err)
 						}
 					})
 				}}
 			}
-			_, err := s.run(t, roll.Options{}, by)
+			_, err := s.run(t, plans.Options{}, by)
 			if late {
 				if _, paused := errors.AsType[*roll.TroubleError](err); !paused || !strings.Contains(err.Error(), "waited for node b to come back") {
 					t.Fatalf("without a restart by the operator: %v", err)
 				}
 				<-time.After(time.Minute)
 				s.roll.Status = api.RollRunning
-				_, err = s.run(t, roll.Options{}, by)
+				_, err = s.run(t, plans.Options{}, by)
 			}
 			if err != nil || len(told) != 3 || !strings.Contains(told[0], "node b now (https://b)") {
 				t.Errorf("late: %t: the prompt was %q: %v", late, told, err)

@@ -7,17 +7,19 @@ import (
 	"testing/synctest"
 
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestHintAfterANodeHasJoinedNamesAWayOnThatWorks(t *testing.T) {
-	for want, options := range map[string]roll.Options{
+	for want, options := range map[string]plans.Options{
 		"end the roll with `tidal roll abort`, and start a new one": {},
 		"repeat `tidal roll rollback`":                              {Undoes: 7},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			_, err := s.run(t, options, func(*roll.Runner) {
-				s.view.Nodes = append(s.view.Nodes, roll.Node{ID: "d", Incarnation: "d.1.00000001"})
+				s.view.Nodes = append(s.view.Nodes, clusterview.Node{ID: "d", Incarnation: "d.1.00000001"})
 			})
 
 			trouble, isPaused := errors.AsType[*roll.TroubleError](err)
@@ -35,7 +37,7 @@ func TestHintAfterANodeHasJoinedNamesAWayOnThatWorks(t *testing.T) {
 func TestHintThatNeedsAnotherRollSaysHowToStartOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(*roll.Runner) { s.nodeLocked("c").Wrong = []string{"it starts"} })
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(*roll.Runner) { s.nodeLocked("c").Wrong = []string{"it starts"} })
 
 		trouble, isPaused := errors.AsType[*roll.TroubleError](err)
 		if !isPaused || !strings.Contains(trouble.Hint, "roll it first") || !strings.Contains(trouble.Hint, "tidal roll abort") {

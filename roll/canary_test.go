@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/plans"
 )
 
 // A pause request does not wait for the canary, before the first
@@ -29,7 +30,7 @@ func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, stop := newFakeCluster(), make(chan struct{})
 				var asked time.Time
-				report, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+				report, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 					r.Stop = stop
 					r.Canary = &canary.Canary{Every: 250 * time.Millisecond, Around: time.Minute, Attempt: func(context.Context, uint64) string {
 						s.mu.Lock()
@@ -92,7 +93,7 @@ func TestNoFurtherNodeStopsWhileTheCanaryIsFailing(t *testing.T) {
 				return ""
 			}
 
-			options := roll.Options{MaxRefusals: 1000, AllowUnavailable: tc.allowUnavailable}
+			options := plans.Options{MaxRefusals: 1000, AllowUnavailable: tc.allowUnavailable}
 			_, err := s.run(t, options, func(r *roll.Runner) { r.Canary = &canary.Canary{Every: time.Second, Attempt: attempt} })
 			s.wantTouched(t, tc.restarted...)
 			if len(tc.restarted) == 1 && (err == nil || !strings.Contains(err.Error(), "the canary is failing: no primary")) {

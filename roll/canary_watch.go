@@ -13,8 +13,11 @@ import (
 	"tidal/node/kit/clip"
 	"tidal/node/kit/sleep"
 	"tidal/roll/canary"
-	"tidal/roll/checkname"
-	"tidal/roll/systems"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
+	"tidal/roll/reports"
 )
 
 // canaryInterval is the interval at which the runner wakes up while it waits for the canary, before
@@ -31,10 +34,10 @@ const (
 // canaryWatch runs the canary beside a roll, and judges its results.
 type canaryWatch struct {
 	canary  *canary.Canary // It is nil if the roll has none.
-	plan    *Plan
+	plan    *plans.Plan
 	records *nodeRecords
 	// earlierReport is the report of the roll's earlier runs, or nil.
-	earlierReport *Report
+	earlierReport *reports.Report
 
 	emit      func(Event)
 	checkStop func(ctx context.Context) error
@@ -68,7 +71,7 @@ func (w *canaryWatch) failedAttempts() uint64 {
 // of refusals allows for a short outage, but clients that still fail show that the cluster has not
 // recovered from the last step, whatever the probes say. A node that is down may be restarted all the
 // same, because that can only help. So may any node if the operator has accepted an outage.
-func (w *canaryWatch) blockingChecks(n *Node) []Check {
+func (w *canaryWatch) blockingChecks(n *clusterview.Node) []checks.Check {
 	if w.canary == nil || !n.Live() {
 		return nil
 	}
@@ -78,9 +81,9 @@ func (w *canaryWatch) blockingChecks(n *Node) []Check {
 	if failure == "" || isOutageAccepted {
 		return nil
 	}
-	return []Check{{
-		Name:   checkname.Refused,
-		Level:  Block,
+	return []checks.Check{{
+		Name:   checks.Refused,
+		Level:  checks.Block,
 		Detail: failure,
 		Hint:   "find out why the cluster does not serve its clients",
 	}}
@@ -239,9 +242,9 @@ func (w *canaryWatch) watchAfterLastNode(ctx context.Context) error {
 
 // addTo adds the cluster's kind and the canary's results to a report. If nodes of that kind
 // count no requests, it marks their figures as unknown.
-func (w *canaryWatch) addTo(report *Report) {
+func (w *canaryWatch) addTo(report *reports.Report) {
 	report.Kind = w.plan.Kind
-	if !w.plan.traits().countsRequests {
+	if !traitsOf(w.plan).countsRequests {
 		for i := range report.Nodes {
 			report.Nodes[i].Unknown = "everything: nodes of kind " + report.Kind + " count nothing"
 		}
@@ -356,7 +359,7 @@ func (w *canaryWatch) checkNoWriteIsLostYet(ctx context.Context, nextNode string
 // isLossAccepted reports whether the canary's writes may lie in what the operator has agreed to erase. The report still
 // counts them. What a roll of Patroni can erase, such as an unlogged table or a slot, never holds the canary's rows.
 func (w *canaryWatch) isLossAccepted() bool {
-	return len(WithoutDisposable(w.plan.Losses)) > 0 && w.plan.Profile != systems.Patroni
+	return len(plans.WithoutDisposable(w.plan.Losses)) > 0 && w.plan.Profile != systems.Patroni
 }
 
 // checkWritesSurvived asks the canary whether the cluster still has every write that it has acknowledged.

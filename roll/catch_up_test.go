@@ -6,7 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // lagCourse returns the state of a lagging replica some seconds after it has fallen behind.
@@ -33,12 +34,12 @@ func rollWithLag(t *testing.T, node, lastRecord string, course lagCourse) error 
 		}
 		if !fellBehind.IsZero() {
 			missingEntries, snapshotBytes := course(uint64(time.Since(fellBehind).Seconds()))
-			s.view.Tables[0].SetLag(node, missingEntries, snapshotBytes)
+			setLag(&s.view.Tables[0], node, missingEntries, snapshotBytes)
 		}
 		return nil
 	}
 
-	_, err := cluster.run(t, roll.Options{Only: []string{"b"}}, nil)
+	_, err := cluster.run(t, plans.Options{Only: []string{"b"}}, nil)
 	if err == nil && time.Since(fellBehind) < 200*time.Second {
 		t.Error("the roll has not waited for the replica")
 	}
@@ -79,5 +80,19 @@ func TestReplicaThatGetsNoFurtherPausesTheRoll(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// setLag makes the replica on a node lag by some entries, and gives it a part of a snapshot. With 0 entries it is level.
+func setLag(t *clusterview.Table, node string, missingEntries, snapshotBytes uint64) {
+	t.Lagging = nil
+	if missingEntries > 0 {
+		t.Lagging = []clusterview.LaggingReplica{{Node: node, MissingEntries: missingEntries, SnapshotBytes: snapshotBytes}}
+	}
+
+	for i := range t.Replicas {
+		if t.Replicas[i].Node == node {
+			t.Replicas[i].Level = missingEntries == 0
+		}
 	}
 }

@@ -7,11 +7,12 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestReportOfARunHasItsCaveats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		report, err := newFakeCluster().run(t, roll.Options{}, func(r *roll.Runner) { r.Plan.Options.Driver = roll.DriverManual })
+		report, err := newFakeCluster().run(t, plans.Options{}, func(r *roll.Runner) { r.Plan.Options.Driver = plans.DriverManual })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -25,14 +26,14 @@ func TestReportKeepsTheClosingsOfARunBeforeAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster()
 		cluster.closings = 2
-		if _, err := cluster.run(t, roll.Options{PauseAfter: 1}, nil); err == nil {
+		if _, err := cluster.run(t, plans.Options{PauseAfter: 1}, nil); err == nil {
 			t.Fatal("the roll has not paused")
 		}
 		cluster.roll.Epoch++
 		cluster.roll.Status = api.RollRunning
 		cluster.closings = 0
 
-		report, err := cluster.run(t, roll.Options{}, nil)
+		report, err := cluster.run(t, plans.Options{}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"tidal/node/kit/shelltext"
+	"tidal/roll/checks"
 )
 
 // Change is something that a roll applies to each node, such as new certificates. A node may be
@@ -51,7 +52,7 @@ func (r *Runner) applyChange(ctx context.Context, id string, batch []string) err
 	if r.records.entryOf(id).state.stopped() || r.records.drainedEarlier(id) {
 		return r.rollNode(ctx, id, batch)
 	}
-	if c := r.Plan.traits().checkRefused(r.question(batch)); c.Level == Block {
+	if c := checks.Refusals(r.question(batch)); c.Level == checks.Block {
 		return &TroubleError{Why: c.Detail}
 	}
 	if err := r.record(ctx, id, StateCheck, nodeData{}, ""); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // liveChange is a change that every node can apply without a restart.
@@ -49,7 +50,7 @@ func TestFailedChangeIsUndoneAndReachesNoFurtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		change := &liveChange{apply: func() error { return errors.New("the reload failed") }}
 
-		_, err := newFakeCluster().run(t, roll.Options{}, change.attach)
+		_, err := newFakeCluster().run(t, plans.Options{}, change.attach)
 		wantPause(t, err, "the reload failed; it is undone", "")
 		if !slices.Equal(change.applied, []string{"b"}) || !slices.Equal(change.undone, []string{"b"}) {
 			t.Errorf("the change was applied to %v, and undone on %v", change.applied, change.undone)
@@ -63,7 +64,7 @@ func TestChangeIsNotAppliedAfterTheLockWasLost(t *testing.T) {
 		s.notes = refuseNote(roll.StateCheck, &api.Error{Code: api.CodeStaleEpoch})
 		change := &liveChange{}
 
-		_, err := s.run(t, roll.Options{}, change.attach)
+		_, err := s.run(t, plans.Options{}, change.attach)
 		if !errors.Is(err, roll.ErrTaken) || len(change.applied) > 0 {
 			t.Errorf("the change was applied to %v, and the error is %v", change.applied, err)
 		}
@@ -79,7 +80,7 @@ func TestChangeThatCostsRequestsReachesNoFurtherNode(t *testing.T) {
 			return nil
 		}}
 
-		_, err := s.run(t, roll.Options{}, change.attach)
+		_, err := s.run(t, plans.Options{}, change.attach)
 		wantPause(t, err, "requests were refused", "")
 		if len(change.applied) != 1 {
 			t.Errorf("the change was applied to %v", change.applied)
@@ -94,7 +95,7 @@ func TestResumedChangeFinishesARestartThatWasBegun(t *testing.T) {
 		s.roll.Nodes = []api.RollNode{{Node: "b", State: string(roll.StateStop), Data: json.RawMessage(`{"before":"b.1.00000001"}`)}}
 		change := &liveChange{}
 
-		if _, err := s.run(t, roll.Options{Only: []string{"b"}}, change.attach); err != nil {
+		if _, err := s.run(t, plans.Options{Only: []string{"b"}}, change.attach); err != nil {
 			t.Fatal(err)
 		}
 		s.wantTouched(t, "b")
@@ -119,7 +120,7 @@ func TestFailedHookOfTheOperatorPreventsTheInstallation(t *testing.T) {
 	for hookErr, wantInstalled := range map[error]bool{nil: true, errors.New("not now"): false} {
 		synctest.Test(t, func(t *testing.T) {
 			change := &restartingChange{}
-			_, err := newFakeCluster().run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err := newFakeCluster().run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Change = change
 				r.Before = func(context.Context, string) error { return hookErr }
 			})

@@ -8,6 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // The rest of the runner takes a different incarnation for a restart. That is wrong if the operator has edited
@@ -21,7 +25,7 @@ import (
 
 // journalTranslator does that translation.
 type journalTranslator struct {
-	plan    *Plan
+	plan    *plans.Plan
 	records *nodeRecords
 	record  recordFunc
 	await   awaitFunc
@@ -60,7 +64,7 @@ func (t *journalTranslator) adoptChangedRecipe(ctx context.Context) error {
 func (t *journalTranslator) checkRecipeIsUnchanged(ctx context.Context) error {
 	isUnchanged := false
 	wait := waitOptions{what: "the nodes to answer the probe of the current recipe", interruptible: true}
-	err := t.await(ctx, wait, func(v *View) (bool, string, error) {
+	err := t.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		isUnchanged = v.ClusterID == t.plan.ClusterID // The id of such a cluster is a hash of its recipe.
 		return true, "", nil
 	})
@@ -70,7 +74,7 @@ func (t *journalTranslator) checkRecipeIsUnchanged(ctx context.Context) error {
 
 	return &TroubleError{
 		Why:  "the recipe has changed since an earlier release began this roll, so it is unknown which nodes have restarted",
-		Hint: newRollHint,
+		Hint: checks.NewRollHint,
 	}
 }
 
@@ -78,8 +82,8 @@ func (t *journalTranslator) adoptChangeOfNode(ctx context.Context, id string, en
 	isMember := false
 	var incarnation string
 	wait := waitOptions{what: "node " + id + " to answer the probe of the current recipe", node: id, interruptible: true}
-	err := t.await(ctx, wait, func(v *View) (bool, string, error) {
-		var node *Node
+	err := t.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
+		var node *clusterview.Node
 		node, isMember = v.Node(id)
 		if !isMember { // The check "members" reports a missing node.
 			return true, "", nil
@@ -150,7 +154,7 @@ func (t *journalTranslator) adoptFinishedNode(ctx context.Context, id, incarnati
 	case change.hasNewAddress && !isSameProcess:
 		return &TroubleError{
 			Why:  fmt.Sprintf("node %s has another address than when the roll finished it, and the process there is not known to have restarted", id),
-			Hint: "put its former address back into the recipe, and run `tidal roll resume`; or " + newRollHint,
+			Hint: "put its former address back into the recipe, and run `tidal roll resume`; or " + checks.NewRollHint,
 		}
 	case entry.wasSkipped():
 		return nil
@@ -177,8 +181,8 @@ func (t *journalTranslator) doubtProbeWithoutWitness(ctx context.Context) error 
 		return nil
 	}
 
-	var view *View
-	err := t.await(ctx, waitOptions{what: "a view of the cluster"}, func(v *View) (bool, string, error) {
+	var view *clusterview.View
+	err := t.await(ctx, waitOptions{what: "a view of the cluster"}, func(v *clusterview.View) (bool, string, error) {
 		view = v
 		return true, "", nil
 	})
@@ -203,14 +207,14 @@ func (t *journalTranslator) doubtProbeWithoutWitness(ctx context.Context) error 
 }
 
 // hasWitnessOfPlan reports whether the probe is shown to answer as it did when the plan was made.
-func (t *journalTranslator) hasWitnessOfPlan(v *View) bool {
-	return slices.ContainsFunc(t.plan.Nodes, func(planned Planned) bool {
+func (t *journalTranslator) hasWitnessOfPlan(v *clusterview.View) bool {
+	return slices.ContainsFunc(t.plan.Nodes, func(planned plans.Planned) bool {
 		return givesAnswer(v, planned.Node, planned.Incarnation)
 	})
 }
 
 // hasWitnessOfStop reports whether the probe is shown to answer as it did when the roll stopped the given node.
-func (t *journalTranslator) hasWitnessOfStop(v *View, id string) bool {
+func (t *journalTranslator) hasWitnessOfStop(v *clusterview.View, id string) bool {
 	answerAtStop := t.records.entryOf(id).data.Before
 	if givesAnswer(v, id, answerAtStop) {
 		return true
@@ -229,7 +233,7 @@ func (t *journalTranslator) hasWitnessOfStop(v *View, id string) bool {
 }
 
 // givesAnswer reports whether a node answers the probe of its incarnation with the recorded text.
-func givesAnswer(v *View, id, recorded string) bool {
+func givesAnswer(v *clusterview.View, id, recorded string) bool {
 	node, isMember := v.Node(id)
 	return isMember && node.Live() && isSameIncarnation(recorded, node.Incarnation)
 }
@@ -247,7 +251,7 @@ type incarnationSource struct {
 type incarnationSources struct {
 	// sourceOf is Capabilities.IncarnationSource. It is nil if the cluster has no recipe.
 	sourceOf func(node string) (address map[string]string, probe string)
-	plan     *Plan
+	plan     *plans.Plan
 	// planLacksWitness is set if no node gave the plan's answer to the recipe's own probe when this run resumed the
 	// roll. It does not change once the run works on nodes.
 	planLacksWitness bool

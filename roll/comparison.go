@@ -13,9 +13,13 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/clip"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // No list of hazards is complete. But a fault that a restart reveals is visible on the first node, as something that
@@ -56,7 +60,7 @@ type nodeComparison struct {
 type comparison struct {
 	cluster System
 	driver  Driver
-	plan    *Plan
+	plan    *plans.Plan
 	records *nodeRecords
 	emit    func(Event)
 	await   awaitFunc
@@ -77,9 +81,9 @@ func (c *comparison) sourcesOf(id string) map[string]facts.Source {
 	// A machine is compared once, with the node in whose name it reboots. That is never a neighbour's node.
 	rebootsMachine := c.plan.Options.Reboots() && rebootsOverSSH(c.driver)
 	standsForMachine := c.plan.PartOf == nil && c.plan.IsFirstOnMachine(id)
-	at := slices.IndexFunc(c.plan.Nodes, func(n Planned) bool { return n.Node == id })
+	at := slices.IndexFunc(c.plan.Nodes, func(n plans.Planned) bool { return n.Node == id })
 	if rebootsMachine && standsForMachine && at >= 0 {
-		sources["machine"] = MachineOf(Node{ID: id, Address: c.plan.Nodes[at].Host})
+		sources["machine"] = MachineOf(clusterview.Node{ID: id, Address: c.plan.Nodes[at].Host})
 	}
 	return sources
 }
@@ -204,7 +208,7 @@ func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData,
 	wait := waitOptions{what: fmt.Sprintf("node %s to have again what it had", id), node: id, interval: settleInterval}
 
 	var losses []string
-	err := c.await(ctx, wait, func(v *View) (bool, string, error) {
+	err := c.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		losses = nil
 		if _, err := answeringNode(v, id, d); err != nil {
 			return false, "", err
@@ -215,7 +219,7 @@ func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData,
 				losses = append(losses, baselines[source].Compare(ctx, sources[source], id, c.tolerates)...)
 			}
 		}
-		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + FirstNames(losses), nil
+		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + phrase.FirstNames(losses), nil
 	})
 
 	_, hasStalled := errors.AsType[*TroubleError](err)
@@ -257,7 +261,7 @@ func (n *nodeComparison) notCompared() []string {
 
 // tolerates implements facts.Tolerance.
 func (c *comparison) tolerates(kind, name string) bool {
-	isInPlan := slices.ContainsFunc(c.plan.Losses, func(loss Harm) bool { return facts.IsAbout(name, loss.Subject) })
+	isInPlan := slices.ContainsFunc(c.plan.Losses, func(loss plans.Harm) bool { return facts.IsAbout(name, loss.Subject) })
 	if isInPlan {
 		return true
 	}
@@ -273,7 +277,7 @@ func (c *comparison) tolerates(kind, name string) bool {
 }
 
 // addTo adds what was not compared and what was accepted to a report. It names the nodes of one cause together.
-func (c *comparison) addTo(report *Report) {
+func (c *comparison) addTo(report *reports.Report) {
 	nodesByNote := map[string][]string{}
 	for _, id := range c.plan.Rolled() {
 		node := c.stateOf(id)
@@ -284,7 +288,7 @@ func (c *comparison) addTo(report *Report) {
 	}
 
 	for _, note := range slices.Sorted(maps.Keys(nodesByNote)) {
-		report.NotCompared = append(report.NotCompared, fmt.Sprintf("on %s: %s", FirstNames(nodesByNote[note]), note))
+		report.NotCompared = append(report.NotCompared, fmt.Sprintf("on %s: %s", phrase.FirstNames(nodesByNote[note]), note))
 	}
 }
 
@@ -321,7 +325,7 @@ func EarlierLosses(ctx context.Context, history History, cluster System) ([]Earl
 			return nil, err
 		}
 
-		plan := &Plan{}
+		plan := &plans.Plan{}
 		if err = json.Unmarshal(earlier.Plan, plan); err != nil {
 			return nil, fmt.Errorf("read the plan of roll %d: %w", earlier.ID, err)
 		}
@@ -333,7 +337,7 @@ func EarlierLosses(ctx context.Context, history History, cluster System) ([]Earl
 			losses = append(losses, ofRoll...)
 		}
 
-		beganBesideLosses := slices.ContainsFunc(plan.Checks, func(c Check) bool { return c.Name == checkname.Losses })
+		beganBesideLosses := slices.ContainsFunc(plan.Checks, func(c checks.Check) bool { return c.Name == checks.Losses })
 		if !beganBesideLosses || earlier.ID == 1 {
 			return losses, nil
 		}
@@ -341,7 +345,7 @@ func EarlierLosses(ctx context.Context, history History, cluster System) ([]Earl
 	}
 }
 
-func lossesOfAbortedRoll(ctx context.Context, aborted *api.Roll, plan *Plan, cluster System) ([]EarlierLoss, error) {
+func lossesOfAbortedRoll(ctx context.Context, aborted *api.Roll, plan *plans.Plan, cluster System) ([]EarlierLoss, error) {
 	records, err := loadNodeRecords(plan, aborted.Nodes)
 	if err != nil {
 		return nil, err
@@ -399,7 +403,7 @@ func onlyLost(baseline *facts.Baseline) *facts.Baseline {
 
 // CheckEarlierLosses blocks a plan that would restart a further node, which would probably lose the same. The restart of a
 // node that has the loss may be its repair, and so may a new certificate. It returns no check if there is no loss.
-func (p *Plan) CheckEarlierLosses(losses []EarlierLoss) []Check {
+func CheckEarlierLosses(p *plans.Plan, losses []EarlierLoss) []checks.Check {
 	if len(losses) == 0 {
 		return nil
 	}
@@ -408,7 +412,7 @@ func (p *Plan) CheckEarlierLosses(losses []EarlierLoss) []Check {
 		return !slices.ContainsFunc(losses, func(loss EarlierLoss) bool { return loss.Node == id })
 	}
 	if p.Options.Certificates != "" || !slices.ContainsFunc(p.Rolled(), isIntact) {
-		return []Check{{Name: checkname.Losses, Level: Warn, Detail: losses[0].Text}}
+		return []checks.Check{{Name: checks.Losses, Level: checks.Warn, Detail: losses[0].Text}}
 	}
-	return []Check{{Name: checkname.Losses, Level: Block, Detail: losses[0].Text, Hint: EarlierLossHint}}
+	return []checks.Check{{Name: checks.Losses, Level: checks.Block, Detail: losses[0].Text, Hint: EarlierLossHint}}
 }

@@ -15,6 +15,8 @@ import (
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/internal/facts"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // clusterWithFacts is a fakeCluster whose nodes have the facts that a function names.
@@ -54,10 +56,10 @@ func changingFacts(before, after facts.Set) *clusterWithFacts {
 	}}
 }
 
-func (c *clusterWithFacts) roll(t *testing.T, acceptsLoss bool) (*roll.Report, error) {
+func (c *clusterWithFacts) roll(t *testing.T, acceptsLoss bool) (*reports.Report, error) {
 	t.Helper()
 	defer c.next()
-	return c.run(t, roll.Options{}, func(r *roll.Runner) {
+	return c.run(t, plans.Options{}, func(r *roll.Runner) {
 		r.System = c
 		r.AcceptLoss = acceptsLoss
 	})
@@ -170,9 +172,9 @@ func TestLossThatThePlanListsPausesNoRoll(t *testing.T) {
 	for subject, wantsPause := range map[string]bool{"stream A": false, "stream": true, "stream AB": true, "tream A": true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := changingFacts(setOf(streamAt(9)), setOf())
-			_, err := c.run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {
+			_, err := c.run(t, plans.Options{AllowDataLoss: true}, func(r *roll.Runner) {
 				r.System = c
-				r.Plan.Losses = []roll.Harm{{Subject: subject}}
+				r.Plan.Losses = []plans.Harm{{Subject: subject}}
 			})
 			if (err != nil) != wantsPause {
 				t.Errorf("the plan lists %q: %v", subject, err)
@@ -243,7 +245,7 @@ func TestLostPasswordStaysLostAfterALookThatCouldNotReadIt(t *testing.T) {
 func TestOperatorMayChangeANodeThatThePausedRollHasNotTouched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := changingFacts(setOf(user("old")), setOf())
-		_, err := c.run(t, roll.Options{}, func(r *roll.Runner) {
+		_, err := c.run(t, plans.Options{}, func(r *roll.Runner) {
 			r.System = c
 			new(countingStore).withCanary(false)(r) // A pause writes the canary's record, and the node's facts with it.
 			r.Before = func(context.Context, string) error { return errors.New("no") }
@@ -302,9 +304,9 @@ func TestServiceThatDoesNotReturnFromARebootPausesTheRoll(t *testing.T) {
 			return nil
 		}
 
-		options := roll.Options{Only: []string{"b"}, Driver: roll.DriverExec, Preset: roll.PresetReboot, Stall: 5 * time.Second}
+		options := plans.Options{Only: []string{"b"}, Driver: plans.DriverExec, Preset: plans.PresetReboot, Stall: 5 * time.Second}
 		_, err := s.run(t, options, func(r *roll.Runner) {
-			r.Driver = &roll.Exec{Preset: roll.PresetReboot, Command: roll.Preset(roll.PresetReboot), Cluster: s, Limit: time.Minute}
+			r.Driver = &roll.Exec{Preset: plans.PresetReboot, Command: roll.Preset(plans.PresetReboot), Cluster: s, Limit: time.Minute}
 		})
 		wantPause(t, err, "has lost the network port 6432 of pgbouncer.service", "--accept-loss")
 	})

@@ -8,21 +8,20 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
+	"tidal/roll/reports"
 )
-
-// ConditionRebootRequired is the preset of Options.If that asks a node's machine over ssh whether
-// it needs a reboot.
-const ConditionRebootRequired = "reboot-required"
 
 // notNeededNote is the note in the journal for a node that was left running, because the command of
 // Options.If exited with 1.
 const notNeededNote = "not restarted: the condition does not hold"
 
 // conditionCommand returns the shell command of Options.If.
-func (o *Options) conditionCommand() string {
-	if o.If != ConditionRebootRequired {
+func conditionCommand(o *plans.Options) string {
+	if o.If != plans.ConditionRebootRequired {
 		return o.If
 	}
 	return machine.RebootRequiredCommand()
@@ -30,20 +29,20 @@ func (o *Options) conditionCommand() string {
 
 // restartCondition decides which nodes need a restart, and finds those that a finished roll has left outdated.
 type restartCondition struct {
-	plan *Plan
+	plan *plans.Plan
 	// runForNode and outdated are Capabilities.RunForNode and Procedure.Outdated. Each may be nil.
 	runForNode func(ctx context.Context, node, command string, limit time.Duration) (string, error)
-	outdated   func(ctx context.Context, node string) (Outdated, error)
+	outdated   func(ctx context.Context, node string) (reports.Outdated, error)
 	emit       func(Event)
 }
 
 // needsRestart runs the roll's condition, Options.If, and reports whether it asks for a restart of
 // the node. Without a condition, every node needs a restart.
-func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, error) {
+func (c *restartCondition) needsRestart(ctx context.Context, n clusterview.Node) (bool, error) {
 	if c.plan.Options.If == "" {
 		return true, nil
 	}
-	if c.plan.Options.If == ConditionOutdated {
+	if c.plan.Options.If == plans.ConditionOutdated {
 		return c.restartWouldUpdate(ctx, n.ID)
 	}
 	err := c.runCommand(ctx, n)
@@ -65,13 +64,13 @@ func (c *restartCondition) needsRestart(ctx context.Context, n Node) (bool, erro
 	}
 }
 
-func (c *restartCondition) runCommand(ctx context.Context, n Node) error {
+func (c *restartCondition) runCommand(ctx context.Context, n clusterview.Node) error {
 	options := &c.plan.Options
 	if c.runForNode != nil {
-		_, err := c.runForNode(ctx, n.ID, options.conditionCommand(), options.Limit())
+		_, err := c.runForNode(ctx, n.ID, conditionCommand(options), options.Limit())
 		return err
 	}
-	line, err := expandCommand(options.conditionCommand(), n)
+	line, err := expandCommand(conditionCommand(options), n)
 	if err != nil {
 		return err
 	}
@@ -89,7 +88,7 @@ func (r *Runner) finishWithoutStop(ctx context.Context, stop *pendingStop) (jour
 		return r.restartReplacedServices(ctx, stop)
 	}
 
-	leaveRunning := func(runner *Runner, n Node, found patchData) error {
+	leaveRunning := func(runner *Runner, n clusterview.Node, found patchData) error {
 		if wasTouched || runner.hook.awaitsUndo(n.ID) {
 			return runner.recordTouchedAndLeftRunning(ctx, n, found)
 		}
@@ -102,7 +101,7 @@ func (r *Runner) finishWithoutStop(ctx context.Context, stop *pendingStop) (jour
 	return r.records.entryOf(id), err
 }
 
-func (r *Runner) recordTouchedAndLeftRunning(ctx context.Context, at Node, found patchData) error {
+func (r *Runner) recordTouchedAndLeftRunning(ctx context.Context, at clusterview.Node, found patchData) error {
 	r.claims.stopRenewing(at.ID)
 	data := nodeData{After: at.Incarnation, LeftRunning: true, Patch: found}
 	return r.record(ctx, at.ID, StateStarted, data, r.records.sources.leftRunningNote(at.ID, data))
@@ -123,28 +122,8 @@ func (e journalEntry) wasSkipped() bool {
 	return e.state == StateDone && e.data.LeftRunning && e.data.After == ""
 }
 
-// ConditionOutdated is the preset of Options.If that restarts only the nodes that Runner.Outdated names.
-const ConditionOutdated = "outdated"
-
 // outdatedTextBytes limits each text about an outdated node, because a report has a size limit.
 const outdatedTextBytes = 600
-
-// Outdated says that a node runs with other settings or another program than its next start would.
-type Outdated struct {
-	// Why is the reason. It is empty if the node is up to date.
-	Why string `json:"why,omitempty"`
-	// Procedure is set if no roll can bring the node up to date, and tells the operator what can.
-	Procedure string `json:"procedure,omitempty"`
-}
-
-// OutdatedNode is a node that a finished roll has left outdated, or of which that is unknown.
-type OutdatedNode struct {
-	Outdated
-
-	Node string `json:"node"` // A node of another cluster on the same machines is named CLUSTER/NODE.
-	// Unknown is the reason why tidal could not ask the node. Why is then empty.
-	Unknown string `json:"unknown,omitempty"`
-}
 
 // restartWouldUpdate answers the condition ConditionOutdated.
 func (c *restartCondition) restartWouldUpdate(ctx context.Context, id string) (bool, error) {
@@ -172,13 +151,13 @@ func (c *restartCondition) restartWouldUpdate(ctx context.Context, id string) (b
 
 // stillOutdated asks all nodes at the end of a roll. It leaves out a node that the operator has skipped and
 // that gives no answer, because that one may be switched off on purpose.
-func (c *restartCondition) stillOutdated(ctx context.Context) []OutdatedNode {
+func (c *restartCondition) stillOutdated(ctx context.Context) []reports.OutdatedNode {
 	if c.outdated == nil {
 		return nil
 	}
 
 	ids := slices.Sorted(slices.Values(c.plan.Expected()))
-	nodes := make([]OutdatedNode, len(ids))
+	nodes := make([]reports.OutdatedNode, len(ids))
 	AskEach(ids, func(i int, id string) {
 		outdated, err := c.outdated(ctx, id)
 		nodes[i].Node = id
@@ -189,5 +168,5 @@ func (c *restartCondition) stillOutdated(ctx context.Context) []OutdatedNode {
 		}
 	})
 
-	return slices.DeleteFunc(nodes, func(n OutdatedNode) bool { return n.Why == "" && n.Unknown == "" })
+	return slices.DeleteFunc(nodes, func(n reports.OutdatedNode) bool { return n.Why == "" && n.Unknown == "" })
 }

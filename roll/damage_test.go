@@ -11,6 +11,9 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
 )
 
@@ -18,7 +21,7 @@ import (
 func TestLinkThatPassesNowAndThenApprovesNoStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster()
-		_, err := cluster.run(t, roll.Options{Only: []string{"b"}}, func(*roll.Runner) {
+		_, err := cluster.run(t, plans.Options{Only: []string{"b"}}, func(*roll.Runner) {
 			views := 0
 			cluster.views = func(s *fakeCluster) error {
 				s.nodeLocked("a").Unreached = nil
@@ -44,19 +47,19 @@ func TestRefusalsBesideAClosedTableAreNotBlamedOnTheRelease(t *testing.T) {
 			cluster := newFakeCluster()
 			table := &cluster.view.Tables[0]
 			table.Closed = true
-			checks := roll.Checks(cluster.view, roll.Question{Nodes: []string{"b"}})
-			warnsOfTable := func(c roll.Check) bool {
-				return c.Level == roll.Warn && strings.Contains(c.Detail, "closed table "+table.Name)
+			results := checks.BeforeStop(cluster.view, checks.Question{Nodes: []string{"b"}})
+			warnsOfTable := func(c checks.Check) bool {
+				return c.Level == checks.Warn && strings.Contains(c.Detail, "closed table "+table.Name)
 			}
-			if !slices.ContainsFunc(checks, warnsOfTable) {
-				t.Errorf("the checks do not warn: %+v", checks)
+			if !slices.ContainsFunc(results, warnsOfTable) {
+				t.Errorf("the checks do not warn: %+v", results)
 			}
 
 			cluster.restarts = func(s *fakeCluster, _ string) error {
 				s.counts["a"] = api.RequestCounts{Answered: 3, Refused: map[api.Code]uint64{code: 3}}
 				return nil
 			}
-			_, err := cluster.run(t, roll.Options{}, nil)
+			_, err := cluster.run(t, plans.Options{}, nil)
 			trouble, isPaused := errors.AsType[*roll.TroubleError](err)
 			if !isPaused {
 				t.Fatalf("the roll ended with: %v", err)
@@ -89,10 +92,10 @@ func TestRollPausesSoonIfTheRestartCommandFailsAndTheOldProcessServes(t *testing
 			}
 
 			began := time.Now()
-			_, err := cluster.run(t, roll.Options{Stall: stall}, func(r *roll.Runner) {
-				r.Plan.Kind = roll.KindGeneric
+			_, err := cluster.run(t, plans.Options{Stall: stall}, func(r *roll.Runner) {
+				r.Plan.Kind = clusterview.KindGeneric
 				if tc.reboots {
-					r.AroundReboot = func(_ context.Context, _ roll.Node, _ roll.Hold, reboot func() error) error { return reboot() }
+					r.AroundReboot = func(_ context.Context, _ clusterview.Node, _ roll.Hold, reboot func() error) error { return reboot() }
 				}
 			})
 			if waited := time.Since(began); (waited - tc.wantedWait).Abs() > 5*time.Second {

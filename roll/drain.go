@@ -12,6 +12,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/sleep"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // drain claims a node's drain, and waits until the node owns nothing and no peer routes to it.
@@ -35,14 +37,14 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	}
 	r.claims.setHeld(id, true)
 
-	if err = r.record(ctx, id, StateDrain, d, r.Plan.traits().drainNote(owned)); err != nil {
+	if err = r.record(ctx, id, StateDrain, d, traitsOf(r.Plan).drainNote(owned)); err != nil {
 		return err
 	}
 	err = r.await(ctx, waitOptions{
 		what:          fmt.Sprintf("node %s to hand over its work", id),
 		node:          id,
 		interruptible: true,
-	}, func(v *View) (bool, string, error) {
+	}, func(v *clusterview.View) (bool, string, error) {
 		return r.drainProgress(ctx, id, v)
 	})
 	if err != nil {
@@ -56,7 +58,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 		what:          fmt.Sprintf("all nodes to know that node %s owns nothing", id),
 		node:          id,
 		interruptible: true,
-	}, func(*View) (bool, string, error) {
+	}, func(*clusterview.View) (bool, string, error) {
 		routes, routesErr := r.System.Routes(ctx, id)
 		if routesErr != nil {
 			return false, "", &unobservedError{routesErr.Error()}
@@ -67,7 +69,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 		return err
 	}
 
-	return r.record(ctx, id, StatePeersAcked, d, r.Plan.traits().peersAckedNote)
+	return r.record(ctx, id, StatePeersAcked, d, traitsOf(r.Plan).peersAckedNote)
 }
 
 // isTrouble reports whether a cluster has given up a drain, so that the roll must not ask for it again.
@@ -78,7 +80,7 @@ func isTrouble(err error) bool {
 
 // drainProgress renews the claim on the drain of the given node. It reports whether the node has
 // handed over its tables and its leadership, and returns a status text.
-func (r *Runner) drainProgress(ctx context.Context, id string, v *View) (done bool, how string, _ error) {
+func (r *Runner) drainProgress(ctx context.Context, id string, v *clusterview.View) (done bool, how string, _ error) {
 	owned, err := r.System.Drain(ctx, id, r.Hold())
 	n, known := v.Node(id)
 	switch {
@@ -95,15 +97,15 @@ func (r *Runner) drainProgress(ctx context.Context, id string, v *View) (done bo
 	}
 	alone := 0 // tables that no other node can own
 	for i := range v.Tables {
-		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.hasReplicaOn([]string{id}) {
+		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.HasReplicaOn([]string{id}) {
 			alone++
 		}
 	}
-	leads := known && n.MetaVoter && v.leads(id) && metaVoters(v) > 1
-	return owned <= alone && !leads, r.Plan.traits().handOverStatus(owned, leads), nil
+	leads := known && n.MetaVoter && v.Leads(id) && metaVoters(v) > 1
+	return owned <= alone && !leads, traitsOf(r.Plan).handOverStatus(owned, leads), nil
 }
 
-func metaVoters(v *View) int {
+func metaVoters(v *clusterview.View) int {
 	n := 0
 	for i := range v.Nodes {
 		if v.Nodes[i].MetaVoter {
@@ -119,14 +121,14 @@ func metaVoters(v *View) int {
 // its process.
 func (r *Runner) mustAnswer(id string) bool {
 	stoppedByDrain := r.capabilities.DrainStops && r.records.drainedEarlier(id)
-	return r.Plan.answered(id) && !stoppedByDrain
+	return r.Plan.Answered(id) && !stoppedByDrain
 }
 
 // blameDrain returns err. If err pauses the roll, and the given node no longer answers after its
 // drain command, blameDrain first adds to err that this command may have stopped the node.
 func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
 	t, paused := errors.AsType[*TroubleError](err)
-	drains := slices.ContainsFunc(r.Plan.Commands, func(c PlannedCommand) bool { return c.Node == id && c.What == "drain" })
+	drains := slices.ContainsFunc(r.Plan.Commands, func(c plans.PlannedCommand) bool { return c.Node == id && c.What == "drain" })
 	if !paused || !drains || r.capabilities.DrainStops {
 		return err
 	}
@@ -161,7 +163,7 @@ func isNotYet(err error) bool {
 // drainClaims keeps the claims on the drains of nodes alive, and gives them back. It is safe for concurrent use.
 type drainClaims struct {
 	cluster System
-	plan    *Plan
+	plan    *plans.Plan
 	hold    Hold
 	records *nodeRecords
 	emit    func(Event)
@@ -182,7 +184,7 @@ type drainClaims struct {
 func (c *drainClaims) adoptEarlierClaims() {
 	c.renewing = make(chan struct{}, 1)
 	c.mu.held = map[string]bool{}
-	if c.plan.traits().claimsExpire {
+	if traitsOf(c.plan).claimsExpire {
 		return
 	}
 
@@ -213,7 +215,7 @@ func (c *drainClaims) claimedNodes() []string {
 }
 
 func (c *drainClaims) renew(ctx context.Context) {
-	if !c.plan.traits().claimsExpire {
+	if !traitsOf(c.plan).claimsExpire {
 		return
 	}
 	c.renewing <- struct{}{}
@@ -256,7 +258,7 @@ func (c *drainClaims) stopRenewing(id string) {
 func (c *drainClaims) undrainRestarted(ctx context.Context, id string) error {
 	err := c.cluster.Undrain(ctx, id, c.hold)
 	if isNotYet(err) {
-		err = c.await(ctx, waitOptions{what: fmt.Sprintf("node %s to be undrained", id), node: id}, func(v *View) (bool, string, error) {
+		err = c.await(ctx, waitOptions{what: fmt.Sprintf("node %s to be undrained", id), node: id}, func(v *clusterview.View) (bool, string, error) {
 			again := c.cluster.Undrain(ctx, id, c.hold)
 			if n, ok := v.Node(id); ok && isNotYet(again) {
 				return false, again.Error() + "; " + n.Why(), nil
@@ -276,7 +278,7 @@ func (c *drainClaims) undrainRestarted(ctx context.Context, id string) error {
 // undrainUnstopped undrains a node that was not stopped. If the claim would expire by itself, it
 // tries only briefly. Otherwise it retries a failed undrain command for the plan's stall time.
 func (c *drainClaims) undrainUnstopped(ctx context.Context, id string) error {
-	if c.plan.traits().claimsExpire {
+	if traitsOf(c.plan).claimsExpire {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, undrainTimeout)
 		defer cancel()

@@ -3,24 +3,16 @@ package roll
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/kit/clip"
 	"tidal/node/kit/plural"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
-)
-
-// These are the values of Options.Driver, which says how a node is restarted.
-const (
-	DriverInPlace = "inplace" // the node restarts itself, and keeps its port open
-	DriverExec    = "exec"    // a command restarts it
-	DriverManual  = "manual"  // the operator restarts it
-
-	DriverKubernetes = "kubernetes" // its pod is deleted, and the StatefulSet replaces it
 )
 
 // Exec is a Driver that restarts nodes with a shell command. The command may have the placeholders
@@ -36,7 +28,7 @@ type Exec struct {
 }
 
 // Reboots reports whether the command reboots the machine of its node.
-func (d *Exec) Reboots() bool { return d.Preset == PresetReboot || d.Preset == PresetPatch }
+func (d *Exec) Reboots() bool { return d.Preset == plans.PresetReboot || d.Preset == plans.PresetPatch }
 
 // rebootsOverSSH reports whether a roll may log in to the machines. With a driver of a program's own it must not,
 // whatever the plan says.
@@ -46,15 +38,15 @@ func rebootsOverSSH(driver Driver) bool {
 }
 
 // UsesSystemd reports whether systemd stops and starts the node.
-func (d *Exec) UsesSystemd() bool { return d.Preset == PresetSystemd || d.Reboots() }
+func (d *Exec) UsesSystemd() bool { return d.Preset == plans.PresetSystemd || d.Reboots() }
 
 // Restart implements Driver. The command runs outside the cluster, so the cluster could not stop it
 // if another operator had taken the roll over. Restart therefore first renews the claim on the
 // node's drain, which succeeds only for the roll's current operator.
-func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
+func (d *Exec) Restart(ctx context.Context, n clusterview.Node, h Hold) error {
 	command := d.Command
 	// The Runner has already patched the machine, so only the reboot is left.
-	if d.Preset == PresetPatch {
+	if d.Preset == plans.PresetPatch {
 		command = machine.RebootCommand
 	}
 	line, err := expandCommand(command, n)
@@ -76,7 +68,7 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 // RenewClaim renews the claim on the drain of node n, if n is live. A driver calls it right before
 // it stops the node from outside the cluster. If RenewClaim fails, the driver must leave the node
 // alone and return the error.
-func RenewClaim(ctx context.Context, c System, n Node, h Hold) error {
+func RenewClaim(ctx context.Context, c System, n clusterview.Node, h Hold) error {
 	if n.Live() {
 		owned, err := c.Drain(ctx, n.ID, h)
 		if err != nil {
@@ -94,8 +86,8 @@ func RenewClaim(ctx context.Context, c System, n Node, h Hold) error {
 // added quotes would be taken literally inside a word that is already quoted. The brackets of an
 // IPv6 URL are harmless: the shell reads them as a glob, finds no matching file, and leaves the
 // word as it is.
-func expandCommand(command string, n Node) (string, error) {
-	host := n.host()
+func expandCommand(command string, n clusterview.Node) (string, error) {
+	host := n.Host()
 	label, _, _ := strings.Cut(host, ".")
 	words := []string{}
 	for _, w := range []struct{ name, word string }{{"node", n.ID}, {"host", host}, {"label", label}, {"address", n.Address}} {
@@ -109,22 +101,14 @@ func expandCommand(command string, n Node) (string, error) {
 }
 
 // MachineOf returns the machine that runs a node, as the presets reach it.
-func MachineOf(n Node) machine.Machine { return machine.New(shellOf(n)) }
+func MachineOf(n clusterview.Node) machine.Machine { return machine.New(shellOf(n)) }
 
 // shellOf returns a shell whose commands have the same placeholders as those of Exec.
-func shellOf(n Node) machine.LocalShell {
+func shellOf(n clusterview.Node) machine.LocalShell {
 	return machine.LocalShell{
 		Placeholders: func(command string) (string, error) { return expandCommand(command, n) },
 		Summarize:    func(failed *remote.CommandError) string { return clip.Fit(failed.Exit(), remote.OutputShown) },
 	}
-}
-
-// host returns the host in the node's address, which is a URL or, in a recipe, a host itself.
-func (n *Node) host() string {
-	if u, err := url.Parse(n.Address); err == nil && u.Hostname() != "" {
-		return u.Hostname()
-	}
-	return n.Address
 }
 
 // Manual prompts the operator to restart each node.
@@ -133,19 +117,10 @@ type Manual struct {
 }
 
 // Restart implements Driver.
-func (d *Manual) Restart(_ context.Context, n Node, _ Hold) error {
+func (d *Manual) Restart(_ context.Context, n clusterview.Node, _ Hold) error {
 	d.Tell(fmt.Sprintf("restart node %s now (%s): it owns nothing", n.ID, n.Address))
 	return nil
 }
-
-// These are the names of the presets. A preset is a ready-made command for DriverExec. The names
-// are stored in plans.
-const (
-	PresetSystemd = "systemd-ssh"
-	PresetReboot  = "reboot-ssh"
-	PresetPatch   = "patch-ssh"
-	PresetFly     = "fly-machines"
-)
 
 // flyCommand restarts a machine on Fly. Its host name is ID.vm.APP.internal, so {label} gives the machine's id.
 // The token goes through a pipe from the shell's own printf, because other users can read the arguments of a process.
@@ -154,10 +129,10 @@ const flyCommand = `printf 'Authorization: Bearer %s\n' "$FLY_API_TOKEN" | curl 
 
 func commandsByPreset() map[string]string {
 	return map[string]string{
-		PresetSystemd: machine.RestartUnitCommand,
-		PresetReboot:  machine.RebootCommand,
-		PresetPatch:   machine.PatchCommand + " && " + machine.RebootCommand,
-		PresetFly:     flyCommand,
+		plans.PresetSystemd: machine.RestartUnitCommand,
+		plans.PresetReboot:  machine.RebootCommand,
+		plans.PresetPatch:   machine.PatchCommand + " && " + machine.RebootCommand,
+		plans.PresetFly:     flyCommand,
 	}
 }
 

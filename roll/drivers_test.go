@@ -15,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/remote"
 )
 
@@ -22,7 +23,7 @@ func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	s := newFakeCluster()
 	out := filepath.Join(t.TempDir(), "out")
 	d := &roll.Exec{Command: "echo {node} {host} {address} $TIDAL_ROLL > " + out, Cluster: s, Limit: time.Minute}
-	n := roll.Node{ID: "a", Address: "https://it.example:8433", Incarnation: "a.1.00000001"}
+	n := clusterview.Node{ID: "a", Address: "https://it.example:8433", Incarnation: "a.1.00000001"}
 	if err := d.Restart(t.Context(), n, roll.Hold{Roll: 7, Epoch: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +93,7 @@ func (owning) Drain(context.Context, string, roll.Hold) (int, error) { return 1,
 func TestPlaceholdersAcceptOnlySingleShellWords(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	d := &roll.Exec{Command: "sh -c 'echo {node} {host} {label} {address}' > " + out, Cluster: newFakeCluster(), Limit: 10 * time.Second}
-	n := roll.Node{ID: "a", Address: "https://m1.vm.app.internal:8433"}
+	n := clusterview.Node{ID: "a", Address: "https://m1.vm.app.internal:8433"}
 	if err := d.Restart(t.Context(), n, roll.Hold{}); err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +111,7 @@ func TestPlaceholdersAcceptOnlySingleShellWords(t *testing.T) {
 	if err := os.Remove(out); err != nil {
 		t.Fatal(err)
 	}
-	for _, bad := range []roll.Node{
+	for _, bad := range []clusterview.Node{
 		{ID: "a", Address: "https://-oProxyCommand=x:8433"},
 		{ID: "a", Address: "https://a;reboot"},
 		{ID: "a", Address: "https://it's.example"},
@@ -147,7 +148,7 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	t.Setenv("FLY_API_TOKEN", "t k")
 	t.Setenv("FLY_APP_NAME", "app")
 	d := &roll.Exec{Preset: "fly-machines", Command: roll.Preset("fly-machines"), Cluster: newFakeCluster(), Limit: 30 * time.Second}
-	n := roll.Node{ID: "a", Address: "https://148e.vm.app.internal:8433"}
+	n := clusterview.Node{ID: "a", Address: "https://148e.vm.app.internal:8433"}
 	if err := d.Restart(t.Context(), n, roll.Hold{}); err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +163,7 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 // failing is a driver whose command fails, whatever the node does.
 type failing struct{ *fakeCluster }
 
-func (f failing) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (f failing) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	if err := f.fakeCluster.Restart(ctx, n, h); err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 // rollList is a journal whose rolls have the ids 1, 2 and so on.
@@ -21,7 +23,7 @@ func (l rollList) Roll(_ context.Context, id uint64) (api.Roll, error) {
 	return l[id-1], nil
 }
 
-func (l rollList) with(t *testing.T, plan *roll.Plan, status api.RollStatus, nodes []api.RollNode) rollList {
+func (l rollList) with(t *testing.T, plan *plans.Plan, status api.RollStatus, nodes []api.RollNode) rollList {
 	t.Helper()
 	stored, err := json.Marshal(plan)
 	if err != nil {
@@ -44,16 +46,16 @@ func TestLossOutlastsAnAbortAndARepairUntilItIsMendedOrAccepted(t *testing.T) {
 			return losses
 		}
 
-		whole := &roll.Plan{Nodes: []roll.Planned{{Node: "b"}, {Node: "c"}, {Node: "a"}}}
+		whole := &plans.Plan{Nodes: []plans.Planned{{Node: "b"}, {Node: "c"}, {Node: "a"}}}
 		history := rollList{}.with(t, whole, api.RollAborted, c.fakeCluster.roll.Nodes)
 		losses := lossesIn(history)
 		if len(losses) != 1 || losses[0].Node != "b" || !strings.HasSuffix(losses[0].Text, "the user app") {
 			t.Fatalf("after the abort, the losses are %+v", losses)
 		}
 
-		repair := &roll.Plan{Nodes: []roll.Planned{{Node: "b"}}}
-		repair.Checks = repair.CheckEarlierLosses(losses)
-		if len(roll.Blocked(repair.Checks)) > 0 || len(roll.Blocked(whole.CheckEarlierLosses(losses))) == 0 {
+		repair := &plans.Plan{Nodes: []plans.Planned{{Node: "b"}}}
+		repair.Checks = roll.CheckEarlierLosses(repair, losses)
+		if len(checks.Blocked(repair.Checks)) > 0 || len(checks.Blocked(roll.CheckEarlierLosses(whole, losses))) == 0 {
 			t.Error("the loss must block a roll of all nodes, and none of the node that has it")
 		}
 
@@ -61,7 +63,7 @@ func TestLossOutlastsAnAbortAndARepairUntilItIsMendedOrAccepted(t *testing.T) {
 		if len(lossesIn(history)) != 1 {
 			t.Error("a restart that has mended nothing hides the loss")
 		}
-		if len(lossesIn(history.with(t, &roll.Plan{}, api.RollDone, nil))) > 0 {
+		if len(lossesIn(history.with(t, &plans.Plan{}, api.RollDone, nil))) > 0 {
 			t.Error("the loss outlasts its acceptance")
 		}
 

@@ -12,6 +12,9 @@ import (
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // meets adds client requests to the counts of node c.
@@ -34,7 +37,7 @@ func (s *fakeCluster) next() {
 }
 
 // dies runs the roll with an operator that dies when node b reaches a state.
-func (s *fakeCluster) dies(t *testing.T, o roll.Options, at roll.State) {
+func (s *fakeCluster) dies(t *testing.T, o plans.Options, at roll.State) {
 	t.Helper()
 	ctx, die := context.WithCancel(t.Context())
 	_, err := s.run(t, o, func(r *roll.Runner) {
@@ -58,7 +61,7 @@ type killableView struct {
 	life context.Context //nolint:containedctx // that of the operator
 }
 
-func (m killableView) View(ctx context.Context) (*roll.View, error) {
+func (m killableView) View(ctx context.Context) (*clusterview.View, error) {
 	if err := m.life.Err(); err != nil {
 		return nil, err
 	}
@@ -89,7 +92,7 @@ func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 				}
 			}
 		}
-		report, err := s.run(t, roll.Options{}, refuse(roll.StateOwnersBack, "a", 3, &first))
+		report, err := s.run(t, plans.Options{}, refuse(roll.StateOwnersBack, "a", 3, &first))
 		if !errors.As(err, new(*roll.TroubleError)) || report.Refused != 3 || report.Requests != 40 || report.Epoch != 1 {
 			t.Fatalf("%+v, %v", report, err)
 		}
@@ -97,7 +100,7 @@ func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 		s.meets(1000, 9) // while it is paused
 		s.next()
 		s.recent["c"] = api.RequestCounts{}
-		report, err = s.run(t, roll.Options{}, refuse(roll.StateSettled, "a", 0, &second))
+		report, err = s.run(t, plans.Options{}, refuse(roll.StateSettled, "a", 0, &second))
 		if err != nil || report.Status != "done" {
 			t.Fatalf("%+v, %v", report, err)
 		}
@@ -111,7 +114,7 @@ func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 		if report.Nodes[0].ShutMS != 70 || c.ShutMS != 70 || c.Unknown != "" {
 			t.Errorf("the nodes are %+v", report.Nodes)
 		}
-		var stored roll.Report
+		var stored reports.Report
 		if err := json.Unmarshal(s.roll.Report, &stored); err != nil || stored.Refused != 3 {
 			t.Errorf("the journal has %s, %v", s.roll.Report, err)
 		}
@@ -134,7 +137,7 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 				s := newFakeCluster()
 				s.recent["a"], s.recent["c"] = counted100(), counted100()
 				if tc.paused {
-					if _, err := s.run(t, roll.Options{PauseAfter: 1, MaxRefusals: 9}, func(r *roll.Runner) {
+					if _, err := s.run(t, plans.Options{PauseAfter: 1, MaxRefusals: 9}, func(r *roll.Runner) {
 						r.Say = func(e roll.Event) {
 							if e.State == roll.StateSettled {
 								s.meets(10, 1)
@@ -145,11 +148,11 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 					}
 					s.next()
 				}
-				s.dies(t, roll.Options{MaxRefusals: 9}, roll.StateStarted)
+				s.dies(t, plans.Options{MaxRefusals: 9}, roll.StateStarted)
 				s.next()
 				<-time.After(time.Minute)
 				s.claimed = map[string]bool{}
-				report, err := s.run(t, roll.Options{MaxRefusals: 9}, nil)
+				report, err := s.run(t, plans.Options{MaxRefusals: 9}, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -174,7 +177,7 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		run := func(o roll.Options, how string) (*roll.Report, error) {
+		run := func(o plans.Options, how string) (*reports.Report, error) {
 			failed := false
 			return s.run(t, o, func(r *roll.Runner) {
 				r.Canary = &canary.Canary{Every: 250 * time.Millisecond, Around: time.Second, Attempt: func(context.Context, uint64) string {
@@ -188,12 +191,12 @@ func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 				}}
 			})
 		}
-		first, err := run(roll.Options{PauseAfter: 1, MaxRefusals: 9}, "exit 1")
+		first, err := run(plans.Options{PauseAfter: 1, MaxRefusals: 9}, "exit 1")
 		if !errors.As(err, new(*roll.TroubleError)) || first.Refused != 1 {
 			t.Fatalf("%+v, %v", first, err)
 		}
 		s.next()
-		second, err := run(roll.Options{MaxRefusals: 9}, "exit 2")
+		second, err := run(plans.Options{MaxRefusals: 9}, "exit 2")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +213,7 @@ func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 // A running roll has no report. A roll that was ended from outside keeps its
 // figures, and names the gaps.
 func TestRollEndedFromOutsideKeepsItsFigures(t *testing.T) {
-	paused, err := json.Marshal(roll.Report{Event: "report", Roll: 7, Epoch: 4, Status: "paused", Why: "refused", Refused: 3, Nodes: []roll.NodeReport{{Node: "a", Refused: 3}}})
+	paused, err := json.Marshal(reports.Report{Event: "report", Roll: 7, Epoch: 4, Status: "paused", Why: "refused", Refused: 3, Nodes: []reports.NodeReport{{Node: "a", Refused: 3}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +229,7 @@ func TestRollEndedFromOutsideKeepsItsFigures(t *testing.T) {
 		{"resumed, and unlocked", api.Roll{Epoch: 6, Status: api.RollAborted, Why: "unlocked", Report: paused}, 3, "from the last pause to epoch 6"},
 		{"never ended", api.Roll{Epoch: 2, Status: api.RollAborted}, 0, "-"},
 	} {
-		report, err := roll.ReportOf(&tc.roll)
+		report, err := reports.Of(&tc.roll)
 		if err != nil {
 			t.Errorf("%s: %v", tc.name, err)
 		}

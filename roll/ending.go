@@ -6,10 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"tidal/node/api"
 	"tidal/node/kit/clip"
+	"tidal/node/kit/phrase"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // TroubleError is the reason that a roll paused.
@@ -58,14 +63,14 @@ var (
 )
 
 // finish builds the report and records the end of the run in the journal.
-func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
+func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
 
 	// Build the report of this run, together with that of the earlier runs.
-	r.counter.sample(ctx)
-	report := r.counter.report(r.Roll.ID, r.Plan)
+	r.counter.Sample(ctx)
+	report := r.counter.Report(r.Roll.ID)
 	report.Epoch = r.Roll.Epoch
 	if r.Change == nil {
 		report.NotRestarted = r.records.leftRunning()
@@ -76,12 +81,10 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	}
 	r.comparison.addTo(report)
 	r.addNeighbours(report)
-	report.limitPackages()
+	report.LimitPackages()
 	r.canaryWatch.addTo(report)
-	r.earlier.addTo(report)
-	report.noteUnmeasured()
-	report.noteLongRestarts()
-	report.noteCaveats(&r.Plan.Options)
+	r.earlier.AddTo(report)
+	report.AddNotes(&r.Plan.Options)
 
 	if errors.Is(err, ErrTaken) {
 		report.Status = "taken"
@@ -93,7 +96,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	var trouble *TroubleError
 	switch {
 	case err == nil:
-		if c := r.Plan.traits().checkRefused(r.question(nil)); c.Level == Block {
+		if c := checks.Refusals(r.question(nil)); c.Level == checks.Block {
 			trouble = &TroubleError{Why: c.Detail, Hint: c.Hint}
 			err = trouble
 		}
@@ -111,7 +114,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		err = trouble
 	}
 
-	report.GoesBack = end.Status == api.RollDone && r.Plan.Options.goesBack()
+	report.GoesBack = end.Status == api.RollDone && r.Plan.Options.GoesBack()
 	report.Status = string(end.Status)
 	report.Why = end.Why
 	data, encodeErr := json.Marshal(report)
@@ -134,9 +137,93 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	return report, err
 }
 
+// actionOn returns what the roll has done to a node that is done. One that the roll meant to leave running
+// may have restarted all the same, through a switchover or the script of a package.
+func (n *nodeRecords) actionOn(planned *plans.Planned) reports.Action {
+	data := n.entryOf(planned.Node).data
+	hasSameProcess := data.After == "" || !n.sources.hasRestartedSincePlan(planned.Node, data.After, data.Source)
+	switch {
+	case data.LeftRunning && hasSameProcess:
+		return reports.LeftRunning
+	case !data.LeftRunning && !data.Patch.ServiceOnly && n.plan.Options.Reboots():
+		return reports.Rebooted
+	}
+	return reports.Restarted
+}
+
+// leftRunning returns the nodes that were not restarted because the roll's condition did not hold.
+func (n *nodeRecords) leftRunning() []string {
+	var ids []string
+	for i := range n.plan.Nodes {
+		if planned := &n.plan.Nodes[i]; planned.Skip == "" && n.actionOn(planned) == reports.LeftRunning {
+			ids = append(ids, planned.Node)
+		}
+	}
+	return slices.Sorted(slices.Values(ids))
+}
+
+// outcomes returns the result for each finished node, if the roll reboots machines.
+func (n *nodeRecords) outcomes() []reports.Outcome {
+	if !n.plan.Options.Reboots() {
+		return nil
+	}
+
+	var outcomes []reports.Outcome
+	for i := range n.plan.Nodes {
+		planned := &n.plan.Nodes[i]
+		entry := n.entryOf(planned.Node)
+		if entry.state != StateDone {
+			continue
+		}
+		patch := entry.data.Patch
+		outcomes = append(outcomes, reports.Outcome{
+			Node:            planned.Node,
+			Action:          n.actionOn(planned),
+			RestartedBy:     patch.RestartedBy,
+			OtherServices:   patch.OtherServices,
+			Replaced:        patch.Replaced,
+			ReplacedUnknown: patch.ReplacedUnknown,
+			StillReplaced:   patch.StillReplaced,
+			Packages:        patch.Packages,
+			MorePackages:    patch.MorePackages,
+			PackagesUnknown: patch.PackagesUnknown,
+			KeptBack:        patch.KeptBack,
+			KeptBackUnknown: patch.KeptBackUnknown,
+
+			OtherServicesUnknown: patch.OtherServicesUnknown,
+		})
+	}
+	slices.SortFunc(outcomes, func(a, b reports.Outcome) int { return cmp.Compare(a.Node, b.Node) })
+	return outcomes
+}
+
+// addNeighbours adds the results of the other clusters on the machines to a report.
+func (r *Runner) addNeighbours(report *reports.Report) {
+	for _, name := range slices.Sorted(maps.Keys(r.Neighbours)) {
+		ofNeighbour := r.Neighbours[name].finalReport
+		if ofNeighbour == nil {
+			continue
+		}
+		for _, outcome := range ofNeighbour.Outcomes {
+			outcome.Node = name + "/" + outcome.Node
+			report.Outcomes = append(report.Outcomes, outcome)
+		}
+		for _, note := range ofNeighbour.NotCompared {
+			report.NotCompared = append(report.NotCompared, "in cluster "+name+" "+note)
+		}
+		for _, loss := range ofNeighbour.AcceptedLosses {
+			report.AcceptedLosses = append(report.AcceptedLosses, loss+" in cluster "+name)
+		}
+		for _, outdated := range ofNeighbour.Outdated {
+			outdated.Node = name + "/" + outdated.Node
+			report.Outdated = append(report.Outdated, outdated)
+		}
+	}
+}
+
 // explainPause completes trouble.Hint for a roll that pauses. It also notes in report whether a
 // failure caused the pause, and at which node.
-func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
+func (r *Runner) explainPause(trouble *TroubleError, report *reports.Report) {
 	if trouble.Hint == "" {
 		trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
 	}
@@ -148,8 +235,8 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	}
 
 	if closed := r.closedTablesThatExplain(trouble, report); len(closed) > 0 {
-		trouble.Hint = "the refusals are probably those of " + FirstItems("table ", closed, ", ") + ", which an unfinished restore has closed: " +
-			closedTablesHint + "; then `tidal roll resume`"
+		trouble.Hint = "the refusals are probably those of " + phrase.FirstItems("table ", closed, ", ") + ", which an unfinished restore has closed: " +
+			checks.ClosedTablesHint + "; then `tidal roll resume`"
 		return
 	}
 
@@ -157,16 +244,16 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 	failedOrUpgrades := report.Failed || r.Plan.Options.Binary != ""
 	// Going back brings no write back.
 	mayWantBack := isOrdinaryRoll && len(stopped) > 0 && failedOrUpgrades && !trouble.isAboutLostWrites
-	if mayWantBack || r.Plan.Options.goesBack() {
+	if mayWantBack || r.Plan.Options.GoesBack() {
 		trouble.Hint += ". " + r.rollbackHint(report)
 	}
 }
 
 // closedTablesThatExplain returns the closed tables, if the roll has paused for refusals of the kind
 // that such tables cause. The nodes cannot count those apart, but the release is then hardly to blame.
-func (r *Runner) closedTablesThatExplain(trouble *TroubleError, report *Report) []string {
-	refusals := r.Plan.traits().checkRefused(r.question(nil))
-	pausedForRefusals := refusals.Level == Block && trouble.Hint == refusals.Hint
+func (r *Runner) closedTablesThatExplain(trouble *TroubleError, report *reports.Report) []string {
+	refusals := checks.Refusals(r.question(nil))
+	pausedForRefusals := refusals.Level == checks.Block && trouble.Hint == refusals.Hint
 	if !pausedForRefusals || report.ByReason[api.CodeNotReady] != report.Refused {
 		return nil
 	}
@@ -201,7 +288,7 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	for _, id := range r.claims.claimedNodes() {
 		r.claims.stopRenewing(id)
 		if undrainErr := r.claims.undrainUnstopped(ctx, id); undrainErr != nil {
-			note := fmt.Sprintf(r.Plan.traits().undrainFailed, undrainErr)
+			note := fmt.Sprintf(traitsOf(r.Plan).undrainFailed, undrainErr)
 			undrainFailure = "node " + id + ": " + note
 			r.emit(Event{Event: "note", Node: id, Note: note})
 		}
@@ -223,7 +310,7 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	switch {
 	case isAborted && undoFailure != "":
 		return &TroubleError{Why: "asked to abort, but " + undoFailure, Hint: "mend the cause, then run `tidal roll abort` again"}
-	case r.mu.stopRequest == api.RollAskAbort && undrainFailure != "" && !r.Plan.traits().claimsExpire:
+	case r.mu.stopRequest == api.RollAskAbort && undrainFailure != "" && !traitsOf(r.Plan).claimsExpire:
 		return &TroubleError{Why: "asked to abort, but a node is still drained: " + undrainFailure, Hint: "fix the undrain command, then run `tidal roll abort` again"}
 	case r.mu.stopRequest == api.RollAskAbort:
 		return ErrAborted

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"tidal/node/kit/plural"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 )
 
 // checkNoneRestarted fails if a node has restarted again after the roll finished it. The roll may
 // have caused that crash, so it must not go on to further nodes.
-func (n *nodeRecords) checkNoneRestarted(v *View) error {
+func (n *nodeRecords) checkNoneRestarted(v *clusterview.View) error {
 	for _, done := range n.finished() {
 		now, member := v.Node(done.id)
 		if member && now.Incarnation != "" && now.Incarnation != done.data.After {
@@ -35,7 +36,7 @@ func (n *nodeRecords) checkNoneRestarted(v *View) error {
 // checkFinishedAnswer returns an *unobservedError if a node that the roll has finished does not
 // answer. The node may have crashed, and checkNoneRestarted cannot see a crash until the node is
 // back with a new incarnation.
-func (n *nodeRecords) checkFinishedAnswer(v *View) error {
+func (n *nodeRecords) checkFinishedAnswer(v *clusterview.View) error {
 	for _, done := range n.finished() {
 		if now, member := v.Node(done.id); member && !now.Live() {
 			return &unobservedError{fmt.Sprintf("node %s is down since the roll finished it: %s", done.id, now.Why())}
@@ -60,7 +61,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 	}
 
 	end := time.Now().Add(period)
-	return r.await(ctx, watch, func(v *View) (bool, string, error) {
+	return r.await(ctx, watch, func(v *clusterview.View) (bool, string, error) {
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
@@ -88,7 +89,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 // If the previous operator's process died instead of pausing, no restart is accepted.
 func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
 	translator := journalTranslator{plan: r.Plan, records: r.records, record: r.record, await: r.await}
-	isResumed := len(r.records.ofEarlierRuns) > 0 || r.earlier.report != nil
+	isResumed := len(r.records.ofEarlierRuns) > 0 || r.earlier.Report != nil
 	if isResumed {
 		if err := translator.doubtProbeWithoutWitness(ctx); err != nil {
 			return err
@@ -98,7 +99,7 @@ func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
 		return err
 	}
 
-	pause := r.earlier.report
+	pause := r.earlier.Report
 	if pause == nil || pause.Epoch+1 != r.Roll.Epoch {
 		return nil
 	}
@@ -129,7 +130,7 @@ func (r *Runner) acceptRestart(ctx context.Context, id string, e journalEntry) e
 		what:          "node " + id + " to answer",
 		node:          id,
 		interruptible: true,
-	}, func(v *View) (bool, string, error) {
+	}, func(v *clusterview.View) (bool, string, error) {
 		now, member := v.Node(id)
 		switch {
 		case !member: // The check "members" reports a missing node.
@@ -164,13 +165,13 @@ func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) 
 // lookAtWholeCluster waits until each node that the roll has touched would be allowed to stop again.
 func (r *Runner) lookAtWholeCluster(ctx context.Context) error {
 	// A rollback is the way out of a failure, and has to end even if nodes stay down.
-	if len(r.records.finished()) == 0 || r.Plan.Options.goesBack() {
+	if len(r.records.finished()) == 0 || r.Plan.Options.GoesBack() {
 		return nil
 	}
 
-	var blocked []Check
+	var blocked []checks.Check
 	wait := waitOptions{what: "the cluster to be as healthy as before", judgesStop: true, catchUps: newCatchUpWatcher(anyNode)}
-	err := r.await(ctx, wait, func(v *View) (bool, string, error) {
+	err := r.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
@@ -196,27 +197,27 @@ func (r *Runner) lookAtWholeCluster(ctx context.Context) error {
 //
 // A node that did not serve when the plan was made only has to be ready. Its restart was a repair, and the operator may
 // have further nodes to repair.
-func (r *Runner) blockedAfterRoll(ctx context.Context, v *View) []Check {
+func (r *Runner) blockedAfterRoll(ctx context.Context, v *clusterview.View) []checks.Check {
 	// These checks concern the work of other operators, or have been judged already.
-	unrelatedChecks := []string{checkname.Members, checkname.Claims, checkname.Moves, checkname.Refused}
-	isUnrelated := func(check Check) bool { return slices.Contains(unrelatedChecks, check.Name) }
+	unrelatedChecks := []string{checks.Members, checks.Claims, checks.Moves, checks.Refused}
+	isUnrelated := func(check checks.Check) bool { return slices.Contains(unrelatedChecks, check.Name) }
 
-	var routineNodes []Node
+	var routineNodes []clusterview.Node
 	for _, done := range r.records.finished() {
 		node, isMember := v.Node(done.id)
 		if !isMember {
 			continue
 		}
 		if !node.Ready() {
-			return []Check{{Name: checkname.Budget, Level: Block, Detail: fmt.Sprintf("node %s is not ready: %s", node.ID, node.Why())}}
+			return []checks.Check{{Name: checks.Budget, Level: checks.Block, Detail: fmt.Sprintf("node %s is not ready: %s", node.ID, node.Why())}}
 		}
 		if !r.Plan.PlannedNode(node.ID).Ready {
 			continue
 		}
 
 		routineNodes = append(routineNodes, *node)
-		checks := Checks(v, r.question([]string{node.ID}))
-		if blocked := slices.DeleteFunc(Blocked(checks), isUnrelated); len(blocked) > 0 {
+		results := checks.BeforeStop(v, r.question([]string{node.ID}))
+		if blocked := slices.DeleteFunc(checks.Blocked(results), isUnrelated); len(blocked) > 0 {
 			return blocked
 		}
 	}
@@ -225,10 +226,10 @@ func (r *Runner) blockedAfterRoll(ctx context.Context, v *View) []Check {
 	}
 
 	if r.capabilities.CheckDamage != nil {
-		return Blocked([]Check{r.capabilities.CheckDamage(ctx, r.Plan, routineNodes)})
+		return checks.Blocked([]checks.Check{r.capabilities.CheckDamage(ctx, r.Plan, routineNodes)})
 	}
 	if r.Safe != nil {
-		return Blocked([]Check{r.Safe(ctx, routineNodes)})
+		return checks.Blocked([]checks.Check{r.Safe(ctx, routineNodes)})
 	}
 	return nil
 }

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"tidal/node/rules/quorum"
-	"tidal/roll/checkname"
-	"tidal/roll/systems"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 )
 
 // This file asks before each stop whether the nodes may go down. blockedNow lists all that has a say.
@@ -19,9 +21,9 @@ import (
 // from the view that passed them. answered says that this node has answered earlier. If it is
 // silent now, awaitGate also waits for it to answer again, because it may still be serving clients
 // and be unreachable only from this machine.
-func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answered bool) (Node, error) {
-	var node Node
-	var blocked []Check
+func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answered bool) (clusterview.Node, error) {
+	var node clusterview.Node
+	var blocked []checks.Check
 	var probation quorum.Probation
 	stoppedAnswering := false
 	err := r.await(ctx, waitOptions{
@@ -30,25 +32,25 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		interruptible: true,
 		judgesStop:    true,
 		catchUps:      newCatchUpWatcher(anyNode),
-	}, func(v *View) (bool, string, error) {
+	}, func(v *clusterview.View) (bool, string, error) {
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
 		q := r.question(batch)
 		// The count of refusals never falls, so pause at once instead of waiting.
-		if c := r.Plan.traits().checkRefused(q); c.Level == Block {
+		if c := checks.Refusals(q); c.Level == checks.Block {
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
 
 		blocked = r.blockedNow(ctx, v, q, id)
-		aLinkIsBroken := slices.ContainsFunc(blocked, func(c Check) bool { return c.Name == checkname.Links })
+		aLinkIsBroken := slices.ContainsFunc(blocked, func(c checks.Check) bool { return c.Name == checks.Links })
 		linksAreOnProbation := probation.Observe(aLinkIsBroken, time.Now())
 		if linksAreOnProbation && len(blocked) == 0 {
-			blocked = []Check{{Name: checkname.Links, Level: Block, Detail: quorum.ProbationNote, Hint: "mend the network between the other nodes first"}}
+			blocked = []checks.Check{{Name: checks.Links, Level: checks.Block, Detail: quorum.ProbationNote, Hint: "mend the network between the other nodes first"}}
 		}
 		if len(blocked) > 0 {
 			how := blocked[0].Name + ": " + blocked[0].Detail
-			if v.othersSilent(batch) {
+			if othersSilent(v, batch) {
 				return false, "", &unobservedError{how}
 			}
 			return false, how, nil
@@ -58,7 +60,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		}
 		n, _ := v.Node(id)
 		// In a rollback, wait for a crashed node: its supervisor is about to start the old binary.
-		if r.Plan.Options.goesBack() && !n.Live() {
+		if r.Plan.Options.GoesBack() && !n.Live() {
 			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.Why())}
 		}
 		node = *n
@@ -75,26 +77,31 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	})
 	if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" && len(blocked) > 0 {
 		t.Why = fmt.Sprintf("check %s blocks node %s: %s", blocked[0].Name, id, blocked[0].Detail)
-		t.Hint = r.Plan.hintAfterBlock(blocked[0])
+		t.Hint = hintAfterBlock(r.Plan, blocked[0])
 	} else if ok && stoppedAnswering && t.Node == id {
 		t.Hint = "check that the node runs and is reachable from here, then `tidal roll resume`. To restart it in this state, `tidal roll abort` and start a new roll"
 	}
 	return node, err
 }
 
+// othersSilent reports whether a node other than the given ones did not answer.
+func othersSilent(v *clusterview.View, some []string) bool {
+	return slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Silent != "" && !slices.Contains(some, n.ID) })
+}
+
 // blockedNow returns the checks that forbid stopping a node. It calls Runner.Safe only if the
 // built-in checks pass, then looks at the canary, and asks the neighbouring clusters last.
-func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string) []Check {
-	blocked := Blocked(Checks(v, q))
+func (r *Runner) blockedNow(ctx context.Context, v *clusterview.View, q checks.Question, id string) []checks.Check {
+	blocked := checks.Blocked(checks.BeforeStop(v, q))
 	n, isMember := v.Node(id)
 	if isMember && len(blocked) == 0 && r.Safe != nil {
-		blocked = Blocked([]Check{r.Safe(ctx, []Node{*n})})
+		blocked = checks.Blocked([]checks.Check{r.Safe(ctx, []clusterview.Node{*n})})
 	}
 	if isMember && len(blocked) == 0 {
 		blocked = r.canaryWatch.blockingChecks(n)
 	}
 	if isMember && len(blocked) == 0 {
-		blocked = CheckStore(ctx, r.Plan.Profile, []Node{*n}, r.Watched)
+		blocked = CheckStore(ctx, r.Plan.Profile, []clusterview.Node{*n}, r.Watched)
 	}
 	if len(blocked) == 0 {
 		return r.blockedByNeighbours(ctx, id)
@@ -105,7 +112,7 @@ func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string)
 // recheck waits until a node passes the checks again, and returns its current state. The parameter
 // was holds its state at the previous checks. If the node has restarted since then, the error is a
 // *retryError.
-func (r *Runner) recheck(ctx context.Context, was Node, batch []string) (Node, error) {
+func (r *Runner) recheck(ctx context.Context, was clusterview.Node, batch []string) (clusterview.Node, error) {
 	at, err := r.awaitGate(ctx, was.ID, batch, was.Live())
 	if err != nil || at.Incarnation == was.Incarnation {
 		return at, err
@@ -118,29 +125,26 @@ func (r *Runner) recheck(ctx context.Context, was Node, batch []string) (Node, e
 	return at, &retryError{"it has restarted meanwhile"}
 }
 
-// newRollHint is the way on for a roll whose plan no longer fits the cluster. Not even a dry run works beside an open roll.
-const newRollHint = "end the roll with `tidal roll abort`, and start a new one"
-
 // newPlanHint tells the operator how to replace this roll by one with a new plan.
-func (p *Plan) newPlanHint() string {
-	if p.Options.goesBack() {
+func newPlanHint(p *plans.Plan) string {
+	if p.Options.GoesBack() {
 		return "repeat `tidal roll rollback`, which ends this rollback and makes a new plan"
 	}
-	return newRollHint
+	return checks.NewRollHint
 }
 
 // hintAfterBlock returns the way on for a roll that a check has paused. A resumed roll keeps its plan and its flags,
 // so advice such as "accept it with --allow-unavailable" needs a new roll.
-func (p *Plan) hintAfterBlock(check Check) string {
+func hintAfterBlock(p *plans.Plan, check checks.Check) string {
 	// The name of a neighbour's check begins with that of its cluster, as in "etcd/members".
-	if strings.HasSuffix(check.Name, checkname.Members) {
-		return "the plan is for other nodes, so " + p.newPlanHint()
+	if strings.HasSuffix(check.Name, checks.Members) {
+		return "the plan is for other nodes, so " + newPlanHint(p)
 	}
 
 	hint := check.Hint + "; then `tidal roll resume`"
 	advisesAnotherRoll := strings.Contains(check.Hint, "with --") || strings.Contains(check.Hint, "roll it first")
 	if advisesAnotherRoll {
-		hint += ". For other flags or another order, " + p.newPlanHint()
+		hint += ". For other flags or another order, " + newPlanHint(p)
 	}
 	return hint
 }

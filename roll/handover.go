@@ -2,12 +2,14 @@ package roll
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"sync"
 
-	"tidal/roll/handover"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
 )
 
 // handovers takes the roll's part in the handovers of another system. It runs the operator's hooks, and keeps in the
@@ -24,16 +26,16 @@ type handovers struct {
 
 	mu struct {
 		sync.Mutex
-		byNode map[string]handover.Record
+		byNode map[string]HandoverRecord
 	}
 }
 
 // adoptEarlierRuns notes the hooks that earlier runs have left due. It must be called before any other method.
 func (h *handovers) adoptEarlierRuns() {
-	h.mu.byNode = map[string]handover.Record{}
+	h.mu.byNode = map[string]HandoverRecord{}
 	for _, node := range h.records.ofEarlierRuns {
-		if earlier := handover.Of(node.Data); earlier.AwaitsHook {
-			h.mu.byNode[node.Node] = handover.Record{Successor: earlier.Successor, AwaitsHook: true}
+		if earlier := HandoverOf(node.Data); earlier.AwaitsHook {
+			h.mu.byNode[node.Node] = HandoverRecord{Successor: earlier.Successor, AwaitsHook: true}
 		}
 	}
 }
@@ -52,14 +54,14 @@ func (h *handovers) finishEarlierHandovers(ctx context.Context) error {
 	return nil
 }
 
-func (h *handovers) recordOf(node string) handover.Record {
+func (h *handovers) recordOf(node string) HandoverRecord {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.byNode[node]
 }
 
 // record replaces the record of a node. The journal gets it only if the roll has begun that node.
-func (h *handovers) record(ctx context.Context, node string, changed handover.Record) error {
+func (h *handovers) record(ctx context.Context, node string, changed HandoverRecord) error {
 	if changed == h.recordOf(node) {
 		return nil
 	}
@@ -79,7 +81,7 @@ func (h *handovers) record(ctx context.Context, node string, changed handover.Re
 // BeforeHandover implements system.HandoverWatcher.
 func (h *handovers) BeforeHandover(ctx context.Context, node, successor string) error {
 	if h.after != nil {
-		if err := h.record(ctx, node, handover.Record{Successor: successor, AwaitsHook: true}); err != nil {
+		if err := h.record(ctx, node, HandoverRecord{Successor: successor, AwaitsHook: true}); err != nil {
 			return err
 		}
 	}
@@ -104,7 +106,7 @@ func (h *handovers) AfterHandover(ctx context.Context, node, successor string, i
 	if err := h.after(ctx, node, successor, isDone); err != nil {
 		return &system.GivenUpError{Reason: fmt.Sprintf("the hook after the handover of node %s: %v", node, err)}
 	}
-	return h.record(ctx, node, handover.Record{HoldsPoolers: h.recordOf(node).HoldsPoolers})
+	return h.record(ctx, node, HandoverRecord{HoldsPoolers: h.recordOf(node).HoldsPoolers})
 }
 
 // RecordHold implements system.HandoverWatcher.
@@ -121,7 +123,7 @@ func (h *handovers) Say(node, text string) { h.emit(Event{Event: "note", Node: n
 // moves it back after the reboot of a shared machine.
 type leadership struct {
 	cluster System
-	plan    *Plan
+	plan    *plans.Plan
 	hold    Hold
 	// takeOver is Capabilities.TakeOver. It may be nil.
 	takeOver func(ctx context.Context, node string, h Hold) error
@@ -129,11 +131,11 @@ type leadership struct {
 }
 
 // announceNewLeader tells the operator which node has taken over from the former leader.
-func (l *leadership) announceNewLeader(ctx context.Context, former Node) {
+func (l *leadership) announceNewLeader(ctx context.Context, former clusterview.Node) {
 	var leaders []string
 	if v, err := l.cluster.View(ctx); err == nil {
 		for i := range v.Nodes {
-			if n := &v.Nodes[i]; n.Role == RoleLeader && n.Group == former.Group {
+			if n := &v.Nodes[i]; n.Role == clusterview.RoleLeader && n.Group == former.Group {
 				leaders = append(leaders, n.ID)
 			}
 		}
@@ -153,8 +155,8 @@ func (l *leadership) announceNewLeader(ctx context.Context, former Node) {
 // Otherwise the reboots would gather the leaders on the first machine, whose crash could then take a
 // majority of them. A failure only gets a note, because the cluster serves either way.
 func (l *leadership) giveBack(ctx context.Context, id string) {
-	ledBefore := slices.ContainsFunc(l.plan.Nodes, func(n Planned) bool { return n.Node == id && n.Role == RoleLeader })
-	if !ledBefore || !l.plan.hasSharedMachines() || l.takeOver == nil {
+	ledBefore := slices.ContainsFunc(l.plan.Nodes, func(n plans.Planned) bool { return n.Node == id && n.Role == clusterview.RoleLeader })
+	if !ledBefore || !l.plan.HasSharedMachines() || l.takeOver == nil {
 		return
 	}
 
@@ -163,4 +165,23 @@ func (l *leadership) giveBack(ctx context.Context, id string) {
 		note = "it does not lead again, so check how the leaders are spread over the machines: " + err.Error()
 	}
 	l.emit(Event{Event: "note", Node: id, Note: note})
+}
+
+// HandoverRecord describes a handover that has begun and not ended. The journal has it in the data of the node that steps down.
+type HandoverRecord struct {
+	// Successor is empty if the system chooses several, as NATS does for its streams.
+	Successor string `json:"successor,omitempty"`
+	// AwaitsHook is set from the start of the handover until the hook after it has succeeded.
+	AwaitsHook bool `json:"awaits_hook,omitempty"`
+	// HoldsPoolers is set while the poolers may be holding their clients.
+	HoldsPoolers bool `json:"holds_poolers,omitempty"`
+}
+
+// HandoverOf returns the record in the data of a node, or an empty one.
+func HandoverOf(data []byte) HandoverRecord {
+	var stored struct {
+		Handover HandoverRecord `json:"handover"`
+	}
+	_ = json.Unmarshal(data, &stored) // A roll that is resumed reports data that it cannot read.
+	return stored.Handover
 }

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 
 	"tidal/roll"
-	"tidal/roll/handover"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
 )
 
 // handingOver is a cluster whose node a hands over to b, as a built-in profile would.
@@ -38,21 +38,21 @@ func (h *handingOver) Drain(ctx context.Context, id string, hold roll.Hold) (int
 	return h.fakeCluster.Drain(ctx, id, hold)
 }
 
-func (h *handingOver) recordOfLeader() handover.Record {
+func (h *handingOver) recordOfLeader() roll.HandoverRecord {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, n := range h.roll.Nodes {
 		if n.Node == "a" {
-			return handover.Of(n.Data)
+			return roll.HandoverOf(n.Data)
 		}
 	}
-	return handover.Record{}
+	return roll.HandoverRecord{}
 }
 
 func TestHookAfterAHandoverRunsUntilItHasSucceeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := &handingOver{fakeCluster: newFakeCluster()}
-		var whileHeld handover.Record
+		var whileHeld roll.HandoverRecord
 		cluster.during = func(ctx context.Context) error {
 			err := cluster.watcher.RecordHold(ctx, "a", true)
 			whileHeld = cluster.recordOfLeader()
@@ -73,23 +73,23 @@ func TestHookAfterAHandoverRunsUntilItHasSucceeded(t *testing.T) {
 			}
 		}
 
-		_, err := cluster.run(t, roll.Options{}, withHooks)
+		_, err := cluster.run(t, plans.Options{}, withHooks)
 		cluster.wantTouched(t, "b", "c")
 		if err == nil || !strings.HasPrefix(err.Error(), "the hook after the handover of node a: no balancer") {
 			t.Errorf("the first run has ended with %v", err)
 		}
-		if want := (handover.Record{Successor: "b", AwaitsHook: true, HoldsPoolers: true}); whileHeld != want {
+		if want := (roll.HandoverRecord{Successor: "b", AwaitsHook: true, HoldsPoolers: true}); whileHeld != want {
 			t.Errorf("during the hold, the journal has %+v", whileHeld)
 		}
 
 		hookFailure = nil
-		if _, err = cluster.run(t, roll.Options{}, withHooks); err != nil {
+		if _, err = cluster.run(t, plans.Options{}, withHooks); err != nil {
 			t.Fatal(err)
 		}
 		if want := []string{"before a b", "after a b true", "after a b false"}; !slices.Equal(calls, want) {
 			t.Errorf("the hooks have run as %q", calls)
 		}
-		if left := cluster.recordOfLeader(); left != (handover.Record{}) {
+		if left := cluster.recordOfLeader(); left != (roll.HandoverRecord{}) {
 			t.Errorf("the journal still has %+v", left)
 		}
 	})

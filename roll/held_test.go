@@ -10,16 +10,18 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // outdated is a fakeCluster whose view may stand still.
 type outdated struct {
 	*fakeCluster
 
-	old *roll.View // nil: the view is current; guarded by the lock of the fakeCluster
+	old *clusterview.View // nil: the view is current; guarded by the lock of the fakeCluster
 }
 
-func (o *outdated) View(ctx context.Context) (*roll.View, error) {
+func (o *outdated) View(ctx context.Context) (*clusterview.View, error) {
 	o.mu.Lock()
 	old := o.old
 	o.mu.Unlock()
@@ -34,11 +36,11 @@ func (o *outdated) View(ctx context.Context) (*roll.View, error) {
 func TestFailedRecheckUndrainsNode(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		happen func(o *outdated, seen *roll.View) // under the lock
+		happen func(o *outdated, seen *clusterview.View) // under the lock
 		why    string
 	}{
-		{"another is not ready", func(o *outdated, _ *roll.View) { o.nodeLocked("c").Wrong = []string{"behind"} }, "check budget blocks node b"},
-		{"what is seen is of before", func(o *outdated, seen *roll.View) { o.old = seen }, "check view blocks node b: the view of the cluster is older"},
+		{"another is not ready", func(o *outdated, _ *clusterview.View) { o.nodeLocked("c").Wrong = []string{"behind"} }, "check budget blocks node b"},
+		{"what is seen is of before", func(o *outdated, seen *clusterview.View) { o.old = seen }, "check view blocks node b: the view of the cluster is older"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o := &outdated{fakeCluster: newFakeCluster()}
@@ -47,7 +49,7 @@ func TestFailedRecheckUndrainsNode(t *testing.T) {
 				t.Fatal(err)
 			}
 			<-time.After(time.Second)
-			_, err = o.run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err = o.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.System = o
 				r.Say = func(e roll.Event) {
 					if e.State == roll.StatePeersAcked {
@@ -69,7 +71,7 @@ func TestFailedRecheckUndrainsNode(t *testing.T) {
 func TestNodeThatRefusesRestartIsUndrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = refusing{} })
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = refusing{} })
 		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "node b was not restarted") {
 			t.Errorf("%v", err)
 		}
@@ -79,7 +81,7 @@ func TestNodeThatRefusesRestartIsUndrained(t *testing.T) {
 
 type refusing struct{}
 
-func (refusing) Restart(context.Context, roll.Node, roll.Hold) error {
+func (refusing) Restart(context.Context, clusterview.Node, roll.Hold) error {
 	return &api.Error{Code: api.CodeCheckFailed, Message: "its configuration is wrong"}
 }
 
@@ -89,7 +91,7 @@ func TestMetadataLeadershipMovesBeforeStop(t *testing.T) {
 		s.leads = 5
 		led := ""
 		s.restarts = func(s *fakeCluster, _ string) error { led = s.view.MetaLeader; return nil }
-		if _, err := s.run(t, roll.Options{Only: []string{"a"}}, nil); err != nil {
+		if _, err := s.run(t, plans.Options{Only: []string{"a"}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		s.wantTouched(t, "a")
@@ -103,7 +105,7 @@ func TestTakeoverEndsLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		var taken time.Time
-		_, err := s.run(t, roll.Options{Settle: time.Hour}, func(r *roll.Runner) {
+		_, err := s.run(t, plans.Options{Settle: time.Hour}, func(r *roll.Runner) {
 			r.Say = func(e roll.Event) {
 				if e.State == roll.StateOwnersBack {
 					s.mu.Lock()
@@ -124,7 +126,7 @@ func TestRefusalDuringLastSettlePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		var refused time.Time
-		_, err := s.run(t, roll.Options{Only: []string{"b"}, Settle: time.Hour}, func(r *roll.Runner) {
+		_, err := s.run(t, plans.Options{Only: []string{"b"}, Settle: time.Hour}, func(r *roll.Runner) {
 			r.Say = func(e roll.Event) {
 				if e.State == roll.StateOwnersBack {
 					s.mu.Lock()

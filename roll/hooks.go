@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"tidal/node/api"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // This file runs the hooks before and after a node, and undoes the first for a node on which the roll gives up. The
@@ -26,7 +28,7 @@ type undoableHook struct {
 	before, undo func(ctx context.Context, node string) error
 	change       Change // It may be nil.
 
-	plan    *Plan
+	plan    *plans.Plan
 	records *nodeRecords
 	record  recordFunc
 	emit    func(Event)
@@ -153,7 +155,7 @@ func (r *Runner) runHookAfter(ctx context.Context, id string, d *nodeData) error
 // awaitAnswerAfterHook waits until a node answers, and returns its incarnation.
 func (r *Runner) awaitAnswerAfterHook(ctx context.Context, id string) (incarnation string, err error) {
 	wait := waitOptions{what: fmt.Sprintf("node %s to answer after the hook", id), node: id}
-	err = r.await(ctx, wait, func(v *View) (bool, string, error) {
+	err = r.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		n, isMember := v.Node(id)
 		switch {
 		case !isMember:

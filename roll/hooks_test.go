@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // runWithRestartingHook rolls with a hook After that restarts the node in hand, and returns at once.
 // The function arrange then decides how the node comes back.
 func (s *fakeCluster) runWithRestartingHook(t *testing.T, arrange func(id string)) (hooked []string, err error) {
 	t.Helper()
-	_, err = s.run(t, roll.Options{}, func(r *roll.Runner) {
+	_, err = s.run(t, plans.Options{}, func(r *roll.Runner) {
 		r.After = func(_ context.Context, id string) error {
 			s.mu.Lock()
 			defer s.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/clip"
 	"tidal/node/rules/trial"
-	"tidal/roll/handover"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
@@ -92,7 +93,7 @@ type nodeData struct {
 // nodeRecords knows how far the roll has got with each node. It is this run's copy of what the journal says, and is
 // safe for concurrent use.
 type nodeRecords struct {
-	plan    *Plan
+	plan    *plans.Plan
 	sources incarnationSources
 	// ofEarlierRuns is the journal's content at the start of this run.
 	ofEarlierRuns []api.RollNode
@@ -107,7 +108,7 @@ type nodeRecords struct {
 }
 
 // loadNodeRecords reads what earlier runs of a roll have recorded.
-func loadNodeRecords(plan *Plan, ofEarlierRuns []api.RollNode) (*nodeRecords, error) {
+func loadNodeRecords(plan *plans.Plan, ofEarlierRuns []api.RollNode) (*nodeRecords, error) {
 	records := &nodeRecords{plan: plan, ofEarlierRuns: ofEarlierRuns, earlierComparisons: map[string]comparisonRecord{}}
 	records.mu.entries = map[string]journalEntry{}
 
@@ -176,13 +177,13 @@ func (n *nodeRecords) remaining() []string {
 func (n *nodeRecords) inProgress(rest []string, hasNeighbours bool) []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	hasCompanions := hasNeighbours || n.plan.hasSharedMachines()
+	hasCompanions := hasNeighbours || n.plan.HasSharedMachines()
 	var stopped, drained []string
 	for _, id := range rest {
 		switch state := n.mu.entries[id].state; {
 		case state.stopped():
 			stopped = append(stopped, id)
-		case state != "" && state != StateCheck && !n.plan.traits().claimsExpire:
+		case state != "" && state != StateCheck && !traitsOf(n.plan).claimsExpire:
 			drained = append(drained, id)
 		case hasCompanions && n.drainedEarlier(id): // Another node on its machine may still be drained.
 			drained = append(drained, id)
@@ -280,11 +281,11 @@ const (
 // journalWriter writes the records of nodes to the journal, together with the progress of the roll.
 type journalWriter struct {
 	journal Journal
-	plan    *Plan
+	plan    *plans.Plan
 	hold    Hold
 	records *nodeRecords
-	counter *requestCounter
-	earlier *earlierRuns
+	counter *reports.Counter
+	earlier *reports.EarlierRuns
 
 	comparison  *comparison
 	canaryWatch *canaryWatch
@@ -296,7 +297,7 @@ type storedNodeData struct {
 	nodeData
 
 	Comparison comparisonRecord `json:"comparison,omitzero"`
-	Handover   handover.Record  `json:"handover,omitzero"`
+	Handover   HandoverRecord   `json:"handover,omitzero"`
 	// Canary concerns the whole roll. It is stored here because a run that is killed leaves no report.
 	Canary   canaryRecord      `json:"canary,omitzero"`
 	Progress *api.RollProgress `json:"progress,omitempty"`
@@ -308,9 +309,9 @@ type storedNodeData struct {
 func (j *journalWriter) changeFor(node string, e journalEntry, waiting string) (api.RollChange, error) {
 	record := storedNodeData{nodeData: e.data, Comparison: j.comparison.stateOf(node).record, Canary: j.canaryWatch.nextRecord()}
 	record.Handover = j.handovers.recordOf(node)
-	if j.plan.traits().countsRequests {
-		sum := j.counter.report(j.hold.Roll, j.plan)
-		j.earlier.addTo(sum)
+	if traitsOf(j.plan).countsRequests {
+		sum := j.counter.Report(j.hold.Roll)
+		j.earlier.AddTo(sum)
 		record.Progress = &api.RollProgress{
 			At:        time.Now().UTC(),
 			Waiting:   clip.Fit(waiting, api.MaxRollText),
@@ -332,7 +333,7 @@ func (j *journalWriter) changeFor(node string, e journalEntry, waiting string) (
 // fails, the wait goes on and publishes nothing more.
 func (j *journalWriter) publish(ctx context.Context, w waitOptions, p *stallDetector) {
 	isDue := !p.publishAt.IsZero() && !time.Now().Before(p.publishAt)
-	if !isDue || !j.plan.traits().countsRequests {
+	if !isDue || !traitsOf(j.plan).countsRequests {
 		return
 	}
 	p.publishAt = time.Time{}

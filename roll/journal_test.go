@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestRollStopsAtStateJournalCannotRecord(t *testing.T) {
@@ -22,7 +23,7 @@ func TestRollStopsAtStateJournalCannotRecord(t *testing.T) {
 				}
 				return nil
 			}
-			_, err := s.run(t, roll.Options{}, nil)
+			_, err := s.run(t, plans.Options{}, nil)
 			if err == nil || !strings.Contains(err.Error(), "the journal could not record the state "+string(state)+" of node b: no quorum") {
 				t.Errorf("in state %s: %v", state, err)
 			}
@@ -57,7 +58,7 @@ func TestJournalWriteWithUnknownOutcomeIsRetried(t *testing.T) {
 				}
 				return nil
 			}
-			_, err := s.run(t, roll.Options{}, nil)
+			_, err := s.run(t, plans.Options{}, nil)
 			if paused := s.roll.Status == api.RollPaused; paused != c.paused || paused != (err != nil) {
 				t.Errorf("%d times %v: %s, %v", c.lost, c.answer, s.roll.Status, err)
 			}
@@ -93,7 +94,7 @@ func TestSuspendedOperatorThatLostRollGetsErrTaken(t *testing.T) {
 					s.restarts = nil
 				}
 				began := time.Now()
-				_, err := s.run(t, roll.Options{}, nil)
+				_, err := s.run(t, plans.Options{}, nil)
 				if !errors.Is(err, roll.ErrTaken) || errors.As(err, new(*roll.TroubleError)) {
 					t.Errorf("%s is answered %s: %v", first, code, err)
 				}
@@ -121,7 +122,7 @@ func TestUnrecordedEndIsReportedWithHint(t *testing.T) {
 				}
 				return nil
 			}
-			report, err := s.run(t, roll.Options{}, nil)
+			report, err := s.run(t, plans.Options{}, nil)
 			if err == nil || !strings.Contains(err.Error(), "the journal could not be updated, and still shows the roll as running: no quorum") || report == nil {
 				t.Errorf("%+v, %v", report, err)
 			}
@@ -144,7 +145,7 @@ func TestRollIsNotResumedFromADamagedRecordOfANode(t *testing.T) {
 		s := newFakeCluster()
 		s.roll.Nodes = []api.RollNode{{Node: "b", State: string(roll.StateStop), Data: []byte(`{"before":7}`)}}
 
-		_, err := s.run(t, roll.Options{}, nil)
+		_, err := s.run(t, plans.Options{}, nil)
 		if err == nil || !strings.Contains(err.Error(), "read the journal of node b") {
 			t.Errorf("got %v", err)
 		}

@@ -13,6 +13,9 @@ import (
 
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
@@ -24,9 +27,9 @@ func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			isSafe := true
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
-				r.Safe = func(context.Context, []roll.Node) roll.Check {
-					return roll.Check{Name: "safe", Level: map[bool]roll.Level{true: roll.OK, false: roll.Block}[isSafe]}
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
+				r.Safe = func(context.Context, []clusterview.Node) checks.Check {
+					return checks.Check{Name: "safe", Level: map[bool]checks.Level{true: checks.OK, false: checks.Block}[isSafe]}
 				}
 				r.After = func(_ context.Context, node string) error {
 					if node == "a" {
@@ -40,7 +43,7 @@ func TestRollIsDoneOnlyIfEachNodeCouldStopAgain(t *testing.T) {
 			s.nodeLocked("b").Wrong = nil
 			s.nodeLocked("b").Unreached = nil
 			s.next()
-			if _, err = s.run(t, roll.Options{}, nil); err != nil {
+			if _, err = s.run(t, plans.Options{}, nil); err != nil {
 				t.Errorf("after the repair: %v", err)
 			}
 			s.wantTouched(t, "b", "c", "a")
@@ -75,7 +78,7 @@ func hang(ctx context.Context) string {
 func TestCanaryThatHangsOrFailsAtTheEndIsNoSuccess(t *testing.T) {
 	for _, broken := range []func(context.Context) string{hang, func(context.Context) string { return "refused" }} {
 		synctest.Test(t, func(t *testing.T) {
-			report, err := newFakeCluster().run(t, roll.Options{MaxRefusals: 1000}, withCanaryThatBreaks("a", broken))
+			report, err := newFakeCluster().run(t, plans.Options{MaxRefusals: 1000}, withCanaryThatBreaks("a", broken))
 			wantPause(t, err, "all nodes have had their turn, but the canary is failing", "")
 			if report.Refused == 0 {
 				t.Errorf("no attempt counts as failed: %+v", report.Canary)
@@ -87,7 +90,7 @@ func TestCanaryThatHangsOrFailsAtTheEndIsNoSuccess(t *testing.T) {
 func TestNoNodeStopsWhileTheCanaryHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		_, err := s.run(t, roll.Options{MaxRefusals: 1000}, func(r *roll.Runner) {
+		_, err := s.run(t, plans.Options{MaxRefusals: 1000}, func(r *roll.Runner) {
 			withCanaryThatBreaks("b", hang)(r)
 			r.Before = func(context.Context, string) error { <-time.After(5 * time.Second); return nil }
 		})
@@ -101,7 +104,7 @@ func TestNodeThatIsDownIsStartedAlthoughTheCanaryFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			s.nodeLocked("c").Incarnation = ""
-			report, err := s.run(t, roll.Options{AllowUnavailable: true}, func(r *roll.Runner) {
+			report, err := s.run(t, plans.Options{AllowUnavailable: true}, func(r *roll.Runner) {
 				r.Canary = &canary.Canary{Every: time.Second, Attempt: func(context.Context, uint64) string {
 					s.mu.Lock()
 					defer s.mu.Unlock()
@@ -158,14 +161,14 @@ func TestSearchForLostWritesSurvivesAPause(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, store := newFakeCluster(), &countingStore{}
 			store.isSilent.Store(true)
-			s.run(t, roll.Options{PauseAfter: 1}, store.withCanary(false))
+			s.run(t, plans.Options{PauseAfter: 1}, store.withCanary(false))
 			store.isSilent.Store(false)
 			store.stored.Add(-lost)
 
 			// A second resume must not count the same loss again.
 			for range 1 + lost/2 {
 				s.next()
-				report, err := s.run(t, roll.Options{}, store.withCanary(true))
+				report, err := s.run(t, plans.Options{}, store.withCanary(true))
 				if report.Canary.LostWrites != uint64(lost) || (err != nil) != (lost > 0) || report.Canary.Unknown != "" {
 					t.Errorf("%d writes are lost: %+v, %v", lost, report.Canary, err)
 				}
@@ -178,7 +181,7 @@ func TestNoFurtherNodeStopsOnceAWriteIsLost(t *testing.T) {
 	for _, pauseAfter := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			s, store := newFakeCluster(), &countingStore{}
-			s.run(t, roll.Options{PauseAfter: pauseAfter}, func(r *roll.Runner) {
+			s.run(t, plans.Options{PauseAfter: pauseAfter}, func(r *roll.Runner) {
 				store.withCanary(false)(r)
 				if pauseAfter == 0 {
 					r.After = func(context.Context, string) error { store.stored.Add(-2); return nil }
@@ -189,7 +192,7 @@ func TestNoFurtherNodeStopsOnceAWriteIsLost(t *testing.T) {
 			}
 
 			s.next()
-			report, err := s.run(t, roll.Options{}, store.withCanary(true))
+			report, err := s.run(t, plans.Options{}, store.withCanary(true))
 			wantPause(t, err, "has lost 2 of the writes", "abort")
 			s.wantTouched(t, "b")
 			if strings.Contains(report.Why, "also") {
@@ -205,9 +208,9 @@ func TestRepairOfOneNodeIsDoneAlthoughItCouldNotStopAgain(t *testing.T) {
 		s.nodeLocked("b").Wrong = []string{"it replicates nothing"}
 		isSafe := true
 
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-			r.Safe = func(context.Context, []roll.Node) roll.Check {
-				return roll.Check{Name: "safe", Level: map[bool]roll.Level{true: roll.OK, false: roll.Block}[isSafe]}
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+			r.Safe = func(context.Context, []clusterview.Node) checks.Check {
+				return checks.Check{Name: "safe", Level: map[bool]checks.Level{true: checks.OK, false: checks.Block}[isSafe]}
 			}
 			r.Before = func(context.Context, string) error { s.nodeLocked("b").Wrong = nil; return nil }
 			r.After = func(context.Context, string) error { isSafe = false; return nil }
@@ -223,7 +226,7 @@ func TestSearchThatCannotBeMadeEndsNoRollUnlessItIsAccepted(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, store := newFakeCluster(), &countingStore{}
 			store.isSilent.Store(true)
-			s.run(t, roll.Options{PauseAfter: 1}, func(r *roll.Runner) {
+			s.run(t, plans.Options{PauseAfter: 1}, func(r *roll.Runner) {
 				store.withCanary(false)(r)
 				if laterRunsCanSearch {
 					r.Canary.Begin = nil
@@ -234,12 +237,12 @@ func TestSearchThatCannotBeMadeEndsNoRollUnlessItIsAccepted(t *testing.T) {
 			// The first pause was not for the search, so the flag accepts nothing yet.
 			for _, acceptsLoss := range []bool{true, false} {
 				s.next()
-				_, err := s.run(t, roll.Options{}, store.withCanary(acceptsLoss))
+				_, err := s.run(t, plans.Options{}, store.withCanary(acceptsLoss))
 				wantPause(t, err, "it is unknown whether", "--accept-loss")
 			}
 
 			s.next()
-			report, err := s.run(t, roll.Options{}, store.withCanary(true))
+			report, err := s.run(t, plans.Options{}, store.withCanary(true))
 			if err != nil || !strings.Contains(report.Canary.Unknown, "the search failed") {
 				t.Errorf("%s: %+v, %v", name, report.Canary, err)
 			}
@@ -252,7 +255,7 @@ func TestCanaryIsToldOfTheNodesThatAreAway(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("c").Wrong = []string{"it is cut off"}
 		var away []string
-		s.run(t, roll.Options{Skip: []string{"a", "c"}}, func(r *roll.Runner) {
+		s.run(t, plans.Options{Skip: []string{"a", "c"}}, func(r *roll.Runner) {
 			new(countingStore).withCanary(false)(r)
 			r.Canary.Begin = func(_ []byte, nodes []string) error { away = nodes; return nil }
 		})
@@ -265,17 +268,17 @@ func TestCanaryIsToldOfTheNodesThatAreAway(t *testing.T) {
 func TestNodeThatRestartsDuringTheLastLookPausesTheRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
-			r.Safe = func(context.Context, []roll.Node) roll.Check {
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
+			r.Safe = func(context.Context, []clusterview.Node) checks.Check {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if s.last() != "a done" || s.starts["b"] > 2 {
-					return roll.Check{Name: "safe", Level: roll.OK}
+					return checks.Check{Name: "safe", Level: checks.OK}
 				}
 
 				// Node b crashes after the last node is done, and is ready again at the next look.
 				s.away["b"] = time.Now()
-				return roll.Check{Name: "safe", Level: roll.Block}
+				return checks.Check{Name: "safe", Level: checks.Block}
 			}
 		})
 		wantPause(t, err, "node b has restarted since the roll finished it", "")

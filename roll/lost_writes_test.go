@@ -10,6 +10,7 @@ import (
 
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/plans"
 )
 
 // withLostWrites gives a runner a canary that always succeeds, and whose search for its writes has that result.
@@ -38,7 +39,7 @@ func TestRollIsDoneOnlyIfTheCanarysWritesAreKnownToBeThere(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var firstSearch time.Time
-			report, err := newFakeCluster().run(t, roll.Options{}, withLostWrites(func() (uint64, error) {
+			report, err := newFakeCluster().run(t, plans.Options{}, withLostWrites(func() (uint64, error) {
 				if firstSearch.IsZero() {
 					firstSearch = time.Now()
 				}
@@ -61,7 +62,7 @@ func TestRollIsDoneOnlyIfTheCanarysWritesAreKnownToBeThere(t *testing.T) {
 
 func TestTimeAfterTheLastAttemptIsNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		report, err := newFakeCluster().run(t, roll.Options{}, withLostWrites(func() (uint64, error) {
+		report, err := newFakeCluster().run(t, plans.Options{}, withLostWrites(func() (uint64, error) {
 			<-time.After(time.Minute)
 			return 0, nil
 		}))
@@ -73,16 +74,16 @@ func TestTimeAfterTheLastAttemptIsNoGap(t *testing.T) {
 
 func TestCanaryMayFailInAnAcceptedOutageUnlessALimitIsSet(t *testing.T) {
 	for _, tc := range []struct {
-		outages []roll.Harm
+		outages []plans.Harm
 		limit   uint64
 		status  string
 	}{
-		{[]roll.Harm{{Subject: "shard 0-5460"}}, 0, "done"},
-		{[]roll.Harm{{Subject: "shard 0-5460"}}, 1, "paused"},
+		{[]plans.Harm{{Subject: "shard 0-5460"}}, 0, "done"},
+		{[]plans.Harm{{Subject: "shard 0-5460"}}, 1, "paused"},
 		{nil, 0, "paused"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			report, _ := newFakeCluster().run(t, roll.Options{AllowUnavailable: true, MaxRefusals: tc.limit}, func(r *roll.Runner) {
+			report, _ := newFakeCluster().run(t, plans.Options{AllowUnavailable: true, MaxRefusals: tc.limit}, func(r *roll.Runner) {
 				r.Plan.Outages = tc.outages
 				r.Canary = &canary.Canary{Every: time.Second, Attempt: func(_ context.Context, n uint64) string {
 					return map[uint64]string{3: "down", 4: "down"}[n]
@@ -97,9 +98,9 @@ func TestCanaryMayFailInAnAcceptedOutageUnlessALimitIsSet(t *testing.T) {
 
 func TestLossThatThePlanListsIsReportedButFailsNoRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		report, err := newFakeCluster().run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {
+		report, err := newFakeCluster().run(t, plans.Options{AllowDataLoss: true}, func(r *roll.Runner) {
 			withLostWrites(func() (uint64, error) { return 3, nil })(r)
-			r.Plan.Losses = []roll.Harm{{Subject: "stream CACHE"}}
+			r.Plan.Losses = []plans.Harm{{Subject: "stream CACHE"}}
 		})
 		if err != nil || report.Canary.LostWrites != 3 {
 			t.Errorf("%v: %+v", err, report.Canary)
@@ -109,10 +110,10 @@ func TestLossThatThePlanListsIsReportedButFailsNoRoll(t *testing.T) {
 
 func TestLossOfUnloggedTablesExcusesNoLostRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := newFakeCluster().run(t, roll.Options{AllowDataLoss: true}, func(r *roll.Runner) {
+		_, err := newFakeCluster().run(t, plans.Options{AllowDataLoss: true}, func(r *roll.Runner) {
 			withLostWrites(func() (uint64, error) { return 3, nil })(r)
 			r.Plan.Profile = "patroni"
-			r.Plan.Losses = []roll.Harm{{Subject: "the unlogged tables of the database app"}}
+			r.Plan.Losses = []plans.Harm{{Subject: "the unlogged tables of the database app"}}
 		})
 		wantPause(t, err, "has lost 3 of the writes", "")
 	})
@@ -122,13 +123,13 @@ func TestLossOfUnloggedTablesExcusesNoLostRow(t *testing.T) {
 func TestLossBeforeAPauseFailsTheResumedRollToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		first, _ := s.run(t, roll.Options{PauseAfter: 1}, withLostWrites(func() (uint64, error) { return 2, nil }))
+		first, _ := s.run(t, plans.Options{PauseAfter: 1}, withLostWrites(func() (uint64, error) { return 2, nil }))
 		if !first.Failed || !strings.Contains(first.Why, "has lost 2") {
 			t.Fatalf("the pause hides the loss: %+v", first)
 		}
 
 		s.next()
-		second, err := s.run(t, roll.Options{}, withLostWrites(func() (uint64, error) { return 0, nil }))
+		second, err := s.run(t, plans.Options{}, withLostWrites(func() (uint64, error) { return 0, nil }))
 		if err == nil || second.Status != "paused" || second.Canary.LostWrites != 2 {
 			t.Errorf("the resumed roll is %s with %+v: %v", second.Status, second.Canary, err)
 		}

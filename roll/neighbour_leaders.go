@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
-	"tidal/roll/checkname"
-	"tidal/roll/systems"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 )
 
 // A roll can harm a neighbour without stopping any of its nodes. For example, Patroni loses its leader if it
@@ -24,7 +26,7 @@ const (
 )
 
 // leadersByGroup has a ready leader for each group of a cluster. Without groups, its only key is "".
-type leadersByGroup map[string]Node
+type leadersByGroup map[string]clusterview.Node
 
 func leadersOf(ctx context.Context, cluster System) (leadersByGroup, error) {
 	view, err := viewOfNeighbour(ctx, cluster)
@@ -34,17 +36,17 @@ func leadersOf(ctx context.Context, cluster System) (leadersByGroup, error) {
 	return leadersIn(view)
 }
 
-func viewOfNeighbour(ctx context.Context, cluster System) (*View, error) {
+func viewOfNeighbour(ctx context.Context, cluster System) (*clusterview.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourViewLimit)
 	defer cancel()
 	return viewWithoutLinks(ctx, cluster)
 }
 
-func leadersIn(view *View) (leadersByGroup, error) {
+func leadersIn(view *clusterview.View) (leadersByGroup, error) {
 	leaders := leadersByGroup{}
 	for i := range view.Nodes {
 		n := &view.Nodes[i]
-		isReadyLeader := n.Role == RoleLeader && n.Ready()
+		isReadyLeader := n.Role == clusterview.RoleLeader && n.Ready()
 		if isReadyLeader || n.ID == view.MetaLeader {
 			leaders[n.Group] = *n
 		}
@@ -60,7 +62,7 @@ type neighbourWatch struct {
 	// watched holds all such clusters by their names, and rolled those whose nodes the roll stops too.
 	watched map[string]System
 	rolled  map[string]*Runner
-	plan    *Plan
+	plan    *plans.Plan
 	records *nodeRecords
 	emit    func(Event)
 
@@ -85,8 +87,8 @@ func (w *neighbourWatch) rememberLeaders(ctx context.Context) {
 // CheckStore returns a check that blocks the stop of nodes of Patroni while an etcd among the neighbours is known to
 // have no leader. In failsafe mode, the primary then keeps leading only as long as every member answers. Nodes that are
 // down may be started. profile is that of the rolled cluster, and neighbours has the clusters that share its hosts.
-func CheckStore(ctx context.Context, profile string, nodes []Node, neighbours map[string]System) []Check {
-	stopsRunningNode := slices.ContainsFunc(nodes, func(n Node) bool { return n.Live() })
+func CheckStore(ctx context.Context, profile string, nodes []clusterview.Node, neighbours map[string]System) []checks.Check {
+	stopsRunningNode := slices.ContainsFunc(nodes, func(n clusterview.Node) bool { return n.Live() })
 	if profile != systems.Patroni || !stopsRunningNode {
 		return nil
 	}
@@ -97,9 +99,9 @@ func CheckStore(ctx context.Context, profile string, nodes []Node, neighbours ma
 			continue
 		}
 		if _, err = leadersIn(view); err != nil {
-			return []Check{{
-				Name:   checkname.SharedHosts,
-				Level:  Block,
+			return []checks.Check{{
+				Name:   checks.SharedHosts,
+				Level:  checks.Block,
 				Detail: fmt.Sprintf("Patroni depends on cluster %s, but %v", name, err),
 				Hint:   fmt.Sprintf("mend that cluster first, see `tidal status --cluster %s`; if Patroni keeps its lock elsewhere, take it out of shares_hosts", name),
 			}}

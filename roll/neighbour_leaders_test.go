@@ -9,23 +9,25 @@ import (
 	"testing/synctest"
 
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // dependentCluster is a neighbour of one node, whose lock is in the rolled cluster.
 type dependentCluster struct {
 	roll.System // A watch calls only the methods below.
 
-	node              roll.Node
+	node              clusterview.Node
 	profile           string
 	viewErr, storeErr error
 }
 
 func newDependentCluster() *dependentCluster {
-	return &dependentCluster{node: roll.Node{ID: "x", Role: roll.RoleLeader, Incarnation: "1"}}
+	return &dependentCluster{node: clusterview.Node{ID: "x", Role: clusterview.RoleLeader, Incarnation: "1"}}
 }
 
-func (d *dependentCluster) View(context.Context) (*roll.View, error) {
-	return &roll.View{Profile: d.profile, Nodes: []roll.Node{d.node}}, d.viewErr
+func (d *dependentCluster) View(context.Context) (*clusterview.View, error) {
+	return &clusterview.View{Profile: d.profile, Nodes: []clusterview.Node{d.node}}, d.viewErr
 }
 
 func (d *dependentCluster) Capabilities() roll.Capabilities {
@@ -38,7 +40,7 @@ func (d *dependentCluster) awaitStoreContact(context.Context, string) (bool, err
 
 func TestRollPausesWhenANeighbourLosesItsLeader(t *testing.T) {
 	for why, fault := range map[string]func(*dependentCluster){
-		"it shows no leader":      func(d *dependentCluster) { d.node.Role = roll.RoleFollower },
+		"it shows no leader":      func(d *dependentCluster) { d.node.Role = clusterview.RoleFollower },
 		"no leader that is ready": func(d *dependentCluster) { d.node.Wrong = []string{"it is no primary"} },
 		"it cannot be asked":      func(d *dependentCluster) { d.viewErr = errors.New("refused") },
 		"its node x is cut off":   func(d *dependentCluster) { d.storeErr = errors.New("is cut off") },
@@ -48,7 +50,7 @@ func TestRollPausesWhenANeighbourLosesItsLeader(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rolled := newFakeCluster()
 				neighbour := newDependentCluster()
-				_, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) {
+				_, err := rolled.run(t, plans.Options{}, func(r *roll.Runner) {
 					r.Watched = map[string]roll.System{"pg": neighbour}
 					r.After = func(_ context.Context, node string) error {
 						if node == restarted[len(restarted)-1] {
@@ -70,10 +72,10 @@ func TestNeighbourThatHadNoLeaderOnlyGetsAWarning(t *testing.T) {
 		rolled := newFakeCluster()
 		watched := map[string]roll.System{
 			"healthy":    newDependentCluster(),
-			"leaderless": &dependentCluster{node: roll.Node{ID: "x"}},
+			"leaderless": &dependentCluster{node: clusterview.Node{ID: "x"}},
 			"silent":     &dependentCluster{viewErr: errors.New("refused")},
 		}
-		if _, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) { r.Watched = watched }); err != nil {
+		if _, err := rolled.run(t, plans.Options{}, func(r *roll.Runner) { r.Watched = watched }); err != nil {
 			t.Fatal(err)
 		}
 
@@ -97,8 +99,8 @@ func TestOnlyPatroniWaitsForTheLeaderOfItsEtcd(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			rolled := newFakeCluster()
-			leaderless := &dependentCluster{profile: test.neighbour, node: roll.Node{ID: "x"}}
-			_, err := rolled.run(t, roll.Options{}, func(r *roll.Runner) {
+			leaderless := &dependentCluster{profile: test.neighbour, node: clusterview.Node{ID: "x"}}
+			_, err := rolled.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Plan.Profile = test.rolled
 				r.Watched = map[string]roll.System{"other": leaderless}
 			})

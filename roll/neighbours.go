@@ -5,50 +5,42 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"tidal/node/api"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
-
-// A reboot also stops the nodes that other clusters have on the machine. This file calls such a
-// cluster a neighbour, and calls its node on the rebooted machine a companion.
-//
-// Each neighbour has a Runner, and a roll in its own journal. That roll holds the neighbour's lock,
-// runs its canary and records its drains, so that a resume or an abort finds them. It takes no step
-// of its own: the main runner leads each companion through the usual steps, together with its own
-// node.
-
-// SharedHost says that the machine of one of a plan's nodes also runs a node of another cluster.
-type SharedHost struct {
-	Node      string `json:"node"`
-	Cluster   string `json:"cluster"` // The name of the other cluster's context.
-	OtherNode string `json:"other_node"`
-}
-
-// MainRoll identifies the roll that a neighbour's roll is a part of.
-type MainRoll struct {
-	Cluster string `json:"cluster"`
-	Roll    uint64 `json:"roll"`
-	// Began is the start time of the main roll. The id alone is not enough, because two operators
-	// with separate journal files may each have a roll with that id.
-	Began time.Time `json:"began"`
-}
 
 // companion is a node that runs on the same machine as the node being rolled. It belongs to a neighbour,
 // or to the same cluster.
 type companion struct {
-	SharedHost
+	plans.SharedHost
 
 	runner *Runner
-	node   Node // the node as it was when it passed its checks
+	node   clusterview.Node // the node as it was when it passed its checks
 }
 
 // batch returns the companion and the other nodes of its cluster that stop with it.
-func (c *companion) batch() []string { return c.runner.Plan.nodesOnMachineOf(c.OtherNode) }
+func (c *companion) batch() []string { return c.runner.Plan.NodesOnMachineOf(c.OtherNode) }
 
 func (r *Runner) companionsOf(id string) []*companion {
 	return slices.Concat(r.ownCompanionsOf(id), r.neighbourCompanionsOf(id))
+}
+
+// ownCompanionsOf returns the other nodes of this cluster that the given node takes through a reboot. In the
+// roll of a neighbour there are none, because the main roll leads all nodes of the machine.
+func (r *Runner) ownCompanionsOf(id string) []*companion {
+	if r.main != nil || !r.Plan.IsFirstOnMachine(id) {
+		return nil
+	}
+
+	var companions []*companion
+	for _, other := range r.Plan.NodesOnMachineOf(id)[1:] {
+		shared := plans.SharedHost{Node: id, Cluster: r.Plan.Cluster, OtherNode: other}
+		companions = append(companions, &companion{SharedHost: shared, runner: r})
+	}
+	return companions
 }
 
 func (r *Runner) neighbourCompanionsOf(id string) []*companion {
@@ -67,7 +59,7 @@ func forEachCompanion(companions []*companion, step func(*companion) error) erro
 	for _, c := range companions {
 		err := step(c)
 		if isOfNeighbour := c.runner.main != nil; err != nil && isOfNeighbour {
-			return c.runner.main.Plan.neighbourError(c.Cluster, err)
+			return c.runner.main.neighbourError(c.Cluster, err)
 		}
 		if err != nil {
 			return err
@@ -79,7 +71,7 @@ func forEachCompanion(companions []*companion, step func(*companion) error) erro
 // neighbourError converts an error of a neighbour's roll into an error of the main roll that names
 // the neighbour. If the neighbour's lock was lost, the main roll only pauses, because it still
 // holds its own lock.
-func (p *Plan) neighbourError(cluster string, err error) error {
+func (r *Runner) neighbourError(cluster string, err error) error {
 	if errors.Is(err, ErrTaken) {
 		return &TroubleError{Why: lostLockText(cluster)}
 	}
@@ -95,7 +87,7 @@ func (p *Plan) neighbourError(cluster string, err error) error {
 		Hint:      trouble.Hint,
 		requested: trouble.requested,
 	}
-	for _, shared := range p.SharedHosts {
+	for _, shared := range r.Plan.SharedHosts {
 		if shared.Cluster == cluster && shared.OtherNode == trouble.Node {
 			out.Node = shared.Node
 		}
@@ -137,7 +129,7 @@ func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 	if untold, ok := errors.AsType[*UntoldError](err); ok {
 		err = &TroubleError{Why: untold.Error()}
 	}
-	return r.Plan.neighbourError(name, err)
+	return r.neighbourError(name, err)
 }
 
 // followMainRoll ends a neighbour's roll in the same way as the main roll has ended, and returns
@@ -172,27 +164,27 @@ func (r *Runner) followMainRoll(ctx context.Context, name string, mainErr error)
 // blockedByNeighbours asks the neighbour clusters whether the machine of the given node may be
 // rebooted. It returns the first check that blocks, or nil. It runs together with the node's own
 // checks, so that all clusters allow the reboot at the same moment.
-func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []Check {
+func (r *Runner) blockedByNeighbours(ctx context.Context, id string) []checks.Check {
 	for _, c := range r.neighbourCompanionsOf(id) {
 		for _, check := range c.blockingChecks(ctx) {
 			// Skip the check "refused". The count of refused requests never falls, so waiting for
 			// it would be useless. When the companion runs its own checks, that check pauses the
 			// roll at once.
-			if check.Name != checkname.Refused {
+			if check.Name != checks.Refused {
 				check.Name = c.Cluster + "/" + check.Name
-				return []Check{check}
+				return []checks.Check{check}
 			}
 		}
 	}
 	return nil
 }
 
-func (c *companion) blockingChecks(ctx context.Context) []Check {
+func (c *companion) blockingChecks(ctx context.Context) []checks.Check {
 	view, err := c.runner.System.View(ctx)
 	if err != nil {
-		return []Check{{
-			Name:   checkname.View,
-			Level:  Block,
+		return []checks.Check{{
+			Name:   checks.View,
+			Level:  checks.Block,
 			Detail: err.Error(),
 			Hint:   "see `tidal status --cluster " + c.Cluster + "`",
 		}}
@@ -242,7 +234,7 @@ func (c *companion) wrapReboot(ctx context.Context, reboot func() error) func() 
 	}
 }
 
-func (r *Runner) aroundReboot(ctx context.Context, n Node, reboot func() error) error {
+func (r *Runner) aroundReboot(ctx context.Context, n clusterview.Node, reboot func() error) error {
 	if r.AroundReboot == nil {
 		return reboot()
 	}

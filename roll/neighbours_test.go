@@ -9,6 +9,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // sharedMachine is the machine of node b of the rolled cluster. It also runs node b of the cluster "cache".
@@ -21,7 +23,7 @@ func newSharedMachine(t *testing.T) *sharedMachine {
 	t.Helper()
 	m := &sharedMachine{rolled: newFakeCluster(), cache: newFakeCluster()}
 	m.cache.view.Cluster = "cache"
-	plan, err := roll.NewPlan(m.cache.view, roll.Options{Only: []string{"b"}, Stall: 30 * time.Second})
+	plan, err := plans.New(m.cache.view, plans.Options{Only: []string{"b"}, Stall: 30 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,15 +32,15 @@ func newSharedMachine(t *testing.T) *sharedMachine {
 }
 
 // Restart reboots the machine, which restarts both of its nodes.
-func (m *sharedMachine) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (m *sharedMachine) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	return errors.Join(m.rolled.Restart(ctx, n, h), m.cache.Restart(ctx, n, h))
 }
 
 func (m *sharedMachine) roll(t *testing.T) error {
 	t.Helper()
-	_, err := m.rolled.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+	_, err := m.rolled.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
 		r.Driver = m
-		r.Plan.SharedHosts = []roll.SharedHost{{Node: "b", Cluster: "cache", OtherNode: "b"}}
+		r.Plan.SharedHosts = []plans.SharedHost{{Node: "b", Cluster: "cache", OtherNode: "b"}}
 		r.Neighbours = map[string]*roll.Runner{"cache": m.cacheRunner}
 	})
 	return err
@@ -76,7 +78,7 @@ func TestSharedMachineIsNotRebootedUnlessTheOtherClusterIsKnownToAllowIt(t *test
 		},
 		"was not restarted: cluster cache": func(m *sharedMachine) {
 			// The lock is lost at the last moment, when only the renewal of the claim can show it.
-			m.cacheRunner.AroundReboot = func(_ context.Context, _ roll.Node, _ roll.Hold, reboot func() error) error {
+			m.cacheRunner.AroundReboot = func(_ context.Context, _ clusterview.Node, _ roll.Hold, reboot func() error) error {
 				m.cache.mu.Lock()
 				m.cache.roll.Epoch++
 				m.cache.mu.Unlock()

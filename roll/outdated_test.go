@@ -8,15 +8,17 @@ import (
 	"testing/synctest"
 
 	"tidal/roll"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 func TestNodeThatNoRestartCanUpdateIsLeftRunningAndReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		lowered := roll.Outdated{Why: "a pending restart", Procedure: "Restart the primary first"}
+		lowered := reports.Outdated{Why: "a pending restart", Procedure: "Restart the primary first"}
 
-		report, err := s.run(t, roll.Options{If: roll.ConditionOutdated}, func(r *roll.Runner) {
-			r.Outdated = func(context.Context, string) (roll.Outdated, error) { return lowered, nil }
+		report, err := s.run(t, plans.Options{If: plans.ConditionOutdated}, func(r *roll.Runner) {
+			r.Outdated = func(context.Context, string) (reports.Outdated, error) { return lowered, nil }
 		})
 
 		s.wantTouched(t)
@@ -30,11 +32,13 @@ func TestNodeThatCannotBeAskedAtTheEndIsReportedUnlessItWasSkipped(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 
-		report, err := s.run(t, roll.Options{Only: []string{"a"}}, func(r *roll.Runner) {
-			r.Outdated = func(context.Context, string) (roll.Outdated, error) { return roll.Outdated{}, errors.New("no answer") }
+		report, err := s.run(t, plans.Options{Only: []string{"a"}}, func(r *roll.Runner) {
+			r.Outdated = func(context.Context, string) (reports.Outdated, error) {
+				return reports.Outdated{}, errors.New("no answer")
+			}
 		})
 
-		if want := []roll.OutdatedNode{{Node: "a", Unknown: "no answer"}}; err != nil || !slices.Equal(report.Outdated, want) {
+		if want := []reports.OutdatedNode{{Node: "a", Unknown: "no answer"}}; err != nil || !slices.Equal(report.Outdated, want) {
 			t.Errorf("%v: %+v", err, report)
 		}
 	})

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"tidal/node/kit/clip"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
 )
 
@@ -61,7 +63,7 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 	}
 
 	// The checks replace what the stop knows of each node.
-	before := map[*Runner][]Node{r: {stop.node}}
+	before := map[*Runner][]clusterview.Node{r: {stop.node}}
 	for _, c := range stop.companions {
 		before[c.runner] = append(before[c.runner], c.node)
 	}
@@ -79,7 +81,7 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 
 // noteRestartsByPackage compares nodes with their state right before the installation. A node that does not answer now
 // is left out, because its cause is unknown.
-func (p *patcher) noteRestartsByPackage(ctx context.Context, cluster System, nodes []Node) {
+func (p *patcher) noteRestartsByPackage(ctx context.Context, cluster System, nodes []clusterview.Node) {
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return
@@ -131,7 +133,7 @@ func (r *Runner) restartReplacedServices(ctx context.Context, stop *pendingStop)
 //
 // A node that has been down all along is started, as a reboot or a plain roll would do. Otherwise the roll would wait
 // for a node that nothing brings back.
-func (r *Runner) restartIfReplacedOrDown(ctx context.Context, n Node, batch []string, found patchData) error {
+func (r *Runner) restartIfReplacedOrDown(ctx context.Context, n clusterview.Node, batch []string, found patchData) error {
 	if !n.Live() && !r.mustAnswer(n.ID) {
 		r.emit(Event{Event: "note", Node: n.ID, Note: "it is down, so its restart command runs"})
 		return r.restartService(ctx, n, batch, found)
@@ -151,7 +153,7 @@ func (r *Runner) restartIfReplacedOrDown(ctx context.Context, n Node, batch []st
 }
 
 // restartService repeats the checks for a drained node, and restarts it without its machine.
-func (r *Runner) restartService(ctx context.Context, n Node, batch []string, found patchData) error {
+func (r *Runner) restartService(ctx context.Context, n clusterview.Node, batch []string, found patchData) error {
 	found.ServiceOnly = true
 
 	checked, err := r.recheck(ctx, n, batch)
@@ -208,7 +210,7 @@ type patcher struct {
 	// driver is the roll's driver if that uses PresetPatch. Otherwise it is nil, and nothing is patched.
 	driver  *Exec
 	service Service // It may be nil.
-	plan    *Plan
+	plan    *plans.Plan
 	// since is the time from which an installed package counts as the work of the roll.
 	since time.Time
 
@@ -222,7 +224,7 @@ type patcher struct {
 // patchingDriver returns the driver if it uses PresetPatch, and otherwise nil.
 func patchingDriver(driver Driver) *Exec {
 	command, isCommand := driver.(*Exec)
-	if !isCommand || command.Preset != PresetPatch {
+	if !isCommand || command.Preset != plans.PresetPatch {
 		return nil
 	}
 	return command
@@ -248,7 +250,7 @@ func (p *patcher) completesPatches() bool { return p.patches() && p.service != n
 //
 // Not every package can be kept from restarting its service, so the installation counts as a stop, and recheck must
 // permit it.
-func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck func(context.Context) error) error {
+func (p *patcher) patch(ctx context.Context, n clusterview.Node, units []string, recheck func(context.Context) error) error {
 	// A refusal repeats the whole step, so this note shows which attempt has changed the machine. It appears only once,
 	// because an installation that waits for a lock is tried every few seconds, and each note would hide that wait.
 	announceInstallation := sync.OnceFunc(func() {
@@ -295,7 +297,7 @@ func (p *patcher) patch(ctx context.Context, n Node, units []string, recheck fun
 }
 
 // listKeptBack asks the machine of node n for the upgrades that a patch has left out.
-func (p *patcher) listKeptBack(ctx context.Context, n Node) patchData {
+func (p *patcher) listKeptBack(ctx context.Context, n clusterview.Node) patchData {
 	packages, err := MachineOf(n).KeptBackPackages(ctx)
 	if err != nil {
 		return patchData{KeptBackUnknown: clip.Fit(err.Error(), remote.OutputShown)}
@@ -313,7 +315,7 @@ func (p *patcher) unitOf(id string) string {
 
 // checkNotPatching keeps a roll from rebooting a machine on which an aborted roll has left a patch running. A machine
 // that cannot answer has run no such script for tidal either.
-func checkNotPatching(ctx context.Context, n Node) error {
+func checkNotPatching(ctx context.Context, n clusterview.Node) error {
 	if isPatching, err := MachineOf(n).IsPatching(ctx); err != nil || !isPatching {
 		return nil //nolint:nilerr // See above.
 	}
@@ -325,7 +327,7 @@ func checkNotPatching(ctx context.Context, n Node) error {
 }
 
 // listPackages asks the machine of node n what it has installed since the roll began, and what it has left out.
-func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
+func (p *patcher) listPackages(ctx context.Context, n clusterview.Node) patchData {
 	if !p.completesPatches() {
 		return patchData{}
 	}
@@ -345,7 +347,7 @@ func (p *patcher) listPackages(ctx context.Context, n Node) patchData {
 
 // addOtherServices records the services on a machine that still run a replaced file, except for ownUnits. The roll
 // restarts none of them, because it cannot know when that is safe.
-func (d *patchData) addOtherServices(ctx context.Context, n Node, ownUnits []string) {
+func (d *patchData) addOtherServices(ctx context.Context, n clusterview.Node, ownUnits []string) {
 	services, err := MachineOf(n).ServicesWithReplacedFiles(ctx)
 	if err != nil {
 		d.OtherServicesUnknown = clip.Fit(err.Error(), remote.OutputShown)
@@ -358,7 +360,7 @@ func (d *patchData) addOtherServices(ctx context.Context, n Node, ownUnits []str
 }
 
 // replacedFile returns a file that the service of node n still runs although it was replaced, or "".
-func (p *patcher) replacedFile(ctx context.Context, n Node) (string, error) {
+func (p *patcher) replacedFile(ctx context.Context, n clusterview.Node) (string, error) {
 	unit := p.unitOf(n.ID)
 	if unit == "" {
 		return "", errors.New("the recipe names no systemd unit that its restart would restart")
@@ -369,7 +371,7 @@ func (p *patcher) replacedFile(ctx context.Context, n Node) (string, error) {
 }
 
 // isKnownToBeCurrent reports whether node n is up, and certainly runs no replaced file.
-func (p *patcher) isKnownToBeCurrent(ctx context.Context, n Node) bool {
+func (p *patcher) isKnownToBeCurrent(ctx context.Context, n clusterview.Node) bool {
 	file, err := p.replacedFile(ctx, n)
 	runsNoReplacedFile := file == "" && err == nil
 	return n.Live() && runsNoReplacedFile
@@ -382,12 +384,12 @@ func (p *patcher) confirmServiceRestart(ctx context.Context, id string, found *p
 		found.RestartedBy, _ = cause.(string)
 	}
 
-	at := slices.IndexFunc(p.plan.Nodes, func(n Planned) bool { return n.Node == id })
+	at := slices.IndexFunc(p.plan.Nodes, func(n plans.Planned) bool { return n.Node == id })
 	if !found.ServiceOnly || at < 0 {
 		return
 	}
 
-	file, err := p.replacedFile(ctx, Node{ID: id, Address: p.plan.Nodes[at].Host})
+	file, err := p.replacedFile(ctx, clusterview.Node{ID: id, Address: p.plan.Nodes[at].Host})
 	if err != nil {
 		found.ReplacedUnknown = err.Error()
 	}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"tidal/roll/clusterview"
 )
 
 // sshToLockedMachine stands in for ssh. Its first two installations meet the lock of another dnf.
@@ -41,7 +43,7 @@ func TestPatchInstallsNothingIfTheChecksRefuseAfterTheDownload(t *testing.T) {
 	refuse := func(context.Context) error { return refusal }
 	patching := &patcher{driver: &Exec{}, checkStop: refuse, emit: func(Event) {}}
 
-	err := patching.patch(t.Context(), Node{ID: "a", Address: "a.example.com:2379"}, nil, refuse)
+	err := patching.patch(t.Context(), clusterview.Node{ID: "a", Address: "a.example.com:2379"}, nil, refuse)
 
 	if !errors.Is(err, refusal) {
 		t.Errorf("the patch has ended with %v, want the refusal", err)
@@ -60,7 +62,7 @@ func TestInstallationThatWaitsForALockIsAnnouncedOnce(t *testing.T) {
 		permit := func(context.Context) error { return nil }
 		patching := &patcher{driver: &Exec{}, checkStop: permit, emit: func(e Event) { notes = append(notes, e.Note) }}
 
-		if err := patching.patch(t.Context(), Node{ID: "a", Address: "a.example.com:2379"}, nil, permit); err != nil {
+		if err := patching.patch(t.Context(), clusterview.Node{ID: "a", Address: "a.example.com:2379"}, nil, permit); err != nil {
 			t.Fatal(err)
 		}
 

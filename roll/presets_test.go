@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
 )
 
@@ -15,22 +18,22 @@ func TestUnitMustExistAndBeEnabledForAReboot(t *testing.T) {
 		preset    string
 		show      string
 		isEnabled string
-		want      roll.Level
+		want      checks.Level
 	}{
-		{roll.PresetReboot, "echo loaded", "echo enabled; echo enabled", roll.OK},
-		{roll.PresetReboot, "echo loaded", "echo disabled; echo enabled", roll.OK},
-		{roll.PresetReboot, "echo loaded", "echo disabled; echo disabled; exit 1", roll.Block},
-		{roll.PresetPatch, "echo loaded", "echo enabled-runtime; exit 1", roll.Block},
-		{roll.PresetPatch, "echo loaded", "exit 255", roll.Warn},
-		{roll.PresetSystemd, "echo loaded", "echo disabled; exit 1", roll.OK},
-		{roll.PresetSystemd, "echo not-found", "exit 1", roll.Block},
-		{roll.PresetSystemd, "exit 255", "exit 255", roll.Warn},
+		{plans.PresetReboot, "echo loaded", "echo enabled; echo enabled", checks.OK},
+		{plans.PresetReboot, "echo loaded", "echo disabled; echo enabled", checks.OK},
+		{plans.PresetReboot, "echo loaded", "echo disabled; echo disabled; exit 1", checks.Block},
+		{plans.PresetPatch, "echo loaded", "echo enabled-runtime; exit 1", checks.Block},
+		{plans.PresetPatch, "echo loaded", "exit 255", checks.Warn},
+		{plans.PresetSystemd, "echo loaded", "echo disabled; exit 1", checks.OK},
+		{plans.PresetSystemd, "echo not-found", "exit 1", checks.Block},
+		{plans.PresetSystemd, "exit 255", "exit 255", checks.Warn},
 	} {
 		onlySSH(t, "case $* in *LoadState*) "+tc.show+";; *is-enabled*) "+tc.isEnabled+";; esac")
 		driver := roll.Exec{Preset: tc.preset}
-		checks := preflight.CheckUnit(t.Context(), &driver, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
-		if len(checks) != 1 || checks[0].Level != tc.want {
-			t.Errorf("%+v: the checks are %+v", tc, checks)
+		results := preflight.CheckUnit(t.Context(), &driver, []clusterview.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		if len(results) != 1 || results[0].Level != tc.want {
+			t.Errorf("%+v: the checks are %+v", tc, results)
 		}
 	}
 }
@@ -45,8 +48,8 @@ func TestPatchWaitsWhileAptsDailyJobHoldsThePackageLists(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			s.nodeLocked("b").Address = "https://b.invalid:8433"
-			_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-				r.Driver = &roll.Exec{Preset: roll.PresetPatch, Cluster: s, Limit: time.Minute}
+			_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+				r.Driver = &roll.Exec{Preset: plans.PresetPatch, Cluster: s, Limit: time.Minute}
 			})
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the roll ends with %v, want %q", err, want)

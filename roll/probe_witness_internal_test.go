@@ -3,15 +3,19 @@ package roll
 import (
 	"context"
 	"testing"
+
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // resumeSingleNode resumes a roll of the node a, which answered "planned" for the plan and now gives the answer.
 func resumeSingleNode(t *testing.T, probe string, entry journalEntry, answer string) *nodeRecords {
 	t.Helper()
-	plan := &Plan{
+	plan := &plans.Plan{
 		Profile:  "etcd",
-		Nodes:    []Planned{{Node: "a", Incarnation: "planned"}},
-		Commands: []PlannedCommand{{Node: "a", What: "incarnation", Command: probe}},
+		Nodes:    []plans.Planned{{Node: "a", Incarnation: "planned"}},
+		Commands: []plans.PlannedCommand{{Node: "a", What: "incarnation", Command: probe}},
 	}
 	records, err := loadNodeRecords(plan, nil)
 	if err != nil {
@@ -26,8 +30,8 @@ func resumeSingleNode(t *testing.T, probe string, entry journalEntry, answer str
 		records.set(id, journalEntry{state: state, note: note, data: data})
 		return nil
 	}
-	translator.await = func(_ context.Context, _ waitOptions, look func(*View) (bool, string, error)) error {
-		_, _, lookErr := look(&View{Nodes: []Node{{ID: "a", Incarnation: answer}}})
+	translator.await = func(_ context.Context, _ waitOptions, look func(*clusterview.View) (bool, string, error)) error {
+		_, _, lookErr := look(&clusterview.View{Nodes: []clusterview.Node{{ID: "a", Incarnation: answer}}})
 		return lookErr
 	}
 	if err = translator.doubtProbeWithoutWitness(t.Context()); err != nil {
@@ -46,14 +50,14 @@ func TestNewAnswerOfASingleNodeProvesARestartOnlyWithABuiltInProbe(t *testing.T)
 }
 
 func TestNodeThatIsLeftRunningCountsAsRestartedOnlyIfThePlanHadAWitness(t *testing.T) {
-	for answerAtResume, want := range map[string]Action{"planned": Restarted, "other": LeftRunning} {
+	for answerAtResume, want := range map[string]reports.Action{"planned": reports.Restarted, "other": reports.LeftRunning} {
 		records := resumeSingleNode(t, "./probe", journalEntry{state: StateCheck}, answerAtResume)
 		data := nodeData{After: "other", LeftRunning: true, Source: records.sources.current("a")}
 		records.set("a", journalEntry{state: StateDone, data: data})
 
 		got := records.actionOn(&records.plan.Nodes[0])
 		note := records.sources.leftRunningNote("a", data)
-		if got != want || (note == notNeededNote) != (want == LeftRunning) {
+		if got != want || (note == notNeededNote) != (want == reports.LeftRunning) {
 			t.Errorf("after the answer %q, the action is %v and the note is %q", answerAtResume, got, note)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // TestProgressIsRecorded: a wait reaches the journal with the figures so far, under the state that
@@ -29,7 +29,7 @@ func TestProgressIsRecorded(t *testing.T) {
 				s.counts["a"] = api.RequestCounts{Answered: 70, Refused: map[api.Code]uint64{api.CodeNoOwner: 2}}
 				return refusal
 			}
-			if _, err := s.run(t, roll.Options{Only: []string{"b", "c"}, MaxRefusals: 5}, nil); err != nil {
+			if _, err := s.run(t, plans.Options{Only: []string{"b", "c"}, MaxRefusals: 5}, nil); err != nil {
 				t.Fatal(err)
 			}
 			if !strings.Contains(last.Waiting, "to stay ready") || last.Requests != 70 || last.Refused != 2 {

@@ -12,6 +12,9 @@ import (
 
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
 )
 
@@ -30,7 +33,7 @@ func (c renewals) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 }
 
 // Restart stops the node after two minutes, and returns a minute later.
-func (c renewals) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (c renewals) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	sleep.For(ctx, 2*time.Minute+time.Second/2)
 	defer sleep.For(ctx, time.Minute)
 	return c.fakeCluster.Restart(ctx, n, h)
@@ -39,7 +42,7 @@ func (c renewals) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 func TestClaimLastsAsLongAsTheOldIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, began := renewals{newFakeCluster(), map[int]time.Time{}}, time.Now()
-		if _, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.System, r.Driver = c, c }); err != nil {
+		if _, err := c.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.System, r.Driver = c, c }); err != nil {
 			t.Fatal(err)
 		}
 		if renewed := c.lastClaim[1].Sub(began); renewed < 115*time.Second || len(c.lastClaim) != 1 {
@@ -52,7 +55,7 @@ func TestPauseOfAnUpgradeNamesTheWayBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		s.restarts = func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }
-		_, err := s.run(t, roll.Options{Binary: "new"}, nil)
+		_, err := s.run(t, plans.Options{Binary: "new"}, nil)
 		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Hint, "tidal roll rollback") {
 			t.Errorf("%#v", err)
 		}
@@ -93,7 +96,7 @@ func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
 					}
 					return nil
 				}
-				_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+				_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
 					r.Driver = &roll.Exec{Preset: "patch-ssh", Command: roll.Preset("patch-ssh"), Cluster: s, Limit: time.Minute}
 				})
 				if err == nil || !strings.Contains(err.Error(), tc.why) || calls() != tc.calls {
@@ -119,7 +122,7 @@ func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("b").Address = "https://b.invalid:8433"
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
 			r.Driver = &roll.Exec{Preset: "patch-ssh", Command: roll.Preset("patch-ssh"), Cluster: s, Limit: 0} // expires at once
 		})
 		if err == nil || !strings.Contains(err.Error(), "the patch: exit status 100") {
@@ -131,7 +134,7 @@ func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
 func TestSessionThatARebootBreaksOffIsNoFailure(t *testing.T) {
 	onlySSH(t, "echo Connection to b closed by remote host. >&2; exit 255")
 	d := roll.Exec{Preset: "reboot-ssh", Command: roll.Preset("reboot-ssh"), Limit: time.Minute}
-	if err := d.Restart(t.Context(), roll.Node{ID: "b", Address: "https://b.invalid:8433"}, roll.Hold{}); err != nil {
+	if err := d.Restart(t.Context(), clusterview.Node{ID: "b", Address: "https://b.invalid:8433"}, roll.Hold{}); err != nil {
 		t.Error(err)
 	}
 }
@@ -140,8 +143,8 @@ func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
 	onlySSH(t, "echo 5s")
 	for _, preset := range []string{"systemd-ssh", "reboot-ssh", "patch-ssh"} {
 		d := roll.Exec{Preset: preset, Command: roll.Preset(preset)}
-		c := preflight.CheckKillTime(t.Context(), &d, []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
-		if c.Level != roll.Block || !strings.Contains(c.Detail, "b after 5s") {
+		c := preflight.CheckKillTime(t.Context(), &d, []clusterview.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		if c.Level != checks.Block || !strings.Contains(c.Detail, "b after 5s") {
 			t.Errorf("%s: %+v", preset, c)
 		}
 	}
@@ -173,7 +176,7 @@ func TestLateRenewalDoesNotDrainANodeAfterAPause(t *testing.T) {
 		paused, pause := context.WithCancel(t.Context())
 		defer pause()
 		c := slowRenewals{newFakeCluster(), pause}
-		_, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+		_, err := c.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
 			r.System = c
 			r.Stop = paused.Done()
 		})

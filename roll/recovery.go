@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 )
 
 // failedCommandPatience is the time for which a node of another system may go on serving after its
@@ -24,7 +27,7 @@ func (r *Runner) mayBlameCommand(id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	rebootsMachine := r.AroundReboot != nil && !r.records.entryOf(id).data.Patch.ServiceOnly
-	return r.mu.commandErrors[id] != nil && r.Plan.Kind == KindGeneric && !rebootsMachine
+	return r.mu.commandErrors[id] != nil && r.Plan.Kind == clusterview.KindGeneric && !rebootsMachine
 }
 
 // awaitRestart waits until the given node has a new incarnation, stores that in d.After, and
@@ -35,14 +38,14 @@ func (r *Runner) mayBlameCommand(id string) bool {
 func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
 	began := time.Now()
 	hasBeenSilent := false
-	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to come back", id), node: id}, func(v *clusterview.View) (bool, string, error) {
 		n, ok := v.Node(id)
 		hasBeenSilent = hasBeenSilent || (ok && !n.Live())
 		keepsServing := ok && !hasBeenSilent && n.Incarnation == d.Before && time.Since(began) >= failedCommandPatience
 		restartIsInDoubt := resumed && ok && !n.Draining
 		switch {
 		case !ok:
-			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id), Hint: r.Plan.newPlanHint()}
+			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id), Hint: newPlanHint(r.Plan)}
 		case resumed && d.RestartIsUnproven && n.Draining:
 			return false, "an earlier restart command may still be running", nil
 		case restartIsInDoubt && d.Before == "":
@@ -64,7 +67,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		case n.Incarnation == d.Before && n.Silent != "":
 			return false, "", &unobservedError{fmt.Sprintf("its peers still see incarnation %s, and it does not answer: %s", d.Before, n.Silent)}
 		case n.Incarnation == d.Before:
-			return false, fmt.Sprintf(r.Plan.traits().oldIncarnation, d.Before, n.Why()), nil
+			return false, fmt.Sprintf(traitsOf(r.Plan).oldIncarnation, d.Before, n.Why()), nil
 		}
 		d.After = n.Incarnation
 		d.RestartIsUnproven = false
@@ -135,7 +138,7 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 
 // sameIncarnation looks up a restarted node in v. It fails if the node is no longer a member, or
 // has restarted again since it came back as d.After.
-func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
+func sameIncarnation(v *clusterview.View, id string, d nodeData) (*clusterview.Node, error) {
 	n, ok := v.Node(id)
 	switch {
 	case !ok:
@@ -152,7 +155,7 @@ func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
 }
 
 // answeringNode is like sameIncarnation, but also fails if the node did not answer.
-func answeringNode(v *View, id string, d nodeData) (*Node, error) {
+func answeringNode(v *clusterview.View, id string, d nodeData) (*clusterview.Node, error) {
 	n, err := sameIncarnation(v, id, d)
 	if err == nil && n.Silent != "" {
 		err = &unobservedError{n.Silent}
@@ -218,7 +221,7 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 	rejoining := &rejoin{
 		id:           id,
 		data:         d,
-		checkRelease: func(n *Node) error { return r.checkRelease(ctx, id, n.Version) },
+		checkRelease: func(n *clusterview.Node) error { return r.checkRelease(ctx, id, n.Version) },
 	}
 	if r.resumedOn(id) {
 		rejoining.restartsTolerated = maxFlaps
@@ -227,14 +230,14 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 	for _, s := range []struct {
 		state State
 		what  string
-		is    func(v *View, n *Node) (bool, string)
+		is    func(v *clusterview.View, n *clusterview.Node) (bool, string)
 		hint  string
 	}{
 		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause. If nothing starts the node, first start it yourself; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", caughtUpAndReady, r.Plan.traits().notLevelHint},
+		{StateLevel, "to be level and ready", caughtUpAndReady, traitsOf(r.Plan).notLevelHint},
 	} {
 		wait := waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id, catchUps: newCatchUpWatcher(id)}
-		err := r.await(ctx, wait, func(v *View) (bool, string, error) {
+		err := r.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 			return rejoining.check(v, s.is)
 		})
 		if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" {
@@ -260,7 +263,7 @@ type rejoin struct {
 	data *nodeData
 	// restartsTolerated is the number of further restarts that do not count as a failure.
 	restartsTolerated int
-	checkRelease      func(n *Node) error
+	checkRelease      func(n *clusterview.Node) error
 }
 
 // resumedOn reports whether the roll had already stopped the given node when it was resumed. In
@@ -274,7 +277,7 @@ func (r *Runner) resumedOn(id string) bool {
 // check reports whether the node meets the given condition in v, and returns the condition's status
 // text. Once the condition is met, it also checks the node's binary and version. It fails if the
 // node has restarted more often than is tolerated.
-func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done bool, how string, _ error) {
+func (x *rejoin) check(v *clusterview.View, is func(v *clusterview.View, n *clusterview.Node) (bool, string)) (done bool, how string, _ error) {
 	if n, ok := v.Node(x.id); ok && n.Incarnation != "" {
 		restartedAgain := n.Incarnation != x.data.Before && n.Incarnation != x.data.After
 		if restartedAgain && x.restartsTolerated > 0 {
@@ -296,14 +299,14 @@ func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done 
 
 // joined reports whether node n has a lease and answers. After a resume, a draining node does not
 // count as joined, because the operator may be restarting it.
-func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
+func (x *rejoin) joined(_ *clusterview.View, n *clusterview.Node) (done bool, how string) {
 	if n.Draining && x.restartsTolerated > 0 {
 		return false, "it drains"
 	}
 	return n.Live(), n.Why()
 }
 
-func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
+func caughtUpAndReady(v *clusterview.View, n *clusterview.Node) (done bool, how string) {
 	if !n.Ready() {
 		return false, n.Why()
 	}
@@ -315,7 +318,7 @@ func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 			}
 		}
 	}
-	return len(behind) == 0, "not level in " + FirstNames(behind)
+	return len(behind) == 0, "not level in " + phrase.FirstNames(behind)
 }
 
 // awaitOwners waits until the given node owns all tables for which it is the preferred owner. If
@@ -324,7 +327,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	away := 0
 	least := -1
 	since := time.Now()
-	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, waitOptions{what: fmt.Sprintf("node %s to take its tables back", id), node: id}, func(v *clusterview.View) (bool, string, error) {
 		if _, err := sameIncarnation(v, id, d); err != nil {
 			return false, "", err
 		}
@@ -343,7 +346,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	if err != nil {
 		return err
 	}
-	text := r.Plan.traits().ownersBackNote
+	text := traitsOf(r.Plan).ownersBackNote
 	if away > 0 {
 		text = "the roll goes on, and waits no longer for " + plural.Count(away, "table") + " to return; other nodes serve them meanwhile"
 	}
@@ -363,12 +366,12 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 		what:     fmt.Sprintf("node %s to stay ready", id),
 		node:     id,
 		interval: interval,
-	}, func(v *View) (bool, string, error) {
+	}, func(v *clusterview.View) (bool, string, error) {
 		n, err := sameIncarnation(v, id, d)
 		if err != nil {
 			return false, "", err
 		}
-		if c := r.Plan.traits().checkRefused(r.question([]string{id})); c.Level == Block {
+		if c := checks.Refusals(r.question([]string{id})); c.Level == checks.Block {
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
 		if !n.Ready() {

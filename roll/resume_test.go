@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // A node that the operator restarted just before the resume does not
@@ -54,11 +55,11 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 				}
 				n := s.nodeLocked("b")
 				n.Incarnation, n.Version = "b.2.00000001", "1.0"
-				o := roll.Options{Only: []string{"b"}, Version: "2.0", Stall: 30 * time.Second}
+				o := plans.Options{Only: []string{"b"}, Version: "2.0", Stall: 30 * time.Second}
 				if tc.name == "it was killed and started" {
 					o.Version = ""
 				}
-				p, err := roll.NewPlan(s.view, o)
+				p, err := plans.New(s.view, o)
 				if err != nil {
 					t.Fatal(err)
 				}

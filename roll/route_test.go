@@ -11,6 +11,7 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/plans"
 )
 
 // withRoute gives a roll a canary that always succeeds, and a route that behaves as attempt does.
@@ -29,7 +30,7 @@ func TestNoFurtherNodeStopsWhileTheRouteFails(t *testing.T) {
 	for failsAfter, want := range map[int][]string{0: nil, 1: {"b"}, 3: {"b", "c", "a"}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			report, err := s.run(t, roll.Options{MaxRefusals: 1000}, withRoute(func() string {
+			report, err := s.run(t, plans.Options{MaxRefusals: 1000}, withRoute(func() string {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if len(s.touched) >= failsAfter {
@@ -56,7 +57,7 @@ func TestAttemptsOnTheRouteKeepArrivingWhileOthersWait(t *testing.T) {
 		holdEnds := holdBegins.Add(15 * time.Second)
 
 		var waited atomic.Int64
-		report, err := s.run(t, roll.Options{}, withRoute(func() string {
+		report, err := s.run(t, plans.Options{}, withRoute(func() string {
 			if time.Now().After(holdBegins) && time.Now().Before(holdEnds) {
 				waited.Add(1)
 				sleep.For(t.Context(), time.Until(holdEnds))
@@ -77,7 +78,7 @@ func TestFailuresOnTheRouteCountTowardsTheLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 			failed := 0
-			_, err := s.run(t, roll.Options{MaxRefusals: limit}, withRoute(func() string {
+			_, err := s.run(t, plans.Options{MaxRefusals: limit}, withRoute(func() string {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if len(s.touched) == 0 || failed == failures {

@@ -14,7 +14,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/plural"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
+	"tidal/roll/reports"
 )
 
 // Times and limits of a run.
@@ -54,7 +58,7 @@ type Runner struct {
 
 	System  System
 	Journal Journal
-	Plan    *Plan
+	Plan    *plans.Plan
 	// Roll is the roll that the caller has started or taken over. Its epoch belongs to this runner.
 	Roll api.Roll
 	By   string        // the operator
@@ -88,10 +92,10 @@ type Runner struct {
 	canaryWatch    *canaryWatch
 	neighbourWatch *neighbourWatch
 
-	main        *Runner // The runner that has this one among its Neighbours, or nil.
-	finalReport *Report // the report of this run, once it has ended
-	counter     requestCounter
-	earlier     earlierRuns
+	main        *Runner         // The runner that has this one among its Neighbours, or nil.
+	finalReport *reports.Report // the report of this run, once it has ended
+	counter     *reports.Counter
+	earlier     reports.EarlierRuns
 	emitting    sync.Mutex // held while Say is called
 	mu          struct {
 		sync.Mutex
@@ -111,7 +115,7 @@ type Runner struct {
 // a *TroubleError if the roll has paused, ErrAborted if it was aborted, and ErrTaken if another
 // operator holds it now. If ctx ends, Run returns the cause, and the roll stays open for a
 // takeover. An *api.Error means that the roll is done, but a node has not installed its new binary.
-func (r *Runner) Run(ctx context.Context) (*Report, error) {
+func (r *Runner) Run(ctx context.Context) (*reports.Report, error) {
 	for _, shared := range r.Plan.SharedHosts {
 		if r.Neighbours[shared.Cluster] == nil {
 			return nil, fmt.Errorf("the plan shares hosts with cluster %s, which has no runner", shared.Cluster)
@@ -123,17 +127,17 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 
 // run calls work, and meanwhile renews the roll's lock and reads the nodes' request counts.
 // Afterwards it records the result in the journal.
-func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*Report, error) {
+func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*reports.Report, error) {
 	if err := r.assemble(); err != nil {
 		return nil, err
 	}
-	r.counter.begin(ctx)
+	r.counter.Begin(ctx)
 
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var g errgroup.Group
 	g.Go(func() error { r.renewLoop(run, cancel); return nil })
-	g.Go(func() error { r.counter.run(run); return nil })
+	g.Go(func() error { r.counter.Run(run); return nil })
 
 	err := r.handovers.finishEarlierHandovers(run)
 	if err == nil {
@@ -169,7 +173,7 @@ func (r *Runner) rollAll(ctx context.Context) error {
 	}
 	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now
 	// have begun to lead the metadata.
-	if err := r.watchFinished(ctx, r.Plan.Options.trialAfterSettling()); err != nil {
+	if err := r.watchFinished(ctx, r.Plan.Options.TrialAfterSettling()); err != nil {
 		return r.giveUp(ctx, err)
 	}
 	if err := r.lookAtWholeCluster(ctx); err != nil {
@@ -202,7 +206,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 			}
 		}
 		if !trialPassed && len(r.records.finished()) > 0 {
-			if err := r.watchFinished(ctx, options.trialAfterSettling()); err != nil {
+			if err := r.watchFinished(ctx, options.TrialAfterSettling()); err != nil {
 				return err
 			}
 			trialPassed = true
@@ -240,8 +244,8 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 // parameter most.
 func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]string, error) {
 	begun := r.records.inProgress(rest, len(r.Neighbours) > 0)
-	if len(begun) > 0 && r.Plan.hasSharedMachines() {
-		return r.Plan.nodesOnMachineOf(begun[0]), nil
+	if len(begun) > 0 && r.Plan.HasSharedMachines() {
+		return r.Plan.NodesOnMachineOf(begun[0]), nil
 	}
 	if len(begun) > 0 {
 		return begun, nil
@@ -251,19 +255,19 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 		what:          "a view of the cluster",
 		interruptible: true,
 		judgesStop:    true,
-	}, func(v *View) (bool, string, error) {
-		batch = r.Plan.batch(v, rest, most, r.question)
+	}, func(v *clusterview.View) (bool, string, error) {
+		batch = r.Plan.Batch(v, rest, most, r.question)
 		return true, "", nil
 	})
 	return batch, err
 }
 
-// question returns the input of Checks for stopping some nodes, with the run's current count of
+// question returns the input of the checks for stopping some nodes, with the run's current count of
 // refusals.
-func (r *Runner) question(nodes []string) Question {
-	q := r.Plan.question(nodes)
+func (r *Runner) question(nodes []string) checks.Question {
+	q := r.Plan.Question(nodes)
 	q.Expected = r.Plan.Expected()
-	q.Refused = r.counter.refused() + r.canaryWatch.failedAttempts()
+	q.Refused = r.counter.Refused() + r.canaryWatch.failedAttempts()
 	r.mu.Lock()
 	q.After = r.mu.lastPassedView
 	r.mu.Unlock()
@@ -312,7 +316,7 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 
 // The parts get these methods of the Runner as functions.
 type (
-	awaitFunc  func(ctx context.Context, w waitOptions, f func(v *View) (done bool, status string, err error)) error
+	awaitFunc  func(ctx context.Context, w waitOptions, f func(v *clusterview.View) (done bool, status string, err error)) error
 	recordFunc func(ctx context.Context, node string, s State, d nodeData, text string) error
 )
 
@@ -326,19 +330,18 @@ func (r *Runner) assemble() error {
 	r.capabilities = r.System.Capabilities()
 	records.sources = incarnationSources{sourceOf: r.capabilities.IncarnationSource, plan: r.Plan}
 	r.records = records
-	r.earlier = earlierOf(&r.Roll)
+	r.earlier = reports.EarlierOf(&r.Roll)
 	r.mu.commandErrors = map[string]*remote.CommandError{}
 
-	r.counter.cluster = r.System
-	r.counter.nodes = r.Plan.Expected()
-	r.counter.emit = r.emit
+	warn := func(node, warning string) { r.emit(Event{Event: "note", Node: node, Note: "warning: " + warning}) }
+	r.counter = reports.NewCounter(r.Plan.Expected(), r.System.Requests, warn)
 
 	r.writer = &journalWriter{
 		journal: r.Journal,
 		plan:    r.Plan,
 		hold:    r.Hold(),
 		records: records,
-		counter: &r.counter,
+		counter: r.counter,
 		earlier: &r.earlier,
 	}
 
@@ -383,7 +386,7 @@ func (r *Runner) assemble() error {
 		canary:        r.Canary,
 		plan:          r.Plan,
 		records:       records,
-		earlierReport: r.earlier.report,
+		earlierReport: r.earlier.Report,
 		saveRecord:    r.writer.refreshAnyNode,
 		emit:          r.emit,
 		checkStop:     r.checkStop,

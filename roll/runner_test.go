@@ -14,12 +14,16 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/clusterview/viewtest"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // fakeCluster is a fake cluster, journal and driver, in virtual time.
 type fakeCluster struct {
 	mu       sync.Mutex
-	view     *roll.View
+	view     *clusterview.View
 	starts   map[string]int
 	away     map[string]time.Time // when a node that restarts is back; zero: never
 	claimed  map[string]bool
@@ -42,14 +46,14 @@ type fakeCluster struct {
 
 func newFakeCluster() *fakeCluster {
 	s := &fakeCluster{
-		view: healthyView(), starts: map[string]int{"a": 1, "b": 1, "c": 1}, away: map[string]time.Time{}, claimed: map[string]bool{},
+		view: viewtest.Healthy(), starts: map[string]int{"a": 1, "b": 1, "c": 1}, away: map[string]time.Time{}, claimed: map[string]bool{},
 		counts: map[string]api.RequestCounts{}, recent: map[string]api.RequestCounts{}, left: map[string]api.RequestCounts{},
 		roll: api.Roll{ID: 1, Epoch: 1, Status: api.RollRunning}, shut: 70,
 	}
 	return s
 }
 
-func (s *fakeCluster) nodeLocked(id string) *roll.Node {
+func (s *fakeCluster) nodeLocked(id string) *clusterview.Node {
 	n, _ := s.view.Node(id)
 	return n
 }
@@ -67,7 +71,7 @@ func (s *fakeCluster) settleLocked() {
 	}
 }
 
-func (s *fakeCluster) View(context.Context) (*roll.View, error) {
+func (s *fakeCluster) View(context.Context) (*clusterview.View, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settleLocked()
@@ -137,7 +141,7 @@ func (s *fakeCluster) Requests(_ context.Context, id string) (api.RequestReport,
 	return r, nil
 }
 
-func (s *fakeCluster) Restart(_ context.Context, n roll.Node, h roll.Hold) error {
+func (s *fakeCluster) Restart(_ context.Context, n clusterview.Node, h roll.Hold) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.Epoch != s.roll.Epoch {
@@ -192,7 +196,7 @@ func (s *fakeCluster) last() string {
 func (s *fakeCluster) say(e roll.Event) { s.events = append(s.events, e) }
 
 // run rolls the fakeCluster; stop may be nil.
-func (s *fakeCluster) run(t *testing.T, o roll.Options, change func(r *roll.Runner)) (*roll.Report, error) {
+func (s *fakeCluster) run(t *testing.T, o plans.Options, change func(r *roll.Runner)) (*reports.Report, error) {
 	t.Helper()
 	if o.Stall == 0 {
 		o.Stall = 30 * time.Second
@@ -204,7 +208,7 @@ func (s *fakeCluster) run(t *testing.T, o roll.Options, change func(r *roll.Runn
 	if err != nil {
 		v = s.view
 	}
-	p, err := roll.NewPlan(v, o)
+	p, err := plans.New(v, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +236,7 @@ func (s *fakeCluster) wantTouched(t *testing.T, want ...string) {
 func TestRunTakesOneNodeAtATimeThroughAllStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		report, err := s.run(t, roll.Options{}, nil)
+		report, err := s.run(t, plans.Options{}, nil)
 		if err != nil || report.Status != "done" || s.roll.Status != api.RollDone {
 			t.Fatalf("%+v, %v", report, err)
 		}
@@ -255,7 +259,7 @@ func TestRunTakesOneNodeAtATimeThroughAllStates(t *testing.T) {
 // Any failure of a node pauses the roll with a reason and a hint, before another
 // node is touched.
 func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
-	back := func(after time.Duration, change func(n *roll.Node)) func(*fakeCluster, string) error {
+	back := func(after time.Duration, change func(n *clusterview.Node)) func(*fakeCluster, string) error {
 		return func(s *fakeCluster, id string) error {
 			s.away[id] = time.Now().Add(after)
 			change(s.nodeLocked(id))
@@ -264,7 +268,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name     string
-		options  roll.Options
+		options  plans.Options
 		restarts func(s *fakeCluster, id string) error
 		views    func(s *fakeCluster) error
 		why      string
@@ -280,8 +284,8 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 			s.nodeLocked(id).Incarnation = id + ".1.00000001"
 			return nil
 		}, why: "its peers still see incarnation b.1.00000001"},
-		{name: "it has the wrong version", options: roll.Options{Version: "2.0"}, restarts: back(time.Second, func(*roll.Node) {}), why: "node b came back with version 1.0, and 2.0 is wanted"},
-		{name: "it is never level", restarts: back(time.Second, func(n *roll.Node) { n.Wrong = []string{"table t: behind"} }), why: "nothing moved for 30s: table t: behind"},
+		{name: "it has the wrong version", options: plans.Options{Version: "2.0"}, restarts: back(time.Second, func(*clusterview.Node) {}), why: "node b came back with version 1.0, and 2.0 is wanted"},
+		{name: "it is never level", restarts: back(time.Second, func(n *clusterview.Node) { n.Wrong = []string{"table t: behind"} }), why: "nothing moved for 30s: table t: behind"},
 		{name: "it flaps", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 && s.away["b"].IsZero() && len(s.touched) == 1 && strings.Contains(s.journal[len(s.journal)-1], "owners-back") {
 				s.starts["b"]++
@@ -377,7 +381,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
 		if err == nil || !strings.Contains(err.Error(), "is back, but its command has failed") || len(s.touched) != 1 {
 			t.Errorf("restarted %v: %v", s.touched, err)
 		}
@@ -385,7 +389,7 @@ func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		s.restarts = func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
 		if err == nil || !strings.Contains(err.Error(), "broken pipe") || len(s.touched) != 1 {
 			t.Errorf("restarted %v: %v", s.touched, err)
 		}
@@ -414,7 +418,7 @@ func TestProgressingNodeMayExceedStallTime(t *testing.T) {
 			}
 			return nil
 		}
-		if _, err := s.run(t, roll.Options{Only: []string{"b"}}, nil); err != nil {
+		if _, err := s.run(t, plans.Options{Only: []string{"b"}}, nil); err != nil {
 			t.Error(err)
 		}
 	})
@@ -425,7 +429,7 @@ func TestRunnerStopsAfterTakeover(t *testing.T) {
 	for _, at := range roll.States()[:11] {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Say = func(e roll.Event) {
 					if e.State == at && e.Node == "b" {
 						s.mu.Lock()
@@ -455,7 +459,7 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 			s := newFakeCluster()
 			ctx, die := context.WithCancel(t.Context())
 			s.views = func(*fakeCluster) error { return ctx.Err() }
-			p, err := roll.NewPlan(s.view, roll.Options{Stall: time.Minute, MaxUnavailable: 1})
+			p, err := plans.New(s.view, plans.Options{Stall: time.Minute, MaxUnavailable: 1})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -499,7 +503,7 @@ type killableDriver struct {
 	life context.Context //nolint:containedctx // that of the operator
 }
 
-func (m killableDriver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (m killableDriver) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	if m.life.Err() != nil {
 		return m.life.Err()
 	}
@@ -525,7 +529,7 @@ func TestResumeDoesNotRepeatRequestedRestart(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := s.run(t, roll.Options{Only: []string{"b"}}, nil); err != nil {
+			if _, err := s.run(t, plans.Options{Only: []string{"b"}}, nil); err != nil {
 				t.Error(err)
 			}
 			s.wantTouched(t)
@@ -543,7 +547,7 @@ func TestResumeRepeatsRefusedRestart(t *testing.T) {
 				s.nodeLocked(id).Incarnation = id + ".1.00000001"
 				return answer
 			}
-			if _, err := s.run(t, roll.Options{}, nil); err == nil {
+			if _, err := s.run(t, plans.Options{}, nil); err == nil {
 				t.Fatal("it did not restart, and the roll went on")
 			}
 			s.wantTouched(t, "b")
@@ -552,7 +556,7 @@ func TestResumeRepeatsRefusedRestart(t *testing.T) {
 			}
 			s.restarts = nil // mended
 			s.roll.Status = api.RollRunning
-			if _, err := s.run(t, roll.Options{}, nil); err != nil {
+			if _, err := s.run(t, plans.Options{}, nil); err != nil {
 				t.Fatal(err)
 			}
 			s.wantTouched(t, "b", "b", "c", "a")
@@ -569,7 +573,7 @@ func TestNodeThatIsDownAndCannotRestartItselfIsToBeStartedByHand(t *testing.T) {
 			return roll.NothingDone(errors.New("connection refused"))
 		}
 
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, nil)
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, nil)
 
 		wantPause(t, err, "node b was not restarted", "start it yourself")
 	})
@@ -578,8 +582,8 @@ func TestNodeThatIsDownAndCannotRestartItselfIsToBeStartedByHand(t *testing.T) {
 func TestResumeFinishesNodeOnlyAtRightVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		o := roll.Options{Version: "2.0", Only: []string{"b"}, Stall: 30 * time.Second}
-		p, err := roll.NewPlan(s.view, o)
+		o := plans.Options{Version: "2.0", Only: []string{"b"}, Stall: 30 * time.Second}
+		p, err := plans.New(s.view, o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -614,7 +618,7 @@ func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 				stop := make(chan struct{})
 				r.Stop = stop
 				r.Say = func(e roll.Event) {
@@ -646,14 +650,14 @@ func TestPauseAfterStopsAndResumeSkipsFinishedNodes(t *testing.T) {
 		var want []string
 		for _, n := range []string{"b", "c"} {
 			want = append(want, n)
-			_, err := s.run(t, roll.Options{PauseAfter: 1}, nil)
+			_, err := s.run(t, plans.Options{PauseAfter: 1}, nil)
 			if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "--pause-after") {
 				t.Fatalf("%v", err)
 			}
 			s.wantTouched(t, want...)
 			s.roll.Status = api.RollRunning
 		}
-		if _, err := s.run(t, roll.Options{PauseAfter: 1}, nil); err != nil {
+		if _, err := s.run(t, plans.Options{PauseAfter: 1}, nil); err != nil {
 			t.Fatal(err)
 		}
 		var data struct{ Before, After string }
@@ -675,7 +679,7 @@ func TestSettlingNodeIsPolledOnceASecond(t *testing.T) {
 			}
 			return nil
 		}
-		if _, err := s.run(t, roll.Options{Only: []string{"b"}, Settle: 10 * time.Second}, nil); err != nil || looks < 9 || looks > 12 {
+		if _, err := s.run(t, plans.Options{Only: []string{"b"}, Settle: 10 * time.Second}, nil); err != nil || looks < 9 || looks > 12 {
 			t.Errorf("%d polls in ten seconds; %v", looks, err)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // The report names counts that could not be read. A graceful restart
@@ -41,7 +42,7 @@ func TestReportNamesUnreadCounts(t *testing.T) {
 					s.recent[id] = counted100()
 				}
 				tc.happen(s)
-				report, err := s.run(t, roll.Options{}, nil)
+				report, err := s.run(t, plans.Options{}, nil)
 				if err != nil && !errors.As(err, new(*roll.TroubleError)) {
 					t.Fatal(err)
 				}

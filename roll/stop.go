@@ -11,6 +11,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/clip"
 	"tidal/node/kit/sleep"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
 )
 
@@ -109,8 +111,8 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 // pendingStop holds the state of a node that has passed its first checks, and has not been
 // restarted yet.
 type pendingStop struct {
-	node       Node      // the node as it was when it last passed the checks
-	passed     time.Time // the time of those checks
+	node       clusterview.Node // the node as it was when it last passed the checks
+	passed     time.Time        // the time of those checks
 	batch      []string
 	companions []*companion
 	isPrepared bool // the hooks, the drains and any patch have run
@@ -119,9 +121,9 @@ type pendingStop struct {
 }
 
 // checkNode records that a node is being checked, and waits until it may stop.
-func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (Node, error) {
+func (r *Runner) checkNode(ctx context.Context, id string, batch []string) (clusterview.Node, error) {
 	if err := r.record(ctx, id, StateCheck, nodeData{}, ""); err != nil {
-		return Node{}, err
+		return clusterview.Node{}, err
 	}
 	at, err := r.awaitGate(ctx, id, batch, r.mustAnswer(id))
 	if err != nil && r.records.drainedEarlier(id) {
@@ -210,7 +212,7 @@ func (r *Runner) recheckDrainedMachine(ctx context.Context, stop *pendingStop) e
 }
 
 // takeOutOfService runs the hook Before for a node, and drains the node if it answers.
-func (r *Runner) takeOutOfService(ctx context.Context, n Node) error {
+func (r *Runner) takeOutOfService(ctx context.Context, n clusterview.Node) error {
 	if err := r.hook.runBefore(ctx, n.ID); err != nil {
 		return err
 	}
@@ -284,7 +286,7 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 
 // callDriver renews the roll's lock, and then has the driver restart the node. Not every driver
 // would notice that another operator has taken the roll over, but the renewal fails in that case.
-func (r *Runner) callDriver(ctx context.Context, at Node, companions []*companion, serviceOnly bool) error {
+func (r *Runner) callDriver(ctx context.Context, at clusterview.Node, companions []*companion, serviceOnly bool) error {
 	call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
@@ -325,7 +327,7 @@ func notRestarted(id string, err error) *TroubleError {
 // commandFailed handles a restart command that has failed. It normally remembers the failure and
 // returns nil, because later views will show whether the node has restarted anyway. They cannot
 // show that if the node's old incarnation is unknown, so in that case it pauses the roll.
-func (r *Runner) commandFailed(at Node, failed *remote.CommandError) error {
+func (r *Runner) commandFailed(at clusterview.Node, failed *remote.CommandError) error {
 	if at.Incarnation == "" {
 		return &TroubleError{
 			Node: at.ID,
@@ -353,9 +355,9 @@ func (r *Runner) unexcusedCommandFailure(id string, d *nodeData) string {
 
 	options := &r.Plan.Options
 	isRebootOfPreset := options.Reboots() && !d.Patch.ServiceOnly
-	onlyDeletesPod := options.Driver == DriverKubernetes
+	onlyDeletesPod := options.Driver == plans.DriverKubernetes
 	// A rollback is urgent, and compares the binary of each node with the one that it wants.
-	if failed == nil || isRebootOfPreset || onlyDeletesPod || options.goesBack() || isCutOffByReboot(failed) {
+	if failed == nil || isRebootOfPreset || onlyDeletesPod || options.GoesBack() || isCutOffByReboot(failed) {
 		return ""
 	}
 	return clip.Fit(failed.Exit(), remote.OutputShown)

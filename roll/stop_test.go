@@ -9,6 +9,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // unknownRoutes is a cluster whose peers cannot be asked where they route requests.
@@ -25,7 +27,7 @@ type expiringClaims struct {
 	times int
 }
 
-func (d *expiringClaims) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (d *expiringClaims) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	if d.times > 0 {
 		d.times--
 		return &api.Error{Code: api.CodeClaimed}
@@ -44,7 +46,7 @@ func TestNoNodeStopsWhileARequestBeforeItsStopKeepsFailing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { fault(s, r) })
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { fault(s, r) })
 			wantPause(t, err, why, "")
 			s.wantTouched(t)
 		})
@@ -57,7 +59,7 @@ func TestNodeWhoseClaimHasExpiredIsCheckedAndDrainedAgain(t *testing.T) {
 		s := newFakeCluster()
 		driver := &expiringClaims{fakeCluster: s, times: 1}
 
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.Driver = driver })
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.Driver = driver })
 		steps := strings.Join(s.journal, ", ")
 		if err != nil || !strings.Contains(steps, "b stop, b check, b claim") {
 			t.Errorf("the steps are %s, and the error is %v", steps, err)
@@ -69,7 +71,7 @@ func TestNodeWhoseClaimHasExpiredIsCheckedAndDrainedAgain(t *testing.T) {
 func TestNoFurtherNodeStopsWhileAFinishedOneIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
-		s.view.Kind = roll.KindGeneric
+		s.view.Kind = clusterview.KindGeneric
 		s.view.Quorum = 1
 		s.view.Tables = nil
 		s.views = func(s *fakeCluster) error {
@@ -79,7 +81,7 @@ func TestNoFurtherNodeStopsWhileAFinishedOneIsDown(t *testing.T) {
 			return nil
 		}
 
-		_, err := s.run(t, roll.Options{Only: []string{"b", "c"}}, func(r *roll.Runner) { r.Plan.Options.MaxUnavailable = 2 })
+		_, err := s.run(t, plans.Options{Only: []string{"b", "c"}}, func(r *roll.Runner) { r.Plan.Options.MaxUnavailable = 2 })
 		wantPause(t, err, "node b is down since the roll finished it", "")
 		s.wantTouched(t, "b")
 	})
@@ -105,7 +107,7 @@ func TestNoFurtherNodeStopsUntilTheRestartedOneIsKnownToBeWell(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
 
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { fault(s, r) })
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { fault(s, r) })
 			wantPause(t, err, why, "")
 			s.wantTouched(t, "b")
 		})

@@ -10,8 +10,12 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/plural"
 	"tidal/roll/canary"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // System is all that a roll knows of the cluster that it restarts. Package store implements it for tidal's nodes, and
@@ -22,7 +26,7 @@ import (
 // safe for concurrent use, and return within seconds.
 type System interface {
 	// View returns the state of the cluster, confirmed by a quorum after the call began.
-	View(ctx context.Context) (*View, error)
+	View(ctx context.Context) (*clusterview.View, error)
 	// Drain tells node to hand over its tables, and returns how many it still owns. The call claims
 	// the drain for h, or renews that claim. In a tidal cluster, the drain ends unless the claim is
 	// renewed within half a minute.
@@ -42,7 +46,7 @@ type System interface {
 type Capabilities struct {
 	// ViewWithoutLinks is set if View probes the links between the nodes. That costs one call for each pair of nodes,
 	// and is needed only to decide whether a node may stop.
-	ViewWithoutLinks func(ctx context.Context) (*View, error)
+	ViewWithoutLinks func(ctx context.Context) (*clusterview.View, error)
 
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
 	Running func(ctx context.Context, node string) (sha256 string, err error)
@@ -76,7 +80,7 @@ type Capabilities struct {
 	// and its successor until the leader has restarted too.
 	UseTolerance func(tolerates facts.Tolerance)
 	// CheckDamage is the check "safe" without the outages and losses that a stop would cause, for the end of a roll.
-	CheckDamage func(ctx context.Context, plan *Plan, nodes []Node) Check
+	CheckDamage func(ctx context.Context, plan *plans.Plan, nodes []clusterview.Node) checks.Check
 }
 
 // Procedure says how the nodes of a cluster are checked and restarted in one plan. Only the Driver is required.
@@ -84,24 +88,24 @@ type Procedure struct {
 	Driver Driver
 	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
 	// stopping its process, and then calls reboot.
-	AroundReboot func(ctx context.Context, n Node, h Hold, reboot func() error) error
+	AroundReboot func(ctx context.Context, n clusterview.Node, h Hold, reboot func() error) error
 	// Outdated tells whether a node is outdated. It answers ConditionOutdated, and is asked about every node
 	// when the roll is done.
-	Outdated func(ctx context.Context, node string) (Outdated, error)
+	Outdated func(ctx context.Context, node string) (reports.Outdated, error)
 	// Service restarts a node whose program or libraries a patch has replaced, if its machine needs no reboot.
 	// If it is nil, such a node keeps running.
 	Service Service
 	// Canary counts failures for a cluster that counts no requests.
 	Canary *canary.Canary
 	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now.
-	Safe func(ctx context.Context, nodes []Node) Check
+	Safe func(ctx context.Context, nodes []clusterview.Node) checks.Check
 }
 
 // Driver stops a node and starts it again.
 type Driver interface {
 	// Restart initiates the restart of a node. A nil error means only that it was attempted: the
 	// runner reads the result from later views.
-	Restart(ctx context.Context, n Node, h Hold) error
+	Restart(ctx context.Context, n clusterview.Node, h Hold) error
 }
 
 // Hooks are the operator's own steps around those of a roll.
@@ -127,6 +131,16 @@ type Operator struct {
 	// Unheard returns an error once the output of Say no longer reaches the operator, for example
 	// because the terminal was closed. The roll then pauses. Unheard may be nil.
 	Unheard func() error
+}
+
+// Event is a progress message of a roll.
+type Event struct {
+	Event string    `json:"event"` // "state", "wait" or "note"
+	Roll  uint64    `json:"roll"`
+	Time  time.Time `json:"time"`
+	Node  string    `json:"node,omitempty"`
+	State State     `json:"state,omitempty"`
+	Note  string    `json:"note,omitempty"`
 }
 
 // Journal stores the lock and the steps of rolls. *client.Client implements it.
@@ -162,22 +176,14 @@ func AskEach[T any](items []T, ask func(index int, item T)) {
 	_ = queries.Wait() // The functions return no errors.
 }
 
-// KindGeneric is the kind of a cluster that is not tidal. A roll knows only the reachability,
-// readiness and incarnation of its nodes, and nothing of tables, owners or refused requests.
-const KindGeneric = "generic"
-
-// clusterTraits holds everything that the checks and the runner do differently for tidal clusters
-// and for generic ones. A System selects its traits with View.Kind. The plan stores that kind, so
-// that a resumed roll has the same traits.
+// clusterTraits holds everything that the runner does differently for tidal clusters and for generic ones. A System
+// selects its traits with View.Kind. The plan stores that kind, so that a resumed roll has the same traits.
 type clusterTraits struct {
 	// claimsExpire is set if a drain ends by itself unless it is renewed. Otherwise only Undrain
 	// ends it.
 	claimsExpire bool
 	// countsRequests is set if the nodes count their requests, so that System.Requests works.
 	countsRequests bool
-
-	checks       func(*View, Question) []Check
-	checkRefused func(Question) Check
 
 	// The remaining fields are the messages that describe a node's steps.
 	drainNote      func(owned int) string
@@ -189,22 +195,18 @@ type clusterTraits struct {
 	undrainFailed  string // a format that takes the error
 }
 
-// traitsOf returns the traits of a kind of cluster.
-func traitsOf(kind string) clusterTraits {
-	if kind == KindGeneric {
+// traitsOf returns the traits of a plan's cluster.
+func traitsOf(plan *plans.Plan) clusterTraits {
+	if plan.Kind == clusterview.KindGeneric {
 		return genericTraits()
 	}
 	return tidalTraits()
 }
 
-func (p *Plan) traits() clusterTraits { return traitsOf(p.Kind) }
-
 func tidalTraits() clusterTraits {
 	return clusterTraits{
 		claimsExpire:   true,
 		countsRequests: true,
-		checks:         tidalChecks,
-		checkRefused:   checkRefused,
 		drainNote:      func(owned int) string { return "it owns " + plural.Count(owned, "table") },
 		handOverStatus: func(owned int, leads bool) string {
 			return fmt.Sprintf("it owns %s, and leads the metadata: %t", plural.Count(owned, "table"), leads)
@@ -217,9 +219,7 @@ func tidalTraits() clusterTraits {
 
 func genericTraits() clusterTraits {
 	return clusterTraits{
-		checks:       genericChecks,
-		checkRefused: checkCanary,
-		drainNote:    func(int) string { return "" },
+		drainNote: func(int) string { return "" },
 		handOverStatus: func(int, bool) string {
 			return "its drain is done, but it still leads, or its leader probe gets no answer"
 		},

@@ -13,6 +13,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/rules/trial"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // supervised is a fakeCluster whose nodes have the binaries "old" and "new", and a supervisor.
@@ -20,7 +23,7 @@ import (
 type supervised struct {
 	*fakeCluster
 
-	plan      *roll.Plan
+	plan      *plans.Plan
 	running   map[string]string
 	installed map[string]string
 	failed    map[string]*api.FailedTrial
@@ -29,7 +32,7 @@ type supervised struct {
 	readOnly  string                   // a node that cannot install a binary
 }
 
-func newSupervised(t *testing.T, binary string, o roll.Options) *supervised {
+func newSupervised(t *testing.T, binary string, o plans.Options) *supervised {
 	t.Helper()
 	s := &supervised{
 		fakeCluster: newFakeCluster(),
@@ -41,7 +44,7 @@ func newSupervised(t *testing.T, binary string, o roll.Options) *supervised {
 	o.Settle = 10 * time.Second
 	o.Stall = time.Minute
 	var err error
-	if s.plan, err = roll.NewPlan(s.view, o); err != nil {
+	if s.plan, err = plans.New(s.view, o); err != nil {
 		t.Fatal(err)
 	}
 	stored, err := json.Marshal(s.plan)
@@ -108,7 +111,7 @@ func (s *supervised) programs(_ context.Context, id string) (api.Programs, error
 
 // Drain fails for a node that crashes at that moment.
 func (s *supervised) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
-	if v, _ := s.View(ctx); !slices.ContainsFunc(v.Nodes, func(n roll.Node) bool { return n.ID == id && n.Live() }) {
+	if v, _ := s.View(ctx); !slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.ID == id && n.Live() }) {
 		return 0, errors.New("away")
 	}
 	return s.fakeCluster.Drain(ctx, id, h)
@@ -116,7 +119,7 @@ func (s *supervised) Drain(ctx context.Context, id string, h roll.Hold) (int, er
 
 // takeOver runs the roll under a new epoch. The operator dies when it has recorded so many states;
 // with 0 it lives.
-func (s *supervised) takeOver(t *testing.T, states int) (*roll.Report, error) {
+func (s *supervised) takeOver(t *testing.T, states int) (*reports.Report, error) {
 	t.Helper()
 	ctx, die := context.WithCancel(t.Context())
 	defer die()
@@ -165,7 +168,7 @@ func wantPause(t *testing.T, err error, why, hint string) {
 	}
 }
 
-func upgradeOptions() roll.Options { return roll.Options{Binary: "new", Trial: 30 * time.Second} }
+func upgradeOptions() plans.Options { return plans.Options{Binary: "new", Trial: 30 * time.Second} }
 
 func TestCrashingBinaryReachesOneNodeWheneverTheOperatorDies(t *testing.T) {
 	for _, lifetime := range []time.Duration{0, 5 * time.Second, 20 * time.Second} {
@@ -262,10 +265,10 @@ func TestRequestedPauseIsNoFailure(t *testing.T) {
 
 // Node b crashes while the second node settles, or while the last one does.
 func TestRestartOfAFinishedNodePausesAnyRollOnce(t *testing.T) {
-	for _, kind := range []string{"", roll.KindGeneric} {
+	for _, kind := range []string{"", clusterview.KindGeneric} {
 		for lifetime, touched := range map[time.Duration][]string{15 * time.Second: {"b", "c"}, 31 * time.Second: {"b", "c", "a"}} {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSupervised(t, "", roll.Options{})
+				s := newSupervised(t, "", plans.Options{})
 				s.view.Kind = kind
 				s.plan.Kind = kind
 				s.lifetime = map[string]time.Duration{"b": lifetime}
@@ -284,7 +287,7 @@ func TestRestartOfAFinishedNodePausesAnyRollOnce(t *testing.T) {
 func TestRollbackSurvivesACrashAtEachStepBeforeTheStop(t *testing.T) {
 	for _, state := range roll.States()[:slices.Index(roll.States(), roll.StateStop)] {
 		synctest.Test(t, func(t *testing.T) {
-			s := newSupervised(t, "new", roll.Options{Binary: "old", Back: true, Undoes: 1})
+			s := newSupervised(t, "new", plans.Options{Binary: "old", Back: true, Undoes: 1})
 			s.notes = func(_ api.RollAction, c api.RollChange) error {
 				if c.State == string(state) && s.running[c.Node] == "new" {
 					s.crashAt[c.Node] = time.Now()

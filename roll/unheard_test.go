@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // A lost output pauses the roll. The pause is announced at once, and the journal
@@ -24,7 +25,7 @@ func TestLostOutputPausesRoll(t *testing.T) {
 			s := newFakeCluster()
 			var lost error
 			var said []string
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Unheard = func() error { return lost }
 				r.Say = func(e roll.Event) {
 					if e.State == tc.at {

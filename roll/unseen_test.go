@@ -13,6 +13,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
@@ -28,7 +30,7 @@ func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = epochBlindDriver{s} }); err != nil {
+			if _, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = epochBlindDriver{s} }); err != nil {
 				t.Fatal(err)
 			}
 			if want := "c drain"; missed != 1 || !slices.Contains(s.journal, want) {
@@ -42,7 +44,7 @@ func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 // epochBlindDriver is a driver that does not check the roll's epoch.
 type epochBlindDriver struct{ *fakeCluster }
 
-func (c epochBlindDriver) Restart(ctx context.Context, n roll.Node, _ roll.Hold) error {
+func (c epochBlindDriver) Restart(ctx context.Context, n clusterview.Node, _ roll.Hold) error {
 	return c.fakeCluster.Restart(ctx, n, roll.Hold{Epoch: c.epoch()})
 }
 
@@ -83,7 +85,7 @@ func TestStaleChecksAreRepeatedBeforeStop(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
-			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+			_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 				r.Driver = epochBlindDriver{s}
 				tc.change(s, r)
 			})
@@ -117,7 +119,7 @@ type busy struct {
 	happens func(s *fakeCluster)
 }
 
-func (b busy) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (b busy) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	if b.sees("c") {
 		b.happens(b.fakeCluster)
 		<-time.After(6 * time.Second)
@@ -132,7 +134,7 @@ func TestEpochIsCheckedBeforeRestartOfDeadNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("b").Incarnation = ""
-		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+		_, err := s.run(t, plans.Options{Only: []string{"b"}}, func(r *roll.Runner) {
 			r.Driver = epochBlindDriver{s}
 			r.Say = func(e roll.Event) {
 				if e.State == roll.StateStop {
@@ -161,7 +163,7 @@ func TestResumeRestartsNodeWithUnknownIncarnation(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.roll.Nodes = []api.RollNode{{Node: "b", State: string(roll.StateStop), Data: data}}
-			if _, err := s.run(t, roll.Options{Only: []string{"b"}}, nil); err != nil {
+			if _, err := s.run(t, plans.Options{Only: []string{"b"}}, nil); err != nil {
 				t.Error(err)
 			}
 			s.wantTouched(t, "b")
@@ -175,7 +177,7 @@ func TestFailedCommandForDeadNodePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("b").Incarnation = ""
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
 		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "the command for node b failed, and its previous incarnation is unknown") {
 			t.Error(err)
 		}
@@ -185,12 +187,14 @@ func TestFailedCommandForDeadNodePausesRoll(t *testing.T) {
 
 // Changing error texts of another unhealthy node are no progress.
 func TestChangingErrorTextsAreNoProgress(t *testing.T) {
-	for _, how := range []func(n *roll.Node, i int){
-		func(n *roll.Node, i int) { n.Silent = fmt.Sprintf("reset, attempt %x", 1<<40-i) },
-		func(n *roll.Node, i int) {
+	for _, how := range []func(n *clusterview.Node, i int){
+		func(n *clusterview.Node, i int) { n.Silent = fmt.Sprintf("reset, attempt %x", 1<<40-i) },
+		func(n *clusterview.Node, i int) {
 			n.Wrong = []string{fmt.Sprintf("its disk has stood still for %d.%d s", i/10, i%10)}
 		},
-		func(n *roll.Node, i int) { n.Wrong = []string{fmt.Sprintf("from port %d: no", 40000+i*7919%20000)} },
+		func(n *clusterview.Node, i int) {
+			n.Wrong = []string{fmt.Sprintf("from port %d: no", 40000+i*7919%20000)}
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()
@@ -203,7 +207,7 @@ func TestChangingErrorTextsAreNoProgress(t *testing.T) {
 				return nil
 			}
 			began := time.Now()
-			_, err := s.run(t, roll.Options{}, nil)
+			_, err := s.run(t, plans.Options{}, nil)
 			trouble, ok := errors.AsType[*roll.TroubleError](err)
 			if took := time.Since(began); !ok || !strings.Contains(trouble.Why, "check budget blocks node c") || took > 10*time.Minute {
 				t.Errorf("after %s: %v", took, err)
@@ -227,7 +231,7 @@ func TestNoRestartWhileLockIsUnconfirmed(t *testing.T) {
 			return nil
 		}
 		s.restarts = func(*fakeCluster, string) error { told = time.Now(); return nil }
-		if _, err := s.run(t, roll.Options{Only: []string{"b"}}, nil); err != nil {
+		if _, err := s.run(t, plans.Options{Only: []string{"b"}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if told.Before(dark) {

@@ -9,6 +9,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/sleep"
 	"tidal/node/rules/trial"
+	"tidal/roll/clusterview"
+	"tidal/roll/reports"
 )
 
 const (
@@ -30,7 +32,7 @@ const trialLogHint = "the file trial.log has its output, in the hidden folder .*
 // return to the installed binary if the new one crashes. A rollback uses no trial, because a crash
 // would then bring back the very binary that is being rolled back.
 func (r *Runner) runsTrials() bool {
-	return r.capabilities.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
+	return r.capabilities.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.GoesBack()
 }
 
 // trialTerms returns the terms of a trial, which the node reads from its record in the journal. The
@@ -43,9 +45,6 @@ func (r *Runner) trialTerms(id string) trial.Terms {
 	options := &r.Plan.Options
 	return trial.Terms{Roll: r.Roll.ID, SHA256: options.TargetOf(id).Binary, Patience: max(options.Stall/2, minTrialPatience)}
 }
-
-// trialAfterSettling returns the part of the trial period that is left when a node is done.
-func (o *Options) trialAfterSettling() time.Duration { return max(o.Trial-o.Settle, 0) }
 
 func (r *Runner) programs(ctx context.Context, id string) (api.Programs, error) {
 	ctx, cancel := context.WithTimeout(ctx, programsTimeout)
@@ -136,21 +135,17 @@ func (r *Runner) installProblem(ctx context.Context, id string) string {
 // crashRetryPause is the time that a rollback waits before it tries a crashed node again.
 const crashRetryPause = time.Second
 
-// goesBack reports whether the roll is a rollback that undoes an upgrade. Such a roll expects that
-// nodes may crash.
-func (o *Options) goesBack() bool { return o.Undoes != 0 }
-
 // rollbackHint returns a sentence that tells the operator how to undo the roll, which has paused
 // with the given report. If the roll is itself a rollback, the sentence says what an abort does.
-func (r *Runner) rollbackHint(report *Report) string {
+func (r *Runner) rollbackHint(report *reports.Report) string {
 	o := &r.Plan.Options
 	// A failure in the state StateSettled is that of a hook, and not of the binary.
 	nodeFailedToReturn := report.FailedNode != "" && r.records.entryOf(report.FailedNode).state != StateSettled
 
 	switch {
-	case o.goesBack() && nodeFailedToReturn:
+	case o.GoesBack() && nodeFailedToReturn:
 		return "If the old binary does not start, run `tidal roll abort` now: the other nodes have it installed, and then put back the binary that they run"
-	case o.goesBack():
+	case o.GoesBack():
 		return "An abort would keep the newer binary on the nodes that still run it"
 	case trial.OnlyReinstalls(r.Roll.Plan):
 		return "The nodes ran this binary before the roll too, and `tidal roll abort` ends it"
@@ -168,7 +163,7 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 		err := r.rollNode(ctx, id, batch)
 		trouble, paused := errors.AsType[*TroubleError](err)
 		mayBeCrash := paused && trouble.byCrash
-		mayRetry := r.Plan.Options.goesBack() && !time.Now().After(deadline)
+		mayRetry := r.Plan.Options.GoesBack() && !time.Now().After(deadline)
 		if !mayBeCrash || !mayRetry {
 			return err
 		}
@@ -184,8 +179,8 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 // crashed and its supervisor has started the old binary. It returns false for a node that has
 // crashed repeatedly. Such a node needs the restart to reset its count of crashes, or the repaired
 // cluster would still count as degraded.
-func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
-	if !r.Plan.Options.goesBack() || r.capabilities.Programs == nil {
+func (r *Runner) isBackAlready(ctx context.Context, node *clusterview.Node) bool {
+	if !r.Plan.Options.GoesBack() || r.capabilities.Programs == nil {
 		return false
 	}
 	if !node.Live() || node.Crashing {

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
 )
 
@@ -21,7 +22,7 @@ func TestLongOrInvalidPauseReasonReachesJournal(t *testing.T) {
 		for begin := range len(long) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newFakeCluster()
-				_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
+				_, err := s.run(t, plans.Options{}, func(r *roll.Runner) {
 					r.Before = func(context.Context, string) error {
 						return errors.New(strings.Repeat("x", begin) + strings.Repeat(long, api.MaxRollText/len(long)))
 					}
@@ -55,7 +56,7 @@ func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 			s.away[id] = time.Time{}
 			return nil
 		}
-		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Plan.Options.Driver = roll.DriverKubernetes })
+		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Plan.Options.Driver = plans.DriverKubernetes })
 		if err == nil || !strings.Contains(err.Error(), "node c to come back") || strings.Contains(err.Error(), "broken pipe") {
 			t.Errorf("restarted %v: %v", s.touched, err)
 		}

@@ -13,7 +13,7 @@ import (
 	"tidal/node/kit/escape"
 	"tidal/node/rules/finding"
 	"tidal/roll/monitor"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // staleAfter is the age at which a status is shown as stale, at the default polling interval.

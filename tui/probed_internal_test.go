@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // troubledProbes is a Prober whose texts would clear a terminal.

@@ -15,7 +15,7 @@ import (
 	"tidal/node/kit/duration"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/sleep"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // This file follows the nodes of another system, such as etcd, and renders their list and their details.

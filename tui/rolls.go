@@ -16,6 +16,7 @@ import (
 	"tidal/node/kit/plural"
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/reports"
 )
 
 func rollKey(r *api.Roll) string { return strconv.FormatUint(r.ID, 10) }
@@ -314,7 +315,7 @@ func (rd renderer) rollReport(r *api.Roll, w int) []line {
 // canaryReport renders the report of a roll of another system, such as etcd. Its figures come from
 // the canary, the roll's own test client, because the nodes provide no request counts.
 func canaryReport(r *api.Roll) []line {
-	report, _ := roll.ReportOf(r) // A report that cannot be read is not shown.
+	report, _ := reports.Of(r) // A report that cannot be read is not shown.
 	if report == nil {
 		return nil
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tidal/node/kit/fault"
-	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/recipe"
 )
 
@@ -46,7 +46,7 @@ func TestKeyOfAnotherClusterKindIsAnError(t *testing.T) {
 		})
 	}
 	for key, s := range map[string]recipe.Settings{
-		"": {Kind: roll.KindGeneric}, "nodes": {Nodes: map[string]map[string]any{"a": nil}}, "quorum": {Quorum: 1}, "journal": {Journal: "x"}, "ready": {Ready: "x"},
+		"": {Kind: clusterview.KindGeneric}, "nodes": {Nodes: map[string]map[string]any{"a": nil}}, "quorum": {Quorum: 1}, "journal": {Journal: "x"}, "ready": {Ready: "x"},
 		"incarnation": {Incarnation: "x"}, "version": {Version: "x"}, "leader": {Leader: "x"}, "drain": {Drain: "x"}, "drained": {Drained: "x"}, "undrain": {Undrain: "x"},
 		"restart": {Restart: "x"}, "limit": {Limit: "x"}, "probe_limit": {ProbeLimit: "x"}, "canary": {Canary: &recipe.CanarySettings{}},
 	} {

@@ -16,9 +16,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/plural"
-	"tidal/roll"
 	"tidal/roll/contexts"
-	"tidal/roll/systems"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 )
 
 const (
@@ -258,9 +258,9 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 	case "cluster", "shares-hosts":
 		return a.contextNames()
 	case "command":
-		return choices(roll.PresetSystemd, roll.PresetReboot, roll.PresetPatch, roll.PresetFly)
+		return choices(plans.PresetSystemd, plans.PresetReboot, plans.PresetPatch, plans.PresetFly)
 	case "if":
-		return choices(roll.ConditionRebootRequired, roll.ConditionOutdated)
+		return choices(plans.ConditionRebootRequired, plans.ConditionOutdated)
 	case "sort":
 		if slices.Contains(u.path, "clients") {
 			return choices(api.TrafficColumns()...)

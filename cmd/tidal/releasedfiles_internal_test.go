@@ -12,8 +12,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/pki"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 )
 
 // This test works with the files that commands of each release have left with an
@@ -95,7 +95,7 @@ func releasedCerts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var made roll.Plan
+	var made plans.Plan
 	if err = json.Unmarshal(text, &made); err != nil {
 		t.Fatal(err)
 	}

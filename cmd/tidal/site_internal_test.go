@@ -26,8 +26,8 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/sleep"
 	"tidal/pki"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
@@ -194,7 +194,7 @@ func (s *site) startRoll() {
 	cluster := store.Cluster{Client: s.connect("admin")}
 	v, err := cluster.View(s.Context())
 	s.check(err)
-	plan, err := roll.NewPlan(v, roll.Options{Only: []string{"b"}, MaxUnavailable: 1, Stall: 3 * time.Second, Driver: roll.DriverInPlace})
+	plan, err := plans.New(v, plans.Options{Only: []string{"b"}, MaxUnavailable: 1, Stall: 3 * time.Second, Driver: plans.DriverInPlace})
 	s.check(err)
 	data, err := json.Marshal(plan)
 	s.check(err)

@@ -14,7 +14,8 @@ import (
 	"tidal/node/config"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/usertext"
-	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -154,7 +155,7 @@ func (c *ClusterContext) SystemName() string {
 }
 
 // IsGeneric reports whether the cluster is one of another system, which a recipe describes.
-func (c *ClusterContext) IsGeneric() bool { return c.Kind == roll.KindGeneric }
+func (c *ClusterContext) IsGeneric() bool { return c.Kind == clusterview.KindGeneric }
 
 // CheckKind refuses an unknown kind of cluster, and keys of another kind.
 func (c *ClusterContext) CheckKind(name, path string) error {
@@ -165,8 +166,8 @@ func (c *ClusterContext) CheckKind(name, path string) error {
 				`add kind = "generic", or take them out`)
 		}
 		return nil
-	case roll.KindGeneric:
-		reboots := c.Roll.Command == roll.PresetPatch || c.Roll.Command == roll.PresetReboot
+	case clusterview.KindGeneric:
+		reboots := c.Roll.Command == plans.PresetPatch || c.Roll.Command == plans.PresetReboot
 		if !reboots && (c.Roll.Driver != "" || c.Roll.Command != "") {
 			return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: cluster %s is of kind generic, and roll.driver and roll.command are only for tidal clusters", path, name)),
 				"set the restart command with the key restart in [clusters."+name+"]; only patch-ssh and reboot-ssh can replace it")

@@ -3,7 +3,7 @@ package drain
 import (
 	"testing"
 
-	"tidal/roll"
+	"tidal/roll/checks"
 )
 
 // A claim that is kept during a lasting fault leaves the node drained, and keeps all other drains out.
@@ -15,7 +15,7 @@ func TestSafeDrainGivesUpItsClaimOnlyForALastingObstacle(t *testing.T) {
 		"owners":       false,
 		"table-quorum": false,
 	} {
-		got := outlastsHandOver(roll.Check{Name: check, Level: roll.Block})
+		got := outlastsHandOver(checks.Check{Name: check, Level: checks.Block})
 		if got != want {
 			t.Errorf("the check %s ends the claim: %t, want %t", check, got, want)
 		}

@@ -14,10 +14,11 @@ import (
 	"tidal/node/kit/poll"
 	"tidal/node/kit/sleep"
 	"tidal/node/rules/quorum"
-	"tidal/roll"
 	"tidal/roll/await"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/impact"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
@@ -70,11 +71,11 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 		n.Claim = ""
 	}
 
-	obstacles, warnings := judgeSafeDrain(roll.Checks(v, roll.Question{Nodes: []string{d.Node}}))
-	aLinkIsBroken := slices.ContainsFunc(obstacles, func(c roll.Check) bool { return c.Name == checkname.Links })
+	obstacles, warnings := judgeSafeDrain(checks.BeforeStop(v, checks.Question{Nodes: []string{d.Node}}))
+	aLinkIsBroken := slices.ContainsFunc(obstacles, func(c checks.Check) bool { return c.Name == checks.Links })
 	linksAreOnProbation := d.probation.Observe(aLinkIsBroken, time.Now())
 	if linksAreOnProbation && !aLinkIsBroken {
-		obstacles = append(obstacles, roll.Check{Name: checkname.Links, Level: roll.Block, Detail: quorum.ProbationNote})
+		obstacles = append(obstacles, checks.Check{Name: checks.Links, Level: checks.Block, Detail: quorum.ProbationNote})
 	}
 
 	claimed := d.Order.Epoch != 0
@@ -98,11 +99,11 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 
 // judgeSafeDrain divides the checks that did not pass. Crashes of other nodes are only a warning for
 // a roll, which may be what mends them. The stop of this node mends nothing there, so it waits.
-func judgeSafeDrain(checks []roll.Check) (obstacles, warnings []roll.Check) {
-	for _, c := range checks {
+func judgeSafeDrain(results []checks.Check) (obstacles, warnings []checks.Check) {
+	for _, c := range results {
 		switch {
-		case c.Level == roll.OK:
-		case c.Level == roll.Block || c.Name == checkname.Crashes:
+		case c.Level == checks.OK:
+		case c.Level == checks.Block || c.Name == checks.Crashes:
 			obstacles = append(obstacles, c)
 		default:
 			warnings = append(warnings, c)
@@ -113,19 +114,19 @@ func judgeSafeDrain(checks []roll.Check) (obstacles, warnings []roll.Check) {
 
 // outlastsHandOver reports whether an obstacle is a reason to give up the claim. The checks of the
 // tables are not, because the hand-over itself may block them for a moment.
-func outlastsHandOver(obstacle roll.Check) bool {
-	return slices.Contains([]string{checkname.Budget, checkname.Links, checkname.Crashes}, obstacle.Name)
+func outlastsHandOver(obstacle checks.Check) bool {
+	return slices.Contains([]string{checks.Budget, checks.Links, checks.Crashes}, obstacle.Name)
 }
 
 // hasHandedOver reports whether the run of the node that the view shows leads no group any more.
-func hasHandedOver(v *roll.View, n *roll.Node, report *api.NodeReport) bool {
+func hasHandedOver(v *clusterview.View, n *clusterview.Node, report *api.NodeReport) bool {
 	sameRun := n.Incarnation == report.Incarnation.String()
 	return sameRun && report.Owned == 0 && v.MetaLeader != n.ID
 }
 
 // describeHandOver says that a node hands over its tables, and names the nodes that have yet to take
 // one. A hand-over that does not end is usually held up by such a node, for example by its slow disk.
-func describeHandOver(v *roll.View, node string) string {
+func describeHandOver(v *clusterview.View, node string) string {
 	var successors []string
 	for i := range v.Tables {
 		table := &v.Tables[i]
@@ -144,13 +145,13 @@ func describeHandOver(v *roll.View, node string) string {
 }
 
 // checkStart returns a final error if the node could not start again.
-func (d *Drain) checkStart(ctx context.Context, cluster *store.Cluster, n *roll.Node) error {
-	c := impact.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
-	if c.Level == roll.Block {
+func (d *Drain) checkStart(ctx context.Context, cluster *store.Cluster, n *clusterview.Node) error {
+	c := impact.CheckStart(ctx, cluster, []clusterview.Node{*n}, plans.Options{})
+	if c.Level == checks.Block {
 		err := fault.WithCode(fault.Refused, errors.New("it would not start again: "+c.Detail))
 		return &poll.FinalError{Err: fault.WithHint(err, "correct the node's files, or drain it without --safe if the change is intended")}
 	}
-	if c.Level == roll.Warn {
+	if c.Level == checks.Warn {
 		d.Notes.Notef("warning: %s", c.Detail)
 	}
 	return nil

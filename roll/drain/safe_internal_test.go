@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/phrase/phrasetest"
-	"tidal/roll"
+	"tidal/roll/clusterview"
 )
 
 // drainedCluster returns the claim on node a of three nodes without tables.
@@ -75,7 +75,7 @@ func TestSafeDrainDoesNotTrustTheFirstProbeAfterABrokenLink(t *testing.T) {
 }
 
 func TestSlowHandOverNamesTheNodesThatHaveYetToTakeATable(t *testing.T) {
-	v := &roll.View{Tables: []roll.Table{{Owner: "a", Place: "b"}, {Owner: "a", Place: "b"}, {Owner: "c", Place: "d"}, {Owner: "a", Place: "a"}}}
+	v := &clusterview.View{Tables: []clusterview.Table{{Owner: "a", Place: "b"}, {Owner: "a", Place: "b"}, {Owner: "c", Place: "d"}, {Owner: "a", Place: "a"}}}
 	if got := describeHandOver(v, "a"); got != "node a hands over its tables, and waits for b to take them" {
 		t.Error(got)
 	}

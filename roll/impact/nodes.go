@@ -12,9 +12,8 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
-	"tidal/roll"
 	"tidal/roll/certs/authority"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
 	"tidal/roll/store"
 )
 
@@ -32,7 +31,7 @@ func warn(notes phrase.Notes, warnings []string) {
 }
 
 // stopChecks runs the checks of a roll for nodes that stop together.
-func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll.Check, error) {
+func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]checks.Check, error) {
 	ctx, cancel := progress.WithTimeout(ctx, stopPatience)
 	defer cancel()
 	cluster := store.Cluster{Client: cl}
@@ -40,18 +39,18 @@ func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll
 	if err != nil {
 		return nil, err
 	}
-	return roll.Checks(v, roll.Question{Nodes: nodes, AllowUnavailable: true}), nil
+	return checks.BeforeStop(v, checks.Question{Nodes: nodes, AllowUnavailable: true}), nil
 }
 
 // settledStopChecks repeats the checks for a short while if a quorum seems to need the node. A replica that has just
 // started, or has just got a write, lags for a moment, and that is no reason for an alarm.
-func settledStopChecks(ctx context.Context, cl *client.Client, node string) ([]roll.Check, error) {
+func settledStopChecks(ctx context.Context, cl *client.Client, node string) ([]checks.Check, error) {
 	const lagPatience, askEvery = 3 * time.Second, 500 * time.Millisecond
 
 	for end := time.Now().Add(lagPatience); ; {
-		checks, err := stopChecks(ctx, cl, node)
-		if err != nil || !slices.ContainsFunc(checks, costsQuorum) || time.Now().After(end) {
-			return checks, err
+		results, err := stopChecks(ctx, cl, node)
+		if err != nil || !slices.ContainsFunc(results, costsQuorum) || time.Now().After(end) {
+			return results, err
 		}
 		if !sleep.For(ctx, askEvery) {
 			return nil, ctx.Err()
@@ -61,23 +60,23 @@ func settledStopChecks(ctx context.Context, cl *client.Client, node string) ([]r
 
 // OfStop returns the warnings about a stop of a node, and whether a quorum needs the node.
 func OfStop(ctx context.Context, cl *client.Client, node string) (warnings []string, needed bool) {
-	checks, err := settledStopChecks(ctx, cl, node)
+	results, err := settledStopChecks(ctx, cl, node)
 	if err != nil {
 		return []string{fmt.Sprintf("it is unknown whether a quorum needs node %s: %v", node, err)}, false
 	}
-	return stopWarnings(node, checks)
+	return stopWarnings(node, results)
 }
 
 // stopWarnings turns the checks of a stop into warnings. It names the checks that it leaves out, so
 // that a new check warns without a change here.
-func stopWarnings(node string, checks []roll.Check) (warnings []string, needed bool) {
-	concernOnlyRolls := []string{checkname.View, checkname.Members, checkname.Budget, checkname.Claims, checkname.Refused}
-	for _, c := range checks {
+func stopWarnings(node string, results []checks.Check) (warnings []string, needed bool) {
+	concernOnlyRolls := []string{checks.View, checks.Members, checks.Budget, checks.Claims, checks.Refused}
+	for _, c := range results {
 		switch {
-		case c.Level == roll.OK || slices.Contains(concernOnlyRolls, c.Name):
+		case c.Level == checks.OK || slices.Contains(concernOnlyRolls, c.Name):
 		case costsQuorum(c):
 			warnings = append(warnings, "a quorum needs node "+node+": "+c.Detail)
-			needed = needed || c.Level == roll.Block
+			needed = needed || c.Level == checks.Block
 		default:
 			warnings = append(warnings, c.Detail)
 		}
@@ -86,23 +85,23 @@ func stopWarnings(node string, checks []roll.Check) (warnings []string, needed b
 }
 
 // costsQuorum reports whether a check has found that the metadata or a table is unavailable without the node.
-func costsQuorum(c roll.Check) bool {
-	concernQuorums := []string{checkname.MetaQuorum, checkname.TableQuorum, checkname.TableSingle}
-	bridgesLink := c.Name == checkname.Links && c.Level == roll.Block
-	return bridgesLink || (c.Level != roll.OK && slices.Contains(concernQuorums, c.Name))
+func costsQuorum(c checks.Check) bool {
+	concernQuorums := []string{checks.MetaQuorum, checks.TableQuorum, checks.TableSingle}
+	bridgesLink := c.Name == checks.Links && c.Level == checks.Block
+	return bridgesLink || (c.Level != checks.OK && slices.Contains(concernQuorums, c.Name))
 }
 
 // CheckStop returns an error unless it is known that no quorum needs a node. Otherwise it prints the warnings of OfStop.
 func CheckStop(ctx context.Context, notes phrase.Notes, cl *client.Client, node string) error {
-	checks, err := settledStopChecks(ctx, cl, node)
+	results, err := settledStopChecks(ctx, cl, node)
 	if err != nil {
 		return fmt.Errorf("it is unknown whether a quorum needs node %s: %w", node, err)
 	}
-	if obstacle := slices.IndexFunc(checks, costsQuorum); obstacle >= 0 {
-		return fault.WithCode(fault.Refused, fmt.Errorf("a quorum needs node %s: %s", node, checks[obstacle].Detail))
+	if obstacle := slices.IndexFunc(results, costsQuorum); obstacle >= 0 {
+		return fault.WithCode(fault.Refused, fmt.Errorf("a quorum needs node %s: %s", node, results[obstacle].Detail))
 	}
 
-	warnings, _ := stopWarnings(node, checks)
+	warnings, _ := stopWarnings(node, results)
 	warn(notes, warnings)
 	return nil
 }
@@ -117,9 +116,9 @@ func WarnOfStop(ctx context.Context, notes phrase.Notes, cl *client.Client, node
 // WarnOfLinks warns of broken links before a change of voters, which may take away the voter that
 // bridges them. The links of leaving nodes do not matter.
 func WarnOfLinks(ctx context.Context, notes phrase.Notes, cl *client.Client, leaving ...string) {
-	checks, _ := stopChecks(ctx, cl, leaving...) // the change reports a cluster without a quorum
-	for _, c := range checks {
-		if c.Name == checkname.Links && c.Level != roll.OK {
+	results, _ := stopChecks(ctx, cl, leaving...) // the change reports a cluster without a quorum
+	for _, c := range results {
+		if c.Name == checks.Links && c.Level != checks.OK {
 			notes.Notef("warning: %s", c.Detail)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/checks"
 )
 
 // ruleCases holds, by name, the result of a rule and a part of its one warning. "" expects no warning.
@@ -27,21 +27,21 @@ func TestStopWarnsOfEachCheckThatConcernsAQuorum(t *testing.T) {
 	const needsNode = "a quorum needs node a: detail"
 	for _, tc := range []struct {
 		check  string
-		level  roll.Level
+		level  checks.Level
 		want   string
 		needed bool
 	}{
-		{"meta-quorum", roll.OK, "", false},
-		{"meta-quorum", roll.Block, needsNode, true},
-		{"table-quorum", roll.Block, needsNode, true},
-		{"links", roll.Block, needsNode, true},
-		{"table-single", roll.Warn, needsNode, false},
-		{"links", roll.Warn, "detail", false},
-		{"crashes", roll.Warn, "detail", false},
-		{"moves", roll.Block, "detail", false},
-		{"budget", roll.Block, "", false},
+		{"meta-quorum", checks.OK, "", false},
+		{"meta-quorum", checks.Block, needsNode, true},
+		{"table-quorum", checks.Block, needsNode, true},
+		{"links", checks.Block, needsNode, true},
+		{"table-single", checks.Warn, needsNode, false},
+		{"links", checks.Warn, "detail", false},
+		{"crashes", checks.Warn, "detail", false},
+		{"moves", checks.Block, "detail", false},
+		{"budget", checks.Block, "", false},
 	} {
-		got, needed := stopWarnings("a", []roll.Check{{Name: tc.check, Level: tc.level, Detail: "detail"}})
+		got, needed := stopWarnings("a", []checks.Check{{Name: tc.check, Level: tc.level, Detail: "detail"}})
 		if strings.Join(got, "\n") != tc.want || needed != tc.needed {
 			t.Errorf("%+v: got %q, %t", tc, got, needed)
 		}

@@ -9,8 +9,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/phrase"
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
@@ -21,7 +22,7 @@ type startFailure struct {
 }
 
 // CheckStart has each node run the check that precedes its restart in place, with its installed binary.
-func CheckStart(ctx context.Context, t *store.Cluster, nodes []roll.Node, o roll.Options) roll.Check {
+func CheckStart(ctx context.Context, t *store.Cluster, nodes []clusterview.Node, o plans.Options) checks.Check {
 	var failures []startFailure
 	var changes []string
 	for _, n := range nodes {
@@ -38,8 +39,8 @@ func CheckStart(ctx context.Context, t *store.Cluster, nodes []roll.Node, o roll
 	}
 
 	check := judgeStart(failures, o)
-	if check.Level == roll.OK && len(changes) > 0 {
-		check.Level = roll.Warn
+	if check.Level == checks.OK && len(changes) > 0 {
+		check.Level = checks.Warn
 		check.Detail = "a restart changes the binary: " + phrase.FirstFew(changes)
 	}
 	return check
@@ -48,7 +49,7 @@ func CheckStart(ctx context.Context, t *store.Cluster, nodes []roll.Node, o roll
 // unrequestedChange describes how a node's next start would change its binary, or returns "". That
 // may be an upgrade by a package, but also a downgrade by configuration management. It is no news
 // if the roll names the release that it wants.
-func unrequestedChange(binaries *api.Programs, o roll.Options) string {
+func unrequestedChange(binaries *api.Programs, o plans.Options) string {
 	namesRelease := o.Binary != "" || o.Version != ""
 	installed := binaries.Installed
 	if namesRelease || installed == nil || installed.SHA256 == binaries.Running.SHA256 {
@@ -58,7 +59,7 @@ func unrequestedChange(binaries *api.Programs, o roll.Options) string {
 }
 
 // judgeStart blocks a restart after which a node would stay down, and warns if that is uncertain.
-func judgeStart(failures []startFailure, o roll.Options) roll.Check {
+func judgeStart(failures []startFailure, o plans.Options) checks.Check {
 	var blocking, uncertain []string
 	for _, failure := range failures {
 		if failure.blocks(o) {
@@ -69,11 +70,11 @@ func judgeStart(failures []startFailure, o roll.Options) roll.Check {
 	}
 	switch {
 	case len(blocking) > 0:
-		return roll.Check{Name: checkname.Config, Level: roll.Block, Detail: phrase.FirstFew(blocking), Hint: startHint(o.Driver)}
+		return checks.Check{Name: checks.Config, Level: checks.Block, Detail: phrase.FirstFew(blocking), Hint: startHint(o.Driver)}
 	case len(uncertain) > 0:
-		return roll.Check{Name: checkname.Config, Level: roll.Warn, Detail: "not every node is known to start: " + phrase.FirstFew(uncertain)}
+		return checks.Check{Name: checks.Config, Level: checks.Warn, Detail: "not every node is known to start: " + phrase.FirstFew(uncertain)}
 	}
-	return roll.Check{Name: checkname.Config, Level: roll.OK, Detail: "every node can start with its files"}
+	return checks.Check{Name: checks.Config, Level: checks.OK, Detail: "every node can start with its files"}
 }
 
 // startHint names the way to make an intended change. The driver is "" outside a roll.
@@ -82,7 +83,7 @@ func startHint(driver string) string {
 	switch driver {
 	case "":
 		return correct + "stop and start the node"
-	case roll.DriverInPlace:
+	case plans.DriverInPlace:
 		return "correct the node's files, or replace its binary with `tidal roll --binary FILE`. If the change is intended, " +
 			"roll with --driver exec or manual, and --allow-config-change"
 	}
@@ -101,7 +102,7 @@ func RefusalText(err error) string {
 }
 
 // blocks reports whether the failure must stop a roll with these options.
-func (f startFailure) blocks(o roll.Options) bool {
+func (f startFailure) blocks(o plans.Options) bool {
 	refusal, isRefusal := errors.AsType[*api.Error](f.err)
 	if !isRefusal || refusal.Code != api.CodeCheckFailed {
 		return false // The node could not be asked.
@@ -116,8 +117,8 @@ func (f startFailure) blocks(o roll.Options) bool {
 	case api.CauseCheckTimeout:
 		return false
 	case api.CauseUnknownKey:
-		installsVersion := o.Version != "" && o.Driver != roll.DriverInPlace
-		laterReleaseMayKnowKey := installsVersion || o.Driver == roll.DriverKubernetes
+		installsVersion := o.Version != "" && o.Driver != plans.DriverInPlace
+		laterReleaseMayKnowKey := installsVersion || o.Driver == plans.DriverKubernetes
 		return !laterReleaseMayKnowKey
 	default:
 		return true
@@ -126,13 +127,13 @@ func (f startFailure) blocks(o roll.Options) bool {
 
 // operatorMayChangeFiles reports whether the operator's own command, hook or hand acts before the
 // node starts again. For example, a command may move the data to the path that the new file names.
-func operatorMayChangeFiles(o roll.Options) bool {
-	hasOwnCommand := o.Driver == roll.DriverExec && o.Preset == ""
-	return hasOwnCommand || o.Driver == roll.DriverManual || o.HookBefore != ""
+func operatorMayChangeFiles(o plans.Options) bool {
+	hasOwnCommand := o.Driver == plans.DriverExec && o.Preset == ""
+	return hasOwnCommand || o.Driver == plans.DriverManual || o.HookBefore != ""
 }
 
 // checkInstalled returns an error unless a node's installed binary passes the check.
-func checkInstalled(ctx context.Context, t *store.Cluster, n roll.Node, list *api.Programs) error {
+func checkInstalled(ctx context.Context, t *store.Cluster, n clusterview.Node, list *api.Programs) error {
 	if !n.Live() {
 		return errors.New("it does not serve")
 	}

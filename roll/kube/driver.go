@@ -19,7 +19,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/files"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/remote"
 	"tidal/roll/store"
 )
@@ -74,30 +75,30 @@ func NewDriver(c *store.Cluster, env func(string) (string, bool)) *Driver {
 }
 
 // CheckPods blocks a plan unless the pod of each node can be replaced safely.
-func (d *Driver) CheckPods(ctx context.Context, nodes []roll.Node) roll.Check {
+func (d *Driver) CheckPods(ctx context.Context, nodes []clusterview.Node) checks.Check {
 	for _, n := range nodes {
 		o, err := d.podOf(ctx, n)
 		if err == nil {
 			err = d.pods.mayDelete(ctx, o)
 		}
 		if err != nil {
-			return roll.Check{
-				Name:   checkname.Pods,
-				Level:  roll.Block,
+			return checks.Check{
+				Name:   checks.Pods,
+				Level:  checks.Block,
 				Detail: fmt.Sprintf("node %s: %v", n.ID, err),
 				Hint:   "the driver needs pods of a StatefulSet, and permission to get and delete them: docs/deploy/kubernetes.md",
 			}
 		}
 	}
-	return roll.Check{
-		Name:   checkname.Pods,
-		Level:  roll.OK,
+	return checks.Check{
+		Name:   checks.Pods,
+		Level:  checks.OK,
 		Detail: fmt.Sprintf("every pod belongs to a StatefulSet, may be deleted, and has at least %s to stop", api.StopMost),
 	}
 }
 
 // Restart implements roll.Driver.
-func (d *Driver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (d *Driver) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	o, err := d.podOf(ctx, n)
 	if err != nil {
 		return roll.NothingDone(err)
@@ -110,7 +111,7 @@ func (d *Driver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 
 // podOf returns the pod that runs node n. It fails unless the pod, once deleted, would have time to
 // stop gracefully and would be recreated under the same name.
-func (d *Driver) podOf(ctx context.Context, n roll.Node) (object, error) {
+func (d *Driver) podOf(ctx context.Context, n clusterview.Node) (object, error) {
 	u, err := url.Parse(n.Address)
 	if err != nil {
 		return object{}, err

@@ -15,6 +15,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 )
 
 const podURL = "https://db-0.peers.prod.svc.cluster.local:8433"
@@ -83,9 +85,9 @@ func TestDriverDeletesOnlyPodThatPassesAllChecks(t *testing.T) {
 			write(t, dir, "token", "secret\n")
 			write(t, dir, "ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 			d := Driver{claims{err: c.claim}, account{server.URL, dir}, func(context.Context, string) ([]string, error) { return []string{"192.0.2.1"}, nil }}
-			n := roll.Node{ID: "db-0", Address: podURL, Incarnation: "db-0.1.00000001"}
-			check := d.CheckPods(t.Context(), []roll.Node{n})
-			if (check.Level == roll.Block) != (c.blocks != "") || !strings.Contains(check.Detail, c.blocks) || deleted.Load() {
+			n := clusterview.Node{ID: "db-0", Address: podURL, Incarnation: "db-0.1.00000001"}
+			check := d.CheckPods(t.Context(), []clusterview.Node{n})
+			if (check.Level == checks.Block) != (c.blocks != "") || !strings.Contains(check.Detail, c.blocks) || deleted.Load() {
 				t.Errorf("check: %+v; deleted: %v", check, deleted.Load())
 			}
 			if err := d.Restart(t.Context(), n, roll.Hold{}); (err == nil) != c.deletes || deleted.Load() != c.deletes {

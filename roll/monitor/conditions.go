@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/plural"
 	"tidal/roll/contexts"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // Condition is one result of `tidal check`.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 func writeExpiredCertificate(t *testing.T) (path string) {

@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 func TestCertificateDegradesTheClusterOnlyOnceItHasExpired(t *testing.T) {

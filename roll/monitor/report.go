@@ -17,10 +17,13 @@ import (
 	"tidal/node/rules/trial"
 	"tidal/pki"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
-	"tidal/roll/handover"
-	"tidal/roll/probed"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
+	"tidal/roll/reports"
 )
 
 // kindUnknown is the kind of a finding that a probe or the journal gives no answer. tidal's own
@@ -130,12 +133,12 @@ func (r *Report) forbidStopsAfterHarm() {
 	}
 }
 
-// forbidStopsBesideLosses does what roll.Plan.CheckEarlierLosses would do to a roll of each node.
+// forbidStopsBesideLosses does what roll.CheckEarlierLosses would do to a roll of each node.
 func (r *Report) forbidStopsBesideLosses() {
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
-		alone := roll.Plan{Nodes: []roll.Planned{{Node: n.Node}}}
-		isBlocked := len(roll.Blocked(alone.CheckEarlierLosses(r.losses))) > 0
+		alone := plans.Plan{Nodes: []plans.Planned{{Node: n.Node}}}
+		isBlocked := len(checks.Blocked(roll.CheckEarlierLosses(&alone, r.losses))) > 0
 		if isBlocked && n.MayStop != nil && *n.MayStop {
 			n.MayStop = new(false)
 			n.WhyNotStop = r.losses[0].Node + " has failed its comparison"
@@ -224,7 +227,7 @@ func (r *Report) clusterFindings() []api.Finding {
 	for _, n := range r.Nodes {
 		alarm = cmp.Or(alarm, n.Alarm)
 		// A built-in profile, which sets SystemRole, knows whether its system needs a leader.
-		if n.Role == roll.RoleFollower && n.SystemRole == "" {
+		if n.Role == clusterview.RoleFollower && n.SystemRole == "" {
 			followers++
 		}
 	}
@@ -363,7 +366,7 @@ func isMoving(open *api.Roll) bool {
 // holdFindings shows a hold while it lasts.
 func (r *Report) holdFindings() []api.Finding {
 	for _, record := range r.NodesInHand() {
-		if handover.Of(record.Data).HoldsPoolers && isMoving(r.Roll) {
+		if roll.HandoverOf(record.Data).HoldsPoolers && isMoving(r.Roll) {
 			text := "the poolers hold their clients while node " + record.Node + " hands over"
 			return []api.Finding{{Kind: kindHold, Node: record.Node, Planned: true, Text: text}}
 		}
@@ -397,7 +400,7 @@ func (r *Report) outdatedFindings() []api.Finding {
 
 // wayOnAfterPause names the next commands. After a failure, a resume alone would only pause again.
 func (r *Report) wayOnAfterPause() string {
-	lastRun, _ := roll.ReportOf(r.Roll) // Without a report, the cause of the pause is unknown.
+	lastRun, _ := reports.Of(r.Roll) // Without a report, the cause of the pause is unknown.
 	if lastRun == nil || !lastRun.Failed {
 		return r.resumeCommand()
 	}
@@ -407,7 +410,7 @@ func (r *Report) wayOnAfterPause() string {
 
 func (r *Report) resumeCommand() string {
 	cluster := r.Name
-	var plan roll.Plan
+	var plan plans.Plan
 	if json.Unmarshal(r.Roll.Plan, &plan) == nil && plan.PartOf != nil {
 		cluster = plan.PartOf.Cluster
 	}

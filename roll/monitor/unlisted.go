@@ -12,7 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/escape"
 	"tidal/roll/contexts"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // Unlisted describes a member that a recipe lacks, in words for the operator.

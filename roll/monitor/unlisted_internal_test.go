@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"tidal/roll/contexts"
-	"tidal/roll/probed"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
 )
 
 func TestLinesForUnlistedMembersCompleteTheRecipe(t *testing.T) {

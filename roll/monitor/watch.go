@@ -13,10 +13,12 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
-	"tidal/roll/probed"
 	"tidal/roll/profile"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
 )
 
 // DefaultInterval is the pause between two looks at a node.
@@ -49,11 +51,11 @@ type Watch struct {
 }
 
 // StopCheck returns the checks of a plan that stops only one node. It may log in to the machines, and changes nothing.
-type StopCheck func(ctx context.Context, nodes *recipe.Cluster, v *roll.View, node string) []roll.Check
+type StopCheck func(ctx context.Context, nodes *recipe.Cluster, v *clusterview.View, node string) []checks.Check
 
 // UseStopCheck makes the answers whether a node may stop depend on check too. Call it before the first look.
 func (w *Watch) UseStopCheck(check StopCheck) {
-	w.survey.CheckStop = func(ctx context.Context, v *roll.View, node string) []roll.Check {
+	w.survey.CheckStop = func(ctx context.Context, v *clusterview.View, node string) []checks.Check {
 		w.mu.Lock()
 		open := w.mu.openRoll
 		w.mu.Unlock()

@@ -10,6 +10,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // Background starts and controls the rolls of `tidal top`, which go on while the screen shows something else. It uses
@@ -29,7 +31,7 @@ type backgroundRun struct {
 	stop   chan struct{} // closed to request a pause
 	once   sync.Once
 	done   chan struct{} // closed when report and err are set
-	report *roll.Report
+	report *reports.Report
 	err    error
 	mu     struct {
 		sync.Mutex
@@ -38,7 +40,7 @@ type backgroundRun struct {
 }
 
 // Plan makes a plan, and fails if a check blocks it.
-func (t *Background) Plan(ctx context.Context) (*roll.Plan, error) {
+func (t *Background) Plan(ctx context.Context) (*plans.Plan, error) {
 	o, err := t.Session.DefaultOptions()
 	if err == nil {
 		err = refuseManual(o)
@@ -54,8 +56,8 @@ func (t *Background) Plan(ctx context.Context) (*roll.Plan, error) {
 }
 
 // refuseManual refuses the manual driver, whose prompts the screen cannot show.
-func refuseManual(o roll.Options) error {
-	if o.Driver == roll.DriverManual {
+func refuseManual(o plans.Options) error {
+	if o.Driver == plans.DriverManual {
 		return errors.New("this cluster's nodes are restarted by hand, and the screen cannot show the prompts: use tidal roll, or tidal roll resume")
 	}
 	return nil
@@ -137,7 +139,7 @@ func (t *Background) running() *backgroundRun {
 }
 
 // begin starts a roll in the background.
-func (t *Background) begin(ctx context.Context, r api.Roll, p *roll.Plan) {
+func (t *Background) begin(ctx context.Context, r api.Roll, p *plans.Plan) {
 	run := &backgroundRun{id: r.ID, stop: make(chan struct{}), done: make(chan struct{})}
 	runner := t.Session.runner(r, p, func(text string) { run.record(roll.Event{Note: text}) })
 	runner.Say = run.record
@@ -172,7 +174,7 @@ func (run *backgroundRun) record(e roll.Event) {
 // the pause, and returns any report of the last run. A signal cancels ctx and so ends the wait. The
 // roll can then be resumed once its lock has expired. If a signal has closed the screen, ctx is
 // already cancelled and Leave ignores it, but a further signal kills the process.
-func (t *Background) Leave(ctx context.Context) (*roll.Report, error) {
+func (t *Background) Leave(ctx context.Context) (*reports.Report, error) {
 	t.mu.Lock()
 	run := t.mu.run
 	t.mu.Unlock()

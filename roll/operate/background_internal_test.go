@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestTopRefusesManualDriver(t *testing.T) {
 	r := &Background{Session: &Session{cluster: storeCluster{}}}
-	r.Session.Target.Roll.Driver = roll.DriverManual
+	r.Session.Target.Roll.Driver = plans.DriverManual
 	if _, err := r.Plan(t.Context()); err == nil || !strings.Contains(err.Error(), "by hand") {
 		t.Errorf("plan: %v", err)
 	}

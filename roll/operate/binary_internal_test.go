@@ -11,6 +11,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
@@ -67,7 +69,7 @@ func clusterOf(t *testing.T, m *machine) storeCluster {
 }
 
 // upgradeTo plans a roll of a machine to version 1.1, and returns its checks.
-func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
+func upgradeTo(t *testing.T, m *machine, o plans.Options) []checks.Check {
 	t.Helper()
 	w := &Session{cluster: clusterOf(t, m)}
 	o.Version, o.AllowUnavailable = "1.1", true
@@ -80,25 +82,25 @@ func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
 
 func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 	newer := &api.Program{SHA256: "new", Path: "/bin/tidal", Release: api.Release{Version: "1.1"}}
-	inPlace, manual := roll.Options{Driver: roll.DriverInPlace}, roll.Options{Driver: roll.DriverManual}
+	inPlace, manual := plans.Options{Driver: plans.DriverInPlace}, plans.Options{Driver: plans.DriverManual}
 	for _, tc := range []struct {
 		name    string
 		m       machine
-		o       roll.Options
+		o       plans.Options
 		checked []string
-		want    roll.Level
+		want    checks.Level
 	}{
-		{"valid", machine{installed: newer}, inPlace, []string{""}, roll.OK},
-		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen", cause: api.CauseUnknownKey}, inPlace, []string{""}, roll.Block},
-		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack", cause: api.CauseUnknownKey}, manual, []string{""}, roll.Warn},
-		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, inPlace, []string{""}, roll.Block},
-		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"", ""}, roll.Warn},
-		{"busy", machine{installed: newer, refuses: "the binary did not finish in time", cause: api.CauseCheckTimeout}, inPlace, []string{""}, roll.Warn},
-		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
-		{"no binary", machine{}, manual, nil, roll.Warn},
+		{"valid", machine{installed: newer}, inPlace, []string{""}, checks.OK},
+		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen", cause: api.CauseUnknownKey}, inPlace, []string{""}, checks.Block},
+		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack", cause: api.CauseUnknownKey}, manual, []string{""}, checks.Warn},
+		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, inPlace, []string{""}, checks.Block},
+		{"upload", machine{installed: newer, refuses: "it is broken"}, plans.Options{Driver: plans.DriverInPlace, Binary: "next"}, []string{"", ""}, checks.Warn},
+		{"busy", machine{installed: newer, refuses: "the binary did not finish in time", cause: api.CauseCheckTimeout}, inPlace, []string{""}, checks.Warn},
+		{"plaintext", machine{silent: true}, inPlace, []string{""}, checks.OK},
+		{"no binary", machine{}, manual, nil, checks.Warn},
 	} {
-		checks := upgradeTo(t, &tc.m, tc.o)
-		c := checks[len(checks)-1]
+		results := upgradeTo(t, &tc.m, tc.o)
+		c := results[len(results)-1]
 		if c.Name != "config" || c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
 			t.Errorf("%s: checked %v with the result %+v", tc.name, tc.m.checked, c)
 		}
@@ -113,17 +115,17 @@ func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	runner := &roll.Runner{
-		Plan:  &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
-		Hooks: roll.Hooks{Before: (&Session{}).hook("true", &roll.Plan{}, 1)},
+		Plan:  &plans.Plan{Options: plans.Options{Driver: plans.DriverExec, Preset: plans.PresetReboot, HookBefore: "true"}},
+		Hooks: roll.Hooks{Before: (&Session{}).hook("true", &plans.Plan{}, 1)},
 	}
 	cluster.prepare(runner, nil)
-	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != checks.Warn {
 		t.Errorf("before the hook, the check is %+v", check)
 	}
 	if err = runner.Before(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Block {
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != checks.Block {
 		t.Errorf("after the hook, the check is %+v", check)
 	}
 }
@@ -131,14 +133,14 @@ func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
 // A missing binary blocks a restart in place, and is a warning for an
 // external driver, which may install it.
 func TestMissingBinaryOnlyWarnsForExternalDriver(t *testing.T) {
-	for driver, want := range map[string]roll.Level{roll.DriverInPlace: roll.Block, roll.DriverExec: roll.Warn, roll.DriverManual: roll.Warn} {
+	for driver, want := range map[string]checks.Level{plans.DriverInPlace: checks.Block, plans.DriverExec: checks.Warn, plans.DriverManual: checks.Warn} {
 		older := &machine{installed: &api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}}
-		checks := upgradeTo(t, older, roll.Options{Driver: driver, Command: "true"})
-		at := slices.IndexFunc(checks, func(c roll.Check) bool { return c.Name == "binary" })
-		if at < 0 || checks[at].Level != want || !strings.Contains(checks[at].Detail, "node a has 1.0 at /bin/tidal, and 1.1 is wanted") {
-			t.Errorf("%s: %+v, want %s", driver, checks, want)
+		results := upgradeTo(t, older, plans.Options{Driver: driver, Command: "true"})
+		at := slices.IndexFunc(results, func(c checks.Check) bool { return c.Name == "binary" })
+		if at < 0 || results[at].Level != want || !strings.Contains(results[at].Detail, "node a has 1.0 at /bin/tidal, and 1.1 is wanted") {
+			t.Errorf("%s: %+v, want %s", driver, results, want)
 		}
-		if kill := slices.ContainsFunc(checks, func(c roll.Check) bool { return c.Name == "kill-time" }); kill != (driver == roll.DriverExec) {
+		if kill := slices.ContainsFunc(results, func(c checks.Check) bool { return c.Name == "kill-time" }); kill != (driver == plans.DriverExec) {
 			t.Errorf("%s: asked for its time to end: %t", driver, kill)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -16,7 +18,7 @@ import (
 // UnfinishedDelivery returns the open roll that delivers the certificates in dir, and its plan. The
 // plan is nil if no roll is open. It fails if the open roll has another purpose, or if its operator
 // is known to be still running.
-func (w *Session) UnfinishedDelivery(ctx context.Context, dir string) (api.Roll, *roll.Plan, error) {
+func (w *Session) UnfinishedDelivery(ctx context.Context, dir string) (api.Roll, *plans.Plan, error) {
 	last, err := w.Journal.Roll(ctx, 0)
 	if api.CodeOf(err) == api.CodeRollNotFound {
 		return last, nil, nil
@@ -38,7 +40,7 @@ func (w *Session) UnfinishedDelivery(ctx context.Context, dir string) (api.Roll,
 }
 
 // ResumeDelivery takes over a roll that UnfinishedDelivery has returned, and runs it.
-func (w *Session) ResumeDelivery(ctx context.Context, r api.Roll, p *roll.Plan) error {
+func (w *Session) ResumeDelivery(ctx context.Context, r api.Roll, p *plans.Plan) error {
 	r, err := w.takeOver(ctx, r)
 	if err != nil {
 		return lockError(fmt.Errorf("resume the roll: %w", err))
@@ -49,7 +51,7 @@ func (w *Session) ResumeDelivery(ctx context.Context, r api.Roll, p *roll.Plan) 
 
 // StartDelivery plans and runs a roll of another system without a question. The plan's checks must pass only if the
 // roll restarts a node.
-func (w *Session) StartDelivery(ctx context.Context, o roll.Options, restarts bool) error {
+func (w *Session) StartDelivery(ctx context.Context, o plans.Options, restarts bool) error {
 	view, err := unverifiable{w.cluster, w.Recipe.Config}.View(ctx)
 	if err != nil {
 		return err
@@ -101,15 +103,15 @@ type unverifiable struct {
 }
 
 // View returns a view even if no node answers. The checks of a roll then still forbid a restart.
-func (u unverifiable) View(ctx context.Context) (*roll.View, error) {
+func (u unverifiable) View(ctx context.Context) (*clusterview.View, error) {
 	view, err := u.System.View(ctx)
 	silence, isSilent := errors.AsType[*recipe.SilentError](err)
 	if !isSilent {
 		return view, err
 	}
-	view = &roll.View{Kind: roll.KindGeneric, Cluster: u.config.Name, At: time.Now(), Quorum: silence.Nodes}
+	view = &clusterview.View{Kind: clusterview.KindGeneric, Cluster: u.config.Name, At: time.Now(), Quorum: silence.Nodes}
 	for _, n := range u.config.TLS() {
-		view.Nodes = append(view.Nodes, roll.Node{ID: n.Node, Silent: silence.Why})
+		view.Nodes = append(view.Nodes, clusterview.Node{ID: n.Node, Silent: silence.Why})
 	}
 	return view, nil
 }

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -14,7 +16,7 @@ func TestResumedUpgradeWantsTheVersionAsTheConvertedRecipeReportsIt(t *testing.T
 		t.Fatal(err)
 	}
 
-	runner := &roll.Runner{Plan: &roll.Plan{Kind: roll.KindGeneric, Options: roll.Options{Version: "150018"}}}
+	runner := &roll.Runner{Plan: &plans.Plan{Kind: clusterview.KindGeneric, Options: plans.Options{Version: "150018"}}}
 	recipeCluster{Cluster: &recipe.Cluster{Config: config}}.prepare(runner, func(string) {})
 	if got := runner.Plan.Options.Version; got != "15.18" {
 		t.Errorf("the roll wants version %s", got)

@@ -14,7 +14,8 @@ import (
 	"tidal/node/kit/poll"
 	"tidal/node/rules/trial"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 // findOpenRoll returns the roll that holds the lock. It fails if there is none.
@@ -56,7 +57,7 @@ type ResumeOptions struct {
 }
 
 // Resume continues a roll that is paused, or whose operator is gone. It returns the plan of the finished roll.
-func (w *Session) Resume(ctx context.Context, options ResumeOptions) (*roll.Plan, error) {
+func (w *Session) Resume(ctx context.Context, options ResumeOptions) (*plans.Plan, error) {
 	r, err := w.findRollIf(ctx, "resume", func(r *api.Roll) bool { return r.Status.Open() || owesRollback(r) })
 	if err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func (w *Session) Resume(ctx context.Context, options ResumeOptions) (*roll.Plan
 
 // resumable returns the plan of roll r, or an error if this session cannot resume the roll. Call it
 // before taking the roll over, so that the current operator keeps the roll if it fails.
-func (w *Session) resumable(r *api.Roll) (*roll.Plan, error) {
+func (w *Session) resumable(r *api.Roll) (*plans.Plan, error) {
 	p, err := PlanOf(r)
 	if err != nil {
 		return nil, fault.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
@@ -316,7 +317,7 @@ func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) 
 }
 
 // checkEarlierLosses returns a check if a node of another system still lacks what it has lost in an aborted roll.
-func (w *Session) checkEarlierLosses(ctx context.Context, p *roll.Plan) []roll.Check {
+func (w *Session) checkEarlierLosses(ctx context.Context, p *plans.Plan) []checks.Check {
 	if !w.Target.IsGeneric() {
 		return nil
 	}
@@ -324,9 +325,9 @@ func (w *Session) checkEarlierLosses(ctx context.Context, p *roll.Plan) []roll.C
 	losses, err := roll.EarlierLosses(ctx, w.Journal, w.cluster)
 	if err != nil {
 		detail := "not checked: whether a node has lost anything in an aborted roll: " + err.Error()
-		return []roll.Check{{Name: checkname.Losses, Level: roll.Unknown, Detail: detail}}
+		return []checks.Check{{Name: checks.Losses, Level: checks.Unknown, Detail: detail}}
 	}
-	return p.CheckEarlierLosses(losses)
+	return roll.CheckEarlierLosses(p, losses)
 }
 
 // AbortAndAcceptLosses ends the open roll, if there is one, and accepts what nodes have lost in aborted rolls.
@@ -365,7 +366,7 @@ func (w *Session) recordAcceptance(ctx context.Context, losses []roll.EarlierLos
 	if err != nil {
 		return fmt.Errorf("get the state of the cluster: %w", err)
 	}
-	p, err := roll.NewPlan(v, roll.Options{Skip: v.IDs()})
+	p, err := plans.New(v, plans.Options{Skip: v.IDs()})
 	if err != nil {
 		return err
 	}

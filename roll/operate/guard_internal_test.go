@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
 )
@@ -18,12 +18,12 @@ func TestHookRunsThroughTheGuard(t *testing.T) {
 	guarded := errors.New("guarded")
 	ctx := remote.WithGuard(t.Context(), func(command remote.Process) (remote.Process, error) { return command, guarded })
 
-	hook := (&Session{}).hook("true", &roll.Plan{}, 1)
+	hook := (&Session{}).hook("true", &plans.Plan{}, 1)
 	if err := hook(ctx, "a"); !errors.Is(err, guarded) {
 		t.Errorf("the hook has passed the guard by, and ends with %v", err)
 	}
 
-	beforeHandover := (&Session{}).hookBeforeHandover(&roll.Plan{Options: roll.Options{HookBeforeHandover: "true"}}, 1)
+	beforeHandover := (&Session{}).hookBeforeHandover(&plans.Plan{Options: plans.Options{HookBeforeHandover: "true"}}, 1)
 	if err := beforeHandover(ctx, "a", "b"); !errors.Is(err, guarded) {
 		t.Errorf("the hook before a handover has passed the guard by, and ends with %v", err)
 	}

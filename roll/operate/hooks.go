@@ -8,16 +8,16 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
 	"tidal/roll/contexts"
-	"tidal/roll/handover"
+	"tidal/roll/plans"
 	"tidal/roll/remote"
 )
 
 // This file deals with the commands that the operator adds to a roll: the hooks and the condition.
 
 // hooksOf returns the hooks that the plan of roll id names.
-func (w *Session) hooksOf(p *roll.Plan, id uint64) roll.Hooks {
+func (w *Session) hooksOf(p *plans.Plan, id uint64) roll.Hooks {
 	return roll.Hooks{
 		Before:         w.hook(p.Options.HookBefore, p, id),
 		After:          w.hook(p.Options.HookAfter, p, id),
@@ -28,7 +28,7 @@ func (w *Session) hooksOf(p *roll.Plan, id uint64) roll.Hooks {
 }
 
 // hook returns a function that runs a hook of roll id for a node, or nil for an empty command.
-func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Context, string) error {
+func (w *Session) hook(command string, p *plans.Plan, id uint64) func(context.Context, string) error {
 	if command == "" {
 		return nil
 	}
@@ -38,13 +38,13 @@ func (w *Session) hook(command string, p *roll.Plan, id uint64) func(context.Con
 }
 
 // hookProcess has what all hooks have in common.
-func (w *Session) hookProcess(p *roll.Plan, variables []string) remote.Process {
+func (w *Session) hookProcess(p *plans.Plan, variables []string) remote.Process {
 	return remote.Process{Env: variables, Limit: p.Options.Limit(), Secrets: w.Target.Secrets, MayStopNode: true}
 }
 
 // checkHasNoSecret refuses a command in which the operator's shell has already replaced a variable by its secret. The
 // journal would store it, and the roll would pass it on as an argument.
-func checkHasNoSecret(origin string, t contexts.Target, o *roll.Options) error {
+func checkHasNoSecret(origin string, t contexts.Target, o *plans.Options) error {
 	secrets := remote.Secrets(t.Secrets).WithThoseOfEnvironment()
 
 	for _, command := range []string{o.Command, o.If, o.HookBefore, o.HookAfter, o.HookUndo, o.HookBeforeHandover, o.HookAfterHandover} {
@@ -56,7 +56,7 @@ func checkHasNoSecret(origin string, t contexts.Target, o *roll.Options) error {
 	return nil
 }
 
-func hookVariables(p *roll.Plan, id uint64, node string) []string {
+func hookVariables(p *plans.Plan, id uint64, node string) []string {
 	return []string{"TIDAL_NODE=" + node, "TIDAL_HOST=" + p.PlannedNode(node).Host, fmt.Sprintf("TIDAL_ROLL=%d", id)}
 }
 
@@ -101,7 +101,7 @@ func (w *Session) warnOfHooksNotUndone(r *api.Roll) {
 		if n := &r.Nodes[i]; roll.AwaitsUndo(n) {
 			w.Display.Notef("warning: unlike `tidal roll abort`, this does not run the hook undo, which is due for node %s", n.Node)
 		}
-		if n := &r.Nodes[i]; handover.Of(n.Data).AwaitsHook {
+		if n := &r.Nodes[i]; roll.HandoverOf(n.Data).AwaitsHook {
 			w.Display.Notef("warning: unlike `tidal roll abort`, this does not run the hook after the handover of node %s, which is due", n.Node)
 		}
 	}
@@ -109,15 +109,15 @@ func (w *Session) warnOfHooksNotUndone(r *api.Roll) {
 
 // checkCondition warns of a condition that gives the same answer for every node. Its author has probably
 // meant it to run on the node, as in `test -e /run/reboot-required`.
-func checkCondition(o *roll.Options) []roll.Check {
-	isPreset := o.If == roll.ConditionOutdated || o.If == roll.ConditionRebootRequired
+func checkCondition(o *plans.Options) []checks.Check {
+	isPreset := o.If == plans.ConditionOutdated || o.If == plans.ConditionRebootRequired
 	namesNode := regexp.MustCompile(`(^|[^$])\{[a-z][a-z0-9_]*\}|TIDAL_NODE`).MatchString(o.If)
 	if o.If == "" || isPreset || namesNode {
 		return nil
 	}
-	return []roll.Check{{
-		Name:  checkname.Condition,
-		Level: roll.Warn,
+	return []checks.Check{{
+		Name:  checks.Condition,
+		Level: checks.Warn,
 		Detail: "the condition runs on this machine and has no placeholder, so it gives the same answer for every node " +
 			"unless it reads TIDAL_NODE; to ask the node, write --if 'ssh {host} COMMAND'",
 	}}
@@ -126,7 +126,7 @@ func checkCondition(o *roll.Options) []roll.Check {
 // The rest of this file deals with the hooks around the handover of a leader of another system.
 
 // checkHandoverHooks refuses hooks that would never run.
-func checkHandoverHooks(origin string, t contexts.Target, o *roll.Options) error {
+func checkHandoverHooks(origin string, t contexts.Target, o *plans.Options) error {
 	hasHooks := o.HookBeforeHandover != "" || o.HookAfterHandover != ""
 	profileHandsOver := t.Profile != "" && (t.Drain == nil || t.DrainStops)
 	if !hasHooks || profileHandsOver {
@@ -137,7 +137,7 @@ func checkHandoverHooks(origin string, t contexts.Target, o *roll.Options) error
 }
 
 // hookBeforeHandover returns roll.Hooks.BeforeHandover for roll id.
-func (w *Session) hookBeforeHandover(p *roll.Plan, id uint64) func(context.Context, string, string) error {
+func (w *Session) hookBeforeHandover(p *plans.Plan, id uint64) func(context.Context, string, string) error {
 	if p.Options.HookBeforeHandover == "" {
 		return nil
 	}
@@ -147,7 +147,7 @@ func (w *Session) hookBeforeHandover(p *roll.Plan, id uint64) func(context.Conte
 }
 
 // hookAfterHandover returns roll.Hooks.AfterHandover for roll id.
-func (w *Session) hookAfterHandover(p *roll.Plan, id uint64) func(context.Context, string, string, bool) error {
+func (w *Session) hookAfterHandover(p *plans.Plan, id uint64) func(context.Context, string, string, bool) error {
 	if p.Options.HookAfterHandover == "" {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (w *Session) hookAfterHandover(p *roll.Plan, id uint64) func(context.Contex
 	}
 }
 
-func handoverVariables(p *roll.Plan, id uint64, node, successor string) []string {
+func handoverVariables(p *plans.Plan, id uint64, node, successor string) []string {
 	return append(hookVariables(p, id, node), "TIDAL_SUCCESSOR="+successor, "TIDAL_SUCCESSOR_HOST="+p.PlannedNode(successor).Host)
 }
 
@@ -175,7 +175,7 @@ func (w *Session) finishHandovers(ctx context.Context, r *api.Roll) error {
 	afterHandover := w.hookAfterHandover(p, r.ID)
 
 	for _, n := range r.Nodes {
-		unfinished := handover.Of(n.Data)
+		unfinished := roll.HandoverOf(n.Data)
 		if !unfinished.AwaitsHook {
 			continue
 		}

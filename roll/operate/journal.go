@@ -12,6 +12,8 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/roll"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // Journal is the store of rolls. For a tidal cluster it is a *client.Client.
@@ -85,7 +87,7 @@ const SilenceThreshold = 5 * time.Second
 // ReconcileReport replaces r.Report with the result of roll.ReportOf, so that a resumed roll does
 // not show the report of its last pause.
 func ReconcileReport(r *api.Roll) error {
-	report, err := roll.ReportOf(r)
+	report, err := reports.Of(r)
 	if err != nil {
 		return err
 	}
@@ -97,8 +99,8 @@ func ReconcileReport(r *api.Roll) error {
 }
 
 // PlanOf decodes the plan of a roll.
-func PlanOf(r *api.Roll) (*roll.Plan, error) {
-	p := &roll.Plan{}
+func PlanOf(r *api.Roll) (*plans.Plan, error) {
+	p := &plans.Plan{}
 	if err := json.Unmarshal(r.Plan, p); err != nil {
 		return nil, fmt.Errorf("the plan of roll %d cannot be read: %w", r.ID, err)
 	}
@@ -108,13 +110,13 @@ func PlanOf(r *api.Roll) (*roll.Plan, error) {
 // lastReport returns the report that was stored when roll r last paused or ended. Unlike
 // roll.ReportOf, it does so even if the roll is running again. If there is no report, it returns an
 // empty one with a caveat that nothing was counted.
-func lastReport(r *api.Roll) *roll.Report {
-	report := &roll.Report{}
+func lastReport(r *api.Roll) *reports.Report {
+	report := &reports.Report{}
 	if json.Unmarshal(r.Report, report) != nil {
-		return &roll.Report{
+		return &reports.Report{
 			Event:   "report",
 			Roll:    r.ID,
-			Nodes:   []roll.NodeReport{},
+			Nodes:   []reports.NodeReport{},
 			Caveats: []string{"nothing was counted: the operator left no report"},
 		}
 	}
@@ -168,7 +170,7 @@ func PurposeOf(r *api.Roll, history ...api.Roll) Purpose {
 // rolledBackBy returns the id of the finished rollback that has undone an upgrade on all its nodes,
 // or 0 if there is none.
 func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
-	leftOut := func(n roll.Planned) bool {
+	leftOut := func(n plans.Planned) bool {
 		mayRunIt := n.Binary == undone.Options.Binary || n.Binary == ""
 		return n.Skip != "" && mayRunIt && slices.Contains(undone.Rolled(), n.Node)
 	}

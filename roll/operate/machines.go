@@ -11,8 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -62,7 +63,7 @@ func (m machines) isThisMachine(address string) bool {
 
 // markSharedMachines sets Node.Machine for the nodes of v that share their machine with another one, if
 // the roll reboots machines and the profile can stop several nodes together.
-func markSharedMachines(ctx context.Context, conf *recipe.Config, v *roll.View, o roll.Options) {
+func markSharedMachines(ctx context.Context, conf *recipe.Config, v *clusterview.View, o plans.Options) {
 	if !o.Reboots() || !conf.SharesMachines() {
 		return
 	}
@@ -71,7 +72,7 @@ func markSharedMachines(ctx context.Context, conf *recipe.Config, v *roll.View, 
 	m.resolve(ctx, addressesOf(v))
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		first := slices.IndexFunc(v.Nodes, func(other roll.Node) bool { return m.same(other.Address, n.Address) })
+		first := slices.IndexFunc(v.Nodes, func(other clusterview.Node) bool { return m.same(other.Address, n.Address) })
 		if first < i {
 			v.Nodes[first].Machine = cmp.Or(v.Nodes[first].Machine, hostOf(v.Nodes[first].Address))
 			n.Machine = v.Nodes[first].Machine
@@ -81,7 +82,7 @@ func markSharedMachines(ctx context.Context, conf *recipe.Config, v *roll.View, 
 
 // checkHosts blocks the reboot of a machine that runs the roll itself, or that has a second node which the
 // plan does not stop with the first.
-func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
+func (m machines) checkHosts(v *clusterview.View, rebooted []clusterview.Node) checks.Check {
 	detail := "each node has a host of its own, which is not this machine"
 	for _, n := range rebooted {
 		for _, other := range v.Nodes {
@@ -89,7 +90,7 @@ func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 				continue
 			}
 			mayStopTogether := n.Machine != "" && n.Machine == other.Machine
-			isRebooted := slices.ContainsFunc(rebooted, func(x roll.Node) bool { return x.ID == other.ID })
+			isRebooted := slices.ContainsFunc(rebooted, func(x clusterview.Node) bool { return x.ID == other.ID })
 			if mayStopTogether && isRebooted {
 				detail = "the nodes of each host stop together, and no host is this machine"
 				continue
@@ -99,9 +100,9 @@ func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 			if mayStopTogether {
 				hint = "name all nodes of a machine with --only, or all with --skip"
 			}
-			return roll.Check{
-				Name:   checkname.Hosts,
-				Level:  roll.Block,
+			return checks.Check{
+				Name:   checks.Hosts,
+				Level:  checks.Block,
 				Detail: fmt.Sprintf("a reboot of %s would stop the nodes %s and %s", hostOf(n.Address), n.ID, other.ID),
 				Hint:   hint,
 			}
@@ -109,15 +110,15 @@ func (m machines) checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 	}
 	for _, n := range rebooted {
 		if m.isThisMachine(n.Address) {
-			return roll.Check{
-				Name:   checkname.Hosts,
-				Level:  roll.Block,
+			return checks.Check{
+				Name:   checks.Hosts,
+				Level:  checks.Block,
 				Detail: fmt.Sprintf("this command runs on the machine of node %s, so the reboot of that node would end the roll", n.ID),
 				Hint:   "run the roll on another machine, or add --skip " + n.ID,
 			}
 		}
 	}
-	return roll.Check{Name: checkname.Hosts, Level: roll.OK, Detail: detail}
+	return checks.Check{Name: checks.Hosts, Level: checks.OK, Detail: detail}
 }
 
 // hostOf returns the host of a tidal node's URL, or of a recipe's host, which may begin with USER@.
@@ -134,7 +135,7 @@ func hostOf(address string) string {
 	return strings.ToLower(host)
 }
 
-func addressesOf(v *roll.View) []string {
+func addressesOf(v *clusterview.View) []string {
 	addresses := make([]string, len(v.Nodes))
 	for i := range v.Nodes {
 		addresses[i] = v.Nodes[i].Address

@@ -13,8 +13,10 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
 	"tidal/roll/recipe"
 )
@@ -23,16 +25,16 @@ import (
 // the other clusters that have nodes on those machines.
 type hostPlanner struct {
 	main     *Session
-	plan     *roll.Plan
+	plan     *plans.Plan
 	machines machines
-	views    []*roll.View // The plan's cluster comes first, and then each neighbour.
+	views    []*clusterview.View // The plan's cluster comes first, and then each neighbour.
 	// covered says what the roll looks after on the machine of each of the plan's nodes.
 	covered map[string]preflight.Covered
 }
 
 // checkStore blocks a plan while the cluster that holds its lock has no leader. The roll itself warns of a neighbour
 // that cannot be opened.
-func (w *Session) checkStore(ctx context.Context, v *roll.View, p *roll.Plan) []roll.Check {
+func (w *Session) checkStore(ctx context.Context, v *clusterview.View, p *plans.Plan) []checks.Check {
 	neighbours := map[string]roll.System{}
 	for _, name := range w.clustersOnSameHosts(p) {
 		if n, err := w.openNeighbour(name); err == nil {
@@ -45,14 +47,14 @@ func (w *Session) checkStore(ctx context.Context, v *roll.View, p *roll.Plan) []
 
 // planSharedHosts extends p, a plan that reboots machines. It adds the nodes that other clusters
 // have on those machines, and the checks for the machines and for those clusters.
-func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Plan) error {
-	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*roll.View{v}, covered: map[string]preflight.Covered{}}
+func (w *Session) planSharedHosts(ctx context.Context, v *clusterview.View, p *plans.Plan) error {
+	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*clusterview.View{v}, covered: map[string]preflight.Covered{}}
 	h.machines.resolve(ctx, addressesOf(v))
 
 	rebooted := p.Pick(v)
 	p.Checks = append(p.Checks, h.machines.checkHosts(v, rebooted))
 	p.Checks = append(p.Checks, refuseIncompleteRoll(&p.Options, w.cluster.checkBystanders(ctx, rebooted))...)
-	firstOnMachines := slices.DeleteFunc(slices.Clone(rebooted), func(n roll.Node) bool { return !p.IsFirstOnMachine(n.ID) })
+	firstOnMachines := slices.DeleteFunc(slices.Clone(rebooted), func(n clusterview.Node) bool { return !p.IsFirstOnMachine(n.ID) })
 	p.Checks = append(p.Checks, preflight.CheckListeners(ctx, firstOnMachines), preflight.CheckAutomaticUpdates(ctx, firstOnMachines))
 
 	for _, name := range p.Options.SharesHosts {
@@ -71,7 +73,7 @@ func (w *Session) planSharedHosts(ctx context.Context, v *roll.View, p *roll.Pla
 }
 
 // cover notes that the roll looks after the nodes that a cluster has on the machines. v is the view of that cluster.
-func (h *hostPlanner) cover(session *Session, v *roll.View) {
+func (h *hostPlanner) cover(session *Session, v *clusterview.View) {
 	for _, own := range h.views[0].Nodes {
 		covered, isBegun := h.covered[own.ID]
 		if !isBegun {
@@ -110,7 +112,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("get the state of cluster %s: %w", name, err)
 	}
-	if slices.ContainsFunc(h.views, func(known *roll.View) bool { return known.ClusterID == v.ClusterID }) {
+	if slices.ContainsFunc(h.views, func(known *clusterview.View) bool { return known.ClusterID == v.ClusterID }) {
 		return fault.WithCode(fault.Config, fmt.Errorf("shares_hosts names %s, which is another name of a cluster in this roll", name))
 	}
 	h.views = append(h.views, v)
@@ -133,16 +135,16 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 	part.Checks = append(part.Checks, n.checkEarlierLosses(ctx, part)...)
 	// If one of the neighbour's nodes is down, the neighbour's plan assumes that this node stops
 	// first. But the main roll sets the order, so also check the node that really stops first.
-	if len(roll.Blocked(part.Checks)) == 0 {
+	if len(checks.Blocked(part.Checks)) == 0 {
 		firstNodes := append([]string{o.Only[0]}, part.StopsWith(o.Only[0])...)
-		first := roll.Question{
+		first := checks.Question{
 			Nodes:            firstNodes,
 			MaxUnavailable:   len(firstNodes),
 			ShareMachine:     len(firstNodes) > 1,
 			AllowUnavailable: o.AllowUnavailable,
 			Disposable:       o.Disposable,
 		}
-		part.Checks = append(part.Checks, roll.Blocked(roll.Checks(v, first))...)
+		part.Checks = append(part.Checks, checks.Blocked(checks.BeforeStop(v, first))...)
 	}
 
 	h.adopt(name, part)
@@ -150,7 +152,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 }
 
 // adopt adds the harms, the notes and the checks of a neighbour's plan to the main plan.
-func (h *hostPlanner) adopt(name string, part *roll.Plan) {
+func (h *hostPlanner) adopt(name string, part *plans.Plan) {
 	h.plan.Outages = append(h.plan.Outages, harmsOfNeighbour(name, part.Outages)...)
 	h.plan.Losses = append(h.plan.Losses, harmsOfNeighbour(name, part.Losses)...)
 	for _, note := range part.Notes {
@@ -167,7 +169,7 @@ func (h *hostPlanner) adopt(name string, part *roll.Plan) {
 }
 
 // harmsOfNeighbour returns the harms of a neighbour's plan as the main plan lists them.
-func harmsOfNeighbour(name string, harms []roll.Harm) []roll.Harm {
+func harmsOfNeighbour(name string, harms []plans.Harm) []plans.Harm {
 	named := slices.Clone(harms)
 	for i := range named {
 		named[i].Subject = neighbourPrefix(name) + named[i].Subject
@@ -176,11 +178,11 @@ func harmsOfNeighbour(name string, harms []roll.Harm) []roll.Harm {
 }
 
 // ownHarms picks the harms of a neighbour from those of the main plan, and names them as that neighbour does.
-func ownHarms(name string, ofMainPlan []roll.Harm) []roll.Harm {
-	var own []roll.Harm
+func ownHarms(name string, ofMainPlan []plans.Harm) []plans.Harm {
+	var own []plans.Harm
 	for _, listed := range ofMainPlan {
 		if subject, isOfNeighbour := strings.CutPrefix(listed.Subject, neighbourPrefix(name)); isOfNeighbour {
-			own = append(own, roll.Harm{Subject: subject, Detail: listed.Detail, IsDisposable: listed.IsDisposable})
+			own = append(own, plans.Harm{Subject: subject, Detail: listed.Detail, IsDisposable: listed.IsDisposable})
 		}
 	}
 	return own
@@ -197,7 +199,7 @@ func neighbourLockedError(name string, open *api.Roll) error {
 // plan's SharedHosts. name and v are the neighbour's name and view. If it seems to share no machine
 // at all, pairNodes blocks the plan, because the two clusters probably spell their hosts
 // differently.
-func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) {
+func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *clusterview.View) {
 	h.machines.resolve(ctx, addressesOf(v))
 	sharesAny := false
 	for _, planned := range h.plan.Nodes {
@@ -207,14 +209,14 @@ func (h *hostPlanner) pairNodes(ctx context.Context, name string, v *roll.View) 
 			isShared := h.machines.same(own.Address, other.Address)
 			sharesAny = sharesAny || isShared
 			if isShared && rebootsMachine {
-				h.plan.SharedHosts = append(h.plan.SharedHosts, roll.SharedHost{Node: own.ID, Cluster: name, OtherNode: other.ID})
+				h.plan.SharedHosts = append(h.plan.SharedHosts, plans.SharedHost{Node: own.ID, Cluster: name, OtherNode: other.ID})
 			}
 		}
 	}
 	if !sharesAny {
-		h.plan.Checks = append(h.plan.Checks, roll.Check{
-			Name:   checkname.SharedHosts,
-			Level:  roll.Block,
+		h.plan.Checks = append(h.plan.Checks, checks.Check{
+			Name:   checks.SharedHosts,
+			Level:  checks.Block,
 			Detail: fmt.Sprintf("cluster %s is said to share the machines, but none of its nodes has the host of one here", name),
 			Hint:   "give a machine the same name or address in both clusters",
 		})
@@ -241,15 +243,15 @@ func (h *hostPlanner) checkUndeclared(ctx context.Context) error {
 		addresses := addressesInFile(name, &other)
 		h.machines.resolve(ctx, addresses)
 		rebooted := h.plan.Pick(h.views[0])
-		at := slices.IndexFunc(rebooted, func(n roll.Node) bool {
+		at := slices.IndexFunc(rebooted, func(n clusterview.Node) bool {
 			return slices.ContainsFunc(addresses, func(address string) bool { return h.machines.same(n.Address, address) })
 		})
 		if at < 0 || h.isKnownByAnotherName(&other) {
 			continue
 		}
-		h.plan.Checks = append(h.plan.Checks, roll.Check{
-			Name:   checkname.SharedHosts,
-			Level:  roll.Block,
+		h.plan.Checks = append(h.plan.Checks, checks.Check{
+			Name:   checks.SharedHosts,
+			Level:  checks.Block,
 			Detail: fmt.Sprintf("a reboot of %s would also stop a node of cluster %s", hostOf(rebooted[at].Address), name),
 			Hint:   fmt.Sprintf("add --shares-hosts %s, or shares_hosts = [%q] to the cluster's roll in the operator's file", shelltext.Quote(name), name),
 		})
@@ -281,10 +283,10 @@ func (h *hostPlanner) isKnownByAnotherName(c *contexts.ClusterContext) bool {
 		_, port, _ := net.SplitHostPort(config.HostPort(address)) // An invalid address has no port.
 		return port
 	}
-	isEndpoint := func(n roll.Node) bool {
+	isEndpoint := func(n clusterview.Node) bool {
 		return slices.ContainsFunc(c.Endpoints, func(e string) bool { return h.machines.same(e, n.Address) && portOf(e) == portOf(n.Address) })
 	}
-	return slices.ContainsFunc(h.views, func(v *roll.View) bool {
-		return v.Kind != roll.KindGeneric && (v.ClusterID == c.ClusterID || slices.ContainsFunc(v.Nodes, isEndpoint))
+	return slices.ContainsFunc(h.views, func(v *clusterview.View) bool {
+		return v.Kind != clusterview.KindGeneric && (v.ClusterID == c.ClusterID || slices.ContainsFunc(v.Nodes, isEndpoint))
 	})
 }

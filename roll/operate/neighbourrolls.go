@@ -10,7 +10,9 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 )
 
 // A roll that reboots shared machines must also lock each neighbour, that is, each other cluster on
@@ -59,7 +61,7 @@ func (noNotes) Notef(string, ...any) {}
 
 // sharedNodes returns the nodes of the given neighbour cluster that run on the machines which p
 // reboots.
-func sharedNodes(p *roll.Plan, cluster string) []string {
+func sharedNodes(p *plans.Plan, cluster string) []string {
 	var nodes []string
 	for _, shared := range p.SharedHosts {
 		if shared.Cluster == cluster {
@@ -71,13 +73,13 @@ func sharedNodes(p *roll.Plan, cluster string) []string {
 
 // NeighboursOf returns the clusters in Options.SharesHosts that have a node on a machine which p
 // reboots. The roll has a part in each of them.
-func NeighboursOf(p *roll.Plan) []string {
+func NeighboursOf(p *plans.Plan) []string {
 	return slices.DeleteFunc(slices.Clone(p.Options.SharesHosts), func(name string) bool { return len(sharedNodes(p, name)) == 0 })
 }
 
 // clustersOnSameHosts returns all neighbours. A plan names them only if it reboots, so this adds those of the
 // operator's file.
-func (w *Session) clustersOnSameHosts(p *roll.Plan) []string {
+func (w *Session) clustersOnSameHosts(p *plans.Plan) []string {
 	names := slices.Concat(p.Options.SharesHosts, w.Target.Roll.SharesHosts)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -86,9 +88,9 @@ func (w *Session) clustersOnSameHosts(p *roll.Plan) []string {
 // optionsAsNeighbour returns the options for this cluster's part of another cluster's roll. The
 // cluster keeps its own hooks and its limit of refusals. It gets no settle time, because the main
 // roll waits for its own node to settle afterwards.
-func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
+func (w *Session) optionsAsNeighbour(main *plans.Plan) (plans.Options, error) {
 	defaults := w.Target.Roll
-	o := roll.Options{
+	o := plans.Options{
 		Only:             sharedNodes(main, w.Target.Name),
 		MaxUnavailable:   1,
 		Stall:            main.Options.Stall,
@@ -96,9 +98,9 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		AllowUnavailable: defaults.AllowUnavailable || main.Options.AllowUnavailable,
 		AllowDataLoss:    main.Options.AllowDataLoss,
 		Disposable:       defaults.Disposable, // The same name may stand for something else in the main cluster.
-		Driver:           roll.DriverExec,
-		Command:          roll.Preset(roll.PresetReboot),
-		Preset:           roll.PresetReboot,
+		Driver:           plans.DriverExec,
+		Command:          roll.Preset(plans.PresetReboot),
+		Preset:           plans.PresetReboot,
 		HookBefore:       defaults.HookBefore,
 		HookAfter:        defaults.HookAfter,
 		HookUndo:         defaults.HookUndo,
@@ -107,14 +109,14 @@ func (w *Session) optionsAsNeighbour(main *roll.Plan) (roll.Options, error) {
 		HookAfterHandover:  defaults.HookAfterHandover,
 	}
 	if w.Target.IsGeneric() {
-		o.Driver = roll.KindGeneric
+		o.Driver = clusterview.KindGeneric
 	}
 	return w.cluster.fitOptions(emptyRequest(w.Target), o)
 }
 
 // lockAsNeighbour takes this cluster's lock for the main roll. It takes over the roll's part in
 // this cluster, or begins one if none is open, and returns the part and its plan.
-func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainName string) (api.Roll, *roll.Plan, error) {
+func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainName string) (api.Roll, *plans.Plan, error) {
 	part, p, err := w.takePart(ctx, &main.Roll)
 	if err != nil || p != nil {
 		return part, p, err
@@ -130,13 +132,13 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	if w.Recipe != nil {
 		markSharedMachines(ctx, w.Recipe.Config, v, o)
 	}
-	if p, err = roll.NewPlan(v, o); err != nil {
+	if p, err = plans.New(v, o); err != nil {
 		return part, nil, err
 	}
 	p.Outages = ownHarms(w.Target.Name, main.Plan.Outages)
 	p.Losses = ownHarms(w.Target.Name, main.Plan.Losses)
 	p.Cluster = w.Target.Name
-	p.PartOf = &roll.MainRoll{Cluster: mainName, Roll: main.Roll.ID, Began: main.Roll.Began}
+	p.PartOf = &plans.MainRoll{Cluster: mainName, Roll: main.Roll.ID, Began: main.Roll.Began}
 	part, err = w.begin(ctx, p)
 	return part, p, err
 }
@@ -144,7 +146,7 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 // takePart takes over the open part that the main roll has in this cluster, and returns the part
 // and its plan. The plan is nil if there is no such part. The takeover is forced, which is safe
 // because the caller holds the main roll's lock.
-func (w *Session) takePart(ctx context.Context, main *api.Roll) (api.Roll, *roll.Plan, error) {
+func (w *Session) takePart(ctx context.Context, main *api.Roll) (api.Roll, *plans.Plan, error) {
 	last, err := w.Journal.Roll(ctx, 0)
 	if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
 		return last, nil, err
@@ -159,7 +161,7 @@ func (w *Session) takePart(ctx context.Context, main *api.Roll) (api.Roll, *roll
 }
 
 // planOfPart returns a roll's plan if the roll is a part of another cluster's roll, and otherwise nil.
-func planOfPart(r *api.Roll) *roll.Plan {
+func planOfPart(r *api.Roll) *plans.Plan {
 	if p, err := PlanOf(r); err == nil && p.PartOf != nil {
 		return p
 	}

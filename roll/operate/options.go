@@ -9,7 +9,9 @@ import (
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
 )
 
@@ -19,7 +21,7 @@ const (
 	DefaultSettle         = "10s"
 	DefaultStall          = "60s"
 	DefaultRebootStall    = "15m" // for the presets that reboot
-	DefaultDriver         = roll.DriverInPlace
+	DefaultDriver         = plans.DriverInPlace
 )
 
 // Request holds what the operator has asked of one roll. The fields have the meanings of the flags
@@ -74,13 +76,13 @@ func givenOr[T comparable](given *T, fallbacks ...T) T {
 }
 
 // optionsOf merges a request with the file's defaults, and validates the result.
-func optionsOf(request Request, t contexts.Target) (roll.Options, error) {
+func optionsOf(request Request, t contexts.Target) (plans.Options, error) {
 	file := t.Roll
 	if !t.IsGeneric() && request.Driver != nil && *request.Driver != file.Driver {
 		file.Command = "" // The file's command belongs to another driver.
 	}
 	commandOrPreset := givenOr(request.Command, file.Command)
-	o := roll.Options{
+	o := plans.Options{
 		Only:               request.Only,
 		Skip:               request.Skip,
 		Version:            request.UpgradeTo,
@@ -102,7 +104,7 @@ func optionsOf(request Request, t contexts.Target) (roll.Options, error) {
 	}
 	if o.Command != commandOrPreset {
 		o.Preset = commandOrPreset
-		o.Driver = givenOr(request.Driver, file.Driver, roll.DriverExec) // Only that driver runs a preset.
+		o.Driver = givenOr(request.Driver, file.Driver, plans.DriverExec) // Only that driver runs a preset.
 	}
 	if t.IsGeneric() {
 		useRecipe(&o)
@@ -155,30 +157,30 @@ func parseDuration(origin, name, text string, minimum time.Duration) (time.Durat
 
 // useRecipe adapts o to a generic cluster. It sets the driver, and selects what restarts a node:
 // either a preset, or the recipe's restart command if o.Command ends up empty.
-func useRecipe(o *roll.Options) {
-	o.Driver = roll.KindGeneric
+func useRecipe(o *plans.Options) {
+	o.Driver = clusterview.KindGeneric
 	if o.Command == "restart" {
 		o.Command = ""
 	}
 }
 
-func checkDriver(request Request, t contexts.Target, o roll.Options) error {
+func checkDriver(request Request, t contexts.Target, o plans.Options) error {
 	name := request.Origin
 	if t.IsGeneric() {
 		hint := "the commands of " + t.Name + " are in the operator's file; --command patch-ssh or reboot-ssh replaces its restart"
 		if o.Command != "" && !o.Reboots() {
 			return fault.WithHint(fault.Usagef("%s: this --command is only for tidal clusters", name), hint)
 		}
-		driver := givenOr(request.Driver, t.Roll.Driver, roll.DriverExec)
-		if driver != roll.DriverExec || (request.Driver != nil && !o.Reboots()) {
+		driver := givenOr(request.Driver, t.Roll.Driver, plans.DriverExec)
+		if driver != plans.DriverExec || (request.Driver != nil && !o.Reboots()) {
 			return fault.WithHint(fault.Usagef("%s: --driver is only for tidal clusters", name), hint)
 		}
 		return nil
 	}
-	if !slices.Contains([]string{roll.DriverInPlace, roll.DriverExec, roll.DriverKubernetes, roll.DriverManual}, o.Driver) {
+	if !slices.Contains([]string{plans.DriverInPlace, plans.DriverExec, plans.DriverKubernetes, plans.DriverManual}, o.Driver) {
 		return fault.WithHint(fault.Usagef("%s: unknown driver %q", name, o.Driver), "use inplace, exec, kubernetes or manual")
 	}
-	if (o.Driver == roll.DriverExec) != (o.Command != "") {
+	if (o.Driver == plans.DriverExec) != (o.Command != "") {
 		return fault.WithHint(fault.Usagef("%s: --driver exec and --command go together", name), "as in --driver exec --command systemd-ssh")
 	}
 	return nil
@@ -187,13 +189,13 @@ func checkDriver(request Request, t contexts.Target, o roll.Options) error {
 // readMachineOptions sets o.If, o.SharesHosts and o.StopUnchecked from the request and the operator's file. Unless the
 // roll reboots machines, it ignores the file's shares_hosts and its condition reboot-required, so
 // that a plain restart still restarts every node.
-func readMachineOptions(request Request, file contexts.RollDefaults, o *roll.Options) error {
+func readMachineOptions(request Request, file contexts.RollDefaults, o *plans.Options) error {
 	name := request.Origin
 	if o.Reboots() {
 		named := slices.Concat(file.SharesHosts, request.SharesHosts)
 		o.SharesHosts = slices.Compact(slices.Sorted(slices.Values(named)))
 		o.StopUnchecked = slices.Concat(file.StopUnchecked, request.StopUnchecked)
-	} else if file.If == roll.ConditionRebootRequired {
+	} else if file.If == plans.ConditionRebootRequired {
 		file.If = ""
 	}
 	o.If = givenOr(request.If, file.If)
@@ -220,7 +222,7 @@ func readMachineOptions(request Request, file contexts.RollDefaults, o *roll.Opt
 // dropCondition clears o.If for an upgrade or a rollback, and fails if --if was given. A condition
 // could skip nodes, but the success of such a roll must mean that every node runs the wanted
 // release.
-func dropCondition(request Request, o *roll.Options) error {
+func dropCondition(request Request, o *plans.Options) error {
 	if request.If != nil {
 		return fault.WithHint(fault.Usagef("%s: an upgrade or a rollback takes no --if", request.Origin), "select its nodes with --only or --skip")
 	}

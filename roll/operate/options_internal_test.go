@@ -5,12 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 )
 
 // mergedOptions returns the options that result from a request and the operator's file.
-func mergedOptions(t *testing.T, request Request, file contexts.RollDefaults) roll.Options {
+func mergedOptions(t *testing.T, request Request, file contexts.RollDefaults) plans.Options {
 	t.Helper()
 	var target contexts.Target
 	target.Roll = file
@@ -24,23 +25,23 @@ func mergedOptions(t *testing.T, request Request, file contexts.RollDefaults) ro
 func TestEachFieldOfARequestChangesOnlyItsOwnOption(t *testing.T) {
 	for _, tc := range []struct {
 		request Request
-		change  func(*roll.Options)
+		change  func(*plans.Options)
 	}{
-		{Request{Only: []string{"a"}}, func(o *roll.Options) { o.Only = []string{"a"} }},
-		{Request{Skip: []string{"a"}}, func(o *roll.Options) { o.Skip = []string{"a"} }},
-		{Request{MaxUnavailable: new(2)}, func(o *roll.Options) { o.MaxUnavailable = 2 }},
-		{Request{PauseAfter: new(2)}, func(o *roll.Options) { o.PauseAfter = 2 }},
-		{Request{MaxRefusals: new(uint64(2))}, func(o *roll.Options) { o.MaxRefusals = 2 }},
-		{Request{Settle: new("1h")}, func(o *roll.Options) { o.Settle = time.Hour }},
-		{Request{Stall: new("1h")}, func(o *roll.Options) { o.Stall = time.Hour }},
-		{Request{AllowUnavailable: new(true)}, func(o *roll.Options) { o.AllowUnavailable = true }},
-		{Request{AllowConfigChange: new(true)}, func(o *roll.Options) { o.AllowConfigChange = true }},
-		{Request{UpgradeTo: "v1.0.0"}, func(o *roll.Options) { o.Version = "v1.0.0" }},
-		{Request{If: new("true")}, func(o *roll.Options) { o.If = "true" }},
-		{Request{HookBefore: new("true")}, func(o *roll.Options) { o.HookBefore = "true" }},
-		{Request{HookAfter: new("true")}, func(o *roll.Options) { o.HookAfter = "true" }},
+		{Request{Only: []string{"a"}}, func(o *plans.Options) { o.Only = []string{"a"} }},
+		{Request{Skip: []string{"a"}}, func(o *plans.Options) { o.Skip = []string{"a"} }},
+		{Request{MaxUnavailable: new(2)}, func(o *plans.Options) { o.MaxUnavailable = 2 }},
+		{Request{PauseAfter: new(2)}, func(o *plans.Options) { o.PauseAfter = 2 }},
+		{Request{MaxRefusals: new(uint64(2))}, func(o *plans.Options) { o.MaxRefusals = 2 }},
+		{Request{Settle: new("1h")}, func(o *plans.Options) { o.Settle = time.Hour }},
+		{Request{Stall: new("1h")}, func(o *plans.Options) { o.Stall = time.Hour }},
+		{Request{AllowUnavailable: new(true)}, func(o *plans.Options) { o.AllowUnavailable = true }},
+		{Request{AllowConfigChange: new(true)}, func(o *plans.Options) { o.AllowConfigChange = true }},
+		{Request{UpgradeTo: "v1.0.0"}, func(o *plans.Options) { o.Version = "v1.0.0" }},
+		{Request{If: new("true")}, func(o *plans.Options) { o.If = "true" }},
+		{Request{HookBefore: new("true")}, func(o *plans.Options) { o.HookBefore = "true" }},
+		{Request{HookAfter: new("true")}, func(o *plans.Options) { o.HookAfter = "true" }},
 	} {
-		want := roll.Options{MaxUnavailable: 1, Settle: 10 * time.Second, Stall: time.Minute, Driver: roll.DriverInPlace}
+		want := plans.Options{MaxUnavailable: 1, Settle: 10 * time.Second, Stall: time.Minute, Driver: plans.DriverInPlace}
 		tc.change(&want)
 		if got := mergedOptions(t, tc.request, contexts.RollDefaults{}); !reflect.DeepEqual(got, want) {
 			t.Errorf("\n got %+v\nwant %+v", got, want)
@@ -53,7 +54,7 @@ func TestKeysOfTheOperatorsFileActLikeARequest(t *testing.T) {
 		request Request
 		file    contexts.RollDefaults
 	}{
-		{Request{Driver: new(roll.DriverExec), Command: new("true")}, contexts.RollDefaults{Driver: roll.DriverExec, Command: "true"}},
+		{Request{Driver: new(plans.DriverExec), Command: new("true")}, contexts.RollDefaults{Driver: plans.DriverExec, Command: "true"}},
 		{Request{MaxUnavailable: new(2), ByZone: new(true)}, contexts.RollDefaults{MaxUnavailable: 2, ByZone: true}},
 		{Request{PauseAfter: new(2)}, contexts.RollDefaults{PauseAfter: 2}},
 		{Request{MaxRefusals: new(uint64(2))}, contexts.RollDefaults{MaxRefusals: 2}},
@@ -83,13 +84,13 @@ func TestGeneratedStallDoesNotShortenAReboot(t *testing.T) {
 		command, stallInFile string
 		want                 time.Duration
 	}{
-		{roll.PresetReboot, generatedStall, 15 * time.Minute},
-		{roll.PresetPatch, "", 15 * time.Minute},
-		{roll.PresetPatch, "3m", 3 * time.Minute},
+		{plans.PresetReboot, generatedStall, 15 * time.Minute},
+		{plans.PresetPatch, "", 15 * time.Minute},
+		{plans.PresetPatch, "3m", 3 * time.Minute},
 		{"", generatedStall, 5 * time.Minute},
 	} {
 		var target contexts.Target
-		target.Kind = roll.KindGeneric
+		target.Kind = clusterview.KindGeneric
 		target.Roll = contexts.RollDefaults{Command: c.command, Stall: c.stallInFile}
 
 		if options, err := optionsOf(Request{}, target); err != nil || options.Stall != c.want {
@@ -100,8 +101,8 @@ func TestGeneratedStallDoesNotShortenAReboot(t *testing.T) {
 
 func TestHooksAroundAHandoverNeedAProfileThatHandsOver(t *testing.T) {
 	var ownCluster, withProfile, withDrain contexts.Target
-	withProfile.Kind, withProfile.Profile = roll.KindGeneric, "patroni"
-	withDrain.Kind, withDrain.Profile, withDrain.Drain = roll.KindGeneric, "patroni", "true"
+	withProfile.Kind, withProfile.Profile = clusterview.KindGeneric, "patroni"
+	withDrain.Kind, withDrain.Profile, withDrain.Drain = clusterview.KindGeneric, "patroni", "true"
 
 	request := Request{HookBeforeHandover: new("one")}
 	withProfile.Roll.HookAfterHandover = "two"

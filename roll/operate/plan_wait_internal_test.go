@@ -5,24 +5,25 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 func TestPlanWaitsOnlyForStatesThatMayPass(t *testing.T) {
-	lag := roll.Check{Level: roll.Block, MayPass: true}
-	damage := roll.Check{Level: roll.Block}
+	lag := checks.Check{Level: checks.Block, MayPass: true}
+	damage := checks.Check{Level: checks.Block}
 	for name, test := range map[string]struct {
-		checks        []roll.Check
+		checks        []checks.Check
 		lasts, waited time.Duration
 	}{
-		"a short lag":         {[]roll.Check{lag}, 20 * time.Second, 20 * time.Second},
-		"a lasting lag":       {[]roll.Check{lag}, time.Hour, time.Minute},
-		"a lag beside damage": {[]roll.Check{lag, damage}, time.Hour, 0},
+		"a short lag":         {[]checks.Check{lag}, 20 * time.Second, 20 * time.Second},
+		"a lasting lag":       {[]checks.Check{lag}, time.Hour, time.Minute},
+		"a lag beside damage": {[]checks.Check{lag, damage}, time.Hour, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			makePlan := func() (*roll.Plan, error) {
-				p := &roll.Plan{Options: roll.Options{Stall: time.Minute}}
+			makePlan := func() (*plans.Plan, error) {
+				p := &plans.Plan{Options: plans.Options{Stall: time.Minute}}
 				if time.Since(began) < test.lasts {
 					p.Checks = test.checks
 				}

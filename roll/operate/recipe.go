@@ -12,12 +12,15 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
 	"tidal/roll/profile"
 	"tidal/roll/recipe"
+	"tidal/roll/reports"
 	"tidal/roll/store"
 )
 
@@ -28,7 +31,7 @@ type recipeCluster struct {
 	target contexts.Target
 }
 
-func (g recipeCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
+func (g recipeCluster) fitOptions(request Request, o plans.Options) (plans.Options, error) {
 	// This comes before the first probe, so that the refusal does not depend on the tools of such a recipe.
 	if err := profile.CheckConverted(g.target); err != nil {
 		return o, err
@@ -47,7 +50,7 @@ func (g recipeCluster) fitOptions(request Request, o roll.Options) (roll.Options
 	if o.Version != "" && !g.Config.HasVersion() {
 		return o, fault.WithHint(fault.Usagef("%s: --upgrade-to: the version of a node of %s is not known", request.Origin, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
 	}
-	if o.If == roll.ConditionOutdated && !g.KnowsOutdated() {
+	if o.If == plans.ConditionOutdated && !g.KnowsOutdated() {
 		return o, fault.WithHint(fault.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
 	}
 	o.Version = g.Config.NormalVersion(o.Version)
@@ -73,8 +76,8 @@ func noCanary(name string) error {
 }
 
 // checkPlaceholders fails if a node lacks a value that the preset or the condition needs.
-func checkPlaceholders(conf *recipe.Config, o roll.Options) error {
-	usesSSH := o.Reboots() || o.If == roll.ConditionRebootRequired
+func checkPlaceholders(conf *recipe.Config, o plans.Options) error {
+	usesSSH := o.Reboots() || o.If == plans.ConditionRebootRequired
 	if err := conf.CheckCommand("{host}"); err != nil && usesSSH {
 		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("cluster %s: the preset %w", conf.Name, err)), "give each node the key host")
 	}
@@ -89,7 +92,9 @@ func checkPlaceholders(conf *recipe.Config, o roll.Options) error {
 func (g recipeCluster) prepare(r *roll.Runner, tell func(string)) {
 	r.Driver = g.Cluster
 	r.Canary = g.Canary()
-	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return g.CheckSafeInPlan(ctx, r.Plan, nodes) }
+	r.Safe = func(ctx context.Context, nodes []clusterview.Node) checks.Check {
+		return g.CheckSafeInPlan(ctx, r.Plan, nodes)
+	}
 	g.StopsWith = r.Plan.StopsWith
 	// The plan may come from a recipe whose probe spelt the version otherwise, such as 150018 for 15.18.
 	r.Plan.Options.Version = g.Config.NormalVersion(r.Plan.Options.Version)
@@ -133,7 +138,7 @@ func canaryChange(was, now string) string {
 	return "using the current canary of the operator's file: the plan had another"
 }
 
-func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *store.Binary) (*roll.Plan, error) {
+func (g recipeCluster) plan(ctx context.Context, v *clusterview.View, o plans.Options, _ *store.Binary) (*plans.Plan, error) {
 	if err := profile.CheckConverted(g.target); err != nil {
 		return nil, err
 	}
@@ -158,7 +163,7 @@ func (g recipeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _
 }
 
 // stage has nothing to do: the cluster's own commands install a new version.
-func (recipeCluster) stage(context.Context, *roll.Plan, *store.Binary) error { return nil }
+func (recipeCluster) stage(context.Context, *plans.Plan, *store.Binary) error { return nil }
 
 func (recipeCluster) binaries(command string) (*store.Cluster, error) {
 	return nil, fault.WithHint(fault.Usagef("%s: only tidal nodes accept binaries", command), "install the binary yourself, then roll")
@@ -166,7 +171,7 @@ func (recipeCluster) binaries(command string) (*store.Cluster, error) {
 
 // checkResume refuses a plan that has another cluster's name, which can happen if two clusters are
 // configured with the same journal. It also refuses a plan for other nodes.
-func (g recipeCluster) checkResume(id uint64, p *roll.Plan) error {
+func (g recipeCluster) checkResume(id uint64, p *plans.Plan) error {
 	if p.Cluster != g.Config.Name {
 		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
 			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
@@ -217,7 +222,7 @@ func (g recipeCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 		fmt.Sprintf("start it, or have its restart command run: tidal roll --cluster %s %s", g.Config.Name, strings.Join(only, " ")))
 }
 
-func (recipeCluster) nextStep(context.Context, *roll.Plan) string { return "" }
+func (recipeCluster) nextStep(context.Context, *plans.Plan) string { return "" }
 
 func (recipeCluster) claims() claimRules {
 	return claimRules{
@@ -228,24 +233,24 @@ func (recipeCluster) claims() claimRules {
 
 // outdatedIn returns the function that tells a roll whether a node is outdated. With --if outdated, the
 // operator may have made the change a moment ago, so the function first gives the node time to notice it.
-func (g recipeCluster) outdatedIn(p *roll.Plan) func(context.Context, string) (roll.Outdated, error) {
-	if p.Options.If != roll.ConditionOutdated {
+func (g recipeCluster) outdatedIn(p *plans.Plan) func(context.Context, string) (reports.Outdated, error) {
+	if p.Options.If != plans.ConditionOutdated {
 		return g.Outdated
 	}
 
 	began := time.Now()
-	return func(ctx context.Context, node string) (roll.Outdated, error) {
+	return func(ctx context.Context, node string) (reports.Outdated, error) {
 		if err := g.AwaitNotice(ctx, node, began); err != nil {
-			return roll.Outdated{}, err
+			return reports.Outdated{}, err
 		}
 		return g.Outdated(ctx, node)
 	}
 }
 
 // procedureNotes tells the operator before a roll of a change that this roll cannot apply.
-func (g recipeCluster) procedureNotes(ctx context.Context, nodes []roll.Node) []string {
+func (g recipeCluster) procedureNotes(ctx context.Context, nodes []clusterview.Node) []string {
 	// Such a change concerns the primary in any case.
-	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader && n.SystemRole != "" })
+	at := slices.IndexFunc(nodes, func(n clusterview.Node) bool { return n.Role == clusterview.RoleLeader && n.SystemRole != "" })
 	if at < 0 || !g.KnowsOutdated() {
 		return nil
 	}
@@ -286,7 +291,7 @@ func (g recipeCluster) incarnationSource(node string) (address map[string]string
 		}
 	}
 
-	described := roll.Plan{Nodes: []roll.Planned{{Node: node}}}
+	described := plans.Plan{Nodes: []plans.Planned{{Node: node}}}
 	g.Config.Describe(&described)
 	for _, command := range described.Commands {
 		if command.What == "incarnation" {
@@ -308,7 +313,7 @@ func (g recipeCluster) Undrain(ctx context.Context, node string, hold roll.Hold)
 
 // checkHasPlannedNodes refuses to resume a roll with other nodes than those of its plan. The checks before a stop
 // refuse them too, but a roll that is at its last node would end without them, and skip a new node.
-func (g recipeCluster) checkHasPlannedNodes(id uint64, p *roll.Plan) error {
+func (g recipeCluster) checkHasPlannedNodes(id uint64, p *plans.Plan) error {
 	if p.Options.Certificates != "" { // A renewal looks at all nodes again after its roll.
 		return nil
 	}
@@ -336,16 +341,16 @@ func (g recipeCluster) checkHasPlannedNodes(id uint64, p *roll.Plan) error {
 // StopCheckOf returns what `tidal roll --only NODE` would check with the defaults of a generic target. The column MAY STOP
 // then cannot promise a stop that the plan refuses.
 func StopCheckOf(t contexts.Target) monitor.StopCheck {
-	return func(ctx context.Context, nodes *recipe.Cluster, v *roll.View, id string) []roll.Check {
-		checks, err := recipeCluster{Cluster: nodes, target: t}.checkStopOf(ctx, v, id)
+	return func(ctx context.Context, nodes *recipe.Cluster, v *clusterview.View, id string) []checks.Check {
+		results, err := recipeCluster{Cluster: nodes, target: t}.checkStopOf(ctx, v, id)
 		if err != nil {
-			return []roll.Check{{Name: checkname.View, Level: roll.Block, Detail: err.Error()}}
+			return []checks.Check{{Name: checks.View, Level: checks.Block, Detail: err.Error()}}
 		}
-		return checks
+		return results
 	}
 }
 
-func (g recipeCluster) checkStopOf(ctx context.Context, v *roll.View, id string) ([]roll.Check, error) {
+func (g recipeCluster) checkStopOf(ctx context.Context, v *clusterview.View, id string) ([]checks.Check, error) {
 	if locked := g.CheckLock(ctx); len(locked) > 0 {
 		return locked, nil
 	}
@@ -356,11 +361,11 @@ func (g recipeCluster) checkStopOf(ctx context.Context, v *roll.View, id string)
 	}
 	o.Only = []string{id}
 
-	checks, err := g.CheckStops(ctx, v, o)
+	results, err := g.CheckStops(ctx, v, o)
 	if err != nil {
 		return nil, err
 	}
 
 	node, _ := v.Node(id) // CheckStops has refused any other id.
-	return append(checks, preflight.CheckLogins(ctx, g.Cluster, &g.target.Settings, o, []roll.Node{*node})...), nil
+	return append(results, preflight.CheckLogins(ctx, g.Cluster, &g.target.Settings, o, []clusterview.Node{*node})...), nil
 }

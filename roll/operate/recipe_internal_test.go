@@ -7,6 +7,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -31,7 +33,7 @@ func TestResumedRollUsesCurrentCanary(t *testing.T) {
 		}
 		var talk bytes.Buffer
 		g := recipeCluster{Cluster: &recipe.Cluster{Config: conf}}
-		r := &roll.Runner{Plan: &roll.Plan{Kind: roll.KindGeneric, Canary: x.was}, Roll: api.Roll{}}
+		r := &roll.Runner{Plan: &plans.Plan{Kind: clusterview.KindGeneric, Canary: x.was}, Roll: api.Roll{}}
 		g.prepare(r, func(text string) { talk.WriteString(text) })
 		if (r.Canary != nil) != (x.now != "") || (r.Plan.Canary != "") != (x.now != "") {
 			t.Errorf("%s: the gate counts those of %q, and asked is one: %t", name, r.Plan.Canary, r.Canary != nil)

@@ -14,6 +14,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/recipe"
+	"tidal/roll/reports"
 )
 
 // undrainingCluster is a cluster whose Undrain always succeeds.
@@ -29,7 +30,7 @@ func rollPausedWith(t *testing.T) (*Session, api.Roll) {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	report, err := json.Marshal(roll.Report{Event: "report", Roll: 1, Epoch: 1, Status: "paused", Requests: 40, Refused: 3, Nodes: []roll.NodeReport{{Node: "a", Refused: 3}}})
+	report, err := json.Marshal(reports.Report{Event: "report", Roll: 1, Epoch: 1, Status: "paused", Requests: 40, Refused: 3, Nodes: []reports.NodeReport{{Node: "a", Refused: 3}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,7 @@ func TestAbortKeepsTheReport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var report roll.Report
+	var report reports.Report
 	if err = json.Unmarshal(r.Report, &report); err != nil {
 		t.Fatalf("the roll is %+v: %v", r, err)
 	}

@@ -16,6 +16,9 @@ import (
 	"tidal/node/kit/poll"
 	"tidal/node/rules/trial"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 	"tidal/roll/store"
 )
 
@@ -52,7 +55,7 @@ func (w *Session) requestedRollback(request Request) (*pendingRollback, error) {
 		return nil, err
 	}
 	// A generic cluster is let through here, because newRollback refuses it with an error of its own.
-	if o.Driver != roll.DriverInPlace && !w.Target.IsGeneric() {
+	if o.Driver != plans.DriverInPlace && !w.Target.IsGeneric() {
 		return nil, fault.WithHint(fault.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", request.Origin, o.Driver),
 			"put the old binary back on every node, and roll with --upgrade-to")
 	}
@@ -105,13 +108,13 @@ type pendingRollback struct {
 	*Session
 
 	nodes    *store.Cluster
-	options  roll.Options
-	view     *roll.View              // the newest view of the cluster
+	options  plans.Options
+	view     *clusterview.View       // the newest view of the cluster
 	answers  map[string]api.Programs // the last answer of each node
 	problems map[string]error        // the errors of the nodes that did not answer the last time
 }
 
-func (w *Session) newRollback(o roll.Options) (*pendingRollback, error) {
+func (w *Session) newRollback(o plans.Options) (*pendingRollback, error) {
 	nodes, err := w.cluster.binaries(w.Command)
 	return &pendingRollback{Session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
 }
@@ -145,11 +148,11 @@ func (b *pendingRollback) confirmAndRun(ctx context.Context) error {
 	return b.planAndRun(ctx, alreadyConfirmed)
 }
 
-func alreadyConfirmed(*roll.Plan) error { return nil }
+func alreadyConfirmed(*plans.Plan) error { return nil }
 
 // planAndRun plans the rollback, ends an open roll, and runs the rollback. The open roll stays as
 // it is if the rollback is refused.
-func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Plan) error) error {
+func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*plans.Plan) error) error {
 	last, err := b.awaitIdleRoll(ctx)
 	if err != nil {
 		return b.Display.NotBegun(err)
@@ -189,7 +192,7 @@ func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*roll.Pla
 // beginAfter ends the roll with the id previous if it is still open, and begins the rollback with
 // the plan p. It is safe to call again after an error. That matters because a node may crash after
 // a step has taken effect, but before it has answered.
-func (b *pendingRollback) beginAfter(ctx context.Context, previous uint64, p *roll.Plan) (api.Roll, error) {
+func (b *pendingRollback) beginAfter(ctx context.Context, previous uint64, p *plans.Plan) (api.Roll, error) {
 	newest, err := b.Journal.Roll(ctx, 0)
 	if err != nil {
 		return newest, fmt.Errorf("find the last roll: %w", err)
@@ -220,7 +223,7 @@ func (b *pendingRollback) newestRoll(ctx context.Context) (api.Roll, error) {
 }
 
 // approve shows the plan, asks the operator, and has the nodes check the binary.
-func (b *pendingRollback) approve(ctx context.Context, p *roll.Plan, confirm func(*roll.Plan) error) error {
+func (b *pendingRollback) approve(ctx context.Context, p *plans.Plan, confirm func(*plans.Plan) error) error {
 	if err := b.showAndCheck(p); err != nil {
 		return err
 	}
@@ -302,7 +305,7 @@ func owesRollback(r *api.Roll) bool {
 }
 
 // runOrGoBack runs a roll, and follows a failure with a rollback if the plan asks for that.
-func (w *Session) runOrGoBack(ctx context.Context, r api.Roll, p *roll.Plan) error {
+func (w *Session) runOrGoBack(ctx context.Context, r api.Roll, p *plans.Plan) error {
 	report, err := w.run(ctx, r, p)
 	failed := report != nil && report.Failed && !errors.Is(err, roll.ErrTaken)
 	interrupted := ctx.Err() != nil
@@ -314,7 +317,7 @@ func (w *Session) runOrGoBack(ctx context.Context, r api.Roll, p *roll.Plan) err
 }
 
 // goBackAfterFailure rolls a failed upgrade back, with the upgrade's own options.
-func (w *Session) goBackAfterFailure(ctx context.Context, failure *roll.Report, o roll.Options) error {
+func (w *Session) goBackAfterFailure(ctx context.Context, failure *reports.Report, o plans.Options) error {
 	w.Display.Notef("roll %d has failed, and is rolled back: %s", failure.Roll, failure.Why)
 	o.PauseAfter = 0
 	o.MaxRefusals = anyRefusals
@@ -324,7 +327,7 @@ func (w *Session) goBackAfterFailure(ctx context.Context, failure *roll.Report, 
 	}
 	err = pending.planAndRun(ctx, alreadyConfirmed)
 	if err == nil { // The history has this rollback already.
-		return rolledBackError(&roll.Plan{Options: roll.Options{Undoes: failure.Roll}})
+		return rolledBackError(&plans.Plan{Options: plans.Options{Undoes: failure.Roll}})
 	}
 	if fault.CodeOf(err) == fault.Aborted {
 		return err
@@ -335,13 +338,13 @@ func (w *Session) goBackAfterFailure(ctx context.Context, failure *roll.Report, 
 }
 
 // isAutomaticRollback reports whether --rollback-on-failure has made this plan.
-func isAutomaticRollback(p *roll.Plan) bool {
+func isAutomaticRollback(p *plans.Plan) bool {
 	return p.Options.RollbackOnFailure && p.Options.Undoes != 0
 }
 
 // rolledBackError returns the error for an upgrade that has failed, once the rollback that
 // --rollback-on-failure has made is done.
-func rolledBackError(rollback *roll.Plan) error {
+func rolledBackError(rollback *plans.Plan) error {
 	upgrade := rollback.Options.Undoes
 	if stuck := nodesSkippedFor(rollback, skipCannotGoBack); len(stuck) > 0 {
 		err := fmt.Errorf("node %s could not go back to the binary from before roll %d", strings.Join(stuck, ", "), upgrade)

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // rolledBefore is a journal of rolls to binaries, oldest first.
 type rolledBefore struct {
 	Journal
 
-	plans   []roll.Options
+	plans   []plans.Options
 	aborted uint64 // all other rolls are done
 }
 
@@ -34,7 +34,7 @@ func (j rolledBefore) Rolls(context.Context) ([]api.Roll, error) {
 }
 
 func (j rolledBefore) Roll(_ context.Context, id uint64) (api.Roll, error) {
-	text, err := json.Marshal(roll.Plan{Options: j.plans[id-1], Nodes: []roll.Planned{{Node: "a"}}})
+	text, err := json.Marshal(plans.Plan{Options: j.plans[id-1], Nodes: []plans.Planned{{Node: "a"}}})
 	r := j.brief(id)
 	r.Plan = text
 	return r, err
@@ -42,20 +42,20 @@ func (j rolledBefore) Roll(_ context.Context, id uint64) (api.Roll, error) {
 
 // A second rollback continues an incomplete one, and reverses a complete one.
 func TestSecondRollbackContinuesOrReversesTheFirst(t *testing.T) {
-	up, back, again := roll.Options{Binary: "new"}, roll.Options{Binary: "old", Back: true}, roll.Options{Binary: "new", Back: true}
+	up, back, again := plans.Options{Binary: "new"}, plans.Options{Binary: "old", Back: true}, plans.Options{Binary: "new", Back: true}
 	for _, x := range []struct {
 		name string
-		did  []roll.Options
+		did  []plans.Options
 		runs [3]string
 		want string // the binary that the nodes to be rolled run
 	}{
-		{"an upgrade", []roll.Options{up}, [3]string{"new", "new", "new"}, "new"},
-		{"an upgrade in the middle", []roll.Options{up, {}}, [3]string{"new", "old", "old"}, "new"},
-		{"a way back", []roll.Options{up, back}, [3]string{"old", "old", "old"}, "old"},
-		{"a way back in the middle", []roll.Options{up, back}, [3]string{"old", "new", "new"}, "new"},
-		{"a way back that did nothing", []roll.Options{up, back}, [3]string{"new", "new", "new"}, "new"},
-		{"the way back of a way back, in the middle", []roll.Options{up, back, again}, [3]string{"new", "old", "old"}, "new"},
-		{"the way back of a way back", []roll.Options{up, back, again}, [3]string{"new", "new", "new"}, "new"},
+		{"an upgrade", []plans.Options{up}, [3]string{"new", "new", "new"}, "new"},
+		{"an upgrade in the middle", []plans.Options{up, {}}, [3]string{"new", "old", "old"}, "new"},
+		{"a way back", []plans.Options{up, back}, [3]string{"old", "old", "old"}, "old"},
+		{"a way back in the middle", []plans.Options{up, back}, [3]string{"old", "new", "new"}, "new"},
+		{"a way back that did nothing", []plans.Options{up, back}, [3]string{"new", "new", "new"}, "new"},
+		{"the way back of a way back, in the middle", []plans.Options{up, back, again}, [3]string{"new", "old", "old"}, "new"},
+		{"the way back of a way back", []plans.Options{up, back, again}, [3]string{"new", "new", "new"}, "new"},
 	} {
 		all := map[string]api.Programs{}
 		for i, sum := range x.runs {
@@ -69,7 +69,7 @@ func TestSecondRollbackContinuesOrReversesTheFirst(t *testing.T) {
 }
 
 func TestRollbackNeverLeadsToTheBinaryOfAFailedUpgrade(t *testing.T) {
-	journal := rolledBefore{plans: []roll.Options{{Binary: "new"}, {Binary: "old", Back: true, Undoes: 1}}, aborted: 1}
+	journal := rolledBefore{plans: []plans.Options{{Binary: "new"}, {Binary: "old", Back: true, Undoes: 1}}, aborted: 1}
 	answers := map[string]api.Programs{"a": {Running: api.Program{SHA256: "old"}}}
 	if last, err := (&Session{Journal: journal}).lastUpgrade(t.Context(), answers); err != nil || last.id != 1 {
 		t.Errorf("it would undo roll %d: %v", last.id, err)
@@ -99,7 +99,7 @@ func TestResumeContinuesWithTheRollbackAfterAFailure(t *testing.T) {
 }
 
 func TestRollbackDoesNotSkipAnUpgradeThatWasInstalledByHand(t *testing.T) {
-	journal := rolledBefore{plans: []roll.Options{{Binary: "second", Version: "v2"}, {Version: "v3"}}}
+	journal := rolledBefore{plans: []plans.Options{{Binary: "second", Version: "v2"}, {Version: "v3"}}}
 	for version, refused := range map[string]bool{"v2": false, "v3": true} {
 		answers := map[string]api.Programs{"a": {Running: api.Program{Release: api.Release{Version: version}}}}
 		if _, err := (&Session{Journal: journal}).lastUpgrade(t.Context(), answers); (err != nil) != refused {
@@ -110,7 +110,7 @@ func TestRollbackDoesNotSkipAnUpgradeThatWasInstalledByHand(t *testing.T) {
 
 func TestRollbackWaitsOnlyForNodesThatMayRunTheNewBinary(t *testing.T) {
 	last := upgrade{
-		Plan:    &roll.Plan{Options: roll.Options{Binary: "new"}, Nodes: []roll.Planned{{Node: "stopped"}, {Node: "drained"}, {Node: "waiting"}, {Node: "ahead", Binary: "new"}}},
+		Plan:    &plans.Plan{Options: plans.Options{Binary: "new"}, Nodes: []plans.Planned{{Node: "stopped"}, {Node: "drained"}, {Node: "waiting"}, {Node: "ahead", Binary: "new"}}},
 		journal: []api.RollNode{{Node: "stopped", State: "stop"}, {Node: "drained", State: "drain"}},
 	}
 	for id, want := range map[string]bool{"stopped": true, "ahead": true, "joined": true, "drained": false, "waiting": false} {
@@ -121,7 +121,7 @@ func TestRollbackWaitsOnlyForNodesThatMayRunTheNewBinary(t *testing.T) {
 }
 
 func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
-	plans := []roll.Options{{Binary: "bad"}, {Binary: "fix"}}
+	upgrades := []plans.Options{{Binary: "bad"}, {Binary: "fix"}}
 	for _, tc := range []struct {
 		otherNodeRuns string
 		aborted       uint64
@@ -132,12 +132,12 @@ func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
 		{"bad", 1, 2},
 		{"fix", 1, 2},
 	} {
-		way := pendingRollback{Session: &Session{Journal: rolledBefore{plans: plans, aborted: tc.aborted}}}
+		way := pendingRollback{Session: &Session{Journal: rolledBefore{plans: upgrades, aborted: tc.aborted}}}
 		answers := map[string]api.Programs{
 			"a": {Running: api.Program{SHA256: "bad"}},
 			"b": {Running: api.Program{SHA256: tc.otherNodeRuns}},
 		}
-		got, err := way.earlierUnfinishedUpgrade(t.Context(), upgrade{Plan: &roll.Plan{Options: plans[1]}, id: 2}, answers)
+		got, err := way.earlierUnfinishedUpgrade(t.Context(), upgrade{Plan: &plans.Plan{Options: upgrades[1]}, id: 2}, answers)
 		if err != nil || got.id != tc.want {
 			t.Errorf("%+v: it would undo roll %d: %v", tc, got.id, err)
 		}

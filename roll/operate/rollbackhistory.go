@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/node/rules/trial"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // lastUpgrade returns the roll that a rollback should undo, which is the last one that changed the
@@ -133,7 +133,7 @@ func (w *Session) formerBinaries(ctx context.Context, last upgrade) (map[string]
 // checkNotSuperseded fails if a node has left the version of the upgrade p for one of
 // laterVersions, which come from later rolls with --upgrade-to. The operator then wants to undo
 // that later roll, and undoing p would go back one release too far.
-func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string]api.Programs) error {
+func checkNotSuperseded(p *plans.Plan, laterVersions []string, answers map[string]api.Programs) error {
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		version := answers[id].Running.Version
 		if version != p.Options.Version && slices.Contains(laterVersions, version) {
@@ -146,7 +146,7 @@ func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string
 
 // isReversible reports whether a complete rollback may itself be rolled back. It may not if it
 // restarted no node, or if that would bring back the binary of an upgrade that did not succeed.
-func isReversible(rollback *roll.Plan, history []api.Roll) bool {
+func isReversible(rollback *plans.Plan, history []api.Roll) bool {
 	upgradeFailed := slices.ContainsFunc(history, func(r api.Roll) bool { return r.ID == rollback.Options.Undoes && r.Status != api.RollDone })
 	return !upgradeFailed && len(rollback.Rolled()) > 0
 }

@@ -14,8 +14,10 @@ import (
 	"tidal/node/kit/poll"
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/checks"
 	"tidal/roll/contexts"
 	"tidal/roll/impact"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
@@ -32,14 +34,14 @@ const (
 
 // upgrade is the roll that a rollback undoes.
 type upgrade struct {
-	*roll.Plan
+	*plans.Plan
 
 	id      uint64
 	journal []api.RollNode
 }
 
 // plan returns the plan of the rollback.
-func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
+func (b *pendingRollback) plan(ctx context.Context) (*plans.Plan, error) {
 	last, err := b.findUpgrade(ctx)
 	if err != nil {
 		return nil, err
@@ -72,7 +74,7 @@ func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 			return p, err
 		}
 		way.explainSkips(p)
-		if len(roll.Blocked(p.Checks)) == 0 || time.Now().After(deadline) {
+		if len(checks.Blocked(p.Checks)) == 0 || time.Now().After(deadline) {
 			return p, nil
 		}
 		if !sleep.For(ctx, retryInterval) {
@@ -85,7 +87,7 @@ func (b *pendingRollback) plan(ctx context.Context) (*roll.Plan, error) {
 }
 
 // planFromAnswers makes a plan from the last view and the last answer of each node.
-func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o roll.Options) (*roll.Plan, error) {
+func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o plans.Options) (*plans.Plan, error) {
 	unstable := false // whether a node that has answered is not ready now
 	for i := range b.view.Nodes {
 		node := &b.view.Nodes[i]
@@ -108,8 +110,8 @@ func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o r
 	// binary as soon as the rollback begins, so their crashes must not keep it from beginning. This
 	// is safe because the runner repeats the checks before each stop.
 	for i := range p.Checks {
-		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == roll.Block {
-			check.Level = roll.Warn
+		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == checks.Block {
+			check.Level = checks.Warn
 			check.Detail += "; the rollback stops no node until this check passes"
 		}
 	}
@@ -195,7 +197,7 @@ func (u upgrade) reached(id string) bool {
 }
 
 // checkTargets has each node of the plan check that it can run the binary that it returns to.
-func (b *pendingRollback) checkTargets(ctx context.Context, p *roll.Plan) error {
+func (b *pendingRollback) checkTargets(ctx context.Context, p *plans.Plan) error {
 	var problems []string
 	hint := ""
 	for _, id := range p.Rolled() {
@@ -218,7 +220,7 @@ func (b *pendingRollback) checkTargets(ctx context.Context, p *roll.Plan) error 
 }
 
 // checkTarget has one node check a binary.
-func (b *pendingRollback) checkTarget(ctx context.Context, id string, target roll.Target) error {
+func (b *pendingRollback) checkTarget(ctx context.Context, id string, target plans.Target) error {
 	node, isMember := b.view.Node(id)
 	if !isMember {
 		return api.NoNode(id)
@@ -268,12 +270,12 @@ func finalUnlessOutage(err error) error {
 
 // optionsToUndo returns the options for a roll that undoes the given upgrade. It starts from the
 // operator's options o, and sets the binaries to those that the nodes ran before the upgrade.
-func optionsToUndo(last upgrade, way wayBack, o roll.Options) roll.Options {
+func optionsToUndo(last upgrade, way wayBack, o plans.Options) plans.Options {
 	common := way.commonTarget()
 	o.Binary = common.Binary
 	o.Version = common.Version
 	o.Targets = maps.Clone(way.targets)
-	maps.DeleteFunc(o.Targets, func(_ string, target roll.Target) bool { return target == common })
+	maps.DeleteFunc(o.Targets, func(_ string, target plans.Target) bool { return target == common })
 	o.Skip = slices.Concat(o.Skip, slices.Sorted(maps.Keys(way.leftOut)))
 
 	o.Back = true

@@ -10,8 +10,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/fault"
-	"tidal/roll"
 	"tidal/roll/impact"
+	"tidal/roll/plans"
 )
 
 // These are the reasons for which a rollback leaves a node out, as its plan shows them.
@@ -28,7 +28,7 @@ const sendOldBinaryHint = "`tidal roll --binary OLD-FILE` installs the release t
 
 // wayBack assigns each node of a rollback either a binary, or a reason to leave it out.
 type wayBack struct {
-	targets map[string]roll.Target
+	targets map[string]plans.Target
 	leftOut map[string]string
 }
 
@@ -99,7 +99,7 @@ func (b *pendingRollback) selects(id string) bool {
 // is the result of formerBinaries. No other file will do, because it may be a release too old, or one
 // that has failed. The only exception is the fallback of a trial.
 func chooseTargets(last upgrade, former map[string]string, answers map[string]api.Programs) wayBack {
-	way := wayBack{targets: map[string]roll.Target{}, leftOut: map[string]string{}}
+	way := wayBack{targets: map[string]plans.Target{}, leftOut: map[string]string{}}
 	for id, answer := range answers {
 		// The history may have lost the roll that upgraded this node, but it knows the others' binaries.
 		acceptable := slices.Collect(maps.Values(former))
@@ -121,7 +121,7 @@ func chooseTargets(last upgrade, former map[string]string, answers map[string]ap
 		case kept == nil:
 			way.leftOut[id] = last.skipReason(id)
 		default:
-			way.targets[id] = roll.Target{Binary: kept.SHA256, Version: kept.Version}
+			way.targets[id] = plans.Target{Binary: kept.SHA256, Version: kept.Version}
 		}
 	}
 	return way
@@ -215,18 +215,18 @@ func (way wayBack) checkUseful(last upgrade, answers map[string]api.Programs) er
 }
 
 // commonTarget returns the binary to which most nodes return. The plan and the report show that one.
-func (way wayBack) commonTarget() roll.Target {
-	nodeCounts := map[roll.Target]int{}
+func (way wayBack) commonTarget() plans.Target {
+	nodeCounts := map[plans.Target]int{}
 	for _, target := range way.targets {
 		nodeCounts[target]++
 	}
-	return slices.MaxFunc(slices.Collect(maps.Keys(nodeCounts)), func(a, b roll.Target) int {
+	return slices.MaxFunc(slices.Collect(maps.Keys(nodeCounts)), func(a, b plans.Target) int {
 		return cmp.Or(cmp.Compare(nodeCounts[a], nodeCounts[b]), cmp.Compare(a.Binary, b.Binary))
 	})
 }
 
 // explainSkips gives the nodes that are left out their true reason, where the plan would name --skip.
-func (way wayBack) explainSkips(p *roll.Plan) {
+func (way wayBack) explainSkips(p *plans.Plan) {
 	for i := range p.Nodes {
 		node := &p.Nodes[i]
 		node.Skip = cmp.Or(way.leftOut[node.Node], node.Skip)
@@ -234,7 +234,7 @@ func (way wayBack) explainSkips(p *roll.Plan) {
 }
 
 // nodesSkippedFor returns the nodes that a plan leaves out for one of the given reasons.
-func nodesSkippedFor(p *roll.Plan, reasons ...string) []string {
+func nodesSkippedFor(p *plans.Plan, reasons ...string) []string {
 	var nodes []string
 	for _, node := range p.Nodes {
 		if slices.Contains(reasons, node.Skip) {
@@ -245,7 +245,7 @@ func nodesSkippedFor(p *roll.Plan, reasons ...string) []string {
 }
 
 // checkAllWentBack fails a finished rollback that has had to leave nodes out. rolledBackError judges an automatic one.
-func checkAllWentBack(p *roll.Plan) error {
+func checkAllWentBack(p *plans.Plan) error {
 	leftOut := nodesSkippedFor(p, skipCannotGoBack, skipNoFormerBinary)
 
 	// A node that the upgrade has never reached may run the binary to which the others return.

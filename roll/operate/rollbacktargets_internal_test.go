@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/fault"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // having describes the files of a node by their hashes. An empty hash stands for a missing file.
@@ -29,9 +30,9 @@ func having(running, installed, previous string, staged ...string) api.Programs 
 
 // upgradeOf returns a finished upgrade to a binary, of nodes that ran the given binaries.
 func upgradeOf(id uint64, binary string, before map[string]string) upgrade {
-	u := upgrade{Plan: &roll.Plan{Options: roll.Options{Binary: binary}}, id: id}
+	u := upgrade{Plan: &plans.Plan{Options: plans.Options{Binary: binary}}, id: id}
 	for node, ran := range before {
-		u.Nodes = append(u.Nodes, roll.Planned{Node: node, Binary: ran})
+		u.Nodes = append(u.Nodes, plans.Planned{Node: node, Binary: ran})
 		u.journal = append(u.journal, api.RollNode{Node: node, State: string(roll.StateDone)})
 	}
 	return u
@@ -71,10 +72,10 @@ func TestNodeGoesBackOnlyToItsOwnFormerBinary(t *testing.T) {
 
 func TestPlanOfARollbackHasEachNodesBinary(t *testing.T) {
 	way := wayBack{
-		targets: map[string]roll.Target{"a": {Binary: "patched"}, "b": {Binary: "old"}, "c": {Binary: "old"}},
+		targets: map[string]plans.Target{"a": {Binary: "patched"}, "b": {Binary: "old"}, "c": {Binary: "old"}},
 		leftOut: map[string]string{"d": skipNoFormerBinary},
 	}
-	o := optionsToUndo(upgradeOf(1, "new", nil), way, roll.Options{})
+	o := optionsToUndo(upgradeOf(1, "new", nil), way, plans.Options{})
 
 	if o.Binary != "old" || o.TargetOf("a").Binary != "patched" || !slices.Equal(o.Skip, []string{"d"}) {
 		t.Errorf("the options are %+v", o)
@@ -95,7 +96,7 @@ func TestRollbackThatChangesNothingSucceedsOnlyIfAllAreBack(t *testing.T) {
 
 func TestAutomaticRollbackClaimsSuccessOnlyForAllChangedNodes(t *testing.T) {
 	for reason, isComplete := range map[string]bool{skipNoFormerBinary: true, skipCannotGoBack: false} {
-		err := rolledBackError(&roll.Plan{Nodes: []roll.Planned{{Node: "a", Skip: reason}}})
+		err := rolledBackError(&plans.Plan{Nodes: []plans.Planned{{Node: "a", Skip: reason}}})
 		if (fault.CodeOf(err) == fault.Aborted) != isComplete {
 			t.Errorf("%s: %v", reason, err)
 		}
@@ -104,7 +105,7 @@ func TestAutomaticRollbackClaimsSuccessOnlyForAllChangedNodes(t *testing.T) {
 
 func TestRollbackThatHasLeftANodeOutFails(t *testing.T) {
 	for reason, fails := range map[string]bool{skipNoFormerBinary: true, skipCannotGoBack: true, "excluded by --skip": false} {
-		err := checkAllWentBack(&roll.Plan{Nodes: []roll.Planned{{Node: "a", Skip: reason}}})
+		err := checkAllWentBack(&plans.Plan{Nodes: []plans.Planned{{Node: "a", Skip: reason}}})
 		if (err != nil) != fails {
 			t.Errorf("%s: %v", reason, err)
 		}

@@ -14,10 +14,12 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // run executes a roll, and prints its events and its report. The report may be nil.
-func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Report, error) {
+func (w *Session) run(ctx context.Context, r api.Roll, p *plans.Plan) (*reports.Report, error) {
 	progress, endProgress := w.Display.Follow()
 	defer endProgress()
 	w.Display.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
@@ -50,7 +52,7 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 }
 
 // runner returns the runner of a roll. The caller sets Say and Stop.
-func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runner {
+func (w *Session) runner(r api.Roll, p *plans.Plan, tell func(string)) *roll.Runner {
 	out := &roll.Runner{
 		System:  w.cluster,
 		Journal: w.Journal,
@@ -65,7 +67,7 @@ func (w *Session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runn
 
 // execute runs a roll, together with its parts in the clusters that share the machines. If it
 // cannot get the lock of one of those clusters, it pauses the roll at once.
-func (w *Session) execute(ctx context.Context, main *roll.Runner) (*roll.Report, error) {
+func (w *Session) execute(ctx context.Context, main *roll.Runner) (*reports.Report, error) {
 	if err := w.addDelivery(ctx, main); err != nil {
 		return nil, pauseUnstarted(ctx, main, err)
 	}
@@ -158,7 +160,7 @@ func rollError(id uint64, err error) error {
 }
 
 // checkChangeIsInEffect fails a finished roll that is known to have left a node without the change that it was to apply.
-func checkChangeIsInEffect(p *roll.Plan, report *roll.Report) error {
+func checkChangeIsInEffect(p *plans.Plan, report *reports.Report) error {
 	if err := checkNoneOutdated(p, report); err != nil || report == nil {
 		return err
 	}
@@ -180,7 +182,7 @@ func checkChangeIsInEffect(p *roll.Plan, report *roll.Report) error {
 
 // checkPatchIsComplete fails a finished roll that has left upgrades out or other services unpatched, or that cannot tell
 // whether its patch is in effect.
-func checkPatchIsComplete(report *roll.Report) error {
+func checkPatchIsComplete(report *reports.Report) error {
 	var gaps []string
 	hint := "let the roll's login run `sudo sh`, and give a recipe the value unit; then repeat the roll"
 	for i := range report.Outcomes {
@@ -212,7 +214,7 @@ func checkPatchIsComplete(report *roll.Report) error {
 }
 
 // CheckEnded fails unless a roll that is no longer running is done, and its change is in effect. report may be nil.
-func CheckEnded(r *api.Roll, report *roll.Report) error {
+func CheckEnded(r *api.Roll, report *reports.Report) error {
 	switch r.Status {
 	case api.RollPaused:
 		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: HintOfPause(r)})
@@ -241,8 +243,8 @@ func HintOfPause(r *api.Roll) string {
 }
 
 // checkNoneOutdated fails a finished roll with --if outdated, unless all its nodes are known to be up to date.
-func checkNoneOutdated(p *roll.Plan, report *roll.Report) error {
-	if p.Options.If != roll.ConditionOutdated || report == nil {
+func checkNoneOutdated(p *plans.Plan, report *reports.Report) error {
+	if p.Options.If != plans.ConditionOutdated || report == nil {
 		return nil
 	}
 

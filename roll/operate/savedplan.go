@@ -16,13 +16,13 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/shelltext"
 	"tidal/node/kit/usertext"
-	"tidal/roll"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
 // choosePlan returns the plan to run. It reads the plan that is saved at path and repeats its checks,
 // and fails if the cluster has changed since then. If path is empty, it makes a new plan.
-func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b *store.Binary) (*roll.Plan, error) {
+func (w *Session) choosePlan(ctx context.Context, path string, o plans.Options, b *store.Binary) (*plans.Plan, error) {
 	if path == "" {
 		return w.plan(ctx, o, b)
 	}
@@ -56,7 +56,7 @@ func (w *Session) choosePlan(ctx context.Context, path string, o roll.Options, b
 }
 
 // checkLosses fails if the plan that was just made would erase something that the saved one does not list.
-func checkLosses(saved, now *roll.Plan, path string) error {
+func checkLosses(saved, now *plans.Plan, path string) error {
 	for _, loss := range now.Losses {
 		if !saved.ListsLoss(loss.Subject) {
 			change := fmt.Errorf("the cluster has changed since the plan was made: %s %s", loss.Subject, loss.Detail)
@@ -68,7 +68,7 @@ func checkLosses(saved, now *roll.Plan, path string) error {
 
 // checkSets compares a saved plan with the plan that was just made from its options. It fails if
 // the new plan would stop two nodes together that the saved plan stops separately.
-func checkSets(saved, now *roll.Plan, path string) error {
+func checkSets(saved, now *plans.Plan, path string) error {
 	for _, id := range now.Rolled() {
 		for _, other := range now.StopsWith(id) {
 			if !slices.Contains(saved.StopsWith(id), other) {
@@ -89,7 +89,7 @@ const maxPlan = 16 << 20
 
 // parsePlan decodes a saved plan. If the JSON decoder reports
 // the position of an error, the message includes the line number.
-func parsePlan(text []byte) (*roll.Plan, error) {
+func parsePlan(text []byte) (*plans.Plan, error) {
 	text = usertext.Decode(text)
 	switch {
 	case !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0:
@@ -103,7 +103,7 @@ func parsePlan(text []byte) (*roll.Plan, error) {
 		return nil, errors.New("the file has more than 500,000 values")
 	}
 
-	var p roll.Plan
+	var p plans.Plan
 	err := json.Unmarshal(text, &p)
 
 	lineAt := func(offset int64) int { return 1 + bytes.Count(text[:min(int(offset), len(text))], []byte{'\n'}) }

@@ -8,8 +8,12 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/pki"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
+	"tidal/roll/reports"
 	"tidal/roll/store"
 )
 
@@ -17,10 +21,10 @@ import (
 type Display interface {
 	phrase.Notes
 	// ShowPlan shows the plan of a roll that is about to begin, and ShowPreview that of a dry run.
-	ShowPlan(p *roll.Plan) error
-	ShowPreview(p *roll.Plan) error
+	ShowPlan(p *plans.Plan) error
+	ShowPreview(p *plans.Plan) error
 	// ConfirmPlan fails unless the operator agrees to a plan.
-	ConfirmPlan(p *roll.Plan) error
+	ConfirmPlan(p *plans.Plan) error
 	// Confirm fails unless the operator agrees to a change by typing a word.
 	Confirm(what, word string) error
 	// NotBegun shows that a roll has not started, and returns the cause. That is nil if there was nothing to do.
@@ -38,7 +42,7 @@ type Progress interface {
 	// Unheard returns an error once the output no longer reaches the operator.
 	Unheard() error
 	// Finish shows the result of the run. report is nil only if the run has failed before it had one.
-	Finish(p *roll.Plan, report *roll.Report, isDone bool) error
+	Finish(p *plans.Plan, report *reports.Report, isDone bool) error
 }
 
 // Caller is what a session needs from the command that opens it.
@@ -52,7 +56,7 @@ type Caller struct {
 	// NoteSlow reports a request that is still being retried. It may be nil.
 	NoteSlow func(reason string)
 	// NewDelivery makes the change for a plan with Options.Certificates.
-	NewDelivery func(ctx context.Context, cluster *recipe.Cluster, client pki.Files, p *roll.Plan, h roll.Hold) (roll.Change, error)
+	NewDelivery func(ctx context.Context, cluster *recipe.Cluster, client pki.Files, p *plans.Plan, h roll.Hold) (roll.Change, error)
 }
 
 // Session holds the cluster and the journal that a command has opened. A roll makes a plan, takes the
@@ -128,19 +132,19 @@ type sharedLock interface {
 // planner has the methods of a cluster that are needed before a roll takes the lock.
 type planner interface {
 	// fitOptions adapts the options to the cluster, and refuses those that it does not support.
-	fitOptions(request Request, o roll.Options) (roll.Options, error)
+	fitOptions(request Request, o plans.Options) (plans.Options, error)
 	// plan makes a plan for a view. b is the binary to upload, or nil.
-	plan(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error)
+	plan(ctx context.Context, v *clusterview.View, o plans.Options, b *store.Binary) (*plans.Plan, error)
 	// stage uploads and checks the binary that a plan needs.
-	stage(ctx context.Context, p *roll.Plan, b *store.Binary) error
+	stage(ctx context.Context, p *plans.Plan, b *store.Binary) error
 	// binaries returns the client that lists and uploads the nodes' binaries. For a generic cluster
 	// it returns a usage error, which begins with the name of the command.
 	binaries(command string) (*store.Cluster, error)
 	// checkResume returns an error if the roll with the given id cannot be resumed here, for
 	// example because its plan p belongs to another cluster.
-	checkResume(id uint64, p *roll.Plan) error
+	checkResume(id uint64, p *plans.Plan) error
 	// checkBystanders looks for what a reboot of these nodes' machines would stop although it is no node of the cluster.
-	checkBystanders(ctx context.Context, rebooted []roll.Node) []roll.Check
+	checkBystanders(ctx context.Context, rebooted []clusterview.Node) []checks.Check
 }
 
 // executor has the methods of a cluster that are needed while a roll runs, and after it has ended.
@@ -149,7 +153,7 @@ type executor interface {
 	// prints a message for the operator.
 	prepare(r *roll.Runner, tell func(string))
 	// nextStep returns advice for the operator after a finished roll, or "".
-	nextStep(ctx context.Context, p *roll.Plan) string
+	nextStep(ctx context.Context, p *plans.Plan) string
 	// binaryFailure returns the reason why the end of the open roll r must not install the binary
 	// that nodes run on trial, or "".
 	binaryFailure(ctx context.Context, r *api.Roll) string

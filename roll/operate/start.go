@@ -14,15 +14,16 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
 	"tidal/node/kit/sleep"
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 	"tidal/roll/store"
 )
 
 // options returns the options of a new plan, and the binary to upload or nil.
-func (w *Session) options(ctx context.Context, request Request) (roll.Options, *store.Binary, error) {
+func (w *Session) options(ctx context.Context, request Request) (plans.Options, *store.Binary, error) {
 	o, err := w.optionsWithoutBinary(request)
 	if err != nil {
 		return o, nil, err
@@ -31,7 +32,7 @@ func (w *Session) options(ctx context.Context, request Request) (roll.Options, *
 	return o, b, err
 }
 
-func (w *Session) optionsWithoutBinary(request Request) (roll.Options, error) {
+func (w *Session) optionsWithoutBinary(request Request) (plans.Options, error) {
 	o, err := optionsOf(request, w.Target)
 	if err != nil {
 		return o, err
@@ -44,7 +45,7 @@ func (w *Session) optionsWithoutBinary(request Request) (roll.Options, error) {
 }
 
 // DefaultOptions returns the options of a roll for which the operator has asked nothing in particular.
-func (w *Session) DefaultOptions() (roll.Options, error) {
+func (w *Session) DefaultOptions() (plans.Options, error) {
 	return w.optionsWithoutBinary(emptyRequest(w.Target))
 }
 
@@ -72,16 +73,16 @@ func (w *Session) Preview(ctx context.Context, request Request, outFile string) 
 // stageForPreview has the nodes check the binary of a dry run, and records a refusal in the plan's
 // checks. Only the binary itself can tell whether it accepts a node's machine, files and data, so
 // a dry run has to upload it too.
-func (w *Session) stageForPreview(ctx context.Context, p *roll.Plan, b *store.Binary) {
+func (w *Session) stageForPreview(ctx context.Context, p *plans.Plan, b *store.Binary) {
 	err := w.cluster.stage(ctx, p, b)
 	if err != nil && Refusal(p) == nil {
 		detail := strings.Join(strings.Fields(err.Error()), " ")
-		replaceCheck(p, roll.Check{Name: checkname.Binary, Level: roll.Block, Detail: detail, Hint: contexts.HintOf(err)})
+		replaceCheck(p, checks.Check{Name: checks.Binary, Level: checks.Block, Detail: detail, Hint: contexts.HintOf(err)})
 	}
 }
 
 // replaceCheck gives a check of the plan a newer result.
-func replaceCheck(p *roll.Plan, result roll.Check) {
+func replaceCheck(p *plans.Plan, result checks.Check) {
 	for i := range p.Checks {
 		if p.Checks[i].Name == result.Name {
 			p.Checks[i] = result
@@ -108,7 +109,7 @@ func (w *Session) checkNoOpenRoll(ctx context.Context) error {
 
 // preview prints the plan of a dry run, and saves it to outFile unless that is empty. It fails if a
 // check blocks the plan.
-func (w *Session) preview(p *roll.Plan, outFile string) error {
+func (w *Session) preview(p *plans.Plan, outFile string) error {
 	if outFile != "" {
 		text, err := json.MarshalIndent(p, "", "  ")
 		if err != nil {
@@ -125,7 +126,7 @@ func (w *Session) preview(p *roll.Plan, outFile string) error {
 }
 
 // plan makes a plan from a fresh view. b is the binary to upload, or nil.
-func (w *Session) plan(ctx context.Context, o roll.Options, b *store.Binary) (*roll.Plan, error) {
+func (w *Session) plan(ctx context.Context, o plans.Options, b *store.Binary) (*plans.Plan, error) {
 	v, err := w.cluster.View(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
@@ -135,7 +136,7 @@ func (w *Session) plan(ctx context.Context, o roll.Options, b *store.Binary) (*r
 
 // planFromView makes a plan from the view v. If the roll reboots machines, the plan also covers the
 // other clusters on those machines.
-func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error) {
+func (w *Session) planFromView(ctx context.Context, v *clusterview.View, o plans.Options, b *store.Binary) (*plans.Plan, error) {
 	p, err := w.cluster.plan(ctx, v, o, b)
 	if err != nil {
 		return nil, err
@@ -150,8 +151,8 @@ func (w *Session) planFromView(ctx context.Context, v *roll.View, o roll.Options
 }
 
 // Refusal returns an error if a check blocks the plan.
-func Refusal(p *roll.Plan) error {
-	all := roll.Blocked(p.Checks)
+func Refusal(p *plans.Plan) error {
+	all := checks.Blocked(p.Checks)
 	if len(all) == 0 {
 		return nil
 	}
@@ -172,7 +173,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err = w.checkNoOpenRoll(ctx); err != nil {
 		return w.Display.NotBegun(err)
 	}
-	makePlan := func() (*roll.Plan, error) { return w.choosePlan(ctx, planFile, o, b) }
+	makePlan := func() (*plans.Plan, error) { return w.choosePlan(ctx, planFile, o, b) }
 	p, err := awaitPlan(ctx, makePlan, func(text string) { w.Display.Notef("%s", text) })
 	if err != nil {
 		return w.Display.NotBegun(err)
@@ -198,7 +199,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 }
 
 // showAndCheck prints the plan of a roll that is about to begin, and fails if a check blocks it.
-func (w *Session) showAndCheck(p *roll.Plan) error {
+func (w *Session) showAndCheck(p *plans.Plan) error {
 	if err := w.Display.ShowPlan(p); err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ func (w *Session) showAndCheck(p *roll.Plan) error {
 }
 
 // begin takes the lock, and stores the plan in the journal.
-func (w *Session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
+func (w *Session) begin(ctx context.Context, p *plans.Plan) (api.Roll, error) {
 	// The journal limits the size of a plan, and a cluster of NATS may have thousands of outages. A roll
 	// does not need their list, unlike that of the losses.
 	const storedOutages = 100
@@ -230,11 +231,11 @@ const replanInterval = 2 * time.Second
 // awaitPlan calls makePlan again while only passing states block the plan, such as a delay of replay. A running roll would
 // wait --stall for those, and a timer that starts one should not lose its window either. It returns the last plan, which
 // may still be blocked. tell prints a message for the operator.
-func awaitPlan(ctx context.Context, makePlan func() (*roll.Plan, error), tell func(string)) (*roll.Plan, error) {
+func awaitPlan(ctx context.Context, makePlan func() (*plans.Plan, error), tell func(string)) (*plans.Plan, error) {
 	began := time.Now()
 	p, err := makePlan()
 	if err == nil && isBlockedOnlyForNow(p) {
-		tell("waiting up to " + p.Options.Stall.String() + " before the roll begins: " + roll.Blocked(p.Checks)[0].Detail)
+		tell("waiting up to " + p.Options.Stall.String() + " before the roll begins: " + checks.Blocked(p.Checks)[0].Detail)
 	}
 
 	for err == nil && isBlockedOnlyForNow(p) && time.Since(began) < p.Options.Stall {
@@ -246,7 +247,7 @@ func awaitPlan(ctx context.Context, makePlan func() (*roll.Plan, error), tell fu
 	return p, err
 }
 
-func isBlockedOnlyForNow(p *roll.Plan) bool {
-	blocking := roll.Blocked(p.Checks)
-	return len(blocking) > 0 && !slices.ContainsFunc(blocking, func(c roll.Check) bool { return !c.MayPass })
+func isBlockedOnlyForNow(p *plans.Plan) bool {
+	blocking := checks.Blocked(p.Checks)
+	return len(blocking) > 0 && !slices.ContainsFunc(blocking, func(c checks.Check) bool { return !c.MayPass })
 }

@@ -17,9 +17,13 @@ import (
 	"tidal/node/rules/finding"
 	"tidal/roll"
 	"tidal/roll/await"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/impact"
 	"tidal/roll/kube"
+	"tidal/roll/plans"
 	"tidal/roll/preflight"
+	"tidal/roll/reports"
 	"tidal/roll/store"
 )
 
@@ -35,8 +39,8 @@ type storeCluster struct {
 	env   func(name string) (value string, isSet bool)
 }
 
-func (storeCluster) fitOptions(request Request, o roll.Options) (roll.Options, error) {
-	if o.AllowConfigChange && o.Driver == roll.DriverInPlace {
+func (storeCluster) fitOptions(request Request, o plans.Options) (plans.Options, error) {
+	if o.AllowConfigChange && o.Driver == plans.DriverInPlace {
 		err := fault.Usagef("%s: --allow-config-change needs a driver that stops the node, because a restart in place keeps its data directory and its port", request.Origin)
 		return o, fault.WithHint(err, "add --driver exec --command systemd-ssh, or --driver manual")
 	}
@@ -47,7 +51,7 @@ func (t storeCluster) binaries(string) (*store.Cluster, error) { return t.Cluste
 
 // checkResume refuses the command of a roll that began on nodes which are too old. Its stored plan may not say that the
 // command is a preset, so a reboot would lack its checks.
-func (storeCluster) checkResume(id uint64, p *roll.Plan) error {
+func (storeCluster) checkResume(id uint64, p *plans.Plan) error {
 	if p.Options.Command == "" || p.Options.Preset != "" {
 		return nil
 	}
@@ -61,46 +65,46 @@ func (storeCluster) checkResume(id uint64, p *roll.Plan) error {
 	return nil
 }
 
-func (t storeCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *store.Binary) (*roll.Plan, error) {
-	var checks []func(p *roll.Plan) roll.Check
+func (t storeCluster) plan(ctx context.Context, v *clusterview.View, o plans.Options, b *store.Binary) (*plans.Plan, error) {
+	var furtherChecks []func(p *plans.Plan) checks.Check
 	var all map[string]api.Programs
 	if o.Binary != "" || o.Version != "" {
 		var problems map[string]error
 		all, problems = t.Ask(ctx, v)
-		checks = append(checks, func(p *roll.Plan) roll.Check { return store.CheckBinary(p, b, all, problems) })
+		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return store.CheckBinary(p, b, all, problems) })
 		if o.Binary != "" {
-			checks = append(checks, func(p *roll.Plan) roll.Check { return checkTrial(ctx, t.Client, p, v, all) })
+			furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return checkTrial(ctx, t.Client, p, v, all) })
 		}
 	}
 
-	if o.Driver == roll.DriverExec {
+	if o.Driver == plans.DriverExec {
 		d := t.execDriver(&o)
-		checks = append(checks, func(p *roll.Plan) roll.Check { return preflight.CheckKillTime(ctx, d, p.Pick(v)) })
+		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return preflight.CheckKillTime(ctx, d, p.Pick(v)) })
 	}
-	if o.Driver == roll.DriverKubernetes {
-		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Cluster, t.env).CheckPods(ctx, p.Pick(v)) })
+	if o.Driver == plans.DriverKubernetes {
+		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return kube.NewDriver(t.Cluster, t.env).CheckPods(ctx, p.Pick(v)) })
 	}
 
 	p, err := planBinaries(v, o, all)
 	if err != nil {
 		return nil, err
 	}
-	for _, check := range checks {
+	for _, check := range furtherChecks {
 		p.Checks = append(p.Checks, check(p))
 	}
-	if o.Driver == roll.DriverExec {
+	if o.Driver == plans.DriverExec {
 		p.Checks = append(p.Checks, preflight.CheckUnit(ctx, t.execDriver(&o), p.Pick(v))...)
 	}
 	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Cluster, p.Pick(v), o))
 	return p, nil
 }
 
-func (t storeCluster) execDriver(o *roll.Options) *roll.Exec {
+func (t storeCluster) execDriver(o *plans.Options) *roll.Exec {
 	return &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: t.Cluster, Limit: o.Limit()}
 }
 
 // stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
-func (t storeCluster) stage(ctx context.Context, p *roll.Plan, b *store.Binary) error {
+func (t storeCluster) stage(ctx context.Context, p *plans.Plan, b *store.Binary) error {
 	if p.Options.Binary == "" {
 		return nil
 	}
@@ -132,18 +136,18 @@ func (t storeCluster) prepare(r *roll.Runner, tell func(string)) {
 	o := &r.Plan.Options
 	t.Binary = o.Binary
 	t.Targets = o.Targets
-	r.Outdated = func(ctx context.Context, node string) (roll.Outdated, error) {
+	r.Outdated = func(ctx context.Context, node string) (reports.Outdated, error) {
 		return t.outdated(ctx, node, o.Binary != "")
 	}
 	if o.Reboots() {
-		r.Service = tidalService{t.execDriver(&roll.Options{Command: roll.Preset(roll.PresetSystemd), Stall: o.Stall})}
+		r.Service = tidalService{t.execDriver(&plans.Options{Command: roll.Preset(plans.PresetSystemd), Stall: o.Stall})}
 	}
 	switch o.Driver {
-	case roll.DriverExec:
+	case plans.DriverExec:
 		r.Driver = t.execDriver(o)
-	case roll.DriverKubernetes:
+	case plans.DriverKubernetes:
 		r.Driver = kube.NewDriver(t.Cluster, t.env)
-	case roll.DriverManual:
+	case plans.DriverManual:
 		r.Driver = &roll.Manual{Tell: tell}
 	default:
 		r.Driver = t.Cluster
@@ -163,13 +167,13 @@ func (t storeCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 			return runHook(ctx, node)
 		}
 	}
-	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
+	r.Safe = func(ctx context.Context, nodes []clusterview.Node) checks.Check {
 		options := r.Plan.Options
 		if _, hookHasRun := nodesAfterHook.Load(nodes[0].ID); hookHasRun {
 			options.HookBefore = ""
 		}
 		c := impact.CheckStart(ctx, t.Cluster, nodes, options)
-		if c.Level == roll.Block {
+		if c.Level == checks.Block {
 			sleep.For(ctx, recheckPause)
 		}
 		return c
@@ -178,7 +182,7 @@ func (t storeCluster) checkFilesBeforeEachStop(r *roll.Runner) {
 
 // nextStep returns the advice to finalize or roll back, if the upgrade has made a higher feature
 // level possible. Otherwise it returns "".
-func (t storeCluster) nextStep(ctx context.Context, p *roll.Plan) string {
+func (t storeCluster) nextStep(ctx context.Context, p *plans.Plan) string {
 	if p.Options.Binary == "" {
 		return ""
 	}
@@ -193,7 +197,7 @@ func (t storeCluster) nextStep(ctx context.Context, p *roll.Plan) string {
 		return levels + "`tidal status` shows what needs attention before the level can be raised"
 	}
 	advice := levels + "`tidal cluster finalize` raises the level"
-	gotAnotherBinary := func(n roll.Planned) bool { return n.Skip == "" && n.Binary != p.Options.Binary }
+	gotAnotherBinary := func(n plans.Planned) bool { return n.Skip == "" && n.Binary != p.Options.Binary }
 	if !p.Options.Back && slices.ContainsFunc(p.Nodes, gotAnotherBinary) {
 		advice += ", `tidal roll rollback` undoes the upgrade"
 	}
@@ -226,7 +230,7 @@ func (storeCluster) HoldLock(context.Context, *roll.Runner, func(string)) (relea
 }
 
 // checkBystanders finds nothing, because a tidal cluster lists all its members itself.
-func (storeCluster) checkBystanders(context.Context, []roll.Node) []roll.Check { return nil }
+func (storeCluster) checkBystanders(context.Context, []clusterview.Node) []checks.Check { return nil }
 
 // tidalService implements roll.Service for the unit that tidal's package installs.
 type tidalService struct{ *roll.Exec }
@@ -235,41 +239,41 @@ func (tidalService) Unit(string) string { return "tidal" }
 
 // outdated tells whether the file or the installed binary of a tidal node differs from what it runs.
 // isUpgrade leaves the binary out, because a node installs that of an upgrade only after the roll.
-func (t storeCluster) outdated(ctx context.Context, node string, isUpgrade bool) (roll.Outdated, error) {
+func (t storeCluster) outdated(ctx context.Context, node string, isUpgrade bool) (reports.Outdated, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*poll.AnswerTime)
 	defer cancel()
 
 	address, err := t.addressOf(ctx, node)
 	if err != nil {
-		return roll.Outdated{}, err
+		return reports.Outdated{}, err
 	}
 	local, err := t.Client.LocalStatus(ctx, address)
 	switch {
 	case err != nil:
-		return roll.Outdated{}, err
+		return reports.Outdated{}, err
 	case local.ConfigProblem != "":
-		return roll.Outdated{}, fmt.Errorf("its file is unusable: %s", local.ConfigProblem)
+		return reports.Outdated{}, fmt.Errorf("its file is unusable: %s", local.ConfigProblem)
 	case len(local.ConfigChanged) > 0:
-		return roll.Outdated{Why: "its file differs from its running configuration in " + strings.Join(local.ConfigChanged, ", ")}, nil
+		return reports.Outdated{Why: "its file differs from its running configuration in " + strings.Join(local.ConfigChanged, ", ")}, nil
 	case isUpgrade || local.OnTrial:
-		return roll.Outdated{}, nil
+		return reports.Outdated{}, nil
 	}
 
 	next := local.NextStart
 	if next == nil || next.Pending {
 		checked, checkErr := impact.NextStart(ctx, t.Client, address)
 		if checkErr != nil {
-			return roll.Outdated{}, checkErr
+			return reports.Outdated{}, checkErr
 		}
 		next = &checked
 	}
 	if next.Problem != "" {
-		return roll.Outdated{}, fmt.Errorf("its installed binary is unusable: %s", next.Problem)
+		return reports.Outdated{}, fmt.Errorf("its installed binary is unusable: %s", next.Problem)
 	}
 	if next.Differs {
-		return roll.Outdated{Why: "it runs another binary than the one that is installed at " + next.Path}, nil
+		return reports.Outdated{Why: "it runs another binary than the one that is installed at " + next.Path}, nil
 	}
-	return roll.Outdated{}, nil
+	return reports.Outdated{}, nil
 }
 
 func (t storeCluster) addressOf(ctx context.Context, node string) (string, error) {
@@ -295,11 +299,11 @@ func ReadBinary(ctx context.Context, path string) (*store.Binary, error) {
 
 // requestedBinary reads the binary that a request names, and stores its hash in the options. It
 // returns nil if the request names none.
-func requestedBinary(ctx context.Context, request Request, o *roll.Options) (*store.Binary, error) {
+func requestedBinary(ctx context.Context, request Request, o *plans.Options) (*store.Binary, error) {
 	if request.binaryFile() == "" {
 		return nil, nil
 	}
-	if o.Driver != roll.DriverInPlace {
+	if o.Driver != plans.DriverInPlace {
 		return nil, fault.WithHint(fault.Usagef("%s: --binary goes with --driver inplace, and not with %s", request.Origin, o.Driver),
 			"install the new binary on every node, and roll with --upgrade-to")
 	}

@@ -14,9 +14,10 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/poll"
 	"tidal/node/rules/trial"
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/impact"
+	"tidal/roll/plans"
 )
 
 // The default trial period is a multiple of --settle, so that a short --settle also shortens the
@@ -31,7 +32,7 @@ func defaultTrial(settle time.Duration) time.Duration {
 }
 
 // readUpgradeOptions stores the request's trial period and its wish for a rollback in the options.
-func readUpgradeOptions(request Request, o *roll.Options) error {
+func readUpgradeOptions(request Request, o *plans.Options) error {
 	sendsBinary := request.binaryFile() != ""
 	o.RollbackOnFailure = request.RollbackOnFailure
 	if o.RollbackOnFailure && !sendsBinary {
@@ -56,7 +57,7 @@ func readUpgradeOptions(request Request, o *roll.Options) error {
 
 // checkTrial finds out whether each node of p would return to its present binary if the new one
 // crashed. binaries holds the answers of the nodes.
-func checkTrial(ctx context.Context, cl *client.Client, p *roll.Plan, v *roll.View, binaries map[string]api.Programs) roll.Check {
+func checkTrial(ctx context.Context, cl *client.Client, p *plans.Plan, v *clusterview.View, binaries map[string]api.Programs) checks.Check {
 	nodesByObstacle := map[string][]string{}
 	for _, node := range p.Pick(v) {
 		obstacle := "it does not answer"
@@ -69,7 +70,7 @@ func checkTrial(ctx context.Context, cl *client.Client, p *roll.Plan, v *roll.Vi
 		}
 	}
 	if len(nodesByObstacle) == 0 {
-		return roll.Check{Name: checkname.Trial, Level: roll.OK, Detail: "each node keeps its old binary installed until the roll ends"}
+		return checks.Check{Name: checks.Trial, Level: checks.OK, Detail: "each node keeps its old binary installed until the roll ends"}
 	}
 
 	var obstacles []string
@@ -103,10 +104,10 @@ func trialObstacle(binaries *api.Programs, wanted string, next api.NextStart, ch
 
 // failedTrialCheck returns the check "trial" for a roll without a safe way back. It blocks a roll
 // that promises to go back by itself, and is otherwise a warning.
-func failedTrialCheck(o *roll.Options, why string) roll.Check {
-	check := roll.Check{Name: checkname.Trial, Level: roll.Warn, Detail: "a crash of the new binary has no safe way back: " + why}
+func failedTrialCheck(o *plans.Options, why string) checks.Check {
+	check := checks.Check{Name: checks.Trial, Level: checks.Warn, Detail: "a crash of the new binary has no safe way back: " + why}
 	if o.RollbackOnFailure {
-		check.Level = roll.Block
+		check.Level = checks.Block
 		check.Hint = "--rollback-on-failure could not keep its promise. Without that flag the roll is allowed, but a node on which the new binary fails may need a login"
 	}
 	return check
@@ -114,7 +115,7 @@ func failedTrialCheck(o *roll.Options, why string) roll.Check {
 
 // planBinaries is roll.NewPlan for a roll that installs binaries. Its plan also restarts a node that
 // runs the wanted binary while another file is at its path, as during a trial.
-func planBinaries(v *roll.View, o roll.Options, binaries map[string]api.Programs) (*roll.Plan, error) {
+func planBinaries(v *clusterview.View, o plans.Options, binaries map[string]api.Programs) (*plans.Plan, error) {
 	// NewPlan skips a node that runs the wanted binary, so hide the binary of such a node from it.
 	masked := *v
 	masked.Nodes = slices.Clone(v.Nodes)
@@ -125,7 +126,7 @@ func planBinaries(v *roll.View, o roll.Options, binaries map[string]api.Programs
 		}
 	}
 
-	p, err := roll.NewPlan(&masked, o)
+	p, err := plans.New(&masked, o)
 	if err != nil {
 		return nil, fault.WithCode(fault.Usage, err)
 	}
@@ -246,7 +247,7 @@ func (t storeCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 
 // awaitNextStart waits until the installed binary of a node can start, and warns if it is not the
 // running one. If confirmed is set, it also waits for the end of the node's trial.
-func (t storeCluster) awaitNextStart(ctx context.Context, node roll.Node, confirmed bool) error {
+func (t storeCluster) awaitNextStart(ctx context.Context, node clusterview.Node, confirmed bool) error {
 	if !node.Live() {
 		t.notes.Notef("warning: node %s does not answer: if its process has ended during a trial, it starts with its old binary", node.ID)
 		return nil

@@ -6,8 +6,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/rules/trial"
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 func TestTrialIsOKOnlyWithAWayBack(t *testing.T) {
@@ -31,13 +31,13 @@ func TestTrialIsOKOnlyWithAWayBack(t *testing.T) {
 }
 
 func TestPlanRefusesARollbackOnFailureThatItCannotPromise(t *testing.T) {
-	for promises, want := range map[bool]roll.Level{false: roll.Warn, true: roll.Block} {
-		options := roll.Options{Driver: roll.DriverInPlace, Binary: "new", RollbackOnFailure: promises}
-		levels := map[string]roll.Level{}
+	for promises, want := range map[bool]checks.Level{false: checks.Warn, true: checks.Block} {
+		options := plans.Options{Driver: plans.DriverInPlace, Binary: "new", RollbackOnFailure: promises}
+		levels := map[string]checks.Level{}
 		for _, check := range upgradeTo(t, &machine{installed: &api.Program{SHA256: "new"}}, options) {
 			levels[check.Name] = check.Level
 		}
-		if levels[checkname.Trial] != want {
+		if levels[checks.Trial] != want {
 			t.Errorf("with --rollback-on-failure=%t, the checks are %v", promises, levels)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 func TestOnlyAFinishedRollbackMarksAnUpgradeAsRolledBack(t *testing.T) {
@@ -27,9 +27,9 @@ func TestOnlyAFinishedRollbackMarksAnUpgradeAsRolledBack(t *testing.T) {
 // A roll that undoes another one installs its binary on all nodes at once. The return to the
 // newer binary must not do so, because that binary may be the reason for the first rollback.
 func TestReversalOfARollbackRunsOnTrial(t *testing.T) {
-	plan := &roll.Plan{Options: roll.Options{Binary: "old", Back: true, Undoes: 1}}
-	way := wayBack{targets: map[string]roll.Target{"a": {Binary: "new"}}}
-	got := optionsToUndo(upgrade{Plan: plan, id: 2}, way, roll.Options{Settle: 10 * time.Second})
+	plan := &plans.Plan{Options: plans.Options{Binary: "old", Back: true, Undoes: 1}}
+	way := wayBack{targets: map[string]plans.Target{"a": {Binary: "new"}}}
+	got := optionsToUndo(upgrade{Plan: plan, id: 2}, way, plans.Options{Settle: 10 * time.Second})
 	if got.Binary != "new" || got.Undoes != 0 || got.Trial != 30*time.Second {
 		t.Errorf("the roll to %q undoes roll %d with a trial of %v, want an ordinary upgrade", got.Binary, got.Undoes, got.Trial)
 	}

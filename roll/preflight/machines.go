@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"tidal/node/kit/phrase"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // Covered names what a roll looks after on one machine, or may stop there unchecked.
@@ -31,8 +33,8 @@ func SystemNames() []string { return append(systems.Names(), machine.SystemTidal
 
 // CheckOtherSystems blocks the reboot of a machine on which a supported system listens that the roll does not cover. The
 // reboot would stop that node without a check or a handover. It asks each machine over ssh.
-func CheckOtherSystems(ctx context.Context, nodes []roll.Node, coveredByNode map[string]Covered) roll.Check {
-	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+func CheckOtherSystems(ctx context.Context, nodes []clusterview.Node, coveredByNode map[string]Covered) checks.Check {
+	found, failure := askMachines(nodes, func(n clusterview.Node) ([]string, error) {
 		running, err := roll.MachineOf(n).RunningSystems(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("not checked: whether another system runs on the machine of node %s, because %w", n.ID, err)
@@ -47,24 +49,24 @@ func CheckOtherSystems(ctx context.Context, nodes []roll.Node, coveredByNode map
 
 	if found != "" {
 		firstSystem, _, _ := strings.Cut(found, " ")
-		return roll.Check{
-			Name:   checkname.OtherSystems,
-			Level:  roll.Block,
+		return checks.Check{
+			Name:   checks.OtherSystems,
+			Level:  checks.Block,
 			Detail: "a reboot would also stop, without a check or a handover: " + found,
 			Hint: "describe that cluster with `tidal context add`, and name it with --shares-hosts; " +
 				"or accept what its stop costs with --stop-unchecked " + firstSystem,
 		}
 	}
 	if failure != nil {
-		return roll.Check{Name: checkname.OtherSystems, Level: roll.Unknown, Detail: failure.Error()}
+		return checks.Check{Name: checks.OtherSystems, Level: checks.Unknown, Detail: failure.Error()}
 	}
-	return roll.Check{Name: checkname.OtherSystems, Level: roll.OK, Detail: "the roll names each supported system that listens on the machines"}
+	return checks.Check{Name: checks.OtherSystems, Level: checks.OK, Detail: "the roll names each supported system that listens on the machines"}
 }
 
 // CheckListeners warns of the services that listen on a TCP port of the nodes' machines, and that nothing would start
 // after a reboot. It asks each machine over ssh, and never blocks a roll.
-func CheckListeners(ctx context.Context, nodes []roll.Node) roll.Check {
-	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+func CheckListeners(ctx context.Context, nodes []clusterview.Node) checks.Check {
+	found, failure := askMachines(nodes, func(n clusterview.Node) ([]string, error) {
 		services, err := roll.MachineOf(n).ServicesNotStartedAtBoot(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("not checked: the services on the machine of node %s, because %w", n.ID, err)
@@ -74,19 +76,19 @@ func CheckListeners(ctx context.Context, nodes []roll.Node) roll.Check {
 
 	if found != "" {
 		detail := "the roll pauses if a service does not return from the reboot: " + found
-		return roll.Check{Name: checkname.Listeners, Level: roll.Warn, Detail: detail, Hint: "enable its unit with `sudo systemctl enable`, or stop the service"}
+		return checks.Check{Name: checks.Listeners, Level: checks.Warn, Detail: detail, Hint: "enable its unit with `sudo systemctl enable`, or stop the service"}
 	}
 	if failure != nil {
-		return roll.Check{Name: checkname.Listeners, Level: roll.Unknown, Detail: failure.Error()}
+		return checks.Check{Name: checks.Listeners, Level: checks.Unknown, Detail: failure.Error()}
 	}
-	return roll.Check{Name: checkname.Listeners, Level: roll.OK, Detail: "no listening service is known to stay down after a reboot"}
+	return checks.Check{Name: checks.Listeners, Level: checks.OK, Detail: "no listening service is known to stay down after a reboot"}
 }
 
 // CheckAutomaticUpdates warns of the machines that install updates by themselves. A package may then restart a node at
 // any time, without the checks of a roll, and on several machines at once. It asks each machine over ssh, and never
 // blocks a roll.
-func CheckAutomaticUpdates(ctx context.Context, nodes []roll.Node) roll.Check {
-	found, failure := askMachines(nodes, func(n roll.Node) ([]string, error) {
+func CheckAutomaticUpdates(ctx context.Context, nodes []clusterview.Node) checks.Check {
+	found, failure := askMachines(nodes, func(n clusterview.Node) ([]string, error) {
 		timer, err := roll.MachineOf(n).TimerOfAutomaticUpdates(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("not checked: whether the machine of node %s installs updates by itself, because %w", n.ID, err)
@@ -99,24 +101,24 @@ func CheckAutomaticUpdates(ctx context.Context, nodes []roll.Node) roll.Check {
 
 	switch {
 	case found != "":
-		return roll.Check{
-			Name:   checkname.Updates,
-			Level:  roll.Warn,
+		return checks.Check{
+			Name:   checks.Updates,
+			Level:  checks.Warn,
 			Detail: "automatic updates can restart a node outside any roll: " + found,
 			Hint:   "turn them off with `sudo systemctl disable --now TIMER`, and patch with rolls instead",
 		}
 	case failure != nil:
-		return roll.Check{Name: checkname.Updates, Level: roll.Unknown, Detail: failure.Error()}
+		return checks.Check{Name: checks.Updates, Level: checks.Unknown, Detail: failure.Error()}
 	}
-	return roll.Check{Name: checkname.Updates, Level: roll.OK, Detail: "no machine installs updates by itself"}
+	return checks.Check{Name: checks.Updates, Level: checks.OK, Detail: "no machine installs updates by itself"}
 }
 
 // askMachines asks the machines of several nodes at once. It describes what they have found, as in "X on the machine of
 // a, b; Y on the machine of c", and returns the first failure.
-func askMachines(nodes []roll.Node, ask func(roll.Node) ([]string, error)) (description string, firstFailure error) {
+func askMachines(nodes []clusterview.Node, ask func(clusterview.Node) ([]string, error)) (description string, firstFailure error) {
 	findings := make([][]string, len(nodes))
 	failures := make([]error, len(nodes))
-	roll.AskEach(nodes, func(i int, n roll.Node) {
+	roll.AskEach(nodes, func(i int, n clusterview.Node) {
 		findings[i], failures[i] = ask(n)
 	})
 
@@ -129,7 +131,7 @@ func askMachines(nodes []roll.Node, ask func(roll.Node) ([]string, error)) (desc
 
 	var parts []string
 	for _, found := range slices.Sorted(maps.Keys(nodesByFinding)) {
-		parts = append(parts, found+" on the machine of "+roll.FirstNames(nodesByFinding[found]))
+		parts = append(parts, found+" on the machine of "+phrase.FirstNames(nodesByFinding[found]))
 	}
 	return strings.Join(parts, "; "), cmp.Or(failures...)
 }

@@ -12,8 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
 )
@@ -35,7 +37,7 @@ type login struct {
 
 // loginOf recognises the ways in which the presets and the generated recipes restart a node. It returns
 // false for any other command, which tidal cannot try without restarting the node.
-func loginOf(settings *recipe.Settings, o roll.Options) (login, bool) {
+func loginOf(settings *recipe.Settings, o plans.Options) (login, bool) {
 	if o.Reboots() {
 		return login{ssh: machine.PresetLogin, usesSudo: true}, true
 	}
@@ -53,27 +55,27 @@ func loginOf(settings *recipe.Settings, o roll.Options) (login, bool) {
 
 // CheckLogins tries ssh, sudo and the unit on the machine of each node, so that a mistake shows in the
 // plan instead of after the first drain. It changes nothing on the machines.
-func CheckLogins(ctx context.Context, cluster *recipe.Cluster, settings *recipe.Settings, o roll.Options, nodes []roll.Node) []roll.Check {
+func CheckLogins(ctx context.Context, cluster *recipe.Cluster, settings *recipe.Settings, o plans.Options, nodes []clusterview.Node) []checks.Check {
 	way, isKnown := loginOf(settings, o)
 	if !isKnown {
 		return nil
 	}
 
-	results := make([]roll.Check, len(nodes))
-	roll.AskEach(nodes, func(i int, _ roll.Node) {
+	results := make([]checks.Check, len(nodes))
+	roll.AskEach(nodes, func(i int, _ clusterview.Node) {
 		results[i] = checkLogin(ctx, cluster, way, &nodes[i])
-		results[i].Name = checkname.Login
+		results[i].Name = checks.Login
 	})
 
-	for _, level := range []roll.Level{roll.Block, roll.Unknown} {
-		if at := slices.IndexFunc(results, func(c roll.Check) bool { return c.Level == level }); at >= 0 {
+	for _, level := range []checks.Level{checks.Block, checks.Unknown} {
+		if at := slices.IndexFunc(results, func(c checks.Check) bool { return c.Level == level }); at >= 0 {
 			return results[at : at+1]
 		}
 	}
-	return []roll.Check{{Name: checkname.Login, Level: roll.OK, Detail: "every machine accepts the login that the roll needs"}}
+	return []checks.Check{{Name: checks.Login, Level: checks.OK, Detail: "every machine accepts the login that the roll needs"}}
 }
 
-func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll.Node) roll.Check {
+func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *clusterview.Node) checks.Check {
 	command := way.ssh
 	if way.usesSudo {
 		command += " sudo -n"
@@ -89,7 +91,7 @@ func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll
 		return judgeUnit(n, cluster.Config.Value(n.ID, "unit"), properties)
 	}
 	if err == nil {
-		return roll.Check{Level: roll.OK}
+		return checks.Check{Level: checks.OK}
 	}
 	failed, hasRun := errors.AsType[*remote.CommandError](err)
 	if !hasRun {
@@ -98,14 +100,14 @@ func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll
 
 	switch {
 	case slices.Contains([]int{remote.ExitOfSSH, exitNoProgram, remote.NoExitCode}, remote.ExitCodeOf(err)):
-		return roll.Check{
-			Level:  roll.Block,
+		return checks.Check{
+			Level:  checks.Block,
 			Detail: fmt.Sprintf("tidal cannot run commands on the machine of node %s: %.300s", n.ID, failed.Exit()),
 			Hint:   sshLoginHint,
 		}
 	case way.usesSudo && sudoRefusesEverything(ctx, cluster, way, n):
-		return roll.Check{
-			Level:  roll.Block,
+		return checks.Check{
+			Level:  checks.Block,
 			Detail: fmt.Sprintf("sudo does not work on the machine of node %s: %.300s", n.ID, failed.Exit()),
 			Hint:   "let the user run the roll's commands with NOPASSWD in sudoers",
 		}
@@ -116,14 +118,14 @@ func checkLogin(ctx context.Context, cluster *recipe.Cluster, way login, n *roll
 
 // sudoRefusesEverything reports whether sudo itself refuses even to list the user's rights. It lists them
 // without a password as soon as one command needs none.
-func sudoRefusesEverything(ctx context.Context, cluster *recipe.Cluster, way login, n *roll.Node) bool {
+func sudoRefusesEverything(ctx context.Context, cluster *recipe.Cluster, way login, n *clusterview.Node) bool {
 	_, err := cluster.RunForNode(ctx, n.ID, way.ssh+" sudo -n -l", machineTimeout)
 	failed, hasFailed := errors.AsType[*remote.CommandError](err)
 	return hasFailed && regexp.MustCompile(`(?m)^sudo: |may not run sudo`).MatchString(failed.Output)
 }
 
 // judgeUnit reads the properties that systemctl has shown of a node's unit.
-func judgeUnit(n *roll.Node, unit, properties string) roll.Check {
+func judgeUnit(n *clusterview.Node, unit, properties string) checks.Check {
 	property := func(name string) string {
 		_, rest, _ := strings.Cut(properties, name+"=")
 		value, _, _ := strings.Cut(rest, "\n")
@@ -132,7 +134,7 @@ func judgeUnit(n *roll.Node, unit, properties string) roll.Check {
 	loadState := property("LoadState")
 	activeState := property("ActiveState")
 
-	check := roll.Check{Level: roll.Block, Hint: "set the recipe's value unit to the systemd unit that runs the node"}
+	check := checks.Check{Level: checks.Block, Hint: "set the recipe's value unit to the systemd unit that runs the node"}
 	switch {
 	case loadState == "":
 		return loginNotChecked(n, "systemctl shows no state of the unit "+unit)
@@ -141,19 +143,19 @@ func judgeUnit(n *roll.Node, unit, properties string) roll.Check {
 	case n.Live() && (activeState == "inactive" || activeState == "failed"):
 		check.Detail = fmt.Sprintf("node %s runs, but its unit %s is %s, so something else has started the node", n.ID, unit, activeState)
 	default:
-		return roll.Check{Level: roll.OK}
+		return checks.Check{Level: checks.OK}
 	}
 	return check
 }
 
-func loginNotChecked(n *roll.Node, cause string) roll.Check {
-	return roll.Check{Level: roll.Unknown, Detail: fmt.Sprintf("not checked: whether the restart of node %s will be permitted: %.300s", n.ID, cause)}
+func loginNotChecked(n *clusterview.Node, cause string) checks.Check {
+	return checks.Check{Level: checks.Unknown, Detail: fmt.Sprintf("not checked: whether the restart of node %s will be permitted: %.300s", n.ID, cause)}
 }
 
 // CheckUnits checks before a reboot that ssh reaches each machine, and that systemd would start the
 // node at boot. It takes the name of the systemd unit from the recipe's value "unit".
-func CheckUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) roll.Check {
-	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd starts every node at boot"}
+func CheckUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) checks.Check {
+	check := checks.Check{Name: checks.Unit, Level: checks.OK, Detail: "systemd starts every node at boot"}
 	var queries errgroup.Group
 	queries.SetLimit(roll.QueryConcurrency)
 	for _, id := range nodes {
@@ -162,7 +164,7 @@ func CheckUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) ro
 		command := `state=$(` + machine.PresetLogin + ` systemctl is-enabled {unit}) && [ "$state" = "${state%enabled-runtime}" ] || { echo "its unit {unit} is $state"; exit 1; }`
 		if cluster.Config.Value(id, "unit") == "" {
 			command = machine.PresetLogin + " true"
-			check.Level = roll.Warn
+			check.Level = checks.Warn
 			check.Detail = "not checked: whether the nodes start at boot, since the recipe has no value unit"
 		}
 		queries.Go(func() error {
@@ -175,7 +177,7 @@ func CheckUnits(ctx context.Context, cluster *recipe.Cluster, nodes []string) ro
 	}
 
 	if err := queries.Wait(); err != nil {
-		check.Level = roll.Block
+		check.Level = checks.Block
 		check.Detail = err.Error()
 		check.Hint = "ssh must log in without a prompt, and the node's unit must be enabled with `sudo systemctl enable`"
 	}

@@ -7,20 +7,22 @@ import (
 	"sync"
 
 	"tidal/node/api"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
 )
 
 // CheckUnit checks that systemd would start the nodes again: their unit must exist, and it must be
 // enabled if the preset reboots the machine. It returns no check for a command that uses no systemd.
-func CheckUnit(ctx context.Context, d *roll.Exec, nodes []roll.Node) []roll.Check {
+func CheckUnit(ctx context.Context, d *roll.Exec, nodes []clusterview.Node) []checks.Check {
 	if !d.UsesSystemd() {
 		return nil
 	}
 	problems := make([]string, len(nodes))
 	unanswered := make([]string, len(nodes))
-	roll.AskEach(nodes, func(i int, n roll.Node) {
+	roll.AskEach(nodes, func(i int, n clusterview.Node) {
 		var err error
 		problems[i], err = unitProblem(ctx, d, n)
 		if err != nil {
@@ -31,24 +33,24 @@ func CheckUnit(ctx context.Context, d *roll.Exec, nodes []roll.Node) []roll.Chec
 	problems = slices.DeleteFunc(problems, isEmpty)
 	unanswered = slices.DeleteFunc(unanswered, isEmpty)
 
-	check := roll.Check{Name: checkname.Unit, Level: roll.OK, Detail: "systemd can start every node"}
+	check := checks.Check{Name: checks.Unit, Level: checks.OK, Detail: "systemd can start every node"}
 	switch {
 	case len(problems) > 0:
-		check.Level = roll.Block
-		check.Detail = "systemd would not start every node again: " + roll.FirstNames(problems)
+		check.Level = checks.Block
+		check.Detail = "systemd would not start every node again: " + phrase.FirstNames(problems)
 		check.Hint = "install tidal's units on that machine, and run `sudo systemctl enable tidal` there"
 	case len(unanswered) > 0:
 		// This is only a warning, because the ssh key may be restricted to the commands that
 		// restart a node, and so may not permit this query. If ssh does not work at all, the
 		// check "kill-time" blocks the roll.
-		check.Level = roll.Warn
-		check.Detail = "the state of the unit tidal cannot be read on " + roll.FirstNames(unanswered)
+		check.Level = checks.Warn
+		check.Detail = "the state of the unit tidal cannot be read on " + phrase.FirstNames(unanswered)
 	}
-	return []roll.Check{check}
+	return []checks.Check{check}
 }
 
 // unitProblem returns the reason why systemd would not start a node again, or "" if there is none.
-func unitProblem(ctx context.Context, d *roll.Exec, n roll.Node) (string, error) {
+func unitProblem(ctx context.Context, d *roll.Exec, n clusterview.Node) (string, error) {
 	loadState, err := roll.MachineOf(n).UnitLoadState(ctx)
 	if err != nil {
 		return "", err
@@ -71,11 +73,11 @@ func unitProblem(ctx context.Context, d *roll.Exec, n roll.Node) (string, error)
 }
 
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
-func CheckKillTime(ctx context.Context, d *roll.Exec, nodes []roll.Node) roll.Check {
+func CheckKillTime(ctx context.Context, d *roll.Exec, nodes []clusterview.Node) checks.Check {
 	if !d.UsesSystemd() {
-		return roll.Check{
-			Name:   checkname.KillTime,
-			Level:  roll.Warn,
+		return checks.Check{
+			Name:   checks.KillTime,
+			Level:  checks.Warn,
 			Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost),
 		}
 	}
@@ -84,16 +86,16 @@ func CheckKillTime(ctx context.Context, d *roll.Exec, nodes []roll.Node) roll.Ch
 
 // checkKillTime asks the machine of each node how long systemd lets the node take to stop.
 // The check blocks if that time is shorter than api.StopMost, or cannot be read.
-func checkKillTime(ctx context.Context, nodes []roll.Node, reach func(roll.Node) machine.Machine) roll.Check {
-	c := roll.Check{
-		Name:   checkname.KillTime,
-		Level:  roll.OK,
+func checkKillTime(ctx context.Context, nodes []clusterview.Node, reach func(clusterview.Node) machine.Machine) checks.Check {
+	c := checks.Check{
+		Name:   checks.KillTime,
+		Level:  checks.OK,
 		Detail: fmt.Sprintf("every node is given at least %s to stop", api.StopMost),
 	}
 
 	var mu sync.Mutex
 	var short, unknown []string
-	roll.AskEach(nodes, func(_ int, n roll.Node) {
+	roll.AskEach(nodes, func(_ int, n clusterview.Node) {
 		given, err := reach(n).UnitStopTimeout(ctx)
 		mu.Lock()
 		defer mu.Unlock()
@@ -109,12 +111,12 @@ func checkKillTime(ctx context.Context, nodes []roll.Node, reach func(roll.Node)
 	slices.Sort(unknown)
 	switch {
 	case len(short) > 0:
-		c.Level = roll.Block
-		c.Detail = fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, roll.FirstNames(short))
+		c.Level = checks.Block
+		c.Detail = fmt.Sprintf("a node needs up to %s to stop, and systemd would kill %s", api.StopMost, phrase.FirstNames(short))
 		c.Hint = "set TimeoutStopSec=30s in the unit"
 	case len(unknown) > 0:
-		c.Level = roll.Block
-		c.Detail = "systemd's stop timeout cannot be read: " + roll.FirstNames(unknown)
+		c.Level = checks.Block
+		c.Detail = "systemd's stop timeout cannot be read: " + phrase.FirstNames(unknown)
 		c.Hint = "check the ssh connection, which the restart command uses too"
 	}
 	return c

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // These keys of --set describe the certificate files of a node. They go to the table tls, and not to the values.

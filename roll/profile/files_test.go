@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"tidal/roll/profile"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
-	"tidal/roll/systems"
 )
 
 // valuesOf reads settings such as "a=1 b=2".

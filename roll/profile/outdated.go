@@ -9,10 +9,10 @@ import (
 
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
-	"tidal/roll/systems"
 )
 
 // copiedPhrase is a part of a rule that an earlier release copied into the recipes of a profile. Releases up
@@ -59,7 +59,7 @@ func CopiedProfile(settings *recipe.Settings) string {
 // PresetInRestart returns the name of a preset that stands in the place of a recipe's restart command, or "". Release
 // 0.5.0 wrote that for --command patch-ssh.
 func PresetInRestart(settings *recipe.Settings) string {
-	if restart, _ := settings.Restart.(string); restart == roll.PresetPatch || restart == roll.PresetReboot {
+	if restart, _ := settings.Restart.(string); restart == plans.PresetPatch || restart == plans.PresetReboot {
 		return restart
 	}
 	return ""

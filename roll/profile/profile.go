@@ -12,11 +12,11 @@ import (
 	"text/template"
 
 	"tidal/node/config"
-	"tidal/roll"
+	"tidal/roll/checks"
 	"tidal/roll/contexts"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
-	"tidal/roll/systems"
 )
 
 //go:embed *.tmpl
@@ -306,7 +306,7 @@ func RecipeOf(cluster Cluster) (Recipe, error) {
 	_, afterHeading, _ := strings.Cut(text, "\n"+heading)
 	written := Recipe{File: text, Sections: heading + afterHeading, Context: context}
 
-	if check := conf.CheckRestart(); check.Level == roll.Block {
+	if check := conf.CheckRestart(); check.Level == checks.Block {
 		written.WhyNoRoll = "you can look at this cluster, but a roll will refuse it: " + check.Detail + "; " + check.Hint
 	}
 

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/profile"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
-	"tidal/roll/systems"
 )
 
 // planned renders a cluster of three nodes, and returns its context and its commands for the first.
@@ -33,7 +33,7 @@ func planned(t *testing.T, c profile.Cluster) (contexts.ClusterContext, map[stri
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
-	p := &roll.Plan{Nodes: []roll.Planned{{Node: "db-0"}}}
+	p := &plans.Plan{Nodes: []plans.Planned{{Node: "db-0"}}}
 	conf.Describe(p)
 	commands := map[string]string{"canary": p.Canary}
 	for _, command := range p.Commands {

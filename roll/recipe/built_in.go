@@ -11,10 +11,12 @@ import (
 
 	"tidal/roll"
 	"tidal/roll/canary"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/plans"
+	"tidal/roll/recipe/probed"
 )
 
 // This file runs the drain and the canary that a built-in profile supplies. node_sources.go reads its states.
@@ -124,7 +126,9 @@ func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
 		return err
 	}
 	successor, isListed := v.Node(id)
-	at := slices.IndexFunc(v.Nodes, func(n roll.Node) bool { return isListed && n.Role == roll.RoleLeader && n.Group == successor.Group })
+	at := slices.IndexFunc(v.Nodes, func(n clusterview.Node) bool {
+		return isListed && n.Role == clusterview.RoleLeader && n.Group == successor.Group
+	})
 	if at < 0 {
 		return errors.New("no node of its group leads")
 	}
@@ -143,8 +147,8 @@ func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
 // CheckHandover tries the credentials with which the profile will move the leadership away from those
 // nodes that lead. The leader is rolled last, so a wrong password would otherwise show only at the end.
 // It returns no check if no such handover is planned.
-func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.Check {
-	at := slices.IndexFunc(nodes, func(n roll.Node) bool { return n.Role == roll.RoleLeader })
+func (c *Cluster) CheckHandover(ctx context.Context, nodes []clusterview.Node) []checks.Check {
+	at := slices.IndexFunc(nodes, func(n clusterview.Node) bool { return n.Role == clusterview.RoleLeader })
 	if !c.Config.handsOver || at < 0 {
 		return nil
 	}
@@ -152,18 +156,18 @@ func (c *Cluster) CheckHandover(ctx context.Context, nodes []roll.Node) []roll.C
 
 	err := c.builtIn().CheckHandover(ctx, leader)
 	if err == nil {
-		return []roll.Check{{Name: checkname.Handover, Level: roll.OK, Detail: "node " + leader + " accepts the credentials for its handover"}}
+		return []checks.Check{{Name: checks.Handover, Level: checks.OK, Detail: "node " + leader + " accepts the credentials for its handover"}}
 	}
-	check := roll.Check{
-		Name:   checkname.Handover,
-		Level:  roll.Block,
+	check := checks.Check{
+		Name:   checks.Handover,
+		Level:  checks.Block,
 		Detail: fmt.Sprintf("node %s would not hand over its leadership: %v", leader, c.profileError(err)),
 		Hint:   unknownHint,
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
 		check.Hint = refusal.Hint
 	}
-	return []roll.Check{check}
+	return []checks.Check{check}
 }
 
 func (c *Cluster) builtInCanary() *canary.Canary {
@@ -217,13 +221,13 @@ func (c *Cluster) acceptsLoss(kind, name string) bool {
 }
 
 // checkDamage asks the system whether each node could stop alone, and disregards what that stop would cost.
-func (c *Cluster) checkDamage(ctx context.Context, plan *roll.Plan, nodes []roll.Node) roll.Check {
-	oneAtATime := roll.Plan{Profile: plan.Profile, Options: roll.Options{Skip: plan.Options.Skip}}
+func (c *Cluster) checkDamage(ctx context.Context, plan *plans.Plan, nodes []clusterview.Node) checks.Check {
+	oneAtATime := plans.Plan{Profile: plan.Profile, Options: plans.Options{Skip: plan.Options.Skip}}
 	for i, planned := range plan.Nodes {
-		oneAtATime.Nodes = append(oneAtATime.Nodes, roll.Planned{Node: planned.Node, Ready: planned.Ready, Set: i + 1})
+		oneAtATime.Nodes = append(oneAtATime.Nodes, plans.Planned{Node: planned.Node, Ready: planned.Ready, Set: i + 1})
 	}
 
-	questionAbout := func(n *roll.Node) system.Question {
+	questionAbout := func(n *clusterview.Node) system.Question {
 		question := c.questionFor(&oneAtATime, n)
 		question.IsLastLook = true
 		return question
@@ -233,7 +237,7 @@ func (c *Cluster) checkDamage(ctx context.Context, plan *roll.Plan, nodes []roll
 			return c.refusalCheck(answer.node, answer.err)
 		}
 	}
-	return roll.Check{Level: roll.OK}
+	return checks.Check{Level: checks.OK}
 }
 
 // UnlistedMembers returns the members that the system knows, and that the recipe lacks. A recipe without a profile has

@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/plans"
+	"tidal/roll/recipe/probed"
 )
 
 // fakeSystem stands in for a profile. Node a leads, and every other node is a sync standby.
@@ -91,13 +94,13 @@ func look(t *testing.T, cluster *Cluster) []probed.Node {
 	return survey.Snapshot().Nodes
 }
 
-func planOf(t *testing.T, cluster *Cluster, options roll.Options) (*roll.Plan, []roll.Node) {
+func planOf(t *testing.T, cluster *Cluster, options plans.Options) (*plans.Plan, []clusterview.Node) {
 	t.Helper()
 	view, err := cluster.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := roll.NewPlan(view, options)
+	p, err := plans.New(view, options)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,9 +130,9 @@ func TestProfileAnswersYesNoOrUnknown(t *testing.T) {
 		if got := look(t, cluster)[1].StopText(); got != tc.text {
 			t.Errorf("status says %q, want %q", got, tc.text)
 		}
-		p, nodes := planOf(t, cluster, roll.Options{})
+		p, nodes := planOf(t, cluster, plans.Options{})
 		check := cluster.CheckSafeInPlan(t.Context(), p, nodes)
-		if (check.Level == roll.OK) != (tc.text == "yes") || !strings.Contains(check.Hint, tc.hint) {
+		if (check.Level == checks.OK) != (tc.text == "yes") || !strings.Contains(check.Hint, tc.hint) {
 			t.Errorf("%s: the check is %+v", tc.text, check)
 		}
 	}
@@ -150,7 +153,7 @@ func TestStatusHasTheSystemsWordsBesideTheReleasedRoles(t *testing.T) {
 	fake.down = map[string]error{"c": system.Unknownf("no password")}
 
 	nodes := look(t, cluster)
-	if b := nodes[1]; b.Role != roll.RoleFollower || b.RoleText() != "sync standby" || b.Alarm != "it is full" || b.Lag == nil {
+	if b := nodes[1]; b.Role != clusterview.RoleFollower || b.RoleText() != "sync standby" || b.Alarm != "it is full" || b.Lag == nil {
 		t.Errorf("node b is %+v", b)
 	}
 	if c := nodes[2]; c.State != probed.Unknown || c.MayStop != nil {
@@ -183,7 +186,7 @@ func TestProbesAndCommandsOfTheRecipeReplaceTheBuiltInOnes(t *testing.T) {
 
 func TestProfileIsAskedAboutTheWholeSetAndAboutNodesThatNothingDrains(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
-	p, nodes := planOf(t, cluster, roll.Options{MaxUnavailable: 2, Driver: roll.KindGeneric, Preset: roll.PresetReboot})
+	p, nodes := planOf(t, cluster, plans.Options{MaxUnavailable: 2, Driver: clusterview.KindGeneric, Preset: plans.PresetReboot})
 	cluster.CheckSafeInPlan(t.Context(), p, nodes)
 	both := []string{"b", "c"}
 	versionsInPlan := func() map[string]string {
@@ -197,7 +200,7 @@ func TestProfileIsAskedAboutTheWholeSetAndAboutNodesThatNothingDrains(t *testing
 		t.Fatalf("the handover is %v: %v", fake.handedOver, err)
 	}
 	fake.down = map[string]error{"b": errors.New("refused"), "c": errors.New("refused")}
-	p, nodes = planOf(t, cluster, roll.Options{Skip: []string{"c"}})
+	p, nodes = planOf(t, cluster, plans.Options{Skip: []string{"c"}})
 	cluster.CheckSafeInPlan(t.Context(), p, nodes)
 	for id, served := range map[string][]string{"a": {"a"}, "b": nil} {
 		want := system.Question{Nodes: []string{id}, Undrained: []string{id}, Excused: []string{"c"}, ServedInPlan: served, LogsIn: true}
@@ -212,13 +215,13 @@ func TestRefusedHandoverBlocksOnlyAPlanThatRollsTheLeader(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.handoverError = system.Refuse("401", "export the password")
 
-	_, all := planOf(t, cluster, roll.Options{})
-	if blocked := roll.Blocked(cluster.CheckHandover(t.Context(), all)); len(blocked) != 1 || blocked[0].Hint != "export the password" {
+	_, all := planOf(t, cluster, plans.Options{})
+	if blocked := checks.Blocked(cluster.CheckHandover(t.Context(), all)); len(blocked) != 1 || blocked[0].Hint != "export the password" {
 		t.Errorf("these checks block: %+v", blocked)
 	}
-	_, replicas := planOf(t, cluster, roll.Options{Skip: []string{"a"}})
-	if checks := cluster.CheckHandover(t.Context(), replicas); len(checks) > 0 {
-		t.Errorf("a roll of the replicas has the checks %+v", checks)
+	_, replicas := planOf(t, cluster, plans.Options{Skip: []string{"a"}})
+	if results := cluster.CheckHandover(t.Context(), replicas); len(results) > 0 {
+		t.Errorf("a roll of the replicas has the checks %+v", results)
 	}
 	if _, err := cluster.Drain(t.Context(), "a", roll.Hold{}); err == nil {
 		t.Error("the drain is done although the handover has failed")

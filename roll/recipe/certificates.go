@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/remote"
 )
 
@@ -175,10 +175,10 @@ func withoutPEM(text, script string) string {
 }
 
 // Probe runs the probes of a single node.
-func (c *Cluster) Probe(ctx context.Context, node string) roll.Node {
+func (c *Cluster) Probe(ctx context.Context, node string) clusterview.Node {
 	m, err := c.Config.member(node)
 	if err != nil {
-		return roll.Node{ID: node, Silent: err.Error()}
+		return clusterview.Node{ID: node, Silent: err.Error()}
 	}
 	return c.lookAtNode(ctx, m).node
 }

@@ -18,6 +18,7 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/remote"
@@ -155,20 +156,20 @@ func (c *Cluster) Capabilities() roll.Capabilities {
 
 // View implements roll.System by probing every node. It fails if none answers, since the
 // fault is then probably local.
-func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
+func (c *Cluster) View(ctx context.Context) (*clusterview.View, error) {
 	cfg := c.Config
 	if err := cfg.CheckSecrets(); err != nil {
 		return nil, err
 	}
 
-	v := &roll.View{
-		Kind:      roll.KindGeneric,
+	v := &clusterview.View{
+		Kind:      clusterview.KindGeneric,
 		Profile:   cfg.profileName,
 		At:        time.Now(),
 		Cluster:   cfg.Name,
 		ClusterID: cfg.id,
 		Canary:    cfg.canaryCommand(),
-		Nodes:     make([]roll.Node, len(cfg.members)),
+		Nodes:     make([]clusterview.Node, len(cfg.members)),
 	}
 
 	unsupported := make([]string, len(cfg.members))
@@ -200,7 +201,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 }
 
 // remember stores the readiness and the group of each node, which peerOf needs to select a peer.
-func (c *Cluster) remember(nodes ...roll.Node) {
+func (c *Cluster) remember(nodes ...clusterview.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.viewed = true

@@ -13,7 +13,8 @@ import (
 
 	"tidal/node/kit/sleep"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
 )
 
@@ -169,7 +170,7 @@ func (c *Cluster) CheckNoOtherRoll(ctx context.Context, tell func(string)) error
 }
 
 // CheckLock returns a check that blocks if a roll has the lock now. Unlike CheckNoOtherRoll, it does not wait.
-func (c *Cluster) CheckLock(ctx context.Context) []roll.Check {
+func (c *Cluster) CheckLock(ctx context.Context) []checks.Check {
 	lock := c.openLock("")
 	if lock == nil {
 		return nil
@@ -181,7 +182,7 @@ func (c *Cluster) CheckLock(ctx context.Context) []roll.Check {
 		return nil
 	}
 	detail := cmp.Or(other.Operator, "another operator") + " is rolling this cluster"
-	return []roll.Check{{Name: checkname.Safe, Level: roll.Block, Detail: detail, Hint: LockedHint}}
+	return []checks.Check{{Name: checks.Safe, Level: checks.Block, Detail: detail, Hint: LockedHint}}
 }
 
 // lockState is the result of the latest claim. It is safe for concurrent use.
@@ -234,9 +235,9 @@ func (c *Cluster) HoldLock(ctx context.Context, r *roll.Runner, tell func(string
 	}
 
 	isSafe := r.Safe
-	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
+	r.Safe = func(ctx context.Context, nodes []clusterview.Node) checks.Check {
 		if err := state.obstacle(); err != nil {
-			return roll.Check{Name: checkname.Safe, Level: roll.Block, Detail: err.Error(), Hint: LockedHint}
+			return checks.Check{Name: checks.Safe, Level: checks.Block, Detail: err.Error(), Hint: LockedHint}
 		}
 		return isSafe(ctx, nodes)
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
 )
 
@@ -147,7 +149,7 @@ func (o *operator) beginRoll(t *testing.T) (end func()) {
 }
 
 func (o *operator) mayStopNode() bool {
-	return o.runner.Safe(context.Background(), nil).Level == roll.OK
+	return o.runner.Safe(context.Background(), nil).Level == checks.OK
 }
 
 // withTwoOperators runs a test for each kind of lock.
@@ -159,7 +161,7 @@ func withTwoOperators(t *testing.T, test func(t *testing.T, ada, bob *operator))
 				server := &lockServer{shown: map[*lockClient]string{}}
 				newOperator := func(name string) *operator {
 					o := &operator{lockClient: &lockClient{server: server}, runner: &roll.Runner{By: name}}
-					o.runner.Safe = func(context.Context, []roll.Node) roll.Check { return roll.Check{Level: roll.OK} }
+					o.runner.Safe = func(context.Context, []clusterview.Node) checks.Check { return checks.Check{Level: checks.OK} }
 					o.cluster, _ = withFakeSystem(t, patroniSettings())
 					o.cluster.mu.system = lockingSystem{client: o.lockClient, usesSessions: usesSessions}
 					return o

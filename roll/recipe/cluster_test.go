@@ -20,6 +20,9 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -46,7 +49,7 @@ func newFakeCluster(t *testing.T) (*fakeCluster, *recipe.Settings) {
 		nodes[id] = map[string]any{"host": "127.0.0.1", "log": log}
 	}
 	return p, &recipe.Settings{
-		Kind: roll.KindGeneric, Nodes: nodes, ProbeLimit: "1m",
+		Kind: clusterview.KindGeneric, Nodes: nodes, ProbeLimit: "1m",
 		Ready:       srv.URL + "/{node}/ready",
 		Incarnation: map[string]any{"url": srv.URL + "/{node}/run", "find": `start (\S+)`},
 		Drain:       "echo drain {node} >> {log}",
@@ -152,14 +155,14 @@ func newOperator(t *testing.T, s *recipe.Settings) *operator {
 		Procedure: roll.Procedure{Driver: o.cluster, Canary: o.cluster.Canary()},
 		Operator:  roll.Operator{Say: func(e roll.Event) { o.events = append(o.events, e) }},
 	}
-	o.runner.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
-		return o.cluster.CheckSafeInPlan(ctx, &roll.Plan{}, nodes)
+	o.runner.Safe = func(ctx context.Context, nodes []clusterview.Node) checks.Check {
+		return o.cluster.CheckSafeInPlan(ctx, &plans.Plan{}, nodes)
 	}
 	return o
 }
 
 // begin plans a roll and takes the lock.
-func (o *operator) begin(t *testing.T, options roll.Options) {
+func (o *operator) begin(t *testing.T, options plans.Options) {
 	t.Helper()
 	if options.Stall == 0 {
 		options.Stall = time.Minute
@@ -168,12 +171,12 @@ func (o *operator) begin(t *testing.T, options roll.Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := roll.NewPlan(v, options)
+	p, err := plans.New(v, options)
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.cluster.Config.Describe(p)
-	if blocked := roll.Blocked(p.Checks); len(blocked) > 0 {
+	if blocked := checks.Blocked(p.Checks); len(blocked) > 0 {
 		t.Fatalf("%+v", blocked)
 	}
 	data, err := json.Marshal(p)
@@ -197,7 +200,7 @@ func (o *operator) resume(t *testing.T) {
 	if r, err = o.journal.ChangeRoll(t.Context(), api.RollTake, 0, api.RollChange{Epoch: r.Epoch, By: "bob"}); err != nil {
 		t.Fatal(err)
 	}
-	p := &roll.Plan{}
+	p := &plans.Plan{}
 	if err = json.Unmarshal(r.Plan, p); err != nil {
 		t.Fatal(err)
 	}
@@ -218,9 +221,9 @@ func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 	s.Drain = nil // then it is not waited for that somebody else leads
 	s.Drained = []any{"true"}
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{})
+	o.begin(t, plans.Options{})
 	report, err := o.runner.Run(t.Context())
-	if err != nil || report.Status != "done" || report.Kind != roll.KindGeneric || report.Nodes[0].Unknown == "" {
+	if err != nil || report.Status != "done" || report.Kind != clusterview.KindGeneric || report.Nodes[0].Unknown == "" {
 		t.Fatalf("%+v, %v", report, err)
 	}
 	want := []string{"restart n2 1", "undrain n2", "restart n3 1", "undrain n3", "restart n1 1", "undrain n1"}
@@ -234,11 +237,11 @@ func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 	if got := o.runner.Plan.Commands[1]; got.Node != "n2" || got.What != "undrain" || got.Command != "/bin/sh -c 'echo undrain n2 >> "+filepath.Join(p.dir, "log")+"'" {
 		t.Errorf("planned is %+v", got)
 	}
-	levels := map[string]roll.Level{}
+	levels := map[string]checks.Level{}
 	for _, c := range o.runner.Plan.Checks {
 		levels[c.Name] = c.Level
 	}
-	for name, level := range map[string]roll.Level{"quorum": roll.OK, "refused": roll.Unknown, "table-quorum": "", "owners": "", "budget": roll.OK} {
+	for name, level := range map[string]checks.Level{"quorum": checks.OK, "refused": checks.Unknown, "table-quorum": "", "owners": "", "budget": checks.OK} {
 		if levels[name] != level {
 			t.Errorf("check %s is %s", name, levels[name])
 		}
@@ -302,7 +305,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 			if tc.page != nil {
 				p.play(tc.page(p))
 			}
-			options := roll.Options{Stall: 250 * time.Millisecond, Settle: 30 * time.Millisecond}
+			options := plans.Options{Stall: 250 * time.Millisecond, Settle: 30 * time.Millisecond}
 			switch tc.name {
 			case "it leads still":
 				options.Only = []string{"n1"}
@@ -336,7 +339,7 @@ func TestEndlessDrainFails(t *testing.T) {
 }
 
 // pauses runs a roll that must pause for a reason.
-func (o *operator) pauses(t *testing.T, options roll.Options, why string) {
+func (o *operator) pauses(t *testing.T, options plans.Options, why string) {
 	t.Helper()
 	o.begin(t, options)
 	report, err := o.runner.Run(t.Context())
@@ -359,7 +362,7 @@ func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 			t.Parallel()
 			p, s := newFakeCluster(t)
 			first := newOperator(t, s)
-			first.begin(t, roll.Options{})
+			first.begin(t, plans.Options{})
 			ctx, die := context.WithCancel(t.Context())
 			first.runner.Say = func(e roll.Event) {
 				if e.Node == "n2" && e.State == at {
@@ -392,7 +395,7 @@ func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 			}
 			// The old epoch is refused.
 			hold := roll.Hold{Roll: first.runner.Roll.ID, Epoch: first.runner.Roll.Epoch, By: "ann"}
-			if err := first.cluster.Restart(t.Context(), roll.Node{ID: "n1"}, hold); api.CodeOf(err) != api.CodeStaleEpoch {
+			if err := first.cluster.Restart(t.Context(), clusterview.Node{ID: "n1"}, hold); api.CodeOf(err) != api.CodeStaleEpoch {
 				t.Errorf("the first one restarts a node: %v", err)
 			}
 			if _, err := first.cluster.Drain(t.Context(), "n1", hold); api.CodeOf(err) != api.CodeStaleEpoch {
@@ -406,7 +409,7 @@ func TestForcedTakeoverStopsRunningOperator(t *testing.T) {
 	t.Parallel()
 	p, s := newFakeCluster(t)
 	first, second := newOperator(t, s), newOperator(t, s)
-	first.begin(t, roll.Options{})
+	first.begin(t, plans.Options{})
 	first.runner.Say = func(e roll.Event) {
 		if e.Node == "n2" && e.State == roll.StateStop {
 			if _, err := second.journal.ChangeRoll(t.Context(), api.RollTake, 0, api.RollChange{Epoch: 1, By: "bob", Force: true}); err != nil {
@@ -451,7 +454,7 @@ func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 			s.Canary = &recipe.CanarySettings{Command: strings.ReplaceAll(tc.command, "LOG", filepath.Join(p.dir, "log")), Every: "20ms", Around: "100ms"}
 			p.inBubble(t, s, func(t *testing.T, o *operator) {
 				t.Helper()
-				o.begin(t, roll.Options{Settle: 100 * time.Millisecond, MaxRefusals: tc.max})
+				o.begin(t, plans.Options{Settle: 100 * time.Millisecond, MaxRefusals: tc.max})
 				report, err := o.runner.Run(t.Context())
 				if report.Status != tc.status || len(p.restarted()) != tc.told || (err != nil) != (tc.why != "") || (err != nil && !strings.Contains(err.Error(), tc.why)) {
 					t.Fatalf("%+v, %v; restarted were %v", report, err, p.restarted())

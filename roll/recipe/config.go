@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"tidal/node/kit/duration"
-	"tidal/roll"
 	"tidal/roll/internal/jq"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 )
 
 // Settings holds the keys that describe a generic cluster in the operator's file. A command is
@@ -289,7 +289,7 @@ func (c *Config) HasVersion() bool { return !c.version.empty() }
 func (c *Config) SharesMachines() bool { return c.profile != nil && c.profile.SharesMachines }
 
 // Describe adds the canary, and the commands and probes of each node, to a plan.
-func (c *Config) Describe(p *roll.Plan) {
+func (c *Config) Describe(p *plans.Plan) {
 	p.Canary = c.canaryCommand()
 	p.Notes = c.profileNotes(p)
 	restart := c.restart
@@ -304,7 +304,7 @@ func (c *Config) Describe(p *roll.Plan) {
 		}
 		vars := c.members[i].vars
 		add := func(what, command string) {
-			p.Commands = append(p.Commands, roll.PlannedCommand{Node: id, What: what, Command: command})
+			p.Commands = append(p.Commands, plans.PlannedCommand{Node: id, What: what, Command: command})
 		}
 		for _, x := range []struct {
 			what string

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // A drain belongs to one incarnation. A node that restarts by itself is
@@ -15,7 +16,7 @@ func TestNodeThatRestartsItselfIsDrainedAgain(t *testing.T) {
 	t.Parallel()
 	p, s := newFakeCluster(t)
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{Only: []string{"n1"}})
+	o.begin(t, plans.Options{Only: []string{"n1"}})
 	ended := false
 	o.runner.Say = func(e roll.Event) {
 		if e.State != roll.StatePeersAcked || ended {

@@ -6,13 +6,15 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestOldOperatorCannotWriteJournalAfterTakeover(t *testing.T) {
 	t.Parallel()
 	_, s := newFakeCluster(t)
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{})
+	o.begin(t, plans.Options{})
 	first := o.runner.Roll
 	note := func(epoch uint64) api.Code {
 		_, err := o.journal.ChangeRoll(t.Context(), api.RollNote, first.ID, api.RollChange{Epoch: epoch, Node: "n1", State: string(roll.StateCheck)})
@@ -43,7 +45,7 @@ func TestOperatorThatHasLostTheLockRunsNoCommand(t *testing.T) {
 	p, s := newFakeCluster(t)
 	o := newOperator(t, s)
 	o.cluster.Holds = func(context.Context, roll.Hold) error { return &api.Error{Code: api.CodeStaleEpoch} }
-	node := roll.Node{ID: "n1"}
+	node := clusterview.Node{ID: "n1"}
 
 	_, drainErr := o.cluster.Drain(t.Context(), node.ID, roll.Hold{})
 	for step, err := range map[string]error{

@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
 )
 
 func harmsOf(subjects ...string) []system.Harm {
@@ -20,7 +23,7 @@ func harmsOf(subjects ...string) []system.Harm {
 	return harms
 }
 
-func fullPlanOf(t *testing.T, cluster *Cluster, options roll.Options) (*roll.Plan, []roll.Node) {
+func fullPlanOf(t *testing.T, cluster *Cluster, options plans.Options) (*plans.Plan, []clusterview.Node) {
 	t.Helper()
 	view, err := cluster.View(t.Context())
 	if err != nil {
@@ -57,8 +60,8 @@ func TestSetsShrinkUntilTheyCostNothing(t *testing.T) {
 			fake.verdict = verdict
 			cluster.mu.system = setsAreCostly{fakeSystem: fake, spare: spare}
 
-			p, _ := fullPlanOf(t, cluster, roll.Options{MaxUnavailable: 3, AllowUnavailable: true})
-			if len(p.StopsWith("b")) != spare-1 || len(p.Outages) > 0 || len(roll.Blocked(p.Checks)) > 0 {
+			p, _ := fullPlanOf(t, cluster, plans.Options{MaxUnavailable: 3, AllowUnavailable: true})
+			if len(p.StopsWith("b")) != spare-1 || len(p.Outages) > 0 || len(checks.Blocked(p.Checks)) > 0 {
 				t.Errorf("with %d to spare and %v: %+v", spare, verdict, p)
 			}
 		}
@@ -72,23 +75,23 @@ func TestEachKindOfHarmNeedsItsOwnFlag(t *testing.T) {
 		effects                  system.Effects
 		verdict                  error
 		allowsOutage, allowsLoss bool
-		wantLevel                roll.Level
+		wantLevel                checks.Level
 		wantInDetail, wantInHint string
 	}{
-		"an outage":                 {outage, nil, false, false, roll.Block, "stream A would suffer", "add replicas; or accept the outage with --allow-unavailable"},
-		"an accepted outage":        {outage, nil, true, false, roll.Warn, "--allow-unavailable accepts 1 outage", ""},
-		"the wrong flag":            {outage, nil, false, true, roll.Block, "stream A", "--allow-unavailable"},
-		"a loss":                    {both, nil, false, false, roll.Block, "stream B would suffer (and 1 more)", "--allow-data-loss --allow-unavailable, which erases"},
-		"a loss with one flag":      {both, nil, true, false, roll.Block, "stream B", "--allow-data-loss, which erases"},
-		"only the loss is accepted": {both, nil, false, true, roll.Block, "stream A", "then erases what its plan lists"},
-		"a loss with both flags":    {both, nil, true, true, roll.Warn, "erases data", ""},
-		"damage beside all flags":   {both, system.Refuse("b is behind", "wait"), true, true, roll.Block, "b is behind", "wait"},
-		"doubt beside all flags":    {both, errors.New("no answer"), true, true, roll.Block, "it is unknown", "evidence"},
+		"an outage":                 {outage, nil, false, false, checks.Block, "stream A would suffer", "add replicas; or accept the outage with --allow-unavailable"},
+		"an accepted outage":        {outage, nil, true, false, checks.Warn, "--allow-unavailable accepts 1 outage", ""},
+		"the wrong flag":            {outage, nil, false, true, checks.Block, "stream A", "--allow-unavailable"},
+		"a loss":                    {both, nil, false, false, checks.Block, "stream B would suffer (and 1 more)", "--allow-data-loss --allow-unavailable, which erases"},
+		"a loss with one flag":      {both, nil, true, false, checks.Block, "stream B", "--allow-data-loss, which erases"},
+		"only the loss is accepted": {both, nil, false, true, checks.Block, "stream A", "then erases what its plan lists"},
+		"a loss with both flags":    {both, nil, true, true, checks.Warn, "erases data", ""},
+		"damage beside all flags":   {both, system.Refuse("b is behind", "wait"), true, true, checks.Block, "b is behind", "wait"},
+		"doubt beside all flags":    {both, errors.New("no answer"), true, true, checks.Block, "it is unknown", "evidence"},
 	} {
 		cluster, fake := withFakeSystem(t, patroniSettings())
 		fake.effects = tc.effects
 		fake.verdict = tc.verdict
-		p, _ := fullPlanOf(t, cluster, roll.Options{AllowUnavailable: tc.allowsOutage, AllowDataLoss: tc.allowsLoss})
+		p, _ := fullPlanOf(t, cluster, plans.Options{AllowUnavailable: tc.allowsOutage, AllowDataLoss: tc.allowsLoss})
 
 		check := p.Checks[len(p.Checks)-1]
 		if check.Level != tc.wantLevel || !strings.Contains(check.Detail, tc.wantInDetail) || !strings.Contains(check.Hint, tc.wantInHint) {
@@ -100,19 +103,19 @@ func TestEachKindOfHarmNeedsItsOwnFlag(t *testing.T) {
 func TestLossThatThePlanHasNotListedIsRefused(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.effects.Losses = harmsOf("stream A")
-	p, nodes := fullPlanOf(t, cluster, roll.Options{Only: []string{"b", "c"}, MaxUnavailable: 2, AllowDataLoss: true})
+	p, nodes := fullPlanOf(t, cluster, plans.Options{Only: []string{"b", "c"}, MaxUnavailable: 2, AllowDataLoss: true})
 
 	// The two nodes stop together, so their loss is one.
-	if want := []roll.Harm{{Subject: "stream A", Detail: "would suffer"}}; !slices.Equal(p.Losses, want) {
+	if want := []plans.Harm{{Subject: "stream A", Detail: "would suffer"}}; !slices.Equal(p.Losses, want) {
 		t.Fatalf("the plan lists %+v", p.Losses)
 	}
-	if check := cluster.CheckSafeInPlan(t.Context(), p, nodes); check.Level == roll.Block {
+	if check := cluster.CheckSafeInPlan(t.Context(), p, nodes); check.Level == checks.Block {
 		t.Errorf("the listed loss is refused: %+v", check)
 	}
 
 	fake.effects.Losses = harmsOf("stream A", "stream NEW")
 	check := cluster.CheckSafeInPlan(t.Context(), p, nodes)
-	if check.Level != roll.Block || !strings.HasSuffix(check.Detail, "stream NEW would suffer") {
+	if check.Level != checks.Block || !strings.HasSuffix(check.Detail, "stream NEW would suffer") {
 		t.Errorf("a new loss gives %+v", check)
 	}
 }
@@ -121,7 +124,7 @@ func TestPlanListsTheLossesOfEveryStop(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	fake.effects.Losses = harmsOf("stream A")
 
-	if p, _ := fullPlanOf(t, cluster, roll.Options{}); len(p.Losses) != 3 {
+	if p, _ := fullPlanOf(t, cluster, plans.Options{}); len(p.Losses) != 3 {
 		t.Errorf("three stops have the losses %+v", p.Losses)
 	}
 }
@@ -158,7 +161,7 @@ func TestHandoverComesBeforeADrainThatEndsTheProcess(t *testing.T) {
 	settings.Drain = "false"
 	settings.DrainStops = true
 	cluster, fake := withFakeSystem(t, settings)
-	planOf(t, cluster, roll.Options{})
+	planOf(t, cluster, plans.Options{})
 
 	if _, err := cluster.Drain(t.Context(), "a", roll.Hold{}); err != nil || len(fake.handedOver) == 0 {
 		t.Errorf("the handover is %v: %v", fake.handedOver, err)
@@ -181,9 +184,9 @@ func TestOnlyWhatIsNamedIsDisposable(t *testing.T) {
 		fake.effects = test.effects
 		isPermitted := test.wantInHint == ""
 
-		p, nodes := fullPlanOf(t, cluster, roll.Options{Disposable: disposable})
+		p, nodes := fullPlanOf(t, cluster, plans.Options{Disposable: disposable})
 		check := cluster.CheckSafeInPlan(t.Context(), p, nodes)
-		if (check.Level == roll.OK) != isPermitted || !strings.Contains(check.Hint, test.wantInHint) {
+		if (check.Level == checks.OK) != isPermitted || !strings.Contains(check.Hint, test.wantInHint) {
 			t.Errorf("%s: the roll has %+v", name, check)
 		}
 

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
 	"tidal/roll/remote"
@@ -50,8 +49,8 @@ func (c *Cluster) shellOf(m *member) machine.LocalShell {
 }
 
 // uncheckedChecks returns a check for each question about the stops of a plan that the profile could not answer.
-func (c *Cluster) uncheckedChecks(answers []stopAnswer) []roll.Check {
-	var checks []roll.Check
+func (c *Cluster) uncheckedChecks(answers []stopAnswer) []checks.Check {
+	var results []checks.Check
 	isListed := map[string]bool{}
 	for _, answer := range answers {
 		for _, unchecked := range answer.effects.Unchecked {
@@ -61,8 +60,8 @@ func (c *Cluster) uncheckedChecks(answers []stopAnswer) []roll.Check {
 			isListed[unchecked.Question] = true
 
 			detail := fmt.Sprintf("not checked: %s: %v", unchecked.Question, c.profileError(unchecked.Why))
-			checks = append(checks, roll.Check{Name: checkname.Unchecked, Level: roll.Unknown, Detail: detail})
+			results = append(results, checks.Check{Name: checks.Unchecked, Level: checks.Unknown, Detail: detail})
 		}
 	}
-	return checks
+	return results
 }

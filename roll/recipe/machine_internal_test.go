@@ -6,7 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestProfileLogsInOnlyAsTheRollWould(t *testing.T) {
@@ -22,7 +23,7 @@ func TestProfileLogsInOnlyAsTheRollWould(t *testing.T) {
 		{"{ssh} sudo -n systemctl restart {unit}", "", "-l admin a.invalid systemctl show"},
 		{"{ssh} docker restart db", "", ""},
 		{"restart {node}", "", ""},
-		{"restart {node}", roll.PresetReboot, "-- a.invalid systemctl show"},
+		{"restart {node}", plans.PresetReboot, "-- a.invalid systemctl show"},
 	}
 	for _, c := range cases {
 		_ = os.Remove(calls) // The former case may have made no call.
@@ -32,7 +33,7 @@ func TestProfileLogsInOnlyAsTheRollWould(t *testing.T) {
 		settings.Values = map[string]any{"ssh": "ssh -l admin {host}", "unit": "db"}
 
 		cluster, _ := withFakeSystem(t, settings)
-		p, nodes := planOf(t, cluster, roll.Options{Driver: roll.KindGeneric, Preset: c.preset})
+		p, nodes := planOf(t, cluster, plans.Options{Driver: clusterview.KindGeneric, Preset: c.preset})
 		cluster.CheckSafeInPlan(t.Context(), p, nodes)
 		_, _ = cluster.machineOf("a").SettingThatErases(t.Context(), "/tmp")
 

@@ -13,8 +13,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
 )
 
 // sharedMachines is a fake system of shards, and the driver that reboots its machines. The name of a node is
@@ -65,7 +68,7 @@ func (s *sharedMachines) HandOver(_ context.Context, node string, preferred []st
 	return nil
 }
 
-func (s *sharedMachines) Restart(_ context.Context, n roll.Node, _ roll.Hold) error {
+func (s *sharedMachines) Restart(_ context.Context, n clusterview.Node, _ roll.Hold) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, primary := range s.primaries {
@@ -88,7 +91,7 @@ func (s *sharedMachines) open() *Cluster {
 	return cluster
 }
 
-func (s *sharedMachines) plan() *roll.Plan {
+func (s *sharedMachines) plan() *plans.Plan {
 	view, err := s.open().View(s.t.Context())
 	if err != nil {
 		s.t.Fatal(err)
@@ -96,15 +99,15 @@ func (s *sharedMachines) plan() *roll.Plan {
 	for i := range view.Nodes {
 		view.Nodes[i].Machine = machineOf(view.Nodes[i].ID)
 	}
-	p, err := roll.NewPlan(view, roll.Options{Driver: roll.KindGeneric, Preset: roll.PresetReboot, Stall: 10 * time.Second})
-	if err != nil || len(roll.Blocked(p.Checks)) > 0 {
+	p, err := plans.New(view, plans.Options{Driver: clusterview.KindGeneric, Preset: plans.PresetReboot, Stall: 10 * time.Second})
+	if err != nil || len(checks.Blocked(p.Checks)) > 0 {
 		s.t.Fatalf("%v: %+v", err, p)
 	}
 	return p
 }
 
 // run runs a roll, and ends it like a kill once it has recorded that number of states.
-func (s *sharedMachines) run(p *roll.Plan, journal *File, held api.Roll, killAfter int) error {
+func (s *sharedMachines) run(p *plans.Plan, journal *File, held api.Roll, killAfter int) error {
 	ctx, kill := context.WithCancel(s.t.Context())
 	defer kill()
 
@@ -112,7 +115,9 @@ func (s *sharedMachines) run(p *roll.Plan, journal *File, held api.Roll, killAft
 	cluster.StopsWith = p.StopsWith
 	runner := &roll.Runner{System: cluster, Journal: killableJournal{journal}, Plan: p, Roll: held, Look: time.Millisecond}
 	runner.Driver = s
-	runner.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check { return cluster.CheckSafeInPlan(ctx, p, nodes) }
+	runner.Safe = func(ctx context.Context, nodes []clusterview.Node) checks.Check {
+		return cluster.CheckSafeInPlan(ctx, p, nodes)
+	}
 	runner.Say = func(e roll.Event) {
 		if e.Event == "state" {
 			killAfter--
@@ -181,7 +186,7 @@ func begunRoll(t *testing.T) (*File, api.Roll) {
 func TestNodeThatStopsTooDoesNotTakeOver(t *testing.T) {
 	cluster, fake := withFakeSystem(t, patroniSettings())
 	cluster.StopsWith = func(string) []string { return []string{"b"} }
-	planOf(t, cluster, roll.Options{})
+	planOf(t, cluster, plans.Options{})
 
 	if _, err := cluster.Drain(t.Context(), "a", roll.Hold{}); err != nil || !slices.Equal(fake.handedOver, []string{"a", "c"}) {
 		t.Errorf("the handover is %v: %v", fake.handedOver, err)

@@ -16,9 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"tidal/roll"
+	"tidal/roll/checks"
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/plans"
+	"tidal/roll/recipe/probed"
 )
 
 // systemWithMemberPort is a fakeSystem in which node b has a port between members.
@@ -62,7 +63,7 @@ func withMemberPort(t *testing.T, remaining time.Duration) (*Cluster, *systemWit
 	return cluster, withPort
 }
 
-func safeCheckOf(t *testing.T, cluster *Cluster, options roll.Options) roll.Check {
+func safeCheckOf(t *testing.T, cluster *Cluster, options plans.Options) checks.Check {
 	t.Helper()
 	p, nodes := planOf(t, cluster, options)
 	return cluster.CheckSafeInPlan(t.Context(), p, nodes)
@@ -71,23 +72,23 @@ func safeCheckOf(t *testing.T, cluster *Cluster, options roll.Options) roll.Chec
 func TestMemberCertificateThatEndsForbidsTheStopOfAnyNode(t *testing.T) {
 	for _, tc := range []struct {
 		remaining        time.Duration
-		restart, renewal roll.Level
+		restart, renewal checks.Level
 	}{
-		{time.Hour, roll.OK, roll.OK},
-		{time.Minute, roll.Block, roll.OK},
-		{-time.Minute, roll.Block, roll.Block},
+		{time.Hour, checks.OK, checks.OK},
+		{time.Minute, checks.Block, checks.OK},
+		{-time.Minute, checks.Block, checks.Block},
 	} {
 		cluster, fake := withMemberPort(t, tc.remaining)
-		if b := look(t, cluster)[1]; b.Expires == nil || !b.ExpiresSoon || *b.MayStop != (tc.restart == roll.OK) {
+		if b := look(t, cluster)[1]; b.Expires == nil || !b.ExpiresSoon || *b.MayStop != (tc.restart == checks.OK) {
 			t.Errorf("with %s left, node b is %+v", tc.remaining, b)
 		}
 
-		restart := safeCheckOf(t, cluster, roll.Options{Only: []string{"c"}})
-		renewal := safeCheckOf(t, cluster, roll.Options{Certificates: "folder"})
+		restart := safeCheckOf(t, cluster, plans.Options{Only: []string{"c"}})
+		renewal := safeCheckOf(t, cluster, plans.Options{Certificates: "folder"})
 		if restart.Level != tc.restart || renewal.Level != tc.renewal {
 			t.Errorf("with %s left, the checks are %+v and %+v", tc.remaining, restart, renewal)
 		}
-		if restart.Level == roll.Block && !strings.Contains(restart.Hint, "tidal certs renew --cluster db") {
+		if restart.Level == checks.Block && !strings.Contains(restart.Hint, "tidal certs renew --cluster db") {
 			t.Errorf("the hint is %q", restart.Hint)
 		}
 		if count := fake.handshakes.Load(); count != 1 {
@@ -99,7 +100,7 @@ func TestMemberCertificateThatEndsForbidsTheStopOfAnyNode(t *testing.T) {
 func TestMemberThatIsDownMayStopDespiteAnExpiredCertificate(t *testing.T) {
 	cluster, fake := withMemberPort(t, -time.Minute)
 	fake.down = map[string]error{"c": errors.New("refused")}
-	if check := safeCheckOf(t, cluster, roll.Options{Only: []string{"c"}}); check.Level != roll.OK {
+	if check := safeCheckOf(t, cluster, plans.Options{Only: []string{"c"}}); check.Level != checks.OK {
 		t.Errorf("the check is %+v", check)
 	}
 }
@@ -111,7 +112,7 @@ func TestMemberPortThatCannotBeReachedIsUnknownAndOnlyWarns(t *testing.T) {
 	if b := look(t, cluster)[1]; b.Cell(probed.Certificate, "2030") != "?" || b.StopText() != "yes" {
 		t.Errorf("node b is %+v", b)
 	}
-	if check := safeCheckOf(t, cluster, roll.Options{}); check.Level != roll.Warn || !strings.Contains(check.Detail, valueCheckMemberPorts) {
+	if check := safeCheckOf(t, cluster, plans.Options{}); check.Level != checks.Warn || !strings.Contains(check.Detail, valueCheckMemberPorts) {
 		t.Errorf("the check is %+v", check)
 	}
 }
@@ -122,7 +123,7 @@ func TestMemberPortThatFallsSilentLiftsNoRefusal(t *testing.T) {
 	fake.server.Close()
 	cluster.mu.nodes["b"].memberCertificate.readAt = time.Time{}
 
-	if check := safeCheckOf(t, cluster, roll.Options{}); check.Level != roll.Block {
+	if check := safeCheckOf(t, cluster, plans.Options{}); check.Level != checks.Block {
 		t.Errorf("the check is %+v", check)
 	}
 }

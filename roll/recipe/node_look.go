@@ -12,13 +12,13 @@ import (
 
 	"tidal/node/kit/clip"
 	"tidal/node/kit/fault"
-	"tidal/roll"
-	"tidal/roll/probed"
+	"tidal/roll/clusterview"
+	"tidal/roll/recipe/probed"
 )
 
 // nodeAnswers is the result of one look at a node.
 type nodeAnswers struct {
-	node     roll.Node
+	node     clusterview.Node
 	failures map[probed.Probe]error
 	alarm    string // a fault that the profile sees although the node is ready
 
@@ -75,12 +75,12 @@ func (c *Cluster) lookAtNode(ctx context.Context, m *member) nodeAnswers {
 }
 
 // nodeBeforeLook returns what the recipe and the earlier steps of the roll say about a node.
-func (c *Cluster) nodeBeforeLook(m *member) roll.Node {
-	node := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
+func (c *Cluster) nodeBeforeLook(m *member) clusterview.Node {
+	node := clusterview.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
 	// Marking the node as a voter makes the runner wait until the drain has moved its leadership away.
 	node.MetaVoter = c.Config.awaitsHandover()
 	if !c.Config.leader.empty() {
-		node.Role = roll.RoleUnknown
+		node.Role = clusterview.RoleUnknown
 	}
 
 	c.mu.Lock()
@@ -88,7 +88,7 @@ func (c *Cluster) nodeBeforeLook(m *member) roll.Node {
 	state := c.stateLocked(m.id)
 	node.Draining = state.claimed || time.Now().Before(state.restartingUntil)
 	if !c.Config.group.empty() {
-		node.Group = cmp.Or(state.group, roll.GroupUnknown)
+		node.Group = cmp.Or(state.group, clusterview.GroupUnknown)
 	}
 	return node
 }
@@ -156,9 +156,9 @@ func (a *nodeAnswers) addRole(role roleAnswer) {
 	case role.unknown != nil:
 		a.failures[probed.Leader] = role.unknown
 	case role.leads:
-		a.node.Role = roll.RoleLeader
+		a.node.Role = clusterview.RoleLeader
 	default:
-		a.node.Role = roll.RoleFollower
+		a.node.Role = clusterview.RoleFollower
 	}
 }
 

@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // KnowsOutdated reports whether the recipe has a probe "outdated", or its profile answers that question.
@@ -33,13 +35,13 @@ type changeChecker interface {
 }
 
 // checkPendingChange returns a check if a roll with the condition "outdated" cannot apply or prove its change.
-func (c *Cluster) checkPendingChange(ctx context.Context, options roll.Options, nodes []roll.Node) []roll.Check {
+func (c *Cluster) checkPendingChange(ctx context.Context, options plans.Options, nodes []clusterview.Node) []checks.Check {
 	checker, canCheck := c.pendingChanges().(changeChecker)
-	if !canCheck || options.If != roll.ConditionOutdated || !c.Config.outdated.empty() {
+	if !canCheck || options.If != plans.ConditionOutdated || !c.Config.outdated.empty() {
 		return nil
 	}
 
-	var checks []roll.Check
+	var results []checks.Check
 	for i := range nodes {
 		if !nodes[i].Live() {
 			continue
@@ -47,14 +49,14 @@ func (c *Cluster) checkPendingChange(ctx context.Context, options roll.Options, 
 
 		err := checker.CheckPendingChange(ctx, nodes[i].ID)
 		if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
-			return []roll.Check{{Name: checkname.Condition, Level: roll.Block, Detail: c.profileError(err).Error(), Hint: refusal.Hint}}
+			return []checks.Check{{Name: checks.Condition, Level: checks.Block, Detail: c.profileError(err).Error(), Hint: refusal.Hint}}
 		}
 		if err != nil {
 			detail := fmt.Sprintf("not checked: whether the settings are in effect on node %s: %v", nodes[i].ID, c.profileError(err))
-			checks = []roll.Check{{Name: checkname.Unchecked, Level: roll.Unknown, Detail: detail}}
+			results = []checks.Check{{Name: checks.Unchecked, Level: checks.Unknown, Detail: detail}}
 		}
 	}
-	return checks
+	return results
 }
 
 // AwaitNotice waits until a node has had the time to notice a change that was made at changedAt. Before
@@ -73,20 +75,20 @@ func (c *Cluster) AwaitNotice(ctx context.Context, id string, changedAt time.Tim
 }
 
 // Outdated tells whether a node needs a restart in order to apply a change. It fails unless KnowsOutdated.
-func (c *Cluster) Outdated(ctx context.Context, id string) (roll.Outdated, error) {
+func (c *Cluster) Outdated(ctx context.Context, id string) (reports.Outdated, error) {
 	m, err := c.Config.member(id)
 	switch {
 	case err != nil:
-		return roll.Outdated{}, err
+		return reports.Outdated{}, err
 	case !c.Config.outdated.empty():
 		why, probeErr := c.probeOutdated(ctx, m)
-		return roll.Outdated{Why: why}, probeErr
+		return reports.Outdated{Why: why}, probeErr
 	case c.pendingChanges() == nil:
-		return roll.Outdated{}, errors.New("the recipe has no probe outdated")
+		return reports.Outdated{}, errors.New("the recipe has no probe outdated")
 	}
 
 	why, procedure, err := c.pendingChanges().Outdated(ctx, id)
-	return roll.Outdated{Why: shortened(why), Procedure: shortened(procedure)}, c.profileError(err)
+	return reports.Outdated{Why: shortened(why), Procedure: shortened(procedure)}, c.profileError(err)
 }
 
 // probeOutdated returns the reason that the probe "outdated" gives, or "" if the node is up to date. Unlike

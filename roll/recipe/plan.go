@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // Plan makes the plan of a roll from the view v. Beyond what roll.NewPlan has, it has the commands, the check
@@ -13,7 +15,7 @@ import (
 //
 // roll.NewPlan only counts nodes when it forms its sets, and a profile knows more. For example, two servers of
 // NATS may hold two replicas of one stream. Plan then makes the sets smaller.
-func (c *Cluster) Plan(ctx context.Context, v *roll.View, o roll.Options) (*roll.Plan, error) {
+func (c *Cluster) Plan(ctx context.Context, v *clusterview.View, o plans.Options) (*plans.Plan, error) {
 	p, err := c.planSets(ctx, v, o)
 	if err != nil {
 		return nil, err
@@ -27,7 +29,7 @@ func (c *Cluster) Plan(ctx context.Context, v *roll.View, o roll.Options) (*roll
 }
 
 // CheckStops returns the checks of Plan and of CheckHandover. It leaves out the route, because a request there may write.
-func (c *Cluster) CheckStops(ctx context.Context, v *roll.View, o roll.Options) ([]roll.Check, error) {
+func (c *Cluster) CheckStops(ctx context.Context, v *clusterview.View, o plans.Options) ([]checks.Check, error) {
 	p, err := c.planExactly(ctx, v, o)
 	if err != nil {
 		return nil, err
@@ -35,7 +37,7 @@ func (c *Cluster) CheckStops(ctx context.Context, v *roll.View, o roll.Options) 
 	return slices.Concat(p.Checks, c.checkHold(ctx, p.Pick(v)), c.CheckHandover(ctx, p.Pick(v))), nil
 }
 
-func (c *Cluster) planSets(ctx context.Context, v *roll.View, o roll.Options) (*roll.Plan, error) {
+func (c *Cluster) planSets(ctx context.Context, v *clusterview.View, o plans.Options) (*plans.Plan, error) {
 	wanted, err := c.planExactly(ctx, v, o)
 	if err != nil || !c.mayGainBySmallerSets(wanted) {
 		return wanted, err
@@ -60,8 +62,8 @@ func (c *Cluster) planSets(ctx context.Context, v *roll.View, o roll.Options) (*
 	return best, nil
 }
 
-func (c *Cluster) planExactly(ctx context.Context, v *roll.View, o roll.Options) (*roll.Plan, error) {
-	p, err := roll.NewPlan(v, o)
+func (c *Cluster) planExactly(ctx context.Context, v *clusterview.View, o plans.Options) (*plans.Plan, error) {
+	p, err := plans.New(v, o)
 	if err != nil {
 		return nil, err
 	}
@@ -76,22 +78,22 @@ func (c *Cluster) planExactly(ctx context.Context, v *roll.View, o roll.Options)
 	return p, nil
 }
 
-func (c *Cluster) mayGainBySmallerSets(p *roll.Plan) bool {
-	hasChosenSets := slices.ContainsFunc(p.Nodes, func(n roll.Planned) bool { return n.Machine == "" && len(p.StopsWith(n.Node)) > 0 })
-	hasCost := len(roll.Blocked(p.Checks)) > 0 || len(p.Outages) > 0 || len(p.Losses) > 0
+func (c *Cluster) mayGainBySmallerSets(p *plans.Plan) bool {
+	hasChosenSets := slices.ContainsFunc(p.Nodes, func(n plans.Planned) bool { return n.Machine == "" && len(p.StopsWith(n.Node)) > 0 })
+	hasCost := len(checks.Blocked(p.Checks)) > 0 || len(p.Outages) > 0 || len(p.Losses) > 0
 	return c.Config.profile != nil && hasChosenSets && hasCost
 }
 
 // costsNoMore reports whether a plan is refused, and does harm, only where the baseline is and does too.
-func costsNoMore(p, baseline *roll.Plan) bool {
-	isNewlyRefused := len(roll.Blocked(p.Checks)) > 0 && len(roll.Blocked(baseline.Checks)) == 0
+func costsNoMore(p, baseline *plans.Plan) bool {
+	isNewlyRefused := len(checks.Blocked(p.Checks)) > 0 && len(checks.Blocked(baseline.Checks)) == 0
 	return !isNewlyRefused && coversSubjects(baseline.Outages, p.Outages) && coversSubjects(baseline.Losses, p.Losses)
 }
 
-func coversSubjects(known, harms []roll.Harm) bool {
+func coversSubjects(known, harms []plans.Harm) bool {
 	subjects := map[string]bool{}
 	for _, harm := range known {
 		subjects[harm.Subject] = true
 	}
-	return !slices.ContainsFunc(harms, func(harm roll.Harm) bool { return !subjects[harm.Subject] })
+	return !slices.ContainsFunc(harms, func(harm plans.Harm) bool { return !subjects[harm.Subject] })
 }

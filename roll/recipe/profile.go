@@ -7,13 +7,14 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/etcd"
 	"tidal/roll/internal/system/nats"
 	"tidal/roll/internal/system/patroni"
 	"tidal/roll/internal/system/valkey"
-	"tidal/roll/systems"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 )
 
 // This file completes a recipe from its built-in profile. built_in.go runs the parts that it adds.
@@ -122,11 +123,11 @@ func (c *Config) NormalVersion(text string) string {
 }
 
 // profileNotes says in words what the profile will do during the roll of a plan.
-func (c *Config) profileNotes(p *roll.Plan) []string {
-	restartsInPlace := slices.ContainsFunc(p.Outages, func(outage roll.Harm) bool { return outage.Subject == system.InPlaceSubject })
+func (c *Config) profileNotes(p *plans.Plan) []string {
+	restartsInPlace := slices.ContainsFunc(p.Outages, func(outage plans.Harm) bool { return outage.Subject == system.InPlaceSubject })
 	var leaders []string
 	for _, n := range p.Nodes {
-		if c.handsOver && !restartsInPlace && n.Skip == "" && n.Role == roll.RoleLeader {
+		if c.handsOver && !restartsInPlace && n.Skip == "" && n.Role == clusterview.RoleLeader {
 			leaders = append(leaders, n.Node)
 		}
 	}
@@ -141,7 +142,7 @@ func (c *Config) profileNotes(p *roll.Plan) []string {
 	if len(leaders) > 1 {
 		notes = append(notes, fmt.Sprintf("Nodes %s lead, so each stops only after %s.", strings.Join(leaders, ", "), c.profile.Handover))
 	}
-	if slices.ContainsFunc(p.Nodes, func(n roll.Planned) bool { return n.Machine != "" }) {
+	if slices.ContainsFunc(p.Nodes, func(n plans.Planned) bool { return n.Machine != "" }) {
 		notes = append(notes, "Each machine reboots once for all its nodes. Afterwards, those that lead now take over again.")
 	}
 	if c.canary.builtIn {
@@ -173,11 +174,11 @@ func (c *Config) awaitsHandover() bool {
 }
 
 // quorumAmong returns the number of nodes that must be ready. For example, three voters and a learner need two.
-func (c *Config) quorumAmong(nodes []roll.Node) int {
+func (c *Config) quorumAmong(nodes []clusterview.Node) int {
 	if !c.quorumIsMajority {
 		return c.quorum
 	}
 
-	counted := slices.DeleteFunc(slices.Clone(nodes), func(n roll.Node) bool { return n.OutsideQuorum })
+	counted := slices.DeleteFunc(slices.Clone(nodes), func(n clusterview.Node) bool { return n.OutsideQuorum })
 	return len(counted)/2 + 1
 }

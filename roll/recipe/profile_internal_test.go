@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 func TestEachListedSystemHasAProfile(t *testing.T) {

@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 func TestDefaultQuorumIsAMajorityOfTheNodesThatCount(t *testing.T) {
-	threeVotersAndALearner := []roll.Node{{}, {}, {}, {OutsideQuorum: true}}
+	threeVotersAndALearner := []clusterview.Node{{}, {}, {}, {OutsideQuorum: true}}
 
 	for configured, want := range map[int]int{0: 2, 3: 3} {
 		settings := patroniSettings()
@@ -32,14 +34,14 @@ func TestSingleNodeRestartsOnlyWithConsent(t *testing.T) {
 		t.Errorf("the status says: %s", status.StopText())
 	}
 
-	refused, _ := fullPlanOf(t, cluster, roll.Options{})
-	if blocked := roll.Blocked(refused.Checks); len(blocked) != 1 || !strings.Contains(blocked[0].Hint, "--allow-unavailable") {
+	refused, _ := fullPlanOf(t, cluster, plans.Options{})
+	if blocked := checks.Blocked(refused.Checks); len(blocked) != 1 || !strings.Contains(blocked[0].Hint, "--allow-unavailable") {
 		t.Errorf("without consent, these checks block: %+v", blocked)
 	}
 
-	accepted, _ := fullPlanOf(t, cluster, roll.Options{AllowUnavailable: true})
+	accepted, _ := fullPlanOf(t, cluster, plans.Options{AllowUnavailable: true})
 	promisesSwitchover := strings.Contains(strings.Join(accepted.Notes, " "), "switchover")
-	if len(roll.Blocked(accepted.Checks)) > 0 || promisesSwitchover {
+	if len(checks.Blocked(accepted.Checks)) > 0 || promisesSwitchover {
 		t.Errorf("with consent, the plan has %+v and %q", accepted.Checks, accepted.Notes)
 	}
 }

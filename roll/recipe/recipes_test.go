@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -52,7 +53,7 @@ func TestRestartFollowsEndOfProcessThatDrainStops(t *testing.T) {
 				lame++
 				return http.StatusBadGateway, "gone", lame > 3
 			})
-			o.begin(t, roll.Options{Only: []string{"n1"}})
+			o.begin(t, plans.Options{Only: []string{"n1"}})
 			if _, err := o.runner.Run(t.Context()); err != nil || lame <= 3 {
 				t.Errorf("restarted after %d probes of the process that ends with the fourth: %v", lame, err)
 			}
@@ -66,7 +67,7 @@ func TestProcessThatOutlivesItsStoppingDrainIsNotRestarted(t *testing.T) {
 	p, s := newFakeCluster(t)
 	s.DrainStops, s.Undrain, s.Limit = true, nil, "2s"
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
-		o.begin(t, roll.Options{Stall: time.Second})
+		o.begin(t, plans.Options{Stall: time.Second})
 		_, err := o.runner.Run(t.Context())
 		pausedWith(t, err, "did not end within 2s of this drain")
 		p.ran(t, "drain n1")
@@ -79,7 +80,7 @@ func TestPauseNamesDrainThatStoppedNodeAndResumeStartsIt(t *testing.T) {
 	s.Undrain = nil
 	p.stopOnDrain()
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
-		o.begin(t, roll.Options{Only: []string{"n1"}, Stall: time.Second})
+		o.begin(t, plans.Options{Only: []string{"n1"}, Stall: time.Second})
 		_, err := o.runner.Run(t.Context())
 		pausedWith(t, err, "set drain_stops = true")
 	})
@@ -106,7 +107,7 @@ func TestResumeStartsNodeThatWasStoppedAndNotStarted(t *testing.T) {
 	s.DrainStops, s.Undrain, s.Restart = true, nil, "false"
 	p.stopOnDrain()
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
-		o.begin(t, roll.Options{Only: []string{"n1"}, Stall: time.Second})
+		o.begin(t, plans.Options{Only: []string{"n1"}, Stall: time.Second})
 		_, err := o.runner.Run(t.Context())
 		pausedWith(t, err, "its command had failed")
 	})
@@ -130,7 +131,7 @@ func TestSystemIsAskedBeforeDrainAndAgainBeforeStop(t *testing.T) {
 		s.Safe = safe
 		p.inBubble(t, s, func(t *testing.T, o *operator) {
 			o.runner.Look = 400 * time.Millisecond
-			o.begin(t, roll.Options{Stall: time.Second})
+			o.begin(t, plans.Options{Stall: time.Second})
 			_, err := o.runner.Run(t.Context())
 			pausedWith(t, err, "check safe blocks node n1: node n1 may not stop now: exit 1: a replica lags")
 			p.ran(t, want...)
@@ -174,7 +175,7 @@ func TestLeaderHandsOverToNodeThatHasRestarted(t *testing.T) {
 	s.Drain, s.Undrain = "echo {node} to {peer.node} >> {log}", nil
 	s.Leader = "[ {node} = n1 ] && ! grep -q 'n1 to' {log}"
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
-		o.begin(t, roll.Options{Skip: []string{"n2"}})
+		o.begin(t, plans.Options{Skip: []string{"n2"}})
 		if _, err := o.runner.Run(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -202,7 +203,7 @@ func TestLeaderProbeThatCannotRunBlocksAndNoLeaderWarns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p, err := roll.NewPlan(v, roll.Options{}); err != nil || !strings.Contains(fmt.Sprint(p.Checks), tc.want) {
+		if p, err := plans.New(v, plans.Options{}); err != nil || !strings.Contains(fmt.Sprint(p.Checks), tc.want) {
 			t.Errorf("%v: %v, %v", tc.probe, p.Checks, err)
 		}
 	}
@@ -236,7 +237,7 @@ func TestPlaceholdersAreFilledFromValuesAndBracesCanBeLiteral(t *testing.T) {
 			Ready:  "true", Incarnation: "true", Restart: text,
 		})
 		got := fmt.Sprint(err)
-		if p := (&roll.Plan{Nodes: []roll.Planned{{Node: "a"}}}); err == nil {
+		if p := (&plans.Plan{Nodes: []plans.Planned{{Node: "a"}}}); err == nil {
 			conf.Describe(p)
 			got = p.Commands[0].Command
 		}
@@ -295,7 +296,7 @@ func TestSecretsReachCommandsAndURLsButNotPlanOrJournal(t *testing.T) {
 			return p.RoundTrip(r)
 		})
 		o.runner.Look = 400 * time.Millisecond
-		o.begin(t, roll.Options{Stall: time.Second})
+		o.begin(t, plans.Options{Stall: time.Second})
 		_, err := o.runner.Run(t.Context())
 		pausedWith(t, err, "refused ${DB_PASSWORD}")
 		pausedWith(t, err, "wrong password ${DB_PASSWORD}")

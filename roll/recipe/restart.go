@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/remote"
 )
 
@@ -18,7 +19,7 @@ const stopInterval = 250 * time.Millisecond
 // Restart implements roll.Driver. If the drain command ends the node's process, Restart runs it
 // right before the restart command. That way the journal has already recorded the stop, and no
 // pause or takeover can come between the two commands.
-func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (c *Cluster) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
 		return err
@@ -34,7 +35,7 @@ func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 // AroundReboot is like Restart, but calls reboot instead of running the restart command. If the
 // drain has ended the node's process and the machine then refuses to reboot, it runs the restart
 // command to bring the node back.
-func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, reboot func() error) error {
+func (c *Cluster) AroundReboot(ctx context.Context, n clusterview.Node, h roll.Hold, reboot func() error) error {
 	vars, err := c.beginRestart(ctx, n, h)
 	if err != nil {
 		return err
@@ -62,7 +63,7 @@ func (c *Cluster) AroundReboot(ctx context.Context, n roll.Node, h roll.Hold, re
 
 // beginRestart confirms that h still holds the roll's lock, and marks node n as restarted. It
 // returns the values of the placeholders in the commands that restart n.
-func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (map[string]string, error) {
+func (c *Cluster) beginRestart(ctx context.Context, n clusterview.Node, h roll.Hold) (map[string]string, error) {
 	cfg := c.Config
 	m, err := cfg.member(n.ID)
 	if err != nil {
@@ -88,7 +89,7 @@ func (c *Cluster) beginRestart(ctx context.Context, n roll.Node, h roll.Hold) (m
 // stopByDrain runs the drain command, and waits until the node's process has ended. It waits
 // briefly even if the command fails, because a successful shutdown may close the command's own
 // connection.
-func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]string, h roll.Hold) error {
+func (c *Cluster) stopByDrain(ctx context.Context, n clusterview.Node, vars map[string]string, h roll.Hold) error {
 	cfg := c.Config
 	patience := cfg.limit
 	failed := c.command(ctx, cfg.drain, vars, h)
@@ -110,7 +111,7 @@ func (c *Cluster) stopByDrain(ctx context.Context, n roll.Node, vars map[string]
 
 // processHasEnded reports whether a drain has ended the node's process. The probe "drained" decides
 // that if there is one. Otherwise the process has ended once its incarnation no longer answers.
-func (c *Cluster) processHasEnded(ctx context.Context, n roll.Node, vars map[string]string) bool {
+func (c *Cluster) processHasEnded(ctx context.Context, n clusterview.Node, vars map[string]string) bool {
 	if !c.Config.drained.empty() {
 		_, err := c.prober(ctx, vars)(c.Config.drained)
 		return err == nil

@@ -8,10 +8,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 )
 
 // firstRun is node n1 before its first restart.
-var firstRun = roll.Node{ID: "n1", Incarnation: "0"}
+var firstRun = clusterview.Node{ID: "n1", Incarnation: "0"}
 
 func alwaysHolds(context.Context, roll.Hold) error { return nil }
 

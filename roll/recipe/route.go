@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/roll"
 	"tidal/roll/canary"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // This file deals with what stands between the applications and the nodes: their route, and the poolers on it.
@@ -115,32 +115,32 @@ func (c *Cluster) lookAtRoute(ctx context.Context) error {
 }
 
 // checkRoute tries the applications' route, so that a wrong password shows in the plan.
-func (c *Cluster) checkRoute(ctx context.Context, rolled []roll.Node) []roll.Check {
+func (c *Cluster) checkRoute(ctx context.Context, rolled []clusterview.Node) []checks.Check {
 	if c.Config.route.Host == "" {
 		return nil
 	}
-	check := roll.Check{Name: checkname.Route, Level: roll.OK, Detail: "a request through " + c.Config.route.String() + " succeeds"}
+	check := checks.Check{Name: checks.Route, Level: checks.OK, Detail: "a request through " + c.Config.route.String() + " succeeds"}
 
 	route := c.routeCanary()
 	if route == nil {
-		check.Level = roll.Unknown
+		check.Level = checks.Unknown
 		check.Detail = "not checked: the value client_address, because the clients of this system connect to each node themselves"
-		return []roll.Check{check}
+		return []checks.Check{check}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, c.Config.canaryLimit)
 	defer cancel()
 	if failure := route.Attempt(ctx, 0); failure != "" {
-		check.Level = roll.Block
+		check.Level = checks.Block
 		check.Detail = fmt.Sprintf(routeFailureFormat, route.Address, failure)
 		check.Hint = "mend that route, or correct the value client_address"
 	}
 
-	if isRepair := len(rolled) > 0 && !rolled[0].Ready(); isRepair && check.Level == roll.Block {
-		check.Level = roll.Warn
+	if isRepair := len(rolled) > 0 && !rolled[0].Ready(); isRepair && check.Level == checks.Block {
+		check.Level = checks.Warn
 		check.Hint = ""
 	}
-	return []roll.Check{check}
+	return []checks.Check{check}
 }
 
 // holder returns the side of the profile that holds the poolers, or nil if the recipe names none.
@@ -153,26 +153,26 @@ func (c *Cluster) holder() system.Holder {
 }
 
 // checkHold tells whether the poolers can hold their clients. It returns no check if the leader is not among the nodes.
-func (c *Cluster) checkHold(ctx context.Context, rolled []roll.Node) []roll.Check {
-	at := slices.IndexFunc(rolled, func(n roll.Node) bool { return n.Role == roll.RoleLeader })
+func (c *Cluster) checkHold(ctx context.Context, rolled []clusterview.Node) []checks.Check {
+	at := slices.IndexFunc(rolled, func(n clusterview.Node) bool { return n.Role == clusterview.RoleLeader })
 	if c.holder() == nil || at < 0 {
 		return nil
 	}
 
 	warnings, err := c.holder().CheckHold(ctx, rolled[at].ID)
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
-		return []roll.Check{{Name: checkname.Hold, Level: roll.Block, Detail: c.profileError(err).Error(), Hint: refusal.Hint}}
+		return []checks.Check{{Name: checks.Hold, Level: checks.Block, Detail: c.profileError(err).Error(), Hint: refusal.Hint}}
 	}
 	if err != nil {
 		detail := fmt.Sprintf("it is unknown whether the poolers can hold their clients: %v", c.profileError(err))
-		return []roll.Check{{Name: checkname.Hold, Level: roll.Block, Detail: detail, Hint: unknownHint}}
+		return []checks.Check{{Name: checks.Hold, Level: checks.Block, Detail: detail, Hint: unknownHint}}
 	}
 
-	checks := []roll.Check{{Name: checkname.Hold, Level: roll.OK, Detail: "each pooler can hold its clients, and leads to the primary"}}
+	results := []checks.Check{{Name: checks.Hold, Level: checks.OK, Detail: "each pooler can hold its clients, and leads to the primary"}}
 	for _, warning := range warnings {
-		checks = append(checks, roll.Check{Name: checkname.Hold, Level: roll.Warn, Detail: shortened(warning)})
+		results = append(results, checks.Check{Name: checks.Hold, Level: checks.Warn, Detail: shortened(warning)})
 	}
-	return checks
+	return results
 }
 
 // PausedPoolers returns a finding for each pooler of the recipe that is paused, or of which that is unknown. It logs in to

@@ -10,8 +10,10 @@ import (
 	"tidal/node/kit/plural"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
+	"tidal/roll/plans"
 )
 
 // unknownHint is the way on if a profile could not read what it needs for an answer.
@@ -25,7 +27,7 @@ func (c *Config) hasSafe() bool { return c.profile != nil || !c.safe.empty() }
 //
 // It asks the profile about each node together with those that the plan stops at the same time. The probe
 // "safe" is run for each node alone, and not for a node that does not answer.
-func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *roll.Plan, nodes []roll.Node) roll.Check {
+func (c *Cluster) CheckSafeInPlan(ctx context.Context, p *plans.Plan, nodes []clusterview.Node) checks.Check {
 	return c.judge(p, c.askAbout(ctx, p, nodes))
 }
 
@@ -36,17 +38,17 @@ type stopAnswer struct {
 	err     error
 }
 
-func (c *Cluster) askAbout(ctx context.Context, p *roll.Plan, nodes []roll.Node) []stopAnswer {
+func (c *Cluster) askAbout(ctx context.Context, p *plans.Plan, nodes []clusterview.Node) []stopAnswer {
 	c.mu.Lock()
 	c.mu.plansReboots = c.mu.plansReboots || p.Options.Reboots()
 	c.mu.Unlock()
 
-	return c.askEach(ctx, nodes, func(n *roll.Node) system.Question { return c.questionFor(p, n) })
+	return c.askEach(ctx, nodes, func(n *clusterview.Node) system.Question { return c.questionFor(p, n) })
 }
 
-func (c *Cluster) askEach(ctx context.Context, nodes []roll.Node, questionAbout func(*roll.Node) system.Question) []stopAnswer {
+func (c *Cluster) askEach(ctx context.Context, nodes []clusterview.Node, questionAbout func(*clusterview.Node) system.Question) []stopAnswer {
 	answers := make([]stopAnswer, len(nodes))
-	roll.AskEach(nodes, func(i int, _ roll.Node) {
+	roll.AskEach(nodes, func(i int, _ clusterview.Node) {
 		m, err := c.Config.member(nodes[i].ID)
 		answers[i] = stopAnswer{node: nodes[i].ID, err: err}
 		if err == nil {
@@ -57,11 +59,11 @@ func (c *Cluster) askEach(ctx context.Context, nodes []roll.Node, questionAbout 
 }
 
 // judge turns the answers into the check "safe". Damage comes before any harm, because no flag overrides it.
-func (c *Cluster) judge(p *roll.Plan, answers []stopAnswer) roll.Check {
+func (c *Cluster) judge(p *plans.Plan, answers []stopAnswer) checks.Check {
 	if !c.Config.hasSafe() {
-		return roll.Check{
-			Name:   checkname.Safe,
-			Level:  roll.Unknown,
+		return checks.Check{
+			Name:   checks.Safe,
+			Level:  checks.Unknown,
 			Detail: "not checked: whether the system lets a node stop, since there is no probe safe",
 		}
 	}
@@ -81,18 +83,18 @@ func (c *Cluster) judge(p *roll.Plan, answers []stopAnswer) roll.Check {
 	warnings = slices.Compact(slices.Sorted(slices.Values(warnings)))
 	warnings = append(acceptedHarmWarnings(p), warnings...)
 	if len(warnings) > 0 {
-		return roll.Check{Name: checkname.Safe, Level: roll.Warn, Detail: shortened(strings.Join(warnings, "; "))}
+		return checks.Check{Name: checks.Safe, Level: checks.Warn, Detail: shortened(strings.Join(warnings, "; "))}
 	}
-	return roll.Check{Name: checkname.Safe, Level: roll.OK, Detail: "the system lets each node stop"}
+	return checks.Check{Name: checks.Safe, Level: checks.OK, Detail: "the system lets each node stop"}
 }
 
 // questionFor returns the question that the profile must answer before a node of a plan stops.
-func (c *Cluster) questionFor(p *roll.Plan, n *roll.Node) system.Question {
+func (c *Cluster) questionFor(p *plans.Plan, n *clusterview.Node) system.Question {
 	q := system.Question{
 		Nodes:                append([]string{n.ID}, p.StopsWith(n.ID)...),
 		Excused:              p.Excused(),
 		Reboots:              p.Options.Reboots(),
-		Patches:              p.Options.Reboots() && p.Options.Preset == roll.PresetPatch,
+		Patches:              p.Options.Reboots() && p.Options.Preset == plans.PresetPatch,
 		UpgradesTo:           p.Options.Version,
 		DeliversCertificates: p.Options.Certificates != "",
 		LogsIn:               true,
@@ -157,10 +159,10 @@ func (c *Cluster) askProfile(ctx context.Context, q system.Question, nodeAnswers
 }
 
 // refusalCheck returns the check for an error of askSafe.
-func (c *Cluster) refusalCheck(node string, err error) roll.Check {
-	check := roll.Check{
-		Name:   checkname.Safe,
-		Level:  roll.Block,
+func (c *Cluster) refusalCheck(node string, err error) checks.Check {
+	check := checks.Check{
+		Name:   checks.Safe,
+		Level:  checks.Block,
 		Detail: fmt.Sprintf("node %s may not stop now: %v", node, err),
 		Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run --verbose` prints the probe",
 	}
@@ -178,7 +180,7 @@ func (c *Cluster) refusalCheck(node string, err error) roll.Check {
 // The rest of this file decides whether the operator has accepted the outages and the losses that a profile foresees.
 
 // listHarms writes the outages and the losses of all answers into a plan.
-func listHarms(p *roll.Plan, answers []stopAnswer) {
+func listHarms(p *plans.Plan, answers []stopAnswer) {
 	isListed := map[string]bool{}
 	for _, answer := range answers {
 		if isListed[answer.node] || answer.err != nil {
@@ -194,10 +196,10 @@ func listHarms(p *roll.Plan, answers []stopAnswer) {
 	p.Outages = slices.Compact(p.Outages)
 }
 
-func harmsForPlan(p *roll.Plan, harms []system.Harm) []roll.Harm {
-	var listed []roll.Harm
+func harmsForPlan(p *plans.Plan, harms []system.Harm) []plans.Harm {
+	var listed []plans.Harm
 	for _, harm := range harms {
-		listed = append(listed, roll.Harm{Subject: harm.Subject, Detail: harm.Detail, IsDisposable: harm.IsCoveredBy(p.Options.Disposable)})
+		listed = append(listed, plans.Harm{Subject: harm.Subject, Detail: harm.Detail, IsDisposable: harm.IsCoveredBy(p.Options.Disposable)})
 	}
 	return listed
 }
@@ -209,7 +211,7 @@ func withoutDisposable(harms []system.Harm, disposable []string) []system.Harm {
 
 // unacceptedHarm returns a refusal, and the node that it concerns, if a stop would do harm that the operator
 // has not accepted. A loss comes first, so that no hint recommends a flag and hides what would be erased.
-func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal error) {
+func unacceptedHarm(p *plans.Plan, answers []stopAnswer) (node string, refusal error) {
 	for _, answer := range answers {
 		losses := withoutDisposable(answer.effects.Losses, p.Options.Disposable)
 		if len(losses) > 0 && !p.Options.AllowDataLoss {
@@ -241,7 +243,7 @@ func unacceptedHarm(p *roll.Plan, answers []stopAnswer) (node string, refusal er
 
 // refuseHarms returns a refusal that names the first harm. Its hint is that harm's remedy, followed by otherWay, and by
 // the narrower consent if there is one.
-func refuseHarms(p *roll.Plan, harms []system.Harm, otherWay string) error {
+func refuseHarms(p *plans.Plan, harms []system.Harm, otherWay string) error {
 	hint := harms[0].Remedy + otherWay
 
 	names := harms[0].Names
@@ -274,12 +276,12 @@ func worstHarmText(effects *system.Effects, accepted Consent) string {
 }
 
 // acceptedHarmWarnings reminds the operator of the harm that the flags of a plan accept without naming it.
-func acceptedHarmWarnings(p *roll.Plan) []string {
+func acceptedHarmWarnings(p *plans.Plan) []string {
 	var warnings []string
-	if losses := roll.WithoutDisposable(p.Losses); len(losses) > 0 {
+	if losses := plans.WithoutDisposable(p.Losses); len(losses) > 0 {
 		warnings = append(warnings, "--allow-data-loss accepts that the roll erases data in "+plural.Count(len(losses), "place"))
 	}
-	if outages := roll.WithoutDisposable(p.Outages); len(outages) > 0 {
+	if outages := plans.WithoutDisposable(p.Outages); len(outages) > 0 {
 		warnings = append(warnings, "--allow-unavailable accepts "+plural.Count(len(outages), "outage"))
 	}
 	return warnings

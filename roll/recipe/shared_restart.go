@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 // This file finds a restart command that would stop two nodes at once, such as `ssh {host} docker compose restart` for
@@ -25,24 +25,24 @@ const maxSearchedFile = 64 << 20
 
 // CheckRestart returns a check that blocks if two nodes have the same restart command, so that it would stop both. It
 // only warns if the command may learn its node from the environment, as `./restart.sh` may.
-func (c *Config) CheckRestart() roll.Check {
+func (c *Config) CheckRestart() checks.Check {
 	return c.checkRestartOf(func(string) bool { return true })
 }
 
 // checkRestartInPlan returns a check only if it blocks or warns. A patch runs the restart command on a machine that needs
 // no reboot, and a plain reboot does not run it.
-func (c *Config) checkRestartInPlan(p *roll.Plan) []roll.Check {
-	if p.Options.Preset == roll.PresetReboot {
+func (c *Config) checkRestartInPlan(p *plans.Plan) []checks.Check {
+	if p.Options.Preset == plans.PresetReboot {
 		return nil
 	}
 	check := c.checkRestartOf(func(node string) bool { return slices.Contains(p.Rolled(), node) })
-	if check.Level == roll.OK {
+	if check.Level == checks.OK {
 		return nil
 	}
-	return []roll.Check{check}
+	return []checks.Check{check}
 }
 
-func (c *Config) checkRestartOf(isRolled func(node string) bool) roll.Check {
+func (c *Config) checkRestartOf(isRolled func(node string) bool) checks.Check {
 	for _, command := range c.stoppingCommands() {
 		nodeByText := map[string]string{}
 		for _, m := range c.members {
@@ -57,14 +57,14 @@ func (c *Config) checkRestartOf(isRolled func(node string) bool) roll.Check {
 			return judgeSharedCommand(command, text, other+" and "+m.id)
 		}
 	}
-	return roll.Check{Name: checkname.Restart, Level: roll.OK, Detail: "each node has a command of its own"}
+	return checks.Check{Name: checks.Restart, Level: checks.OK, Detail: "each node has a command of its own"}
 }
 
 // judgeSharedCommand judges a command that has the same filled text for two nodes.
-func judgeSharedCommand(command Template, filled, nodes string) roll.Check {
-	check := roll.Check{
-		Name:   checkname.Restart,
-		Level:  roll.Block,
+func judgeSharedCommand(command Template, filled, nodes string) checks.Check {
+	check := checks.Check{
+		Name:   checks.Restart,
+		Level:  checks.Block,
 		Detail: fmt.Sprintf("nodes %s have the same command, so it would stop both at once: %s", nodes, shortened(filled)),
 		Hint: "let the command or its unit name one node, with {node} or {port}. " +
 			`If it finds its node in another way, end it with the comment "# {node}", or begin a list with "env", "NODE={node}"`,
@@ -74,7 +74,7 @@ func judgeSharedCommand(command Template, filled, nodes string) roll.Check {
 	hasPlaceholder := filled != strings.Join(command.texts(), " ")
 	ignoresEnvironment := regexp.MustCompile(`(^|[\s/;&|(])(ssh|systemctl|service|supervisorctl|docker|docker-compose|podman|kubectl|pkill|killall)\s`)
 	if !hasPlaceholder && !ignoresEnvironment.MatchString(filled) {
-		check.Level = roll.Warn
+		check.Level = checks.Warn
 		check.Detail = fmt.Sprintf("nodes %s have the same command, which stops both at once unless it reads %s: %s", nodes, nodeVariable, shortened(filled))
 	}
 	return check

@@ -8,8 +8,9 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -25,15 +26,15 @@ nodes = {a = {host = "x", port = 1}, b = {host = "x", port = 2}, c = {host = "y"
 
 	for _, test := range []struct {
 		keys      string
-		options   roll.Options
+		options   plans.Options
 		isRefused bool
 	}{
 		{keys: `restart = "ssh {host} docker compose restart"`, isRefused: true},
 		{keys: `restart = ["docker", "compose", "restart"]`, isRefused: true},
-		{keys: `restart = "stop {host}"`, options: roll.Options{Preset: roll.PresetPatch}, isRefused: true},
-		{keys: `restart = "stop {host}"`, options: roll.Options{Preset: roll.PresetReboot}},
-		{keys: `restart = "stop {host}"`, options: roll.Options{Only: []string{"c"}}},
-		{keys: `restart = "stop {host}"`, options: roll.Options{Only: []string{"a"}}, isRefused: true},
+		{keys: `restart = "stop {host}"`, options: plans.Options{Preset: plans.PresetPatch}, isRefused: true},
+		{keys: `restart = "stop {host}"`, options: plans.Options{Preset: plans.PresetReboot}},
+		{keys: `restart = "stop {host}"`, options: plans.Options{Only: []string{"c"}}},
+		{keys: `restart = "stop {host}"`, options: plans.Options{Only: []string{"a"}}, isRefused: true},
 		{keys: `restart = "stop {host} {port}"`},
 		{keys: `restart = "false"`},
 		{keys: `restart = "make restart"`},
@@ -54,14 +55,14 @@ nodes = {a = {host = "x", port = 1}, b = {host = "x", port = 2}, c = {host = "y"
 			t.Fatal(err)
 		}
 
-		test.options.Driver = roll.KindGeneric
-		view := &roll.View{Kind: roll.KindGeneric, Nodes: []roll.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}}
+		test.options.Driver = clusterview.KindGeneric
+		view := &clusterview.View{Kind: clusterview.KindGeneric, Nodes: []clusterview.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}}
 		plan, err := (&recipe.Cluster{Config: config}).Plan(t.Context(), view, test.options)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		isRefused := slices.ContainsFunc(roll.Blocked(plan.Checks), func(c roll.Check) bool { return c.Name == checkname.Restart })
+		isRefused := slices.ContainsFunc(checks.Blocked(plan.Checks), func(c checks.Check) bool { return c.Name == checks.Restart })
 		if isRefused != test.isRefused {
 			t.Errorf("%s with %q and %v: refused is %t", test.keys, test.options.Preset, test.options.Only, isRefused)
 		}

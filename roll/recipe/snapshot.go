@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 const (
@@ -92,9 +92,9 @@ func isUncertain(state probed.State) bool {
 
 // viewLocked builds a view from the latest answers, so that the checks of a roll can run on it. A
 // node whose answer is out of date counts as silent.
-func (s *Survey) viewLocked() *roll.View {
+func (s *Survey) viewLocked() *clusterview.View {
 	config := s.cluster.Config
-	view := &roll.View{Kind: roll.KindGeneric, Profile: config.profileName, At: time.Now()}
+	view := &clusterview.View{Kind: clusterview.KindGeneric, Profile: config.profileName, At: time.Now()}
 	for i := range s.mu.nodes {
 		state := &s.mu.nodes[i].state
 		node := state.value.node
@@ -107,25 +107,25 @@ func (s *Survey) viewLocked() *roll.View {
 	return view
 }
 
-func (s *Survey) blockingChecks(view *roll.View, id string) []roll.Check {
-	question := roll.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable, AllowUnavailable: s.Accepted.AllowUnavailable}
-	return roll.Blocked(roll.Checks(view, question))
+func (s *Survey) blockingChecks(view *clusterview.View, id string) []checks.Check {
+	question := checks.Question{Nodes: []string{id}, MaxUnavailable: s.maxUnavailable, AllowUnavailable: s.Accepted.AllowUnavailable}
+	return checks.Blocked(checks.BeforeStop(view, question))
 }
 
 // explainBlock sets node.MayStop and node.WhyNotStop from a check that blocks the node's stop. If
 // another node is the cause, the text only names that node and its state, because its own row in
 // the output has the details.
-func explainBlock(node *probed.Node, check roll.Check, all []probed.Node) {
+func explainBlock(node *probed.Node, check checks.Check, all []probed.Node) {
 	node.WhyNotStop = check.Detail
 	// This check blocks only if the leader probe cannot run, so it is unknown whether the node may
 	// stop.
-	if check.Name == checkname.Leader {
+	if check.Name == checks.Leader {
 		return
 	}
 	node.MayStop = new(false)
 	at := slices.IndexFunc(all, func(other probed.Node) bool { return other.Node != node.Node && other.State != probed.Serving })
 	switch {
-	case at < 0 || check.Name == checkname.Groups:
+	case at < 0 || check.Name == checks.Groups:
 	case all[at].IsBarred: // A roll from this machine gets no answer either, and refuses.
 		node.WhyNotStop = "no answer from " + all[at].Node
 	case isUncertain(all[at].State):
@@ -164,13 +164,13 @@ func (s *Survey) addSafeLocked(node *probed.Node, safe *reading[system.Effects])
 
 // addPlanLocked takes back the permission to stop a node unless its plan has passed. A refusal raises no alarm, because it
 // may concern only this machine, such as a monitor that has no key for ssh.
-func (s *Survey) addPlanLocked(node *probed.Node, plan *reading[[]roll.Check]) {
+func (s *Survey) addPlanLocked(node *probed.Node, plan *reading[[]checks.Check]) {
 	isPermitted := node.MayStop != nil && *node.MayStop
 	if s.CheckStop == nil || !isPermitted {
 		return
 	}
 
-	blocking := roll.Blocked(plan.value)
+	blocking := checks.Blocked(plan.value)
 	switch {
 	case plan.asked.Before(s.mu.changed):
 		node.MayStop = nil
@@ -206,7 +206,7 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	}
 
 	out.Age = time.Since(n.state.answered)
-	if node.Role != roll.RoleUnknown {
+	if node.Role != clusterview.RoleUnknown {
 		out.Role = node.Role
 	}
 	for probe, err := range n.state.value.failures {

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
+	"tidal/roll/reports"
 )
 
 const (
@@ -32,7 +34,7 @@ type Survey struct {
 	Accepted Consent
 	// CheckStop returns the checks of a plan that stops only one node. It is asked once all else permits that stop. If it is
 	// nil, the survey logs in to no machine, and MayStop leaves those checks out. Set it before the first probe.
-	CheckStop func(ctx context.Context, v *roll.View, node string) []roll.Check
+	CheckStop func(ctx context.Context, v *clusterview.View, node string) []checks.Check
 
 	cluster        *Cluster
 	interval       time.Duration
@@ -62,8 +64,8 @@ type surveyedNode struct {
 	certificate reading[*x509.Certificate]
 	memberPorts reading[memberCertificate]
 	safe        reading[system.Effects]
-	outdated    reading[roll.Outdated]
-	plan        reading[[]roll.Check]
+	outdated    reading[reports.Outdated]
+	plan        reading[[]checks.Check]
 }
 
 // reading holds the latest answer to one of the survey's questions about a node, such as its lag.
@@ -98,7 +100,7 @@ func (c *Cluster) Survey(interval time.Duration, maxUnavailable int) *Survey {
 	s := &Survey{cluster: c, interval: interval, maxUnavailable: maxUnavailable}
 	for i := range c.Config.members {
 		n := surveyedNode{member: &c.Config.members[i]}
-		n.state.value.node = roll.Node{ID: n.member.id, Address: n.member.vars["host"]}
+		n.state.value.node = clusterview.Node{ID: n.member.id, Address: n.member.vars["host"]}
 		s.mu.nodes = append(s.mu.nodes, n)
 	}
 	return s
@@ -180,7 +182,7 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 
 	c := s.cluster
 	view := s.viewLocked()
-	anyNodeAnswers := slices.ContainsFunc(view.Nodes, func(n roll.Node) bool { return n.Live() })
+	anyNodeAnswers := slices.ContainsFunc(view.Nodes, func(n clusterview.Node) bool { return n.Live() })
 	if anyNodeAnswers && s.mu.unlisted.isDue(max(s.interval, safeInterval)) {
 		s.mu.unlisted.refreshLocked(tasks, &s.mu, func() ([]probed.Member, error) { return c.UnlistedMembers(ctx) })
 	}
@@ -206,7 +208,7 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 			n.lag.refreshLocked(tasks, &s.mu, func() (float64, error) { return c.sourcesOf(ctx, n.member.vars).lag() })
 		}
 		if c.KnowsOutdated() && n.outdated.isDue(max(s.interval, safeInterval)) {
-			n.outdated.refreshLocked(tasks, &s.mu, func() (roll.Outdated, error) { return c.Outdated(ctx, n.member.id) })
+			n.outdated.refreshLocked(tasks, &s.mu, func() (reports.Outdated, error) { return c.Outdated(ctx, n.member.id) })
 		}
 		// As in a roll, the probe "safe" runs only if all other checks pass.
 		if s.safeIsDueLocked(n) && len(s.blockingChecks(view, n.member.id)) == 0 {
@@ -236,7 +238,7 @@ func (s *Survey) beginPlans(ctx context.Context, tasks *sync.WaitGroup) {
 
 		isSafe := !s.cluster.Config.hasSafe() || (n.safe.err == nil && !n.safe.asked.Before(s.mu.changed))
 		if n.plan.isDue(pause) && isSafe && n.state.value.node.Live() && len(s.blockingChecks(view, n.member.id)) == 0 {
-			n.plan.refreshLocked(tasks, &s.mu, func() ([]roll.Check, error) { return s.CheckStop(ctx, view, n.member.id), nil })
+			n.plan.refreshLocked(tasks, &s.mu, func() ([]checks.Check, error) { return s.CheckStop(ctx, view, n.member.id), nil })
 		}
 	}
 }

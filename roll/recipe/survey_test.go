@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"tidal/node/kit/sleep"
-	"tidal/roll"
-	"tidal/roll/probed"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
 )
 
 // hangingPages answers every request with a number, except that node c can hang.
@@ -157,11 +158,11 @@ func TestNodeIsDownOnlyWithEvidence(t *testing.T) {
 
 func TestNodeMayStopOnlyIfItsPlanPasses(t *testing.T) {
 	survey := surveyOf(t, &recipe.Settings{Ready: "true", Incarnation: "echo 1"}, nil)
-	survey.CheckStop = func(_ context.Context, _ *roll.View, node string) []roll.Check {
+	survey.CheckStop = func(_ context.Context, _ *clusterview.View, node string) []checks.Check {
 		if node == "b" {
-			return []roll.Check{{Level: roll.Block, Detail: "sudo does not work"}}
+			return []checks.Check{{Level: checks.Block, Detail: "sudo does not work"}}
 		}
-		return []roll.Check{{Level: roll.Unknown}}
+		return []checks.Check{{Level: checks.Unknown}}
 	}
 	survey.AskAll(t.Context())
 

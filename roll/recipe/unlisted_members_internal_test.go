@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // grownSystem has a member that the recipe lacks.

@@ -16,6 +16,8 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -33,7 +35,7 @@ func TestNodeThatMissesOneProbeIsStillDrained(t *testing.T) {
 		var err error
 		p.inBubble(t, s, func(t *testing.T, o *operator) {
 			t.Helper()
-			o.begin(t, roll.Options{Stall: 300 * time.Millisecond})
+			o.begin(t, plans.Options{Stall: 300 * time.Millisecond})
 			o.runner.Say = func(e roll.Event) {
 				if e.Node == "n2" && e.State == roll.StateCheck {
 					missed.Store(0)
@@ -75,7 +77,7 @@ func TestAbortRetriesUndrain(t *testing.T) {
 			var err error
 			p.inBubble(t, s, func(t *testing.T, o *operator) {
 				t.Helper()
-				o.begin(t, roll.Options{Stall: time.Second})
+				o.begin(t, plans.Options{Stall: time.Second})
 				stop := make(chan struct{})
 				o.runner.Stop = stop
 				o.runner.Say = func(e roll.Event) {
@@ -108,7 +110,7 @@ func TestShortJournalOutageSkipsNoStep(t *testing.T) {
 	t.Parallel()
 	p, s := newFakeCluster(t)
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{Only: []string{"n1"}})
+	o.begin(t, plans.Options{Only: []string{"n1"}})
 	holds := o.cluster.Holds
 	var asked atomic.Int64
 	o.cluster.Holds = func(ctx context.Context, h roll.Hold) error {
@@ -142,7 +144,7 @@ func TestRollWaitsForVersionOfRestartedNode(t *testing.T) {
 	s.Version = "if ! grep -q 'restart {node}' {log}; then echo 1.0; exit; fi; echo once >> " + asked + `
 if [ $(wc -l < ` + asked + `) -le 3 ]; then echo it starts; exit 1; fi; echo 2.0`
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{Only: []string{"n1"}, Version: "2.0"})
+	o.begin(t, plans.Options{Only: []string{"n1"}, Version: "2.0"})
 	if _, err := o.runner.Run(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -164,7 +166,7 @@ if ! grep -q 'drain n1' {log}; then exit 0; fi
 echo once >> ` + hung + `; if [ $(wc -l < ` + hung + `) -le 3 ]; then exec sleep 60; fi
 echo says no >> {log}; exit 1`
 	o := newOperator(t, s)
-	o.begin(t, roll.Options{Only: []string{"n1"}})
+	o.begin(t, plans.Options{Only: []string{"n1"}})
 	s.ProbeLimit = "1s" // not for the plan, which repeats no probe
 	impatient, err := recipe.Read("db", s)
 	if err != nil {
@@ -201,7 +203,7 @@ func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 	taken := filepath.Join(p.dir, "taken")
 	s.Restart = "echo down {node} >> {log}; until test -f " + taken + "; do sleep 0.05; done; sleep 4; echo restart {node} >> {log}"
 	first, second := newOperator(t, s), newOperator(t, s)
-	first.begin(t, roll.Options{})
+	first.begin(t, plans.Options{})
 	ended := make(chan error, 1)
 	go func() {
 		_, err := first.runner.Run(t.Context())
@@ -236,7 +238,7 @@ func TestChangingIDInAnswerIsNoProgress(t *testing.T) {
 	})
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
 		t.Helper()
-		o.pauses(t, roll.Options{Stall: 300 * time.Millisecond}, "request …: not yet")
+		o.pauses(t, plans.Options{Stall: 300 * time.Millisecond}, "request …: not yet")
 	})
 }
 
@@ -249,7 +251,7 @@ func TestNodeLeftDrainedIsRolledFirst(t *testing.T) {
 		return http.StatusServiceUnavailable, "", node == "n3" && what == "ready" && !well.Load()
 	})
 	first := newOperator(t, s)
-	first.begin(t, roll.Options{})
+	first.begin(t, plans.Options{})
 	ctx, die := context.WithCancel(t.Context())
 	first.runner.Say = func(e roll.Event) {
 		if e.State == roll.StateDrain {
@@ -278,7 +280,7 @@ func TestNodeWhoseGroupIsUnknownIsNotReady(t *testing.T) {
 	s.Group = []any{"false"}
 
 	node := newOperator(t, s).cluster.Probe(t.Context(), "n1")
-	if node.Ready() || node.Group != roll.GroupUnknown {
+	if node.Ready() || node.Group != clusterview.GroupUnknown {
 		t.Errorf("the node is %+v", node)
 	}
 }

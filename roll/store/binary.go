@@ -15,8 +15,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/kit/files"
+	"tidal/node/kit/phrase"
 	"tidal/roll"
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // Binary is a tidal executable for the nodes to run.
@@ -82,12 +85,12 @@ func (c *Cluster) Running(ctx context.Context, node string) (string, error) {
 // Ask asks each node of v for the list of its binaries, and stores the hash of the running one in
 // Node.Binary. It returns the lists, and the errors of the nodes that did not answer. Both maps are
 // keyed by node id.
-func (c *Cluster) Ask(ctx context.Context, v *roll.View) (all map[string]api.Programs, problems map[string]error) {
+func (c *Cluster) Ask(ctx context.Context, v *clusterview.View) (all map[string]api.Programs, problems map[string]error) {
 	all = map[string]api.Programs{}
 	problems = map[string]error{}
 
 	var mu sync.Mutex
-	roll.AskEach(v.Nodes, func(i int, _ roll.Node) {
+	roll.AskEach(v.Nodes, func(i int, _ clusterview.Node) {
 		n := &v.Nodes[i]
 		var p api.Programs
 		err := errors.New(n.Why())
@@ -109,10 +112,10 @@ func (c *Cluster) Ask(ctx context.Context, v *roll.View) (all map[string]api.Pro
 // CheckBinary checks that the nodes of p can get the wanted binary or version. b is the file to
 // upload, or nil. The maps all and problems are the results of Ask. With any driver but
 // DriverInPlace, a mismatch is only a warning, because the driver may install the binary itself.
-func CheckBinary(p *roll.Plan, b *Binary, all map[string]api.Programs, problems map[string]error) roll.Check {
-	c := roll.Check{Name: checkname.Binary, Level: roll.OK}
+func CheckBinary(p *plans.Plan, b *Binary, all map[string]api.Programs, problems map[string]error) checks.Check {
+	c := checks.Check{Name: checks.Binary, Level: checks.OK}
 	if tooOld, isRefused := errors.AsType[*api.Error](api.CheckBinaryRelease(p.Options.Version)); isRefused {
-		return roll.Check{Name: checkname.Binary, Level: roll.Block, Detail: tooOld.Message, Hint: tooOld.Hint}
+		return checks.Check{Name: checks.Binary, Level: checks.Block, Detail: tooOld.Message, Hint: tooOld.Hint}
 	}
 
 	want := wantedText(p.Options, b)
@@ -129,26 +132,26 @@ func CheckBinary(p *roll.Plan, b *Binary, all map[string]api.Programs, problems 
 
 	switch {
 	case len(wrong) > 0:
-		c.Level = roll.Block
-		c.Detail = roll.FirstItems("node ", wrong, "; ")
+		c.Level = checks.Block
+		c.Detail = phrase.FirstItems("node ", wrong, "; ")
 		c.Hint = unfitHint(p.Options, b)
-		if p.Options.Driver != roll.DriverInPlace {
-			c.Level = roll.Warn
+		if p.Options.Driver != plans.DriverInPlace {
+			c.Level = checks.Warn
 			c.Hint = ""
 			c.Detail += "; the restart must install it"
 		}
 	case len(unknown) > 0 && p.Options.Binary != "":
-		c.Level = roll.Block
-		c.Detail = "the binaries of these nodes are unknown: " + roll.FirstNames(unknown)
+		c.Level = checks.Block
+		c.Detail = "the binaries of these nodes are unknown: " + phrase.FirstNames(unknown)
 		c.Hint = "bring them back first, or leave them out with --skip"
 	case len(unknown) > 0:
-		c.Level = roll.Warn
-		c.Detail = "the installed binaries of these nodes are unknown: " + roll.FirstNames(unknown)
+		c.Level = checks.Warn
+		c.Detail = "the installed binaries of these nodes are unknown: " + phrase.FirstNames(unknown)
 	case b != nil:
 		c.Detail = want + " is sent and checked on every node before the first stop"
 	default:
 		c.Detail = want + " is present on every node"
-		if p.Options.Driver == roll.DriverInPlace {
+		if p.Options.Driver == plans.DriverInPlace {
 			c.Detail += ", and is checked there before the first stop"
 		}
 	}
@@ -156,7 +159,7 @@ func CheckBinary(p *roll.Plan, b *Binary, all map[string]api.Programs, problems 
 }
 
 // wantedText names the wanted binary or version for the operator.
-func wantedText(o roll.Options, b *Binary) string {
+func wantedText(o plans.Options, b *Binary) string {
 	switch {
 	case len(o.Targets) > 0:
 		return "its own former binary"
@@ -174,7 +177,7 @@ func wantedText(o roll.Options, b *Binary) string {
 // depends on the kind of roll. A saved plan cannot be combined with --binary, so its binary must be
 // uploaded beforehand with `tidal roll stage`. Such an upload would not help --upgrade-to, which
 // uses only the installed binary.
-func unfitHint(o roll.Options, b *Binary) string {
+func unfitHint(o plans.Options, b *Binary) string {
 	switch {
 	case b != nil:
 		return "roll each platform separately, with --only and its own --binary"
@@ -185,7 +188,7 @@ func unfitHint(o roll.Options, b *Binary) string {
 }
 
 // whyUnfit returns the reason that a node cannot get the wanted binary or version, or "".
-func whyUnfit(p api.Programs, wanted roll.Target, b *Binary) string {
+func whyUnfit(p api.Programs, wanted plans.Target, b *Binary) string {
 	machine := p.Running.OS + "/" + p.Running.Arch
 	here := slices.Concat([]api.Program{p.Running}, p.Staged)
 	for _, x := range []*api.Program{p.Installed, p.Previous} {

@@ -7,16 +7,18 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
 // Each node that is silent or has no lease gets an error. The
 // queries are concurrent: run with -race.
 func TestBinaryQueryFailsForEachAbsentNode(t *testing.T) {
-	v := &roll.View{}
+	v := &clusterview.View{}
 	for i := range 100 {
-		n := roll.Node{ID: fmt.Sprintf("n%02d", i)}
+		n := clusterview.Node{ID: fmt.Sprintf("n%02d", i)}
 		if i%2 == 0 {
 			n.Incarnation = n.ID + ".1" // it has a lease, and nobody knows where it is
 		}
@@ -40,10 +42,10 @@ func TestUpgradeIsBlockedUnlessEveryNodeIsKnownToRunTheBinary(t *testing.T) {
 		"node a is linux/arm64, and tidal is for linux/amd64": nil,
 		"the binaries of these nodes are unknown: a":          errors.New("no answer"),
 	} {
-		plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}, Options: roll.Options{Binary: "new", Driver: roll.DriverInPlace}}
+		plan := &plans.Plan{Nodes: []plans.Planned{{Node: "a"}}, Options: plans.Options{Binary: "new", Driver: plans.DriverInPlace}}
 
 		check := store.CheckBinary(plan, upload, map[string]api.Programs{"a": onARM}, map[string]error{"a": problem})
-		if check.Level != roll.Block || !strings.Contains(check.Detail, detail) {
+		if check.Level != checks.Block || !strings.Contains(check.Detail, detail) {
 			t.Errorf("got %+v, want it blocked with %q", check, detail)
 		}
 	}

@@ -12,9 +12,12 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // Limits for querying the nodes.
@@ -41,7 +44,7 @@ type Cluster struct {
 	// installed binary.
 	Binary string
 	// Targets replaces Binary for some nodes, as in Options.
-	Targets map[string]roll.Target
+	Targets map[string]plans.Target
 
 	mu struct {
 		sync.Mutex
@@ -56,14 +59,16 @@ func (c *Cluster) Capabilities() roll.Capabilities {
 
 // View implements roll.System. It queries each node directly. A node that does not answer counts
 // as unhealthy.
-func (c *Cluster) View(ctx context.Context) (*roll.View, error) { return c.view(ctx, c.addLinks) }
-
-// ViewWithoutLinks is View without the probes of the links between the nodes.
-func (c *Cluster) ViewWithoutLinks(ctx context.Context) (*roll.View, error) {
-	return c.view(ctx, func(_ context.Context, v *roll.View) { v.LinksSkipped = true })
+func (c *Cluster) View(ctx context.Context) (*clusterview.View, error) {
+	return c.view(ctx, c.addLinks)
 }
 
-func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *roll.View)) (*roll.View, error) {
+// ViewWithoutLinks is View without the probes of the links between the nodes.
+func (c *Cluster) ViewWithoutLinks(ctx context.Context) (*clusterview.View, error) {
+	return c.view(ctx, func(_ context.Context, v *clusterview.View) { v.LinksSkipped = true })
+}
+
+func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *clusterview.View)) (*clusterview.View, error) {
 	at := time.Now()
 	s, err := c.freshStatus(ctx)
 	if err != nil {
@@ -103,7 +108,7 @@ func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *roll
 		for _, t := range s.Tables {
 			v.Tables = append(v.Tables, tableOf(&t, targets, held))
 		}
-		if !slices.ContainsFunc(v.Tables, func(t roll.Table) bool { return hasLaggingReplica(v, &t) }) {
+		if !slices.ContainsFunc(v.Tables, func(t clusterview.Table) bool { return hasLaggingReplica(v, &t) }) {
 			break
 		}
 	}
@@ -144,7 +149,7 @@ func (c *Cluster) freshStatus(ctx context.Context) (api.Status, error) {
 	if len(causes) == 0 { // the cluster is only slow
 		return c.Client.FreshStatus(ctx)
 	}
-	return s, fmt.Errorf("%s: %w", roll.FirstItems("", causes, "; "), err)
+	return s, fmt.Errorf("%s: %w", phrase.FirstItems("", causes, "; "), err)
 }
 
 // confirmedStatus asks the endpoints for a status that a quorum confirms. An endpoint that is cut
@@ -190,13 +195,13 @@ func (c *Cluster) leaderStatus(ctx context.Context) *api.Status {
 }
 
 // membersOf returns a view that has a node for each member in s, and no tables yet.
-func membersOf(s *api.Status) *roll.View {
-	v := &roll.View{}
+func membersOf(s *api.Status) *clusterview.View {
+	v := &clusterview.View{}
 	v.Cluster = s.Cluster
 	v.ClusterID = s.ClusterID.String()
 	v.MetaLeader = s.MetaLeader
 	for _, m := range s.Members {
-		n := roll.Node{ID: m.Node, Address: m.Address, Disk: m.Disk.String(), MetaVoter: m.Voter}
+		n := clusterview.Node{ID: m.Node, Address: m.Address, Disk: m.Disk.String(), MetaVoter: m.Voter}
 		if l := m.Lease; l != nil {
 			n.Address = l.Address
 			n.Zone = l.Zone
@@ -206,19 +211,19 @@ func membersOf(s *api.Status) *roll.View {
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
-	slices.SortFunc(v.Nodes, func(a, b roll.Node) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortFunc(v.Nodes, func(a, b clusterview.Node) int { return strings.Compare(a.ID, b.ID) })
 	return v
 }
 
 // hasLaggingReplica reports whether the table has a lagging replica on a live node.
-func hasLaggingReplica(v *roll.View, t *roll.Table) bool {
-	return slices.ContainsFunc(t.Replicas, func(r roll.Replica) bool {
+func hasLaggingReplica(v *clusterview.View, t *clusterview.Table) bool {
+	return slices.ContainsFunc(t.Replicas, func(r clusterview.Replica) bool {
 		n, ok := v.Node(r.Node)
 		return ok && n.Live() && !r.Level
 	})
 }
 
-func (c *Cluster) remember(v *roll.View) {
+func (c *Cluster) remember(v *clusterview.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.addresses == nil {
@@ -241,9 +246,9 @@ func (c *Cluster) address(node string) (string, error) {
 
 // queryNodes asks each node that has a lease for its local status, and updates the node in the
 // view. It returns the tables that each node holds.
-func (c *Cluster) queryNodes(ctx context.Context, v *roll.View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
+func (c *Cluster) queryNodes(ctx context.Context, v *clusterview.View, s *api.Status) map[string]map[api.TableID]api.LocalTable {
 	out := make([]map[api.TableID]api.LocalTable, len(v.Nodes))
-	roll.AskEach(v.Nodes, func(i int, _ roll.Node) {
+	roll.AskEach(v.Nodes, func(i int, _ clusterview.Node) {
 		n := &v.Nodes[i]
 		if n.Incarnation == "" || n.Silent != "" {
 			return
@@ -261,7 +266,7 @@ func (c *Cluster) queryNodes(ctx context.Context, v *roll.View, s *api.Status) m
 	return all
 }
 
-func (c *Cluster) queryNode(ctx context.Context, n *roll.Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
+func (c *Cluster) queryNode(ctx context.Context, n *clusterview.Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
 	ctx, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 	defer cancel()
 	l, err := c.Client.LocalStatus(ctx, n.Address)
@@ -358,8 +363,8 @@ func (f catchUpTargets) addMissing(tables []api.Table, held map[string]map[api.T
 }
 
 // tableOf converts a table for the view, and marks the replicas that have caught up.
-func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.TableID]api.LocalTable) roll.Table {
-	out := roll.Table{Name: t.Name, Owner: t.Owner, Place: t.Place, Closed: t.Restore.Closed}
+func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.TableID]api.LocalTable) clusterview.Table {
+	out := clusterview.Table{Name: t.Name, Owner: t.Owner, Place: t.Place, Closed: t.Restore.Closed}
 	target, known := targets[t.ID]
 	for _, r := range t.Replicas {
 		out.Moving = out.Moving || r.Leaving || !r.Voter
@@ -369,10 +374,10 @@ func tableOf(t *api.Table, targets catchUpTargets, held map[string]map[api.Table
 		l, ok := held[r.Node][t.ID]
 		// A node that has lost its disk holds a replica with another id, which does not count.
 		present := ok && l.Replica == r.ID
-		out.Replicas = append(out.Replicas, roll.Replica{Node: r.Node, Level: known && present && l.Applied >= target})
+		out.Replicas = append(out.Replicas, clusterview.Replica{Node: r.Node, Level: known && present && l.Applied >= target})
 
 		if known && present && l.Applied < target {
-			out.Lagging = append(out.Lagging, roll.LaggingReplica{Node: r.Node, MissingEntries: target - l.Applied, SnapshotBytes: l.SnapshotBytes})
+			out.Lagging = append(out.Lagging, clusterview.LaggingReplica{Node: r.Node, MissingEntries: target - l.Applied, SnapshotBytes: l.SnapshotBytes})
 		}
 	}
 	return out
@@ -396,7 +401,7 @@ func (c *Cluster) Undrain(ctx context.Context, node string, h roll.Hold) error {
 
 // Restart implements roll.Driver: the node execs its binary and rereads its configuration, with its
 // port open.
-func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (c *Cluster) Restart(ctx context.Context, n clusterview.Node, h roll.Hold) error {
 	o := nodeOrder(h)
 	o.Binary = cmp.Or(c.Targets[n.ID].Binary, c.Binary)
 	_, err := c.Client.RestartNode(ctx, n.ID, o)

@@ -11,7 +11,8 @@ import (
 	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/store"
 )
 
@@ -74,7 +75,7 @@ func statusOfThreeNodes() api.Status {
 }
 
 // serve returns the cluster as a roll sees it, and its first view.
-func (c threeNodes) serve(t *testing.T) (*store.Cluster, *roll.View) {
+func (c threeNodes) serve(t *testing.T) (*store.Cluster, *clusterview.View) {
 	t.Helper()
 	cl, err := client.New(client.Options{Endpoints: []string{"http://a"}, Dial: inmemory.Serve(t, c).Dial})
 	if err != nil {
@@ -96,7 +97,7 @@ func (c threeNodes) wantNodeBToCount(t *testing.T, counts bool) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		_, view := c.serve(t)
-		blocked := roll.Blocked(roll.Checks(view, roll.Question{Nodes: []string{"c"}, MaxUnavailable: 2}))
+		blocked := checks.Blocked(checks.BeforeStop(view, checks.Question{Nodes: []string{"c"}, MaxUnavailable: 2}))
 		if mayStop := len(blocked) == 0; mayStop != counts {
 			t.Errorf("node c may stop: %t; these checks block: %+v", mayStop, blocked)
 		}
@@ -163,9 +164,9 @@ func TestViewWithoutProbesApprovesNoStop(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		checks := roll.Checks(view, roll.Question{Nodes: []string{"c"}, MaxUnavailable: 1})
-		if !slices.ContainsFunc(checks, func(c roll.Check) bool { return c.Name == "links" && c.Level == roll.Block }) {
-			t.Errorf("the checks are %+v", checks)
+		results := checks.BeforeStop(view, checks.Question{Nodes: []string{"c"}, MaxUnavailable: 1})
+		if !slices.ContainsFunc(results, func(c checks.Check) bool { return c.Name == "links" && c.Level == checks.Block }) {
+			t.Errorf("the checks are %+v", results)
 		}
 	})
 }

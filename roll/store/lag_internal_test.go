@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/clusterview"
 )
 
 func TestViewHasTheLagAndTheSnapshotThatANodeReports(t *testing.T) {
@@ -17,7 +17,7 @@ func TestViewHasTheLagAndTheSnapshotThatANodeReports(t *testing.T) {
 
 	got := tableOf(&table, catchUpTargets{1: 30}, reports).Lagging
 
-	want := []roll.LaggingReplica{{Node: "b", MissingEntries: 22, SnapshotBytes: 5000}}
+	want := []clusterview.LaggingReplica{{Node: "b", MissingEntries: 22, SnapshotBytes: 5000}}
 	if !slices.Equal(got, want) {
 		t.Errorf("the lagging replicas are %+v, want %+v", got, want)
 	}

@@ -7,12 +7,13 @@ import (
 	"tidal/node/kit/progress"
 	"tidal/node/kit/sleep"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 )
 
 // addLinks asks each live node which of its peers it can reach, and stores the answers in v. Each
 // node is asked directly, so the result does not depend on which endpoint supplied the cluster's
 // status.
-func (c *Cluster) addLinks(ctx context.Context, v *roll.View) {
+func (c *Cluster) addLinks(ctx context.Context, v *clusterview.View) {
 	var live []string
 	for i := range v.Nodes {
 		if v.Nodes[i].Live() {
@@ -35,7 +36,7 @@ func (c *Cluster) addLinks(ctx context.Context, v *roll.View) {
 // askLinksAgain follows a failed probe. On a busy machine one probe can fail although the link works,
 // but on a link that loses packets one can also pass. So the failure stands unless two further
 // probes pass.
-func (c *Cluster) askLinksAgain(ctx context.Context, n *roll.Node, peers []string) error {
+func (c *Cluster) askLinksAgain(ctx context.Context, n *clusterview.Node, peers []string) error {
 	const passesNeeded = 2
 	unreachedAtFirst := n.Unreached
 	for range passesNeeded {
@@ -52,7 +53,7 @@ func (c *Cluster) askLinksAgain(ctx context.Context, n *roll.Node, peers []strin
 }
 
 // askLinks asks node n which peers it can reach, and stores the remaining peers in n.unreached.
-func (c *Cluster) askLinks(ctx context.Context, n *roll.Node, peers []string) error {
+func (c *Cluster) askLinks(ctx context.Context, n *clusterview.Node, peers []string) error {
 	ctx, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 	defer cancel()
 	links, err := c.Client.Links(ctx, n.Address)

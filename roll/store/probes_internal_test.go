@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/roll"
+	"tidal/roll/clusterview"
 )
 
 func TestFailedProbeStandsUnlessTwoFurtherOnesPass(t *testing.T) {
@@ -31,7 +31,7 @@ func TestFailedProbeStandsUnlessTwoFurtherOnesPass(t *testing.T) {
 		}
 		t.Cleanup(cl.Close)
 
-		v := &roll.View{Nodes: []roll.Node{
+		v := &clusterview.View{Nodes: []clusterview.Node{
 			{ID: "a", Incarnation: "a.1", Address: node.URL},
 			{ID: "b", Incarnation: "b.1", Address: strings.Replace(node.URL, "127.0.0.1", "localhost", 1)},
 		}}

@@ -62,3 +62,24 @@ func TimeText(t time.Time) string {
 	}
 	return t.UTC().Format(time.RFC3339)
 }
+
+// shownNames limits the names that one message lists.
+const shownNames = 5
+
+// FirstNames joins the first few names of a list.
+func FirstNames(list []string) string {
+	if len(list) == 0 {
+		return "none"
+	}
+	return FirstItems("", list, ", ")
+}
+
+// FirstItems joins the first few items of a list, each with the prefix before, and counts the others.
+func FirstItems(before string, list []string, between string) string {
+	more := ""
+	if n := len(list) - shownNames; n > 0 {
+		list = list[:shownNames]
+		more = fmt.Sprintf(" and %d more", n)
+	}
+	return before + strings.Join(list, between+before) + more
+}

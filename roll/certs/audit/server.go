@@ -23,7 +23,7 @@ import (
 	"tidal/pki/certrules"
 	"tidal/pki/handshake"
 	"tidal/roll/contexts"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // verifyTimeout limits the examination of one server.

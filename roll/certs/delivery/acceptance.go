@@ -16,8 +16,8 @@ import (
 
 	"tidal/pki/certchain"
 	"tidal/pki/handshake"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
-	"tidal/roll/systems"
 )
 
 // listener is an address at which a member may ask for a certificate.

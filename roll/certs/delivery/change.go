@@ -19,8 +19,8 @@ import (
 	"tidal/pki/certchain"
 	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
-	"tidal/roll/systems"
 )
 
 const pollInterval = 500 * time.Millisecond

@@ -11,8 +11,8 @@ import (
 
 	"tidal/pki"
 	"tidal/roll/contexts"
-	"tidal/roll/probed"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
 )
 
 const unknownPortHint = `if this machine cannot reach the ports between members, set check_member_ports = "false" in the recipe's values`

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"testing"
 
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 func TestUnlistedMemberIsTriedAtItsOwnPortAndAtThoseOfTheFirstNode(t *testing.T) {

@@ -8,7 +8,9 @@ import (
 	"tidal/node/api"
 	"tidal/pki"
 	"tidal/roll"
+	"tidal/roll/clusterview"
 	"tidal/roll/operate"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -69,10 +71,10 @@ func (open Rolls) Start(ctx context.Context, dir string, nodes []string, restart
 	}
 	// Copy only some of the defaults from the operator's file. The rest do not suit this roll: for
 	// example, a renewal must never patch or reboot a machine.
-	options := roll.Options{
+	options := plans.Options{
 		Certificates:     dir,
 		Only:             nodes,
-		Driver:           roll.KindGeneric,
+		Driver:           clusterview.KindGeneric,
 		MaxUnavailable:   1,
 		Settle:           defaults.Settle,
 		Stall:            defaults.Stall,
@@ -92,7 +94,7 @@ func (open Rolls) Start(ctx context.Context, dir string, nodes []string, restart
 
 // FinishResumedRoll takes the last steps of `tidal certs renew`, if `tidal roll resume` has completed its roll. It does
 // nothing after any other roll.
-func FinishResumedRoll(ctx context.Context, session *operate.Session, plan *roll.Plan) error {
+func FinishResumedRoll(ctx context.Context, session *operate.Session, plan *plans.Plan) error {
 	if system := systemOfRoll(session, plan); system != nil {
 		return system.FinishResumed(ctx)
 	}
@@ -112,7 +114,7 @@ func AbandonAbortedRoll(ctx context.Context, session *operate.Session, aborted *
 }
 
 // systemOfRoll returns the system whose certificates a plan delivers, or nil.
-func systemOfRoll(session *operate.Session, plan *roll.Plan) *System {
+func systemOfRoll(session *operate.Session, plan *plans.Plan) *System {
 	if session.Recipe == nil || plan.Options.Certificates == "" {
 		return nil
 	}
@@ -120,7 +122,7 @@ func systemOfRoll(session *operate.Session, plan *roll.Plan) *System {
 }
 
 // NewChange returns the change that delivers the folder which a plan names. client has the recipe's own files.
-func NewChange(ctx context.Context, cluster *recipe.Cluster, client pki.Files, plan *roll.Plan, hold roll.Hold) (roll.Change, error) {
+func NewChange(ctx context.Context, cluster *recipe.Cluster, client pki.Files, plan *plans.Plan, hold roll.Hold) (roll.Change, error) {
 	f, err := readFolder(plan.Options.Certificates, cluster.Config, client)
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // This file asks a machine what listens on its TCP ports.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tidal/roll/internal/facts"
-	"tidal/roll/probed"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
+	"tidal/roll/recipe/probed"
 )
 
 // Profile holds what tidal knows of a system before it has contacted a cluster.

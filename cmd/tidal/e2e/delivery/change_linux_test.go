@@ -11,7 +11,9 @@ import (
 	"tidal/pki"
 	"tidal/roll"
 	"tidal/roll/certs/delivery"
+	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/recipe"
 )
 
@@ -20,7 +22,7 @@ import (
 type steps struct {
 	roll.Change
 
-	plan        *roll.Plan
+	plan        *plans.Plan
 	site        *site
 	cluster     *recipe.Cluster
 	hasLostLock bool
@@ -41,7 +43,7 @@ func (s *site) newSteps() *steps {
 	s.must(err)
 	probes := &http.Client{Transport: &http.Transport{TLSClientConfig: clientTLS, DisableKeepAlives: true}}
 
-	plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}, Options: roll.Options{Certificates: s.path("certs")}}
+	plan := &plans.Plan{Nodes: []plans.Planned{{Node: "a"}}, Options: plans.Options{Certificates: s.path("certs")}}
 	r := &steps{plan: plan, site: s}
 	r.cluster = &recipe.Cluster{Config: config, HTTP: probes, Holds: r.holds}
 	return r
@@ -81,7 +83,7 @@ func (r *steps) installAndRestart() {
 	r.site.t.Helper()
 	ctx := r.site.t.Context()
 	r.site.must(r.BeforeRestart(ctx, "a"))
-	r.site.must(r.cluster.Restart(ctx, roll.Node{ID: "a"}, roll.Hold{}))
+	r.site.must(r.cluster.Restart(ctx, clusterview.Node{ID: "a"}, roll.Hold{}))
 }
 
 func wantError(t *testing.T, err error, text string) {

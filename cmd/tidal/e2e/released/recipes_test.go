@@ -17,10 +17,10 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/kit/duration"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
+	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
-	"tidal/roll/systems"
 )
 
 // recipeHosts are the hosts of the nodes a, b and c in the recorded recipes.
@@ -38,9 +38,9 @@ type recipePlan struct {
 		Stall       json.Number `json:"stall"`
 		MaxRefusals uint64      `json:"max_refusals"`
 	} `json:"options"`
-	Nodes    []roll.Planned        `json:"nodes"`
-	Commands []roll.PlannedCommand `json:"commands"`
-	Canary   string                `json:"canary"`
+	Nodes    []plans.Planned        `json:"nodes"`
+	Commands []plans.PlannedCommand `json:"commands"`
+	Canary   string                 `json:"canary"`
 
 	// Only a recipe with a built-in profile has these. They tell that profile how to reach each node.
 	Profile      string                       `json:"profile,omitempty"`
@@ -190,14 +190,14 @@ func planFromBuiltInProfile(t *testing.T, path string) json.RawMessage {
 	plan.Options.Stall = json.Number(strconv.FormatInt(stall.Nanoseconds(), 10))
 
 	for _, node := range slices.Sorted(maps.Keys(cluster.Nodes)) {
-		plan.Nodes = append(plan.Nodes, roll.Planned{Node: node, Host: config.Value(node, "host")})
+		plan.Nodes = append(plan.Nodes, plans.Planned{Node: node, Host: config.Value(node, "host")})
 		plan.ValuesByNode[node] = map[string]string{}
 		for name := range cluster.Values {
 			plan.ValuesByNode[node][name] = config.Value(node, name)
 		}
 	}
 
-	described := roll.Plan{Nodes: plan.Nodes}
+	described := plans.Plan{Nodes: plan.Nodes}
 	config.Describe(&described)
 	plan.Commands = described.Commands
 

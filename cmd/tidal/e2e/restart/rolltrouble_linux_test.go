@@ -15,7 +15,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // rollTrouble is a roll with a fault at its first node.
@@ -73,7 +73,7 @@ func (c *rollTrouble) order(t *testing.T) {
 		}
 		return nil
 	})
-	var p roll.Plan
+	var p plans.Plan
 	if out := c.Roll(t, "--dry-run", "-o", "json"); out.Code != 0 || json.Unmarshal(out.Stdout, &p) != nil || len(p.Nodes) != len(c.Nodes) {
 		t.Fatalf("plan ended with %d\n%s", out.Code, out)
 	}

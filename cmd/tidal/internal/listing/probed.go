@@ -14,8 +14,8 @@ import (
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
-	"tidal/roll/probed"
 	"tidal/roll/recipe"
+	"tidal/roll/recipe/probed"
 )
 
 // ShowProbed looks at a generic cluster once and prints the result, for `tidal status` and

@@ -9,10 +9,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/node/kit/fault"
-	"tidal/roll"
 	"tidal/roll/contexts"
+	"tidal/roll/plans"
 	"tidal/roll/profile"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // These flags are also looked up by name, to learn whether they were given.
@@ -156,7 +156,7 @@ func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (
 	cluster.Secrets = f.secrets.Value()
 	cluster.SharesHosts = f.sharesHosts.Value()
 	cluster.Command = f.shellCommand()
-	if f.command == roll.PresetPatch || f.command == roll.PresetReboot {
+	if f.command == plans.PresetPatch || f.command == plans.PresetReboot {
 		cluster.Preset = f.command
 	}
 
@@ -193,7 +193,7 @@ func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (
 // recipe restarts its nodes with systemd.
 func (f *Flags) shellCommand() string {
 	switch f.command {
-	case roll.PresetPatch, roll.PresetReboot, roll.PresetSystemd:
+	case plans.PresetPatch, plans.PresetReboot, plans.PresetSystemd:
 		return ""
 	}
 	return f.command
@@ -206,7 +206,7 @@ func (f *Flags) checkCombination(c *cli.Context) error {
 	hasKubernetesFlag := c.IsSet(flagNamespace) || c.IsSet(flagKubeContext)
 
 	switch {
-	case f.command == roll.PresetFly:
+	case f.command == plans.PresetFly:
 		return errors.New("the preset fly-machines is only for tidal clusters")
 	case f.Profile == "":
 		return fmt.Errorf("--profile is missing: want %s", strings.Join(systems.Names(), ", "))

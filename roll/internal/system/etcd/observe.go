@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // observe asks every node of the recipe, and then every member that the recipe lacks. If one of the

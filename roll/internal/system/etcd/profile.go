@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"tidal/roll/internal/system"
-	"tidal/roll/probed"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
+	"tidal/roll/recipe/probed"
 )
 
 // Profile returns the profile for etcd.

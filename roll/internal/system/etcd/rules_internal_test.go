@@ -7,7 +7,7 @@ import (
 
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // In each recording, a leads if any member does. The patterns are for the nodes a, b, c and so on.

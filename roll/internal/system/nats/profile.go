@@ -10,7 +10,7 @@ import (
 
 	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // These are the keys of a recipe's values that have more than one reader.

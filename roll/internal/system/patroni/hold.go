@@ -15,7 +15,7 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // This file holds the clients of the poolers during a switchover. DESIGN.md has the reasons for its steps.

@@ -20,7 +20,7 @@ import (
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 const startOfLeader = "1700000000.5"

@@ -14,7 +14,7 @@ import (
 	"tidal/node/kit/shelltext"
 	"tidal/roll/internal/machine"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // This file decides whether a hold can work.

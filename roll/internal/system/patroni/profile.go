@@ -12,7 +12,7 @@ import (
 
 	"tidal/node/kit/duration"
 	"tidal/roll/internal/system"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 // Profile returns the profile for Patroni.

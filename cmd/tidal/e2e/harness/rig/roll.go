@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"tidal/roll"
+	"tidal/roll/reports"
 )
 
 // Rolled is the output of a `tidal roll` command.
 type Rolled struct {
 	Code           int
 	Stdout, stderr []byte
-	Report         roll.Report
+	Report         reports.Report
 	Began, Ended   time.Duration // since the writers began, if it was timed
 }
 

@@ -25,7 +25,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/shelltext"
 	"tidal/pki"
-	"tidal/roll"
+	"tidal/roll/reports"
 )
 
 // shortestLifetime is the shortest that tidal signs.
@@ -233,7 +233,7 @@ func (c *certifiedSystem) checkJournal() {
 	c.must(json.Unmarshal(text, &journal))
 	var attempts, failures uint64
 	for _, r := range journal.Rolls {
-		report, unreadable := roll.ReportOf(&r)
+		report, unreadable := reports.Of(&r)
 		c.must(unreadable)
 		onlyReloads := !slices.ContainsFunc(r.Nodes, func(n api.RollNode) bool { return n.Note != "without a restart" })
 		if report.Canary == nil || (onlyReloads && report.Refused+report.Canary.Before.Failed > 0) {

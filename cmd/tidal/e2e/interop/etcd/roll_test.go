@@ -24,7 +24,8 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign/serverconfig"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/roll"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // etcdCluster is a cluster of three etcd members under a supervisor that restarts them, like systemd.
@@ -182,7 +183,7 @@ func (e *etcdCluster) watchDown(stop <-chan struct{}) int {
 }
 
 // roll runs `tidal roll` with arguments to its end.
-func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []byte, roll.Report) {
+func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []byte, reports.Report) {
 	t.Helper()
 	cmd := exec.Command(rig.Binary(t), append([]string{"roll", "--cluster", "etcd"}, args...)...)
 	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config)
@@ -190,7 +191,7 @@ func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	_ = cmd.Run()
-	var r roll.Report
+	var r reports.Report
 	if lines := bytes.Split(bytes.TrimSpace(stdout.Bytes()), []byte("\n")); len(lines) > 0 {
 		_ = json.Unmarshal(lines[len(lines)-1], &r) // other forms have no report
 	}
@@ -247,7 +248,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	tier.SkipBelow(t, tier.Smoke)
 	e := newEtcds(t, 100*time.Millisecond)
 	config := e.recipe(t)
-	run := func(args ...string) (int, []byte, roll.Report) { return e.roll(t, config, args...) }
+	run := func(args ...string) (int, []byte, reports.Report) { return e.roll(t, config, args...) }
 	const restartCommand = "kill -TERM $(cat "
 	code, out, _ := run("--dry-run")
 	inWords := regexp.MustCompile(`(?s)leads, so it stops only after.*the system lets each node stop.*handover +ok`)
@@ -260,7 +261,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 		t.Errorf("--verbose does not show the commands:\n%s", out)
 	}
 
-	var planned roll.Plan
+	var planned plans.Plan
 	code, out, _ = run("--dry-run", "-o", "json")
 	if err := json.Unmarshal(out, &planned); err != nil || code != 0 {
 		t.Fatalf("plan: exit %d, %v\n%s", code, err, out)

@@ -14,7 +14,7 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/roll/contexts"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 func (a *app) addCommand() *cli.Command {

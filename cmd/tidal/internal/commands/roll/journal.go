@@ -14,6 +14,8 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/roll"
 	"tidal/roll/operate"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // watchInterval is the interval at which `tidal roll watch` reads the journal.
@@ -111,7 +113,7 @@ func (w *session) printRoll(ctx context.Context, id uint64) error {
 		return err
 	}
 
-	report, err := roll.ReportOf(&r)
+	report, err := reports.Of(&r)
 	if report == nil {
 		return err
 	}
@@ -134,7 +136,7 @@ func rollNotFound(id uint64, err error) error {
 	return err
 }
 
-func journalRows(r *api.Roll, p *roll.Plan, isForTerminal bool) [][]string {
+func journalRows(r *api.Roll, p *plans.Plan, isForTerminal bool) [][]string {
 	var rows [][]string
 	for _, n := range p.Nodes {
 		row := []string{n.Node, "waits", "-", "-"}
@@ -229,7 +231,7 @@ func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
 // reportEnd prints the report of a watched roll that is no longer running. It returns an error if
 // the roll is paused or aborted.
 func (w *session) reportEnd(r *api.Roll) error {
-	report, err := roll.ReportOf(r)
+	report, err := reports.Of(r)
 	if report != nil {
 		err = w.printReport(report)
 	}

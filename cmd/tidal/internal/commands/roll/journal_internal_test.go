@@ -12,9 +12,9 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/node/kit/fault"
-	"tidal/roll"
 	"tidal/roll/operate"
 	"tidal/roll/recipe"
+	"tidal/roll/reports"
 )
 
 // journalWithPausedRoll returns a journal whose roll has paused after three refused requests.
@@ -31,7 +31,7 @@ func journalWithPausedRoll(t *testing.T) *recipe.File {
 		t.Fatal(err)
 	}
 
-	report, err := json.Marshal(roll.Report{Event: "report", Roll: 1, Epoch: 1, Status: "paused", Requests: 40, Refused: 3, Nodes: []roll.NodeReport{{Node: "a", Refused: 3}}})
+	report, err := json.Marshal(reports.Report{Event: "report", Roll: 1, Epoch: 1, Status: "paused", Requests: 40, Refused: 3, Nodes: []reports.NodeReport{{Node: "a", Refused: 3}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,15 +52,15 @@ func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 			printer: &printer{App: console.App{Stdout: &out, Stderr: t.Output()}, printsJSON: format == console.FormatJSON},
 			Session: &operate.Session{Journal: journal},
 		}
-		reports := func() bool { return strings.Contains(strings.ToLower(out.String()), "p99") }
-		if err := w.printRoll(t.Context(), 0); err != nil || !reports() {
+		printsReport := func() bool { return strings.Contains(strings.ToLower(out.String()), "p99") }
+		if err := w.printRoll(t.Context(), 0); err != nil || !printsReport() {
 			t.Errorf("paused it is shown as %s, %v", &out, err)
 		}
 		if _, err := w.Journal.ChangeRoll(t.Context(), api.RollTake, 1, api.RollChange{Epoch: 1, By: "bob"}); err != nil {
 			t.Fatal(err)
 		}
 		out.Reset()
-		if err := w.printRoll(t.Context(), 0); err != nil || reports() || strings.Contains(out.String(), "paused") {
+		if err := w.printRoll(t.Context(), 0); err != nil || printsReport() || strings.Contains(out.String(), "paused") {
 			t.Errorf("resumed it is shown as %s, %v", &out, err)
 		}
 		r, err := w.Journal.ChangeRoll(t.Context(), api.RollUnlock, 1, api.RollChange{By: "eve", Why: "unlocked by eve"})
@@ -72,7 +72,7 @@ func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 			t.Errorf("watched it ends with %v", err)
 		}
 		if format == console.FormatJSON {
-			var last roll.Report
+			var last reports.Report
 			if err = json.Unmarshal(out.Bytes(), &last); err != nil || last.Status != "aborted" || last.Refused != 3 || !strings.Contains(last.Nodes[0].Unknown, "from the last pause to epoch 3") {
 				t.Errorf("unlocked its last line is %s, %v", &out, err)
 			}

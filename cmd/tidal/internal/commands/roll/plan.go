@@ -12,13 +12,15 @@ import (
 	"tidal/node/kit/escape"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/operate"
+	"tidal/roll/plans"
 	"tidal/roll/store"
 )
 
 // ShowPlan implements operate.Display.
-func (w *printer) ShowPlan(p *roll.Plan) error {
+func (w *printer) ShowPlan(p *plans.Plan) error {
 	if w.printsJSON {
 		return nil
 	}
@@ -26,7 +28,7 @@ func (w *printer) ShowPlan(p *roll.Plan) error {
 }
 
 // ShowPreview implements operate.Display.
-func (w *printer) ShowPreview(p *roll.Plan) error {
+func (w *printer) ShowPreview(p *plans.Plan) error {
 	if w.printsJSON {
 		return w.WriteJSON(p)
 	}
@@ -34,7 +36,7 @@ func (w *printer) ShowPreview(p *roll.Plan) error {
 }
 
 // ConfirmPlan implements operate.Display.
-func (w *printer) ConfirmPlan(p *roll.Plan) error {
+func (w *printer) ConfirmPlan(p *plans.Plan) error {
 	atOnce := max(p.Options.MaxUnavailable, 1)
 	for _, n := range p.Nodes {
 		if n.Machine != "" {
@@ -61,7 +63,7 @@ func (w *printer) ConfirmPlan(p *roll.Plan) error {
 // printPlan prints a plan. The commands come first because they are long, and the steps and checks
 // should be next to the request for confirmation. A plan with a built-in profile says in words what will
 // happen, and so shows its commands only on request.
-func (w *printer) printPlan(p *roll.Plan, showsPassedChecks bool) error {
+func (w *printer) printPlan(p *plans.Plan, showsPassedChecks bool) error {
 	hidesCommands := p.Profile != "" && !w.isVerbose
 	if rows := commandRows(p); len(rows) > 0 && !hidesCommands {
 		if err := w.printSection([]string{"NODE", "WHAT", "COMMAND"}, rows); err != nil {
@@ -88,7 +90,7 @@ func (w *printer) printPlan(p *roll.Plan, showsPassedChecks bool) error {
 
 	var rows [][]string
 	for i, c := range p.Checks {
-		if showsPassedChecks || c.Level != roll.OK {
+		if showsPassedChecks || c.Level != checks.OK {
 			rows = append(rows, []string{c.Name, string(c.Level), detailInPlan(p, i)})
 		}
 	}
@@ -100,15 +102,15 @@ func (w *printer) printPlan(p *roll.Plan, showsPassedChecks bool) error {
 
 // detailInPlan returns the detail of a plan's check. The first row of each check concerns the nodes that stop first. It
 // names them if a later row has another result, because the two would seem to contradict each other.
-func detailInPlan(p *roll.Plan, position int) string {
+func detailInPlan(p *plans.Plan, position int) string {
 	check := p.Checks[position]
-	isFirstRow := slices.IndexFunc(p.Checks, func(other roll.Check) bool { return other.Name == check.Name }) == position
-	differsLater := slices.ContainsFunc(p.Checks[position+1:], func(later roll.Check) bool {
+	isFirstRow := slices.IndexFunc(p.Checks, func(other checks.Check) bool { return other.Name == check.Name }) == position
+	differsLater := slices.ContainsFunc(p.Checks[position+1:], func(later checks.Check) bool {
 		return later.Name == check.Name && later.Level != check.Level && strings.HasPrefix(later.Detail, "node")
 	})
 
 	rolled := p.Rolled()
-	if !isFirstRow || !differsLater || check.Level != roll.OK || len(rolled) == 0 {
+	if !isFirstRow || !differsLater || check.Level != checks.OK || len(rolled) == 0 {
 		return check.Detail
 	}
 
@@ -117,7 +119,7 @@ func detailInPlan(p *roll.Plan, position int) string {
 }
 
 // versionNote names the versions before and after an upgrade or a rollback. It returns "" for any other roll.
-func versionNote(p *roll.Plan) string {
+func versionNote(p *plans.Plan) string {
 	var before, after []string
 	for _, n := range p.Nodes {
 		wanted := p.Options.TargetOf(n.Node).Version
@@ -138,17 +140,17 @@ func versionNote(p *roll.Plan) string {
 
 // printHarms lists what the roll would make unavailable, and what it would erase. It never shortens the
 // second list, because --allow-data-loss accepts exactly that.
-func (w *printer) printHarms(p *roll.Plan) error {
+func (w *printer) printHarms(p *plans.Plan) error {
 	const shownOutages = 20
 
-	disposable := slices.DeleteFunc(slices.Concat(p.Outages, p.Losses), func(harm roll.Harm) bool { return !harm.IsDisposable })
+	disposable := slices.DeleteFunc(slices.Concat(p.Outages, p.Losses), func(harm plans.Harm) bool { return !harm.IsDisposable })
 	if len(disposable) > 0 {
 		if err := w.WriteTextf("Named as disposable:\n%s\n\n", strings.Join(harmLines(disposable), "\n")); err != nil {
 			return err
 		}
 	}
 
-	outages := harmLines(roll.WithoutDisposable(p.Outages))
+	outages := harmLines(plans.WithoutDisposable(p.Outages))
 	if hidden := len(outages) - shownOutages; hidden > 0 && !w.isVerbose {
 		outages = append(outages[:shownOutages], fmt.Sprintf("  --verbose shows %d more.", hidden))
 	}
@@ -158,14 +160,14 @@ func (w *printer) printHarms(p *roll.Plan) error {
 		}
 	}
 
-	losses := roll.WithoutDisposable(p.Losses)
+	losses := plans.WithoutDisposable(p.Losses)
 	if len(losses) == 0 {
 		return nil
 	}
 	return w.WriteTextf("Erased by the roll, which needs --allow-data-loss:\n%s\n\n", strings.Join(harmLines(losses), "\n"))
 }
 
-func harmLines(harms []roll.Harm) []string {
+func harmLines(harms []plans.Harm) []string {
 	var lines []string
 	for _, harm := range harms {
 		lines = append(lines, "  "+escape.Controls(harm.Subject+" "+harm.Detail))
@@ -175,11 +177,11 @@ func harmLines(harms []roll.Harm) []string {
 
 // actionText says what the roll does to the nodes, such as "restarted" or "rebooted". The result
 // completes the sentence "The nodes will be ...".
-func actionText(o roll.Options) string {
+func actionText(o plans.Options) string {
 	switch {
 	case !o.Reboots():
 		return "restarted"
-	case o.Preset == roll.PresetPatch:
+	case o.Preset == plans.PresetPatch:
 		return "patched and rebooted"
 	}
 	return "rebooted"
@@ -187,7 +189,7 @@ func actionText(o roll.Options) string {
 
 // planNotes returns the notes of the profile, those on the condition and the hooks, and one for each cluster that
 // shares the machines.
-func planNotes(p *roll.Plan) []string {
+func planNotes(p *plans.Plan) []string {
 	notes := slices.Concat(p.Notes, commandNotes(&p.Options))
 	if versions := versionNote(p); versions != "" {
 		notes = append(notes, versions)
@@ -212,21 +214,21 @@ func (w *printer) printSection(headings []string, rows [][]string) error {
 }
 
 // stepRows returns the table of a plan's nodes. Nodes that stop together have the same number.
-func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
+func stepRows(p *plans.Plan) (headings []string, rows [][]string) {
 	methodsByDriver := map[string]string{
-		roll.DriverInPlace:    "restart in place",
-		roll.DriverExec:       "restart by command",
-		roll.DriverManual:     "you restart it",
-		roll.DriverKubernetes: "replace its pod",
-		roll.KindGeneric:      "restart by commands",
+		plans.DriverInPlace:     "restart in place",
+		plans.DriverExec:        "restart by command",
+		plans.DriverManual:      "you restart it",
+		plans.DriverKubernetes:  "replace its pod",
+		clusterview.KindGeneric: "restart by commands",
 	}
 	method := methodsByDriver[p.Options.Driver]
-	if p.Kind == roll.KindGeneric && p.Options.Reboots() {
+	if p.Kind == clusterview.KindGeneric && p.Options.Reboots() {
 		method = p.Options.Preset
 	}
 
 	headings = []string{"NODE", "STEP", "READY", "ROLE", "TABLES", "ZONE", "VERSION", "INCARNATION"}
-	if p.Kind == roll.KindGeneric {
+	if p.Kind == clusterview.KindGeneric {
 		headings[4] = "GROUP"
 	}
 
@@ -242,7 +244,7 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		if n.Ready {
 			ready = "yes"
 		}
-		if p.Kind == roll.KindGeneric {
+		if p.Kind == clusterview.KindGeneric {
 			holds = phrase.OrDash(n.Group)
 		}
 		role := cmp.Or(n.SystemRole, n.Role)
@@ -262,10 +264,10 @@ func incarnationText(incarnation string) string {
 }
 
 // commandRows returns a row for each line of the plan's commands.
-func commandRows(p *roll.Plan) [][]string {
+func commandRows(p *plans.Plan) [][]string {
 	all := p.Commands
 	if p.Canary != "" {
-		all = append(slices.Clip(all), roll.PlannedCommand{Node: "-", What: "canary", Command: p.Canary})
+		all = append(slices.Clip(all), plans.PlannedCommand{Node: "-", What: "canary", Command: p.Canary})
 	}
 	var rows [][]string
 	for _, c := range all {
@@ -298,7 +300,7 @@ func commandLines(command string) []string {
 }
 
 // commandNotes returns a sentence for the condition and for each hook.
-func commandNotes(o *roll.Options) []string {
+func commandNotes(o *plans.Options) []string {
 	var notes []string
 	if o.If != "" {
 		notes = append(notes, conditionNote(o))
@@ -317,16 +319,16 @@ func commandNotes(o *roll.Options) []string {
 	return notes
 }
 
-func conditionNote(o *roll.Options) string {
+func conditionNote(o *plans.Options) string {
 	condition := "this command succeeds on the machine that runs the roll: " + o.If
 	switch o.If {
-	case roll.ConditionOutdated:
+	case plans.ConditionOutdated:
 		condition = "the node is outdated."
-	case roll.ConditionRebootRequired:
+	case plans.ConditionRebootRequired:
 		condition = "the machine says over ssh that it needs a reboot."
 	}
 
-	if o.Preset == roll.PresetPatch {
+	if o.Preset == plans.PresetPatch {
 		return "After its patch, a node restarts if it runs replaced files. Its machine reboots only if " + condition
 	}
 	return "A node stops only if " + condition

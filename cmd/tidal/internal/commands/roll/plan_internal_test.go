@@ -4,11 +4,12 @@ import (
 	"slices"
 	"testing"
 
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 func TestPlanOfAnUpgradeNamesBothVersions(t *testing.T) {
-	plan := &roll.Plan{Nodes: []roll.Planned{
+	plan := &plans.Plan{Nodes: []plans.Planned{
 		{Node: "a", Version: "0.7.0"}, {Node: "b", Version: "0.6.0"}, {Node: "c", Version: "0.7.0"}, {Node: "d", Version: "0.5.0", Skip: "excluded"},
 	}}
 	if notes := planNotes(plan); len(notes) > 0 {
@@ -22,12 +23,12 @@ func TestPlanOfAnUpgradeNamesBothVersions(t *testing.T) {
 }
 
 func TestCheckWithTwoResultsNamesTheNodeOfEach(t *testing.T) {
-	plan := &roll.Plan{
-		Nodes: []roll.Planned{{Node: "c", Set: 1}, {Node: "a", Set: 2}},
-		Checks: []roll.Check{
-			{Name: "quorum", Level: roll.OK, Detail: "it remains"},
-			{Name: "links", Level: roll.OK, Detail: "they work"},
-			{Name: "quorum", Level: roll.Block, Detail: "node a: it would be lost"},
+	plan := &plans.Plan{
+		Nodes: []plans.Planned{{Node: "c", Set: 1}, {Node: "a", Set: 2}},
+		Checks: []checks.Check{
+			{Name: "quorum", Level: checks.OK, Detail: "it remains"},
+			{Name: "links", Level: checks.OK, Detail: "they work"},
+			{Name: "quorum", Level: checks.Block, Detail: "node a: it would be lost"},
 		},
 	}
 

@@ -15,6 +15,8 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/roll"
 	"tidal/roll/operate"
+	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // briefWait limits the messages about waits when --verbose is not given. Such a message gets a
@@ -171,7 +173,7 @@ func (s *progress) clearLocked() {
 }
 
 // Finish implements operate.Progress.
-func (s *progress) Finish(p *roll.Plan, report *roll.Report, isDone bool) error {
+func (s *progress) Finish(p *plans.Plan, report *reports.Report, isDone bool) error {
 	s.mu.Lock()
 	s.clearLocked()
 	s.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // askedTerminal calls a function once, in the middle of writing the line of a wait.
@@ -73,7 +74,7 @@ func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
 
 // A node that is still compared must not look finished to a person, and scripts get the names that releases have printed.
 func TestTerminalGetsTheLabelOfAStateAndAPipeItsName(t *testing.T) {
-	plan := &roll.Plan{Nodes: []roll.Planned{{Node: "a"}}}
+	plan := &plans.Plan{Nodes: []plans.Planned{{Node: "a"}}}
 
 	for _, c := range []struct {
 		state         roll.State

@@ -11,12 +11,12 @@ import (
 
 	"tidal/node/kit/escape"
 	"tidal/node/kit/plural"
-	"tidal/roll"
 	"tidal/roll/canary"
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
+	"tidal/roll/reports"
 )
 
-func (w *printer) printReport(r *roll.Report) error {
+func (w *printer) printReport(r *reports.Report) error {
 	if w.printsJSON {
 		return w.writeLine(r)
 	}
@@ -44,7 +44,7 @@ func (w *printer) NotBegun(err error) error {
 	if !w.printsJSON {
 		return err
 	}
-	r := roll.Report{Event: "report", Status: "not-begun", Nodes: []roll.NodeReport{}}
+	r := reports.Report{Event: "report", Status: "not-begun", Nodes: []reports.NodeReport{}}
 	if err != nil {
 		r.Why = err.Error()
 	}
@@ -61,7 +61,7 @@ func (w *printer) writeLine(v any) error {
 }
 
 // printOutcomes says what a roll with reboots has done to each node, and which packages it has upgraded.
-func (w *printer) printOutcomes(report *roll.Report) {
+func (w *printer) printOutcomes(report *reports.Report) {
 	hasUpgradedTidal := false
 	for i := range report.Outcomes {
 		outcome := &report.Outcomes[i]
@@ -83,13 +83,13 @@ func (w *printer) printOutcomes(report *roll.Report) {
 }
 
 // actionOnNodeText continues the sentence "node a was".
-func actionOnNodeText(outcome *roll.Outcome) string {
+func actionOnNodeText(outcome *reports.Outcome) string {
 	byRoll := string(outcome.Action)
 	if outcome.Replaced != "" {
 		byRoll += ", because " + outcome.Replaced + " was replaced"
 	}
 
-	rollHasStoppedIt := outcome.Action == roll.Rebooted || outcome.Replaced != ""
+	rollHasStoppedIt := outcome.Action == reports.Rebooted || outcome.Replaced != ""
 	switch {
 	case outcome.RestartedBy == "":
 		return byRoll
@@ -99,7 +99,7 @@ func actionOnNodeText(outcome *roll.Outcome) string {
 	return "restarted by " + outcome.RestartedBy
 }
 
-func packagesText(outcome *roll.Outcome) string {
+func packagesText(outcome *reports.Outcome) string {
 	names := slices.Clone(outcome.Packages)
 	if outcome.MorePackages > 0 {
 		names = append(names, fmt.Sprintf("%d more", outcome.MorePackages))
@@ -115,7 +115,7 @@ func packagesText(outcome *roll.Outcome) string {
 }
 
 // printOutdated names the nodes that a roll has left outdated, and says each procedure once.
-func (w *printer) printOutdated(nodes []roll.OutdatedNode) {
+func (w *printer) printOutdated(nodes []reports.OutdatedNode) {
 	var procedures []string
 	for _, n := range nodes {
 		if n.Unknown != "" {
@@ -133,7 +133,7 @@ func (w *printer) printOutdated(nodes []roll.OutdatedNode) {
 }
 
 // printRequests prints what the nodes of tidal have counted.
-func (w *printer) printRequests(r *roll.Report) error {
+func (w *printer) printRequests(r *reports.Report) error {
 	rows := make([][]string, 0, len(r.Nodes)+1)
 	line := func(name string, requests, refused uint64, longest float64, shut string, before, during float64) []string {
 		return []string{name, strconv.FormatUint(requests, 10), strconv.FormatUint(refused, 10), ms(longest), shut, p99(before), p99(during)}
@@ -166,14 +166,14 @@ func (w *printer) printRequests(r *roll.Report) error {
 }
 
 // droppedText keeps the last line of a report from claiming that no request has failed, if that is unknown.
-func droppedText(r *roll.Report) string {
+func droppedText(r *reports.Report) string {
 	if r.Dropped == 0 {
 		return ""
 	}
 	return "; it is unknown whether requests failed on " + plural.Count(r.Dropped, "dropped connection")
 }
 
-func reasonsOf(r *roll.Report) string {
+func reasonsOf(r *reports.Report) string {
 	if r.Refused == 0 {
 		return fmt.Sprintf("0 of %d requests were refused", r.Requests)
 	}
@@ -196,7 +196,7 @@ func p99(v float64) string {
 }
 
 // printCanary prints the canary's results, since the nodes count no requests.
-func (w *printer) printCanary(r *roll.Report) error {
+func (w *printer) printCanary(r *reports.Report) error {
 	if r.Canary == nil {
 		_, err := fmt.Fprintln(w.Stdout, escape.Lines(r.Unknown))
 		w.Notef("roll %d is %s; refusals were not counted: there was no canary", r.Roll, r.Status)
@@ -243,7 +243,7 @@ func (w *printer) printCanary(r *roll.Report) error {
 
 // lastLineOfReport also has the result on the applications' route. The canary bypasses a hold of the poolers, so its
 // failures alone would suggest that queries have failed.
-func lastLineOfReport(r *roll.Report) string {
+func lastLineOfReport(r *reports.Report) string {
 	attempts := r.Canary.During.Attempts + r.Canary.After.Attempts
 	line := fmt.Sprintf("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, attempts)
 	if r.Route == nil || r.Route.SinceFirstStep().Attempts == 0 {

@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/roll"
 	"tidal/roll/canary"
+	"tidal/roll/reports"
 )
 
 // Scripts read the last line of a report, so the caveats must come before it.
 func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 	var notes strings.Builder
 	out := &printer{App: console.App{Stdout: io.Discard, Stderr: &notes}}
-	report := roll.Report{Roll: 1, Status: "done", Caveats: []string{"no client sent a request"}}
+	report := reports.Report{Roll: 1, Status: "done", Caveats: []string{"no client sent a request"}}
 	if err := out.printReport(&report); err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 }
 
 func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
-	report := roll.Report{Roll: 1, Status: "done", Refused: 1, Canary: &canary.Report{During: canary.Phase{Attempts: 168, Failed: 1}}}
+	report := reports.Report{Roll: 1, Status: "done", Refused: 1, Canary: &canary.Report{During: canary.Phase{Attempts: 168, Failed: 1}}}
 	const ofCanary = "roll 1 is done: 1 of 168 attempts of the canary failed"
 	if got := lastLineOfReport(&report); got != ofCanary {
 		t.Errorf("without a route, the line is %q", got)
@@ -40,7 +40,7 @@ func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
 func TestLastLineOfAReportLeavesDroppedConnectionsOpen(t *testing.T) {
 	var notes strings.Builder
 	out := &printer{App: console.App{Stdout: io.Discard, Stderr: &notes}}
-	if err := out.printReport(&roll.Report{Roll: 1, Status: "done", Dropped: 2}); err != nil {
+	if err := out.printReport(&reports.Report{Roll: 1, Status: "done", Dropped: 2}); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.HasSuffix(notes.String(), "; it is unknown whether requests failed on 2 dropped connections\n") {

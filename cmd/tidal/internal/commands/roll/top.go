@@ -6,9 +6,10 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
-	"tidal/roll"
+	"tidal/roll/checks"
 	"tidal/roll/contexts"
 	"tidal/roll/operate"
+	"tidal/roll/plans"
 	"tidal/tui"
 )
 
@@ -42,11 +43,11 @@ func (t *TopRoller) Plan(ctx context.Context) (tui.RollPlan, error) {
 		return tui.RollPlan{}, err
 	}
 	out := tui.RollPlan{Nodes: p.Rolled(), Action: actionText(p.Options), Notes: planNotes(p)}
-	if p.Options.Driver == roll.DriverInPlace {
+	if p.Options.Driver == plans.DriverInPlace {
 		out.Action += " in place"
 	}
 	for _, c := range p.Checks {
-		if c.Level == roll.Warn {
+		if c.Level == checks.Warn {
 			out.Notes = append(out.Notes, "check "+c.Name+": "+c.Detail)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 	rollcommand "tidal/cmd/tidal/internal/commands/roll"
 	"tidal/node/api"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 	"tidal/tui"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 const (
@@ -83,7 +83,7 @@ func valuesOfSetup(c *site.Cluster) placeholderValues {
 }
 
 // addValuesOfPlan adds the values that only a journal needs.
-func (v placeholderValues) addValuesOfPlan(plan *roll.Plan) {
+func (v placeholderValues) addValuesOfPlan(plan *plans.Plan) {
 	v["FINGERPRINT_OF_RECIPE"] = plan.ClusterID
 	for _, node := range plan.Nodes {
 		suffix := "_OF_" + strings.ToUpper(node.Node)

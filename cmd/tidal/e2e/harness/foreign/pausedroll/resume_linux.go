@@ -17,7 +17,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/node/api"
-	"tidal/roll"
+	"tidal/roll/plans"
 )
 
 // Folder is the name of the folder in a release's record that has a paused roll of each system.
@@ -192,12 +192,12 @@ func encodeJSON[T any](t *testing.T, value T) []byte {
 }
 
 // awaitPlanOf returns a binary's plan, once none of its checks blocks or warns.
-func awaitPlanOf(t *testing.T, c *site.Cluster, binary string) *roll.Plan {
+func awaitPlanOf(t *testing.T, c *site.Cluster, binary string) *plans.Plan {
 	t.Helper()
 	c.AwaitPlan(t)
 	output := c.AwaitSuccess(t, binary, "roll", "--dry-run", "-o", "json")
 
-	var plan roll.Plan
+	var plan plans.Plan
 	if err := json.Unmarshal(output, &plan); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}

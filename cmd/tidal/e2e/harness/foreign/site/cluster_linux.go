@@ -16,7 +16,8 @@ import (
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/plans"
 )
 
 const (
@@ -112,12 +113,12 @@ func (c *Cluster) DescribeForDelivery(t *testing.T, profile string) {
 }
 
 // planWhen makes plans until one is accepted.
-func (c *Cluster) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *roll.Plan {
+func (c *Cluster) planWhen(t *testing.T, accept func(p *plans.Plan) bool) *plans.Plan {
 	t.Helper()
-	var p *roll.Plan
+	var p *plans.Plan
 	rig.Eventually(t, 2*time.Minute, func() error {
 		_, out, talk := c.Tidal(t, "roll", "--dry-run", "-o", "json")
-		p = new(roll.Plan)
+		p = new(plans.Plan)
 		if json.Unmarshal(out, p) != nil || !accept(p) {
 			<-time.After(time.Second)
 			return fmt.Errorf("%s%+v", talk, p.Checks)
@@ -128,10 +129,10 @@ func (c *Cluster) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *roll.P
 }
 
 // AwaitPlan waits until no check blocks or warns.
-func (c *Cluster) AwaitPlan(t *testing.T) *roll.Plan {
+func (c *Cluster) AwaitPlan(t *testing.T) *plans.Plan {
 	t.Helper()
-	return c.planWhen(t, func(p *roll.Plan) bool {
-		return !slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Level == roll.Block || c.Level == roll.Warn })
+	return c.planWhen(t, func(p *plans.Plan) bool {
+		return !slices.ContainsFunc(p.Checks, func(c checks.Check) bool { return c.Level == checks.Block || c.Level == checks.Warn })
 	})
 }
 

@@ -15,7 +15,9 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/kit/shelltext"
-	"tidal/roll"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
 
 // CheckLossFailsRoll rolls the first node of the plan, and runs erase afterwards.
@@ -136,7 +138,7 @@ func (c *Cluster) withLeaderAt(t *testing.T, index int) []*foreign.Service {
 	t.Helper()
 	p := c.AwaitPlan(t)
 	last := p.Nodes[len(p.Nodes)-1]
-	if last.Role != roll.RoleLeader || p.Nodes[0].Role != roll.RoleFollower || last.Version == "" {
+	if last.Role != clusterview.RoleLeader || p.Nodes[0].Role != clusterview.RoleFollower || last.Version == "" {
 		t.Fatalf("the plan has %+v", p.Nodes)
 	}
 	from := (slices.IndexFunc(c.All, func(s *foreign.Service) bool { return s.ID == last.Node }) - index + len(c.All)) % len(c.All)
@@ -209,8 +211,8 @@ func (c *Cluster) checkRefusals(t *testing.T) {
 
 func (c *Cluster) awaitUnsafe(t *testing.T) {
 	t.Helper()
-	c.planWhen(t, func(p *roll.Plan) bool {
-		at := slices.IndexFunc(p.Checks, func(c roll.Check) bool { return c.Name == "safe" && c.Level == roll.Block })
+	c.planWhen(t, func(p *plans.Plan) bool {
+		at := slices.IndexFunc(p.Checks, func(c checks.Check) bool { return c.Name == "safe" && c.Level == checks.Block })
 		if at >= 0 {
 			t.Logf("safe: %s", p.Checks[at].Detail)
 		}

@@ -16,7 +16,7 @@ import (
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
-	"tidal/roll/probed"
+	"tidal/roll/recipe/probed"
 )
 
 // AgreementGoal is the time in which top should show a fault.

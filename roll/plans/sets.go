@@ -1,13 +1,16 @@
-package roll
+package plans
 
 import (
 	"slices"
+
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 )
 
 // nextSet chooses the nodes that stop together next. It takes the first node in order, and adds
 // each later node if the checks allow the larger set to be down at once. The parameter most limits
 // the size of the set.
-func nextSet(v *View, order []string, most int, question func(nodes []string) Question) []string {
+func nextSet(v *clusterview.View, order []string, most int, question func(nodes []string) checks.Question) []string {
 	set := order[:1:1]
 	for _, id := range order[1:] {
 		if len(set) >= most {
@@ -15,10 +18,10 @@ func nextSet(v *View, order []string, most int, question func(nodes []string) Qu
 		}
 		// Keep leaders and other nodes in separate sets, so that a leader cannot hand its
 		// leadership to a node that stops with it.
-		if v.handsOver(id) != v.handsOver(set[0]) {
+		if handsOver(v, id) != handsOver(v, set[0]) {
 			continue
 		}
-		if more := append(slices.Clone(set), id); len(Blocked(Checks(v, question(more)))) == 0 {
+		if more := append(slices.Clone(set), id); len(checks.Blocked(checks.BeforeStop(v, question(more)))) == 0 {
 			set = more
 		}
 	}
@@ -27,14 +30,14 @@ func nextSet(v *View, order []string, most int, question func(nodes []string) Qu
 
 // handsOver reports whether the given node is a leader in a generic cluster, and has a drain
 // command that moves its leadership to another node.
-func (v *View) handsOver(id string) bool {
+func handsOver(v *clusterview.View, id string) bool {
 	n, ok := v.Node(id)
 	return ok && n.Leads && n.MetaVoter
 }
 
 // sets divides the nodes into the sets that stop together. order lists the nodes in rolling order.
-func (p *Plan) sets(v *View, order []string) [][]string {
-	if p.hasSharedMachines() {
+func (p *Plan) sets(v *clusterview.View, order []string) [][]string {
+	if p.HasSharedMachines() {
 		return p.setsByMachine(order)
 	}
 
@@ -46,7 +49,7 @@ func (p *Plan) sets(v *View, order []string) [][]string {
 			untilNextPause := n - planned%n
 			most = min(most, untilNextPause)
 		}
-		set := slices.Clone(nextSet(v, rest, most, p.question))
+		set := slices.Clone(nextSet(v, rest, most, p.Question))
 		out = append(out, set)
 		rest = slices.DeleteFunc(rest, func(id string) bool { return slices.Contains(set, id) })
 	}
@@ -70,14 +73,14 @@ func (p *Plan) StopsWith(id string) []string {
 	return out
 }
 
-// batch returns the nodes of rest that are stopped next. It begins with the first node in rolling
+// Batch returns the nodes of rest that are stopped next. It begins with the first node in rolling
 // order. It then adds the nodes that the plan has put in the same set, as far as the checks allow
 // that now. The parameter most limits the size of the batch.
-func (p *Plan) batch(v *View, rest []string, most int, question func(nodes []string) Question) []string {
+func (p *Plan) Batch(v *clusterview.View, rest []string, most int, question func(nodes []string) checks.Question) []string {
 	order := Order(v, rest)
 	first := order[0]
-	if p.hasSharedMachines() {
-		return p.nodesOnMachineOf(first)
+	if p.HasSharedMachines() {
+		return p.NodesOnMachineOf(first)
 	}
 
 	planned := p.StopsWith(order[0])
@@ -89,13 +92,14 @@ func (p *Plan) batch(v *View, rest []string, most int, question func(nodes []str
 // replica of two shards of Valkey. Its reboot stops them all. The first of them in the plan takes the
 // usual steps, which include the patch and the reboot. The others are its companions.
 
-func (p *Plan) hasSharedMachines() bool {
+// HasSharedMachines reports whether the roll reboots such a machine.
+func (p *Plan) HasSharedMachines() bool {
 	return slices.ContainsFunc(p.Nodes, func(n Planned) bool { return n.Machine != "" && n.Skip == "" })
 }
 
-// nodesOnMachineOf returns the given node and those that a reboot of its machine stops too, in the order of
+// NodesOnMachineOf returns the given node and those that a reboot of its machine stops too, in the order of
 // the plan.
-func (p *Plan) nodesOnMachineOf(id string) []string {
+func (p *Plan) NodesOnMachineOf(id string) []string {
 	shared := p.PlannedNode(id).Machine
 	if shared == "" {
 		return []string{id}
@@ -112,7 +116,7 @@ func (p *Plan) nodesOnMachineOf(id string) []string {
 
 // IsFirstOnMachine reports whether the roll reboots the node's machine in the name of that node. That is so
 // for every node that has a machine of its own.
-func (p *Plan) IsFirstOnMachine(id string) bool { return p.nodesOnMachineOf(id)[0] == id }
+func (p *Plan) IsFirstOnMachine(id string) bool { return p.NodesOnMachineOf(id)[0] == id }
 
 // setsByMachine returns one set for each machine. order lists the nodes in rolling order.
 func (p *Plan) setsByMachine(order []string) [][]string {
@@ -122,26 +126,11 @@ func (p *Plan) setsByMachine(order []string) [][]string {
 		if isPlaced[id] {
 			continue
 		}
-		set := p.nodesOnMachineOf(id)
+		set := p.NodesOnMachineOf(id)
 		for _, placed := range set {
 			isPlaced[placed] = true
 		}
 		sets = append(sets, set)
 	}
 	return sets
-}
-
-// ownCompanionsOf returns the other nodes of this cluster that the given node takes through a reboot. In the
-// roll of a neighbour there are none, because the main roll leads all nodes of the machine.
-func (r *Runner) ownCompanionsOf(id string) []*companion {
-	if r.main != nil || !r.Plan.IsFirstOnMachine(id) {
-		return nil
-	}
-
-	var companions []*companion
-	for _, other := range r.Plan.nodesOnMachineOf(id)[1:] {
-		shared := SharedHost{Node: id, Cluster: r.Plan.Cluster, OtherNode: other}
-		companions = append(companions, &companion{SharedHost: shared, runner: r})
-	}
-	return companions
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/roll/systems"
+	"tidal/roll/profile/systems"
 )
 
 func TestPoolersAreReadAsPeopleTypeThem(t *testing.T) {

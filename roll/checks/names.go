@@ -1,4 +1,7 @@
-package checkname
+package checks
+
+// Several packages decide by the names of the checks whether a node may stop, and a misspelt string would compile. Plans
+// and reports show the names, so a released one never changes. The reference of rolls describes each check.
 
 // These checks concern every cluster.
 const (

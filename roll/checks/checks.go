@@ -1,4 +1,4 @@
-package roll
+package checks
 
 import (
 	"fmt"
@@ -6,8 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
-	"tidal/roll/checkname"
+	"tidal/roll/clusterview"
 )
 
 // Level is the severity of a check.
@@ -33,7 +34,7 @@ type Check struct {
 	MayPass bool `json:"-"`
 }
 
-// Question is the input of Checks. It names the nodes that are to be restarted, and the limits that
+// Question is the input of BeforeStop. It names the nodes that are to be restarted, and the limits that
 // apply.
 type Question struct {
 	Nodes []string // the nodes that would be down together
@@ -60,17 +61,26 @@ type Question struct {
 	Kind        string // KindGeneric, or empty for a tidal cluster
 	Canary      bool   // whether a canary counts the failures
 
-	// isRoutine is set if one of Nodes was ready when the plan was made, so that its restart is no repair.
-	isRoutine bool
+	// IsRoutine is set if one of Nodes was ready when the plan was made, so that its restart is no repair.
+	IsRoutine bool
 }
 
-// shownNames limits the names that one message lists.
-const shownNames = 5
-
-// Checks runs all checks in a fixed order. Information that is missing from the view never
+// BeforeStop runs all checks in a fixed order. Information that is missing from the view never
 // counts as healthy.
-func Checks(v *View, q Question) []Check {
-	return traitsOf(v.Kind).checks(v, q)
+func BeforeStop(v *clusterview.View, q Question) []Check {
+	if v.Kind == clusterview.KindGeneric {
+		return genericChecks(v, q)
+	}
+	return tidalChecks(v, q)
+}
+
+// Refusals compares the refused requests, or the canary's failures, with their limit. It is the only check that needs
+// no view, so a roll also runs it between its stops.
+func Refusals(q Question) Check {
+	if q.Kind == clusterview.KindGeneric {
+		return checkCanary(q)
+	}
+	return checkRefused(q)
 }
 
 // Blocked returns the checks that block.
@@ -78,8 +88,8 @@ func Blocked(all []Check) []Check {
 	return slices.DeleteFunc(slices.Clone(all), func(c Check) bool { return c.Level != Block })
 }
 
-func checkView(v *View, q Question) Check {
-	c := Check{Name: checkname.View, Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", plural.Count(len(v.Nodes), "node"))}
+func checkView(v *clusterview.View, q Question) Check {
+	c := Check{Name: View, Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", plural.Count(len(v.Nodes), "node"))}
 	if v.At.Before(q.After) || v.At.IsZero() {
 		c.Level = Block
 		c.Detail = "the view of the cluster is older than the previous step"
@@ -94,8 +104,8 @@ func checkView(v *View, q Question) Check {
 	return c
 }
 
-func checkMembers(v *View, q Question) Check {
-	c := Check{Name: checkname.Members, Level: OK, Detail: "all expected nodes, and no others"}
+func checkMembers(v *clusterview.View, q Question) Check {
+	c := Check{Name: Members, Level: OK, Detail: "all expected nodes, and no others"}
 	var missing, more []string
 	have := v.IDs()
 	for _, id := range q.Expected {
@@ -117,27 +127,27 @@ func checkMembers(v *View, q Question) Check {
 	switch {
 	case len(missing) > 0:
 		c.Level = Block
-		c.Detail = fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), FirstNames(missing))
-		c.Hint = "if the change is intended, " + newRollHint
+		c.Detail = fmt.Sprintf("incomplete: %d of %d expected nodes are members; missing: %s", len(q.Expected)-len(missing), len(q.Expected), phrase.FirstNames(missing))
+		c.Hint = "if the change is intended, " + NewRollHint
 	case len(more) > 0:
 		c.Level = Block
-		c.Detail = "nodes that the plan does not know: " + FirstNames(more)
-		c.Hint = newRollHint
+		c.Detail = "nodes that the plan does not know: " + phrase.FirstNames(more)
+		c.Hint = NewRollHint
 	}
 	return c
 }
 
 // checkBudget checks MaxUnavailable and ByZone, counting the nodes that are already not ready.
-func checkBudget(v *View, q Question) Check {
+func checkBudget(v *clusterview.View, q Question) Check {
 	limit := max(q.MaxUnavailable, 1)
 	c := Check{
-		Name:   checkname.Budget,
+		Name:   Budget,
 		Level:  OK,
 		Detail: fmt.Sprintf("all other nodes are ready; %d may be down at once", limit),
 	}
 	if len(q.Excused) > 0 {
 		c.Level = Warn
-		c.Detail = "skipped, and not ready when the roll was planned: " + FirstNames(q.Excused)
+		c.Detail = "skipped, and not ready when the roll was planned: " + phrase.FirstNames(q.Excused)
 	}
 
 	var down, inOtherZones []string
@@ -159,7 +169,7 @@ func checkBudget(v *View, q Question) Check {
 
 	if len(down) > 0 {
 		c.Level = Warn
-		c.Detail = "not ready: " + FirstNames(down)
+		c.Detail = "not ready: " + phrase.FirstNames(down)
 	}
 	switch {
 	case len(down) > 0 && len(down)+len(q.Nodes) > limit:
@@ -167,7 +177,7 @@ func checkBudget(v *View, q Question) Check {
 		c.Detail += fmt.Sprintf("; with %s that would be %d, and %d may be down at once", strings.Join(q.Nodes, ", "), len(down)+len(q.Nodes), limit)
 	case len(inOtherZones) > 0:
 		c.Level = Block
-		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], FirstNames(inOtherZones))
+		c.Detail += fmt.Sprintf("; only nodes of one zone may be down at once, and %s is in another zone than %s", q.Nodes[0], phrase.FirstNames(inOtherZones))
 	}
 	if c.Level == Block {
 		c.Hint = "bring it back, or roll it first; the node's /health shows why it is not ready"
@@ -176,31 +186,16 @@ func checkBudget(v *View, q Question) Check {
 }
 
 // refusalLimitHint is the way on for a roll that has paused at its limit of refusals. A resume takes no new limit.
-const refusalLimitHint = "`tidal roll resume` counts from 0 again. For a higher limit, " + newRollHint + " with --max-refusals"
+const refusalLimitHint = "`tidal roll resume` counts from 0 again. For a higher limit, " + NewRollHint + " with --max-refusals"
 
 // zone returns the zone of the given node. It falls back to q.Zones if v has no zone for the node,
 // as happens when the node has no lease.
-func (q *Question) zone(v *View, id string) string {
+func (q *Question) zone(v *clusterview.View, id string) string {
 	if n, ok := v.Node(id); ok && n.Zone != "" {
 		return n.Zone
 	}
 	return q.Zones[id]
 }
 
-// FirstNames joins the first few names of a list.
-func FirstNames(list []string) string {
-	if len(list) == 0 {
-		return "none"
-	}
-	return FirstItems("", list, ", ")
-}
-
-// FirstItems joins the first few items of a list, each with the prefix before, and counts the others.
-func FirstItems(before string, list []string, between string) string {
-	more := ""
-	if n := len(list) - shownNames; n > 0 {
-		list = list[:shownNames]
-		more = fmt.Sprintf(" and %d more", n)
-	}
-	return before + strings.Join(list, between+before) + more
-}
+// NewRollHint is the way on for a roll whose plan no longer fits the cluster. Not even a dry run works beside an open roll.
+const NewRollHint = "end the roll with `tidal roll abort`, and start a new one"

@@ -1,4 +1,4 @@
-package roll
+package reports
 
 import (
 	"math"
@@ -43,9 +43,9 @@ func TestP99CountsTheBacklogForTheRequestsThatMetIt(t *testing.T) {
 			for range tc.busy {
 				pass(1, 100)
 			}
-			var c requestCounter
+			c := Counter{nodes: []string{"a"}}
 			c.mu.byNode = map[string]*readings{"a": x}
-			r := c.report(1, &Plan{Nodes: []Planned{{Node: "a"}}})
+			r := c.Report(1)
 			if math.Abs(r.P99During-tc.want) > tc.want/20 || r.Nodes[0].P99During != r.P99During || r.Requests != x.during.Answered {
 				t.Errorf("%s: the report is %+v, want a p99 of %v ms", tc.what, r, tc.want)
 			}

@@ -1,12 +1,16 @@
-package roll
+package clusterview
 
 import (
+	"net/url"
 	"slices"
 	"time"
 
-	"tidal/node/rules/quorum"
 	"tidal/roll/internal/machine"
 )
+
+// KindGeneric is the kind of a cluster that is not tidal. A roll knows only the reachability,
+// readiness and incarnation of its nodes, and nothing of tables, owners or refused requests.
+const KindGeneric = "generic"
 
 // View is a snapshot of a cluster. It combines the membership that a quorum has confirmed with each
 // node's own report.
@@ -26,7 +30,7 @@ type View struct {
 	Nodes      []Node // every member, in the order of their ids
 	Tables     []Table
 
-	// LinksSkipped is set if the links between the nodes were not probed. See viewWithoutLinks.
+	// LinksSkipped is set if the links between the nodes were not probed. Such a view cannot permit a stop.
 	LinksSkipped bool
 }
 
@@ -71,7 +75,7 @@ type Node struct {
 	// together.
 	Group string
 	// Machine names the machine of a node that shares it with others of the cluster. The caller of
-	// NewPlan sets it for a roll that reboots, and those nodes then stop together.
+	// plans.New sets it for a roll that reboots, and those nodes then stop together.
 	Machine string
 
 	Silent string   // error of a node that did not answer
@@ -88,10 +92,6 @@ type Node struct {
 
 // Live reports whether the node has a lease and answered.
 func (n *Node) Live() bool { return n.Incarnation != "" && n.Silent == "" }
-
-// available reports whether the node counts towards a quorum. A draining node does not, because it
-// may be about to stop.
-func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff && !n.Unfit }
 
 // Ready reports whether the node may be sent traffic.
 func (n *Node) Ready() bool { return n.Live() && len(n.Wrong) == 0 }
@@ -111,6 +111,14 @@ func (n *Node) Why() string {
 	return "it is ready"
 }
 
+// Host returns the host in the node's address, which is a URL or, in a recipe, a host itself.
+func (n *Node) Host() string {
+	if u, err := url.Parse(n.Address); err == nil && u.Hostname() != "" {
+		return u.Hostname()
+	}
+	return n.Address
+}
+
 // Table is a table in a view.
 type Table struct {
 	Name     string
@@ -123,10 +131,22 @@ type Table struct {
 	Lagging []LaggingReplica // the replicas that are not level, as far as their lag is known
 }
 
+// HasReplicaOn reports whether the table has a replica on one of the nodes.
+func (t *Table) HasReplicaOn(nodes []string) bool {
+	return slices.ContainsFunc(t.Replicas, func(r Replica) bool { return slices.Contains(nodes, r.Node) })
+}
+
 // Replica is a copy of a table that counts for its quorum.
 type Replica struct {
 	Node  string
 	Level bool // it has applied all entries committed before View.At
+}
+
+// LaggingReplica says how far a replica is from being level.
+type LaggingReplica struct {
+	Node           string
+	MissingEntries uint64
+	SnapshotBytes  uint64 // These have arrived of a snapshot. It is 0 without one.
 }
 
 // Node returns the node with that id.
@@ -139,28 +159,10 @@ func (v *View) Node(id string) (*Node, bool) {
 	return nil, false
 }
 
-// leads reports whether a node leads the metadata or a generic cluster.
-func (v *View) leads(id string) bool {
+// Leads reports whether a node leads the metadata or a generic cluster.
+func (v *View) Leads(id string) bool {
 	n, ok := v.Node(id)
 	return v.MetaLeader == id || (ok && n.Leads)
-}
-
-// role returns a node's role, or "" if it has none.
-func (v *View) role(n *Node) string {
-	switch {
-	case v.Kind == KindGeneric:
-		return n.Role
-	case v.MetaLeader == n.ID:
-		return RoleLeader
-	case n.MetaVoter:
-		return RoleFollower
-	}
-	return ""
-}
-
-// othersSilent reports whether a node other than the given ones did not answer.
-func (v *View) othersSilent(some []string) bool {
-	return slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Silent != "" && !slices.Contains(some, n.ID) })
 }
 
 // IDs returns the ids of all members.
@@ -172,8 +174,8 @@ func (v *View) IDs() []string {
 	return ids
 }
 
-// closedTables returns the names of the tables that an unfinished restore has closed to clients.
-func (v *View) closedTables() []string {
+// ClosedTables returns the names of the tables that an unfinished restore has closed to clients.
+func (v *View) ClosedTables() []string {
 	var closed []string
 	for i := range v.Tables {
 		if v.Tables[i].Closed {
@@ -183,56 +185,7 @@ func (v *View) closedTables() []string {
 	return closed
 }
 
-// availableNodes returns the nodes that count for quorums, with their broken links.
-func (v *View) availableNodes() quorum.Nodes {
-	nodes := quorum.Nodes{}
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.available() {
-			nodes[n.ID] = n.Unreached
-		}
-	}
-	return nodes
-}
-
-// metadataGroup returns the voters of the metadata.
-func (v *View) metadataGroup() quorum.Group {
-	var group quorum.Group
-	for i := range v.Nodes {
-		if v.Nodes[i].MetaVoter {
-			group.Voters = append(group.Voters, v.Nodes[i].ID)
-		}
-	}
-	return group
-}
-
-// group returns the voters of the table.
-func (t *Table) group() quorum.Group {
-	var group quorum.Group
-	for _, r := range t.Replicas {
-		group.Voters = append(group.Voters, r.Node)
-		if !r.Level {
-			group.Unusable = append(group.Unusable, r.Node)
-		}
-	}
-	return group
-}
-
-// groupsOn returns the raft groups that have a voter on any of the given nodes.
-func (v *View) groupsOn(nodes []string) []quorum.Group {
-	var groups []quorum.Group
-	metadata := v.metadataGroup()
-	if slices.ContainsFunc(metadata.Voters, func(id string) bool { return slices.Contains(nodes, id) }) {
-		groups = append(groups, metadata)
-	}
-	for i := range v.Tables {
-		if t := &v.Tables[i]; t.hasReplicaOn(nodes) {
-			groups = append(groups, t.group())
-		}
-	}
-	return groups
-}
-
-// System returns one of SystemNames, or "" for a recipe without a profile.
+// System returns "tidal", the name of a built-in profile, or "" for a recipe without a profile.
 func (v *View) System() string {
 	if v.Kind == KindGeneric {
 		return v.Profile

@@ -1,27 +1,16 @@
-package roll
+package reports
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"tidal/node/api"
 	"tidal/node/kit/plural"
 	"tidal/roll/canary"
+	"tidal/roll/clusterview"
+	"tidal/roll/plans"
 )
-
-// Event is a progress message of a roll.
-type Event struct {
-	Event string    `json:"event"` // "state", "wait" or "note"
-	Roll  uint64    `json:"roll"`
-	Time  time.Time `json:"time"`
-	Node  string    `json:"node,omitempty"`
-	State State     `json:"state,omitempty"`
-	Note  string    `json:"note,omitempty"`
-}
 
 // Report is the summary of client requests during a roll, as the nodes counted them.
 type Report struct {
@@ -71,16 +60,8 @@ type Report struct {
 	Outdated []OutdatedNode `json:"outdated,omitempty"`
 	// NotCompared says which facts of which nodes could not be compared before the stop and after the return, and why.
 	NotCompared []string `json:"not_compared,omitempty"`
-	// AcceptedLosses names what nodes have lost with the consent of Runner.AcceptLoss.
+	// AcceptedLosses names what nodes have lost with the consent of --accept-loss.
 	AcceptedLosses []string `json:"accepted_losses,omitempty"`
-}
-
-// noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and
-// had no canary.
-func (r *Report) noteUnmeasured() {
-	if !traitsOf(r.Kind).countsRequests && r.Canary == nil {
-		r.Unknown = "clients were not measured: there was no canary, so requests may have failed"
-	}
 }
 
 // NodeReport is the summary of client requests at one node.
@@ -143,95 +124,11 @@ type Outcome struct {
 	OtherServicesUnknown string   `json:"other_services_unknown,omitempty"`
 }
 
-// actionOn returns what the roll has done to a node that is done. One that the roll meant to leave running
-// may have restarted all the same, through a switchover or the script of a package.
-func (n *nodeRecords) actionOn(planned *Planned) Action {
-	data := n.entryOf(planned.Node).data
-	hasSameProcess := data.After == "" || !n.sources.hasRestartedSincePlan(planned.Node, data.After, data.Source)
-	switch {
-	case data.LeftRunning && hasSameProcess:
-		return LeftRunning
-	case !data.LeftRunning && !data.Patch.ServiceOnly && n.plan.Options.Reboots():
-		return Rebooted
-	}
-	return Restarted
-}
-
-// leftRunning returns the nodes that were not restarted because the roll's condition did not hold.
-func (n *nodeRecords) leftRunning() []string {
-	var ids []string
-	for i := range n.plan.Nodes {
-		if planned := &n.plan.Nodes[i]; planned.Skip == "" && n.actionOn(planned) == LeftRunning {
-			ids = append(ids, planned.Node)
-		}
-	}
-	return slices.Sorted(slices.Values(ids))
-}
-
-// outcomes returns the result for each finished node, if the roll reboots machines.
-func (n *nodeRecords) outcomes() []Outcome {
-	if !n.plan.Options.Reboots() {
-		return nil
-	}
-
-	var outcomes []Outcome
-	for i := range n.plan.Nodes {
-		planned := &n.plan.Nodes[i]
-		entry := n.entryOf(planned.Node)
-		if entry.state != StateDone {
-			continue
-		}
-		patch := entry.data.Patch
-		outcomes = append(outcomes, Outcome{
-			Node:            planned.Node,
-			Action:          n.actionOn(planned),
-			RestartedBy:     patch.RestartedBy,
-			OtherServices:   patch.OtherServices,
-			Replaced:        patch.Replaced,
-			ReplacedUnknown: patch.ReplacedUnknown,
-			StillReplaced:   patch.StillReplaced,
-			Packages:        patch.Packages,
-			MorePackages:    patch.MorePackages,
-			PackagesUnknown: patch.PackagesUnknown,
-			KeptBack:        patch.KeptBack,
-			KeptBackUnknown: patch.KeptBackUnknown,
-
-			OtherServicesUnknown: patch.OtherServicesUnknown,
-		})
-	}
-	slices.SortFunc(outcomes, func(a, b Outcome) int { return cmp.Compare(a.Node, b.Node) })
-	return outcomes
-}
-
-// addNeighbours adds the results of the other clusters on the machines to a report.
-func (r *Runner) addNeighbours(report *Report) {
-	for _, name := range slices.Sorted(maps.Keys(r.Neighbours)) {
-		ofNeighbour := r.Neighbours[name].finalReport
-		if ofNeighbour == nil {
-			continue
-		}
-		for _, outcome := range ofNeighbour.Outcomes {
-			outcome.Node = name + "/" + outcome.Node
-			report.Outcomes = append(report.Outcomes, outcome)
-		}
-		for _, note := range ofNeighbour.NotCompared {
-			report.NotCompared = append(report.NotCompared, "in cluster "+name+" "+note)
-		}
-		for _, loss := range ofNeighbour.AcceptedLosses {
-			report.AcceptedLosses = append(report.AcceptedLosses, loss+" in cluster "+name)
-		}
-		for _, outdated := range ofNeighbour.Outdated {
-			outdated.Node = name + "/" + outdated.Node
-			report.Outdated = append(report.Outdated, outdated)
-		}
-	}
-}
-
 // maxReportedPackages keeps the report of a large cluster within the size that the journal takes.
 const maxReportedPackages = 2000
 
-// limitPackages replaces the lists of packages by their counts once the report has listed enough.
-func (r *Report) limitPackages() {
+// LimitPackages replaces the lists of packages by their counts once the report has listed enough.
+func (r *Report) LimitPackages() {
 	room := maxReportedPackages
 	for i := range r.Outcomes {
 		outcome := &r.Outcomes[i]
@@ -242,10 +139,25 @@ func (r *Report) limitPackages() {
 	}
 }
 
+// AddNotes adds the warnings and the caveats that follow from the figures. Call it once, when the figures are complete.
+func (r *Report) AddNotes(o *plans.Options) {
+	r.noteUnmeasured()
+	r.noteLongRestarts()
+	r.noteCaveats(o)
+}
+
+// noteUnmeasured notes in the report that clients were not measured, if the cluster is generic and
+// had no canary.
+func (r *Report) noteUnmeasured() {
+	if r.Kind == clusterview.KindGeneric && r.Canary == nil {
+		r.Unknown = "clients were not measured: there was no canary, so requests may have failed"
+	}
+}
+
 // noteCaveats adds notes to r.Caveats about what the request counts cannot show, so that nobody
 // takes "0 of 0 requests were refused" as proof that clients would have noticed nothing.
-func (r *Report) noteCaveats(o *Options) {
-	if !traitsOf(r.Kind).countsRequests {
+func (r *Report) noteCaveats(o *plans.Options) {
+	if r.Kind == clusterview.KindGeneric {
 		return
 	}
 	countsAreComplete := !slices.ContainsFunc(r.Nodes, func(n NodeReport) bool { return n.Unknown != "" })
@@ -266,10 +178,10 @@ func (r *Report) noteCaveats(o *Options) {
 
 	const uncounted = "The nodes cannot count refused connections, so check your clients' errors too"
 	switch {
-	case o.Driver == DriverInPlace || o.Driver == "":
-	case o.Preset == PresetSystemd:
+	case o.Driver == plans.DriverInPlace || o.Driver == "":
+	case o.Preset == plans.PresetSystemd:
 		r.Caveats = append(r.Caveats, "this driver closes a node's port, unless tidal.socket holds it open. "+uncounted)
-	case o.Driver == DriverKubernetes || o.Preset != "":
+	case o.Driver == plans.DriverKubernetes || o.Preset != "":
 		r.Caveats = append(r.Caveats, "this driver closes a node's port. "+uncounted)
 	default:
 		r.Caveats = append(r.Caveats, "this driver may close a node's port. "+uncounted)
@@ -308,4 +220,21 @@ func (r *Report) noteClosings() {
 		r.Caveats = append(r.Caveats, strings.Join(stalled, ", and ")+
 			". A transfer that has stopped moving does not count as refused, and the node's log names its client")
 	}
+}
+
+// Outdated says that a node runs with other settings or another program than its next start would.
+type Outdated struct {
+	// Why is the reason. It is empty if the node is up to date.
+	Why string `json:"why,omitempty"`
+	// Procedure is set if no roll can bring the node up to date, and tells the operator what can.
+	Procedure string `json:"procedure,omitempty"`
+}
+
+// OutdatedNode is a node that a finished roll has left outdated, or of which that is unknown.
+type OutdatedNode struct {
+	Outdated
+
+	Node string `json:"node"` // A node of another cluster on the same machines is named CLUSTER/NODE.
+	// Unknown is the reason why tidal could not ask the node. Why is then empty.
+	Unknown string `json:"unknown,omitempty"`
 }

@@ -1,4 +1,4 @@
-package roll
+package reports
 
 import (
 	"context"
@@ -20,16 +20,22 @@ import (
 // incarnation.
 const sampleEvery = time.Second
 
-// requestCounter sums the nodes' request counts during a roll.
-type requestCounter struct {
-	cluster System
-	nodes   []string
-	emit    func(Event)
+// Counter sums the nodes' request counts during a roll. It is safe for concurrent use.
+type Counter struct {
+	nodes    []string
+	requests func(ctx context.Context, node string) (api.RequestReport, error)
+	warn     func(node, warning string)
 
 	mu struct {
 		sync.Mutex
 		byNode map[string]*readings
 	}
+}
+
+// NewCounter returns a counter that reads the counts of some nodes with requests. It calls warn as soon as it learns
+// that a restart has held clients for too long. Call Begin before any other method.
+func NewCounter(nodes []string, requests func(ctx context.Context, node string) (api.RequestReport, error), warn func(node, warning string)) *Counter {
+	return &Counter{nodes: nodes, requests: requests, warn: warn}
 }
 
 // neverAnswered is the value of NodeReport.Unknown for a node whose counts could never be read.
@@ -52,15 +58,15 @@ type readings struct {
 	stalledTransfers  int
 }
 
-// begin takes the baseline readings.
-func (c *requestCounter) begin(ctx context.Context) {
+// Begin takes the baseline readings.
+func (c *Counter) Begin(ctx context.Context) {
 	c.mu.Lock()
 	c.mu.byNode = map[string]*readings{}
 	for _, id := range c.nodes {
 		c.mu.byNode[id] = &readings{at: time.Now()}
 	}
 	c.mu.Unlock()
-	c.sample(ctx)
+	c.Sample(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, x := range c.mu.byNode {
@@ -68,22 +74,22 @@ func (c *requestCounter) begin(ctx context.Context) {
 	}
 }
 
-// run reads the counts until ctx ends.
-func (c *requestCounter) run(ctx context.Context) {
+// Run reads the counts until ctx ends.
+func (c *Counter) Run(ctx context.Context) {
 	t := time.NewTicker(sampleEvery)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			c.sample(ctx)
+			c.Sample(ctx)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// sample reads the counts of all nodes that answer.
-func (c *requestCounter) sample(ctx context.Context) {
+// Sample reads the counts of all nodes that answer.
+func (c *Counter) Sample(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var g errgroup.Group
@@ -91,7 +97,7 @@ func (c *requestCounter) sample(ctx context.Context) {
 		g.Go(func() error {
 			shut := c.sampleNode(ctx, id)
 			if warning := shutWarning(shut); warning != "" {
-				c.emit(Event{Event: "note", Node: id, Note: "warning: " + warning})
+				c.warn(id, warning)
 			}
 			return nil
 		})
@@ -101,9 +107,9 @@ func (c *requestCounter) sample(ctx context.Context) {
 
 // sampleNode reads the counts of a node, and returns the time for which its port was shut since the
 // last reading.
-func (c *requestCounter) sampleNode(ctx context.Context, id string) time.Duration {
+func (c *Counter) sampleNode(ctx context.Context, id string) time.Duration {
 	asked := time.Now()
-	now, err := c.cluster.Requests(ctx, id)
+	now, err := c.requests(ctx, id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	x := c.mu.byNode[id]
@@ -191,7 +197,8 @@ func joinGaps(was, more string) string {
 	return clip.Fit(was+"; "+more, maxUnknown)
 }
 
-func (c *requestCounter) refused() uint64 {
+// Refused returns the number of requests that the nodes have refused since Begin.
+func (c *Counter) Refused() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var n uint64
@@ -203,13 +210,13 @@ func (c *requestCounter) refused() uint64 {
 
 func millis(micros int64) float64 { return float64(micros/10) / 100 }
 
-// report returns the counts so far.
-func (c *requestCounter) report(roll uint64, p *Plan) *Report {
+// Report returns the counts so far.
+func (c *Counter) Report(roll uint64) *Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := &Report{Event: "report", Roll: roll, Nodes: []NodeReport{}}
 	var before, during api.RequestCounts
-	for _, id := range slices.Sorted(slices.Values(p.Expected())) {
+	for _, id := range slices.Sorted(slices.Values(c.nodes)) {
 		x := c.mu.byNode[id]
 		seen := x.backlog.waits()
 		seen.Add(&x.during)

@@ -1,4 +1,4 @@
-package roll
+package reports
 
 import (
 	"encoding/json"
@@ -10,26 +10,26 @@ import (
 	"tidal/roll/canary"
 )
 
-// earlierRuns holds the results from before a roll was resumed. Each pause stores a report that
+// EarlierRuns holds the results from before a roll was resumed. Each pause stores a report that
 // includes all earlier reports, so only the last one is needed. If an operator's process died
 // without a report, the figures of its run are missing.
-type earlierRuns struct {
-	report *Report // the report of the last pause, or nil
+type EarlierRuns struct {
+	Report *Report // the report of the last pause, or nil
 	gap    string  // description of the missing figures, or ""
 	epoch  uint64  // the epoch of the current run
 }
 
-// earlierOf returns the results from before the roll's current epoch.
-func earlierOf(r *api.Roll) earlierRuns {
-	e := earlierRuns{epoch: r.Epoch}
+// EarlierOf returns the results from before the roll's current epoch.
+func EarlierOf(r *api.Roll) EarlierRuns {
+	e := EarlierRuns{epoch: r.Epoch}
 	var err error
-	e.report, err = readReport(r)
+	e.Report, err = readReport(r)
 	switch {
 	case err != nil:
 		e.gap = fmt.Sprintf("requests before epoch %d of the roll: %v", r.Epoch, err)
-	case e.report == nil && len(r.Nodes) > 0:
+	case e.Report == nil && len(r.Nodes) > 0:
 		e.gap = fmt.Sprintf("requests before epoch %d of the roll: the previous operator left no report", r.Epoch)
-	case e.report != nil && e.report.Epoch+1 < r.Epoch:
+	case e.Report != nil && e.Report.Epoch+1 < r.Epoch:
 		e.gap = fmt.Sprintf("requests from the last pause to epoch %d of the roll: the previous operator left no report", r.Epoch)
 	}
 	return e
@@ -49,10 +49,10 @@ func readReport(r *api.Roll) (*Report, error) {
 	return out, nil
 }
 
-// ReportOf returns the report of roll r, or nil if it has none. It returns nil for a running roll,
+// Of returns the report of roll r, or nil if it has none. It returns nil for a running roll,
 // whose stored report is only that of its last pause. If the roll was aborted or unlocked after a
 // pause, the result has the figures of that pause and the roll's current status.
-func ReportOf(r *api.Roll) (*Report, error) {
+func Of(r *api.Roll) (*Report, error) {
 	if r.Status == api.RollRunning {
 		return nil, nil //nolint:nilnil // a missing report is not an error
 	}
@@ -60,7 +60,7 @@ func ReportOf(r *api.Roll) (*Report, error) {
 	if out == nil || out.Status == string(r.Status) {
 		return out, err
 	}
-	e := earlierOf(r)
+	e := EarlierOf(r)
 	out.Status = string(r.Status)
 	out.Why = r.Why
 	out.Hint = ""
@@ -73,14 +73,14 @@ func ReportOf(r *api.Roll) (*Report, error) {
 	return out, nil
 }
 
-// addTo adds the earlier results to the report of a run.
-func (e *earlierRuns) addTo(r *Report) {
-	if e.report == nil && e.gap == "" {
+// AddTo adds the earlier results to the report of a run.
+func (e *EarlierRuns) AddTo(r *Report) {
+	if e.Report == nil && e.gap == "" {
 		return
 	}
 	was := &Report{}
-	if e.report != nil {
-		was = e.report
+	if e.Report != nil {
+		was = e.Report
 	}
 
 	for i := range r.Nodes {
@@ -108,7 +108,7 @@ func (e *earlierRuns) addTo(r *Report) {
 
 // mergeGaps combines the descriptions of what is missing from a node's figures in the earlier runs
 // and in the current run.
-func (e *earlierRuns) mergeGaps(was, now string) string {
+func (e *EarlierRuns) mergeGaps(was, now string) string {
 	switch {
 	case was == neverAnswered && now == neverAnswered:
 		return neverAnswered
@@ -121,7 +121,7 @@ func (e *earlierRuns) mergeGaps(was, now string) string {
 }
 
 // joinCanaries returns the results of a canary in this run and in the earlier ones. Each of the three may be nil.
-func (e *earlierRuns) joinCanaries(now, was *canary.Report) *canary.Report {
+func (e *EarlierRuns) joinCanaries(now, was *canary.Report) *canary.Report {
 	switch {
 	case now == nil:
 		now = was

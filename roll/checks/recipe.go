@@ -1,17 +1,18 @@
-package roll
+package checks
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
+	"tidal/node/kit/phrase"
 	"tidal/node/kit/plural"
-	"tidal/roll/checkname"
+	"tidal/roll/clusterview"
 )
 
 // genericChecks returns the checks of a generic cluster. Such a cluster has its quorum as long as a
 // configured number of nodes is ready.
-func genericChecks(v *View, q Question) []Check {
+func genericChecks(v *clusterview.View, q Question) []Check {
 	view := checkView(v, q)
 	members := checkMembers(v, q)
 	switch {
@@ -47,7 +48,7 @@ func genericChecks(v *View, q Question) []Check {
 
 // deferToProfile adapts the checks that only count the nodes of the recipe to a cluster with a built-in
 // profile, whose check "safe" asks the system itself.
-func deferToProfile(v *View, q Question, members, budget, count *Check) {
+func deferToProfile(v *clusterview.View, q Question, members, budget, count *Check) {
 	if members.Level == OK {
 		members.Detail = "as configured; the check safe compares them with the system's own list"
 	}
@@ -64,8 +65,8 @@ func deferToProfile(v *View, q Question, members, budget, count *Check) {
 	// A restart may be the repair, and takes nothing away if the node does not do its job anyway. For
 	// example, a primary whose commits hang is not ready until its only standby has been restarted.
 	// A node that served when the plan was made needs no repair. It may only have lost its leader for a moment.
-	stopsReadyNode := slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Ready() && slices.Contains(q.Nodes, n.ID) })
-	if stopsReadyNode || q.isRoutine {
+	stopsReadyNode := slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Ready() && slices.Contains(q.Nodes, n.ID) })
+	if stopsReadyNode || q.IsRoutine {
 		return
 	}
 	for _, check := range []*Check{budget, count} {
@@ -79,8 +80,8 @@ func deferToProfile(v *View, q Question, members, budget, count *Check) {
 // checkGroups checks that stopping q.Nodes would not leave two nodes of the same Node.Group down
 // together. It returns no check if no node has a group. A node that does not answer is down
 // already, so it may be restarted even while another node of its group is not ready.
-func checkGroups(v *View, q Question) []Check {
-	if !slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Group != "" }) {
+func checkGroups(v *clusterview.View, q Question) []Check {
+	if !slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Group != "" }) {
 		return nil
 	}
 	for _, id := range q.Nodes {
@@ -94,14 +95,14 @@ func checkGroups(v *View, q Question) []Check {
 			case isLeftToProfile(v, q, other):
 			case slices.Contains(q.Nodes, other.ID):
 				return []Check{{
-					Name:   checkname.Groups,
+					Name:   Groups,
 					Level:  Block,
 					Detail: fmt.Sprintf("%s and %s would stop together, and %s", id, other.ID, groupText(n, other)),
 					Hint:   "roll one node of a group at a time",
 				}}
 			case n.Live() && !other.Ready():
 				return []Check{{
-					Name:   checkname.Groups,
+					Name:   Groups,
 					Level:  Block,
 					Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.Why(), groupText(n, other)),
 					Hint:   "bring it back, or roll it first with --only " + other.ID,
@@ -109,13 +110,13 @@ func checkGroups(v *View, q Question) []Check {
 			}
 		}
 	}
-	return []Check{{Name: checkname.Groups, Level: OK, Detail: "no two nodes of a group would be down together"}}
+	return []Check{{Name: Groups, Level: OK, Detail: "no two nodes of a group would be down together"}}
 }
 
 // isLeftToProfile reports whether the check "safe" of a built-in profile decides if a node may stop beside
 // other, which is in its group. The profile knows what a group needs. So the groups only keep two nodes out
 // of one set, unless a shared machine leaves no choice.
-func isLeftToProfile(v *View, q Question, other *Node) bool {
+func isLeftToProfile(v *clusterview.View, q Question, other *clusterview.Node) bool {
 	if slices.Contains(q.Nodes, other.ID) {
 		return q.ShareMachine
 	}
@@ -126,11 +127,11 @@ func shareGroup(a, b string) bool {
 	if a == "" || b == "" {
 		return false
 	}
-	return a == b || a == GroupUnknown || b == GroupUnknown
+	return a == b || a == clusterview.GroupUnknown || b == clusterview.GroupUnknown
 }
 
-func groupText(a, b *Node) string {
-	if a.Group == GroupUnknown || b.Group == GroupUnknown {
+func groupText(a, b *clusterview.Node) string {
+	if a.Group == clusterview.GroupUnknown || b.Group == clusterview.GroupUnknown {
 		return "they may be in one group"
 	}
 	return "both are in group " + a.Group
@@ -139,13 +140,13 @@ func groupText(a, b *Node) string {
 // checkLeaders checks the roles that the leader probe has reported. It blocks if the probe cannot
 // run, and warns if a role is unknown or no node leads. It returns no check if the cluster has no
 // leader probe.
-func checkLeaders(v *View) []Check {
+func checkLeaders(v *clusterview.View) []Check {
 	byRole := map[string][]string{}
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		if n.RoleError != "" {
 			return []Check{{
-				Name:   checkname.Leader,
+				Name:   Leader,
 				Level:  Block,
 				Detail: fmt.Sprintf("the leader probe of node %s cannot run: %s", n.ID, n.RoleError),
 				Hint:   "install its program, or correct the probe in the operator's file",
@@ -158,32 +159,32 @@ func checkLeaders(v *View) []Check {
 	switch {
 	case len(byRole) == 0:
 		return nil
-	case len(byRole[RoleUnknown]) > 0:
+	case len(byRole[clusterview.RoleUnknown]) > 0:
 		return []Check{{
-			Name:   checkname.Leader,
+			Name:   Leader,
 			Level:  Warn,
-			Detail: "the leader probe gets no answer from " + FirstNames(byRole[RoleUnknown]),
+			Detail: "the leader probe gets no answer from " + phrase.FirstNames(byRole[clusterview.RoleUnknown]),
 		}}
-	case len(byRole[RoleLeader]) == 0 && v.Profile != "":
+	case len(byRole[clusterview.RoleLeader]) == 0 && v.Profile != "":
 		return nil // The profile knows whether its system needs a leader. NATS without streams has none.
-	case len(byRole[RoleLeader]) == 0:
+	case len(byRole[clusterview.RoleLeader]) == 0:
 		return []Check{{
-			Name:   checkname.Leader,
+			Name:   Leader,
 			Level:  Warn,
 			Detail: "no node leads: if one does, the leader probe is wrong, and the roll would stop the leader like any node",
 		}}
 	}
-	return []Check{{Name: checkname.Leader, Level: OK, Detail: "leading: " + FirstNames(byRole[RoleLeader])}}
+	return []Check{{Name: Leader, Level: OK, Detail: "leading: " + phrase.FirstNames(byRole[clusterview.RoleLeader])}}
 }
 
 // equalIncarnations returns a warning if all nodes report the same incarnation: the probe probably
 // reads a value that no restart changes.
-func equalIncarnations(v *View) string {
+func equalIncarnations(v *clusterview.View) string {
 	if len(v.Nodes) < 2 {
 		return ""
 	}
 	first := v.Nodes[0].Incarnation
-	if first == "" || slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Incarnation != first }) {
+	if first == "" || slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Incarnation != first }) {
 		return ""
 	}
 	return fmt.Sprintf("the incarnation of every node is %s: does a restart change that value?", first)
@@ -194,8 +195,8 @@ func unknown(name, what string) Check {
 }
 
 // checkCount checks that at least v.Quorum nodes would still be ready without q.Nodes.
-func checkCount(v *View, q Question) Check {
-	counted := slices.DeleteFunc(slices.Clone(v.Nodes), func(n Node) bool { return n.OutsideQuorum })
+func checkCount(v *clusterview.View, q Question) Check {
+	counted := slices.DeleteFunc(slices.Clone(v.Nodes), func(n clusterview.Node) bool { return n.OutsideQuorum })
 	var left []string
 	for i := range counted {
 		if n := &counted[i]; n.Ready() && !slices.Contains(q.Nodes, n.ID) {
@@ -208,7 +209,7 @@ func checkCount(v *View, q Question) Check {
 		needed = "1 is needed"
 	}
 	c := Check{
-		Name:   checkname.Quorum,
+		Name:   Quorum,
 		Level:  OK,
 		Detail: fmt.Sprintf("%d of %d nodes would be ready, and %s", len(left), len(counted), needed),
 	}
@@ -226,7 +227,7 @@ func checkCount(v *View, q Question) Check {
 
 	c.Level = Block
 	c.Detail = fmt.Sprintf("without %s %d of %d nodes would be ready (%s), and %s",
-		strings.Join(q.Nodes, ", "), len(left), len(counted), FirstNames(left), needed)
+		strings.Join(q.Nodes, ", "), len(left), len(counted), phrase.FirstNames(left), needed)
 	switch {
 	case hasSingleNode:
 		c.Hint = "accept the outage with --allow-unavailable, or add nodes first"
@@ -238,18 +239,18 @@ func checkCount(v *View, q Question) Check {
 	return c
 }
 
-func allAreReady(v *View) bool {
-	return !slices.ContainsFunc(v.Nodes, func(n Node) bool { return !n.Ready() })
+func allAreReady(v *clusterview.View) bool {
+	return !slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return !n.Ready() })
 }
 
 // checkCanary is the version of checkRefused for a generic cluster. It applies the limit
 // q.MaxRefusals to the canary's failed attempts.
 func checkCanary(q Question) Check {
 	if !q.Canary {
-		return unknown(checkname.Refused, "refused requests: the nodes count nothing, and there is no canary")
+		return unknown(Refused, "refused requests: the nodes count nothing, and there is no canary")
 	}
 	c := Check{
-		Name:   checkname.Refused,
+		Name:   Refused,
 		Level:  OK,
 		Detail: plural.Count(int(q.Refused), "attempt") + " of the canary failed since the roll began",
 	}

@@ -1,23 +1,24 @@
-package roll
+package checks
 
 import (
 	"fmt"
 	"slices"
 
+	"tidal/node/kit/phrase"
 	"tidal/node/rules/quorum"
-	"tidal/roll/checkname"
+	"tidal/roll/clusterview"
 )
 
 // tidalChecks returns the checks before a stop of tidal's own nodes.
-func tidalChecks(v *View, q Question) []Check {
+func tidalChecks(v *clusterview.View, q Question) []Check {
 	return []Check{
 		checkView(v, q), checkMembers(v, q), checkBudget(v, q), checkClaims(v, q), checkMeta(v, q), checkLinks(v, q),
 		checkTables(v, q), checkSingles(v, q), checkOwners(v, q), checkMoves(v, q), checkCrashes(v, q), checkRefused(q),
 	}
 }
 
-func checkClaims(v *View, q Question) Check {
-	c := Check{Name: checkname.Claims, Level: OK, Detail: "no other operator claims the node"}
+func checkClaims(v *clusterview.View, q Question) Check {
+	c := Check{Name: Claims, Level: OK, Detail: "no other operator claims the node"}
 	for _, id := range q.Nodes {
 		if n, ok := v.Node(id); ok && n.Claim != "" {
 			c.Level = Block
@@ -30,13 +31,13 @@ func checkClaims(v *View, q Question) Check {
 
 // checkMeta checks that the metadata keeps its quorum without the nodes in q. If the quorum would
 // be lost only because the cluster has too few voters, the hint suggests adding nodes.
-func checkMeta(v *View, q Question) Check {
-	metadata := v.metadataGroup()
-	verdict := v.availableNodes().AfterStop(metadata, q.Nodes...)
+func checkMeta(v *clusterview.View, q Question) Check {
+	metadata := metadataGroup(v)
+	verdict := availableNodes(v).AfterStop(metadata, q.Nodes...)
 	voters := metadata.Voters
 	kept := verdict.Remaining
 	c := Check{
-		Name:   checkname.MetaQuorum,
+		Name:   MetaQuorum,
 		Level:  OK,
 		Detail: fmt.Sprintf("the metadata keeps %d of its %d voters", len(kept), len(voters)),
 	}
@@ -45,19 +46,19 @@ func checkMeta(v *View, q Question) Check {
 	}
 
 	c.Level = Block
-	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), FirstNames(kept), verdict.Needed)
+	c.Detail = fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), phrase.FirstNames(kept), verdict.Needed)
 	c.Hint = "bring the other voters back first: tidal status"
 
 	var lost []string
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.MetaVoter && !n.available() && !slices.Contains(q.Nodes, n.ID) {
+		if n := &v.Nodes[i]; n.MetaVoter && !isAvailable(n) && !slices.Contains(q.Nodes, n.ID) {
 			lost = append(lost, fmt.Sprintf("%s (%s)", n.ID, n.Why()))
 		}
 	}
 
 	switch {
 	case len(lost) > 0:
-		c.Detail += "; not available: " + FirstNames(lost)
+		c.Detail += "; not available: " + phrase.FirstNames(lost)
 	case len(voters) == 0:
 		c.Detail = "the metadata has no known voter"
 		c.Hint = "see whether the nodes answer: tidal status"
@@ -78,21 +79,21 @@ func checkMeta(v *View, q Question) Check {
 // checkLinks checks that, in each raft group of the stopping nodes, the remaining voters can reach
 // each other. A broken link between any other two remaining nodes gives only a warning. So does a
 // node whose release cannot probe its links.
-func checkLinks(v *View, q Question) Check {
+func checkLinks(v *clusterview.View, q Question) Check {
 	if v.LinksSkipped {
 		return Check{
-			Name:   checkname.Links,
+			Name:   Links,
 			Level:  Block,
 			Detail: "the links were not probed for this view",
 			Hint:   "report this as a bug",
 		}
 	}
 
-	available := v.availableNodes()
-	for _, group := range v.groupsOn(q.Nodes) {
+	available := availableNodes(v)
+	for _, group := range groupsOn(v, q.Nodes) {
 		if broken := available.AfterStop(group, q.Nodes...).Broken; len(broken) > 0 {
 			return Check{
-				Name:   checkname.Links,
+				Name:   Links,
 				Level:  Block,
 				Detail: "a link between the remaining voters is broken: " + describeLinks(broken),
 				Hint:   "mend the network between these nodes first; a node at either end of the link may be restarted, with --only",
@@ -102,9 +103,9 @@ func checkLinks(v *View, q Question) Check {
 
 	others := available.AfterStop(quorum.Group{Voters: v.IDs()}, q.Nodes...)
 	if len(others.Broken) > 0 {
-		return Check{Name: checkname.Links, Level: Warn, Detail: "a link is broken: " + describeLinks(others.Broken)}
+		return Check{Name: Links, Level: Warn, Detail: "a link is broken: " + describeLinks(others.Broken)}
 	}
-	return Check{Name: checkname.Links, Level: OK, Detail: "the other nodes reach each other"}
+	return Check{Name: Links, Level: OK, Detail: "the other nodes reach each other"}
 }
 
 func describeLinks(broken []quorum.Link) string {
@@ -112,14 +113,14 @@ func describeLinks(broken []quorum.Link) string {
 	for i, link := range broken {
 		texts[i] = link.String()
 	}
-	return FirstNames(texts)
+	return phrase.FirstNames(texts)
 }
 
 // checkCrashes warns if a quorum would depend on a node that keeps crashing. It never blocks,
 // because a roll is the way to replace the binary or the setting that causes the crashes.
-func checkCrashes(v *View, q Question) Check {
-	available := v.availableNodes()
-	steady := v.availableNodes()
+func checkCrashes(v *clusterview.View, q Question) Check {
+	available := availableNodes(v)
+	steady := availableNodes(v)
 	var crashing []string
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.Crashing && !slices.Contains(q.Nodes, n.ID) {
@@ -130,31 +131,31 @@ func checkCrashes(v *View, q Question) Check {
 	needsCrashingNode := func(group quorum.Group) bool {
 		return available.AfterStop(group, q.Nodes...).HasMajority() && !steady.AfterStop(group, q.Nodes...).HasMajority()
 	}
-	if len(crashing) > 0 && slices.ContainsFunc(v.groupsOn(q.Nodes), needsCrashingNode) {
+	if len(crashing) > 0 && slices.ContainsFunc(groupsOn(v, q.Nodes), needsCrashingNode) {
 		return Check{
-			Name:   checkname.Crashes,
+			Name:   Crashes,
 			Level:  Warn,
-			Detail: "a quorum would depend on nodes that crash repeatedly: " + FirstNames(crashing),
+			Detail: "a quorum would depend on nodes that crash repeatedly: " + phrase.FirstNames(crashing),
 		}
 	}
-	return Check{Name: checkname.Crashes, Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
+	return Check{Name: Crashes, Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
 }
 
 // checkTables checks that every table keeps its quorum.
-func checkTables(v *View, q Question) Check {
-	c := Check{Name: checkname.TableQuorum, Level: OK}
+func checkTables(v *clusterview.View, q Question) Check {
+	c := Check{Name: TableQuorum, Level: OK}
 	var lost []string
 	held := 0
-	available := v.availableNodes()
+	available := availableNodes(v)
 	for i := range v.Tables {
 		t := &v.Tables[i]
-		if !t.hasReplicaOn(q.Nodes) || len(t.Replicas) == 1 {
+		if !t.HasReplicaOn(q.Nodes) || len(t.Replicas) == 1 {
 			continue
 		}
 		held++
-		if verdict := available.AfterStop(t.group(), q.Nodes...); !verdict.HasMajority() {
+		if verdict := available.AfterStop(tableGroup(t), q.Nodes...); !verdict.HasMajority() {
 			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d",
-				t.Name, len(verdict.Remaining), len(t.Replicas), FirstNames(verdict.Remaining), verdict.Needed))
+				t.Name, len(verdict.Remaining), len(t.Replicas), phrase.FirstNames(verdict.Remaining), verdict.Needed))
 		}
 	}
 
@@ -164,24 +165,24 @@ func checkTables(v *View, q Question) Check {
 	}
 	if len(lost) > 0 {
 		c.Level = Block
-		c.Detail = FirstItems("table ", lost, "; ")
+		c.Detail = phrase.FirstItems("table ", lost, "; ")
 		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
 			"a table with two replicas needs a third"
 	}
 	return c
 }
 
-func checkSingles(v *View, q Question) Check {
-	c := Check{Name: checkname.TableSingle, Level: OK, Detail: "no table depends on this node alone"}
+func checkSingles(v *clusterview.View, q Question) Check {
+	c := Check{Name: TableSingle, Level: OK, Detail: "no table depends on this node alone"}
 	var alone []string
 	for i := range v.Tables {
-		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.hasReplicaOn(q.Nodes) {
+		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.HasReplicaOn(q.Nodes) {
 			alone = append(alone, t.Name)
 		}
 	}
 	if len(alone) > 0 {
 		c.Level = Warn
-		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + FirstNames(alone)
+		c.Detail = "requests of these tables wait until the node is back, and fail after 8 s: " + phrase.FirstNames(alone)
 		needed := slices.DeleteFunc(alone, func(table string) bool { return slices.Contains(q.Disposable, table) })
 		if len(needed) > 0 && !q.AllowUnavailable {
 			c.Level = Block
@@ -191,16 +192,16 @@ func checkSingles(v *View, q Question) Check {
 	return c
 }
 
-// closedTablesHint is the advice for a roll beside tables that refuse every request.
-const closedTablesHint = "repeat `tidal backup restore` to finish it, or accept the refusals with --max-refusals"
+// ClosedTablesHint is the advice for a roll beside tables that refuse every request.
+const ClosedTablesHint = "repeat `tidal backup restore` to finish it, or accept the refusals with --max-refusals"
 
-func checkOwners(v *View, q Question) Check {
-	c := Check{Name: checkname.Owners, Level: OK, Detail: "every table has an owner"}
+func checkOwners(v *clusterview.View, q Question) Check {
+	c := Check{Name: Owners, Level: OK, Detail: "every table has an owner"}
 	var here, elsewhere []string
 	for i := range v.Tables {
 		switch t := &v.Tables[i]; {
 		case t.Owner != "":
-		case t.hasReplicaOn(q.Nodes) && len(t.Replicas) > 1:
+		case t.HasReplicaOn(q.Nodes) && len(t.Replicas) > 1:
 			here = append(here, t.Name)
 		default:
 			elsewhere = append(elsewhere, t.Name)
@@ -210,33 +211,33 @@ func checkOwners(v *View, q Question) Check {
 	switch {
 	case len(here) > 0:
 		c.Level = Block
-		c.Detail = "tables without an owner have replicas here: " + FirstNames(here)
+		c.Detail = "tables without an owner have replicas here: " + phrase.FirstNames(here)
 		c.Hint = "see what they wait for: tidal tables show NAME"
 	case len(elsewhere) > 0:
 		c.Level = Warn
-		c.Detail = "tables without an owner: " + FirstNames(elsewhere)
-	case len(v.closedTables()) > 0:
+		c.Detail = "tables without an owner: " + phrase.FirstNames(elsewhere)
+	case len(v.ClosedTables()) > 0:
 		c.Level = Warn
-		c.Detail = "an unfinished restore has closed " + FirstItems("table ", v.closedTables(), ", ") +
+		c.Detail = "an unfinished restore has closed " + phrase.FirstItems("table ", v.ClosedTables(), ", ") +
 			"; each request to a closed table counts as refused, and pauses a roll"
-		c.Hint = closedTablesHint
+		c.Hint = ClosedTablesHint
 	}
 	return c
 }
 
-func checkMoves(v *View, q Question) Check {
-	c := Check{Name: checkname.Moves, Level: OK, Detail: "no replica is moving"}
+func checkMoves(v *clusterview.View, q Question) Check {
+	c := Check{Name: Moves, Level: OK, Detail: "no replica is moving"}
 	var moving []string
 	for i := range v.Tables {
-		if t := &v.Tables[i]; t.Moving && t.hasReplicaOn(q.Nodes) {
+		if t := &v.Tables[i]; t.Moving && t.HasReplicaOn(q.Nodes) {
 			moving = append(moving, t.Name)
 		}
 	}
 	if len(moving) > 0 {
 		c.Level = Block
-		c.Detail = "replicas are moving: " + FirstNames(moving)
+		c.Detail = "replicas are moving: " + phrase.FirstNames(moving)
 		c.Hint = "wait until the moves have finished"
-		if i := slices.IndexFunc(v.Nodes, func(n Node) bool { return !n.Live() }); i >= 0 {
+		if i := slices.IndexFunc(v.Nodes, func(n clusterview.Node) bool { return !n.Live() }); i >= 0 {
 			c.Detail += fmt.Sprintf("; not available: %s (%s)", v.Nodes[i].ID, v.Nodes[i].Why())
 			c.Hint += "; a move to an unavailable node finishes once the node is back: tidal status"
 		}
@@ -246,7 +247,7 @@ func checkMoves(v *View, q Question) Check {
 
 func checkRefused(q Question) Check {
 	c := Check{
-		Name:   checkname.Refused,
+		Name:   Refused,
 		Level:  OK,
 		Detail: fmt.Sprintf("%d requests were refused since the roll began", q.Refused),
 	}
@@ -258,7 +259,55 @@ func checkRefused(q Question) Check {
 	return c
 }
 
-// hasReplicaOn reports whether the table has a replica on one of the nodes.
-func (t *Table) hasReplicaOn(nodes []string) bool {
-	return slices.ContainsFunc(t.Replicas, func(r Replica) bool { return slices.Contains(nodes, r.Node) })
+// isAvailable reports whether a node counts towards a quorum. A draining node does not, because it
+// may be about to stop.
+func isAvailable(n *clusterview.Node) bool { return n.Live() && !n.Draining && !n.CutOff && !n.Unfit }
+
+// availableNodes returns the nodes that count for quorums, with their broken links.
+func availableNodes(v *clusterview.View) quorum.Nodes {
+	nodes := quorum.Nodes{}
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; isAvailable(n) {
+			nodes[n.ID] = n.Unreached
+		}
+	}
+	return nodes
+}
+
+// metadataGroup returns the voters of the metadata.
+func metadataGroup(v *clusterview.View) quorum.Group {
+	var group quorum.Group
+	for i := range v.Nodes {
+		if v.Nodes[i].MetaVoter {
+			group.Voters = append(group.Voters, v.Nodes[i].ID)
+		}
+	}
+	return group
+}
+
+// tableGroup returns the voters of a table.
+func tableGroup(t *clusterview.Table) quorum.Group {
+	var group quorum.Group
+	for _, r := range t.Replicas {
+		group.Voters = append(group.Voters, r.Node)
+		if !r.Level {
+			group.Unusable = append(group.Unusable, r.Node)
+		}
+	}
+	return group
+}
+
+// groupsOn returns the raft groups that have a voter on any of the given nodes.
+func groupsOn(v *clusterview.View, nodes []string) []quorum.Group {
+	var groups []quorum.Group
+	metadata := metadataGroup(v)
+	if slices.ContainsFunc(metadata.Voters, func(id string) bool { return slices.Contains(nodes, id) }) {
+		groups = append(groups, metadata)
+	}
+	for i := range v.Tables {
+		if t := &v.Tables[i]; t.HasReplicaOn(nodes) {
+			groups = append(groups, tableGroup(t))
+		}
+	}
+	return groups
 }

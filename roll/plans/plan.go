@@ -1,4 +1,4 @@
-package roll
+package plans
 
 import (
 	"cmp"
@@ -10,91 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"tidal/roll/checkname"
+	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 )
 
 // planVersion is the format of a new plan. Stored plans may also have format 1, which has the same fields.
 const planVersion = 2
-
-// Options are the operator's settings of a roll. The plan stores them for a resume.
-type Options struct {
-	Only             []string      `json:"only,omitempty"`
-	Skip             []string      `json:"skip,omitempty"`
-	MaxUnavailable   int           `json:"max_unavailable"`
-	ByZone           bool          `json:"by_zone,omitempty"`
-	PauseAfter       int           `json:"pause_after,omitempty"` // a number of nodes, or 0 for no pause
-	Settle           time.Duration `json:"settle"`
-	Stall            time.Duration `json:"stall"`
-	MaxRefusals      uint64        `json:"max_refusals"`
-	AllowUnavailable bool          `json:"allow_unavailable,omitempty"`
-	Driver           string        `json:"driver"`
-	Command          string        `json:"command,omitempty"`     // the shell command of DriverExec
-	HookBefore       string        `json:"hook_before,omitempty"` // hooks run on the operator's machine
-	HookAfter        string        `json:"hook_after,omitempty"`
-	HookUndo         string        `json:"hook_undo,omitempty"`
-	// These hooks run around the handover of a leader of another system.
-	HookBeforeHandover string `json:"hook_before_handover,omitempty"`
-	HookAfterHandover  string `json:"hook_after_handover,omitempty"`
-	// Binary is the SHA-256 of the binary that the nodes must run afterwards. If it is empty, they
-	// restart with their installed binary.
-	Binary string `json:"binary,omitempty"`
-	// Version is the version that the nodes must run afterwards. If it is empty, any version is
-	// accepted.
-	Version string `json:"version,omitempty"`
-	// Targets replaces Binary and Version for some nodes, because a rollback returns each node to its
-	// own former binary. It is keyed by node id. Read it with TargetOf.
-	Targets map[string]Target `json:"targets,omitempty"`
-	// Back is set if the roll is a rollback to Binary.
-	Back bool `json:"back,omitempty"`
-	// Preset is the name of the preset that Command comes from.
-	Preset string `json:"preset,omitempty"`
-	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
-	AllowConfigChange bool `json:"allow_config_change,omitempty"`
-	// Trial is the time for which the first node must stay up before the second one is stopped. The
-	// last node must stay up equally long before the roll ends. The Settle time counts towards this
-	// period.
-	Trial time.Duration `json:"trial,omitempty"`
-	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
-	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
-	// Undoes is the id of the upgrade that this rollback undoes, or 0. The nodes install Binary as
-	// soon as such a rollback begins.
-	Undoes uint64 `json:"undoes,omitempty"`
-	// If is a shell command, ConditionRebootRequired or ConditionOutdated. A command runs for each node:
-	// exit code 0 restarts the node, 1 leaves it running, and anything else pauses the roll.
-	If string `json:"if,omitempty"`
-	// SharesHosts names the other clusters that have nodes on the machines which the roll reboots.
-	SharesHosts []string `json:"shares_hosts,omitempty"`
-	// StopUnchecked names the systems that a reboot may stop although the roll does not look after them.
-	StopUnchecked []string `json:"stop_unchecked,omitempty"`
-	// AllowDataLoss accepts the losses that Plan.Losses lists, and no others.
-	AllowDataLoss bool `json:"allow_data_loss,omitempty"`
-	// Disposable names the streams and tables that may be unavailable, and may lose their data.
-	Disposable []string `json:"disposable,omitempty"`
-	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".
-	// Runner.Change does the delivery.
-	Certificates string `json:"certificates,omitempty"`
-}
-
-// Target is the release that a node must run after a roll. An empty field demands nothing.
-type Target struct {
-	Binary  string `json:"binary"` // the SHA-256
-	Version string `json:"version"`
-}
-
-// TargetOf returns the release that a node must run after the roll.
-func (o *Options) TargetOf(node string) Target {
-	return cmp.Or(o.Targets[node], Target{Binary: o.Binary, Version: o.Version})
-}
-
-// Reboots reports whether the roll reboots the machines of its nodes.
-func (o *Options) Reboots() bool {
-	runsCommands := o.Driver == DriverExec || o.Driver == KindGeneric
-	return runsCommands && (o.Preset == PresetReboot || o.Preset == PresetPatch)
-}
-
-// Limit returns the timeout for a command that the operator has supplied, such as a restart command
-// or a hook.
-func (o *Options) Limit() time.Duration { return max(o.Stall, time.Minute) }
 
 // Plan lists the steps of a roll, and records the state of the cluster for which they were planned.
 type Plan struct {
@@ -109,7 +30,7 @@ type Plan struct {
 	Tables string `json:"tables"`
 	// Checks holds all checks for the nodes that stop first. For later nodes it holds only checks
 	// that block or warn.
-	Checks []Check `json:"checks"`
+	Checks []checks.Check `json:"checks"`
 	// Kind is KindGeneric, or empty for a tidal cluster.
 	Kind string `json:"kind,omitempty"`
 	// Profile names the built-in profile of a generic cluster, if it has one.
@@ -185,8 +106,8 @@ type Planned struct {
 	Machine string `json:"machine,omitempty"`
 }
 
-// NewPlan makes the plan of a roll. It fails if the options name an unknown node.
-func NewPlan(v *View, o Options) (*Plan, error) {
+// New makes the plan of a roll. It fails if the options name an unknown node.
+func New(v *clusterview.View, o Options) (*Plan, error) {
 	for _, id := range slices.Concat(o.Only, o.Skip) {
 		if _, ok := v.Node(id); !ok {
 			return nil, fmt.Errorf("there is no node %s in cluster %s: its nodes are %s", id, v.Cluster, strings.Join(v.IDs(), ", "))
@@ -203,7 +124,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		Profile:   v.Profile,
 		Canary:    v.Canary,
 		Tables:    fingerprint(v),
-		Checks:    []Check{},
+		Checks:    []checks.Check{},
 	}
 
 	var rolled []string
@@ -220,11 +141,11 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 			Silent:      n.Silent,
 			Skip:        o.skipReason(n),
 			Ready:       n.Ready(),
-			Role:        v.role(n),
+			Role:        roleOf(v, n),
 			Group:       n.Group,
 			SystemRole:  n.SystemRole,
 			Machine:     n.Machine,
-			Host:        n.host(),
+			Host:        n.Host(),
 		}
 		p.Nodes = append(p.Nodes, x)
 		if x.Skip == "" {
@@ -233,7 +154,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 	}
 
 	for i, set := range p.sets(v, rolled) {
-		p.addChecks(set, Checks(v, p.question(set)))
+		p.addChecks(set, checks.BeforeStop(v, p.Question(set)))
 		for k := range p.Nodes {
 			if slices.Contains(set, p.Nodes[k].Node) {
 				p.Nodes[k].Set = i + 1
@@ -249,7 +170,7 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 
 // addChecks adds the checks for a set of nodes that stop together. The plan keeps all checks of the
 // first set, and of later sets only those that block or warn.
-func (p *Plan) addChecks(set []string, all []Check) {
+func (p *Plan) addChecks(set []string, all []checks.Check) {
 	if len(p.Checks) == 0 {
 		p.Checks = all
 		return
@@ -259,34 +180,17 @@ func (p *Plan) addChecks(set []string, all []Check) {
 		subject = "nodes "
 	}
 	for _, c := range all {
-		hasWarnedOfLinks := slices.ContainsFunc(p.Checks, func(shown Check) bool { return shown.Name == checkname.Links && shown.Level == Warn })
-		if c.Name == checkname.Links && c.Level == Warn && hasWarnedOfLinks {
+		hasWarnedOfLinks := slices.ContainsFunc(p.Checks, func(shown checks.Check) bool { return shown.Name == checks.Links && shown.Level == checks.Warn })
+		if c.Name == checks.Links && c.Level == checks.Warn && hasWarnedOfLinks {
 			continue // An upgrade from an old release would repeat this warning for every node.
 		}
-		warnsOrBlocks := c.Level != OK && c.Level != Unknown
-		isShownOnlyOnce := slices.Contains([]string{checkname.Budget, checkname.View, checkname.Leader}, c.Name)
+		warnsOrBlocks := c.Level != checks.OK && c.Level != checks.Unknown
+		isShownOnlyOnce := slices.Contains([]string{checks.Budget, checks.View, checks.Leader}, c.Name)
 		if warnsOrBlocks && !isShownOnlyOnce {
 			c.Detail = subject + strings.Join(set, ", ") + ": " + c.Detail
 			p.Checks = append(p.Checks, c)
 		}
 	}
-}
-
-// skipReason returns the reason for skipping a node, or "".
-func (o *Options) skipReason(n *Node) string {
-	runsWantedBinary := o.Binary != "" && n.Binary == o.TargetOf(n.ID).Binary
-	runsWantedVersion := o.Binary == "" && o.Version != "" && n.Version == o.Version
-	switch {
-	case len(o.Only) > 0 && !slices.Contains(o.Only, n.ID):
-		return "not selected by --only"
-	case slices.Contains(o.Skip, n.ID):
-		return "excluded by --skip"
-	case runsWantedBinary && n.Ready():
-		return fmt.Sprintf("it runs %s already, of the binary %.12s", n.Version, n.Binary)
-	case runsWantedVersion && n.Ready():
-		return "it runs " + o.Version + " already"
-	}
-	return ""
 }
 
 // Rolled returns the nodes that the plan rolls, in its order.
@@ -309,14 +213,14 @@ func (p *Plan) PlannedNode(id string) Planned {
 	return p.Nodes[at]
 }
 
-// answered reports whether a node answered when the plan was made.
-func (p *Plan) answered(id string) bool {
+// Answered reports whether a node answered when the plan was made.
+func (p *Plan) Answered(id string) bool {
 	return slices.ContainsFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Incarnation != "" && n.Silent == "" })
 }
 
 // Pick looks up the plan's nodes in v, and returns them in rolling order. It leaves out skipped nodes.
-func (p *Plan) Pick(v *View) []Node {
-	var out []Node
+func (p *Plan) Pick(v *clusterview.View) []clusterview.Node {
+	var out []clusterview.Node
 	for _, id := range p.Rolled() {
 		if n, ok := v.Node(id); ok {
 			out = append(out, *n)
@@ -325,15 +229,15 @@ func (p *Plan) Pick(v *View) []Node {
 	return out
 }
 
-// question returns the input of Checks for stopping some of the plan's nodes.
-func (p *Plan) question(nodes []string) Question {
+// Question returns the input of the checks for stopping some of the plan's nodes.
+func (p *Plan) Question(nodes []string) checks.Question {
 	zones := map[string]string{}
 	for _, n := range p.Nodes {
 		zones[n.Node] = n.Zone
 	}
 	stopsAndServed := func(n Planned) bool { return n.Ready && slices.Contains(nodes, n.Node) }
 
-	return Question{
+	return checks.Question{
 		Nodes:            nodes,
 		MaxUnavailable:   max(p.Options.MaxUnavailable, len(nodes)),
 		AllowUnavailable: p.Options.AllowUnavailable,
@@ -344,8 +248,8 @@ func (p *Plan) question(nodes []string) Question {
 		Kind:             p.Kind,
 		Canary:           p.Canary != "",
 		Excused:          p.Excused(),
-		ShareMachine:     len(nodes) > 0 && len(p.nodesOnMachineOf(nodes[0])) > 1,
-		isRoutine:        slices.ContainsFunc(p.Nodes, stopsAndServed),
+		ShareMachine:     len(nodes) > 0 && len(p.NodesOnMachineOf(nodes[0])) > 1,
+		IsRoutine:        slices.ContainsFunc(p.Nodes, stopsAndServed),
 	}
 }
 
@@ -387,7 +291,7 @@ func (p *Plan) Expected() []string {
 // Order returns ids in the order in which the nodes should be rolled. Nodes that are not ready come
 // first, followed by those that keep crashing. The rest are sorted by how many tables they own,
 // fewest first, except that the leader comes last, so that the leadership moves only once.
-func Order(v *View, ids []string) []string {
+func Order(v *clusterview.View, ids []string) []string {
 	out := slices.Clone(ids)
 	slices.SortStableFunc(out, func(a, b string) int {
 		x, _ := v.Node(a)
@@ -398,7 +302,7 @@ func Order(v *View, ids []string) []string {
 		return cmp.Or(
 			compareBool(x.Ready(), y.Ready()),
 			compareBool(y.Crashing, x.Crashing),
-			compareBool(v.leads(a), v.leads(b)),
+			compareBool(v.Leads(a), v.Leads(b)),
 			cmp.Compare(x.Owned, y.Owned),
 			cmp.Compare(a, b),
 		)
@@ -417,7 +321,7 @@ func compareBool(a, b bool) int {
 }
 
 // fingerprint returns a hash of the tables' names and of the nodes that hold their replicas.
-func fingerprint(v *View) string {
+func fingerprint(v *clusterview.View) string {
 	h := sha256.New()
 	for _, t := range v.Tables {
 		_, _ = fmt.Fprintf(h, "%s:", t.Name) // a hash never fails
@@ -430,7 +334,7 @@ func fingerprint(v *View) string {
 }
 
 // Changes lists how the cluster has changed since the plan was made. v is its current state.
-func (p *Plan) Changes(v *View) []string {
+func (p *Plan) Changes(v *clusterview.View) []string {
 	if p.Format < 1 || p.Format > planVersion {
 		return []string{fmt.Sprintf("the plan has format %d, and this program knows 1 and %d", p.Format, planVersion)}
 	}
@@ -463,4 +367,41 @@ func (p *Plan) Changes(v *View) []string {
 		out = append(out, "the tables or the nodes of their replicas have changed")
 	}
 	return out
+}
+
+// roleOf returns a node's role, or "" if it has none.
+func roleOf(v *clusterview.View, n *clusterview.Node) string {
+	switch {
+	case v.Kind == clusterview.KindGeneric:
+		return n.Role
+	case v.MetaLeader == n.ID:
+		return clusterview.RoleLeader
+	case n.MetaVoter:
+		return clusterview.RoleFollower
+	}
+	return ""
+}
+
+// A reboot also stops the nodes that other clusters have on the machine. This file calls such a
+// cluster a neighbour, and calls its node on the rebooted machine a companion.
+//
+// Each neighbour has a Runner, and a roll in its own journal. That roll holds the neighbour's lock,
+// runs its canary and records its drains, so that a resume or an abort finds them. It takes no step
+// of its own: the main runner leads each companion through the usual steps, together with its own
+// node.
+
+// SharedHost says that the machine of one of a plan's nodes also runs a node of another cluster.
+type SharedHost struct {
+	Node      string `json:"node"`
+	Cluster   string `json:"cluster"` // The name of the other cluster's context.
+	OtherNode string `json:"other_node"`
+}
+
+// MainRoll identifies the roll that a neighbour's roll is a part of.
+type MainRoll struct {
+	Cluster string `json:"cluster"`
+	Roll    uint64 `json:"roll"`
+	// Began is the start time of the main roll. The id alone is not enough, because two operators
+	// with separate journal files may each have a roll with that id.
+	Began time.Time `json:"began"`
 }
