@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/kit/fault"
 )
 
 // ErrMoved means that a volume was mounted over the data directory of a running node. The process
@@ -26,7 +27,7 @@ var ErrStalled = errors.New("the raft loop stalled for too long")
 // damaged, or has no space left. It wraps ErrSetup.
 type DiskError struct {
 	Hint string // the remedy, for the operator
-	Full bool   // no space is left, and nothing else is wrong
+	full bool   // no space is left, and nothing else is wrong
 	err  error
 }
 
@@ -35,6 +36,17 @@ func (e *DiskError) Error() string { return ErrSetup.Error() + ": " + e.err.Erro
 
 // Unwrap returns ErrSetup and the cause.
 func (e *DiskError) Unwrap() []error { return []error{ErrSetup, e.err} }
+
+// ExitCode implements fault.Coded. A supervisor restarts the node unless the code is fault.Config.
+func (e *DiskError) ExitCode() fault.Code {
+	if e.full { // A later start may find space.
+		return fault.Failed
+	}
+	return fault.Config
+}
+
+// Advice implements fault.Advised.
+func (e *DiskError) Advice() string { return e.Hint }
 
 // diskError wraps a fatal error in a *DiskError with a hint. ErrMoved is returned unchanged.
 func (n *node) diskError(err error) error {
@@ -51,7 +63,7 @@ func (n *node) diskError(err error) error {
 	case fenced:
 		e.Hint = wrong.Hint
 	case isFull(err):
-		e.Full = true
+		e.full = true
 		e.Hint = "make room on the file system of " + n.o.Config.Node.Data + ", then start the node again"
 	case errors.Is(err, store.ErrDamaged):
 		e.Hint = api.KeepDiskHint(id)

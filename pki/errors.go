@@ -33,12 +33,17 @@ func (e *Error) Advice() string { return e.Hint }
 // certificate.
 var ErrNoCertificate = errors.New("no verified client certificate")
 
+// ErrNoIdentity is wrapped by the error about a certificate that was not made for tidal. Its text follows the
+// certificate's name.
+var ErrNoIdentity = errors.New("names no tidal identity")
+
 func usage(hint, format string, args ...any) *Error {
 	return &Error{Code: fault.Usage, Message: fmt.Sprintf(format, args...), Hint: hint}
 }
 
 func badFile(path, hint, format string, args ...any) *Error {
-	return &Error{Code: fault.Config, Message: path + ": " + fmt.Sprintf(format, args...), Hint: hint}
+	cause := fmt.Errorf(format, args...)
+	return &Error{Code: fault.Config, Message: path + ": " + cause.Error(), Hint: hint, Err: cause}
 }
 
 func fileError(path string, err error) *Error {

@@ -74,21 +74,20 @@ func (x *Exam) fail(name, side, hint, format string, args ...any) {
 func Examine(ctx context.Context, conn net.Conn, host, node string, k *Keypair, now time.Time) Exam {
 	x := &Exam{Host: host}
 	defer conn.Close() //nolint:errcheck // nothing is written that matters
+
 	m := k.current.Load()
-	c := tls.Client(conn, &tls.Config{
-		ServerName:           strings.TrimSuffix(host, "."),
-		MinVersion:           tls.VersionTLS12,
-		NextProtos:           []string{"http/1.1"},
-		InsecureSkipVerify:   true, //nolint:gosec // checkServer verifies and reports; no data is trusted
-		GetClientCertificate: k.NodeTLS("").GetClientCertificate,
-	})
-	if err := c.HandshakeContext(ctx); err != nil {
+	var own []tls.Certificate
+	if m.cert != nil {
+		own = append(own, *m.cert)
+	}
+	c, result, err := handshake.Over(ctx, conn, host, own, "http/1.1")
+	if err != nil {
 		x.explainHandshake(err)
 		return *x
 	}
-	cs := c.ConnectionState()
-	x.pass("handshake", "%s", tls.VersionName(cs.Version))
-	x.checkServer(cs.PeerCertificates, m.roots, k.cluster, node, now)
+
+	x.pass("handshake", "%s", tls.VersionName(result.Version))
+	x.checkServer(result.Chain, m.roots, k.cluster, node, now)
 	x.probeServer(ctx, c, m.cert, now)
 	return *x
 }

@@ -128,7 +128,7 @@ func identityOf(c *x509.Certificate) (Identity, error) {
 	found := certrules.Identities(c)
 	switch len(found) {
 	case 0:
-		return Identity{}, fmt.Errorf("the certificate of %q names no tidal identity (a URI spiffe://CLUSTER/…)", clip.Input(c.Subject.CommonName))
+		return Identity{}, fmt.Errorf("the certificate of %q %w (a URI spiffe://CLUSTER/…)", clip.Input(c.Subject.CommonName), ErrNoIdentity)
 	case 1:
 		return ParseIdentity(found[0])
 	}

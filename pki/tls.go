@@ -95,7 +95,7 @@ func LoadClient(f Files, now time.Time) (*Keypair, error) {
 	if m := k.current.Load(); m.cert != nil {
 		id, err := identityOf(m.cert.Leaf)
 		if err != nil {
-			return nil, badFile(f.Cert, identityHint(Identity{}), "%s", err)
+			return nil, badFile(f.Cert, identityHint(Identity{}), "%w", err)
 		}
 		k.cluster = id.Cluster
 	}
@@ -147,7 +147,7 @@ func (k *Keypair) checkIdentity(f Files, leaf *x509.Certificate) error {
 	}
 	id, err := identityOf(leaf)
 	if err != nil {
-		return badFile(f.Cert, identityHint(Identity{Cluster: k.cluster, Node: k.node}), "%s", err)
+		return badFile(f.Cert, identityHint(Identity{Cluster: k.cluster, Node: k.node}), "%w", err)
 	}
 	if id.Cluster != k.cluster || !id.matchesNode(k.node) {
 		want := "a client of cluster " + k.cluster

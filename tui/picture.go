@@ -96,6 +96,7 @@ type nodeRow struct {
 	lease           float64 // seconds until the node's lease expires
 	lag             float64 // lag of the node's slowest replica, in log entries
 	restarting      bool
+	isPictureStale  bool // the whole picture is old, whatever the cluster has said about the node
 	owned, held     float64
 	meta            string
 	rate, p99       float64
@@ -240,7 +241,8 @@ func (r *nodeRow) fromLocal(now time.Time) {
 func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	r.state = v.State
 	r.why = escape.Controls(v.Why)
-	if p.stale() {
+	r.isPictureStale = p.stale()
+	if r.isPictureStale {
 		r.state = api.MemberStale
 		r.why = "this is " + duration.Compact(p.age()) + " old"
 	}

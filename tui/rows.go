@@ -201,7 +201,7 @@ func stateText(r *nodeRow) string {
 	if r.state == api.MemberStale && r.probed != nil {
 		return "stale " + duration.Compact(r.probed.Age)
 	}
-	if r.state == api.MemberStale && r.member.Silent != nil && !strings.HasPrefix(r.why, "this is") {
+	if r.state == api.MemberStale && r.member.Silent != nil && !r.isPictureStale {
 		return "stale " + duration.Compact(time.Duration(*r.member.Silent)*time.Millisecond)
 	}
 	if r.leaving() {

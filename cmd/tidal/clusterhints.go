@@ -16,6 +16,7 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/client"
+	"tidal/node/kit/dialer"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll/contexts"
@@ -62,12 +63,8 @@ func fillInContextName(hint, name string) string {
 
 // usageHint returns the hint for a mistake in a command line, whose error has no hint of its own.
 func usageHint(err error, l *commandLine, program string) string {
-	// The error quotes the endpoint that was refused, which can be any of several. For example:
-	// endpoint "localhost:2379": want https://HOST:PORT
-	quotesEndpointWithoutScheme := regexp.MustCompile(`\bendpoint "[^"/]+"( is not a URL)?: want`).MatchString(err.Error())
-
 	// etcdctl takes HOST:PORT, so its users leave the scheme out. tidal does not guess it, because http:// turns TLS off.
-	if quotesEndpointWithoutScheme {
+	if errors.Is(err, dialer.ErrNoScheme) {
 		return "begin the address with https:// if the server uses TLS, and with http:// if it does not"
 	}
 	return "`" + l.called(program) + " --help` shows the usage"
@@ -122,7 +119,7 @@ func selectsCluster(c *cli.Command) bool {
 
 // isWrongAddress reports whether nothing has answered, or a node with TLS has refused a request in plaintext.
 func isWrongAddress(err error) bool {
-	return errors.Is(err, client.ErrUnreachable) || strings.Contains(err.Error(), "HTTP request to an HTTPS server")
+	return errors.Is(err, client.ErrUnreachable) || errors.Is(err, dialer.ErrServerWantsTLS)
 }
 
 // lacksContexts reports whether the operator's file does not exist.

@@ -40,7 +40,7 @@ func (v *MemberView) findings() []Finding {
 // lostWritesFinding prefers the node's own words, because only the node knows the tables.
 func (v *MemberView) lostWritesFinding() Finding {
 	text := "the cluster has lost acknowledged writes, and node " + v.Node + " may hold the last copy: " + LostWritesHint
-	if strings.HasSuffix(v.Why, LostWritesHint) {
+	if strings.HasSuffix(v.Why, LostWritesHint) { // A node sends this reason as a text, without a code.
 		text = v.Why
 	}
 	return Finding{Kind: finding.NodeRefused, Severe: true, Node: v.Node, Text: text}

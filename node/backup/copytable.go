@@ -29,7 +29,10 @@ const (
 )
 
 // unavailableError reports a table that no source can deliver.
-type unavailableError struct{ reason string }
+type unavailableError struct {
+	reason      string
+	isForbidden bool // The client may not read the table.
+}
 
 func (e *unavailableError) Error() string { return e.reason }
 
@@ -87,13 +90,13 @@ func (c *creation) copyCurrent(ctx context.Context, name string) error {
 		}
 		c.view.refresh(ctx)
 		if c.isClosed(name) { // only the operator can mend that, so further rounds would wait in vain
-			return cmp.Or(ctx.Err(), error(&unavailableError{closedReason}))
+			return cmp.Or(ctx.Err(), error(&unavailableError{reason: closedReason}))
 		}
 		waited += time.Since(began)
 	}
 	c.givenUp[c.view.dependency(name)] = true
 	c.view.probe(ctx, &c.view.status) // a node may be back for the next table
-	return cmp.Or(ctx.Err(), error(&unavailableError{c.explain(name, failures)}))
+	return cmp.Or(ctx.Err(), error(&unavailableError{reason: c.explain(name, failures)}))
 }
 
 // closedReason says why a backup lacks a table that is closed to clients.
@@ -151,7 +154,7 @@ func (c *creation) copyStale(ctx context.Context, name string) error {
 		}
 		c.view.refresh(ctx)
 	}
-	return &unavailableError{"no replica can be read"}
+	return &unavailableError{reason: "no replica can be read"}
 }
 
 // tryEach copies a table from the first source that delivers all of it. The failures are nil if there is no need to go on.
@@ -174,7 +177,7 @@ func (c *creation) tryEach(ctx context.Context, sources []source, a attempt) ([]
 		case !ok, api.CodeOf(err) == api.CodeTableNotFound && !a.local: // a local read may not know the table yet
 			return nil, err
 		case api.CodeOf(err) == api.CodeForbidden: // no other source would allow it
-			return nil, &unavailableError{reasonOf(err)}
+			return nil, &unavailableError{reason: reasonOf(err), isForbidden: true}
 		case api.CodeOf(err) == "" && !failure.brokeOff:
 			c.view.lose(s.address, err)
 		}

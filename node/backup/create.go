@@ -159,6 +159,7 @@ type creation struct {
 	givenUp    map[string]bool
 	demandsAll bool     // the options named api.AllTables
 	lacking    []string // reasons of the gaps that belong to no single table
+	lacksGrant bool     // a table is missing because the client may not read it
 }
 
 // listTables loads the view, and returns the grants under which it has all tables.
@@ -252,6 +253,7 @@ func (c *creation) copyTable(ctx context.Context, name string) error {
 	if err = c.carry(name); err != nil {
 		return err
 	}
+	c.lacksGrant = c.lacksGrant || current.isForbidden
 	return c.w.remark(remark{Missing: name, Reason: current.reason})
 }
 
@@ -293,7 +295,7 @@ func (c *creation) finish() (Contents, error) {
 	missing := c.w.contents.Missing
 	empty := !slices.ContainsFunc(c.w.contents.Tables, func(t Table) bool { return !t.Carried })
 	if empty && len(missing) > 0 {
-		return Contents{}, &GapError{Err: ErrNothingRead, Missing: missing}
+		return Contents{}, &GapError{Err: ErrNothingRead, Missing: missing, LacksGrant: c.lacksGrant}
 	}
 	if empty && c.demandsAll {
 		return Contents{}, &api.Error{
@@ -303,7 +305,7 @@ func (c *creation) finish() (Contents, error) {
 	}
 	contents, err := c.w.finish()
 	if err == nil && len(missing) > 0 {
-		err = &GapError{Err: ErrPartial, Missing: missing}
+		err = &GapError{Err: ErrPartial, Missing: missing, LacksGrant: c.lacksGrant}
 	}
 	return contents, err
 }

@@ -13,12 +13,15 @@ import (
 )
 
 // settingsGap begins the reason of a Gap in the header. Such a gap has the name TableList, which earlier releases can read.
+// A backup's file has no other sign of it than these words.
 const settingsGap = "settings of the cluster: "
 
 // GapError names the tables that a backup lacks.
 type GapError struct {
 	Err     error // ErrPartial or ErrNothingRead
 	Missing []Gap
+	// LacksGrant is set if Create has left out a table that the client may not read. A backup's file does not record that.
+	LacksGrant bool
 }
 
 // Error has a line for each reason.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/kit/dialer"
 	"tidal/node/kit/fault"
 )
 
@@ -98,7 +99,7 @@ var ErrCertificateRefused = errors.New("the node refused this client's certifica
 func (e *transportError) classify() *transportError {
 	op, ok := errors.AsType[*net.OpError](e.err)
 	switch {
-	case ok && op.Op == "remote error":
+	case ok && dialer.IsAlert(op):
 		// The server rejected our certificate. In TLS 1.3 the client sees this only on its first
 		// read, but the server has not read the request.
 		return &transportError{err: fmt.Errorf("%w: %w: %w", ErrTLS, ErrCertificateRefused, op.Err)}
@@ -132,7 +133,8 @@ func outcomeUnknown(cause error) error {
 
 // explainOlderRelease rewords the errors with which a node rejects an unknown path, method
 // or forwarded call. This client sends only requests that its own release knows, so such a node
-// must be older. The error's code is kept, because callers test it.
+// must be older. The error's code is kept, because callers test it. The messages decide, because those releases
+// have no codes of their own for these errors.
 func explainOlderRelease(endpoint string, e *api.Error) {
 	peer, _, unknownCall := strings.Cut(e.Message, " does not know method ")
 	switch {

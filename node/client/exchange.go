@@ -18,6 +18,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/kit/dialer"
+	"tidal/node/kit/fault"
 	"tidal/node/kit/looking"
 	"tidal/node/kit/progress"
 )
@@ -212,6 +214,10 @@ func refusal(endpoint, method string, a *answer) error {
 	var p api.Problem
 	if err := json.Unmarshal(a.body, &p); err != nil || p.Code == "" {
 		foreign := fmt.Errorf("%s answered %s, which is not a tidal response: %.200q", endpoint, status, a.body)
+		// Go's HTTP server answers so before any handler runs, with no other sign than its words.
+		if bytes.Contains(a.body, []byte("HTTP request to an HTTPS server")) {
+			foreign = fault.Mark(foreign, dialer.ErrServerWantsTLS)
+		}
 		if proxy {
 			return &transportError{err: foreign, sent: true}
 		}

@@ -23,6 +23,7 @@ func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings)
 	}
 
 	a, err := c.do(ctx, request)
+	// A node of an earlier release names the field that it does not know only in its message.
 	if refusal, ok := errors.AsType[*api.Error](err); ok && strings.Contains(refusal.Message, `unknown field "no_history"`) {
 		a, err = c.putPlainTableDuringUpgrade(ctx, name, s)
 	}

@@ -21,7 +21,7 @@ import (
 type KeyError struct {
 	Key  string // the key's name, or a position in the file
 	Text string
-	Hint string
+	Hint string // It is part of the message, because one file can have several problems.
 	// Unknown means that there is no such key. It is misspelt, or it belongs to a later release.
 	Unknown bool
 }

@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
+	"tidal/pki/certrules"
 )
 
 // maxFile is the size limit of a file, in bytes.
@@ -48,7 +49,7 @@ func Parse(text []byte) ([]*x509.Certificate, error) {
 	text = bytes.ReplaceAll(text, []byte("----------BEGIN"), []byte("-----\n-----BEGIN"))
 
 	var all []*x509.Certificate
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block := range certrules.PEMBlocks(text) {
 		certificate, isCertificate, err := certificateIn(block)
 		if err != nil {
 			return nil, err

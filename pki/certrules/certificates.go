@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/pem"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -52,9 +53,23 @@ func EncodePEM(certs ...*x509.Certificate) (text []byte) {
 	return text
 }
 
+// PEMBlocks yields each block in a text, and the part of the text that was consumed since the previous block. That part
+// includes what pem.Decode skips silently: other text, and damaged blocks.
+func PEMBlocks(text []byte) iter.Seq2[*pem.Block, []byte] {
+	return func(yield func(*pem.Block, []byte) bool) {
+		for unread := text; ; {
+			block, rest := pem.Decode(unread)
+			if block == nil || !yield(block, unread[:len(unread)-len(rest)]) {
+				return
+			}
+			unread = rest
+		}
+	}
+}
+
 // DecodePEM returns the DER of each block in a text that tidal has written. Package pki reads the files of users.
 func DecodePEM(text []byte) (der [][]byte) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block := range PEMBlocks(text) {
 		der = append(der, block.Bytes)
 	}
 	return der

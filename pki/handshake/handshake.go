@@ -61,7 +61,7 @@ func TryNATS(ctx context.Context, address *url.URL, own []tls.Certificate) (Resu
 		switch {
 		case readErr == nil, errors.Is(readErr, os.ErrDeadlineExceeded):
 			return nil
-		case isAlert(readErr):
+		case dialer.IsAlert(readErr):
 			return readErr
 		}
 		return ErrHungUp
@@ -86,11 +86,29 @@ func try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols
 	if err = startTLS(conn, address.Scheme); err != nil {
 		return result, err
 	}
+
+	secured, result, err := Over(ctx, conn, address.Hostname(), own, protocols...)
+	defer func() { _ = secured.Close() }() // A server logs an error unless TLS ends in order.
+	switch {
+	case err == nil && result.AsksForCertificate:
+		result.Refusal = readVerdict(secured)
+	case dialer.IsAlert(err) && len(result.Chain) > 0:
+		result.Refusal = err
+		return result, nil
+	}
+	return result, err
+}
+
+// Over makes a handshake on a connection that the caller has opened and closes. It does not wait for the server's verdict
+// on the client, so Refusal is nil. After an error, the result has what was seen until then, and the TLS connection can
+// only be closed.
+func Over(ctx context.Context, conn net.Conn, host string, own []tls.Certificate, protocols ...string) (*tls.Conn, Result, error) {
+	var result Result
 	secured := tls.Client(conn, &tls.Config{
 		MinVersion:         tls.VersionTLS12,
-		ServerName:         address.Hostname(),
+		ServerName:         host,
 		NextProtos:         protocols,
-		InsecureSkipVerify: true, //nolint:gosec // The caller judges the chain, and no data is exchanged.
+		InsecureSkipVerify: true, //nolint:gosec // The caller judges the chain, and trusts no data.
 		VerifyConnection: func(state tls.ConnectionState) error {
 			result.Chain = state.PeerCertificates
 			result.Version = state.Version
@@ -106,16 +124,9 @@ func try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols
 			return &own[0], nil
 		},
 	})
-	defer func() { _ = secured.Close() }() // A server logs an error unless TLS ends in order.
-	err = secured.HandshakeContext(ctx)
-	switch {
-	case err == nil && result.AsksForCertificate:
-		result.Refusal = readVerdict(secured)
-	case isAlert(err) && len(result.Chain) > 0:
-		result.Refusal = err
-		return result, nil
-	}
-	return result, err
+
+	err := secured.HandshakeContext(ctx)
+	return secured, result, err
 }
 
 // awaitRefusal returns the server's alert, or nil. In TLS 1.3 it arrives only after the client has
@@ -123,15 +134,10 @@ func try(ctx context.Context, address *url.URL, own []tls.Certificate, protocols
 func awaitRefusal(conn *tls.Conn) error {
 	_ = conn.CloseWrite() // If the server is gone already, its alert can still be read.
 	_ = conn.SetReadDeadline(time.Now().Add(verdictTime))
-	if _, err := conn.Read(make([]byte, 1)); isAlert(err) {
+	if _, err := conn.Read(make([]byte, 1)); dialer.IsAlert(err) {
 		return err
 	}
 	return nil
-}
-
-func isAlert(err error) bool {
-	failure, ok := errors.AsType[*net.OpError](err)
-	return ok && failure.Op == "remote error"
 }
 
 // startTLS carries out the part of a protocol that precedes the handshake.

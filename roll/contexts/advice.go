@@ -6,11 +6,11 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
-	"strings"
 
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/pki"
 )
 
 // HintOf returns the hint for an error of a command that has talked to a cluster, or "". It adds to fault.HintOf the advice
@@ -36,18 +36,13 @@ func HintOf(err error) string {
 const forOtherSystems = "for etcd, NATS, Patroni or Valkey, add a context instead: `tidal context add NAME --profile SYSTEM --node ID=HOST`; " +
 	"under TLS it also needs --ca, and --cert and --key if the servers want a client certificate"
 
-// LacksTidalIdentity reports whether an error is about a certificate that was not made for tidal.
-func LacksTidalIdentity(err error) bool {
-	return strings.Contains(err.Error(), "names no tidal identity")
-}
-
 func unreachableHint(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return "for a node of tidal, give its bundle.crt as --ca, with an admin's --cert and --key, " +
 			"which `tidal context add NAME --endpoint URL --force` stores; " + forOtherSystems
 	}
 	switch {
-	case LacksTidalIdentity(err):
+	case errors.Is(err, pki.ErrNoIdentity):
 		return "that server is no node of tidal; " + forOtherSystems
 	case errors.Is(err, client.ErrTLS):
 		return ""

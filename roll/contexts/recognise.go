@@ -18,6 +18,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
+	"tidal/pki"
 )
 
 const (
@@ -49,7 +50,7 @@ func ExplainIfEtcd(ctx context.Context, selector Selector, t Target, failure err
 // ExplainIfNewContextIsEtcd is like ExplainIfEtcd, for a context that `tidal context add NAME --endpoint URL` has refused.
 // That command otherwise contacts no server, so this asks only if the client certificate is not one of tidal.
 func ExplainIfNewContextIsEtcd(ctx context.Context, name string, refused ClusterContext, failure error) error {
-	if !LacksTidalIdentity(failure) {
+	if !errors.Is(failure, pki.ErrNoIdentity) {
 		return failure
 	}
 

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"tidal/node/kit/fault"
 )
 
 // Errors of a Store. It also wraps fs.ErrExist and fs.ErrNotExist.
@@ -73,14 +75,8 @@ func Open(location string, o Options) (Store, error) {
 	return directory(location), nil
 }
 
-// markedError is an error that wraps one of this package's marks, without its text.
-type markedError struct{ err, mark error }
-
-func (e markedError) Error() string   { return e.err.Error() }
-func (e markedError) Unwrap() []error { return []error{e.err, e.mark} }
-
 func fullError(cause error) error {
-	return markedError{fmt.Errorf("%w: %w", ErrFull, cause), ErrRefused}
+	return fault.Mark(fmt.Errorf("%w: %w", ErrFull, cause), ErrRefused)
 }
 
 // CheckLocal returns an ErrURL for a path that was probably meant as another place. One that begins with ./ always passes.

@@ -13,13 +13,15 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/crypto/x509roots/fallback/bundle"
+
+	"tidal/node/kit/fault"
 )
 
 // credentialsTimeout bounds a request for temporary credentials, which has no context.
 const credentialsTimeout = 15 * time.Second
 
 func settingsError(format string, args ...any) error {
-	return markedError{fmt.Errorf(format, args...), ErrSettings}
+	return fault.Mark(fmt.Errorf(format, args...), ErrSettings)
 }
 
 // first returns the first of some variables that is not empty.

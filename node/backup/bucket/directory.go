@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"tidal/node/kit/fault"
 	"tidal/node/kit/files"
 )
 
@@ -32,7 +33,7 @@ func (d directory) Put(_ context.Context, name string, content io.Reader, _ int6
 		return fullError(err)
 	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR) {
-		return markedError{err, ErrRefused}
+		return fault.Mark(err, ErrRefused)
 	}
 	return err
 }

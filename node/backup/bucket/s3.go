@@ -21,6 +21,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"tidal/node/kit/fault"
 )
 
 const (
@@ -39,7 +41,7 @@ type s3 struct {
 }
 
 func urlError(format string, args ...any) error {
-	return markedError{fmt.Errorf(format, args...), ErrURL}
+	return fault.Mark(fmt.Errorf(format, args...), ErrURL)
 }
 
 func openS3(location string, o Options) (*s3, error) {
@@ -105,9 +107,9 @@ func answerError(answer minio.ErrorResponse) error {
 	case !fromS3 && (status == http.StatusNotFound || status == http.StatusOK):
 		return settingsError("%w, but %w", err, errNotS3)
 	case answer.Code == minio.NoSuchKey:
-		return markedError{err, fs.ErrNotExist}
+		return fault.Mark(err, fs.ErrNotExist)
 	case answer.Code == "InvalidObjectState":
-		return markedError{fmt.Errorf("%w: %w", ErrCold, err), ErrRefused}
+		return fault.Mark(fmt.Errorf("%w: %w", ErrCold, err), ErrRefused)
 	case status == http.StatusInsufficientStorage, strings.HasSuffix(answer.Code, "QuotaExceeded"):
 		return fullError(err)
 	case answer.Code == "ExpiredToken":
@@ -117,7 +119,7 @@ func answerError(answer minio.ErrorResponse) error {
 	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests:
 	case slices.Contains([]string{"RequestTimeout", "SlowDown", "OperationAborted", "ConditionalRequestConflict"}, answer.Code):
 	case status >= http.StatusMultipleChoices && status < http.StatusInternalServerError:
-		return markedError{err, ErrRefused}
+		return fault.Mark(err, ErrRefused)
 	}
 	return err
 }

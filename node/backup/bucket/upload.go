@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"tidal/node/kit/fault"
 )
 
 const (
@@ -168,5 +170,5 @@ func explainSize(err error, size int64) error {
 	if answer.StatusCode != http.StatusRequestEntityTooLarge && answer.Code != minio.EntityTooLarge {
 		return err
 	}
-	return markedError{fmt.Errorf("%w (status %d, for %.1f MiB): let the server and its gateway take bodies of 64 MiB", ErrTooLarge, answer.StatusCode, float64(size)/(1<<20)), ErrRefused}
+	return fault.Mark(fmt.Errorf("%w (status %d, for %.1f MiB): let the server and its gateway take bodies of 64 MiB", ErrTooLarge, answer.StatusCode, float64(size)/(1<<20)), ErrRefused)
 }

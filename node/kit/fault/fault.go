@@ -84,6 +84,17 @@ func WithHint(err error, hint string) error {
 	return &Error{Hint: hint, Err: err}
 }
 
+// Mark returns an error with the text of err, which errors.Is also matches with kind.
+func Mark(err, kind error) error { return markedError{err, kind} }
+
+type markedError struct {
+	error
+
+	kind error
+}
+
+func (e markedError) Unwrap() []error { return []error{e.error, e.kind} }
+
 // Usagef returns an error about the command line itself: exit 2.
 func Usagef(format string, args ...any) error {
 	return WithCode(Usage, fmt.Errorf(format, args...))

@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"tidal/pki/certrules"
 )
 
 // Error describes unusable content. All errors of this package have this type.
@@ -166,26 +168,21 @@ func decode(data []byte) ([]*pem.Block, error) {
 	}
 
 	var blocks []*pem.Block
-	rest := data
-	for {
-		var b *pem.Block
-		before := rest
-		b, rest = pem.Decode(rest)
-		used := before[:len(before)-len(rest)]
-		want := 1
-		if b == nil {
-			used = before
-			want = 0
+	soundBytes := 0
+	for block, consumed := range certrules.PEMBlocks(data) {
+		if bytes.Count(consumed, []byte(begin)) > 1 { // A block was skipped on the way to this one.
+			break
 		}
-		if n := bytes.Count(used, []byte(begin)); n != want {
-			at := len(data) - len(before) + bytes.Index(used, []byte(begin))
-			return nil, brokenBlock(data[at:], 1+bytes.Count(data[:at], []byte("\n")))
-		}
-		if b == nil {
-			return blocks, nil
-		}
-		blocks = append(blocks, b)
+		blocks = append(blocks, block)
+		soundBytes += len(consumed)
 	}
+
+	// Any block that begins after the sound ones is broken.
+	if offset := bytes.Index(data[soundBytes:], []byte(begin)); offset >= 0 {
+		at := soundBytes + offset
+		return nil, brokenBlock(data[at:], 1+bytes.Count(data[:at], []byte("\n")))
+	}
+	return blocks, nil
 }
 
 // DecodeText returns a text as UTF-8 without a byte order mark, because editors on Windows save files with one, or as UTF-16.

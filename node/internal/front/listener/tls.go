@@ -19,6 +19,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/sys/pace"
+	"tidal/node/kit/dialer"
 )
 
 // servedConn is the connection under TLS. It records the certificate that this node presented.
@@ -200,7 +201,7 @@ func (r *refusals) note(ctx context.Context, client net.Addr, err error) {
 // hasLeft reports whether a client has only gone away or kept silent, as a probe of the port does.
 func hasLeft(err error) bool {
 	if failed, ok := errors.AsType[*net.OpError](err); ok {
-		return failed.Op != "remote error" // crypto/tls's name for the client's alert
+		return !dialer.IsAlert(failed)
 	}
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
+	"tidal/node/kit/dialer"
 )
 
 // Path is the URL path for peer connections, and Upgrade the protocol to request there.
@@ -205,8 +206,7 @@ func firstReadError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errClosedByPeer
 	}
-	var alert *net.OpError
-	if errors.As(err, &alert) && alert.Op == "remote error" {
+	if dialer.IsAlert(err) {
 		return fmt.Errorf("%w: %w", errCertificate, err)
 	}
 	return err

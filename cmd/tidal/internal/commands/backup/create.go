@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -141,7 +140,7 @@ func createError(err error, o *backup.CreateOptions) error {
 	if o.AllowStale {
 		hint = "start the nodes that are down, or finish the table's import or restore; --exclude leaves a table out"
 	}
-	if gaps, ok := errors.AsType[*backup.GapError](err); ok && strings.Contains(gaps.Error(), "has no grant") {
+	if gaps, ok := errors.AsType[*backup.GapError](err); ok && gaps.LacksGrant {
 		hint = "`tidal access grant` gives the client a table, and --exclude leaves one out"
 	}
 	switch {

@@ -146,14 +146,9 @@ func (a *app) serve(c *cli.Context, flags *nodeFlags, faults func(*node.Options)
 // exitError attaches the exit code and hint to the error of node.Run. A supervisor restarts
 // the node unless the code is 3.
 func exitError(err error) error {
-	if disk, ok := errors.AsType[*node.DiskError](err); ok {
-		code := fault.Config
-		if disk.Full { // a later start may find space
-			code = fault.Failed
-		}
-		return fault.WithHint(fault.WithCode(code, err), disk.Hint)
-	}
 	switch {
+	case errors.As(err, new(*node.DiskError)): // It has its own code and hint.
+		return err
 	case errors.Is(err, node.ErrMoved):
 		return fault.WithHint(fault.WithCode(fault.Failed, err), "start the node again: it uses the data that is now at that path; make its supervisor wait until the volume is mounted")
 	case errors.Is(err, node.ErrLocked):
