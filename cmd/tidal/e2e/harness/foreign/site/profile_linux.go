@@ -20,46 +20,6 @@ import (
 	"tidal/roll/plans"
 )
 
-// CheckLossFailsRoll rolls the first node of the plan, and runs erase afterwards.
-func (c *Cluster) CheckLossFailsRoll(t *testing.T, erase []string) {
-	t.Helper()
-	first := c.AwaitPlan(t).Nodes[0].Node
-
-	code, out, talk := c.Tidal(t, "roll", "--yes", "--settle", "1s", "--only", first, "--hook-after", shelltext.Join(erase))
-	if code != foreign.ExitOfPausedRoll || !bytes.Contains(talk, []byte("of the writes that it had acknowledged to the canary")) {
-		t.Errorf("exit %d\n%s%s", code, out, talk)
-	}
-}
-
-// CheckNoWarning demands that no command warns of a healthy cluster, because such a warning teaches people to ignore all
-// warnings. The cluster has TLS, and is reached over ssh, with the recipe as tidal prints it.
-func CheckNoWarning(t *testing.T, profile string, c *Cluster) {
-	t.Helper()
-	c.DescribeForDelivery(t, profile)
-	c.AwaitPlan(t)
-
-	c.requireNoWarning(t, profile, "idle")
-	c.UnderLoad(t, func() { c.requireNoWarning(t, profile, "busy") })
-}
-
-// requireNoWarning runs each command once, because a false alarm may pass by the second attempt.
-func (c *Cluster) requireNoWarning(t *testing.T, profile, state string) {
-	t.Helper()
-
-	// A busy machine fails attempts of the canary, so other tests count those.
-	const roll = "roll --yes --settle 1s --max-refusals 1000"
-
-	for _, line := range []string{"status", "check", "certs check", "certs renew", "certs renew --all", roll, "status"} {
-		code, stdout, stderr := c.Tidal(t, append(strings.Fields(line), "--cluster", profile)...)
-		output := string(stdout) + string(stderr)
-
-		forbidsStop := line == "status" && strings.Count(output, " yes\n") != len(c.All)
-		if code != 0 || forbidsStop || harness.FirstWarning(output) != "" {
-			t.Errorf("%s: tidal %s exits with %d:\n%s", state, line, code, output)
-		}
-	}
-}
-
 // CheckProfile rolls a cluster under load, from the printed file and from the files of earlier releases. It then takes a
 // node away, and demands that no roll begins.
 func CheckProfile(t *testing.T, profile string, c *Cluster) {
@@ -227,5 +187,45 @@ func (c *Cluster) CheckHealthy(t *testing.T, profile, row string) {
 	status := c.AwaitSuccess(t, rig.Binary(t), "status")
 	if rows := regexp.MustCompile(row).FindAll(status, -1); len(rows) != len(c.All) {
 		t.Errorf("want %s for each node:\n%s", row, status)
+	}
+}
+
+// CheckLossFailsRoll rolls the first node of the plan, and runs erase afterwards.
+func (c *Cluster) CheckLossFailsRoll(t *testing.T, erase []string) {
+	t.Helper()
+	first := c.AwaitPlan(t).Nodes[0].Node
+
+	code, out, talk := c.Tidal(t, "roll", "--yes", "--settle", "1s", "--only", first, "--hook-after", shelltext.Join(erase))
+	if code != foreign.ExitOfPausedRoll || !bytes.Contains(talk, []byte("of the writes that it had acknowledged to the canary")) {
+		t.Errorf("exit %d\n%s%s", code, out, talk)
+	}
+}
+
+// CheckNoWarning demands that no command warns of a healthy cluster, because such a warning teaches people to ignore all
+// warnings. The cluster has TLS, and is reached over ssh, with the recipe as tidal prints it.
+func CheckNoWarning(t *testing.T, profile string, c *Cluster) {
+	t.Helper()
+	c.DescribeForDelivery(t, profile)
+	c.AwaitPlan(t)
+
+	// A busy machine fails attempts of the canary, so other tests count those.
+	const roll = "roll --yes --settle 1s --max-refusals 1000"
+	commands := []string{"status", "check", "certs check", "certs renew", "certs renew --all", roll, "status"}
+
+	c.RequireNoWarning(t, profile, "idle", commands)
+	c.UnderLoad(t, func() { c.RequireNoWarning(t, profile, "busy", commands) })
+}
+
+// RequireNoWarning runs each command once, because a false alarm may pass by the second attempt.
+func (c *Cluster) RequireNoWarning(t *testing.T, profile, state string, commands []string) {
+	t.Helper()
+	for _, line := range commands {
+		code, stdout, stderr := c.Tidal(t, append(strings.Fields(line), "--cluster", profile)...)
+		output := string(stdout) + string(stderr)
+
+		forbidsStop := line == "status" && strings.Count(output, " yes\n") != len(c.All)
+		if code != 0 || forbidsStop || harness.FirstWarning(output) != "" {
+			t.Errorf("%s: tidal %s exits with %d:\n%s", state, line, code, output)
+		}
 	}
 }
