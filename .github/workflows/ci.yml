@@ -58,7 +58,7 @@ jobs:
       fail-fast: false
       matrix:
         target: ["${{ inputs.target || (github.event_name == 'schedule' && 'soak' || 'verify') }}"]
-        part: [base, race, random, restart, scale, certs, faults, load, backup, commands, interop, etcd, deploy, fuzz]
+        part: [base, race, random, restart, released, scale, certs, faults, load, backup, commands, interop, interop-etcd, interop-nats, interop-valkey, interop-patroni, interop-pooler, interop-certs, etcd, deploy, fuzz]
         exclude:
           - {target: verify, part: fuzz}
         include:

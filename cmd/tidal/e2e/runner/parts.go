@@ -34,10 +34,17 @@ type check struct {
 
 func (k check) String() string { return cmp.Or(k.Dir, "make") + " " + k.Name }
 
-// subjects returns the folders of e2e that are parts. The tests of any other folder belong to the part random.
+// subjects returns the folders of e2e that are parts. A test belongs to the deepest of them that holds it, and the tests
+// of any other folder belong to the part random.
 func subjects() []string {
-	return strings.Fields("restart scale certs faults load backup commands interop etcd deploy")
+	return strings.Fields(`
+		restart released scale certs faults load backup commands
+		interop interop/etcd interop/nats interop/valkey interop/patroni interop/pooler interop/certs
+		etcd deploy`)
 }
+
+// nameOfSubject returns the name of a folder's part, such as interop-nats. It has no slash, because it also names files.
+func nameOfSubject(folder string) string { return strings.ReplaceAll(folder, "/", "-") }
 
 // parts returns the parts of `make verify` or `make soak`. The part base comes first, because the others leave out the
 // tests that it has passed at their size.
@@ -48,7 +55,8 @@ func parts(size tier.Tier) []part {
 		race(size),
 		{name: "random", tier: size, packages: 2, hasFolder: isInNoSubject},
 	}
-	for _, name := range subjects() {
+	for _, folder := range subjects() {
+		name := nameOfSubject(folder)
 		isInSubject := func(dir string) bool { return subjectOf(dir) == name }
 		all = append(all, part{name: name, tier: size, packages: 1, hasFolder: isInSubject})
 	}
@@ -93,14 +101,15 @@ func isMostConcurrent(dir string) bool {
 	return dir == "node" || slices.ContainsFunc(mostConcurrentFolders(), holdsDir)
 }
 
-// subjectOf returns the subject that a folder belongs to, or "".
+// subjectOf returns the name of the subject that a folder belongs to, or "".
 func subjectOf(dir string) string {
-	for _, name := range subjects() {
-		if isBelow(dir, path.Join(e2eFolder, name)) {
-			return name
+	deepest := ""
+	for _, folder := range subjects() {
+		if isBelow(dir, path.Join(e2eFolder, folder)) && len(folder) > len(deepest) {
+			deepest = folder
 		}
 	}
-	return ""
+	return nameOfSubject(deepest)
 }
 
 // tests returns the tests of a part, sorted by their folder.

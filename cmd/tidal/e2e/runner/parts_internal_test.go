@@ -2,8 +2,12 @@ package main
 
 import (
 	"fmt"
+	"go/parser"
+	"go/token"
+	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -35,6 +39,8 @@ func namesOf(all []part) (names []string) {
 func TestEachTestBelongsToItsParts(t *testing.T) {
 	p := newProject(t, "func TestProcess(t *testing.T) {}\nfunc TestMain(m *testing.M) {}")
 	p.write(e2eFolder+"/etcd/differ/a_test.go", "package differ\nfunc TestOwnModule(t *testing.T) {}")
+	p.write(e2eFolder+"/interop/a_test.go", "package interop\nfunc TestOuter(t *testing.T) {}")
+	p.write(e2eFolder+"/interop/etcd/a_test.go", "package etcd\nfunc TestInner(t *testing.T) {}")
 	p.write(e2eFolder+"/unlisted/a_test.go", "package unlisted\nfunc TestUnlisted(t *testing.T) {}")
 	p.write(mostConcurrentFolders()[0]+"/a_test.go", "package a\nfunc FuzzConcurrent(f *testing.F) {}")
 	p.write("node/node_plan9_test.go", "package node\nfunc TestOtherSystem(t *testing.T) {}")
@@ -64,6 +70,8 @@ func TestEachTestBelongsToItsParts(t *testing.T) {
 		"fuzz":           "fuzz:soak ",
 		"TestOwnModule":  "etcd:soak ",
 		"TestProcess":    inBase + "load:soak ",
+		"TestOuter":      inBase + "interop:soak ",
+		"TestInner":      inBase + "interop-etcd:soak ",
 		"TestUnlisted":   inBase + "random:soak ",
 		"TestNoRace":     inBase + "random:soak ",
 		"Example":        inBase + "race:smoke random:soak ",
@@ -84,30 +92,113 @@ func TestEachTestBelongsToItsParts(t *testing.T) {
 	}
 }
 
+// partsRepeatedBy returns the parts of the release check that a change of a file repeats.
+func partsRepeatedBy(file string) []string {
+	return namesOf(slices.DeleteFunc(parts(tier.Release), func(p part) bool { return !p.isReachedBy(file) }))
+}
+
+func expectRepeats(t *testing.T, partsByFile map[string]string) {
+	t.Helper()
+	for file, want := range partsByFile {
+		if got := strings.Join(partsRepeatedBy(file), " "); got != strings.TrimSpace("base race "+want) {
+			t.Errorf("%s repeats %q, want base, race and %q", file, got, want)
+		}
+	}
+}
+
 func TestChangeRepeatsThePartsOfItsFolder(t *testing.T) {
-	const all = "random restart scale certs faults load backup commands interop etcd deploy"
-	for file, want := range map[string]string{
+	const all = "random restart released scale certs faults load backup commands " +
+		"interop interop-etcd interop-nats interop-valkey interop-patroni interop-pooler interop-certs etcd deploy"
+	expectRepeats(t, map[string]string{
 		"go.mod":                              all,
 		"unknown/file.go":                     all,
 		".ci/install":                         all,
 		e2eFolder + "/harness/rig/cluster.go": all,
 		e2eFolder + "/load/idle_test.go":      "load",
 		e2eFolder + "/deploy/server":          "deploy",
-		"node/internal/raft/rafthost/host.go": "random restart scale faults load backup etcd",
-		"node/backup/file.go":                 "random backup",
-		"node/backups.go":                     "random restart scale faults load",
+		"node/internal/raft/rafthost/host.go": "random restart released scale faults load backup etcd",
+		"node/backup/file.go":                 "random released backup",
+		"node/backups.go":                     "random restart released scale faults load",
 		"node/node_test.go":                   "random",
-		"pki/directory.go":                    "random certs interop",
+		"pki/directory.go":                    "random released certs interop-certs",
 		"docs/deploy/servers.md":              "random backup commands deploy",
-		"docs/operate/valkey.md":              "random interop deploy",
+		"docs/operate/valkey.md":              "random interop-valkey",
 		"README.md":                           "random",
 		"node/DESIGN.md":                      "",
 		"CHANGELOG.md":                        "",
-	} {
-		reached := slices.DeleteFunc(parts(tier.Release), func(p part) bool { return !p.isReachedBy(file) })
-		if got := strings.Join(namesOf(reached), " "); got != strings.TrimSpace("base race "+want) {
-			t.Errorf("%s repeats %q, want base, race and %q", file, got, want)
+	})
+}
+
+func TestChangeForOneSystemRepeatsNoOtherSystem(t *testing.T) {
+	expectRepeats(t, map[string]string{
+		"roll/internal/system/etcd/rules.go":       "random interop-etcd deploy",
+		"roll/internal/system/nats/rules.go":       "random interop-nats",
+		"roll/internal/system/valkey/rules.go":     "random interop-valkey",
+		"roll/internal/system/patroni/rules.go":    "random interop-patroni interop-pooler deploy",
+		e2eFolder + "/interop/nats/page_test.go":   "interop-nats",
+		e2eFolder + "/interop/etcd/import_test.go": "interop-etcd",
+		e2eFolder + "/interop/rollssh_test.go":     "interop",
+
+		e2eFolder + "/harness/foreign/damaged/rules.go": "interop-etcd interop-nats interop-valkey interop-patroni",
+	})
+}
+
+// The imports come from the checkout, so this test fails when a helper gains a user that its row does not know.
+func TestChangeOfASharedHelperRepeatsThePartsOfItsUsers(t *testing.T) {
+	helpers := strings.Fields("node/kit node/rules pki/certrules pki/handshake roll/remote roll/contexts " + e2eFolder + "/harness")
+	for _, row := range assignmentsOfSharedHelpers() {
+		helpers = append(helpers, strings.Fields(row.folders)...)
+	}
+
+	err := fs.WalkDir(os.DirFS(top), ".", func(user string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
 		}
+		if user != "." && entry.IsDir() && (strings.HasPrefix(entry.Name(), ".") || entry.Name() == "testdata") {
+			return fs.SkipDir
+		}
+		if path.Ext(user) != ".go" {
+			return nil
+		}
+
+		for _, imported := range ownImportsOf(t, user) {
+			if slices.ContainsFunc(helpers, func(helper string) bool { return isBelow(imported, helper) }) {
+				expectHelperRepeatsPartsOfUser(t, imported, user)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// ownImportsOf returns the folders of the checkout that a file imports.
+func ownImportsOf(t *testing.T, file string) (folders []string) {
+	t.Helper()
+	parsed, err := parser.ParseFile(token.NewFileSet(), filepath.Join(top, file), nil, parser.ImportsOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, imported := range parsed.Imports {
+		if folder, isOurs := strings.CutPrefix(strings.Trim(imported.Path.Value, `"`), module); isOurs {
+			folders = append(folders, folder)
+		}
+	}
+	return folders
+}
+
+func expectHelperRepeatsPartsOfUser(t *testing.T, helper, user string) {
+	t.Helper()
+	if partsAssignedTo(helper+"/doc.go") == everyPart {
+		return
+	}
+
+	ofHelper := partsRepeatedBy(helper + "/doc.go")
+	missing := slices.DeleteFunc(partsRepeatedBy(user), func(name string) bool { return slices.Contains(ofHelper, name) })
+	if len(missing) > 0 {
+		t.Errorf("%s imports %s, whose change does not repeat %v", user, helper, missing)
 	}
 }
 
