@@ -18,7 +18,6 @@ import (
 	"tidal/node/kit/sleep"
 	"tidal/pki"
 	"tidal/pki/certrules"
-	"tidal/roll/clusterview"
 	"tidal/roll/kube"
 )
 
@@ -30,7 +29,7 @@ func (t Target) Connect() (*client.Client, error) { return t.ConnectWith(client.
 
 // ConnectWith is Connect with additional client options.
 func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
-	if t.Kind == clusterview.KindGeneric {
+	if t.IsGeneric() {
 		return nil, fault.WithHint(fault.Usagef("cluster %s is not a tidal cluster: it has a recipe for %s", t.Name, cmp.Or(t.Profile, "another system")), "`tidal status`, `check`, `top`, `wait ready`, `roll` and `certs check|renew|rotate` work on it")
 	}
 	o.Endpoints = t.Endpoints

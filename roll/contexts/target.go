@@ -17,7 +17,6 @@ import (
 	"tidal/node/kit/files"
 	"tidal/node/kit/phrase"
 	"tidal/pki"
-	"tidal/roll/clusterview"
 )
 
 // Claimant identifies this process in claims and rolls, as USER@HOST[PID].
@@ -61,7 +60,7 @@ type Target struct {
 
 // String returns the name of the target, or else its first endpoint. Another system's cluster also has its nodes.
 func (t Target) String() string {
-	if t.Kind == clusterview.KindGeneric {
+	if t.IsGeneric() {
 		return fmt.Sprintf("%s (%s: %s)", t.Name, t.SystemName(), strings.Join(slices.Sorted(maps.Keys(t.Nodes)), ", "))
 	}
 	if t.Name == "" && len(t.Endpoints) > 0 {
@@ -72,7 +71,7 @@ func (t Target) String() string {
 
 // Operator identifies this process in rolls: as Claimant, with the name of the target's client certificate.
 func (t Target) Operator() string {
-	if t.Cert != "" && t.Kind != clusterview.KindGeneric {
+	if t.Cert != "" && !t.IsGeneric() {
 		if found, err := pki.Survey(t.Cert, time.Now()); err == nil && len(found) > 0 && found[0].Name != "" {
 			return Claimant() + " as " + found[0].Name
 		}
@@ -158,7 +157,7 @@ func (s Selector) DirectTarget(ctx context.Context, direct ClusterContext) (Targ
 	direct.Key = current.Key
 
 	target := s.TargetAt(direct)
-	if current.Kind == clusterview.KindGeneric {
+	if current.IsGeneric() {
 		target.lendingRecipe = currentName
 	}
 	return target, nil

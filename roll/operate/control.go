@@ -318,11 +318,7 @@ func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) 
 
 // checkEarlierLosses returns a check if a node of another system still lacks what it has lost in an aborted roll.
 func (w *Session) checkEarlierLosses(ctx context.Context, p *plans.Plan) []checks.Check {
-	if !w.Target.IsGeneric() {
-		return nil
-	}
-
-	losses, err := roll.EarlierLosses(ctx, w.Journal, w.cluster)
+	losses, err := w.cluster.earlierLosses(ctx, w.Journal)
 	if err != nil {
 		detail := "not checked: whether a node has lost anything in an aborted roll: " + err.Error()
 		return []checks.Check{{Name: checks.Losses, Level: checks.Unknown, Detail: detail}}
@@ -343,11 +339,9 @@ func (w *Session) AbortAndAcceptLosses(ctx context.Context, abort func(context.C
 		}
 	}
 
-	var losses []roll.EarlierLoss
-	if w.Target.IsGeneric() {
-		if losses, err = roll.EarlierLosses(ctx, w.Journal, w.cluster); err != nil {
-			return err
-		}
+	losses, err := w.cluster.earlierLosses(ctx, w.Journal)
+	if err != nil {
+		return err
 	}
 
 	switch {

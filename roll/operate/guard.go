@@ -37,10 +37,10 @@ type guardOrder struct {
 
 // heldLocks returns the lock that the session's roll holds in its cluster, if there is one.
 func (w *Session) heldLocks() []*recipe.HeldLock {
-	if w.Recipe == nil || w.Recipe.HeldLock() == nil {
-		return nil
+	if lock := w.cluster.HeldLock(); lock != nil {
+		return []*recipe.HeldLock{lock}
 	}
-	return []*recipe.HeldLock{w.Recipe.HeldLock()}
+	return nil
 }
 
 // withGuard returns a context whose commands keep up the given locks.

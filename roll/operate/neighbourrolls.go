@@ -10,7 +10,6 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
 	"tidal/roll"
-	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
 	"tidal/roll/plans"
 )
@@ -107,9 +106,6 @@ func (w *Session) optionsAsNeighbour(main *plans.Plan) (plans.Options, error) {
 
 		HookBeforeHandover: defaults.HookBeforeHandover,
 		HookAfterHandover:  defaults.HookAfterHandover,
-	}
-	if w.Target.IsGeneric() {
-		o.Driver = clusterview.KindGeneric
 	}
 	return w.cluster.fitOptions(emptyRequest(w.Target), o)
 }

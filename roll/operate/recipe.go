@@ -53,6 +53,8 @@ func (g recipeCluster) fitOptions(request Request, o plans.Options) (plans.Optio
 	if o.If == plans.ConditionOutdated && !g.KnowsOutdated() {
 		return o, fault.WithHint(fault.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
 	}
+
+	o.Driver = clusterview.KindGeneric
 	o.Version = g.Config.NormalVersion(o.Version)
 
 	switch {
@@ -220,6 +222,10 @@ func (g recipeCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 
 	return fault.WithHint(fault.WithCode(fault.Failed, fmt.Errorf("roll %d has left %s", r.ID, strings.Join(down, ", and "))),
 		fmt.Sprintf("start it, or have its restart command run: tidal roll --cluster %s %s", g.Config.Name, strings.Join(only, " ")))
+}
+
+func (g recipeCluster) earlierLosses(ctx context.Context, history roll.History) ([]roll.EarlierLoss, error) {
+	return roll.EarlierLosses(ctx, history, g)
 }
 
 func (recipeCluster) nextStep(context.Context, *plans.Plan) string { return "" }

@@ -54,16 +54,20 @@ func (w *Session) requestedRollback(request Request) (*pendingRollback, error) {
 	if err = dropCondition(request, &o); err != nil {
 		return nil, err
 	}
-	// A generic cluster is let through here, because newRollback refuses it with an error of its own.
-	if o.Driver != plans.DriverInPlace && !w.Target.IsGeneric() {
-		return nil, fault.WithHint(fault.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", request.Origin, o.Driver),
-			"put the old binary back on every node, and roll with --upgrade-to")
-	}
-
 	if request.MaxRefusals == nil && o.MaxRefusals == 0 {
 		o.MaxRefusals = anyRefusals
 	}
-	return w.newRollback(o)
+
+	// newRollback refuses another system, for which the advice below would be wrong.
+	pending, err := w.newRollback(o)
+	if err != nil {
+		return nil, err
+	}
+	if o.Driver != plans.DriverInPlace {
+		return nil, fault.WithHint(fault.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", request.Origin, o.Driver),
+			"put the old binary back on every node, and roll with --upgrade-to")
+	}
+	return pending, nil
 }
 
 // dryRun prints the plan of the rollback, and fails wherever the rollback itself would be refused.

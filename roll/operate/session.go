@@ -67,7 +67,7 @@ type Session struct {
 
 	Target  contexts.Target
 	Journal Journal
-	// Recipe is nil for a cluster of tidal nodes.
+	// Recipe serves what only another system has, such as poolers or a delivery of certificates. It is nil for tidal's nodes.
 	Recipe *recipe.Cluster
 
 	cluster  cluster
@@ -111,8 +111,8 @@ func OpenWithClient(caller Caller, t contexts.Target, cl *client.Client) *Sessio
 // announce prints the cluster that the command is about to change.
 func (w *Session) announce() { w.Display.Notef("cluster %s", w.title) }
 
-// cluster is the target of a roll: a storeCluster or a recipeCluster. The commands
-// treat both alike.
+// cluster is the target of a roll: a storeCluster or a recipeCluster. Open chooses one, and the commands then treat both
+// alike.
 type cluster interface {
 	roll.System
 	planner
@@ -127,6 +127,8 @@ type sharedLock interface {
 	CheckNoOtherRoll(ctx context.Context, tell func(string)) error
 	// HoldLock keeps the lock for a prepared runner until release is called.
 	HoldLock(ctx context.Context, r *roll.Runner, tell func(string)) (release func())
+	// HeldLock returns the lock that HoldLock keeps, or nil if the cluster has none.
+	HeldLock() *recipe.HeldLock
 }
 
 // planner has the methods of a cluster that are needed before a roll takes the lock.
@@ -161,6 +163,8 @@ type executor interface {
 	// would not see otherwise: a generic node that is down, or a tidal node that could not start
 	// again.
 	checkAborted(ctx context.Context, r *api.Roll) error
+	// earlierLosses returns what nodes have lost in aborted rolls, and still lack.
+	earlierLosses(ctx context.Context, history roll.History) ([]roll.EarlierLoss, error)
 	claims() claimRules
 }
 

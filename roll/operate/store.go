@@ -23,6 +23,7 @@ import (
 	"tidal/roll/kube"
 	"tidal/roll/plans"
 	"tidal/roll/preflight"
+	"tidal/roll/recipe"
 	"tidal/roll/reports"
 	"tidal/roll/store"
 )
@@ -66,35 +67,34 @@ func (storeCluster) checkResume(id uint64, p *plans.Plan) error {
 }
 
 func (t storeCluster) plan(ctx context.Context, v *clusterview.View, o plans.Options, b *store.Binary) (*plans.Plan, error) {
-	var furtherChecks []func(p *plans.Plan) checks.Check
-	var all map[string]api.Programs
-	if o.Binary != "" || o.Version != "" {
-		var problems map[string]error
-		all, problems = t.Ask(ctx, v)
-		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return store.CheckBinary(p, b, all, problems) })
-		if o.Binary != "" {
-			furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return checkTrial(ctx, t.Client, p, v, all) })
-		}
+	// Only an upgrade needs to know which binaries the nodes have.
+	isUpgrade := o.Binary != "" || o.Version != ""
+	var binaries map[string]api.Programs
+	var problems map[string]error
+	if isUpgrade {
+		binaries, problems = t.Ask(ctx, v)
 	}
 
-	if o.Driver == plans.DriverExec {
-		d := t.execDriver(&o)
-		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return preflight.CheckKillTime(ctx, d, p.Pick(v)) })
-	}
-	if o.Driver == plans.DriverKubernetes {
-		furtherChecks = append(furtherChecks, func(p *plans.Plan) checks.Check { return kube.NewDriver(t.Cluster, t.env).CheckPods(ctx, p.Pick(v)) })
-	}
-
-	p, err := planBinaries(v, o, all)
+	p, err := planBinaries(v, o, binaries)
 	if err != nil {
 		return nil, err
 	}
-	for _, check := range furtherChecks {
-		p.Checks = append(p.Checks, check(p))
+
+	if isUpgrade {
+		p.Checks = append(p.Checks, store.CheckBinary(p, b, binaries, problems))
 	}
-	if o.Driver == plans.DriverExec {
+	if o.Binary != "" {
+		p.Checks = append(p.Checks, checkTrial(ctx, t.Client, p, v, binaries))
+	}
+
+	switch o.Driver {
+	case plans.DriverExec:
+		p.Checks = append(p.Checks, preflight.CheckKillTime(ctx, t.execDriver(&o), p.Pick(v)))
 		p.Checks = append(p.Checks, preflight.CheckUnit(ctx, t.execDriver(&o), p.Pick(v))...)
+	case plans.DriverKubernetes:
+		p.Checks = append(p.Checks, kube.NewDriver(t.Cluster, t.env).CheckPods(ctx, p.Pick(v)))
 	}
+
 	p.Checks = append(p.Checks, impact.CheckStart(ctx, t.Cluster, p.Pick(v), o))
 	return p, nil
 }
@@ -227,6 +227,14 @@ func (storeCluster) CheckNoOtherRoll(context.Context, func(string)) error { retu
 // HoldLock implements sharedLock.
 func (storeCluster) HoldLock(context.Context, *roll.Runner, func(string)) (release func()) {
 	return func() {}
+}
+
+// HeldLock implements sharedLock.
+func (storeCluster) HeldLock() *recipe.HeldLock { return nil }
+
+// earlierLosses finds nothing, because only the losses of another system outlast their roll.
+func (storeCluster) earlierLosses(context.Context, roll.History) ([]roll.EarlierLoss, error) {
+	return nil, nil
 }
 
 // checkBystanders finds nothing, because a tidal cluster lists all its members itself.

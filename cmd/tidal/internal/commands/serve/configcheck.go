@@ -15,7 +15,6 @@ import (
 	"tidal/node/kit/fault"
 	"tidal/node/kit/phrase"
 	"tidal/node/kit/shelltext"
-	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
 	"tidal/roll/operate"
 	"tidal/roll/profile"
@@ -81,7 +80,7 @@ func (a *app) checkOperatorFile(path string, fileOnly bool) error {
 		if err = t.CheckKind(name, path); err == nil {
 			err = operate.CheckContext(a.Selector(), path, t, fileOnly)
 		}
-		if err == nil && t.Kind != clusterview.KindGeneric {
+		if err == nil && !t.IsGeneric() {
 			err = checkEndpoints(t, fileOnly)
 		}
 		if err != nil {
