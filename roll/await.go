@@ -55,16 +55,20 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *clusterview
 	reported := time.Now()
 
 	for {
+		// A request to pause ends only an interruptible wait. The others go on, so that a stopped node is finished
+		// first.
 		stopErr := r.checkStop(ctx)
 		isPostponed := errors.Is(stopErr, errStopRequested) && !w.interruptible
 		if stopErr != nil && !isPostponed {
 			return stopErr
 		}
+
 		began := time.Now()
 		done, err := r.poll(ctx, view, &p, f)
 		if done || err != nil {
 			return err
 		}
+
 		if time.Since(reported) > statusInterval {
 			reported = time.Now()
 			r.emit(Event{Event: "wait", Node: w.node, Note: "waiting for " + w.what + ": " + p.status})
@@ -73,12 +77,14 @@ func (r *Runner) await(ctx context.Context, w waitOptions, f func(v *clusterview
 			return &TroubleError{Node: w.node, Why: fmt.Sprintf("waited for %s, and nothing moved for %s: %s", w.what, stall, p.status)}
 		}
 		r.writer.publish(ctx, w, &p)
+
 		// Sleep at least as long as the poll took, so that a slow cluster is polled less often.
 		pause := max(interval, time.Since(began))
 		sleepStart := time.Now()
 		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
+
 		// A sleep that took far too long means that this process was suspended. Do not count that
 		// time as a stall.
 		if overslept := time.Since(sleepStart) - pause; overslept > time.Second {
@@ -164,6 +170,8 @@ func (r *Runner) poll(ctx context.Context, view viewFunc, p *stallDetector, f fu
 		p.status = "incomplete view: " + err.Error()
 		return false, nil
 	}
+
+	// If the roll pauses for refused requests, explainPause names these tables as the probable cause.
 	r.mu.Lock()
 	r.mu.closedTables = v.ClosedTables()
 	r.mu.Unlock()

@@ -125,6 +125,8 @@ func (w *canaryWatch) runCanaryBeside(ctx context.Context, work func() error) er
 	err := work()
 	close(stop)
 
+	// Attempts in flight get time to end. Those that outlast it count as failed, so that a cluster that hangs is
+	// noticed.
 	patience := lastAttemptsPatience
 	if err != nil {
 		patience = lastAttemptsPausePatience
@@ -169,6 +171,8 @@ func (w *canaryWatch) workBesideCanary(ctx context.Context, work func(context.Co
 	awaitsFirstAttempt := func() bool {
 		return c.Report().Before.Attempts == 0 && time.Since(canaryBegan) < w.plan.Options.Stall
 	}
+
+	// The canary first runs alone, which gives the report its figures from before the roll.
 	for time.Since(canaryBegan) < c.Around || awaitsFirstAttempt() {
 		if err := w.checkStop(ctx); err != nil {
 			return w.giveUp(ctx, err)

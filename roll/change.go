@@ -33,15 +33,19 @@ func (r *Runner) workOnNode(ctx context.Context, id string, batch []string) erro
 	if r.Change == nil {
 		return r.rollNodeDespiteCrashes(ctx, id, batch)
 	}
+
 	err := r.applyChange(ctx, id, batch)
 	trouble, pauses := errors.AsType[*TroubleError](err)
 	if !pauses || ctx.Err() != nil {
 		return err
 	}
+
 	outcome := r.Change.Undo(ctx, id, r.records.entryOf(id).state.stopped())
 	if outcome == "" {
 		return err
 	}
+
+	// The change was taken back, so the node returns to its first state, from which a resume repeats all its steps.
 	trouble.Why += "; " + outcome
 	trouble.Hint = fmt.Sprintf("the node's log may show the cause; fix it, then run the command again, "+
 		"or end the roll with `tidal roll abort --cluster %s`", shelltext.Join([]string{r.Plan.Cluster}))
@@ -49,15 +53,19 @@ func (r *Runner) workOnNode(ctx context.Context, id string, batch []string) erro
 }
 
 func (r *Runner) applyChange(ctx context.Context, id string, batch []string) error {
+	// A node whose drain or restart has begun must finish that, and gets no attempt at a live change.
 	if r.records.entryOf(id).state.stopped() || r.records.drainedEarlier(id) {
 		return r.rollNode(ctx, id, batch)
 	}
+
+	// A live change stops no node, so of all the checks it needs only the limit of refusals.
 	if c := checks.Refusals(r.question(batch)); c.Level == checks.Block {
 		return &TroubleError{Why: c.Detail}
 	}
 	if err := r.record(ctx, id, StateCheck, nodeData{}, ""); err != nil {
 		return err
 	}
+
 	applied, err := r.Change.ApplyLive(ctx, id)
 	if err != nil {
 		return &TroubleError{Node: id, Why: err.Error()}

@@ -129,6 +129,7 @@ func (c *comparison) stateOf(id string) nodeComparison {
 
 // store prepares the baselines of a node for its next record in the journal.
 func (c *comparison) store(id string, node nodeComparison) {
+	// The accepted losses share the record with the facts, so they reduce the room for those.
 	room := journalRoomForFacts
 	for _, name := range facts.Describe(node.record.Accepted) {
 		room -= len(name) + len(`{"name":"","lost":true},`)
@@ -179,6 +180,8 @@ func shortenNotes(notes []string) []string {
 func (c *comparison) awaitNothingLost(ctx context.Context, id string, d nodeData) error {
 	node := c.stateOf(id)
 	sources := c.sourcesOf(id)
+
+	// The run that stopped the node may have left no facts. The report must then say that nothing was compared.
 	if node.baselines == nil && len(sources) > 0 {
 		note := "anything, because the run that stopped the node has noted nothing"
 		node.baselines = map[string]*facts.Baseline{"": {NotCompared: []string{note}}}
@@ -192,6 +195,8 @@ func (c *comparison) awaitNothingLost(ctx context.Context, id string, d nodeData
 	}
 	if len(kinds) > 0 {
 		err := c.awaitComparison(ctx, id, d, sources, node.baselines)
+
+		// The baselines are stored even after a failure, because they now mark the losses that a resume may accept.
 		c.store(id, node)
 		if err != nil {
 			return err
@@ -222,6 +227,8 @@ func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData,
 		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + phrase.FirstNames(losses), nil
 	})
 
+	// The wait ends without an error when its patience runs out, so the last losses decide. They also explain a stall
+	// better than the wait's own error.
 	_, hasStalled := errors.AsType[*TroubleError](err)
 	if len(losses) > 0 && (err == nil || hasStalled) {
 		why := fmt.Sprintf("node %s is back, but has lost %s", id, listLosses(losses))
@@ -316,6 +323,8 @@ type EarlierLoss struct {
 // whose plan lacks that check.
 func EarlierLosses(ctx context.Context, history History, cluster System) ([]EarlierLoss, error) {
 	var losses []EarlierLoss
+
+	// The search begins at the newest roll, which has the id 0 in a request, and goes back from there.
 	for id := uint64(0); ; {
 		earlier, err := history.Roll(ctx, id)
 		if api.CodeOf(err) == api.CodeRollNotFound {

@@ -18,6 +18,7 @@ import (
 
 // drain claims a node's drain, and waits until the node owns nothing and no peer routes to it.
 func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
+	// The claim is recorded before it is made, so that a later run knows that the node may be drained.
 	if err := r.record(ctx, id, StateClaim, d, ""); err != nil {
 		return err
 	}
@@ -35,6 +36,8 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 			byCrash: true,
 		}
 	}
+
+	// The claim counts as held even if the drain is unfinished, so that a pause undrains the node.
 	r.claims.setHeld(id, true)
 
 	if err = r.record(ctx, id, StateDrain, d, traitsOf(r.Plan).drainNote(owned)); err != nil {
@@ -51,6 +54,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 		return err
 	}
 
+	// A peer that has not heard of the new owners still forwards requests to the node, so the stop waits for all peers.
 	if err = r.record(ctx, id, StateHandedOver, d, ""); err != nil {
 		return err
 	}
@@ -95,7 +99,10 @@ func (r *Runner) drainProgress(ctx context.Context, id string, v *clusterview.Vi
 	case err != nil:
 		return false, "", &unobservedError{"it does not answer: " + err.Error()}
 	}
-	alone := 0 // tables that no other node can own
+
+	// The drain cannot move a table with a single replica, nor the leadership of the only voter, so it waits for
+	// neither.
+	alone := 0
 	for i := range v.Tables {
 		if t := &v.Tables[i]; len(t.Replicas) == 1 && t.HasReplicaOn([]string{id}) {
 			alone++

@@ -64,6 +64,7 @@ var (
 
 // finish builds the report and records the end of the run in the journal.
 func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error) {
+	// A run whose caller has cancelled it records no end, so the roll stays open for a takeover.
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -86,6 +87,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error)
 	r.earlier.AddTo(report)
 	report.AddNotes(&r.Plan.Options)
 
+	// The journal belongs to the new operator now, and would refuse this run's end.
 	if errors.Is(err, ErrTaken) {
 		report.Status = "taken"
 		return report, err
@@ -96,6 +98,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error)
 	var trouble *TroubleError
 	switch {
 	case err == nil:
+		// Requests may have been refused since the last check, so the final count can still pause the roll.
 		if c := checks.Refusals(r.question(nil)); c.Level == checks.Block {
 			trouble = &TroubleError{Why: c.Detail, Hint: c.Hint}
 			err = trouble
@@ -227,6 +230,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *reports.Report) {
 	if trouble.Hint == "" {
 		trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
 	}
+
 	stopped := r.records.stoppedNodes()
 	report.Failed = !trouble.requested
 	report.PausedForLostWrites = trouble.isAboutLostWrites
@@ -240,9 +244,10 @@ func (r *Runner) explainPause(trouble *TroubleError, report *reports.Report) {
 		return
 	}
 
+	// The way back is offered only if a node was restarted. It would not help after lost writes, because it restores
+	// none.
 	isOrdinaryRoll := r.main == nil && r.Change == nil
 	failedOrUpgrades := report.Failed || r.Plan.Options.Binary != ""
-	// Going back brings no write back.
 	mayWantBack := isOrdinaryRoll && len(stopped) > 0 && failedOrUpgrades && !trouble.isAboutLostWrites
 	if mayWantBack || r.Plan.Options.GoesBack() {
 		trouble.Hint += ". " + r.rollbackHint(report)
@@ -284,6 +289,8 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
+
+	// Each renewal ends before its undrain, because a late one would drain the node again.
 	undrainFailure := "" // the last failure to release a claim
 	for _, id := range r.claims.claimedNodes() {
 		r.claims.stopRenewing(id)
@@ -294,6 +301,7 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 		}
 	}
 
+	// The hooks are undone after the drains, which reverses the order in which the roll took those steps.
 	r.mu.Lock()
 	isAborted := errors.Is(err, errStopRequested) && r.mu.stopRequest == api.RollAskAbort
 	r.mu.Unlock()
@@ -305,6 +313,8 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 	if !errors.Is(err, errStopRequested) {
 		return err
 	}
+
+	// An abort that leaves a hook or a lasting drain behind becomes a pause, so that the operator can repeat it.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {

@@ -68,6 +68,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 		if err := r.records.checkFinishedAnswer(v); err != nil {
 			return false, "", err
 		}
+
 		for _, done := range finished {
 			now, member := v.Node(done.id)
 			isUnhealthy := member && !now.Ready() && !now.Draining
@@ -75,6 +76,7 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 				return false, "", &unobservedError{fmt.Sprintf("node %s is not ready: %s", done.id, now.Why())}
 			}
 		}
+
 		left := time.Until(end)
 		return left <= 0, left.Round(time.Second).String() + " to go", nil
 	})
@@ -88,6 +90,8 @@ func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error 
 //
 // If the previous operator's process died instead of pausing, no restart is accepted.
 func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
+	// The journal is first adapted to the present recipe, because incarnations from different probes cannot be
+	// compared.
 	translator := journalTranslator{plan: r.Plan, records: r.records, record: r.record, await: r.await}
 	isResumed := len(r.records.ofEarlierRuns) > 0 || r.earlier.Report != nil
 	if isResumed {
@@ -99,6 +103,7 @@ func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
 		return err
 	}
 
+	// Only a pause of the run just before this one counts. A gap in the epochs means that a later run has left no report.
 	pause := r.earlier.Report
 	if pause == nil || pause.Epoch+1 != r.Roll.Epoch {
 		return nil

@@ -26,6 +26,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	var blocked []checks.Check
 	var probation quorum.Probation
 	stoppedAnswering := false
+
 	err := r.await(ctx, waitOptions{
 		what:          "the checks before node " + id,
 		node:          id,
@@ -36,6 +37,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		if err := r.records.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}
+
 		q := r.question(batch)
 		// The count of refusals never falls, so pause at once instead of waiting.
 		if c := checks.Refusals(q); c.Level == checks.Block {
@@ -43,21 +45,28 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		}
 
 		blocked = r.blockedNow(ctx, v, q, id)
+
+		// A link that was broken must stay whole for a while, so that a good moment of a flapping link permits no stop.
 		aLinkIsBroken := slices.ContainsFunc(blocked, func(c checks.Check) bool { return c.Name == checks.Links })
 		linksAreOnProbation := probation.Observe(aLinkIsBroken, time.Now())
 		if linksAreOnProbation && len(blocked) == 0 {
 			blocked = []checks.Check{{Name: checks.Links, Level: checks.Block, Detail: quorum.ProbationNote, Hint: "mend the network between the other nodes first"}}
 		}
+
 		if len(blocked) > 0 {
 			how := blocked[0].Name + ": " + blocked[0].Detail
+
+			// The errors of a silent node may differ from view to view, and must not count as progress.
 			if othersSilent(v, batch) {
 				return false, "", &unobservedError{how}
 			}
 			return false, how, nil
 		}
+
 		if err := r.records.checkFinishedAnswer(v); err != nil {
 			return false, "", err
 		}
+
 		n, _ := v.Node(id)
 		// In a rollback, wait for a crashed node: its supervisor is about to start the old binary.
 		if r.Plan.Options.GoesBack() && !n.Live() {
@@ -68,6 +77,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		if stoppedAnswering {
 			return false, "", &unobservedError{fmt.Sprintf("node %s has stopped answering: %s", id, n.Silent)}
 		}
+
+		// The check "view" refuses any view that is older than this one from now on.
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if v.At.After(r.mu.lastPassedView) {
@@ -75,6 +86,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		}
 		return true, "", nil
 	})
+
+	// A wait that has stalled only says that nothing moved, so name the check that was in the way.
 	if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" && len(blocked) > 0 {
 		t.Why = fmt.Sprintf("check %s blocks node %s: %s", blocked[0].Name, id, blocked[0].Detail)
 		t.Hint = hintAfterBlock(r.Plan, blocked[0])

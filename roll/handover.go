@@ -40,7 +40,8 @@ func (h *handovers) adoptEarlierRuns() {
 	}
 }
 
-// finishEarlierHandovers runs those hooks.
+// finishEarlierHandovers runs the hook after each handover for which an earlier run has left it due. The hook is not told
+// that the handover is done, because that is unknown.
 func (h *handovers) finishEarlierHandovers(ctx context.Context) error {
 	for _, node := range h.records.ofEarlierRuns {
 		earlier := h.recordOf(node.Node)
@@ -80,11 +81,13 @@ func (h *handovers) record(ctx context.Context, node string, changed HandoverRec
 
 // BeforeHandover implements system.HandoverWatcher.
 func (h *handovers) BeforeHandover(ctx context.Context, node, successor string) error {
+	// The journal learns first that the hook after is due, so that another process runs it if this one dies.
 	if h.after != nil {
 		if err := h.record(ctx, node, HandoverRecord{Successor: successor, AwaitsHook: true}); err != nil {
 			return err
 		}
 	}
+
 	if h.before == nil {
 		return nil
 	}

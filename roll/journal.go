@@ -257,6 +257,7 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 		}
 	}
 
+	// The copy in memory changes only now, so that it never shows a step that the journal lacks.
 	r.records.set(node, e)
 	r.emit(Event{Event: "state", Node: node, State: s, Note: text})
 	return nil

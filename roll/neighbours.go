@@ -105,6 +105,8 @@ func (r *Runner) rollWithNeighbours(ctx context.Context, names []string) error {
 		return r.canaryWatch.around(ctx, r.rollAll)
 	}
 
+	// The runs are nested: each neighbour's run encloses the next, and the innermost call rolls the nodes. So every
+	// lock and every canary is in place before the first step.
 	name := names[0]
 	neighbour := r.Neighbours[name]
 	neighbour.main = r

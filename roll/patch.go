@@ -62,7 +62,8 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 		return err
 	}
 
-	// The checks replace what the stop knows of each node.
+	// Copy the nodes first, because the next check overwrites them. Their old incarnations show which of them a package
+	// has restarted.
 	before := map[*Runner][]clusterview.Node{r: {stop.node}}
 	for _, c := range stop.companions {
 		before[c.runner] = append(before[c.runner], c.node)
@@ -73,6 +74,7 @@ func (r *Runner) patchMachine(ctx context.Context, stop *pendingStop) error {
 		return err
 	}
 
+	// The checks have found a new incarnation. The report names its cause, and the machine's steps begin again.
 	for runner, nodes := range before {
 		runner.patcher.noteRestartsByPackage(ctx, runner.System, nodes)
 	}
@@ -105,7 +107,7 @@ func (r *Runner) unitsOnMachine(stop *pendingStop) []string {
 }
 
 // restartReplacedServices restarts those nodes on a patched machine that run replaced files, and records
-// that the others keep running. It returns the journal entry of the node in hand.
+// that the others keep running. It returns the journal entry of stop.node.
 //
 // The companions go first, and each is back before the next one stops. For example, Patroni then starts beside
 // an etcd that serves.
@@ -281,6 +283,7 @@ func (p *patcher) patch(ctx context.Context, n clusterview.Node, units []string,
 		},
 	})
 
+	// An error of the checks is returned as it is. Only the patch's own failure gets the advice below.
 	failed, hasFailed := errors.AsType[*remote.CommandError](err)
 	if !hasFailed || refusal != nil {
 		return err
@@ -313,8 +316,8 @@ func (p *patcher) unitOf(id string) string {
 	return p.service.Unit(id)
 }
 
-// checkNotPatching keeps a roll from rebooting a machine on which an aborted roll has left a patch running. A machine
-// that cannot answer has run no such script for tidal either.
+// checkNotPatching keeps a roll from rebooting a machine on which an aborted roll has left a patch running. It passes if
+// the machine cannot answer, because tidal could not have started a patch on such a machine either.
 func checkNotPatching(ctx context.Context, n clusterview.Node) error {
 	if isPatching, err := MachineOf(n).IsPatching(ctx); err != nil || !isPatching {
 		return nil //nolint:nilerr // See above.

@@ -30,11 +30,11 @@ func (r *Runner) mayBlameCommand(id string) bool {
 	return r.mu.commandErrors[id] != nil && r.Plan.Kind == clusterview.KindGeneric && !rebootsMachine
 }
 
-// awaitRestart waits until the given node has a new incarnation, stores that in d.After, and
-// records StateStarted. If resumed is set, the previous run may have ended before it restarted the
-// node. awaitRestart then returns a *retryError if the node is not draining, and its old
-// incarnation either still runs, was never known, or was ended by its drain with no new one
-// started.
+// awaitRestart waits until the given node has a new incarnation, stores that in d.After, and records StateStarted.
+//
+// If resumed is set, the previous run may have ended before it restarted the node. Unless the node is draining, three
+// findings then give a *retryError: the old incarnation still runs, it was never known, or the drain has ended it and
+// nothing has started a new one.
 func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resumed bool) error {
 	began := time.Now()
 	hasBeenSilent := false
@@ -42,7 +42,10 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		n, ok := v.Node(id)
 		hasBeenSilent = hasBeenSilent || (ok && !n.Live())
 		keepsServing := ok && !hasBeenSilent && n.Incarnation == d.Before && time.Since(began) >= failedCommandPatience
+
+		// A node that drains may be in the middle of the earlier run's restart, so it is not sent back to its checks.
 		restartIsInDoubt := resumed && ok && !n.Draining
+
 		switch {
 		case !ok:
 			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id), Hint: newPlanHint(r.Plan)}
@@ -69,6 +72,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		case n.Incarnation == d.Before:
 			return false, fmt.Sprintf(traitsOf(r.Plan).oldIncarnation, d.Before, n.Why()), nil
 		}
+
 		d.After = n.Incarnation
 		d.RestartIsUnproven = false
 		return true, "", nil
@@ -97,6 +101,8 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 	if err != nil {
 		return err
 	}
+
+	// A failed command pauses the roll only after the node has recovered, so the journal keeps the failure until then.
 	d.CommandFailure = r.unexcusedCommandFailure(id, d)
 	return r.record(ctx, id, StateStarted, *d, "it is "+d.After)
 }
@@ -123,6 +129,8 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 	if want == "" {
 		return nil
 	}
+
+	// A version that is unknown is not a wrong one, so the wait goes on.
 	if version == "" {
 		return &unobservedError{"its version is unknown"}
 	}
@@ -171,9 +179,13 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 			return err
 		}
 	}
+
+	// The undrain precedes the wait for readiness, because a node that is drained may never report that it is ready.
 	if err := r.claims.undrainRestarted(ctx, id); err != nil {
 		return err
 	}
+
+	// The companions recover before this node settles. Those of other clusters have no settle time, and rely on this one.
 	if err := forEachCompanion(r.companionsOf(id), func(c *companion) error { return c.awaitRecovery(ctx) }); err != nil {
 		return err
 	}
@@ -191,6 +203,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 		return r.recordLosses(ctx, id, err)
 	}
 
+	// The pause for a failed command has waited until here, so that it leaves a node that serves.
 	if d.CommandFailure != "" {
 		return r.pauseForFailedCommand(ctx, id, d)
 	}
@@ -246,6 +259,7 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 		if err != nil {
 			return err
 		}
+
 		if err := r.record(ctx, id, s.state, *d, ""); err != nil {
 			return err
 		}
@@ -331,12 +345,15 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 		if _, err := sameIncarnation(v, id, d); err != nil {
 			return false, "", err
 		}
+
 		away = 0
 		for i := range v.Tables {
 			if t := &v.Tables[i]; t.Place == id && t.Owner != id {
 				away++
 			}
 		}
+
+		// Only a new minimum restarts the clock, so tables that move back and forth cannot prolong the wait.
 		if least < 0 || away < least {
 			least = away
 			since = time.Now()
@@ -346,6 +363,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	if err != nil {
 		return err
 	}
+
 	text := traitsOf(r.Plan).ownersBackNote
 	if away > 0 {
 		text = "the roll goes on, and waits no longer for " + plural.Count(away, "table") + " to return; other nodes serve them meanwhile"
@@ -360,6 +378,7 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 	began := time.Now()
 	ready := true
 	lost := 0
+
 	// Poll slowly: each view queries every node, and most of a roll is spent here.
 	interval := min(r.Plan.Options.Settle/10, settleInterval)
 	err := r.await(ctx, waitOptions{
@@ -371,10 +390,14 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 		if err != nil {
 			return false, "", err
 		}
+
+		// The count of refusals never falls, so the roll pauses at once instead of waiting for the node to settle.
 		if c := checks.Refusals(r.question([]string{id})); c.Level == checks.Block {
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
+
 		if !n.Ready() {
+			// Several views in a row without readiness count as one loss.
 			if ready {
 				lost++
 			}
@@ -389,6 +412,7 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 			}
 			return false, "", &unobservedError{n.Why()}
 		}
+
 		ready = true
 		left := r.Plan.Options.Settle - time.Since(began)
 		how := left.Round(time.Second).String() + " to go"

@@ -131,19 +131,25 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*re
 	if err := r.assemble(); err != nil {
 		return nil, err
 	}
+
+	// The first reading of the request counts is the baseline, so it precedes every step.
 	r.counter.Begin(ctx)
 
+	// The renewal loop cancels this context once another operator has taken the roll, and so ends the work.
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var g errgroup.Group
 	g.Go(func() error { r.renewLoop(run, cancel); return nil })
 	g.Go(func() error { r.counter.Run(run); return nil })
 
+	// An earlier run may have ended during a handover, before the operator's hook after it had succeeded.
 	err := r.handovers.finishEarlierHandovers(run)
 	if err == nil {
 		err = work(run)
 	}
 	err = r.blameTrial(run, err)
+
+	// A takeover replaces any other error, because this runner may no longer pause the roll.
 	if errors.Is(context.Cause(run), ErrTaken) {
 		err = ErrTaken
 	}
@@ -155,6 +161,8 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*re
 	if err != nil {
 		return report, err
 	}
+
+	// This wait comes last, because the nodes install their new binary only once the journal shows the roll's end.
 	return report, r.awaitInstalled(ctx)
 }
 
@@ -162,15 +170,19 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*re
 // drained.
 func (r *Runner) rollAll(ctx context.Context) error {
 	r.neighbourWatch.rememberLeaders(ctx)
+
+	// Restarts during a pause are accepted first, or the checks before the next stop would take them for crashes.
 	if err := r.acceptKnownRestarts(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
+
 	if err := r.rollBatches(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
 	if err := r.neighbourWatch.checkAllStillLead(ctx, true); err != nil {
 		return r.giveUp(ctx, err)
 	}
+
 	// Watch the nodes once more. The metadata leader is rolled last, so a new release may only now
 	// have begun to lead the metadata.
 	if err := r.watchFinished(ctx, r.Plan.Options.TrialAfterSettling()); err != nil {
@@ -179,6 +191,7 @@ func (r *Runner) rollAll(ctx context.Context) error {
 	if err := r.lookAtWholeCluster(ctx); err != nil {
 		return r.giveUp(ctx, err)
 	}
+
 	r.reportLateRequest()
 	return nil
 }
@@ -188,12 +201,16 @@ func (r *Runner) rollAll(ctx context.Context) error {
 func (r *Runner) rollBatches(ctx context.Context) error {
 	options := &r.Plan.Options
 	done := 0
+
+	// If earlier runs have stopped a second node, the first one has passed its trial already.
 	trialPassed := options.Trial == 0 || len(r.records.stoppedNodes()) > 1
 
 	for rest := r.records.remaining(); len(rest) > 0; rest = r.records.remaining() {
 		if err := r.checkStop(ctx); err != nil {
 			return err
 		}
+
+		// A batch is cut short so that --pause-after pauses at exactly its number of nodes.
 		batchLimit := max(options.MaxUnavailable, 1)
 		if options.PauseAfter > 0 {
 			batchLimit = min(batchLimit, options.PauseAfter-done)
@@ -205,6 +222,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 				requested: true,
 			}
 		}
+
 		if !trialPassed && len(r.records.finished()) > 0 {
 			if err := r.watchFinished(ctx, options.TrialAfterSettling()); err != nil {
 				return err
@@ -214,6 +232,7 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		if !trialPassed {
 			batchLimit = 1
 		}
+
 		if err := r.canaryWatch.checkNoWriteIsLostYet(ctx, rest[0]); err != nil {
 			return err
 		}
@@ -221,6 +240,8 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
+		// Each machine gets one goroutine. Its first node takes the other nodes on it along as companions.
 		var g errgroup.Group
 		for _, id := range batch {
 			if r.Plan.IsFirstOnMachine(id) {
@@ -230,9 +251,12 @@ func (r *Runner) rollBatches(ctx context.Context) error {
 		if err := g.Wait(); err != nil {
 			return err
 		}
+
 		if err := r.neighbourWatch.checkAfterBatch(ctx, batch); err != nil {
 			return err
 		}
+
+		// A node that the roll has neither drained nor restarted does not count for --pause-after.
 		notSkipped := slices.DeleteFunc(batch, func(id string) bool { return r.records.entryOf(id).wasSkipped() })
 		done += len(notSkipped)
 	}
@@ -250,6 +274,8 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 	if len(begun) > 0 {
 		return begun, nil
 	}
+
+	// The order and the batch come from a fresh view, because the leader may have moved since the plan was made.
 	var batch []string
 	err := r.await(ctx, waitOptions{
 		what:          "a view of the cluster",
@@ -298,6 +324,9 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 		call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 		now, err := r.Journal.ChangeRoll(call, api.RollRenew, r.Roll.ID, api.RollChange{Epoch: r.Roll.Epoch})
 		cancel()
+
+		// The answer also brings any request of `tidal roll pause` or `abort`. Other failures wait for the next
+		// renewal.
 		switch {
 		case isLockLost(err):
 			taken(ErrTaken)
@@ -305,6 +334,7 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 		case err == nil && now.Ask != "":
 			r.requestStop(now.Ask, "")
 		}
+
 		r.claims.renew(ctx)
 		select {
 		case <-t.C:
@@ -314,7 +344,7 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 	}
 }
 
-// The parts get these methods of the Runner as functions.
+// These are the types of Runner.await and Runner.record. A part of the run gets those two methods instead of the whole Runner.
 type (
 	awaitFunc  func(ctx context.Context, w waitOptions, f func(v *clusterview.View) (done bool, status string, err error)) error
 	recordFunc func(ctx context.Context, node string, s State, d nodeData, text string) error

@@ -20,7 +20,10 @@ import (
 func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error {
 	e := r.records.entryOf(id)
 	stopped := e.state.stopped() && !e.data.RepeatsCommand
-	if e.state == StateStop { // the roll was resumed at this node
+
+	// The state stop is recorded before the driver is called, so an earlier run may have died between the two. The
+	// node's incarnation shows whether it still needs its restart.
+	if e.state == StateStop {
 		err := r.awaitRestart(ctx, id, &e.data, true)
 		if retry, ok := errors.AsType[*retryError](err); ok {
 			r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
@@ -29,12 +32,14 @@ func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error 
 			return err
 		}
 	}
+
 	if !stopped {
 		var err error
 		if e, err = r.stopNode(ctx, id, batch); err != nil {
 			return err
 		}
 	}
+
 	if e.wasSkipped() {
 		return nil
 	}
@@ -76,6 +81,8 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 		return e, err
 	}
 
+	// In a rollback, a crash may have returned the node to its old binary. It then skips the stop, but must still catch
+	// up and settle.
 	if r.isBackAlready(ctx, &node) {
 		r.claims.stopRenewing(id)
 		e.data.After = node.Incarnation
@@ -83,6 +90,7 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 		return e, r.record(ctx, id, StateStarted, e.data, "it is "+node.Incarnation)
 	}
 
+	// Every node on the machine passes its checks before any of them is drained.
 	stop := &pendingStop{node: node, batch: batch, companions: r.companionsOf(id)}
 	if err = forEachCompanion(stop.companions, func(c *companion) error { return c.check(ctx) }); err != nil {
 		return e, err
@@ -95,11 +103,15 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 		return r.finishWithoutStop(ctx, stop)
 	}
 
+	// The packages go into the record of the stop, from which the report reads them even after a resume.
 	packages := r.patcher.listPackages(ctx, stop.node)
+
 	if err = forEachCompanion(stop.companions, func(c *companion) error { return c.recordStop(ctx) }); err != nil {
 		return e, err
 	}
 
+	// The journal gets the old incarnation before the driver acts, so that a resumed roll can tell whether the restart
+	// has happened.
 	e.state = StateStop
 	e.data = nodeData{Before: node.Incarnation, Trial: r.trialTerms(id), Patch: packages}
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
@@ -162,6 +174,8 @@ func (r *Runner) patchAndDecide(ctx context.Context, stop *pendingStop) (bool, e
 	if err = r.prepare(ctx, stop); err != nil {
 		return false, err
 	}
+
+	// Without a condition every machine reboots, and prepare has just repeated the checks.
 	if r.Plan.Options.If == "" {
 		return true, nil
 	}
@@ -178,6 +192,7 @@ func (r *Runner) prepare(ctx context.Context, stop *pendingStop) error {
 	before := stop.node
 	stop.isPrepared = true
 
+	// The facts are noted first, because a hook, a drain or a patch can each take something away.
 	r.comparison.noteBeforeStop(ctx, before.ID)
 	for _, c := range stop.companions {
 		c.runner.comparison.noteBeforeStop(ctx, c.OtherNode)
@@ -255,10 +270,13 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 				return err
 			}
 		}
+
 		err := r.callDriver(ctx, node, stop.companions, d.Patch.ServiceOnly)
 		if failed, ok := errors.AsType[*remote.CommandError](err); ok {
 			return r.commandFailed(node, failed)
 		}
+
+		// Only CodeNotReady, which says that nothing was done, is retried here, and only for the stall time.
 		switch code := api.CodeOf(err); {
 		case err == nil, code == api.CodeOutcomeUnknown:
 			return nil // later views show the result
@@ -278,6 +296,7 @@ func (r *Runner) restart(ctx context.Context, stop *pendingStop, d nodeData) err
 			}
 			return trouble
 		}
+
 		if !sleep.For(ctx, 500*time.Millisecond) {
 			return context.Cause(ctx)
 		}
@@ -296,10 +315,12 @@ func (r *Runner) callDriver(ctx context.Context, at clusterview.Node, companions
 	case err != nil:
 		return NothingDone(err)
 	}
+
 	if serviceOnly {
 		return r.Service.Restart(ctx, at, r.Hold())
 	}
 
+	// Each companion wraps the reboot in its own preparation, so the machine goes down only if all of those succeed.
 	restartMachine := func() error { return r.Driver.Restart(ctx, at, r.Hold()) }
 	for _, c := range companions {
 		restartMachine = c.wrapReboot(ctx, restartMachine)

@@ -21,9 +21,8 @@ import (
 // System is all that a roll knows of the cluster that it restarts. Package store implements it for tidal's nodes, and
 // package recipe for other systems.
 //
-// The Kind in its views decides which checks run,
-// whether the claim on a drain expires, and whether the nodes count their requests. Its methods are
-// safe for concurrent use, and return within seconds.
+// The Kind in its views decides which checks run, whether the claim on a drain expires, and whether the nodes count
+// their requests. Its methods are safe for concurrent use, and return within seconds.
 type System interface {
 	// View returns the state of the cluster, confirmed by a quorum after the call began.
 	View(ctx context.Context) (*clusterview.View, error)
@@ -76,8 +75,8 @@ type Capabilities struct {
 
 	// Facts names what each node has, so that the roll can compare it before its stop and after its return.
 	Facts facts.Source
-	// UseTolerance tells the cluster which losses the operator has accepted. Such a loss is a difference between a leader
-	// and its successor until the leader has restarted too.
+	// UseTolerance tells the cluster which losses the operator has accepted. A leader that has not restarted yet still has
+	// what its successor has lost, and that difference must not block the handover.
 	UseTolerance func(tolerates facts.Tolerance)
 	// CheckDamage is the check "safe" without the outages and losses that a stop would cause, for the end of a roll.
 	CheckDamage func(ctx context.Context, plan *plans.Plan, nodes []clusterview.Node) checks.Check
@@ -89,7 +88,7 @@ type Procedure struct {
 	// AroundReboot wraps the reboot of a node's machine. It prepares the node, for example by
 	// stopping its process, and then calls reboot.
 	AroundReboot func(ctx context.Context, n clusterview.Node, h Hold, reboot func() error) error
-	// Outdated tells whether a node is outdated. It answers ConditionOutdated, and is asked about every node
+	// Outdated tells whether a node is outdated. It answers plans.ConditionOutdated, and is asked about every node
 	// when the roll is done.
 	Outdated func(ctx context.Context, node string) (reports.Outdated, error)
 	// Service restarts a node whose program or libraries a patch has replaced, if its machine needs no reboot.

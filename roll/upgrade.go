@@ -64,6 +64,9 @@ func (r *Runner) blameTrial(ctx context.Context, err error) error {
 	if !paused || trouble.requested || !r.runsTrials() {
 		return err
 	}
+
+	// A node whose binary has crashed answers only after its supervisor has started the old one, so it is asked
+	// repeatedly.
 	deadline := time.Now().Add(supervisorTime)
 	for _, id := range r.records.stoppedNodes() {
 		binaries, askErr := r.programs(ctx, id)

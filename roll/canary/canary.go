@@ -155,6 +155,8 @@ func (c *Canary) Run(ctx context.Context, stop <-chan struct{}) {
 
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
+
+	// Attempts overlap, so that a slow one does not delay the next. The channel limits how many are in flight.
 	concurrency := canaryConcurrency
 	if c.Address != "" {
 		concurrency = routeConcurrency

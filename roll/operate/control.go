@@ -66,11 +66,15 @@ func (w *Session) Resume(ctx context.Context, options ResumeOptions) (*plans.Pla
 	if err != nil {
 		return nil, w.Display.NotBegun(err)
 	}
+
 	w.warnOfPausedPoolers(ctx, &r)
 	w.acceptsLoss = options.AcceptLoss
+
+	// The upgrade has failed, and its command has ended before the rollback began. The way on is then that rollback.
 	if owesRollback(&r) {
 		return nil, w.goBackAfterFailure(ctx, lastReport(&r), p.Options)
 	}
+
 	r, err = w.Journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: options.Force})
 	if err != nil {
 		err = lockError(fmt.Errorf("resume the roll: %w", err))
@@ -106,6 +110,7 @@ func (w *Session) Pause(ctx context.Context) (*api.Roll, error) {
 		w.Display.Notef("roll %d is paused already", r.ID)
 		return &r, nil
 	}
+
 	before := r
 	if r, err = w.Journal.ChangeRoll(ctx, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskPause}); err != nil {
 		return nil, lockError(fmt.Errorf("pause the roll: %w", err))
@@ -130,16 +135,21 @@ func (w *Session) Abort(ctx context.Context) (*api.Roll, error) {
 		return nil, err
 	}
 	w.warnOfPausedPoolers(ctx, &r)
+
+	// The operator of a running roll is asked first, so that it can finish the node that it has stopped.
 	if r.Status == api.RollRunning {
 		if r, err = w.askToStop(ctx, r, w.requestForAbort(ctx, &r)); err != nil {
 			return nil, err
 		}
 	}
+
+	// The roll is still open if it is paused, or if its operator has gone. This process then ends it.
 	if r.Status.Open() {
 		if err = w.undo(ctx, r); err != nil {
 			return nil, lockError(fmt.Errorf("abort roll %d: %w", r.ID, err))
 		}
 	}
+
 	if r, err = w.Journal.Roll(ctx, r.ID); err != nil {
 		return nil, err
 	}
@@ -199,11 +209,13 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 		return w.endUnconfirmed(ctx, r, "asked for by "+w.operator+" after a failure: "+failure, true)
 	}
 
+	// The takeover comes first, because the undrains and the roll's end need its current epoch.
 	by := w.operator
 	r, err := w.takeOver(ctx, r)
 	if err != nil {
 		return err
 	}
+
 	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll unlock` ends the roll without an undrain"
 	stillDrained := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status = api.RollAborted
@@ -211,6 +223,9 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 	if pause := lastReport(&r); pause.FailedNode != "" {
 		r.Why = clip.To(r.Why+" after a failure: "+pause.Why, api.MaxRollText)
 	}
+
+	// Each step of the cleanup runs even if an earlier one has failed. Any failure leaves the roll paused, so that the
+	// abort can be repeated.
 	if stillDrained != "" && !w.cluster.claims().expire {
 		r.Status = api.RollPaused
 		r.Why = "asked to abort by " + by + "; still drained: " + stillDrained
@@ -231,6 +246,7 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 		r.Why = clip.To("asked to abort by "+by+"; "+stuck.Error(), api.MaxRollText)
 		err = fault.WithHint(fault.WithCode(fault.Paused, stuck), "fix the cause, "+abortAgain)
 	}
+
 	if lost := ReconcileReport(&r); lost != nil { // a damaged report must not prevent the abort
 		w.Display.Notef("the report of the last pause is lost: %v", lost)
 		r.Report = nil
@@ -295,6 +311,8 @@ func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) 
 	if reason != "" {
 		why += ": " + reason
 	}
+
+	// The plan names the neighbours that must be unlocked too, so keep the roll as it was read.
 	withPlan := r
 	if r, err = w.Journal.ChangeRoll(ctx, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {
 		return nil, lockError(fmt.Errorf("unlock: %w", err))

@@ -84,7 +84,7 @@ func (w *Session) SeesProcess() bool {
 // mentions it. An operator sends a heartbeat every 2 s.
 const SilenceThreshold = 5 * time.Second
 
-// ReconcileReport replaces r.Report with the result of roll.ReportOf, so that a resumed roll does
+// ReconcileReport replaces r.Report with the result of reports.Of, so that a resumed roll does
 // not show the report of its last pause.
 func ReconcileReport(r *api.Roll) error {
 	report, err := reports.Of(r)
@@ -108,7 +108,7 @@ func PlanOf(r *api.Roll) (*plans.Plan, error) {
 }
 
 // lastReport returns the report that was stored when roll r last paused or ended. Unlike
-// roll.ReportOf, it does so even if the roll is running again. If there is no report, it returns an
+// reports.Of, it does so even if the roll is running again. If there is no report, it returns an
 // empty one with a caveat that nothing was counted.
 func lastReport(r *api.Roll) *reports.Report {
 	report := &reports.Report{}

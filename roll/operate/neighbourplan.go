@@ -62,7 +62,9 @@ func (w *Session) planSharedHosts(ctx context.Context, v *clusterview.View, p *p
 			return err
 		}
 	}
-	// This comes first, because its hint can name the cluster.
+
+	// This check precedes that of the other systems, which may find the same node. The first check that blocks gives the
+	// hint, and only this one can name the cluster.
 	if err := h.checkUndeclared(ctx); err != nil {
 		return err
 	}

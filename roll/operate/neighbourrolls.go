@@ -117,6 +117,7 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	if err != nil || p != nil {
 		return part, p, err
 	}
+
 	o, err := w.optionsAsNeighbour(main.Plan)
 	if err != nil {
 		return part, nil, err
@@ -131,6 +132,8 @@ func (w *Session) lockAsNeighbour(ctx context.Context, main *roll.Runner, mainNa
 	if p, err = plans.New(v, o); err != nil {
 		return part, nil, err
 	}
+
+	// The operator has agreed to the harms in the main plan, so the part takes its own from there.
 	p.Outages = ownHarms(w.Target.Name, main.Plan.Outages)
 	p.Losses = ownHarms(w.Target.Name, main.Plan.Losses)
 	p.Cluster = w.Target.Name

@@ -81,6 +81,7 @@ func optionsOf(request Request, t contexts.Target) (plans.Options, error) {
 	if !t.IsGeneric() && request.Driver != nil && *request.Driver != file.Driver {
 		file.Command = "" // The file's command belongs to another driver.
 	}
+
 	commandOrPreset := givenOr(request.Command, file.Command)
 	o := plans.Options{
 		Only:               request.Only,
@@ -102,6 +103,8 @@ func optionsOf(request Request, t contexts.Target) (plans.Options, error) {
 		HookBeforeHandover: givenOr(request.HookBeforeHandover, file.HookBeforeHandover),
 		HookAfterHandover:  givenOr(request.HookAfterHandover, file.HookAfterHandover),
 	}
+
+	// roll.Preset changes only the name of a preset, so a difference shows that the operator has given one.
 	if o.Command != commandOrPreset {
 		o.Preset = commandOrPreset
 		o.Driver = givenOr(request.Driver, file.Driver, plans.DriverExec) // Only that driver runs a preset.
@@ -115,6 +118,7 @@ func optionsOf(request Request, t contexts.Target) (plans.Options, error) {
 	if o.Reboots() && !hasOwnStall {
 		file.Stall = DefaultRebootStall
 	}
+
 	var err error
 	o.Settle, err = parseDuration(request.Origin, "settle", givenOr(request.Settle, file.Settle, DefaultSettle), 0)
 	if err != nil {
@@ -238,14 +242,17 @@ func CheckContext(selector contexts.Selector, path string, t contexts.Target, fi
 	if err != nil {
 		return err
 	}
+
 	for _, name := range t.Roll.SharesHosts {
 		if _, err = neighbourTarget(selector, path, t, name); err != nil {
 			return err
 		}
 	}
+
 	if !t.IsGeneric() {
 		return nil
 	}
+
 	conf, err := contexts.ReadRecipe(path, t)
 	if err != nil {
 		return err

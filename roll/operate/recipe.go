@@ -54,6 +54,7 @@ func (g recipeCluster) fitOptions(request Request, o plans.Options) (plans.Optio
 		return o, fault.WithHint(fault.Usagef("%s: --if outdated: nothing tells whether a node of %s is outdated", request.Origin, g.Config.Name), "give the recipe a probe outdated")
 	}
 
+	// A recipe has only this driver. The options for a part of another cluster's roll arrive with tidal's.
 	o.Driver = clusterview.KindGeneric
 	o.Version = g.Config.NormalVersion(o.Version)
 
@@ -110,12 +111,15 @@ func (g recipeCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Outdated = g.outdatedIn(r.Plan)
 	}
 
+	// The restart command of an earlier run may still be running for a node in the state stop.
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
 			g.Begun(n.Node, r.Plan.Options.Stall)
 		}
 	}
 
+	// The recipe may have been edited since the plan was made. Its present commands run, so the operator is told of a
+	// difference.
 	now := *r.Plan
 	now.Commands = nil
 	g.Config.Describe(&now)

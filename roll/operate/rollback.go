@@ -79,6 +79,8 @@ func (b *pendingRollback) dryRun(ctx context.Context, outFile string) error {
 	if err = checkNoOpenRestart(&last); err != nil {
 		return err
 	}
+
+	// A rollback would pause a running upgrade, but is refused beside a running rollback.
 	if trial.IsRollback(last.Plan) {
 		if _, err = b.awaitIdleRoll(ctx); err != nil {
 			return err
@@ -140,10 +142,12 @@ func (b *pendingRollback) confirmAndRun(ctx context.Context) error {
 	if !upgradeIsRunning {
 		return b.planAndRun(ctx, b.Display.ConfirmPlan)
 	}
+
 	what := fmt.Sprintf("Roll %d of %s will be stopped, and the nodes of cluster %s that it has upgraded will be restarted.", last.ID, last.By, running.Cluster)
 	if err = b.Display.Confirm(what, running.Cluster); err != nil {
 		return b.Display.NotBegun(err)
 	}
+
 	// Ask for a pause, because an abort would make the nodes install the binary that they run on
 	// trial.
 	if _, err = b.askToStop(ctx, last, api.RollAskPause); err != nil {
@@ -157,6 +161,7 @@ func alreadyConfirmed(*plans.Plan) error { return nil }
 // planAndRun plans the rollback, ends an open roll, and runs the rollback. The open roll stays as
 // it is if the rollback is refused.
 func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*plans.Plan) error) error {
+	// The plan needs to know how far the last roll has got, so that roll must stand still first.
 	last, err := b.awaitIdleRoll(ctx)
 	if err != nil {
 		return b.Display.NotBegun(err)
@@ -169,6 +174,9 @@ func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*plans.Pl
 	if last.Status.Open() {
 		b.Display.Notef("the rollback ends roll %d, which is %s", last.ID, last.Status)
 	}
+
+	// A rollback without a restart needs no consent. It still runs, unless it only repeats the last one, because it has
+	// to end an open roll and to appear in the history.
 	if len(p.Rolled()) == 0 {
 		b.Display.Notef("no node needs a restart to go back")
 		before, unreadable := PlanOf(&last)
@@ -180,6 +188,7 @@ func (b *pendingRollback) planAndRun(ctx context.Context, confirm func(*plans.Pl
 		return b.Display.NotBegun(err)
 	}
 
+	// The journal is on the nodes, which may be crashing, so the start is retried.
 	var r api.Roll
 	err = b.retry(ctx, func() (err error) {
 		r, err = b.beginAfter(ctx, last.ID, p)
@@ -247,11 +256,15 @@ func (b *pendingRollback) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 		if last, err = b.newestRoll(ctx); err != nil {
 			return &poll.FinalError{Err: err}
 		}
+
 		silence, gone := last.Alone()
 		if last.Status != api.RollRunning || gone || last.By == b.operator {
 			return nil
 		}
+
 		running := fault.WithCode(fault.Locked, fmt.Errorf("roll %d of %s is running", last.ID, last.By))
+
+		// The silence gets shorter only if a heartbeat has arrived, so the operator is alive.
 		if silence < longestSilence {
 			return &poll.FinalError{Err: fault.WithHint(running, "stop it with `tidal roll pause`, and repeat this command")}
 		}
@@ -281,6 +294,8 @@ func (w *Session) endUnconfirmed(ctx context.Context, r api.Roll, why string, fa
 	w.releaseClaims(ctx, &r, w.operator) // Claims that cannot be released expire by themselves.
 	w.undoHooks(ctx, &r)                 // A failure has been reported, and must not hold up the way back.
 
+	// The nodes read this report from the journal. GoesBack keeps them from installing the binary that they run on
+	// trial.
 	report.Status = string(api.RollAborted)
 	report.Why = why
 	report.Failed = failed
@@ -323,12 +338,16 @@ func (w *Session) runOrGoBack(ctx context.Context, r api.Roll, p *plans.Plan) er
 // goBackAfterFailure rolls a failed upgrade back, with the upgrade's own options.
 func (w *Session) goBackAfterFailure(ctx context.Context, failure *reports.Report, o plans.Options) error {
 	w.Display.Notef("roll %d has failed, and is rolled back: %s", failure.Roll, failure.Why)
+
+	// The rollback is meant to finish unattended, so it pauses neither after some nodes nor for refused requests.
 	o.PauseAfter = 0
 	o.MaxRefusals = anyRefusals
 	pending, err := w.newRollback(o)
 	if err != nil {
 		return err
 	}
+
+	// Even a successful rollback returns an error here, the one of rolledBackError, which has the code fault.Aborted.
 	err = pending.planAndRun(ctx, alreadyConfirmed)
 	if err == nil { // The history has this rollback already.
 		return rolledBackError(&plans.Plan{Options: plans.Options{Undoes: failure.Roll}})
@@ -336,6 +355,7 @@ func (w *Session) goBackAfterFailure(ctx context.Context, failure *reports.Repor
 	if fault.CodeOf(err) == fault.Aborted {
 		return err
 	}
+
 	// Replace the rollback's exit code. A refused rollback has the code 7, which means that nothing
 	// has changed, but the failed upgrade may have changed nodes.
 	return fault.WithCode(fault.Paused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))

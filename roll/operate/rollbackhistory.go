@@ -37,10 +37,12 @@ func (w *Session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		if err != nil {
 			return upgrade{}, err
 		}
+
 		if p.Options.Binary == "" {
 			installedByHand = append(installedByHand, p.Options.Version)
 			continue
 		}
+
 		complete := r.Status == api.RollDone && upgrade{Plan: p}.runsOnAll(answers)
 		canBeReversed := newest && complete && isReversible(p, history)
 		if !p.Options.Back || canBeReversed {

@@ -60,13 +60,18 @@ func (b *pendingRollback) plan(ctx context.Context) (*plans.Plan, error) {
 	for _, id := range slices.Sorted(maps.Keys(o.Targets)) {
 		b.Display.Notef("node %s has its own former binary: %s (%.12s)", id, o.Targets[id].Version, o.Targets[id].Binary)
 	}
+
+	// findUpgrade has failed if a silent node may run the new binary, so these nodes need no rollback.
 	for _, id := range b.unanswered() {
 		b.Display.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)
 		o.Skip = append(o.Skip, id)
 	}
+
 	// Skipped nodes that are down must not count against --max-unavailable. The quorum checks still
 	// count them as down.
 	o.MaxUnavailable += max(len(b.view.Nodes)-len(b.answers), 0)
+
+	// A cluster needs a few seconds to recover from a crash, so a plan that is blocked is made again from new answers.
 	deadline := time.Now().Add(recoveryTime)
 	for {
 		p, err := b.planFromAnswers(ctx, last, o)
@@ -88,6 +93,7 @@ func (b *pendingRollback) plan(ctx context.Context) (*plans.Plan, error) {
 
 // planFromAnswers makes a plan from the last view and the last answer of each node.
 func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o plans.Options) (*plans.Plan, error) {
+	// A view does not say which binary a node runs. That comes from the node's answer, or else from the upgrade's plan.
 	unstable := false // whether a node that has answered is not ready now
 	for i := range b.view.Nodes {
 		node := &b.view.Nodes[i]
@@ -117,6 +123,8 @@ func (b *pendingRollback) planFromAnswers(ctx context.Context, last upgrade, o p
 	}
 
 	p.Checks = append(p.Checks, store.CheckBinary(p, nil, b.answers, nil))
+
+	// This plan reverses a rollback, so it runs the newer binary on trial as an upgrade does.
 	if o.Undoes == 0 {
 		p.Checks = append(p.Checks, checkTrial(ctx, b.nodes.Client, p, b.view, b.answers))
 	}
@@ -134,11 +142,15 @@ func (b *pendingRollback) findUpgrade(ctx context.Context) (last upgrade, _ erro
 		if last, err = b.lastUpgrade(ctx, b.answers); err != nil {
 			return finalUnlessOutage(err)
 		}
+
+		// An earlier upgrade is meant only if no node runs the last one's binary, which is unknown while a node that it
+		// has reached is silent.
 		if !slices.ContainsFunc(b.unanswered(), last.reached) {
 			if last, err = b.earlierUnfinishedUpgrade(ctx, last, b.answers); err != nil {
 				return finalUnlessOutage(err)
 			}
 		}
+
 		for _, id := range b.unanswered() {
 			if last.reached(id) {
 				unknown := fault.WithCode(fault.Refused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, b.problems[id]))

@@ -42,9 +42,12 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *plans.Plan) (*reports.
 		return report, rollError(r.ID, err)
 	}
 
+	// A rollback that --rollback-on-failure has made ends with an error even if it succeeds, because the upgrade has
+	// failed.
 	if isAutomaticRollback(p) {
 		return report, rolledBackError(p)
 	}
+
 	if advice := w.cluster.nextStep(ctx, p); advice != "" {
 		w.Display.Notef("%s", advice)
 	}
@@ -68,9 +71,11 @@ func (w *Session) runner(r api.Roll, p *plans.Plan, tell func(string)) *roll.Run
 // execute runs a roll, together with its parts in the clusters that share the machines. If it
 // cannot get the lock of one of those clusters, it pauses the roll at once.
 func (w *Session) execute(ctx context.Context, main *roll.Runner) (*reports.Report, error) {
+	// The journal already shows the roll as running, so each failure before Run has to pause it.
 	if err := w.addDelivery(ctx, main); err != nil {
 		return nil, pauseUnstarted(ctx, main, err)
 	}
+
 	tell := func(text string) {
 		main.Say(roll.Event{Event: "note", Roll: main.Roll.ID, Time: time.Now().UTC(), Note: text})
 	}
@@ -78,6 +83,8 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*reports.Repo
 	defer release()
 	locks := w.heldLocks()
 
+	// Every cluster on the same hosts is watched. Only those with a node on a rebooted machine are locked too, and only
+	// for those is a failure more than a warning.
 	main.Neighbours = map[string]*roll.Runner{}
 	neighbours := map[string]cluster{}
 	main.Watched = map[string]roll.System{}
@@ -111,7 +118,10 @@ func (w *Session) execute(ctx context.Context, main *roll.Runner) (*reports.Repo
 		defer releaseNeighbour()
 		locks = append(locks, n.heldLocks()...)
 	}
+
 	w.checkBystandersBeforeEachReboot(main, neighbours)
+
+	// The guard keeps the locks up while a command runs, even if this process is killed.
 	return main.Run(w.withGuard(ctx, locks))
 }
 

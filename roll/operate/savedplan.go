@@ -48,7 +48,9 @@ func (w *Session) choosePlan(ctx context.Context, path string, o plans.Options, 
 			newPlanHint(path))
 	}
 
-	p, err := w.planFromView(ctx, v, saved.Options, nil) // repeats the checks
+	// The saved results of the checks may be out of date, so the plan is made again from the saved options. It must not
+	// stop more nodes together, or erase more, than the operator has seen.
+	p, err := w.planFromView(ctx, v, saved.Options, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +89,7 @@ func newPlanHint(path string) string {
 // maxPlan is the size limit of a saved plan, in bytes.
 const maxPlan = 16 << 20
 
-// parsePlan decodes a saved plan. If the JSON decoder reports
-// the position of an error, the message includes the line number.
+// parsePlan decodes a saved plan. If the JSON decoder reports the position of an error, the message has its line.
 func parsePlan(text []byte) (*plans.Plan, error) {
 	text = usertext.Decode(text)
 	switch {

@@ -61,6 +61,8 @@ func (w *Session) Preview(ctx context.Context, request Request, outFile string) 
 		return err
 	}
 
+	// An open roll fails the dry run only after the plan was shown. The binary is uploaded only if the roll would
+	// begin.
 	lockErr := w.checkNoOpenRoll(ctx)
 	wouldBegin := lockErr == nil && Refusal(p) == nil && len(p.Rolled()) > 0
 	if wouldBegin {
@@ -173,6 +175,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err = w.checkNoOpenRoll(ctx); err != nil {
 		return w.Display.NotBegun(err)
 	}
+
 	makePlan := func() (*plans.Plan, error) { return w.choosePlan(ctx, planFile, o, b) }
 	p, err := awaitPlan(ctx, makePlan, func(text string) { w.Display.Notef("%s", text) })
 	if err != nil {
@@ -181,16 +184,22 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err = w.showAndCheck(p); err != nil {
 		return w.Display.NotBegun(err)
 	}
+
 	if len(p.Rolled()) == 0 {
 		w.Display.Notef("there is nothing to roll")
 		return w.Display.NotBegun(nil)
 	}
+
 	if err = w.Display.ConfirmPlan(p); err != nil {
 		return w.Display.NotBegun(err)
 	}
+
+	// The binary is staged before the lock is taken, so a binary that a node refuses leaves no open roll. Staging also
+	// puts its version into the plan, which begin stores.
 	if err = w.cluster.stage(ctx, p, b); err != nil {
 		return w.Display.NotBegun(err)
 	}
+
 	r, err := w.begin(ctx, p)
 	if err != nil {
 		return w.Display.NotBegun(err)

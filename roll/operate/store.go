@@ -142,6 +142,7 @@ func (t storeCluster) prepare(r *roll.Runner, tell func(string)) {
 	if o.Reboots() {
 		r.Service = tidalService{t.execDriver(&plans.Options{Command: roll.Preset(plans.PresetSystemd), Stall: o.Stall})}
 	}
+
 	switch o.Driver {
 	case plans.DriverExec:
 		r.Driver = t.execDriver(o)
@@ -232,7 +233,7 @@ func (storeCluster) HoldLock(context.Context, *roll.Runner, func(string)) (relea
 // HeldLock implements sharedLock.
 func (storeCluster) HeldLock() *recipe.HeldLock { return nil }
 
-// earlierLosses finds nothing, because only the losses of another system outlast their roll.
+// earlierLosses returns none, because rolls look for such losses only in other systems.
 func (storeCluster) earlierLosses(context.Context, roll.History) ([]roll.EarlierLoss, error) {
 	return nil, nil
 }
@@ -267,6 +268,7 @@ func (t storeCluster) outdated(ctx context.Context, node string, isUpgrade bool)
 		return reports.Outdated{}, nil
 	}
 
+	// The status may lack the result of the node's check of its installed binary, so the node is then asked for it.
 	next := local.NextStart
 	if next == nil || next.Pending {
 		checked, checkErr := impact.NextStart(ctx, t.Client, address)

@@ -39,6 +39,7 @@ func readUpgradeOptions(request Request, o *plans.Options) error {
 		err := fault.Usagef("%s: --rollback-on-failure needs --binary, because tidal can only take back a binary that it has sent", request.Origin)
 		return fault.WithHint(err, "without the flag a failure pauses the roll; to go back, run `tidal roll abort`, put the former release back, and roll again")
 	}
+
 	upgrades := sendsBinary || o.Version != ""
 	if request.Trial == nil {
 		if upgrades {
@@ -46,6 +47,7 @@ func readUpgradeOptions(request Request, o *plans.Options) error {
 		}
 		return nil
 	}
+
 	period, err := duration.Parse(*request.Trial)
 	if err != nil || period < 0 {
 		return fault.WithHint(fault.Usagef("%s: --trial is %q", request.Origin, *request.Trial), duration.Units)
@@ -73,6 +75,8 @@ func checkTrial(ctx context.Context, cl *client.Client, p *plans.Plan, v *cluste
 		return checks.Check{Name: checks.Trial, Level: checks.OK, Detail: "each node keeps its old binary installed until the roll ends"}
 	}
 
+	// Nodes with the same obstacle are named together. Both lists are sorted, so that the text does not depend on the
+	// map's order.
 	var obstacles []string
 	for obstacle, nodes := range nodesByObstacle {
 		slices.Sort(nodes)
@@ -113,10 +117,10 @@ func failedTrialCheck(o *plans.Options, why string) checks.Check {
 	return check
 }
 
-// planBinaries is roll.NewPlan for a roll that installs binaries. Its plan also restarts a node that
+// planBinaries is plans.New for a roll that installs binaries. Its plan also restarts a node that
 // runs the wanted binary while another file is at its path, as during a trial.
 func planBinaries(v *clusterview.View, o plans.Options, binaries map[string]api.Programs) (*plans.Plan, error) {
-	// NewPlan skips a node that runs the wanted binary, so hide the binary of such a node from it.
+	// plans.New skips a node that runs the wanted binary, so hide the binary of such a node from it.
 	masked := *v
 	masked.Nodes = slices.Clone(v.Nodes)
 	for i := range masked.Nodes {
@@ -131,7 +135,7 @@ func planBinaries(v *clusterview.View, o plans.Options, binaries map[string]api.
 		return nil, fault.WithCode(fault.Usage, err)
 	}
 
-	// A rollback learns from the plan what each node ran.
+	// Put the hidden binaries back, because a later rollback learns from this plan what each node ran.
 	for i := range p.Nodes {
 		node, _ := v.Node(p.Nodes[i].Node)
 		p.Nodes[i].Binary = node.Binary
@@ -150,6 +154,7 @@ func (t storeCluster) binaryFailure(ctx context.Context, r *api.Roll) string {
 	if err != nil || p.Options.Binary == "" {
 		return ""
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if p.Options.Undoes != 0 {
@@ -163,6 +168,8 @@ func (t storeCluster) binaryFailure(ctx context.Context, r *api.Roll) string {
 		return "the upgrade has failed: " + pause.Why
 	}
 
+	// The journal knows of no failure, but a trial may have failed while no operator was watching, so the nodes are
+	// asked.
 	view, err := t.View(ctx)
 	if err != nil {
 		return "it is unknown whether the new binary has failed a trial: " + err.Error()
@@ -254,6 +261,8 @@ func (t storeCluster) awaitNextStart(ctx context.Context, node clusterview.Node,
 	}
 
 	return poll.Until(ctx, installWait, retryInterval, func(ctx context.Context) error {
+		// A node installs its binary only when it sees the roll's end in the journal, so each error here is retried for
+		// a while.
 		status, err := t.Client.Brief(ctx, node.Address)
 		if err != nil {
 			return fmt.Errorf("node %s does not answer: %w", node.ID, err)

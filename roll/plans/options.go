@@ -13,7 +13,7 @@ import (
 // it needs a reboot.
 const ConditionRebootRequired = "reboot-required"
 
-// ConditionOutdated is the preset of Options.If that restarts only the nodes that Runner.Outdated names.
+// ConditionOutdated is the preset of Options.If that restarts only the nodes that roll.Procedure.Outdated names.
 const ConditionOutdated = "outdated"
 
 // These are the values of Options.Driver, which says how a node is restarted.

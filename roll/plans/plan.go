@@ -153,6 +153,7 @@ func New(v *clusterview.View, o Options) (*Plan, error) {
 		}
 	}
 
+	// All sets are checked against the present view. The runner repeats the checks before each stop.
 	for i, set := range p.sets(v, rolled) {
 		p.addChecks(set, checks.BeforeStop(v, p.Question(set)))
 		for k := range p.Nodes {

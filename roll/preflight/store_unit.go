@@ -107,6 +107,7 @@ func checkKillTime(ctx context.Context, nodes []clusterview.Node, reach func(clu
 		}
 	})
 
+	// The answers arrive in any order, and the text should not depend on that.
 	slices.Sort(short)
 	slices.Sort(unknown)
 	switch {

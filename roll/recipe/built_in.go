@@ -121,10 +121,12 @@ func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
 	if !c.Config.handsOver {
 		return errors.New("the recipe has a drain of its own")
 	}
+
 	v, err := c.View(ctx)
 	if err != nil {
 		return err
 	}
+
 	successor, isListed := v.Node(id)
 	at := slices.IndexFunc(v.Nodes, func(n clusterview.Node) bool {
 		return isListed && n.Role == clusterview.RoleLeader && n.Group == successor.Group
@@ -139,6 +141,8 @@ func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
 	if err = c.Holds(ctx, h); err != nil {
 		return err
 	}
+
+	// A handover that has begun runs to its end, even if the roll is cancelled meanwhile.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
 	defer cancel()
 	return c.profileError(c.builtIn().HandOver(ctx, v.Nodes[at].ID, []string{id}))

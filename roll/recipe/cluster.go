@@ -185,12 +185,15 @@ func (c *Cluster) View(ctx context.Context) (*clusterview.View, error) {
 
 	v.Quorum = cfg.quorumAmong(v.Nodes)
 	c.remember(v.Nodes...)
+
 	silent := 0
 	for i := range v.Nodes {
 		if v.Nodes[i].Silent != "" {
 			silent++
 		}
 	}
+
+	// A mode that the profile cannot judge makes the nodes look silent, and is the more useful error.
 	if why := cmp.Or(unsupported...); silent == len(v.Nodes) && why != "" {
 		return nil, &UnsupportedError{Why: why}
 	}
@@ -267,16 +270,17 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// Drain implements roll.System. Each call runs the drain command, until the command has succeeded
-// once. From then on, each call runs the probe "drained". The node stays drained until Undrain. If
-// the drain command ends the node's process, Drain runs only the handover of a
-// profile, and leaves that command to Restart.
+// Drain implements roll.System. Each call runs the drain command, until the command has succeeded once. From then on,
+// each call runs the probe "drained". The node stays drained until Undrain. If the drain command ends the node's process,
+// Drain runs only the handover of a profile, and leaves that command to Restart.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {
 		return 0, err
 	}
 
+	// The state is copied, because no lock may be held while a command runs. A claimed node is no peer for other
+	// drains.
 	c.mu.Lock()
 	state := c.stateLocked(id)
 	state.claimed = true
@@ -289,7 +293,9 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 	if c.Config.drainStops && !c.Config.handsOver {
 		return 0, nil
 	}
+
 	if !drained {
+		// The runner calls Drain at every poll, which is too often to repeat a command that fails.
 		if failed != "" && time.Since(lastDrainAt) < drainRetry {
 			return 0, &roll.NotYetError{How: failed}
 		}
@@ -350,6 +356,7 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 	if err != nil {
 		return err
 	}
+
 	if !c.Config.undrain.empty() {
 		err = c.Holds(ctx, h)
 		if api.CodeOf(err) == api.CodeStaleEpoch {
@@ -362,6 +369,8 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 			return &roll.NotYetError{How: "its undrain failed: " + failureText(err)}
 		}
 	}
+
+	// The drain is forgotten. That the node has restarted is kept, because such a node is preferred as a peer.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.stateLocked(id)

@@ -19,8 +19,8 @@ import (
 )
 
 // Operators with journals of their own cannot see each other's rolls there. This file holds the lock that lives in the
-// cluster itself. Only the sight of another operator stops a roll: a cluster without a quorum or without space may be
-// unable to grant the lock, and must still be repaired.
+// cluster itself. A roll stops only if it sees the claim of another operator. It goes on if the cluster grants no lock,
+// because a cluster without a quorum or without space must still be repaired.
 
 const (
 	lockRenewalInterval = 2 * time.Second
@@ -98,7 +98,7 @@ func (l *clusterLock) claim(ctx context.Context) error {
 	began := wallClock()
 	isRenewal := began.Before(l.heldUntil)
 
-	// A newcomer looks first, so that it does not disturb the holder.
+	// An operator that does not hold the lock looks for other claims before it makes one, so as not to disturb the holder.
 	if !isRenewal {
 		if err := l.checkIsFree(ctx); isLocked(err) {
 			l.release(ctx)
@@ -113,7 +113,8 @@ func (l *clusterLock) claim(ctx context.Context) error {
 		err = &LockedError{}
 	}
 
-	// Of two newcomers, at least the later one now sees the other.
+	// Two operators may both have found the lock free. Each looks again after its claim, so at least the later one sees
+	// the other.
 	if err == nil && !isRenewal {
 		err = l.checkIsFree(ctx)
 	}
@@ -121,6 +122,9 @@ func (l *clusterLock) claim(ctx context.Context) error {
 	if isLocked(err) {
 		l.release(ctx)
 	}
+
+	// The lock's life is counted from before the call, because the cluster may have begun to count at any time during
+	// it.
 	if err == nil {
 		l.heldUntil = began.Add(system.RollLockLife)
 	}
@@ -148,13 +152,14 @@ func (c *Cluster) CheckNoOtherRoll(ctx context.Context, tell func(string)) error
 		return nil
 	}
 
-	// The plan reports a cluster that does not answer.
+	// The error is ignored, because the plan reports a cluster that does not answer.
 	first, _ := lock.findOther(ctx)
 	if first == nil {
 		return nil
 	}
 	tell("another roll has locked the cluster; waiting to see whether it still runs")
 
+	// The claim of a killed roll disappears within lockPatience. A renewal proves at once that its operator is alive.
 	for giveUpAt := time.Now().Add(lockPatience); sleep.For(ctx, time.Second); {
 		other, _ := lock.findOther(ctx)
 		if other == nil {
@@ -176,7 +181,7 @@ func (c *Cluster) CheckLock(ctx context.Context) []checks.Check {
 		return nil
 	}
 
-	// Other checks report a cluster that does not answer.
+	// The error is ignored, because other checks report a cluster that does not answer.
 	other, _ := lock.findOther(ctx)
 	if other == nil {
 		return nil
@@ -192,8 +197,8 @@ type lockState struct {
 	triedAt time.Time
 }
 
-// note keeps the sight of another operator until a claim has succeeded, because that operator's own stop may be the
-// reason why the cluster does not answer.
+// note records the result of a claim. Once another operator was seen, only a successful claim clears that, because the
+// cluster may be silent just because that operator has stopped a node.
 func (s *lockState) note(result error, triedAt time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,6 +235,8 @@ func (c *Cluster) HoldLock(ctx context.Context, r *roll.Runner, tell func(string
 		state.note(err, wallClock())
 		return err
 	}
+
+	// The first claim is made before the runner starts, so that the checks before its first stop have a result.
 	if err := claim(ctx); err != nil && !isLocked(err) {
 		tell(fmt.Sprintf("not checked: whether another operator rolls cluster %s, which grants no lock now: %v", c.Config.Name, c.profileError(err)))
 	}
@@ -245,13 +252,14 @@ func (c *Cluster) HoldLock(ctx context.Context, r *roll.Runner, tell func(string
 	renewing, stop := context.WithCancel(ctx)
 	var renewer sync.WaitGroup
 	renewer.Go(func() {
-		// Two newcomers that have both stepped back must not meet again.
+		// The interval is random, so that two operators who have both given way do not claim at the same moment again.
 		for sleep.For(renewing, lockRenewalInterval/2+rand.N(lockRenewalInterval)) { //nolint:gosec // The delay protects nothing.
 			_ = claim(renewing) // The state has the result.
 		}
 	})
 
 	return func() {
+		// The renewals end before the release, because a late one would take the lock again.
 		stop()
 		renewer.Wait()
 		lock.release(ctx)

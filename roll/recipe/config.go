@@ -157,6 +157,8 @@ func Read(name string, s *Settings) (*Config, error) {
 		secrets:    s.Secrets,
 	}
 
+	// The defaults and the nodes are read first, because the probes and commands below are checked with each node's
+	// values.
 	s = p.withProfileDefaults(c, s)
 	p.members(c, s)
 	p.profileValues(c)

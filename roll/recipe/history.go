@@ -108,6 +108,8 @@ func (b *history) change(now time.Time, a api.RollAction, id uint64, c *api.Roll
 	if err != nil {
 		return api.Roll{}, err
 	}
+
+	// Only the newest roll can be open, so an action on an older one comes too late.
 	if r != b.last() {
 		return api.Roll{}, refuse(api.CodeConflict, "roll %d is over: roll %d came after it", r.ID, b.last().ID)
 	}

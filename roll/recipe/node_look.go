@@ -36,13 +36,14 @@ func (a *nodeAnswers) unsupportedMode() string {
 	return ""
 }
 
-// lookAtNode fills a roll.Node from the profile's state of that node and from the recipe's probes.
+// lookAtNode fills a clusterview.Node from the profile's state of that node and from the recipe's probes.
 func (c *Cluster) lookAtNode(ctx context.Context, m *member) nodeAnswers {
 	sources := c.sourcesOf(ctx, m.vars)
 	answers := nodeAnswers{node: c.nodeBeforeLook(m), failures: map[probed.Probe]error{}}
 
 	answers.node.OutsideQuorum = sources.isOutsideQuorum()
 
+	// The incarnation is asked first. A node that gives none counts as silent, and its other probes do not run.
 	incarnation, err := sources.incarnation()
 	if err != nil {
 		err = c.blameExpiredClientCertificate(err)

@@ -10,10 +10,10 @@ import (
 	"tidal/roll/plans"
 )
 
-// Plan makes the plan of a roll from the view v. Beyond what roll.NewPlan has, it has the commands, the check
+// Plan makes the plan of a roll from the view v. Beyond what plans.New has, it has the commands, the check
 // "safe", and the outages and losses of all its stops. It fails if the options name an unknown node.
 //
-// roll.NewPlan only counts nodes when it forms its sets, and a profile knows more. For example, two servers of
+// plans.New only counts nodes when it forms its sets, and a profile knows more. For example, two servers of
 // NATS may hold two replicas of one stream. Plan then makes the sets smaller.
 func (c *Cluster) Plan(ctx context.Context, v *clusterview.View, o plans.Options) (*plans.Plan, error) {
 	p, err := c.planSets(ctx, v, o)
@@ -43,12 +43,14 @@ func (c *Cluster) planSets(ctx context.Context, v *clusterview.View, o plans.Opt
 		return wanted, err
 	}
 
+	// A plan of single nodes shows which cost no size of set can avoid.
 	o.MaxUnavailable = 1
 	singly, err := c.planExactly(ctx, v, o)
 	if err != nil || costsNoMore(wanted, singly) {
 		return wanted, err
 	}
 
+	// The largest size that costs no more than that is taken.
 	best := singly
 	for size := min(wanted.Options.MaxUnavailable, len(v.Nodes)) - 1; size > 1 && best == singly; size-- {
 		o.MaxUnavailable = size

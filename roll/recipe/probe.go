@@ -44,6 +44,7 @@ type Probe struct {
 // may also have the keys "jq" and "find". vars are the values of any one node. They are needed to
 // recognise a URL that begins with a placeholder.
 func probeOf(v any, vars map[string]string) (Probe, error) {
+	// The two short forms are turned into a table, so that one loop reads all three.
 	table, ok := v.(map[string]any)
 	if !ok {
 		table = map[string]any{"command": v}

@@ -43,14 +43,17 @@ func (c *Cluster) AroundReboot(ctx context.Context, n clusterview.Node, h roll.H
 	if !c.Config.drainStops || !n.Live() {
 		return reboot()
 	}
+
 	if err = c.stopByDrain(context.WithoutCancel(ctx), n, vars, h); err != nil {
 		return &api.Error{Code: api.CodeCheckFailed, Message: "its drain failed: " + failureText(err)}
 	}
+
 	err = reboot()
 	refusal, isRefused := errors.AsType[*api.Error](err)
 	if !isRefused {
 		return err
 	}
+
 	outcome := "was started again"
 	if err = c.command(ctx, c.Config.restart, vars, h); err != nil {
 		outcome = "stays down: " + failureText(err)
@@ -186,6 +189,7 @@ func (c *Cluster) peersLocked(m *member) []*member {
 		if !isInSameGroup || !isAvailable {
 			continue
 		}
+
 		rank := 0
 		if !otherState.follows && !c.Config.leader.empty() {
 			rank += 2

@@ -136,6 +136,7 @@ func (c *Cluster) checkRoute(ctx context.Context, rolled []clusterview.Node) []c
 		check.Hint = "mend that route, or correct the value client_address"
 	}
 
+	// The route may fail just because the first node is not ready, so it must not block that node's restart.
 	if isRepair := len(rolled) > 0 && !rolled[0].Ready(); isRepair && check.Level == checks.Block {
 		check.Level = checks.Warn
 		check.Hint = ""

@@ -162,6 +162,7 @@ func (r *Row) alive(ctx context.Context, was *history) (alive bool, who string) 
 		maxSilence = api.RollSilence
 	}
 
+	// A roll with this process's own epoch has no other operator whose heartbeat could be awaited.
 	if last := was.last(); last != nil && last.Epoch == r.ownEpoch {
 		return false, "this process"
 	}

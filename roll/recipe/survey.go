@@ -51,7 +51,7 @@ type Survey struct {
 	}
 }
 
-// Consent is the harm that the operator's file accepts for every roll. The fields are those of roll.Options.
+// Consent is the harm that the operator's file accepts for every roll. The fields are those of plans.Options.
 type Consent struct {
 	AllowUnavailable bool
 	Disposable       []string

@@ -183,11 +183,13 @@ func (p *problems) command(key string, c *Config, setting any) Template {
 	if !isTable {
 		return command
 	}
+
 	probes, hasVariables := table["env"].(map[string]any)
 	hasOtherKeys := len(table) > 2 || (len(table) == 2 && !hasVariables)
 	if setting == nil || hasOtherKeys {
 		p.add(key, errors.New("is a table: want the key command, and optionally env with a probe for each variable"))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(probes)) {
 		at := key + ".env." + name
 		if !isVariableName(name) {

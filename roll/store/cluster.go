@@ -83,6 +83,8 @@ func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *clus
 	c.remember(v)
 	addLinks(ctx, v)
 
+	// The nodes are asked at least twice. The first answers give each table's commit index, and the later ones show
+	// which replicas have applied it.
 	targets := catchUpTargets{}
 	held := c.queryNodes(ctx, v, &s)
 	for n := range catchUpPolls {
@@ -95,6 +97,7 @@ func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *clus
 				s.Tables = now.Tables
 			}
 		}
+
 		adoptOwners(s.Tables, held)
 		targets.addMissing(s.Tables, held)
 		held = c.queryNodes(ctx, v, &s)
@@ -104,6 +107,7 @@ func (c *Cluster) view(ctx context.Context, addLinks func(context.Context, *clus
 			}
 			break // keep the result of the previous poll
 		}
+
 		v.Tables = v.Tables[:0]
 		for _, t := range s.Tables {
 			v.Tables = append(v.Tables, tableOf(&t, targets, held))
@@ -428,8 +432,12 @@ func (c *Cluster) Routes(ctx context.Context, node string) ([]string, error) {
 		call, cancel := progress.WithTimeout(ctx, roll.NodeTimeout)
 		defer cancel()
 		now, err := c.Client.StatusOf(call, m.Lease.Address)
+
 		mu.Lock()
 		defer mu.Unlock()
+
+		// A table with a single replica cannot move, so it does not count. A peer that is silent does, because its
+		// routes are unknown.
 		isRoutedToNode := func(t api.Table) bool { return t.Owner == node && len(t.Replicas) > 1 }
 		if err != nil || slices.ContainsFunc(now.Tables, isRoutedToNode) {
 			out = append(out, m.Node)

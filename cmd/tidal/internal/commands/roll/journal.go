@@ -62,6 +62,7 @@ func (w *session) printRolls(list []api.Roll) error {
 		}
 		return w.WriteJSON(api.RollList{Rolls: list})
 	}
+
 	rows := make([][]string, 0, len(list))
 	for _, r := range list {
 		status := string(r.Status)
@@ -169,6 +170,7 @@ func (w *session) watch(ctx context.Context) error {
 	journalUnreachable := false
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
+
 	for {
 		for _, e := range newSteps(&r, seen) {
 			shown.Event(e)
@@ -176,12 +178,16 @@ func (w *session) watch(ctx context.Context) error {
 		if r.Status != api.RollRunning {
 			return w.reportEnd(&r)
 		}
+
 		operatorWasGone = w.noteOperator(&r, operatorWasGone)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
+		// The journal of a tidal cluster is on the nodes that are restarting, so a failed read does not end the watch.
+		// It is reported once for each outage.
 		now, err := w.Journal.Roll(ctx, r.ID)
 		switch {
 		case err == nil:

@@ -125,6 +125,8 @@ func (s *progress) Event(e roll.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clearLocked()
+
+	// On a terminal a wait takes one unfinished line, which the next event replaces.
 	if s.terminal && e.Event == "wait" {
 		s.mu.hasWaitLine = true
 		s.WriteUnfinishedLine(text)
