@@ -313,7 +313,7 @@ func TestHandshakeRefusesCertificateWithoutIdentity(t *testing.T) {
 	listen.GetConfigForClient = nil
 	listen.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &pair, nil }
 	m = meet(t, listen, server(t, dir, "a").NodeTLS(""), "localhost")
-	if m.dialError == nil || !strings.Contains(m.dialError.Error(), "names no tidal identity") {
+	if !errors.Is(m.dialError, pki.ErrNoIdentity) || !strings.Contains(m.dialError.Error(), "names no tidal identity") {
 		t.Errorf("accepted: %v", m.dialError)
 	}
 }

@@ -275,6 +275,7 @@ func dashed(name string) string {
 
 // flagError rewords an error of the flag library for the user.
 func flagError(c *cli.Context, err error) error {
+	// Package flag has no type for this error, so the flag and its value are taken from the text.
 	m := regexp.MustCompile(`^(?:Incorrect Usage: )?invalid (?:boolean )?value "(.*)" for (?:flag )?-+([a-z-]+): `).FindStringSubmatch(err.Error())
 	if m == nil {
 		return fault.Usagef("%s: %w", c.Command.HelpName, err)

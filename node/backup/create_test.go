@@ -252,6 +252,18 @@ func TestTableThatTheClientMayNoLongerSeeStaysInTheChain(t *testing.T) {
 	})
 }
 
+func TestGapErrorTellsOfAMissingGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"hidden": "abc", "t": "abc"})
+		c.routes["/v1/tables/hidden/export"] = refuseWith(api.CodeForbidden)
+
+		_, err := backup.Create(t.Context(), c.client(), io.Discard, backup.CreateOptions{})
+		if gaps, ok := errors.AsType[*backup.GapError](err); !ok || !gaps.LacksGrant {
+			t.Errorf("the error is %#v", err)
+		}
+	})
+}
+
 func TestBackupOverwritesNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, map[string]string{"t": "abc"})

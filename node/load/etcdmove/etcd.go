@@ -141,7 +141,7 @@ func (e *Etcd) explain(err error) error {
 	switch {
 	case s.Code() == codes.PermissionDenied, s.Code() == codes.Unauthenticated, errors.Is(err, rpctypes.ErrUserEmpty), errors.Is(err, rpctypes.ErrAuthFailed):
 		return fault.WithHint(fault.WithCode(fault.Auth, err), "--etcd-user or --etcd-cert must name a user with access to all keys")
-	case s.Code() == codes.Unavailable && strings.Contains(s.Message(), "tls: "):
+	case s.Code() == codes.Unavailable && strings.Contains(s.Message(), "tls: "): // gRPC keeps only the text of a failed handshake.
 		return fault.WithHint(fault.WithCode(fault.Auth, err), tlsHint)
 	case s.Code() == codes.Unavailable, s.Code() == codes.DeadlineExceeded:
 		return fault.WithHint(fault.WithCode(fault.Unreachable, err), "`etcdctl endpoint health` tests the same URL and certificates")

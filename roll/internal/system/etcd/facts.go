@@ -190,6 +190,7 @@ func (c *cluster) addSharedFacts(ctx context.Context, set *facts.Set, url string
 }
 
 // explainUnreadAuthentication leaves out the error of an etcd 3.4, which only says that the method is unknown.
+// The text decides, because a recorded answer keeps no code of gRPC.
 func explainUnreadAuthentication(err error) error {
 	if strings.Contains(err.Error(), "unknown method") {
 		return errors.New("they need etcd 3.5")

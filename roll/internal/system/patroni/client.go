@@ -238,7 +238,7 @@ func explain(ctx context.Context, err error) error {
 		return &deniedError{message: answer.Message}
 	case isAnswer:
 		return errors.New(answer.Message)
-	case strings.Contains(err.Error(), "relies on legacy Common Name"):
+	case strings.Contains(err.Error(), "relies on legacy Common Name"): // x509.HostnameError has no field for this case.
 		return errors.New("set the value pg_sslmode to verify-ca, because its certificate has only a common name")
 	case strings.HasSuffix(err.Error(), refusedTLS): // With sslmode prefer, an attempt without TLS follows, and has the cause.
 		return errors.New("it has no TLS; if that is intended, set the value pg_sslmode to disable")
