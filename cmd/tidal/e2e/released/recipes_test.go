@@ -81,9 +81,9 @@ func recipeFlags(profileName string) []string {
 
 func writeRecipeWithRollInit(t *testing.T, path string, flags []string) {
 	t.Helper()
-	recipe, err := harness.Output(t.Context(), rig.Binary(t), append([]string{"roll", "init"}, flags...)...)
+	text, err := harness.Output(t.Context(), rig.Binary(t), append([]string{"roll", "init"}, flags...)...)
 	must(t, err)
-	must(t, os.WriteFile(path, []byte(recipe), 0o600))
+	must(t, os.WriteFile(path, []byte(text), 0o600))
 }
 
 // writeRecipeWithContextAdd lets the command write into a folder of its own, so that only the recipe is recorded.
@@ -134,31 +134,31 @@ func checkRecipes(t *testing.T, path string) {
 		t.Fatalf("the record has no recipe: %v", err)
 	}
 
-	for _, recipe := range recipes {
-		if strings.HasSuffix(recipe, tlsRecipeSuffix) {
-			checkDeliverySettings(t, recipe)
+	for _, recipePath := range recipes {
+		if strings.HasSuffix(recipePath, tlsRecipeSuffix) {
+			checkDeliverySettings(t, recipePath)
 		}
-		if !hasBuiltInProfile(t, recipe) { // TestCopiedRulesOfReleasesAreReportedAndConverted opens the others.
+		if !hasBuiltInProfile(t, recipePath) { // TestCopiedRulesOfReleasesAreReportedAndConverted opens the others.
 			continue
 		}
 
 		var recorded, today recipePlan
-		readJSON(t, recipe+".plan", &recorded)
-		if err = json.Unmarshal(planFromBuiltInProfile(t, recipe), &today); err != nil {
+		readJSON(t, recipePath+".plan", &recorded)
+		if err = json.Unmarshal(planFromBuiltInProfile(t, recipePath), &today); err != nil {
 			t.Fatal(err)
 		}
 		if len(recorded.Commands) == 0 {
-			t.Errorf("the recorded plan of %s has no command to compare", filepath.Base(recipe))
+			t.Errorf("the recorded plan of %s has no command to compare", filepath.Base(recipePath))
 		}
 		if diff := cmp.Diff(recorded, today); diff != "" {
-			t.Errorf("the plan of %s differs (-recorded +today):\n%s", filepath.Base(recipe), diff)
+			t.Errorf("the plan of %s differs (-recorded +today):\n%s", filepath.Base(recipePath), diff)
 		}
 	}
 }
 
-func hasBuiltInProfile(t *testing.T, recipe string) bool {
+func hasBuiltInProfile(t *testing.T, recipePath string) bool {
 	t.Helper()
-	file, err := contexts.ReadContexts(recipe)
+	file, err := contexts.ReadContexts(recipePath)
 	must(t, err)
 	return file.Clusters[file.Current].Profile != ""
 }

@@ -209,8 +209,8 @@ func CheckNoWarning(t *testing.T, profile string, c *Cluster) {
 	c.AwaitPlan(t)
 
 	// A busy machine fails attempts of the canary, so other tests count those.
-	const roll = "roll --yes --settle 1s --max-refusals 1000"
-	commands := []string{"status", "check", "certs check", "certs renew", "certs renew --all", roll, "status"}
+	const rollCommand = "roll --yes --settle 1s --max-refusals 1000"
+	commands := []string{"status", "check", "certs check", "certs renew", "certs renew --all", rollCommand, "status"}
 
 	c.RequireNoWarning(t, profile, "idle", commands)
 	c.UnderLoad(t, func() { c.RequireNoWarning(t, profile, "busy", commands) })
