@@ -110,7 +110,7 @@ func gen(ctx context.Context, d directory, p Plan, now time.Time) (Report, error
 
 // leaves validates the plan and returns the certificates that it asks for. The nodes come first,
 // then the clients that are passed as arguments, and then p.Clients.
-func (p Plan) leaves(always ...Client) ([]leaf, error) {
+func (p *Plan) leaves(always ...Client) ([]leaf, error) {
 	if err := CheckCluster(p.Cluster); err != nil {
 		return nil, err
 	}

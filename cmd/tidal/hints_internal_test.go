@@ -125,8 +125,8 @@ func TestHintsNameOnlyCommandsAndFlagsThatTheHelpShows(t *testing.T) {
 		}
 		for _, m := range mention.FindAllStringSubmatch(strings.Join(textsIn(t, path), "\n"), -1) {
 			quoted += len(m[1])
-			if fault := faultOfHint(root, strings.Fields(m[2]), m[1] != ""); fault != "" {
-				t.Errorf("%s: tidal %s: %s", path, m[2], fault)
+			if problem := faultOfHint(root, strings.Fields(m[2]), m[1] != ""); problem != "" {
+				t.Errorf("%s: tidal %s: %s", path, m[2], problem)
 			}
 		}
 	}
@@ -141,8 +141,8 @@ func TestOnlyFaultyHintsAreFound(t *testing.T) {
 		"roll plan --out FILE": true, "tables drop t": true, "roll resum": true, "roll --dryrun": true, "bench --for 1s": true,
 		"roll --dry-run --out FILE": false, "lock t n -- ls -l": false, "context": false, "roll --binary": false,
 	} {
-		if fault := faultOfHint(root, strings.Fields(line), true); (fault != "") != isFaulty {
-			t.Errorf("tidal %s: %q", line, fault)
+		if problem := faultOfHint(root, strings.Fields(line), true); (problem != "") != isFaulty {
+			t.Errorf("tidal %s: %q", line, problem)
 		}
 	}
 }

@@ -20,17 +20,22 @@ import (
 // Display is the operator's side of a session. It shows what the session does, and asks for consent.
 type Display interface {
 	phrase.Notes
+	Confirmer
 	// ShowPlan shows the plan of a roll that is about to begin, and ShowPreview that of a dry run.
 	ShowPlan(p *plans.Plan) error
 	ShowPreview(p *plans.Plan) error
-	// ConfirmPlan fails unless the operator agrees to a plan.
-	ConfirmPlan(p *plans.Plan) error
-	// Confirm fails unless the operator agrees to a change by typing a word.
-	Confirm(what, word string) error
 	// NotBegun shows that a roll has not started, and returns the cause. That is nil if there was nothing to do.
 	NotBegun(cause error) error
 	// Follow shows one run of a roll, until end is called.
 	Follow() (_ Progress, end func())
+}
+
+// Confirmer asks the operator for consent.
+type Confirmer interface {
+	// ConfirmPlan fails unless the operator agrees to a plan.
+	ConfirmPlan(p *plans.Plan) error
+	// Confirm fails unless the operator agrees to a change by typing a word.
+	Confirm(what, word string) error
 }
 
 // Progress shows one run of a roll. Its methods are safe for concurrent use.

@@ -153,8 +153,8 @@ func ParseNode(text string) (Node, error) {
 	return Node{ID: id, Host: address}, nil
 }
 
-// Set applies a value of --set, which is KEY=VALUE or NODE.KEY=VALUE.
-func (c *Cluster) Set(text string) error {
+// ApplySetting applies a value of --set, which is KEY=VALUE or NODE.KEY=VALUE.
+func ApplySetting(c *Cluster, text string) error {
 	name, value, hasValue := strings.Cut(text, "=")
 	if !hasValue {
 		return fmt.Errorf("--set is %q: want KEY=VALUE", text)

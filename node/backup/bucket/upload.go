@@ -3,7 +3,7 @@ package bucket
 import (
 	"bytes"
 	"context"
-	"crypto/md5"
+	"crypto/md5" //nolint:gosec // S3's checksum
 	"encoding/base64"
 	"errors"
 	"fmt"

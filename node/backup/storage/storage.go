@@ -196,18 +196,18 @@ func isPlainFile(in io.Reader) bool {
 
 // NamesStream reports whether a path stands for the standard stream with a descriptor, 0 or 1. Its device cannot be
 // opened if the stream is a socket, and a container may lack it.
-func NamesStream(path string, descriptor int) bool {
+func NamesStream(location string, descriptor int) bool {
 	return slices.Contains([]string{
 		"-", []string{"/dev/stdin", "/dev/stdout"}[descriptor], fmt.Sprint("/dev/fd/", descriptor), fmt.Sprint("/proc/self/fd/", descriptor),
-	}, path)
+	}, location)
 }
 
 // IsStream reports whether a path is a pipe, a character device or an inherited descriptor.
-func IsStream(path string) bool {
-	if dir := filepath.Dir(path); dir == "/dev/fd" || dir == "/proc/self/fd" {
+func IsStream(location string) bool {
+	if dir := filepath.Dir(location); dir == "/dev/fd" || dir == "/proc/self/fd" {
 		return true
 	}
-	info, err := os.Stat(path)
+	info, err := os.Stat(location)
 	return err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0
 }
 

@@ -1,2 +1,2 @@
-// Package files replaces the operator's files atomically and durably, and locks them.
+// Package files reads the operator's files up to a limit, replaces them atomically and durably, and locks them.
 package files

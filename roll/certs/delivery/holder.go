@@ -3,7 +3,7 @@ package delivery
 import (
 	"context"
 	"crypto/x509"
-	_ "embed"
+	_ "embed" // for the script
 	"errors"
 	"fmt"
 	"slices"

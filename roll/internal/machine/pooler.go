@@ -2,7 +2,7 @@ package machine
 
 import (
 	"context"
-	_ "embed"
+	_ "embed" // for the script
 	"errors"
 	"slices"
 	"strconv"

@@ -169,7 +169,7 @@ func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (
 	}
 
 	for _, text := range f.values.Value() {
-		if err := cluster.Set(text); err != nil {
+		if err := profile.ApplySetting(&cluster, text); err != nil {
 			return profile.Cluster{}, err
 		}
 	}

@@ -141,11 +141,11 @@ const (
 type Meter func(rows int) error
 
 // Spend reports one key with so many bytes. A nil Meter counts nothing.
-func (m Meter) Spend(bytes int) error {
+func (m Meter) Spend(size int) error {
 	if m == nil {
 		return nil
 	}
-	return m(1 + bytes/rowBytes)
+	return m(1 + size/rowBytes)
 }
 
 // SetMeter reports the batch's further reads and writes to m, and those of the views that it opens from here on.
@@ -166,9 +166,9 @@ func (b *Batch) Metered() int { return b.metered }
 func (v *View) SetMeter(m Meter) { v.meter = m }
 
 // spend reports one key to the batch's meter, and whether the batch is still usable.
-func (b *Batch) spend(bytes int) bool {
+func (b *Batch) spend(size int) bool {
 	if b.err == nil {
-		b.err = b.meter.Spend(bytes)
+		b.err = b.meter.Spend(size)
 	}
 	return b.err == nil
 }
@@ -192,13 +192,13 @@ func (v *View) moved(valid bool) bool {
 	if v.meter == nil {
 		return valid
 	}
-	bytes := 0
+	size := 0
 	if valid {
 		value := v.it.LazyValue()
-		bytes = len(v.it.Key()) + value.Len()
+		size = len(v.it.Key()) + value.Len()
 	}
 	if v.err == nil {
-		v.err = v.meter.Spend(bytes)
+		v.err = v.meter.Spend(size)
 	}
 	return valid && v.err == nil
 }

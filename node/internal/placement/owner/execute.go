@@ -189,11 +189,11 @@ func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, do
 	if defects.On(t.o.NoIDs) {
 		c.ID = api.RequestID{}
 	}
-	answer, err := t.propose(ctx, r, &c, req.Changes)
+	applied, err := t.propose(ctx, r, &c, req.Changes)
 	if err != nil {
 		return nil, err
 	}
-	a, err := r.answerOf(answer)
+	a, err := r.answerOf(applied)
 	if a != nil {
 		trace.From(ctx).AddRows(a.Visited)
 	}
@@ -253,9 +253,9 @@ func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, chang
 		condition = t.rangeIsEmpty(r, changes)
 	}
 	trace.From(ctx).Enter(trace.Commit)
-	answer, err := t.o.Host.ProposeIf(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, c), condition)
+	applied, err := t.o.Host.ProposeIf(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, c), condition)
 	if err == nil {
-		return answer, nil
+		return applied, nil
 	}
 	refused, decided := errors.AsType[*api.Error](err)
 	switch {

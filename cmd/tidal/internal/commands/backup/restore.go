@@ -98,9 +98,9 @@ func (a *app) backupRestore(c *cli.Context) error {
 	switch {
 	case found != nil:
 		clusterErr = r.ReadTarget(c.Context)
-		snapshot, err := a.readArchive(c, from, found, r.ResumedTarget(found, wanted), selected)
-		if err != nil {
-			return err
+		snapshot, readErr := a.readArchive(c, from, found, r.ResumedTarget(found, wanted), selected)
+		if readErr != nil {
+			return readErr
 		}
 		defer snapshot.Close()
 
@@ -111,9 +111,9 @@ func (a *app) backupRestore(c *cli.Context) error {
 	case c.IsSet("to"):
 		return fault.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
 	default:
-		files, err := openBackups(c.Context, from, paths, true)
-		if err != nil {
-			return err
+		files, openErr := openBackups(c.Context, from, paths, true)
+		if openErr != nil {
+			return openErr
 		}
 		defer files.Close()
 

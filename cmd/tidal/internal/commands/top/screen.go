@@ -146,9 +146,9 @@ func (ts terminals) screenError(out io.Writer, state *os.ProcessState, crash str
 // terminals holds the saved state of each terminal, by descriptor.
 type terminals map[int]term.State
 
-func terminalsOf(files ...any) terminals {
+func terminalsOf(streams ...any) terminals {
 	ts := terminals{}
-	for _, x := range files {
+	for _, x := range streams {
 		if f, ok := x.(*os.File); ok {
 			if state, err := term.GetState(int(f.Fd())); err == nil {
 				ts[int(f.Fd())] = *state

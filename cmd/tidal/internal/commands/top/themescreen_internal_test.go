@@ -93,7 +93,7 @@ func appWithOperatorsFile(t *testing.T, path string) *topApp {
 	t.Helper()
 
 	variables := map[string]string{"TIDAL_CONFIG": path}
-	a := &topApp{fault: func() string { return "" }}
+	a := &topApp{defect: func() string { return "" }}
 	a.Env = func(name string) (string, bool) { return variables[name], variables[name] != "" }
 	a.Stdin = strings.NewReader("")
 	a.Stderr = t.Output()

@@ -35,15 +35,15 @@ import (
 type topApp struct {
 	app
 
-	fault func() string
+	defect func() string
 }
 
 // app is the receiver of the commands in this package.
 type app struct{ console.App }
 
-// Command returns `tidal top`. In a build for tests, fault names a defect to inject.
-func Command(sh console.App, fault func() string) *cli.Command {
-	a := &topApp{app{sh}, fault}
+// Command returns `tidal top`. In a build for tests, defect names one to inject.
+func Command(sh console.App, defect func() string) *cli.Command {
+	a := &topApp{app{sh}, defect}
 	flags := &topFlags{}
 	return &cli.Command{
 		Name:  "top",
@@ -234,7 +234,7 @@ func (a *topApp) showScreen(ctx context.Context, o tui.Options, r *rollcommand.T
 	o.Theme = cmp.Or(a.chooseTheme(o.Theme), automaticTheme)
 	a.detectTerminal(&o)
 	o.In = a.Stdin
-	o.Fault = a.fault()
+	o.Fault = a.defect()
 	o.Roller = r
 	o.Adviser = newCachingAdviser(&a.App)
 
