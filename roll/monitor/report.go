@@ -80,7 +80,7 @@ func (r *Report) Unreachable() error {
 	if slices.ContainsFunc(r.Nodes, func(n probed.Node) bool { return !n.IsSilent() }) {
 		return nil
 	}
-	return recipe.NewSilentError(len(r.Nodes), r.Nodes[0].Why)
+	return recipe.NewSilentError(len(r.Nodes), r.Nodes[0].Why, r.Nodes[0].Silence)
 }
 
 // NodesInHand returns the journal's records of the nodes that a running roll is working on.

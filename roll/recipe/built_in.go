@@ -74,9 +74,10 @@ func (c *Cluster) profileError(err error) error {
 	if err == nil {
 		return nil
 	}
-	plain := errors.New(shortened(c.Config.secrets.hide(err.Error())))
+	text := shortened(c.Config.secrets.hide(err.Error()))
+	plain := classifiedError{error: errors.New(text), cause: causeByType(err)}
 	if _, isUnsupported := errors.AsType[*system.UnsupportedError](err); isUnsupported {
-		return noAnswerError{error: &UnsupportedError{Why: plain.Error()}, cannotRun: true}
+		return noAnswerError{error: &UnsupportedError{Why: text}, cannotRun: true}
 	}
 	if system.IsUnknown(err) {
 		return noAnswerError{error: plain, cannotRun: true}

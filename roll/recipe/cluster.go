@@ -21,6 +21,7 @@ import (
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
+	"tidal/roll/recipe/probed"
 	"tidal/roll/remote"
 )
 
@@ -173,10 +174,12 @@ func (c *Cluster) View(ctx context.Context) (*clusterview.View, error) {
 	}
 
 	unsupported := make([]string, len(cfg.members))
+	silences := make([]error, len(cfg.members))
 	roll.AskEach(cfg.members, func(i int, _ member) {
 		answers := c.lookAtNode(ctx, &cfg.members[i])
 		v.Nodes[i] = answers.node
 		unsupported[i] = answers.unsupportedMode()
+		silences[i] = answers.failures[probed.Incarnation]
 	})
 	// Only a cancellation fails the view. After a deadline, the slow nodes count as silent instead.
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -198,7 +201,7 @@ func (c *Cluster) View(ctx context.Context) (*clusterview.View, error) {
 		return nil, &UnsupportedError{Why: why}
 	}
 	if silent == len(v.Nodes) {
-		return nil, NewSilentError(silent, v.Nodes[0].Silent)
+		return nil, NewSilentError(silent, v.Nodes[0].Silent, silences[0])
 	}
 	return v, nil
 }

@@ -266,7 +266,8 @@ func fetchPage(ctx context.Context, from *http.Client, address string, s secrets
 		if ctx.Err() != nil {
 			err = errors.New("it did not answer in time")
 		}
-		return "", noAnswerError{error: fmt.Errorf("GET %s: %s", address, s.hide(err.Error()))}
+		plain := fmt.Errorf("GET %s: %s", address, s.hide(err.Error()))
+		return "", noAnswerError{error: classifiedError{error: plain, cause: causeByType(err)}}
 	}
 
 	b, err := io.ReadAll(io.LimitReader(res.Body, pageMax))

@@ -1,7 +1,10 @@
 package recipe
 
 import (
+	"crypto/x509"
+	"net/http"
 	"strings"
+	"syscall"
 	"testing"
 
 	"tidal/node/kit/fault"
@@ -15,7 +18,7 @@ func TestSilentNodesThatWantTLSGetAHintWithItsFlags(t *testing.T) {
 		"gRPC: write tcp 10.0.0.1:2379: write: connection reset by peer":         "--cert",
 		"remote error: tls: certificate required":                                "--cert",
 	} {
-		if hint := fault.HintOf(NewSilentError(3, why)); !strings.Contains(hint, flag) {
+		if hint := fault.HintOf(NewSilentError(3, why, nil)); !strings.Contains(hint, flag) {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}
 	}
@@ -28,7 +31,7 @@ func TestEachSignOfARefusedClientCertificateGetsAHintAboutTrust(t *testing.T) {
 		"gRPC: error reading server preface: EOF",
 		"gRPC: write tcp 10.0.0.1:2379: write: broken pipe",
 	} {
-		if hint := fault.HintOf(NewSilentError(1, why)); !strings.Contains(hint, "trust") {
+		if hint := fault.HintOf(NewSilentError(1, why, nil)); !strings.Contains(hint, "trust") {
 			t.Errorf("%s: the hint is %q", why, hint)
 		}
 	}
@@ -40,9 +43,23 @@ func TestSilentNodesWithoutTLSGetAHintThatRemovesIt(t *testing.T) {
 		"tls: first record does not look like a TLS handshake",
 		"http: server gave HTTP response to HTTPS client",
 	} {
-		hint := fault.HintOf(NewSilentError(1, why))
+		hint := fault.HintOf(NewSilentError(1, why, nil))
 		if !strings.Contains(hint, "without --ca") || !strings.Contains(hint, "replaces the whole recipe") {
 			t.Errorf("%s: the hint is %q", why, hint)
+		}
+	}
+}
+
+func TestTypeOfAFailureDecidesTheHintWhateverItsText(t *testing.T) {
+	cluster := &Cluster{Config: &Config{}}
+	for want, failure := range map[string]error{
+		"set the cluster's ca": x509.UnknownAuthorityError{},
+		"without --ca":         http.ErrSchemeMismatch,
+		"and then close it":    syscall.ECONNRESET,
+	} {
+		hidden := noAnswerError{error: cluster.profileError(failure)}
+		if hint := fault.HintOf(NewSilentError(1, "other words", hidden)); !strings.Contains(hint, want) {
+			t.Errorf("%v: the hint is %q", failure, hint)
 		}
 	}
 }

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"tidal/roll/checks"
@@ -195,6 +193,7 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 		Incarnation: node.Incarnation,
 		Alarm:       n.state.value.alarm,
 		Database:    n.state.value.database,
+		Silence:     n.state.value.failures[probed.Incarnation],
 		Unsupported: n.state.value.unsupportedMode(),
 		Unknown:     map[probed.Probe]string{},
 	}
@@ -225,20 +224,6 @@ func (n *surveyedNode) describe(interval time.Duration) probed.Node {
 	n.addMemberCertificate(&out)
 	n.addOutdated(&out)
 	return out
-}
-
-// saysNothingOfNode reports whether a probe has failed in a way that a serving node can cause too: one side has refused the
-// other's TLS, the node's name has no address here, or nothing has come back, as behind a firewall. It reads the text,
-// because gRPC and the recipe's commands keep nothing else of a cause.
-func saysNothingOfNode(failure error) bool {
-	text := failure.Error()
-	isBarred := regexp.MustCompile(`\b(tls|x509): |no such host`).MatchString(text)
-
-	silence := regexp.MustCompile(`(?i)did not answer in time|did not end within|i/o timeout|timed out|timeout expired|deadline exceeded|` +
-		`no route to host|network is unreachable`)
-	// A client that tries again until its deadline names the refusal too, which shows that nothing listens.
-	wasRefused := strings.Contains(strings.ToLower(text), "connection refused")
-	return isBarred || (silence.MatchString(text) && !wasRefused)
 }
 
 func (n *surveyedNode) addOutdated(out *probed.Node) {

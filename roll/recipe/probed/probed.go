@@ -100,6 +100,8 @@ type Node struct {
 	NeedsConsent bool `json:"-"`
 	// IsBarred is set if the state is Unknown because of TLS, a name without an address, or a timeout.
 	IsBarred bool `json:"-"`
+	// Silence is the failure of the probe Incarnation, or nil.
+	Silence error `json:"-"`
 	// Unsupported says why the profile cannot judge the node at all.
 	Unsupported string `json:"-"`
 
