@@ -35,11 +35,13 @@ func startGuard(program string, environ []string, given handover) (*guard, error
 	if err != nil {
 		return nil, err
 	}
+
 	reports, pipe, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("start the guard of the trial: %w", err)
 	}
 	defer reports.Close() //nolint:errcheck // only the child reads it
+
 	//nolint:gosec // The program is the binary of this node.
 	given.GuardPID, err = syscall.ForkExec(program, []string{guardName, "serve"}, &syscall.ProcAttr{
 		Env:   append(slices.Clone(environ), variable),
@@ -79,6 +81,7 @@ func RunGuard(env func(string) (string, bool), reports io.Reader) error {
 	if !awaitSilence(reports, given.Terms.Patience) {
 		return nil
 	}
+
 	verdict := fmt.Sprintf("it made no progress for %s, and was killed (a longer --stall allows a slower start)", given.Terms.Patience)
 	err := os.WriteFile(filepath.Join(given.Folder, verdictFile), []byte(verdict), 0o600)
 	// SIGQUIT makes a Go program print where it is stuck. It also ends the first process of a
@@ -110,6 +113,7 @@ func awaitSilence(reports io.Reader, patience time.Duration) bool {
 			arrived <- struct{}{}
 		}
 	}()
+
 	<-arrived
 	for silence := time.Duration(0); silence < patience; {
 		select {

@@ -65,6 +65,7 @@ func (t *Trials) Exec(exec func(program string, environ ...string) error) error 
 	if t.next == nil {
 		return exec(t.path)
 	}
+
 	given := t.next.handover
 	var err error
 	// A duplicate, unlike the original, survives the exec.
@@ -78,6 +79,7 @@ func (t *Trials) Exec(exec func(program string, environ ...string) error) error 
 	if err != nil {
 		return err
 	}
+
 	log, err := openTrialLog(t.folder)
 	if err != nil {
 		return err
@@ -112,6 +114,7 @@ func Resume(env func(string) (string, bool)) (*Running, error) {
 	if !found || given.NodePID != os.Getpid() || given.GuardPID <= 0 {
 		return nil, nil
 	}
+
 	syscall.CloseOnExec(given.GuardPipe)
 	log, err := openTrialLog(given.Folder)
 	if err != nil {
@@ -125,6 +128,7 @@ func Resume(env func(string) (string, bool)) (*Running, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take over the trial: %w", err)
 	}
+
 	pipe := os.NewFile(uintptr(given.GuardPipe), "guard")
 	running := &Running{handover: given, guard: &guard{handover: given, pipe: pipe}}
 	running.log.file = log

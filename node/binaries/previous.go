@@ -10,8 +10,8 @@ import (
 	"slices"
 )
 
-// An operator renames tidal.previous over a binary that does not start, so that file has to work. This file
-// chooses it. The choice waits as .tidal.kept until the installation renames it.
+// An operator renames tidal.previous over a binary that does not start, so that file has to work. The functions below
+// choose which binary it is. The choice waits as .tidal.kept until the installation renames it.
 
 // keepInstalled prepares the installed binary to become the previous one. If somebody has deleted or
 // damaged it, the installation repairs the path, and keeps nothing of that file.

@@ -44,6 +44,7 @@ func runProgram(ctx context.Context, program string, environ []string, args ...s
 	var answer, out bytes.Buffer
 	cmd.Stdout = &answer
 	cmd.Stderr = &out
+
 	began := time.Now()
 	err := cmd.Start()
 	if err == nil {
@@ -53,12 +54,14 @@ func runProgram(ctx context.Context, program string, environ []string, args ...s
 	if err == nil {
 		return answer.Bytes(), nil
 	}
+
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return nil, fmt.Errorf("%w (stopped after %v)", errCheckTimeout, time.Since(began).Round(100*time.Millisecond))
 	}
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("the check was interrupted: %w", ctx.Err())
 	}
+
 	errOutput := strings.TrimPrefix(strings.TrimSpace(out.String()), "tidal: ")
 	if len(errOutput) > checkOutput {
 		errOutput = errOutput[:checkOutput] + "…"

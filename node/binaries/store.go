@@ -119,6 +119,7 @@ func (b *Store) hashOf(path string, f *os.File) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	sum, known := b.lookupHash(info)
 	if !known {
 		h := sha256.New()
@@ -127,6 +128,7 @@ func (b *Store) hashOf(path string, f *os.File) (string, error) {
 		}
 		sum = hex.EncodeToString(h.Sum(nil))
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.mu.hashes == nil {
@@ -234,10 +236,12 @@ func (b *Store) describe(ctx context.Context, path string) (api.Program, error) 
 	if p.SHA256 == "" {
 		return p, fmt.Errorf("there is no file %s", path)
 	}
+
 	if known, is := b.cachedRelease(p.SHA256); is {
 		p.Release = known
 		return p, nil
 	}
+
 	answer, err := runProgram(ctx, path, b.environ, "version", "-o", "json")
 	if errors.Is(err, errCheckTimeout) || errors.Is(err, context.Canceled) {
 		return p, err
@@ -251,6 +255,7 @@ func (b *Store) describe(ctx context.Context, path string) (api.Program, error) 
 	if err = json.Unmarshal(answer, &p.Release); err != nil || p.Version == "" {
 		return p, fmt.Errorf("the binary is not tidal: `version -o json` prints %.100q", answer)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.mu.releases == nil {
@@ -283,10 +288,12 @@ func (b *Store) List(ctx context.Context) (api.Programs, error) {
 	if err != nil {
 		return api.Programs{}, err
 	}
+
 	list := api.Programs{Staged: []api.Program{}}
 	list.Running = api.Program{SHA256: sum, Path: b.path, Release: b.release()}
 	list.Installed = b.describeIfPresent(ctx, b.path)
 	list.Previous = b.describeIfPresent(ctx, b.previous())
+
 	paths, err := b.hiddenFiles("staged-")
 	if err != nil {
 		return list, err
@@ -324,6 +331,7 @@ func (b *Store) Stage(ctx context.Context, sum string, content io.Reader) (api.P
 		return api.Program{}, &api.Error{Code: api.CodeConflict, Message: "another binary is being sent to this node", Hint: "try again after that upload"}
 	}
 	defer b.uploading.Unlock()
+
 	if err := b.dropStaleUploads(); err != nil {
 		return api.Program{}, err
 	}
@@ -419,12 +427,14 @@ func (b *Store) Prepare(sum, checked string) error {
 	if sum == "" {
 		return b.checkUnchanged(checked)
 	}
+
 	b.preparing.Lock()
 	defer b.preparing.Unlock()
 	from, err := b.find(sum)
 	if err != nil || from == b.path {
 		return err
 	}
+
 	if err = errors.Join(b.linkOrCopy(from, b.hidden("next")), b.keepInstalled()); err != nil {
 		return notWritable(b.path, err)
 	}
@@ -450,12 +460,14 @@ func (b *Store) linkOrCopy(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	if got, err := b.hash(to); err != nil || got == want {
 		return err
 	}
 	if err := remove(to); err != nil {
 		return err
 	}
+
 	link := os.Link
 	if b.link != nil {
 		link = b.link
@@ -506,6 +518,7 @@ func (b *Store) installFrom(next, sum string) error {
 		return fmt.Errorf("%s is not %.12s: it has changed since it was prepared", next, sum)
 	}
 
+	// The previous binary is put in place first, so that the way back exists before the path changes.
 	err = b.makeKeptPrevious()
 	if err == nil {
 		err = os.Rename(next, b.path)

@@ -102,12 +102,14 @@ func (t *Trials) Begin(terms trial.Terms) error {
 	if installed == terms.SHA256 { // there is no other binary to fall back on
 		return t.End()
 	}
+
 	// The guard has to be a binary that is known to work.
 	guardProgram := t.ownExecutable()
 	if current := t.current.Swap(nil); current != nil {
 		guardProgram = t.path
 		current.close()
 	}
+
 	if err = t.fillFolder(terms); err != nil {
 		return fmt.Errorf("prepare the trial: %w", err)
 	}
@@ -133,9 +135,11 @@ func (t *Trials) fillFolder(terms trial.Terms) error {
 	if source, err = filepath.EvalSymlinks(source); err != nil { // a relative link would break in the folder
 		return err
 	}
+
 	if err = os.MkdirAll(t.folder, 0o700); err != nil {
 		return err
 	}
+
 	text, err := json.Marshal(terms)
 	if err != nil {
 		return err
@@ -167,9 +171,11 @@ func (t *Trials) installLocked(sum string) error {
 	if err := t.Prepare(sum, sum); err != nil {
 		return err
 	}
+
 	if onTrial, err := t.hash(t.binary()); err != nil || onTrial != sum {
 		return t.Install(sum)
 	}
+
 	// Move the very name that was executed. Otherwise the system would show the process's binary as
 	// deleted, and tools such as needrestart would restart the node.
 	return t.installFrom(t.binary(), sum)
@@ -307,7 +313,8 @@ func (t *Trials) Prepare(sum, checked string) error {
 
 	// The way back from a trial was kept before the trial began.
 	if sum != "" && t.current.Load() == nil {
-		_ = t.keepWayBack(sum) // The top of this file explains why a failure stops nothing.
+		// A failure stops nothing, because the folder may be read-only on purpose.
+		_ = t.keepWayBack(sum)
 		_ = t.keepRunningInstead(sum)
 	}
 	return nil

@@ -41,6 +41,7 @@ func (c *Condition) Check(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
+
 	var missing []string
 	if o.Status.ClusterID.IsZero() {
 		missing = append(missing, "node "+o.Status.Node+" is in no cluster yet: "+phrase.OrDash(o.Status.Waiting))
@@ -59,6 +60,7 @@ func (c *Condition) Check(ctx context.Context) error {
 			missing = append(missing, "node "+v.Node+": "+why)
 		}
 	}
+
 	if len(missing) > 0 {
 		return fmt.Errorf("not %s: %s", c.Name, strings.Join(missing, "; "))
 	}

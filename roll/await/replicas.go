@@ -35,6 +35,7 @@ func Move(ctx context.Context, notes phrase.Notes, cl *client.Client, table api.
 	t := time.NewTicker(MoveInterval)
 	defer t.Stop()
 	arrives := func(r api.Replica) bool { return r.Node == m.To && !r.Leaving }
+
 	for !moved(table, m) {
 		progress := progressOf(table, m.To)
 		if time.Since(began) > quickMove {
@@ -44,10 +45,12 @@ func Move(ctx context.Context, notes phrase.Notes, cl *client.Client, table api.
 			}
 			progress += waitOf(ctx, cl, name)
 		}
+
 		if progress != printed {
 			notes.Notef("table %s: %s", name, progress)
 			printed = progress
 		}
+
 		select {
 		case <-t.C:
 		case <-ctx.Done():
@@ -57,6 +60,7 @@ func Move(ctx context.Context, notes phrase.Notes, cl *client.Client, table api.
 			return table, fault.WithHint(fault.WithCode(fault.NotReady, fmt.Errorf("the replica of table %s is not on %s within %s: %s", name, m.To, m.Wait, printed)),
 				"the move continues: tidal tables show "+name)
 		}
+
 		now, err := cl.Table(ctx, name)
 		if err != nil && ctx.Err() == nil {
 			return table, fmt.Errorf("get the progress of the move of table %s: %w", name, err)

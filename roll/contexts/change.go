@@ -113,6 +113,8 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error), be
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		return Contexts{}, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s %s: %w", what, path, failed.Err)), "set TIDAL_CONFIG to another")
 	}
+
+	// The first edit only shows whether anything changes. It is repeated under the lock before the file is written.
 	text, changed, err := editedContexts(resolved, what, edit)
 	if err != nil {
 		return Contexts{}, err
@@ -120,6 +122,7 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error), be
 	if !changed { // which needs no right to write
 		return ParseContexts(text)
 	}
+
 	lock, err := lockContexts(resolved)
 	if err != nil {
 		return Contexts{}, fault.WithCode(fault.Config, fmt.Errorf("write the contexts: %w", err))
@@ -128,6 +131,7 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error), be
 	if text, _, err = editedContexts(resolved, what, edit); err != nil { // another command may have come first
 		return Contexts{}, err
 	}
+
 	if beforeWrite != nil {
 		if err = beforeWrite(resolved); err != nil {
 			return Contexts{}, err

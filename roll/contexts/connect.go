@@ -32,12 +32,14 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.IsGeneric() {
 		return nil, fault.WithHint(fault.Usagef("cluster %s is not a tidal cluster: it has a recipe for %s", t.Name, cmp.Or(t.Profile, "another system")), "`tidal status`, `check`, `top`, `wait ready`, `roll` and `certs check|renew|rotate` work on it")
 	}
+
 	o.Endpoints = t.Endpoints
 	o.Choose = true
 	o.Dial = t.dial
 	if err := t.expectCluster(&o); err != nil {
 		return nil, err
 	}
+
 	o.Credentials = t.enrolledFolder()
 	if o.Credentials != "" {
 		o.RenewalFailed = t.warnRenewal()
@@ -50,11 +52,13 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		o.TLS = pair.ClientTLS(certsInterval)
 		o.Renewed = func() uint64 { return pair.Renewed(certsInterval) }
 	}
+
 	if t.KubeContext != "" || kube.Forwarded(t.Endpoints) {
 		tunnel := kube.NewTunnel(t.KubeContext)
 		o.Tunnel = tunnel
 		o.Dial = tunnel.DialContext
 	}
+
 	cl, err := client.New(o)
 	if _, file := errors.AsType[*fs.PathError](err); file {
 		return nil, fault.WithCode(fault.Config, err)

@@ -132,6 +132,7 @@ func (s section) set(text string, before, c ClusterContext) string {
 		s.end++
 	}
 	text = text[:s.end] + s.missing(c) + text[s.end:]
+
 	type edit struct {
 		span
 		with string
@@ -178,12 +179,14 @@ func verifyEdit(text, old []byte, name string, c ClusterContext) error {
 	if err != nil {
 		return fmt.Errorf("the section cannot be edited: %w", err)
 	}
+
 	if want.Current == "" {
 		want.Current = name
 	}
 	if want.Clusters == nil {
 		want.Clusters = map[string]ClusterContext{}
 	}
+
 	mine := want.Clusters[name] // keeps the unmanaged keys
 	mine.Endpoints = c.Endpoints
 	mine.CA = c.CA

@@ -57,6 +57,7 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 	if len(v.Nodes) < api.DefaultReplicas {
 		return "", &poll.FinalError{Err: fault.WithCode(fault.Refused, errors.New("with fewer than 3 nodes no stop is safe"))}
 	}
+
 	rolls, err := d.Client.Rolls(ctx)
 	if err != nil {
 		return "", err
@@ -64,9 +65,12 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 	if len(rolls) > 0 && rolls[0].Status.Open() {
 		return fmt.Sprintf("roll %d is %s", rolls[0].ID, rolls[0].Status), d.Release(ctx)
 	}
+
 	if !n.Live() {
 		return "node " + d.Node + " is down, so it cannot hold a claim", nil
 	}
+
+	// The node's own claim from an earlier step must not count as an obstacle.
 	if n.Claim == d.Order.By {
 		n.Claim = ""
 	}
@@ -79,9 +83,13 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 	}
 
 	claimed := d.Order.Epoch != 0
+
+	// A drain that is blocked gives its claim up, so that it keeps no other node out. It keeps the claim only if its
+	// own hand-over may be the cause of the obstacles.
 	if len(obstacles) > 0 && (!claimed || slices.ContainsFunc(obstacles, outlastsHandOver)) {
 		return "a stop is not safe: " + obstacles[0].Detail, d.Release(ctx)
 	}
+
 	viewShowsClaim := claimed && n.Draining && n.Incarnation == d.Report.Incarnation.String()
 	switch err = d.Claim(ctx); {
 	case err != nil:
@@ -91,6 +99,7 @@ func (d *Drain) admit(ctx context.Context) (string, error) {
 	case !viewShowsClaim || !hasHandedOver(v, n, &d.Report):
 		return describeHandOver(v, d.Node), nil
 	}
+
 	for _, c := range warnings {
 		d.Notes.Notef("warning: %s", c.Detail)
 	}

@@ -102,10 +102,12 @@ func CheckZones(ctx context.Context, notes phrase.Notes, cl *client.Client, want
 		err = fault.WithCode(fault.Refused, fmt.Errorf("preferred zones need feature level %d", zonesLevel))
 		return fault.WithHint(err, "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone)")
 	}
+
 	status, err := cl.BestStatus(ctx, api.TableQuery{Limit: 1})
 	if err != nil {
 		return fmt.Errorf("ask for the zones: %w", err)
 	}
+
 	var known []string
 	for _, m := range status.Members {
 		if m.Zone != "" && !slices.Contains(known, m.Zone) {
@@ -118,6 +120,7 @@ func CheckZones(ctx context.Context, notes phrase.Notes, cl *client.Client, want
 			return unknownZone(zone, known)
 		}
 	}
+
 	if status.Window == nil {
 		return nil
 	}

@@ -174,6 +174,7 @@ func (r *Facts) CertsLast(name string, days float64) Condition {
 			}
 		}
 	}
+
 	if len(silent) > 0 && len(silent) == len(r.nodes) {
 		return Condition{Name: name, Found: "no certificate is known; no answer from " + strings.Join(silent, ", ")}
 	}

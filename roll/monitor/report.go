@@ -231,6 +231,7 @@ func (r *Report) clusterFindings() []api.Finding {
 			followers++
 		}
 	}
+
 	var out []api.Finding
 	if r.HasLostQuorum() {
 		text := fmt.Sprintf("the quorum is lost: %d of %d nodes are ready, and the quorum is %d", r.Serving(), len(r.Nodes), r.Quorum)
@@ -326,6 +327,7 @@ func (r *Report) probeFindings() []api.Finding {
 			nodesByCause[key] = append(nodesByCause[key], n.Node)
 		}
 	}
+
 	var out []api.Finding
 	for key, nodes := range nodesByCause {
 		f := api.Finding{Kind: key.kind, Planned: key.isWarning, Text: key.before + plural.Count(len(nodes), "node") + key.after}

@@ -43,19 +43,24 @@ func Add(ctx context.Context, cl Cluster, t contexts.Target, o Options) (Result,
 	if err := ad.check(ctx, o.Hosts); err != nil {
 		return Result{}, err
 	}
+
 	ad.topUpIssuers(ctx, o.Hosts) // a token retires its node's issuer
 	for _, h := range o.Hosts {   // in turn, which detects two names of one machine
 		if err := ad.setUp(ctx, h, len(o.Hosts) > 1); err != nil {
 			return Result{}, err
 		}
 	}
+
 	if err := ad.awaitServing(ctx, cl, o.Hosts, o.Timeout); err != nil {
 		return Result{}, err
 	}
+
+	// The new nodes serve now, so they can become issuers too.
 	ad.topUpIssuers(ctx, nil)
 	if err := ad.addNames(ctx, cl, o.Hosts, ad.dir, ad.automatic); err != nil {
 		return Result{}, err
 	}
+
 	ad.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
 	return Result{Cluster: ad.status.Cluster, Automatic: ad.automatic, Nodes: o.Hosts.nodes()}, nil
 }
@@ -68,11 +73,13 @@ func (ad *addition) askCluster(ctx context.Context, t contexts.Target) (err erro
 	if t.CA == "" {
 		return fault.WithHint(fault.WithCode(fault.Refused, errors.New("this is a plaintext cluster, which other machines cannot reach")), "`tidal cluster create` makes one with certificates")
 	}
+
 	level, err := ad.cl.Level(ctx)
 	if err != nil {
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	ad.level = max(level.Level, filesLevel)
+
 	if ad.registry, err = authority.ReadRegistry(ctx, ad.cl); err != nil {
 		return err
 	}
@@ -80,6 +87,7 @@ func (ad *addition) askCluster(ctx context.Context, t contexts.Target) (err erro
 	if ad.automatic {
 		return nil
 	}
+
 	if ad.dir == "" {
 		return fault.WithHint(fault.Usagef("node add: the cluster's certificates are files, and --dir is missing"), "name the directory from tidal certs gen, which contains the authority")
 	}
@@ -93,12 +101,14 @@ func (ad *addition) check(ctx context.Context, all Hosts) error {
 			return err
 		}
 	}
+
 	names := all.dialled()
 	for _, m := range ad.status.Members {
 		if u, err := url.Parse(m.Address); err == nil && m.Live {
 			names = append(names, u.Hostname())
 		}
 	}
+
 	return onEach(all, func(h *host) error {
 		if err := ad.admit(ctx, h); err != nil {
 			return err
@@ -125,12 +135,14 @@ func (ad *addition) topUpIssuers(ctx context.Context, all Hosts) {
 	if !ad.automatic {
 		return
 	}
+
 	var without []string
 	for _, h := range all {
 		if ad.needsToken(h) {
 			without = append(without, h.id)
 		}
 	}
+
 	if ad.dir != "" {
 		if err := authority.TopUpIssuers(ctx, ad, ad.cl, ad.dir, without); err != nil {
 			ad.Notef("warning: no issuer of certificates was added: %v", err)
@@ -162,7 +174,7 @@ func (ad *addition) config(h *host) *config.Config {
 	return &c
 }
 
-// admit returns an error unless a host is free for its node, or has it already.
+// admit inspects a host, and returns an error unless that is free for its node, or has that node already.
 func (ad *addition) admit(ctx context.Context, h *host) error {
 	var member *api.Member
 	for i, m := range ad.status.Members {
@@ -175,11 +187,13 @@ func (ad *addition) admit(ctx context.Context, h *host) error {
 	if member != nil && (member.Leaving || (member.Live && member.Address != h.address())) {
 		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("node %s is a member, at %s", h.id, member.Address)), "choose another id; `tidal node list` shows the members")
 	}
+
 	if member == nil || !member.Live {
 		if err := ad.config(h).Validate(); err != nil {
 			return fault.WithCode(fault.Usage, err)
 		}
 	}
+
 	if err := h.inspect(ctx); err != nil {
 		return err
 	}
@@ -200,21 +214,26 @@ func (ad *addition) admitFacts(h *host, member *api.Member) error {
 	return h.refuseRelease(ad.level)
 }
 
-// setUp prepares and starts a node. With again, it first checks that the host is still free.
+// setUp prepares and starts a node. With again, it first repeats the checks of admit, because the setup of an earlier
+// host may have taken the same machine under another name.
 func (ad *addition) setUp(ctx context.Context, h *host, again bool) error {
 	if again {
 		if err := ad.admit(ctx, h); err != nil {
 			return err
 		}
 	}
+
+	// A node that has run keeps its files, unless it needs a new automatic certificate.
 	if h.found.inUse() && !ad.needsToken(h) {
 		return ad.start(ctx, h)
 	}
+
 	if h.found.running {
 		if _, err := h.run(ctx, "stop its service", "systemctl stop tidal.socket tidal.service"); err != nil {
 			return err
 		}
 	}
+
 	err := ad.configure(ctx, h, ad.config(h))
 	switch {
 	case err != nil:
@@ -229,6 +248,7 @@ func (ad *addition) setUp(ctx context.Context, h *host, again bool) error {
 	if err != nil {
 		return err
 	}
+
 	return ad.start(ctx, h)
 }
 

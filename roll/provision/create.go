@@ -56,6 +56,7 @@ func Create(ctx context.Context, o CreateOptions) (Result, error) {
 	if err := cr.chooseContext(); err != nil {
 		return Result{}, err
 	}
+
 	formed, err := cr.formed(ctx)
 	if err == nil && !formed {
 		err = cr.setUp(ctx)
@@ -63,6 +64,8 @@ func Create(ctx context.Context, o CreateOptions) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
+	// The context is written before the wait, so the operator can reach the nodes even if they do not come to serve.
 	current, err := contexts.WriteContext(cr.contexts, cr.name, cr.context)
 	if err != nil {
 		return Result{}, err
@@ -71,6 +74,7 @@ func Create(ctx context.Context, o CreateOptions) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	cr.Notef("cluster %[1]s is ready, and context %[1]s is in %[2]s", cr.name, cr.contexts)
 	if !current {
 		cr.Notef("the current context is another: `tidal context use %[1]s` or --cluster %[1]s selects this one", cr.name)
@@ -86,9 +90,11 @@ func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automa
 		return false, err
 	}
 	defer cl.Close()
+
 	if err = cr.awaitServing(ctx, cl, cr.hosts, timeout); err != nil {
 		return false, err
 	}
+
 	registry, err := authority.ReadRegistry(ctx, cl)
 	automatic = registry.Trust != nil
 	if err == nil && !automatic && cr.automatic {
@@ -99,6 +105,7 @@ func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automa
 	if err != nil {
 		return automatic, err
 	}
+
 	return automatic, cr.addNames(ctx, cl, cr.hosts, cr.dir, automatic)
 }
 
@@ -108,6 +115,7 @@ func (cr *creation) chooseContext() error {
 	if err != nil {
 		return err
 	}
+
 	old, exists := file.Clusters[cr.name]
 	if cr.dir == "" && exists {
 		cr.dir = authority.DirectoryOf(contexts.Target{ClusterContext: old})
@@ -118,6 +126,7 @@ func (cr *creation) chooseContext() error {
 	if cr.dir, err = filepath.Abs(cr.dir); err != nil {
 		return err
 	}
+
 	admin := pki.ClientFiles(cr.dir, "admin")
 	cr.context = contexts.ClusterContext{CA: admin.CA, Cert: admin.Cert, Key: admin.Key}
 	for _, h := range cr.hosts {
@@ -126,6 +135,7 @@ func (cr *creation) chooseContext() error {
 	if !exists {
 		return nil
 	}
+
 	if old.CA != admin.CA || !slices.ContainsFunc(old.Endpoints, func(e string) bool { return slices.Contains(cr.context.Endpoints, e) }) {
 		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("context %s exists in %s, for other machines or another authority", cr.name, cr.contexts)),
 			"choose another name, or run `tidal context remove "+cr.name+"`")
@@ -158,16 +168,19 @@ func (cr *creation) formed(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer cl.Close()
+
 	s, err := cl.Status(ctx)
 	if err != nil || s.ClusterID.IsZero() {
 		return false, ctx.Err() // the machines tell more
 	}
+
 	for _, h := range cr.hosts {
 		if !slices.ContainsFunc(s.Members, func(m api.Member) bool { return m.Node == h.id && m.Address == h.address() }) {
 			return false, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("cluster %s exists, and has no node %s at %s", cr.name, h.id, h.address())),
 				"`tidal node add "+h.id+"="+h.names[0]+"` adds a node")
 		}
 	}
+
 	cr.Notef("cluster %s has formed before: its machines are left as they are", cr.name)
 	return true, nil
 }
@@ -185,6 +198,7 @@ func (cr *creation) setUp(ctx context.Context) error {
 		}
 		return cr.checkResolves(ctx, h, cr.hosts.dialled())
 	})
+
 	if root, none := pki.ReadCert(authority.RootFile(cr.dir)); err == nil && none == nil {
 		err = cr.hosts.checkPermitted(root)
 	}
@@ -194,6 +208,9 @@ func (cr *creation) setUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// A host that has run keeps its files. Each step ends on all other hosts before the next begins: two names of one
+	// machine show only once both configurations are written.
 	fresh := slices.DeleteFunc(slices.Clone(cr.hosts), func(h *host) bool { return h.found.inUse() })
 	for _, step := range []func(*host) error{
 		func(h *host) error { return cr.configure(ctx, h, cr.config(h)) },
@@ -205,6 +222,7 @@ func (cr *creation) setUp(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return onEach(cr.hosts, func(h *host) error { return cr.start(ctx, h) })
 }
 
@@ -255,6 +273,7 @@ func (cr *creation) makeAuthority(ctx context.Context) error {
 	if cr.anyName {
 		scope = pki.Scope{AnyName: true}
 	}
+
 	made, err := pki.InitCA(ctx, cr.dir, cr.name, scope, time.Now())
 	if err == nil {
 		_, err = pki.Issue(ctx, cr.dir, pki.Plan{Clients: []pki.Client{{Name: "admin", Role: "admin"}}}, time.Now())
@@ -262,6 +281,7 @@ func (cr *creation) makeAuthority(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if made.Made() == 0 {
 		cr.Notef("the authority in %s is kept", cr.dir)
 	} else {

@@ -94,6 +94,7 @@ func parseHosts(args, shared []string) ([]*host, error) {
 	if len(args) == 0 {
 		return nil, fault.WithHint(fault.Usagef("no node is named"), hint)
 	}
+
 	var all []*host
 	for _, arg := range args {
 		id, list, _ := strings.Cut(arg, "=")
@@ -103,10 +104,12 @@ func parseHosts(args, shared []string) ([]*host, error) {
 		if err := api.CheckNode(id); err != nil {
 			return nil, err
 		}
+
 		h, err := parseHost(id, slices.Concat(strings.Split(list, ","), shared))
 		if err != nil {
 			return nil, fmt.Errorf("node %s: %w", id, err)
 		}
+
 		for _, other := range all {
 			if other.id == id {
 				return nil, fault.Usagef("node %s is named twice", id)
@@ -127,6 +130,7 @@ func parseHost(id string, names []string) (*host, error) {
 	if _, _, err := net.SplitHostPort(names[0]); err == nil {
 		return nil, fault.WithHint(fault.Usagef("%q has a port, and nodes use %s", names[0], Port), "for another port of ssh, add --ssh "+id+"=ssh://HOST:PORT")
 	}
+
 	h := &host{id: id}
 	for i, text := range names {
 		name, err := pki.ParseName(text)
@@ -141,6 +145,7 @@ func parseHost(id string, names []string) (*host, error) {
 			h.names = append(h.names, name.String())
 		}
 	}
+
 	h.login = user + h.names[0]
 	return h, nil
 }
@@ -184,13 +189,13 @@ type facts struct {
 // inUse reports whether the host has a node, whose files must not be replaced.
 func (f *facts) inUse() bool { return f.hasData || f.running }
 
-// isNode reports whether the host's configuration is for the node in another.
+// isNode reports whether the host is configured with the node id, the cluster and the address that want has.
 func (f *facts) isNode(want *config.Config) bool {
 	have := &f.config
 	return have.Node.ID == want.Node.ID && have.Cluster.Name == want.Cluster.Name && advertised(have) == advertised(want)
 }
 
-// isFounder reports whether the host's configuration is for the node in another, with the same founders.
+// isFounder reports whether the host is configured as the node in want, and with the same founding members.
 func (f *facts) isFounder(want *config.Config) bool {
 	return f.isNode(want) && maps.Equal(f.config.Cluster.Members, want.Cluster.Members)
 }
@@ -212,7 +217,8 @@ if command -v tidal >/dev/null && id tidal >/dev/null 2>&1 && systemctl cat tida
 fi`
 }
 
-// inspect finds the host's facts.
+// inspect sets h.found. The first look reads the configuration. If that names another data directory than the usual
+// one, a second look checks that directory for data.
 func (h *host) inspect(ctx context.Context) error {
 	for data := dataFolder; ; {
 		output, err := h.run(ctx, "look at the machine", inspectScript(data))
@@ -222,6 +228,7 @@ func (h *host) inspect(ctx context.Context) error {
 		if h.found, err = parseFacts(output); err != nil {
 			return fault.WithCode(fault.Config, fmt.Errorf("%s: %w", h, err))
 		}
+
 		configured := h.found.config.Node.Data
 		if configured != "" {
 			configured = absolute(configured)
@@ -240,16 +247,19 @@ func parseFacts(output string) (f facts, _ error) {
 		found[name] = text
 	}
 	has := func(name string) bool { _, ok := found[name]; return ok }
+
 	if !has("release") {
 		return f, fault.WithHint(errors.New("the package is not installed: the command tidal, its user or its systemd unit is missing"),
 			"install the package on every machine first: see docs/deploy/servers.md")
 	}
+
 	if err := json.Unmarshal([]byte(found["release"]), &f.release); err != nil {
 		return f, fmt.Errorf("read the output of tidal version: %w", err)
 	}
 	if err := toml.Unmarshal(usertext.Decode([]byte(found["config"])), &f.config); err != nil {
 		return f, fault.WithHint(fmt.Errorf("%s: %w", configFile, err), "correct or delete that file")
 	}
+
 	f.bundle = found["bundle"]
 	f.hasData = has("data")
 	f.running = has("running")

@@ -26,8 +26,8 @@ func resolveScript(names []string) string {
 	return script.String()
 }
 
-// checkResolves returns an error unless this machine resolves a host's name, and the host those of all nodes. ssh also
-// takes names that nobody else knows.
+// checkResolves returns an error unless this machine resolves a host's name, and the host resolves the names of all
+// nodes. A login proves neither, because ssh also takes names that nobody else knows.
 func (j *job) checkResolves(ctx context.Context, h *host, nodes []string) error {
 	refuse := func(where, name string) error {
 		return fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s: %s cannot resolve %s, and nothing was changed", h, where, name)),
@@ -36,6 +36,7 @@ func (j *job) checkResolves(ctx context.Context, h *host, nodes []string) error 
 	if _, err := j.resolve(ctx, h.names[0]); err != nil {
 		return cmp.Or(ctx.Err(), refuse("this machine", h.names[0]))
 	}
+
 	names := slices.DeleteFunc(slices.Clone(nodes), func(name string) bool { return net.ParseIP(name) != nil })
 	if len(names) == 0 {
 		return nil
@@ -71,6 +72,7 @@ func (j *job) addNames(ctx context.Context, cl Cluster, all Hosts, dir string, a
 	if err != nil {
 		return err
 	}
+
 	for _, h := range all {
 		if !automatic {
 			if err = h.refuseMissingNames(dir); err != nil {
@@ -78,6 +80,7 @@ func (j *job) addNames(ctx context.Context, cl Cluster, all Hosts, dir string, a
 			}
 			continue
 		}
+
 		i := slices.IndexFunc(r.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) == h.id })
 		if i < 0 {
 			continue
@@ -86,6 +89,7 @@ func (j *job) addNames(ctx context.Context, cl Cluster, all Hosts, dir string, a
 		if len(missing) == 0 {
 			continue
 		}
+
 		if _, err = authority.ChangeNames(ctx, cl, api.NameChange{Node: h.id, Add: missing}, authority.FollowTimeout); err != nil {
 			return fmt.Errorf("%s: %w", h, err)
 		}

@@ -115,7 +115,8 @@ mv "$file.new$$" "$file"
 `, shelltext.Quote(path), shelltext.Quote(text))
 }
 
-// configure writes the node's file. One that agrees with it stays, with the keys that the operator has added.
+// configure writes the node's configuration file. If the host has one with the same settings, that stays, with the keys
+// that the operator has added.
 func (j *job) configure(ctx context.Context, h *host, c *config.Config) error {
 	found := h.found.config
 	config.KeepTuning(&found, c)
@@ -123,6 +124,7 @@ func (j *job) configure(ctx context.Context, h *host, c *config.Config) error {
 		j.progress(h, "keeps its "+configFile)
 		return nil
 	}
+
 	if _, err := h.run(ctx, "write its configuration", "install -d -m 755 "+configFolder+"\n"+putScript(configFile, config.NodeFileText(c))); err != nil {
 		return err
 	}
@@ -176,6 +178,7 @@ func (j *job) sign(ctx context.Context, h *host, request, dir string) (chain, bu
 	if err = errors.Join(err, file.Close()); err != nil {
 		return nil, nil, err
 	}
+
 	j.signing.Lock()
 	defer j.signing.Unlock()
 	paths := pki.NodeFiles(dir, h.id)
@@ -183,11 +186,13 @@ func (j *job) sign(ctx context.Context, h *host, request, dir string) (chain, bu
 	if _, err = pki.SignRequest(ctx, dir, file.Name(), pki.Plan{Nodes: []pki.Node{{ID: h.id, Names: h.names}}, Overwrite: true}, time.Now()); err != nil {
 		return nil, nil, err
 	}
+
 	if current, _ := pki.ReadCert(paths.Cert); former != nil && current != nil && !bytes.Equal(former.RawSubjectPublicKeyInfo, current.RawSubjectPublicKeyInfo) {
 		j.Notef("warning: node %s has a new key, which does not end its former certificate %s; once the node serves, "+
 			"`tidal certs revoke node/%[1]s --replaced %[3]s --dir %[4]s` revokes that permanently",
 			h.id, pki.Serial(former), authority.ClusterFlags(j.target), shelltext.Quote(dir))
 	}
+
 	if chain, err = pki.PublicPEM(paths.Cert); err == nil {
 		bundle, err = pki.PublicPEM(paths.CA)
 	}
@@ -228,6 +233,7 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 		if err == nil {
 			late, err = notServing(o, all)
 		}
+
 		isNewObstacle := err != nil && ctx.Err() == nil && err.Error() != told
 		if isNewObstacle && time.Since(toldAt) > readyReport {
 			told = err.Error()
@@ -236,6 +242,7 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 		}
 		return err
 	})
+
 	if len(late) == 0 || ctx.Err() != nil {
 		return err
 	}
@@ -254,6 +261,7 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 	if o.Status.ClusterID.IsZero() {
 		return all, errors.New("the cluster has not formed: " + cmp.Or(o.Status.Waiting, "the nodes are starting"))
 	}
+
 	var why []string
 	for _, h := range all {
 		i := slices.IndexFunc(o.Members, func(v api.MemberView) bool { return v.Node == h.id })
@@ -272,6 +280,7 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 		late = append(late, h)
 		why = append(why, fmt.Sprintf("node %s: %s", h.id, reason))
 	}
+
 	if len(late) == 0 {
 		return nil, nil
 	}

@@ -30,6 +30,7 @@ func Reclaim(ctx context.Context, o CreateOptions) (Result, error) {
 	if err := cr.chooseContext(); err != nil {
 		return Result{}, err
 	}
+
 	roots, err := cr.readRoots(ctx)
 	if err != nil {
 		return Result{}, err
@@ -38,6 +39,9 @@ func Reclaim(ctx context.Context, o CreateOptions) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
+	// The nodes get the new root through ssh, because the cluster accepts no certificate of this machine until they
+	// trust it.
 	if err = onEach(cr.hosts, func(h *host) error { return cr.addRoot(ctx, h, root) }); err != nil {
 		return Result{}, err
 	}
@@ -47,6 +51,7 @@ func Reclaim(ctx context.Context, o CreateOptions) (Result, error) {
 	if err = cr.awaitTrust(ctx, root, o.Timeout); err != nil {
 		return Result{}, err
 	}
+
 	cr.Notef("context %[1]s is the admin of the cluster, and %[2]s has the new authority's keys: keep it private, and keep a copy. Next:\n"+
 		"  1. Run `tidal certs rotate --cluster %[1]s`. Until it ends, the cluster also trusts the lost authority.\n"+
 		"  2. While it waits, give each application that it names a new token: `tidal certs token client NAME=ROLE`.", cr.name, cr.dir)
@@ -64,6 +69,7 @@ func (cr *creation) readRoots(ctx context.Context) (roots []*x509.Certificate, _
 		if c.Node.ID != h.id || c.Cluster.Name != cr.name {
 			return fault.WithCode(fault.Refused, fmt.Errorf("%s: %s is not for this node of cluster %s", h, configFile, cr.name))
 		}
+
 		bundle := shelltext.Quote(path.Join(absolute(c.TLSDir()), certrules.BundleFile))
 		text, err := h.run(ctx, "read its roots", "[ ! -e "+bundle+" ] || cat "+bundle)
 		if err != nil {
@@ -73,6 +79,7 @@ func (cr *creation) readRoots(ctx context.Context) (roots []*x509.Certificate, _
 		if len(found) == 0 {
 			return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("%s: the node has no automatic certificate", h)), "docs/reference/certificates.md replaces a lost authority of certificates in files")
 		}
+
 		reading.Lock()
 		defer reading.Unlock()
 		roots = append(roots, found...)
@@ -91,6 +98,7 @@ func (cr *creation) makeSuccessor(ctx context.Context, roots []*x509.Certificate
 	}
 	slices.Sort(cr.allow)
 	cr.allow = slices.DeleteFunc(slices.Compact(cr.allow), func(domain string) bool { return domain == "localhost" })
+
 	if err := cr.makeAuthority(ctx); err != nil {
 		return nil, err
 	}
@@ -98,6 +106,7 @@ func (cr *creation) makeSuccessor(ctx context.Context, roots []*x509.Certificate
 	if err != nil {
 		return nil, err
 	}
+
 	if slices.ContainsFunc(roots, root.Equal) {
 		return nil, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the cluster's authority is not lost: it is in %s", cr.dir)),
 			"`tidal certs rotate` continues an earlier run; if the keys in that directory are lost, name another with --dir")
@@ -108,6 +117,7 @@ func (cr *creation) makeSuccessor(ctx context.Context, roots []*x509.Certificate
 		return nil, fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the authority in %s is older than the cluster's, and the nodes would ignore it", cr.dir)),
 			"move that directory away, or name another with --dir")
 	}
+
 	file := filepath.Join(cr.dir, "lost.crt")
 	if err = files.Replace(file, certrules.EncodePEM(roots...), files.Public); err != nil {
 		return nil, fault.WithCode(fault.Config, err)
@@ -116,7 +126,7 @@ func (cr *creation) makeSuccessor(ctx context.Context, roots []*x509.Certificate
 	return root, errors.Join(err, os.Remove(file))
 }
 
-// addRoot appends a root to the file in which a node looks for an operator's.
+// addRoot appends a root to the file from which a node reads the roots that an operator has added, unless it is there.
 func (cr *creation) addRoot(ctx context.Context, h *host, root *x509.Certificate) error {
 	c := &h.found.config
 	file := absolute(cmp.Or(c.TLS.CA, path.Join(c.TLSDir(), certrules.AddedFile)))
@@ -124,6 +134,7 @@ func (cr *creation) addRoot(ctx context.Context, h *host, root *x509.Certificate
 	if err != nil {
 		return err
 	}
+
 	have := authority.ParseCerts(certrules.DecodePEM([]byte(text)))
 	if !slices.ContainsFunc(have, root.Equal) {
 		if _, err = h.run(ctx, "add the new root", appendScript(file, string(certrules.EncodePEM(root)))); err != nil {
@@ -149,6 +160,7 @@ func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, time
 		return err
 	}
 	defer cl.Close()
+
 	var all []*authority.Member
 	err = poll.Until(ctx, timeout, readyInterval, func(ctx context.Context) (askErr error) {
 		all, askErr = authority.AskMembers(ctx, cl)

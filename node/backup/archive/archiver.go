@@ -162,17 +162,20 @@ func (a *Archiver) Run(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
+
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	tasks.Go(func() { a.keepPruning(ctx) })
 	tasks.Go(func() { a.keepCheckingLosses(ctx) })
+
 	var result chan error // receives the result of the newest run
 	for r != nil {
 		result = make(chan error, 1)
 		r = a.followUntilReplaced(ctx, r, &tasks, stop, result)
 	}
+
 	err = <-result
 	if cause := context.Cause(ctx); errors.Is(cause, ErrOtherCluster) {
 		return cause
@@ -197,15 +200,20 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 		}
 		result <- err
 	})
+
 	select {
 	case <-time.After(max(time.Until(r.began.Add(a.o.BaseEvery)), a.o.Every)):
 	case <-r.successor:
+		// The run needs a successor ahead of schedule. Each base reads all tables, so the next one waits the longer,
+		// the more runs have recently ended early.
 		a.earlyRunEnds = append(a.earlyRunEnds, time.Now())
 		a.earlyRunEnds = slices.DeleteFunc(a.earlyRunEnds, func(t time.Time) bool { return time.Since(t) > crashMemory })
 		nextBase := r.began.Add(pauseAfter(len(a.earlyRunEnds)))
 		sleep.For(ctx, time.Until(nextBase))
 	case <-ctx.Done():
 	}
+
+	// r goes on storing segments until this function returns, so a base that fails leaves no gap.
 	for retry := firstBaseRetry; ctx.Err() == nil; {
 		a.freeSpace(ctx)
 		next, err := a.beginRun(ctx, r.name)
@@ -216,6 +224,7 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 			stop(err)
 			break
 		}
+
 		pause := max(a.o.Every, retryPause)
 		if errors.Is(err, errBase) {
 			pause = retry
@@ -239,11 +248,13 @@ func (a *Archiver) prepare(ctx context.Context) error {
 	if level.Level < neededLevel {
 		return fmt.Errorf("%w, and the cluster has level %d", ErrLevel, level.Level)
 	}
+
 	status, err := a.o.Client.FreshStatus(ctx)
 	if err != nil {
 		return fmt.Errorf("list the tables: %w", err)
 	}
 	a.cluster = status.ClusterID
+
 	clusters, err := listClusters(ctx, a.o.Store)
 	if err != nil {
 		return err
@@ -251,6 +262,7 @@ func (a *Archiver) prepare(ctx context.Context) error {
 	if len(clusters) > 0 && !slices.Contains(clusters, a.cluster.String()) {
 		return fmt.Errorf("%w: it has the id %s, and cluster %s has %s", ErrOtherCluster, strings.Join(clusters, ", "), status.Cluster, a.cluster)
 	}
+
 	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time, Newest: true})
 	if err != nil {
 		return err
@@ -309,8 +321,12 @@ func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	r := newRun(a, &status, earlier)
 	a.o.Log.InfoContext(ctx, "base begun", "run", r.name, "tables", len(status.Tables))
+
+	// The manifest lists the parts of the base, and the first segment has the manifest's checksum, so they are stored
+	// in this order.
 	base, err := r.copies.storeBase(ctx, r.clock)
 	if err == nil {
 		a.compareWithLastRun(ctx, base, earlier)
@@ -324,6 +340,7 @@ func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) 
 		r.giveUp(ctx, base)
 		return nil, fmt.Errorf("%w: %w", errBase, err)
 	}
+
 	a.losses.expect(r.name)
 	a.report(func(h *Health) { h.Base = status.Time })
 	return r, nil
@@ -350,14 +367,17 @@ func (r *run) storeManifest(ctx context.Context, base *copyJob, earlier *Archive
 	for _, gap := range base.contents.Missing {
 		m.Missing = append(m.Missing, gap.Table)
 	}
+
 	content, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
+
 	base.sent = append(base.sent, r.nameOf(manifestName))
 	if err = r.putPatiently(ctx, manifestName, content, objectTimeout); err != nil {
 		return err
 	}
+
 	took := time.Since(r.began).Round(time.Millisecond)
 	r.a.o.Log.InfoContext(ctx, "base stored", "run", r.name, "tables", m.Tables, "bytes", base.contents.Size, "took", took)
 	r.chain.beginAfter(content)

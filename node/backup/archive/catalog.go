@@ -116,6 +116,7 @@ func openCluster(ctx context.Context, store bucket.Store, cluster string, o Open
 	if err != nil {
 		return nil, err
 	}
+
 	runs := top.runs
 	var readers errgroup.Group
 	readers.SetLimit(fetchers)
@@ -128,6 +129,7 @@ func openCluster(ctx context.Context, store bucket.Store, cluster string, o Open
 	if err = readers.Wait(); err != nil {
 		return nil, err
 	}
+
 	a := &Archive{top: top}
 	if o.Newest {
 		if err = a.setRuns(ctx, withoutReplaced(runs), c); err != nil {
@@ -183,6 +185,7 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 	slices.SortFunc(rest, func(x, y *storedRun) int {
 		return cmp.Or(y.credibleEnd(now).Compare(x.credibleEnd(now)), y.to().Compare(x.to()), strings.Compare(y.name, x.name))
 	})
+
 	newer := map[*storedRun]int{} // for each run, how many runs in rest supersede it
 	for _, r := range rest {
 		for _, other := range rest {
@@ -192,6 +195,7 @@ func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
 			}
 		}
 	}
+
 	for len(rest) > 0 {
 		i := slices.IndexFunc(rest, func(r *storedRun) bool { return newer[r] == 0 })
 		// There is none if the runs supersede each other in a cycle, which only forged manifests can cause.
@@ -256,6 +260,7 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 		}
 		return nil
 	})
+
 	for t := range existing {
 		delete(lastSeen, t)
 	}

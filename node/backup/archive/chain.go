@@ -63,21 +63,27 @@ func (c *segmentChain) begin(at time.Time, neededFormat int, settings *Settings)
 // previous segment is recent, and the round is not thorough.
 func (c *segmentChain) store(ctx context.Context, w *segmentWriter, v *survey, behind []lag, highest int64) error {
 	hasChanges := w.lines > 0
+
+	// A segment with changes always gets a successor, even an empty one, because the chain of checksums cannot show
+	// that its last link is missing.
 	saysNothingNew := !hasChanges && !c.lastHadChanges && slices.Equal(behind, c.behind)
 	isDue := v.thorough || v.time.Sub(c.last.time) >= heartbeat
 	if saysNothingNew && !isDue {
 		c.idleUntil = v.time
 		return nil
 	}
+
 	for _, l := range behind {
 		w.add(line{Behind: &backup.Gap{Table: l.Table, Reason: l.Cause}})
 	}
+
 	name := segmentName{
 		number:    c.last.number + 1,
 		time:      v.time,
 		partial:   len(behind) > 0,
 		extension: c.a.o.Recipients.extension(),
 	}
+
 	if w.settingsSum != "" {
 		c.settingsSum = w.settingsSum
 		c.end.Settings = name.number

@@ -141,6 +141,8 @@ func (cp *copier) storeBackup(ctx context.Context, c *copyJob) error {
 	o := &cp.a.o
 	out := &partWriter{store: func(number int, content []byte) (string, error) {
 		name := partName(c.stem, number, o.Recipients.extension())
+
+		// The name is noted before the upload, because an upload that fails may still have arrived.
 		c.sent = append(c.sent, cp.nameOf(name))
 		if number == 1 {
 			return name, cp.putPatiently(ctx, name, content, firstPatience)
@@ -151,6 +153,7 @@ func (cp *copier) storeBackup(ctx context.Context, c *copyJob) error {
 	if err != nil {
 		return err
 	}
+
 	var names []string
 	for _, p := range c.tables {
 		names = append(names, p.name)
@@ -172,6 +175,7 @@ func (cp *copier) storeBackup(ctx context.Context, c *copyJob) error {
 	if err == nil {
 		err = out.flush()
 	}
+
 	c.contents = contents
 	c.Parts = out.parts
 	for _, t := range contents.Tables {
@@ -203,6 +207,8 @@ func (cp *copier) startCopy(ctx context.Context, runClock clock) {
 	if len(cp.tables.wanted) == 0 || cp.running == maxCopies || len(cp.finished) > 0 {
 		return
 	}
+
+	// Small tables go first and by themselves, so that they do not wait for a large one.
 	wanted := cp.tables.takeWanted()
 	tables := slices.DeleteFunc(slices.Clone(wanted), func(p *tableProgress) bool { return p.large })
 	if len(tables) == 0 {
@@ -211,6 +217,7 @@ func (cp *copier) startCopy(ctx context.Context, runClock clock) {
 	for _, p := range tables {
 		p.copying = true
 	}
+
 	cp.started++
 	cp.running++
 	c := cp.newCopy(fmt.Sprintf("%s-%06d", copyStem, cp.started), tables, runClock)
@@ -230,17 +237,20 @@ func (cp *copier) endCopy(ctx context.Context, c *copyJob) {
 	for _, p := range c.tables {
 		p.copying = false
 	}
+
 	if c.err == nil {
 		cp.finished = append(cp.finished, c)
 		cp.pause = 0
 		cp.nextAt = time.Now().Add(cp.a.o.Every)
 		return
 	}
+
 	c.release()
 	cp.a.deleteLeftovers(ctx)
 	if api.CodeOf(c.err) == api.CodeTableNotFound { // a table was dropped, which the next round will notice
 		return
 	}
+
 	for _, p := range c.tables {
 		p.problem = "its rows could not be copied: " + c.err.Error()
 	}

@@ -169,12 +169,15 @@ func (f *fold) addCopy(c *tableCopy) error {
 			t = &foldedTable{start: start, ended: true}
 			f.tables[start.ID] = t
 		}
+
+		// If a history table's copy does not begin where its changes end, the revisions in between are in no segment.
 		if t.history && t.last != start.Revision {
 			f.losses = append(f.losses, Loss{Table: start.Name, Period: Period{From: t.asOf, To: start.Time}})
 		}
 		t.last = start.Revision
 		t.complete = true
 		t.history = start.Revision != 0
+
 		matchesID := f.target.Version.Table == 0 || f.target.Version.Table == start.ID
 		wanted := f.target.has(start.Name) && matchesID
 		// If the target is a time, never treat the base as later than the target here. The base is
@@ -258,12 +261,14 @@ func (f *fold) change(t *foldedTable, l *line) error {
 }
 
 func (f *fold) beginRevision(t *foldedTable, r *revision) error {
+	// A revision that a page or a segment has cut off continues under the same number.
 	if r.Number == t.last && !t.complete {
 		return nil
 	}
 	if r.Number != t.last+1 {
 		return fmt.Errorf("revision %d of table %s follows revision %d", r.Number, t.start.Name, t.last)
 	}
+
 	f.endRevision(t)
 	t.last = r.Number
 	t.complete = false
@@ -311,7 +316,8 @@ func (f *fold) addRow(t *foldedTable, row *api.Change) error {
 	return f.rows.add(t.start.ID, t.last, f.ttl.TTL, row)
 }
 
-// noteChange cannot tell a new row from a changed one in a table without history.
+// noteChange updates the estimate of the added rows, and notes rows with leases. In a table without history it cannot
+// tell a new row from a changed one, so it counts only the deletions there.
 func (t *foldedTable) noteChange(row *api.Change) {
 	if row.Delete {
 		t.addedRows--
@@ -327,6 +333,7 @@ func (t *foldedTable) noteChange(row *api.Change) {
 // endSegment records the time that each table has reached with the current segment. It returns true
 // if no later segment can change the result.
 func (f *fold) endSegment() (done bool) {
+	// A write from before the target can be in a segment up to hintAge after it, so the fold reads that far.
 	done = f.target.isAfter(f.time.Add(-hintAge), 0)
 	known := map[string]bool{}
 	reached := false
@@ -344,10 +351,12 @@ func (f *fold) endSegment() (done bool) {
 			done = false
 		}
 	}
+
 	f.noteUncopied()
 	if f.target.Version.Index != 0 {
 		return reached
 	}
+
 	// Keep reading while a wanted table lacks a copy. A later segment may announce a copy that was
 	// taken before the target.
 	for name := range f.uncopied {

@@ -107,16 +107,20 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 	}
 	p.hadChanges = false
 	p.problem = ""
+
 	for goal := uint64(math.MaxUint64); !out.full(); {
 		page, err := ts.a.readPage(ctx, p.name, client.LogOptions{After: p.after}, pageTimeout<<min(p.timeouts, 4))
 		if err != nil {
 			return err
 		}
+
 		// Check the anchor after the read. A check before it would miss a rollback between the two
 		// requests.
 		if err = ts.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
 			return err
 		}
+
+		// The goal is the table's version at the first page, so that the read of a busy table ends.
 		goal = min(goal, page.Version.Index)
 		p.after = cmp.Or(page.Next, page.Version.String())
 		through, whole := api.ParsePosition(p.after)
@@ -131,6 +135,7 @@ func (ts *tableSet) readLog(ctx context.Context, out *changeWriter, p *tableProg
 			out.add(p, page.Revisions, int64(through.Index))
 			p.hadChanges = true
 		}
+
 		if through.Index >= goal {
 			p.mark = v.marks[p.id]
 			p.lastReadAt = v.time

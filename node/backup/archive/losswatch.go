@@ -89,6 +89,7 @@ func (a *Archiver) keepCheckingLosses(ctx context.Context) {
 		if err != nil { // the run's audit reports a bucket that cannot be listed
 			continue
 		}
+
 		unrecorded := slices.ContainsFunc(a.losses.unacknowledged(), func(i Incident) bool { return !slices.Contains(top.recorded, i) })
 		unchanged := slices.Equal(top.names, checkedNames) && time.Since(checkedAt) < pruneEvery
 		if unchanged && !unrecorded {
@@ -110,12 +111,14 @@ func (a *Archiver) checkLosses(ctx context.Context) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	top := stored.top
 	for _, incident := range slices.Concat(top.recorded, stored.vanished(expected, a.o.Keep), stored.vanishedByManifests(a.o.Keep)) {
 		if !top.acknowledged[incident] {
 			a.noteLoss(ctx, incident)
 		}
 	}
+
 	present := stored.inventory()
 	gone := slices.DeleteFunc(expected, func(name string) bool { return slices.Contains(present, name) })
 	a.losses.forget(gone, top.acknowledged)

@@ -50,19 +50,26 @@ func (a *Archiver) prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// Age decides what is deleted, so nothing is deleted while the clocks of the node and of this machine differ.
 	if skew := describeSkew(status.Node, status.Time, a.o.Now()); skew != "" {
 		return errors.New(skew)
 	}
+
 	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time})
 	if err != nil {
 		return err
 	}
+
 	a.mu.Lock()
 	refusedFor := a.refusedFor
 	a.mu.Unlock()
 	expired := slices.Concat(stored.expired(a.o.Keep, refusedFor), stored.abandoned())
+
+	// The runs are marked before they disappear, so that no check takes them for lost.
 	a.losses.markPruned(expired)
 	a.announcePruning(ctx, stored, expired)
+
 	deleted, err := deleteRuns(ctx, expired)
 	for _, name := range deleted {
 		a.o.Log.InfoContext(ctx, "run deleted", "run", name)
@@ -90,6 +97,7 @@ func deleteRuns(ctx context.Context, runs []*storedRun) (deleted []string, first
 // other periods without segments, this time counts towards the age of the runs. Otherwise nothing
 // in a full bucket would ever expire.
 func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun) {
+	// The newest healthy run with a complete base is spared whatever its age, and so are all runs after it.
 	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
 		s := r.status(a.now)
 		readable := s.Damage == "" && s.Unreadable == ""
@@ -99,7 +107,9 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 	if spared < 0 {
 		return nil
 	}
+
 	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep), refusedFor))
+
 	// Runs expire strictly in order, which limits the harm of a wrong clock. A run that is dated
 	// too early is kept as long as its predecessor, and a run that is dated in the future is
 	// deleted together with its successor.
@@ -115,6 +125,7 @@ func (a *Archive) expired(keep, refusedFor time.Duration) (expired []*storedRun)
 		expired = append(expired, passed...)
 		passed = nil
 	}
+
 	for _, r := range a.runs {
 		hasOnlyBase := len(r.segments) == 0 && !errors.Is(r.problem, errMissing)
 		if hasOnlyBase && a.order[spared].began.Sub(r.began) > longestBase {

@@ -99,6 +99,7 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 	if r.problem != nil {
 		return r.problem
 	}
+
 	previous := r.manifestSum
 	objects := &fetcher{run: r.storedRun}
 	defer objects.stop()
@@ -109,6 +110,7 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 			total += r.sizes[name.String()]
 		}
 	}
+
 	for i, name := range r.segments {
 		if err := r.checkSegment(i); err != nil {
 			return err
@@ -117,6 +119,7 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 		if err != nil {
 			return err
 		}
+
 		seal := false
 		_, err = r.readSegment(name, object.content, func(h *header) error {
 			seal = h.Seal
@@ -126,11 +129,14 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 		if err != nil {
 			return err
 		}
+
 		previous = object.checksum
 		r.undamaged = i + 1
 		r.lastGoodTime = name.time
 		read += r.sizes[name.String()]
 		r.o.Progress("segments", read, max(read, total))
+
+		// A seal is empty and proves only that its predecessor exists, so it moves no table's time forward.
 		if !seal && f.endSegment() {
 			break
 		}

@@ -44,6 +44,7 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 	if target.Point.Run != "" {
 		target.Time = target.Point.Time
 	}
+
 	runs := a.runsFor(&target)
 	for i, r := range runs {
 		reader := &runReader{storedRun: r, o: o}
@@ -66,13 +67,18 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 		case !damaged && !errors.Is(err, errNotInRun):
 			return nil, err
 		}
+
 		if damaged && (failure == nil || reader.lastGoodTime.After(failure.Last)) {
 			failure = &UnreachableError{Damage: damage, Last: reader.lastGoodTime}
 		}
 	}
+
 	if failure == nil {
 		return nil, ErrNoMoment
 	}
+
+	// No run can give the target. The error names the last moment before it that can be restored, perhaps from another
+	// run.
 	for _, r := range a.order {
 		end := r.status(a.now).To
 		if !slices.Contains(runs, r) && !isFuture(end, a.now) && !target.isAfter(end, 0) {
@@ -95,10 +101,13 @@ func (a *Archive) runsFor(target *Target) []*storedRun {
 		}
 		return nil
 	}
+
 	runs := a.runsCovering(target)
 	if len(runs) > 0 || target.Time.IsZero() {
 		return runs
 	}
+
+	// No run's segments span the moment. A run may still have it, if it falls into the run's base or its last round.
 	for _, r := range a.order {
 		duringBase := !target.Time.Before(r.began) && target.Time.Before(r.from())
 		duringLastRound := target.Time.After(r.to()) && target.Time.Sub(r.to()) <= longestRound
@@ -161,10 +170,12 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 		if r == nil {
 			continue
 		}
+
 		wanted := s.wantedFrom(r, used, &target)
 		if len(wanted) == 0 {
 			continue
 		}
+
 		reader := &runReader{storedRun: r, o: o}
 		other, err := reader.snapshot(ctx, Target{Time: target.Time, Has: func(name string) bool { return wanted[name] }})
 		if concernsOneRun(err) {
@@ -174,6 +185,7 @@ func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, ta
 		if err != nil {
 			return err
 		}
+
 		s.files = append(s.files, other.files...)
 		s.sorters = append(s.sorters, other.sorters...)
 		for _, t := range other.Tables {
@@ -197,11 +209,13 @@ func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]boo
 			wanted[gap.Table] = true
 		}
 	}
+
 	// r is superseded but is dated later than the snapshot's run. One of the two runs had a wrong
 	// clock, so their times cannot be compared.
 	if r.superseded && isFuture(r.to(), used.to()) {
 		return wanted
 	}
+
 	for _, t := range s.Tables {
 		runMayBeNewer := t.AsOf.Before(s.Time) && t.AsOf.Before(r.to())
 		needsNewer := t.Stale != "" || target.isEnd()
@@ -228,6 +242,7 @@ func (s *Snapshot) improve(t Table, run string) {
 	default:
 		return
 	}
+
 	t.Stale = cause
 	if !t.AsOf.Before(s.Time) && timesAgree(t.AsOf, s.Time) {
 		t.AsOf = s.Time
@@ -254,16 +269,19 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 	if err != nil {
 		return err
 	}
+
 	s.Certificates = end.Certificates
 	if s.Certificates != nil {
 		s.Certificates.Time = end.time.Truncate(time.Second)
 	}
+
 	if s.Marks == nil {
 		s.Marks = &backup.Marks{}
 	}
 	if end.Marks != nil {
 		s.Marks.Reached = end.Marks.Reached
 	}
+
 	for i := range s.Tables {
 		source := &s.Tables[i].Source
 		if source.History != "" {
@@ -272,6 +290,9 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 			delete(end.History, source.Name)
 		}
 	}
+
+	// The history tables that remain in end.History are not restored. Their revisions are recorded too, so that a later
+	// table of such a name begins above them.
 	for _, name := range slices.Sorted(maps.Keys(end.History)) {
 		s.Marks.Reached = append(s.Marks.Reached, api.Reached{Table: name, Revision: end.highest + lostRevisions})
 	}
@@ -323,6 +344,7 @@ func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settin
 	if err != nil {
 		return -1, err
 	}
+
 	if end.time.IsZero() {
 		end.time = r.segments[i].time
 		end.highest = last.Highest

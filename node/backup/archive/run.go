@@ -144,10 +144,13 @@ func (r *run) follow(ctx context.Context) (err error) {
 	defer r.release()
 	tick := time.NewTicker(r.a.o.Every)
 	defer tick.Stop()
+
 	for !endsRun(err) {
 		if r.chain.pending == nil && !time.Now().Before(r.copies.nextAt) {
 			r.copies.startCopy(ctx, r.clock)
 		}
+
+		// After a full segment the next round follows at once, because more changes are waiting.
 		if !r.chain.lastWasFull || err != nil {
 			select {
 			case <-tick.C:
@@ -161,6 +164,7 @@ func (r *run) follow(ctx context.Context) (err error) {
 		if ctx.Err() != nil {
 			break
 		}
+
 		err = r.round(ctx, false)
 		if !endsRun(err) {
 			if auditErr := r.reporter.audit(ctx); auditErr != nil {
@@ -169,6 +173,7 @@ func (r *run) follow(ctx context.Context) (err error) {
 		}
 		r.reporter.report(ctx, err)
 	}
+
 	if isBrokenRun(err) {
 		r.askForSuccessor(ctx, err.Error())
 	}
@@ -200,6 +205,7 @@ const (
 func (r *run) close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
+
 	failure := r.reporter.failure
 	unstored := failure
 	if !endsRun(failure) {
@@ -208,10 +214,13 @@ func (r *run) close(ctx context.Context) error {
 	if broken, ok := errors.AsType[*brokenRunError](failure); ok && broken.wentBack {
 		r.a.reportWentBack(ctx, r.name)
 	}
+
+	// The run is sealed even if it has not caught up, so that a reader can notice if its last changes get lost.
 	sealErr := r.chain.seal(ctx, true)
 	for sealErr != nil && !endsRun(sealErr) && sleep.For(ctx, closePause) {
 		sealErr = r.chain.seal(ctx, true)
 	}
+
 	r.reporter.report(ctx, cmp.Or(failure, sealErr))
 	r.logEnd(ctx, sealErr)
 	if endsRun(sealErr) {
@@ -241,6 +250,7 @@ func (r *run) catchUp(ctx context.Context) (unstored, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout-sealTime)
 	defer cancel()
 	unstored = errors.New("the bucket or the cluster did not answer in time")
+
 	for ctx.Err() == nil {
 		// The first round reads only the tables that are known to have changed, in case there is
 		// not enough time to ask all tables.
@@ -304,10 +314,14 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if err := r.chain.flush(ctx); err != nil {
 		return err
 	}
+
 	v := &survey{thorough: thorough, closingSince: r.closingSince}
 	if r.chain.last.number == 0 {
 		v.base = &r.reporter.written.manifest
 	}
+
+	// The round's time is that of this list of the tables. All reads come after it, so they find the writes from before
+	// that time.
 	status, err := r.a.listTables(ctx)
 	if err == nil {
 		r.readClocks(ctx, &status, v)
@@ -318,24 +332,29 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if err == nil {
 		settings, err = r.readSettings(ctx, &status)
 	}
+
+	// The round cannot go on, but the last segment has changes, and needs a successor so that its loss would show.
 	if err != nil && r.chain.lastHadChanges {
 		return errors.Join(err, r.chain.seal(ctx, false))
 	}
 	if err != nil {
 		return err
 	}
+
 	for _, c := range r.copies.finished {
 		r.reporter.recordParts(c.Parts)
 		if err = r.tables.takeUpCopy(c); err != nil {
 			return err
 		}
 	}
+
 	if err = r.tables.surveyTables(ctx, &status, v); err != nil {
 		return err
 	}
 	if err = r.scans.scanChanged(ctx, v); err != nil {
 		return err
 	}
+
 	return r.writeSegment(ctx, v, settings)
 }
 
@@ -383,12 +402,14 @@ func (r *run) readSettings(ctx context.Context, status *api.Status) (*Settings, 
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Settings{
 		Access:       contents.Access,
 		Marks:        contents.Marks,
 		Certificates: contents.Certificates,
 		History:      map[string]api.History{},
 	}
+
 	for _, t := range status.Tables {
 		if r.chain.last.number > 0 && lacksTable(s.Marks, &t) {
 			return nil, nil

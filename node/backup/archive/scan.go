@@ -94,6 +94,7 @@ func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBy
 		byName[s.name] = s
 		o.Tables = append(o.Tables, s.name)
 	}
+
 	o.Filter = func(h backup.TableHeader, rows backup.Rows) backup.Rows {
 		return func(yield func(api.Change, error) bool) {
 			s := byName[h.Name]
@@ -103,6 +104,7 @@ func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBy
 			}
 		}
 	}
+
 	contents, err := backup.Create(ctx, a.o.Client, io.Discard, o)
 	if err == nil || errors.Is(err, backup.ErrPartial) {
 		err = a.checkCluster(contents.ClusterID)
@@ -188,6 +190,7 @@ func (sc *scanner) scanChanged(ctx context.Context, v *survey) error {
 	if err := sc.collectScans(); err != nil {
 		return err
 	}
+
 	var small, large []*tableProgress
 	for _, p := range v.readable {
 		switch {
@@ -198,11 +201,15 @@ func (sc *scanner) scanChanged(ctx context.Context, v *survey) error {
 			small = append(small, p)
 		}
 	}
+
+	// Large tables are scanned one at a time in a lane of their own, so that they delay no small one.
 	largeMayStart := sc.large.done == nil && (v.thorough || !time.Now().Before(sc.large.restUntil))
 	if len(large) > 0 && largeMayStart {
 		next := slices.MinFunc(large, func(a, b *tableProgress) int { return a.scanned.Compare(b.scanned) })
 		sc.startLane(ctx, &sc.large, []*tableProgress{next}, v, math.MaxInt64)
 	}
+
+	// The round waits briefly for the small tables, so that their changes can be in this segment.
 	if len(small) > 0 && sc.small.done == nil {
 		sc.startLane(ctx, &sc.small, small, v, smallBytes)
 		select {

@@ -159,6 +159,7 @@ func (p *segmentParser) parse(text []byte) (l line, _ error) {
 		}
 		return line{Lease: &term}, nil
 	}
+
 	if err := json.Unmarshal(text, &l); err != nil {
 		return l, fmt.Errorf("line %d: %w", p.number, err)
 	}

@@ -85,6 +85,7 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 	if target.isEnd() {
 		s.Time = r.to()
 	}
+
 	err := r.foldSegments(ctx, f)
 	if isDamage(err) && !target.Time.IsZero() && !r.lastGoodTime.Before(target.Time) {
 		// The damage is after the target, but some lines of the damaged segment may have been
@@ -92,6 +93,7 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 		s.Close()
 		return (&runReader{storedRun: r.firstSegments(r.undamaged), o: r.o, atEdge: r.atEdge}).snapshot(ctx, target)
 	}
+
 	if err == nil && r.atEdge {
 		err = r.checkEdge(s, f)
 	}
@@ -105,6 +107,7 @@ func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, err
 		s.Close()
 		return nil, err
 	}
+
 	for name, reason := range f.uncopied {
 		if _, found := s.Find(name); !found && target.has(name) {
 			s.Missing = append(s.Missing, backup.Gap{Table: name, Reason: describeCause(reason)})
@@ -154,16 +157,19 @@ func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error 
 	if len(tables) == 0 && f.target.Version.Index != 0 {
 		return errNotInRun
 	}
+
 	// Of two tables with one name, the later one has replaced the other.
 	slices.SortFunc(tables, func(a, b *foldedTable) int {
 		return cmp.Or(strings.Compare(a.start.Name, b.start.Name), cmp.Compare(b.start.ID, a.start.ID))
 	})
 	tables = slices.CompactFunc(tables, func(a, b *foldedTable) bool { return a.start.Name == b.start.Name })
+
 	s.Settings = f.settings
 	opened, err := r.openCopies(ctx, s, f, tables)
 	if err != nil {
 		return err
 	}
+
 	for _, t := range tables {
 		source, found := opened[t.copied][t.start.Name]
 		if !found || (t.start.Revision != 0 && source.Revision != t.start.Revision) {

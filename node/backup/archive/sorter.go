@@ -150,6 +150,7 @@ func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c
 		}
 		heap.Push(&readers, r)
 	}
+
 	var key, line []byte
 	for len(readers) > 0 {
 		key = append(key[:0], readers[0].key...)
@@ -165,6 +166,7 @@ func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c
 				return err
 			}
 		}
+
 		if len(line) == 0 {
 			continue
 		}

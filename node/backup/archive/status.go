@@ -87,6 +87,7 @@ func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, er
 			return s, err
 		}
 	}
+
 	for _, r := range slices.Backward(a.order) {
 		run := r.status(a.now)
 		if err := check(r, &run); err != nil {
@@ -107,6 +108,7 @@ func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, er
 			s.Periods = append(s.Periods, Period{run.From, end})
 		}
 	}
+
 	slices.Reverse(s.Runs)
 	s.Verdict = assess(s.Runs)
 	for _, r := range a.runs {
@@ -135,6 +137,7 @@ func (r *storedRun) status(now time.Time) RunStatus {
 	if len(r.segments) == 0 {
 		return s
 	}
+
 	s.Future = isFuture(r.to(), now)
 	err := cmp.Or(r.problem, r.cold, r.checkParts())
 	for i := 0; i < len(r.segments) && err == nil; i++ {
@@ -142,6 +145,7 @@ func (r *storedRun) status(now time.Time) RunStatus {
 			s.add(r.segments[i], &r.note, now)
 		}
 	}
+
 	// Some segment has the wrong size, but only Verify can tell which. So no moment of the run
 	// counts as restorable.
 	if short := r.checkSegmentBytes(); err == nil && short != nil {
@@ -149,12 +153,14 @@ func (r *storedRun) status(now time.Time) RunStatus {
 		s.To = time.Time{}
 		s.stored = time.Time{}
 	}
+
 	switch {
 	case isDamage(err):
 		s.Damage = err.Error()
 	case err != nil:
 		s.Unreadable = err.Error()
 	}
+
 	if !r.manifest.Scans && len(r.manifest.Plain) > 0 && s.stored.After(r.began) {
 		s.stored = r.began
 		s.oldest = lag{Table: r.manifest.Plain[0], Cause: causeOnlyBases}
@@ -295,6 +301,7 @@ func assess(runs []RunStatus) Verdict {
 	if len(runs) == 0 {
 		return Verdict{Fault: "no run has a complete base"}
 	}
+
 	newest := &runs[0]
 	v := Verdict{Stored: newest.stored, Table: newest.oldest.Table, Cause: describeCause(newest.oldest.Cause)}
 	for i := range runs {
@@ -309,9 +316,11 @@ func assess(runs []RunStatus) Verdict {
 			v.Stored = later(v.Stored, r.stored)
 		}
 	}
+
 	if !newest.To.IsZero() && v.Stored.After(newest.To) {
 		v.Stored = newest.To
 	}
+
 	switch {
 	case newest.stalled != "":
 		v.Table = ""
@@ -319,6 +328,7 @@ func assess(runs []RunStatus) Verdict {
 	case newest.Closed && v.Cause == "":
 		v.Cause = "the archiver was stopped"
 	}
+
 	switch {
 	case newest.Damage != "":
 		v.Fault = "the newest run is damaged: " + newest.Damage

@@ -135,6 +135,7 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.sizes = map[string]int64{}
 	var lastNote string
 	var cold []string
@@ -156,6 +157,7 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 			cold = append(cold, e.Name)
 		}
 	}
+
 	slices.SortFunc(r.segments, func(a, b segmentName) int { return cmp.Compare(a.number, b.number) })
 	if _, listed := r.sizes[manifestName]; listed && errors.Is(r.problem, errMissing) { // the base was completed meanwhile
 		r.readManifest(ctx)

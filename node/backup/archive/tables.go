@@ -249,6 +249,7 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 	v.marks = ownersOf(status)
 	v.readable = map[api.TableID]*tableProgress{}
 	v.blocked = map[api.TableID]string{}
+
 	for _, t := range status.Tables {
 		if err := ts.checkIdentity(t.ID, t.Name, t.History != ""); err != nil {
 			return err
@@ -261,6 +262,7 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 		if switchedToHistory {
 			p.needsCopy = true
 		}
+
 		hint := hints[t.ID]
 		v.marks[t.ID] = mark{owner: v.marks[t.ID].owner, frontier: frontierOf(&hint)}
 		// If the table has been restored, ignore a hint that calls it closed. The hint may date
@@ -277,6 +279,7 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 			v.readable[t.ID] = p
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(ts.byID)) {
 		if _, listed := v.marks[id]; !listed {
 			v.dropped = append(v.dropped, id)
@@ -285,6 +288,7 @@ func (ts *tableSet) surveyTables(ctx context.Context, status *api.Status, v *sur
 			ts.dropped[id] = true
 		}
 	}
+
 	ts.marks = v.marks
 	ts.listed = v.time
 	return nil
@@ -358,6 +362,7 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 	ts.unscanned = false
 	var caughtUp []string
 	var troubled []backup.Gap
+
 	for _, p := range ts.byID {
 		if v.readable[p.id] != nil && p.problem == "" && p.lastReadAt.Before(v.closingSince) {
 			ts.unscanned = true
@@ -365,6 +370,7 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 		if p.hadChanges {
 			p.changedAt = v.time
 		}
+
 		cause := v.causeOf(p)
 		if cause == "" {
 			if p.logged != "" {
@@ -374,10 +380,12 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 			p.asOf = later(p.asOf, v.time)
 			continue
 		}
+
 		behind = append(behind, lag{Table: p.name, Cause: cause, Since: p.asOf})
 		if p.needsCopy && !p.copying && cause != storedNoQuorum {
 			ts.wanted = append(ts.wanted, p)
 		}
+
 		routine := slices.Contains([]string{storedNotCopied, storedBacklog, storedSmallScan, storedLargeScan, storedStopped}, cause)
 		worthLogging := !routine || v.time.Sub(p.asOf) > smallLag
 		if ctx.Err() == nil && cause != p.logged && worthLogging {
@@ -385,12 +393,14 @@ func (ts *tableSet) settleTables(ctx context.Context, v *survey) (behind []lag) 
 			troubled = append(troubled, backup.Gap{Table: p.name, Reason: describeCause(cause)})
 		}
 	}
+
 	for _, text := range backup.DescribeGaps(sortGaps(troubled)) {
 		ts.a.o.Log.WarnContext(ctx, "tables are behind", "run", ts.name, "cause", text)
 	}
 	if len(caughtUp) > 0 {
 		ts.a.o.Log.InfoContext(ctx, "tables have caught up", "run", ts.name, "tables", len(caughtUp), "first", slices.Min(caughtUp))
 	}
+
 	slices.SortFunc(behind, func(a, b lag) int { return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.Table, b.Table)) })
 	return behind
 }

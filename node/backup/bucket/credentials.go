@@ -87,6 +87,7 @@ func (o Options) credentials(transport http.RoundTripper) (*credentials.Credenti
 	case o.first("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
 		return o.webIdentity(web), nil
 	}
+
 	file := o.first("AWS_SHARED_CREDENTIALS_FILE")
 	home := o.first("HOME", "USERPROFILE")
 	if file == "" && home != "" && exists(filepath.Join(home, ".aws", "credentials")) {
@@ -95,6 +96,7 @@ func (o Options) credentials(transport http.RoundTripper) (*credentials.Credenti
 	if file == "" {
 		return nil, settingsError("there are no credentials for the bucket")
 	}
+
 	profile := cmp.Or(o.first("AWS_PROFILE"), "default")
 	c := credentials.NewFileAWSCredentials(file, profile)
 	switch value, err := c.GetWithContext(nil); {

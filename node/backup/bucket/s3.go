@@ -53,10 +53,12 @@ func openS3(location string, o Options) (*s3, error) {
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, urlError("the URL does not name a bucket: %s", strings.ToLower(err.Error()))
 	}
+
 	endpoint, err := url.Parse(cmp.Or(o.Endpoint, o.first("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
 	if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || endpoint.Host == "" || strings.Trim(endpoint.Path, "/") != "" || endpoint.User != nil {
 		return nil, urlError("the S3 endpoint is not a URL such as https://s3.example.com")
 	}
+
 	transport, err := o.transport()
 	if err != nil {
 		return nil, err
@@ -65,12 +67,14 @@ func openS3(location string, o Options) (*s3, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: secrets, Secure: endpoint.Scheme == "https", Region: o.region(), Transport: newS3Transport(transport, o), MaxRetries: attempts,
 	})
 	if err != nil {
 		return nil, urlError("the S3 endpoint: %w", err)
 	}
+
 	s := &s3{client: client, bucket: name, prefix: strings.TrimPrefix(path.Clean("/"+prefix), "/"), warn: o.Warn}
 	s.unconditional.Store(s3utils.IsGoogleEndpoint(*endpoint)) // Google has conditions of its own
 	return s, nil

@@ -48,6 +48,7 @@ func archiveMetrics(health func() archive.Health) *prometheus.Registry {
 	counter := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, value))
 	}
+
 	gauge("tidal_archive_stored_timestamp_seconds", "Time up to which the archive has the writes of all tables; 0 before the first segment.",
 		func() float64 { return unixSeconds(health().Stored) })
 	gauge("tidal_archive_healthy", "0 if a restore would fail or the archiver needs help, whatever the archive's age, and otherwise 1.", func() float64 {

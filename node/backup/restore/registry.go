@@ -59,6 +59,7 @@ func (r *registry) repeatRecorded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if r.past != nil {
 		listed = append(listed, r.past.Revoked...)
 	}
@@ -86,6 +87,7 @@ func (r *registry) restore(ctx context.Context) error {
 	if err := r.spareOwnKey(); err != nil {
 		return err
 	}
+
 	// These come first, so that the backup cannot enrol a key that was revoked since.
 	if err := r.repeatRecorded(ctx); err != nil {
 		return fmt.Errorf("no row was written: repeat the revocations that %s has recorded: %w", r.dir, err)
@@ -139,6 +141,7 @@ func (r *registry) report(ctx context.Context, notes phrase.Notes) {
 		notes.Notef("note: the backup's registry of certificates is not restored, and its clients need new tokens: %v", r.skipped)
 		return
 	}
+
 	notes.Notef("restored the registry of certificates: %s, %s", plural.Count(len(r.past.Enrolled), "key"), plural.Count(len(r.past.Revoked), "revocation"))
 	current, err := r.cl.Registry(ctx)
 	revoked, listErr := r.cl.Revoked(ctx)
@@ -146,6 +149,7 @@ func (r *registry) report(ctx context.Context, notes phrase.Notes) {
 		notes.Notef("warning: the result cannot be checked: %v", err)
 		return
 	}
+
 	if current.PrunedUntil.After(r.past.Time) && len(r.past.Enrolled) > 0 {
 		notes.Notef("warning: the backup's keys are left out: it is so old that the cluster may have revoked one and pruned that entry; a missing client needs a new token")
 	}

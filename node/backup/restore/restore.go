@@ -65,6 +65,7 @@ func (r *Restore) Plan() error {
 	for i := range sources {
 		sources[i].Replicas = cmp.Or(r.Replicas, sources[i].Replicas)
 	}
+
 	if r.As != "" {
 		new(backup.Marks).ApplyTo(&sources[0]) // A copy keeps only its replica count and its history.
 	}

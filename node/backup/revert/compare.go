@@ -64,11 +64,13 @@ func (r *Revert) CheckSelection(ctx context.Context) error {
 	return fmt.Errorf("%q selects no row, neither now nor at version %s; --prefix names all rows that begin with a text", cmp.Or(r.Key, r.Prefix), r.To)
 }
 
+// compare merges the scans of the two versions, which are both in key order, and yields each key whose rows differ.
 func (r *Revert) compare(ctx context.Context, yield func(Difference) bool) error {
 	old := r.scan(ctx, r.To)
 	current := r.scan(ctx, r.From)
 	defer old.stop()
 	defer current.stop()
+
 	for old.err == nil && current.err == nil && (old.row != nil || current.row != nil) {
 		d := pair(old.row, current.row)
 		if d.Old != nil {
@@ -77,9 +79,11 @@ func (r *Revert) compare(ctx context.Context, yield func(Difference) bool) error
 		if d.New != nil {
 			current.advance()
 		}
+
 		if d.Old != nil && d.New != nil && d.Old.Lease == d.New.Lease && bytes.Equal(d.Old.Value, d.New.Value) {
 			continue
 		}
+
 		var err error
 		if d.Skipped, err = r.reasonToSkip(ctx, &d); err != nil || !yield(d) {
 			return err
@@ -112,6 +116,7 @@ func (r *Revert) reasonToSkip(ctx context.Context, d *Difference) (string, error
 	case leased && d.New.Lease != d.Old.Lease:
 		return "it has another lease", nil
 	}
+
 	alive, err := r.isAlive(ctx, d.Old.Lease)
 	if err != nil || alive {
 		return "", err
@@ -132,10 +137,12 @@ func (r *Revert) isAlive(ctx context.Context, id api.LeaseID) (bool, error) {
 	if alive, known := r.alive[id]; known {
 		return alive, nil
 	}
+
 	_, err := r.Client.Lease(ctx, r.Table, id)
 	if err != nil && api.CodeOf(err) != api.CodeLeaseNotFound {
 		return false, err
 	}
+
 	if r.alive == nil {
 		r.alive = map[api.LeaseID]bool{}
 	}

@@ -141,7 +141,8 @@ func (w *writer) writeInBatches(ctx context.Context, remaining []Difference) err
 	return nil
 }
 
-// writePart writes differences that fit into one transaction. It ends, because each conflict takes at least one out.
+// writePart writes differences that fit into one transaction. After a conflict it fails, or with SkipChanged tries
+// again without the changed rows. The loop ends, because each conflict takes at least one row out.
 func (w *writer) writePart(ctx context.Context, part []Difference) error {
 	size := len(part)
 	conflicts := 0
@@ -158,6 +159,7 @@ func (w *writer) writePart(ctx context.Context, part []Difference) error {
 		case !w.SkipChanged:
 			return cmp.Or(w.checkUnchanged(ctx), err)
 		}
+
 		if part, err = w.withoutChanged(ctx, part); err != nil {
 			return err
 		}
@@ -176,6 +178,7 @@ func (w *writer) send(ctx context.Context, part []Difference) error {
 		t.If = append(t.If, d.condition())
 		t.Then = append(t.Then, d.operation())
 	}
+
 	result, err := w.Client.Txn(ctx, w.Table, t, client.BatchOptions{})
 	switch {
 	case api.CodeOf(err) == api.CodeLeaseNotFound:
@@ -185,6 +188,7 @@ func (w *writer) send(ctx context.Context, part []Difference) error {
 	case !result.Succeeded:
 		return ErrChanged
 	}
+
 	w.lastKey = part[len(part)-1].Key
 	w.done.Rows += int64(len(part))
 	w.done.Revisions++
@@ -193,7 +197,8 @@ func (w *writer) send(ctx context.Context, part []Difference) error {
 	return nil
 }
 
-// readLog marks the keys that have changed since its last call. It passes over those that the revert is done with.
+// readLog marks the keys that have changed since its last call. It passes over the keys up to lastKey: the revert
+// writes in key order, so it is done with those, and their changes may be its own.
 func (w *writer) readLog(ctx context.Context) error {
 	o := client.LogOptions{Key: w.Key, Prefix: w.Prefix, After: w.logged.String(), KeysOnly: true}
 	for o.After != "" {

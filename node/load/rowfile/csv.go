@@ -47,6 +47,7 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 	if bytes.IndexByte(head, 0) >= 0 { // Without a header, the cells of such a file could pass for rows.
 		return fault.WithHint(errors.New("it is binary, such as a workbook, or UTF-16 without a byte order mark"), "save it as CSV in UTF-8")
 	}
+
 	r := &recordReader{in: in, quoting: o.Quoting}
 	if m := regexp.MustCompile(`^"?sep=([^"\r\n])"?(\r\n?|\n)`).FindSubmatch(head); m != nil && len(m[1]) == 1 { // as Excel reads it
 		o.Separator = cmp.Or(o.Separator, m[1][0])
@@ -54,14 +55,17 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 		head = head[len(m[0]):]
 		_, _ = in.Discard(len(m[0])) // it was peeked, and head stays valid until the next read
 	}
+
 	l, err := chooseLayout(head, r.ended, o)
 	if err != nil {
 		return err
 	}
+
 	l.isDecoded = o.Encoding != nil && o.Encoding != encoding.Nop
 	l.describe(out)
 	r.separator = l.separator
 	r.trim = l.trim
+
 	end := bytes.IndexAny(head, "\r\n")
 	carriageReturns := end >= 0 && head[end] == '\r'
 	r.keepsCR = o.Quoting == Backslashes && !carriageReturns // mysql does not escape it
@@ -128,6 +132,7 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 	if o.Separator != 0 {
 		separators = []byte{o.Separator}
 	}
+
 	var fits, even []layout // the latter fit every record of the sample
 	var widest record
 	var broken error
@@ -140,6 +145,7 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 		if widest.cells == nil || len(records[0].cells) > len(widest.cells) {
 			widest = records[0]
 		}
+
 		find := namedColumns
 		if o.NoHeader {
 			find = numberedColumns
@@ -153,6 +159,8 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 			}
 		}
 	}
+
+	// A separator that fits every record of the sample beats one that fits only some.
 	if len(even) > 0 {
 		fits = even
 	}

@@ -138,9 +138,11 @@ func convertConsul(out *output, in *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	r := newEntryReader(in)
 	flagged := 0
 	var first consulEntry
+
 	err = r.each(head, func() error {
 		e, bad := decodeEntry[consulEntry](r)
 		if r.n == 1 {
@@ -164,6 +166,7 @@ func convertConsul(out *output, in *bufio.Reader) error {
 		}
 		return out.add(r.n, []byte(e.Key), value)
 	})
+
 	if flagged > 0 {
 		out.notef("Consul's flags of %s are not loaded", plural.Count(flagged, "row"))
 	}

@@ -90,6 +90,7 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 	if err == nil && !hasVersionOfCopy {
 		return Row{Change: changes[0], Number: number, Text: text}, nil
 	}
+
 	fields := splitObject(text)
 	if fields == nil {
 		if regexp.MustCompile(`,\s*}\s*$`).Match(text) { // err may blame an earlier number, which is allowed here
@@ -97,6 +98,7 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 		}
 		return Row{}, err
 	}
+
 	row := Row{Number: number, Text: fields.change(inPage)}
 	changes, err = parse(row.Text, number)
 	switch {
@@ -112,6 +114,7 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 	if err != nil {
 		return Row{}, err
 	}
+
 	row.TTL, err = fields.ttl()
 	if err == nil {
 		err = row.check()

@@ -147,6 +147,7 @@ func AwaitNodes(ctx context.Context, cl Cluster, timeout time.Duration, met func
 				open = append(open, "node "+n.Node+" has no new certificate: "+cmp.Or(n.Renewal.Problem, "it is renewing"))
 			}
 		}
+
 		if err == nil && len(open) == 0 {
 			return down, nil
 		}

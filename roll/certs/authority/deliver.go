@@ -114,6 +114,7 @@ func (c Courier) DeliverAll(ctx context.Context, notes phrase.Notes, mayDrop fun
 			}
 		}
 	}
+
 	pass("the new bundle", func(m *Member) (bool, error) { return c.Bundle(ctx, m, mayDrop) })
 	pass("its new certificate", func(m *Member) (bool, error) { return c.Certificate(ctx, m) })
 

@@ -27,7 +27,8 @@ type listener struct {
 	isNATS  bool
 }
 
-// listenersOf returns the ports for clients and between members. `certs check` reports those that are unknown.
+// listenersOf returns the ports for clients and between members, also those of members that the recipe lacks. It leaves
+// out any that it cannot find, which `certs check` reports.
 func listenersOf(ctx context.Context, cluster *recipe.Cluster) []listener {
 	isNATS := cluster.Config.ProfileName() == systems.NATS
 	all := slices.Concat(concurrently(holdersOf(cluster), func(h holder) []listener {
@@ -103,6 +104,8 @@ func (c *comparison) checkListenersAccept(ctx context.Context, listeners []liste
 		return nil
 	}
 
+	// The present certificate is the control. It is fetched only after a refusal, because that means reading the key
+	// from the node.
 	present, err := c.readPair(ctx, nil)
 	if errors.Is(err, errUnusableKey) {
 		return c.checkListenersNameIssuer(ctx, listeners)
@@ -140,8 +143,9 @@ func (c *comparison) hintAfterRefusal(refusal error) string {
 		restartCommand(c.cluster) + "`"
 }
 
-// checkListenersNameIssuer is for a certificate that tidal cannot present, such as one that is only for servers. Peers
-// verify it with the authorities that they name in a handshake, so it notices one that is only in their files.
+// checkListenersNameIssuer stands in for checkListenersAccept if tidal cannot present the certificate, such as one that
+// is only for servers. In a handshake a listener names the authorities that it has loaded. The check fails if one names
+// the present issuer and not the new one, although the holder's files trust the new one.
 func (c *comparison) checkListenersNameIssuer(ctx context.Context, listeners []listener) error {
 	if !certchain.LeadsTo(c.want.chain, slices.Concat(c.installed.bundles...)) {
 		return nil
@@ -206,7 +210,8 @@ func (f *folder) witnessesBeside(ctx context.Context, cluster *recipe.Cluster, n
 	return all
 }
 
-// admissionsAt tries all pairs at once, because a silent listener takes its whole time limit for each.
+// admissionsAt returns which of the listeners admit which of the witnesses now. It tries the pairs concurrently,
+// because a silent listener takes its whole time limit for each.
 func admissionsAt(ctx context.Context, listeners []listener, witnesses []witness) []admission {
 	var candidates []admission
 	for _, l := range listeners {

@@ -237,8 +237,9 @@ func missingFrom[Item comparable](list, wanted []Item) []Item {
 	return slices.DeleteFunc(slices.Clone(wanted), func(item Item) bool { return slices.Contains(list, item) })
 }
 
-// chainsToReplace returns those of the holder's files. If the issuer changes, it adds those that are served, because a
-// server with OpenSSL completes a lone certificate from its trusted authorities, which may lack the new issuer.
+// chainsToReplace returns the chains whose issuers the chain of leaf must still reach: those in the holder's files. If
+// the issuer changes, it adds those that are served, because a server with OpenSSL completes a lone certificate from
+// its trusted authorities, which may lack the new issuer.
 func (i *inspection) chainsToReplace(leaf *x509.Certificate) [][]*x509.Certificate {
 	if certchain.HaveSameIssuer(leaf, i.installed.leaf()) {
 		return i.installed.chains

@@ -61,11 +61,15 @@ func (c *change) ApplyLive(ctx context.Context, id string) (bool, error) {
 	if err != nil || len(outdated) == 0 {
 		return err == nil, err
 	}
+
+	// A node that needs a restart is left to the roll, which checks and drains it first. With an expired certificate
+	// those checks prove nothing, so such a node only gets its files here, and the roll pauses.
 	needsRestart := slices.ContainsFunc(outdated, (*comparison).needsRestart)
 	if needsRestart && !slices.ContainsFunc(outdated, (*comparison).hasExpired) {
 		return false, nil
 	}
 
+	// The expectation is taken before any file changes, because it records what works now.
 	expected := c.expectAfterReload(ctx, id, outdated)
 	if err = c.install(ctx, id, outdated); err != nil {
 		return false, err
@@ -128,8 +132,8 @@ func (c *change) expectAfterReload(ctx context.Context, id string, outdated []*c
 	return expected
 }
 
-// expectAfterRestart holds the node to its own files. The folder may have a newer certificate by
-// now, if the roll was interrupted, and the next roll delivers that.
+// expectAfterRestart expects the node to serve the certificates in its own files, and not those in the folder. The
+// folder may have a newer certificate by now, if the roll was interrupted, and the next roll delivers that.
 func (c *change) expectAfterRestart(ctx context.Context, id string) (*expectation, error) {
 	expected := &expectation{node: id, holders: c.holders[id], leaves: map[string][]*x509.Certificate{}, mustBeReady: true}
 	for _, h := range expected.holders {
@@ -166,10 +170,13 @@ func (c *change) checkBeforeInstalling(ctx context.Context, id string, states []
 	return nil
 }
 
+// install gives a node's holders their new files, and records what confirm and Undo need. It reloads nothing.
 func (c *change) install(ctx context.Context, id string, states []*comparison) error {
 	if err := c.checkBeforeInstalling(ctx, id, states); err != nil {
 		return err
 	}
+
+	// Note whom the node admits while it still has its former files. It must admit them all afterwards too.
 	ofNode := slices.DeleteFunc(slices.Clone(c.listeners), func(l listener) bool { return l.member != id })
 	c.admitted[id] = admissionsAt(ctx, ofNode, c.witnesses)
 	if err := c.checkFilesStillTrust(id, states); err != nil {
@@ -181,6 +188,7 @@ func (c *change) install(ctx context.Context, id string, states []*comparison) e
 			return err
 		}
 
+		// A holder is recorded before its files change, so that Undo also covers an installation that fails halfway.
 		keepsItsFiles := state.want.chain == nil && state.want.bundle == nil
 		if !keepsItsFiles || state.installed.isUnconfirmed {
 			c.begun[state.Node] = append(c.begun[state.Node], state)
@@ -220,6 +228,7 @@ func (c *change) confirm(ctx context.Context, expected *expectation) error {
 		return fmt.Errorf("node %s does not work with its new files after %s: %w", id, c.reloadLimit(id), err)
 	}
 
+	// The new files work, so Undo must not take them back, even if the cleanup below fails.
 	before := c.begun[id]
 	delete(c.begun, id)
 	for _, h := range expected.holders {
@@ -318,6 +327,8 @@ func (c *change) Undo(ctx context.Context, id string, wasStopped bool) string {
 	if err := c.loadFormerFiles(ctx, id, wasStopped); err != nil {
 		return "its former files are back, but it may not use them: " + err.Error()
 	}
+
+	// The former files do not undo a change of the node's loaded authorities, so somebody may still be locked out.
 	if err := c.await(ctx, id, func() error { return c.noteLockouts(ctx, id) }); err != nil {
 		return "its former files are back, but " + err.Error()
 	}
@@ -377,8 +388,9 @@ func (c *change) reloadAll(ctx context.Context, id string) error {
 	return firstFailure
 }
 
-// A reload must not lock out a peer or a client. It also loads the node's authorities, and putting
-// its former certificate back does not undo that.
+// A reload must not lock out a peer or a client. It also loads the node's authorities, and putting the former
+// certificate back does not undo that. So the functions below check beforehand, and record a lockout that happens
+// anyway.
 
 // lockoutsFile lists the admissions that a node has lost in the open roll, one on each line. Without it, a resumed roll
 // would take the lockout for the normal state, and go on to the next node.

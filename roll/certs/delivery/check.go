@@ -29,6 +29,7 @@ func (s *System) Check(ctx context.Context, names []string) ([]*Checked, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	c := checker{folder: f, roots: clientTLS.RootCAs, names: names}
 	if s.Cluster.Config.HasSigner() {
 		if c.ownStores, err = s.trustStores(nil); err != nil {
@@ -270,7 +271,7 @@ func describeAuthority(ca *x509.Certificate, place string, cluster *recipe.Clust
 	return checked
 }
 
-// withAuthoritiesLast also lists each authority only once.
+// withAuthoritiesLast moves the authorities to the end of the list, and keeps each of them only once.
 func withAuthoritiesLast(all []*Checked) []*Checked {
 	var others, authorities []*Checked
 	for _, checked := range all {

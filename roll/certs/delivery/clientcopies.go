@@ -79,6 +79,7 @@ func (s *System) ConfirmCopy(client, path string) (pki.Entry, error) {
 	if s.needsNoCopying(client) {
 		return pki.Entry{}, refusef("to watch a further copy, confirm it under another name with --file", "tidal reads the certificate of client %s itself", client)
 	}
+
 	if path == "" {
 		path = pki.ClientFiles(s.Dir, client).Cert
 		if _, err := os.Stat(path); err != nil {
@@ -94,6 +95,7 @@ func (s *System) ConfirmCopy(client, path string) (pki.Entry, error) {
 		return pki.Entry{}, refusef("name the file with the client's own certificate",
 			"%s has the certificate of %q, which is an authority or a server, and no client", path, certificate.Subject)
 	}
+
 	s.warnOfAnotherIdentity(client, certificate)
 	if err = writePrivateFile(s.copyPath(client), certrules.EncodePEM(certificate)); err != nil {
 		return pki.Entry{}, err
@@ -158,6 +160,7 @@ func (s *System) checkCopies(issued []pki.Entry) ([]*Checked, error) {
 			all = append(all, unreadable)
 			continue
 		}
+
 		checked := describe(kindClient, client, s.copyPath(client), certificate)
 		checked.Hint = fmt.Sprintf("give client %s a new certificate, and then run: %s --file FILE", client, s.confirmCommand(client))
 

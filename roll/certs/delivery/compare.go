@@ -19,7 +19,8 @@ type comparison struct {
 	want   wantedFiles
 }
 
-// compareAll inspects some holders, and finds the files that each should have. It changes nothing, and fails only for a problem of the folder.
+// compareAll inspects some holders, and finds the files that each should have. It changes nothing. A holder that does
+// not answer is no error: its comparison has the cause in silence.
 func (f *folder) compareAll(ctx context.Context, holders []holder) ([]*comparison, error) {
 	var all []*comparison
 	for _, found := range f.inspectAll(ctx, holders) {

@@ -43,6 +43,7 @@ type workList struct {
 
 // deliver brings the nodes and the clients up to date with the folder. It starts no roll if the nodes are.
 func (s *System) deliver(ctx context.Context, allowed rules) error {
+	// An interrupted roll is finished first, so that the work is listed from the state that it leaves.
 	if err := s.Rolls.Resume(ctx, s.Dir); err != nil {
 		return err
 	}
@@ -75,6 +76,7 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 		}
 	}
 
+	// Silent holders and damaged files fail the command only now, so that the others have got their certificates.
 	failures = append(failures, work.silences...)
 	if len(failures) > 0 {
 		err = fmt.Errorf("not all certificates are known to be up to date: %w", errors.Join(failures...))
@@ -83,6 +85,8 @@ func (s *System) deliver(ctx context.Context, allowed rules) error {
 	if len(work.damages) > 0 {
 		return fault.WithCode(fault.Degraded, errors.New(strings.Join(work.damages, "\n")))
 	}
+
+	// This delivery has held the bundle back, so that all holders got their certificates first. A second one brings it.
 	if work.postponesDrop && len(work.nodes)+len(work.clients) > 0 {
 		return s.deliver(ctx, allowed)
 	}
@@ -129,7 +133,8 @@ func (s *System) rollNodes(ctx context.Context, work *workList) error {
 	return s.Rolls.Start(ctx, s.Dir, work.nodes, work.restarts)
 }
 
-// prepareWork lists the work, after it has done those parts that change the rest of it.
+// prepareWork lists the work. If that has stranded nodes to rescue or certificates to sign anew, it does so and lists
+// the work again, because both change what is left to do.
 func (s *System) prepareWork(ctx context.Context, allowed rules) (workList, error) {
 	work, err := s.listWork(ctx, allowed)
 	if err != nil || len(work.reissue)+len(work.stranded) == 0 {
@@ -169,6 +174,7 @@ func (s *System) rescue(ctx context.Context, stranded []*comparison) error {
 	return nil
 }
 
+// listWork compares all holders with the folder, and changes nothing. It fails if a delivery would not be safe.
 func (s *System) listWork(ctx context.Context, allowed rules) (workList, error) {
 	f, err := s.readFolder()
 	if err != nil {
@@ -221,6 +227,8 @@ func (w *workList) add(c *comparison, allowed rules) error {
 	if c.installed.isUntidy {
 		w.untidy = append(w.untidy, c)
 	}
+
+	// A silent holder gets nothing, unless its expired certificate may be the cause of the silence.
 	if c.silence != nil {
 		w.silences = append(w.silences, c.silence)
 		if !c.isStranded() || c.hasWantedLeaf() {

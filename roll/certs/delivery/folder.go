@@ -126,6 +126,7 @@ func (f *folder) issuedTo(h holder) (wantedFiles, error) {
 	if time.Now().After(chain[0].NotAfter) {
 		return wantedFiles{}, refusef(renewCommand(h.cluster), "%s has expired", paths.Cert)
 	}
+
 	for _, address := range h.Served {
 		if err = certchain.VerifyServer(chain, certrules.Pool(f.bundle...), address.Hostname()); err != nil {
 			hint := "make a certificate with all names of the node: " + f.issueCommand(h) + " --overwrite"
@@ -195,7 +196,7 @@ func (f *folder) hasStaged(found *inspection) bool {
 	return files.Exists(f.stagedPath(found))
 }
 
-// stagedFor returns no files if the holder is to keep its own.
+// stagedFor returns the files that tls.sign has issued for a holder, or none if the holder is to keep its own.
 func (f *folder) stagedFor(found *inspection) (wantedFiles, error) {
 	if !found.hasFiles() {
 		return wantedFiles{}, nil
@@ -240,7 +241,8 @@ func readStaged(path string) (wantedFiles, error) {
 	return staged, err
 }
 
-// unstage removes the key of a holder that has it now. found describes the holder before that.
+// unstage removes a holder's staged key and chain once they are delivered. found must describe the holder before the
+// delivery, because the file is named after the former certificate.
 func (f *folder) unstage(found *inspection) error {
 	if f.hasAuthority() {
 		return nil

@@ -139,8 +139,8 @@ func (i *inspection) install(ctx context.Context, want wantedFiles) error {
 	return err
 }
 
-// replacesBundle reports whether a delivery writes the one of tls.ca_files with that index. A file that has the
-// wanted authorities already keeps whatever else it has, such as a revocation list.
+// replacesBundle reports whether a delivery writes tls.ca_files[at]. It leaves a file alone that has the wanted
+// authorities already and something else beside them, such as a revocation list.
 func (i *inspection) replacesBundle(at int, wanted []*x509.Certificate) bool {
 	if wanted == nil {
 		return false
@@ -149,7 +149,8 @@ func (i *inspection) replacesBundle(at int, wanted []*x509.Certificate) bool {
 	return !hasMore || !certchain.IsSameSet(i.installed.bundles[at], wanted)
 }
 
-// finishKilledChange is like tidy, but leaves the links of an earlier release alone.
+// finishKilledChange turns the links of a killed change into plain files. Unlike tidy, it leaves those of an earlier
+// release alone.
 func (h holder) finishKilledChange(ctx context.Context) error {
 	_, err := h.run(ctx, "finish_killed_change")
 	return err

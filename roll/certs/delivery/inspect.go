@@ -207,6 +207,7 @@ func (f *folder) examine(ctx context.Context, address *url.URL) (endpoint, error
 	if err != nil || !first.AsksForCertificate || !f.hasAuthority() {
 		return found, err
 	}
+
 	for _, name := range []string{"ca", "ca-next", "ca-old"} {
 		err = f.tryAuthority(ctx, &found, filepath.Join(f.dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
@@ -216,15 +217,19 @@ func (f *folder) examine(ctx context.Context, address *url.URL) (endpoint, error
 	return found, nil
 }
 
+// tryAuthority records in found whether the address treats clients of the authority in dir otherwise than the folder's
+// bundle says.
 func (f *folder) tryAuthority(ctx context.Context, found *endpoint, dir string) error {
 	issuer, err := tls.LoadX509KeyPair(filepath.Join(dir, "intermediate.crt"), filepath.Join(dir, "intermediate.key"))
 	if err != nil || time.Now().After(issuer.Leaf.NotAfter) {
 		return err
 	}
+
 	root, err := pki.ReadCert(filepath.Join(dir, "root.crt"))
 	if err != nil {
 		return err
 	}
+
 	isAccepted, err := f.acceptsClientOf(ctx, found.address, &issuer)
 	if err != nil || isAccepted == slices.ContainsFunc(f.bundle, root.Equal) {
 		return err

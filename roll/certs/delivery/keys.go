@@ -104,7 +104,8 @@ func (c *comparison) getsAnotherKey() bool {
 	return c.want.chain != nil && !bytes.Equal(c.want.chain[0].RawSubjectPublicKeyInfo, c.installed.leaf().RawSubjectPublicKeyInfo)
 }
 
-// checkTakesNoSharedKey is for tidal's own authority. tls.sign has signed for the present key if that is shared.
+// checkTakesNoSharedKey refuses a new key from tidal's own authority if another certificate uses the present one. Under
+// tls.sign, keepsKey has seen to that before the signing.
 func (c *comparison) checkTakesNoSharedKey(ctx context.Context) error {
 	if !c.folder.hasAuthority() || !c.getsAnotherKey() {
 		return nil

@@ -1,8 +1,8 @@
 package delivery
 
-// This file is for the authorities that a process has loaded. If the team renews its authority, the nodes' files look
-// fine, while their processes go on with the authority that is about to expire. No handshake shows that beforehand, so
-// each renewal records which authorities a process had when tidal first saw it, or last reloaded it.
+// A process goes by the authorities that it has loaded. If the team renews its authority, the nodes' files look fine,
+// while their processes go on with the authority that is about to expire. No handshake shows that beforehand, so each
+// renewal records which authorities a process had when tidal first saw it, or last reloaded it.
 
 import (
 	"bytes"
@@ -26,7 +26,8 @@ import (
 // loadedFolder has a folder for each holder, with one file of authorities that is named after the node's process.
 const loadedFolder = "loaded"
 
-// loadedTrustPath returns "" for a client, and if the holder's process is unknown.
+// loadedTrustPath returns the file that records the authorities of a holder's present process. It returns "" for a
+// client, and if the process is unknown.
 func (f *folder) loadedTrustPath(ctx context.Context, h holder) string {
 	if h.IsClient() {
 		return ""

@@ -72,8 +72,8 @@ func (s *System) knownMemberPorts(ctx context.Context, f *folder) ([]memberPort,
 	return ports, err
 }
 
-// checkMemberPorts judges those ports by their dates alone, because the recipe says nothing about their
-// authority. covered has the certificates that the recipe names.
+// checkMemberPorts judges the certificates at the ports between members by their dates alone, because the recipe says
+// nothing about their authority. covered has the certificates that the recipe names.
 func (s *System) checkMemberPorts(ctx context.Context, f *folder, covered []*Checked) ([]*Checked, error) {
 	ports, err := s.memberPorts(ctx, f)
 
@@ -132,8 +132,8 @@ func listenersOfUnlisted(members []probed.Member, ofNodes []listener) []listener
 	return all
 }
 
-// checkUnlistedMembers judges their certificates by the dates. Somebody else renews those, so one is a problem only
-// once it is about to expire.
+// checkUnlistedMembers judges the certificates of unlisted members by their dates. Somebody else renews those, so one
+// is a problem only once it is about to expire.
 func (s *System) checkUnlistedMembers(ctx context.Context, f *folder) ([]*Checked, error) {
 	cluster, err := s.reopenCluster()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"tidal/roll/certs/authority"
 )
 
-// This file has the rules for a move, which is a rotation from somebody else's authority to tidal's.
+// A move is a rotation from somebody else's authority to tidal's. These rules say when one is safe.
 
 // signerInstead is the way on for a cluster that cannot move.
 const signerInstead = "keep your own authority, and let tidal renew under it with the recipe's key tls.sign; see " + referencePage
@@ -45,6 +45,8 @@ func (s *System) planMove(ctx context.Context, f *folder, all []*comparison) ([]
 		outgoing = append(outgoing, others...)
 		firstPhase = append(firstPhase, &comparison{inspection: c.inspection, folder: f, want: wantedFiles{bundle: f.bundle}})
 	}
+
+	// Try the checks of the phase trust, in which the holders get only the bundle.
 	if _, err := workFor(firstPhase, rules{}); err != nil {
 		return nil, err
 	}

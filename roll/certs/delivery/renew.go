@@ -41,6 +41,7 @@ func (s *System) exclusively(ctx context.Context, work func() error) error {
 	if err = files.TryLock(lock); err != nil {
 		return fault.WithCode(fault.Locked, fmt.Errorf("another command is delivering the certificates in %s: %w", s.Dir, err))
 	}
+
 	if err = checkFilesApart(holdersOf(s.Cluster)); err != nil {
 		return err
 	}
@@ -86,6 +87,8 @@ func (s *System) renewWithAuthority(ctx context.Context, renewal pki.Renewal, dr
 // renewInFolder renews the selected certificates without delivering them, and reports whether there
 // were any.
 func (s *System) renewInFolder(ctx context.Context, renewal pki.Renewal) (hasRenewed bool, err error) {
+	// The clients' present certificates are recorded before the renewal replaces them in the folder, because a client
+	// keeps its copy and must still be watched.
 	if err = s.rememberCopies(false); err != nil {
 		return false, err
 	}
@@ -94,9 +97,11 @@ func (s *System) renewInFolder(ctx context.Context, renewal pki.Renewal) (hasRen
 	if err != nil {
 		return false, err
 	}
+
 	for _, note := range report.Notes {
 		s.Notef("note: %s", note)
 	}
+
 	for _, file := range report.Files {
 		if file.State != "renewed" {
 			continue

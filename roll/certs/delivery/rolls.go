@@ -14,8 +14,8 @@ import (
 	"tidal/roll/recipe"
 )
 
-// Rolls runs the rolls that deliver a folder. Each of its methods calls it to open the cluster anew, because the
-// operator's own certificate and trust bundle change between the rolls of one command.
+// Rolls runs the rolls that deliver a folder. It is a function that opens a session, and each method opens a new one,
+// because the operator's own certificate and trust bundle change between the rolls of one command.
 type Rolls func() (*operate.Session, error)
 
 // CheckFree fails if a roll is open that Resume would not continue.

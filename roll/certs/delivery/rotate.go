@@ -54,10 +54,12 @@ func (s *System) Rollback(ctx context.Context, choices Rotation) error {
 		case progress.Phase != PhaseTrust && progress.Phase != PhaseIssue:
 			return refusef("complete the rotation: "+s.NextCommand(progress), "the old authority is being dropped already")
 		}
+
 		roots, err := pki.StartRotation(ctx, s.Dir, time.Now()) // A killed command may not have got that far.
 		if err != nil {
 			return err
 		}
+
 		back := Progress{Phase: PhaseIssue, GoesBack: true, Outgoing: []string{roots.New}}
 		if progress.Phase == PhaseTrust { // The new authority has signed nothing, so no client depends on it.
 			back.Phase = PhaseDrop
@@ -77,6 +79,8 @@ func (s *System) NextCommand(progress Progress) string {
 func (s *System) runPhases(ctx context.Context, progress Progress, choices Rotation) error {
 	following := map[Phase]Phase{PhaseTrust: PhaseIssue, PhaseIssue: PhaseDrop, PhaseDrop: phaseRetire}
 	for {
+		// A phase is stored before any of its work, so that a repeated command continues with it and does not ask the
+		// operator again.
 		if err := progress.save(s.Dir); err != nil {
 			return err
 		}
@@ -177,14 +181,18 @@ func (s *System) awaitOperator(next Progress, choices Rotation) error {
 	default:
 		return nil
 	}
+
 	if !choices.Confirm(next.Phase) {
 		err := fmt.Errorf("the rotation waits before the phase %s, because tidal cannot see the clients", next.Phase)
 		hint := fmt.Sprintf("when they are ready: %s --clients-ready %s", s.NextCommand(next), next.Phase)
 		return fault.WithHint(fault.WithCode(fault.Paused, err), hint)
 	}
+
 	if err := s.checkOwnCertificate(next); err != nil {
 		return err
 	}
+
+	// By allowing the phase drop, the operator has confirmed that the clients have their new certificates.
 	return s.rememberCopies(next.Phase == PhaseDrop)
 }
 
@@ -226,6 +234,7 @@ func (s *System) PlanRotation(ctx context.Context, choices Rotation) (Progress, 
 	if progress.Phase == "" {
 		return s.planNewRotation(ctx, choices)
 	}
+
 	hint := "complete it first: " + s.NextCommand(progress)
 	hasOtherDomains := len(choices.Allow) > 0 && !slices.Equal(choices.Allow, progress.Allow)
 	switch {
@@ -246,6 +255,7 @@ func (s *System) planNewRotation(ctx context.Context, choices Rotation) (Progres
 	if err != nil {
 		return Progress{}, err
 	}
+
 	for _, c := range all {
 		if choices.Rekey && c.want.key == nil {
 			return Progress{}, refusef("rotate without --rekey", "the key of %s is not in %s, so it cannot be replaced here", c, s.Dir)
@@ -298,6 +308,7 @@ func (s *System) checkMembersAreReady(ctx context.Context, completed Progress) e
 			return err
 		}
 	}
+
 	f, err := s.readFolder()
 	if err != nil {
 		return err
@@ -361,6 +372,7 @@ func (s *System) checkOwnCertificate(next Progress) error {
 	if err != nil {
 		return err
 	}
+
 	for _, root := range bundle {
 		if next.drops(root) && certchain.ComesFrom(chain, root) {
 			admin := pki.ClientFiles(s.Dir, "admin")

@@ -31,6 +31,8 @@ func (s *System) renewWithSigner(ctx context.Context, renewal pki.Renewal, accep
 
 	askedEarlier := slices.DeleteFunc(holdersOf(s.Cluster), func(h holder) bool { return !f.isAsked(h) })
 	failure := s.signAndDeliver(ctx, f, renewal, acceptsChanges)
+
+	// An open roll still needs the staged keys and the list of what was asked.
 	if s.Rolls.IsOpen(context.WithoutCancel(ctx), s.Dir) {
 		return failure
 	}
@@ -66,6 +68,7 @@ func (s *System) signAndDeliver(ctx context.Context, f *folder, renewal pki.Rene
 		return err
 	}
 
+	// The list also has the holders that cannot take files now, so that the next renewal takes them up.
 	for _, found := range asked {
 		if err = f.ask(found); err != nil {
 			return err
@@ -226,6 +229,7 @@ func (s *System) signAll(ctx context.Context, selected, all []*inspection, choic
 
 	renewed := make([]wantedFiles, len(selected))
 	for i, found := range selected {
+		// Nodes that share their files must get the same certificate, so it is signed once.
 		twin := slices.IndexFunc(selected[:i], func(signed *inspection) bool { return found.sharesAllFilesWith(signed.holder) })
 		if twin >= 0 {
 			renewed[i] = renewed[twin]
@@ -235,6 +239,7 @@ func (s *System) signAll(ctx context.Context, selected, all []*inspection, choic
 			return nil, err
 		}
 	}
+
 	for _, wanted := range renewed {
 		if err = awaitClocks(ctx, wanted.chain[0].NotBefore, all); err != nil {
 			return nil, err
@@ -294,6 +299,7 @@ func (s *System) sign(ctx context.Context, found *inspection, run signing) (want
 		return wantedFiles{}, refusef(signerHint, "the answer of tls.sign for %s is wrong: %v", found, err)
 	}
 
+	// A member that the recipe lacks may not trust another root, and tidal cannot check that.
 	if len(signed.changesOfTrust()) > 0 && run.acceptsChanges {
 		if err = s.checkRecipeHasAllMembers(ctx); err != nil {
 			return wantedFiles{}, err

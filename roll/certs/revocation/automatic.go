@@ -164,6 +164,7 @@ func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cut
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
+
 	voters := slices.DeleteFunc(s.Members, func(m api.Member) bool { return !m.Voter })
 	all := len(voters)
 	voters = slices.DeleteFunc(voters, func(m api.Member) bool { return m.Node == node || slices.Contains(cutOff, m.Node) })
@@ -185,16 +186,19 @@ func evacuate(ctx context.Context, notes phrase.Notes, cl *client.Client, dir, n
 	if err != nil {
 		return err
 	}
+
 	if authority.IsLastIssuer(&r, node) {
 		if err = authority.TopUpIssuers(ctx, notes, cl, dir, []string{node}); err != nil {
 			return err
 		}
 	}
+
 	if issues {
 		if err = cl.RetireIssuer(ctx, node); err != nil {
 			return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 		}
 	}
+
 	if _, err = authority.AwaitNodes(ctx, cl, evacuationTimeout, func(m *authority.Member) bool { return m.Renewal.IssuedBy != node }); err != nil {
 		// This is only a warning, because a compromised node may refuse to cooperate.
 		notes.Notef("warning: going on, although %v", err)
@@ -209,11 +213,13 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	if err != nil {
 		return err
 	}
+
 	d.Stolen = keys
 	d.DropIssuer(node)
 	if err = d.Publish(ctx, rotation); err != nil {
 		return err
 	}
+
 	// The node's own key is the last in keys. This command may be connected to that node, and
 	// revoking the key cuts the node off.
 	for _, key := range keys {

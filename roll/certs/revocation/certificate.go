@@ -272,8 +272,9 @@ func (k *Certificate) key(ctx context.Context) (string, error) {
 	return key, k.checkKeyIsUnused(key, end, leaves, all)
 }
 
-// keyKnownToCluster is key for a serial of which the directory knows no key. It refuses one that the cluster does not know
-// either, because that may be mistyped, and would then revoke nothing.
+// keyKnownToCluster returns the key to revoke for a serial whose key the directory does not know, or "" if the serial
+// is enough. It refuses a serial that the cluster does not know either, because that may be mistyped, and would then
+// revoke nothing.
 func (k *Certificate) keyKnownToCluster(ctx context.Context, leaves []pki.Entry, all []*authority.Member) (string, error) {
 	registry, err := authority.ReadRegistry(ctx, k.cl)
 	if err != nil {
@@ -305,7 +306,8 @@ func (k *Certificate) keyKnownToCluster(ctx context.Context, leaves []pki.Entry,
 		"check the number, or name the certificate's file or --dir; --serial-only revokes this number as it is, and leaves any key valid")
 }
 
-// checkKeyIsUnused refuses a key that another certificate in use has too. end is that of the revoked certificate.
+// checkKeyIsUnused refuses to revoke a key that another certificate in use has too. end is the expiry of the
+// certificate that is being revoked.
 func (k *Certificate) checkKeyIsUnused(key string, end time.Time, leaves []pki.Entry, all []*authority.Member) error {
 	if user := k.otherUse(key, leaves, all); user != "" {
 		return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("the key would stay valid, because %s has the same key", user)),

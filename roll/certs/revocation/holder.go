@@ -67,10 +67,12 @@ func OfHolder(ctx context.Context, request *Request, holder authority.Holder, co
 		holder:       holder,
 		onlyReplaced: request.OnlyReplaced,
 	}
+
 	if dir == "" && (r.onlyReplaced || !request.Force) {
 		return nil, fault.WithHint(fault.WithCode(fault.Config, fmt.Errorf("%s is no file, and only the authority's directory knows all certificates of %s", request.Argument, holder)),
 			"name it with --dir; without it, --force revokes those that are enrolled or that the nodes have seen")
 	}
+
 	r.choose(request.Reason, request.SerialOnly)
 	if len(r.Valid(holder))+len(inventory.EnrolmentsOf(holder)) == 0 && r.Current(holder).Serial == "" {
 		return nil, ErrUnknownHolder
@@ -103,6 +105,7 @@ func (r *Holder) choose(reason string, serialOnly bool) {
 	} else {
 		r.enrolments = r.EnrolmentsOf(r.holder)
 	}
+
 	for _, certificate := range chosen {
 		revoked := api.Revocation{Serial: certificate.Serial, Reason: reason}
 		if !serialOnly && !keptKeys[certificate.Key] {
@@ -180,6 +183,9 @@ func (r *Holder) commit(ctx context.Context) error {
 
 	for i := range r.revocations {
 		revoked := &r.revocations[i]
+
+		// A cluster below keyLevel cannot store a revoked key. The directory records it anyway, and so never signs it
+		// again.
 		key := revoked.Key
 		if level.Level < keyLevel {
 			revoked.Key = ""

@@ -80,6 +80,7 @@ func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) e
 				return err
 			}
 		}
+
 		if len(behind) == 0 {
 			return nil
 		}

@@ -78,7 +78,8 @@ func (r *Rotation) publish(ctx context.Context) error {
 	return err
 }
 
-// autoPhase extends the step and the gate of a phase.
+// autoPhase returns the step and the gate of a phase for automatic certificates. The step also publishes the phase's
+// trust record, and the gate also waits until the nodes and the enrolled clients have followed that.
 func (r *Rotation) autoPhase(do func(context.Context) error, open gate) (func(context.Context) error, gate) {
 	step := func(ctx context.Context) error {
 		if err := do(ctx); err != nil || r.state.Phase == api.RotateIssue { // its gate publishes
@@ -88,6 +89,9 @@ func (r *Rotation) autoPhase(do func(context.Context) error, open gate) (func(co
 	}
 	return step, func(ctx context.Context) ([]string, error) {
 		left, err := r.autoObstacles(ctx)
+
+		// The record of the phase issue changes the nodes' certificates, so it is published only once no known client
+		// would be locked out by that.
 		if err == nil && len(left) == 0 && r.state.Phase == api.RotateIssue && !r.auto.issuedUnder(r.state.New) {
 			if err = r.publish(ctx); err == nil {
 				left, err = r.autoObstacles(ctx)
@@ -96,6 +100,7 @@ func (r *Rotation) autoPhase(do func(context.Context) error, open gate) (func(co
 		if err != nil || len(left) > 0 || r.state.Phase == api.RotateIssue {
 			return left, err
 		}
+
 		left = r.awaitClients()
 		if len(left) > 0 {
 			return left, nil
@@ -111,10 +116,12 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if r.state.Phase == api.RotateIssue && !r.auto.issuedUnder(r.state.New) {
 		clients, err := r.lockedOutByIssuers(ctx, all)
 		return append(open, clients...), err
 	}
+
 	if r.state.Phase == api.RotateSoak && len(open) == 0 { // a silent node may have any key
 		keys, err := r.keysInUse(ctx, all)
 		if err != nil {
@@ -122,6 +129,7 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 		}
 		open = append(open, keys...)
 	}
+
 	_, root := authority.Signers(r.state)
 	return append(open, obstaclesOf(all, func(m *authority.Member) string {
 		switch {
@@ -139,6 +147,7 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 	if r.o.Force {
 		return nil, nil
 	}
+
 	bridging, err := r.auto.draft.Bridging(ctx, r.state)
 	if err != nil {
 		return nil, err
@@ -146,12 +155,15 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 	if r.auto.registry, err = authority.ReadRegistry(ctx, r.o.Cluster); err != nil { // clients enrol meanwhile
 		return nil, err
 	}
+
 	switch {
 	case r.lost:
 		open = r.auto.trustOnlyLostRoot()
 	case bridging == nil:
 		open = r.mayLackNewRoot(authority.RecentKeys(all, max(r.o.Soak, certrules.RecentClient)))
 	}
+
+	// An enrolled client follows the trust record, so only the others can depend on files from the operator.
 	for _, m := range all {
 		m.Handshakes = slices.DeleteFunc(m.Handshakes, func(h api.Handshake) bool { return r.auto.hasKey(h.Key) })
 	}
@@ -234,6 +246,7 @@ func (r *Rotation) awaitClients() []string {
 	if both < 2 || !a.enrolled(func(e api.Enrolment) bool { return api.NodeOf(e.Identity) == "" }) {
 		return nil
 	}
+
 	if a.followed.IsZero() {
 		a.followed = time.Now()
 	}
@@ -257,6 +270,7 @@ func (r *Rotation) beginAfterLoss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	old := authority.IssuersRoot(&r.auto.record)
 	switch {
 	case old == nil:
@@ -265,12 +279,14 @@ func (r *Rotation) beginAfterLoss(ctx context.Context) error {
 	case len(r.o.Allow) > 0:
 		return fault.WithHint(fault.Usagef("--allow is for a new authority, and that in %s exists", r.o.Dir), "rotate again afterwards")
 	}
+
 	if err = r.coverNames(root); err != nil {
 		return err
 	}
 	if err = r.endOrphan(ctx); err != nil {
 		return err
 	}
+
 	r.lost = true
 	r.state = api.Rotation{Old: pki.Fingerprint(old), New: pki.Fingerprint(root)}
 	if err = r.askRekey(); err != nil {
@@ -289,7 +305,8 @@ func (r *Rotation) coverNames(root *x509.Certificate) error {
 	return nil
 }
 
-// endOrphan ends a rotation whose directory is lost.
+// endOrphan ends a rotation whose directory is lost, so that a new one can begin. It records that rotation as undone,
+// or as done if it was dropping the old root already.
 func (r *Rotation) endOrphan(ctx context.Context) error {
 	for r.state.Active() {
 		next := api.RotateUndo

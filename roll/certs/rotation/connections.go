@@ -14,8 +14,8 @@ import (
 	"tidal/roll/certs/authority"
 )
 
-// This file holds the obstacles that open connections make. A handshake tells nothing about the
-// other processes of its client, whereas an open connection shows that one still has its old files.
+// These obstacles come from open connections. A handshake tells nothing about the other processes of its client,
+// whereas an open connection shows that one still has its old files.
 
 // reconnectTime is the time within which a client returns after a node has closed its connection.
 const reconnectTime = 3 * time.Second

@@ -14,13 +14,13 @@ import (
 	"tidal/roll/certs/authority"
 )
 
-// This file holds the gates of a rotation. Each gate queries the members and returns the
-// obstacles to the next phase.
+// A gate queries the members, and returns the obstacles to the next phase as sentences. It is open if there are none.
 
 // activeClient is the time for which a client under the outgoing root holds up its removal even without a soak.
 const activeClient = time.Minute
 
-// members returns the members that have answered, and an obstacle for each of the others.
+// members returns the members that have answered, and an obstacle for each of the others. A member that is down is no
+// obstacle with Force, or if it may miss this rotation.
 func (r *Rotation) members(ctx context.Context) (answered []*authority.Member, open []string, _ error) {
 	all, err := authority.AskMembers(ctx, r.o.Cluster)
 	for _, m := range all {
@@ -84,6 +84,7 @@ func (r *Rotation) supply(m *authority.Member, lacks, file string, deliver func(
 	if !r.delivers {
 		return byHand
 	}
+
 	last := r.failed[m.Node]
 	if last.err == nil || last.file != file || time.Since(last.at) >= deliveryRetry {
 		_, err := deliver()
@@ -129,6 +130,7 @@ func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	behind := slices.DeleteFunc(slices.Clone(all), r.hasNewCertificate)
 	if len(behind) > 0 && !r.o.Force {
 		clients, err := r.clientsWithOldFiles(all)
@@ -256,11 +258,12 @@ func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 		r.cleanSince = time.Time{}
 		return nil, err
 	}
+
 	open = r.soaked(append(open, conns...))
 	if r.cleanSince.IsZero() {
 		return open, nil
 	}
-	// Short connections are rarely open when a node is asked.
+	// Short connections are rarely open when a node is asked, so the recent handshakes count too.
 	short := r.oldHandshakes(all, min(r.o.Soak, time.Since(r.cleanSince)))
 	if len(short) == 0 && !r.o.Force {
 		short = r.notRestarted(all)
@@ -322,6 +325,7 @@ func (r *Rotation) startsFromConfiguredFiles(ctx context.Context) ([]string, err
 	if r.auto != nil {
 		return nil, nil
 	}
+
 	all, open, err := r.members(ctx)
 	for _, m := range all {
 		if r.delivers && time.Since(r.updateAsked[m.Node]) >= deliveryRetry {
@@ -355,6 +359,7 @@ func (r *Rotation) usesOld(ctx context.Context) ([]string, error) {
 	if err != nil || len(open) > 0 {
 		return open, err
 	}
+
 	if open, err = r.connections(all); err != nil || len(open) > 0 || r.o.Force {
 		return open, err
 	}
@@ -385,17 +390,22 @@ func (r *Rotation) NoteUnseen(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	unseen := map[string]bool{}
 	for _, e := range leaves {
 		unseen[certrules.Holder(e.Identity)] = e.Kind == "client" && e.State != pki.StateRevoked
 	}
+
+	// What the nodes have seen of a client overrides what the directory says.
 	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
 		unseen[certrules.Holder(h.Identity)] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
 	}
+
 	if names := r.unseenEnrolled(all); len(names) > 0 {
 		r.o.Notes.Notef("note: these enrolled clients were not seen with a new certificate, and need `tidal certs enrol` on their folders unless they renew by themselves: %s",
 			strings.Join(names, ", "))
 	}
+
 	maps.DeleteFunc(unseen, func(_ string, is bool) bool { return !is })
 	if len(unseen) > 0 {
 		r.o.Notes.Notef("note: these clients were not seen with a new certificate, and need their tls.crt and bundle.crt from %s: %s",

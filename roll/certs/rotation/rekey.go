@@ -83,10 +83,13 @@ func (r *Rotation) rekey(ctx context.Context) error {
 	if err := r.rekeyDirectory(ctx); err != nil {
 		return err
 	}
+
 	registry, err := authority.ReadRegistry(ctx, r.o.Cluster)
 	if err != nil {
 		return err
 	}
+
+	// The revocation is deferred, so a node goes on working with its key until it has replaced that.
 	for _, e := range registry.Enrolled {
 		node := api.NodeOf(e.Identity)
 		if node == "" || e.Key == "" {
@@ -96,6 +99,7 @@ func (r *Rotation) rekey(ctx context.Context) error {
 			return fmt.Errorf("have node %s replace its key: %w", node, err)
 		}
 	}
+
 	return r.setRekeyState(rekeyDone)
 }
 
@@ -106,6 +110,7 @@ func (r *Rotation) rekeyDirectory(ctx context.Context) error {
 	if err != nil || r.lost {
 		return err
 	}
+
 	var held []string
 	for _, e := range leaves {
 		if _, err = os.Stat(filepath.Join(filepath.Dir(e.Path), certrules.KeyFile)); err == nil && e.State != pki.StateRevoked {
@@ -115,6 +120,7 @@ func (r *Rotation) rekeyDirectory(ctx context.Context) error {
 	if len(held) == 0 {
 		return nil
 	}
+
 	if _, err = pki.Renew(ctx, r.o.Dir, pki.Renewal{What: held, Rekey: true}, time.Now()); err != nil {
 		return err
 	}
@@ -132,6 +138,7 @@ func (r *Rotation) keysInUse(ctx context.Context, running []*authority.Member) (
 	if err != nil {
 		return nil, err
 	}
+
 	for _, v := range list {
 		if !v.Deferred || v.Key == "" {
 			continue

@@ -87,12 +87,14 @@ func Open(ctx context.Context, o Options) (*Rotation, error) {
 // State returns the state that the cluster has stored.
 func (r *Rotation) State() api.Rotation { return r.state }
 
-// load reads the rotation's files, and refuses those of another rotation.
+// load reads the rotation's files, and refuses those of another rotation. If the directory has the new root and not the
+// old one, it only sets r.lost.
 func (r *Rotation) load(ctx context.Context) error {
 	if r.auto != nil && !authority.HasRoot(r.o.Dir, r.state.Old) && authority.HasRoot(r.o.Dir, r.state.New) {
 		r.lost = true
 		return nil
 	}
+
 	var err error
 	r.files, err = pki.RotationIn(ctx, r.o.Dir, time.Now())
 	if err == nil && r.state.Active() && (r.files.Old != r.state.Old || r.files.New != r.state.New) {
@@ -106,12 +108,15 @@ func (r *Rotation) Forward(ctx context.Context) (Result, error) {
 	if r.state.Phase == api.RotateUndo && !r.replacesLost() {
 		return Result{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("the rotation is being undone")), "tidal certs rotate rollback continues the rollback")
 	}
+
 	if err := r.begin(ctx); err != nil {
 		return Result{}, err
 	}
 	r.delivers = r.auto == nil
 
-	// Each phase changes the directory, and then waits at a gate until the members are ready for the next.
+	// Each phase changes the directory, and then waits at a gate until the members are ready for the next. The cluster
+	// records the next phase only after that, so a repeated command skips the completed phases and repeats the open
+	// one.
 	steps := []struct {
 		phase, next string
 		do          func(context.Context) error
@@ -141,6 +146,7 @@ func (r *Rotation) begin(ctx context.Context) error {
 	if r.state.Active() && !r.replacesLost() {
 		return r.resume(ctx)
 	}
+
 	if open, err := r.ready(ctx); err != nil || len(open) > 0 {
 		return errors.Join(err, refusedBy(open))
 	}
@@ -163,6 +169,7 @@ func (r *Rotation) begin(ctx context.Context) error {
 	if r.state.New == r.files.New && r.state.Phase == api.RotateDone {
 		return nil // the last run was killed before its cleanup
 	}
+
 	r.state = api.Rotation{Old: r.files.Old, New: r.files.New}
 	if err := r.askRekey(); err != nil {
 		return err
@@ -209,6 +216,7 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error
 	begun := time.Now()
 	printed := ""
 	blocked := begun // start of the wait for an obstacle other than the soak
+
 	for {
 		left, err := open(ctx)
 		if err == nil && len(left) == 0 {
@@ -225,6 +233,8 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error
 			printed = now
 			r.o.Notes.Notef("%s: waiting: %s", phase, now)
 		}
+
+		// The time of an undisturbed soak does not count against the timeout.
 		if phase == api.RotateSoak && !r.cleanSince.IsZero() {
 			blocked = time.Now()
 		}
@@ -246,6 +256,7 @@ func (r *Rotation) pause(phase string, obstacles []string) error {
 	return fault.WithHint(fault.WithCode(fault.Paused, err), hint)
 }
 
+// advance records in the cluster that the rotation has entered a phase.
 func (r *Rotation) advance(ctx context.Context, phase string) error {
 	next := api.Rotation{Old: r.state.Old, New: r.state.New, Phase: phase}
 	if err := r.o.Cluster.Rotate(ctx, next); err != nil {
@@ -274,6 +285,8 @@ func (r *Rotation) startFiles(ctx context.Context) (err error) {
 	return err
 }
 
+// switchFiles is the step of the phase issue. It learns the cluster's revocations first, so that the new authority does
+// not certify a revoked holder again.
 func (r *Rotation) switchFiles(ctx context.Context) (err error) {
 	if err = authority.LearnRevoked(ctx, r.o.Cluster, r.o.Dir); err != nil {
 		return err
@@ -302,11 +315,13 @@ func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
 	if err := r.mayRekey(ctx); err != nil {
 		return nil, err
 	}
+
 	r.isPreview = true
 	r.o.Force = r.o.Force && r.state.Phase != api.RotateSoak // in that phase it would revoke keys
 	if !r.state.Active() || r.replacesLost() {
 		return r.ready(ctx)
 	}
+
 	if err := r.load(ctx); err != nil {
 		return nil, err
 	}
@@ -315,6 +330,7 @@ func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
 			return open, err
 		}
 	}
+
 	switch r.state.Phase {
 	case api.RotateTrust:
 		return r.trustsBoth(ctx)
@@ -336,18 +352,22 @@ func (r *Rotation) Rollback(ctx context.Context) (Result, error) {
 	if r.state.Phase == api.RotateDrop {
 		return Result{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("the old root is being dropped: there is no way back to it")), "tidal certs rotate completes the rotation; rotate again afterwards if needed")
 	}
+
 	if err := r.load(ctx); err != nil {
 		return Result{Abandoned: true}, r.abandon(ctx, err)
 	}
 	if r.lost {
 		return Result{}, fault.WithHint(fault.WithCode(fault.Refused, errors.New("the old authority is lost: there is no way back to it")), "tidal certs rotate completes the rotation")
 	}
+
 	if err := r.undo(ctx); err != nil {
 		return Result{}, err
 	}
 	return r.finish()
 }
 
+// undo retraces a rotation in reverse order. The members keep trusting the new root until nobody uses a certificate
+// under it, and only then is it removed.
 func (r *Rotation) undo(ctx context.Context) error {
 	r.delivers = r.auto == nil
 	if r.state.Phase != api.RotateUndo {
@@ -383,6 +403,7 @@ func (r *Rotation) abandon(ctx context.Context, notHere error) error {
 	if !errors.Is(notHere, fs.ErrNotExist) && fault.CodeOf(notHere) != fault.Refused {
 		return notHere
 	}
+
 	all, open, err := r.members(ctx)
 	switch {
 	case err != nil:
@@ -392,6 +413,7 @@ func (r *Rotation) abandon(ctx context.Context, notHere error) error {
 	case len(open) > 0:
 		return refusedBy(open)
 	}
+
 	for _, phase := range []string{api.RotateUndo, api.RotateUndone} {
 		if err = r.advance(ctx, phase); err != nil {
 			return err
