@@ -28,21 +28,24 @@ func (w *world) loseVolume() {
 	w.keepOut(old)
 }
 
-// replace sets a node up again on an empty volume, over ssh or with the token that `node replace` prints.
+// replace sets a node up again on an empty volume, over ssh or with a token.
 func (w *world) replace(m *machine) {
 	w.t.Helper()
 	w.awaitDown(m)
-	var token string
+	var replaced outcome
 	w.await("node replace", func() error { // the other replicas may still be catching up
-		o := w.tidal("node", "replace", "--yes", m.id)
-		token = o.stdout
-		return o.err
+		replaced = w.tidal("node", "replace", "--yes", m.id)
+		return replaced.err
 	})
-	if token == "" || w.chance(2) {
+
+	isTokenOffered := strings.Contains(replaced.said, "tidal certs token node "+m.id)
+	if !isTokenOffered || w.chance(2) {
 		w.add(m)
 		return
 	}
-	if err := m.join(token); err != nil {
+
+	token := w.do("certs", "token", "node", m.id)
+	if err := m.join(token.stdout); err != nil {
 		w.t.Fatalf("the token of node %s is spent in vain: %v", m.id, err)
 	}
 	m.start()
