@@ -57,6 +57,7 @@ func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
 		<-time.After(10 * time.Millisecond)
 	}
 }
+
 func hasBeenWritten(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil

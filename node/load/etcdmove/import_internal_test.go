@@ -33,7 +33,8 @@ type site struct {
 	before func() // runs before the writers stop
 }
 
-func (s *site) Notef(format string, args ...any)                                           { s.t.Logf(format, args...) }
+func (s *site) Notef(format string, args ...any) { s.t.Logf(format, args...) }
+
 func (s *site) StartProgress() phrase.Progress                                             { return s }
 func (*site) Show(string, int64)                                                           {}
 func (*site) End() time.Duration                                                           { return 0 }

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,9 +45,9 @@ func StartSSHD(t *testing.T, hosts []string, systemctl string) *SSHD {
 	conf := fmt.Sprintf("Port %s\nHostKey %s\nPidFile none\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPasswordAuthentication no\nPermitRootLogin yes\nSetEnv PATH=%s:/usr/bin:/bin TIDAL_NODE_DRAIN_DELAY=0s\n",
 		port, in("host"), in("authorized"), in("remote"))
 	conf += "KexAlgorithms curve25519-sha256\n" // The default takes much more CPU time for each login.
+	conf += "ListenAddress " + strings.Join(hosts, "\nListenAddress ") + "\n"
 	known := ""
 	for _, at := range hosts {
-		conf += "ListenAddress " + at + "\n"
 		known += fmt.Sprintf("[%s]:%s %s", at, port, host)
 	}
 	for _, dir := range []string{"remote", "local"} {

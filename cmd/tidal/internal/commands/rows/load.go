@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/urfave/cli/v2"
-	"unicode"
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/api"

@@ -51,6 +51,7 @@ func PatroniNode(t *testing.T, s *foreign.Service, home, apiPort, postgresPort s
 		InPostgres:      serverconfig.Section{"use_unix_socket": true, "use_unix_socket_repl": true},
 		Superuser:       login,
 		Replicator:      login,
+		//nolint:dupword // In pg_hba.conf, the first "all" is the database, and the second the user.
 		HostRules: []string{
 			"local all all trust",
 			"local replication all trust",
