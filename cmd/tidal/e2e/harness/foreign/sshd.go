@@ -46,9 +46,9 @@ func StartSSHD(t *testing.T, hosts []string, systemctl string) *SSHD {
 		port, in("host"), in("authorized"), in("remote"))
 	conf += "KexAlgorithms curve25519-sha256\n" // The default takes much more CPU time for each login.
 	conf += "ListenAddress " + strings.Join(hosts, "\nListenAddress ") + "\n"
-	known := ""
+	var knownHosts strings.Builder
 	for _, at := range hosts {
-		known += fmt.Sprintf("[%s]:%s %s", at, port, host)
+		fmt.Fprintf(&knownHosts, "[%s]:%s %s", at, port, host)
 	}
 	for _, dir := range []string{"remote", "local"} {
 		if err := os.Mkdir(in(dir), 0o700); err != nil {
@@ -56,7 +56,7 @@ func StartSSHD(t *testing.T, hosts []string, systemctl string) *SSHD {
 		}
 	}
 	WriteFile(t, in("authorized"), string(public), 0o600)
-	WriteFile(t, in("known"), known, 0o600)
+	WriteFile(t, in("known"), knownHosts.String(), 0o600)
 	WriteFile(t, in("sshd_config"), conf, 0o600)
 	WriteFile(t, in("ssh_config"), fmt.Sprintf("Host *\nPort %s\nUser %s\nIdentityFile %s\nIdentitiesOnly yes\nUserKnownHostsFile %s\nStrictHostKeyChecking yes\n",
 		port, who.Username, in("user"), in("known")), 0o600)
