@@ -11,8 +11,7 @@ import (
 )
 
 // The record of a release has the headings of its tables. This test checks their meaning: the previous release and this
-// build
-// describe one cluster, and each line must begin with the same cells.
+// build describe one cluster, and each line must begin with the same cells.
 func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 	release := rig.Foreign(t, "tidal-0.8.0")
 	t.Parallel()
@@ -22,6 +21,10 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 		"tables create app --history 1h", "rows put app a/first 1", "rows put app a/second 22 --ttl 1h", "rows put app a/first 333",
 		"tables limit app --size 1GiB", "access grant billing=writer --table app", "roll --only n1 --yes --settle 0s",
 	)
+
+	// 0.8.0 does not know that a table keeps its retention by default, and would show the column KEEP for that alone.
+	administer(t, c, "tables history app --keep 2h")
+
 	for _, line := range []string{
 		"status", "node list", "cluster level", "cluster balance", "access list", "roll --dry-run", "roll show", "roll history",
 		"tables list", "tables show app", "tables limit app", "leases list app",
