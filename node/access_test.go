@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -93,6 +95,36 @@ func TestConfinedClientReachesOnlyItsTablesOnEveryNode(t *testing.T) {
 	}
 	confirmed(d.cl.ResetAccess(ctx, "app"))
 	writes("t", "")
+}
+
+// After all volumes were lost, the applications meet a new cluster before its restore. "Forbidden" would end their watches.
+func TestClientWithoutGrantsAwaitsARestoreOnlyWhileThereIsNoTable(t *testing.T) {
+	t.Parallel()
+	c, ctx := etcdNode{testCluster: newTestCluster(t, "a")}, t.Context()
+	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "writer", Role: "writer"}}})
+	c.start("a")
+	c.ready("a")
+	app, conn := c.streaming("writer", "a"), c.dial("writer")
+
+	wantRefusals := func(ofRow api.Code, ofRange, ofWatch codes.Code) {
+		t.Helper()
+		if _, err := app.Get(ctx, "etcd", "k", client.ReadOptions{}); api.CodeOf(err) != ofRow {
+			t.Errorf("a row: %v, want %s", err, ofRow)
+		}
+		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")}); status.Code(err) != ofRange {
+			t.Errorf("a range: %v, want %s", err, ofRange)
+		}
+		watch, err := pb.NewWatchClient(conn).Watch(ctx)
+		c.must(err)
+		if err = endOf(watch); status.Code(err) != ofWatch {
+			t.Errorf("a watch: %v, want %s", err, ofWatch)
+		}
+	}
+	wantRefusals(api.CodeTableNotFound, codes.FailedPrecondition, codes.Unavailable)
+
+	_, _, err := c.streaming("admin", "a").PutTable(ctx, "other", api.TableSettings{})
+	c.must(err)
+	wantRefusals(api.CodeForbidden, codes.PermissionDenied, codes.PermissionDenied)
 }
 
 func TestGrantsSelectTheEtcdTableAndEndItsStreams(t *testing.T) {

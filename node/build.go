@@ -275,6 +275,7 @@ func (n *node) buildFront() {
 		TableID:         n.cluster.Metadata.TableID,
 		NewID:           newRequestID,
 		Access:          n.accessOf,
+		HasNoTables:     func() bool { return len(n.cluster.View().Tables) == 0 },
 		HasHistory:      n.hasHistory,
 		Limits:          n.limitsOf,
 		Level:           n.level,

@@ -186,7 +186,7 @@ func (pl *Placement) awaitHandOver(ctx context.Context, t *wire.Table, w *wire.H
 		route, _ := pl.peers.Find(t.Name)
 		switch {
 		case route.Table != t.ID:
-			return noTable(t.Name)
+			return apierr.NoTable(t.Name)
 		case route.Owner == "" || route.Owner == told:
 		case told != "" && w.To != "" && route.Owner != w.To:
 			return apierr.Conflict("table %s went to node %s, and not to node %s", t.Name, route.Owner, w.To)

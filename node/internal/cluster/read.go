@@ -103,7 +103,7 @@ func (md *Metadata) Named(ctx context.Context, name string) (*wire.Table, error)
 	if t, ok := md.View().TableNamed(name); ok {
 		return t, nil
 	}
-	return nil, noTable(name)
+	return nil, apierr.NoTable(name)
 }
 
 // TableID is like Named but returns only the id.
@@ -113,13 +113,6 @@ func (md *Metadata) TableID(ctx context.Context, name string) (api.TableID, erro
 		return 0, err
 	}
 	return t.ID, nil
-}
-
-func noTable(name string) *api.Error {
-	return &api.Error{
-		Code: api.CodeTableNotFound, Message: "there is no table " + name,
-		Hint: "GET /v1/tables lists the tables; wait for the restore of a lost table, and make a new one with PUT /v1/tables/" + name,
-	}
 }
 
 // rollContact holds the last contact with a roll's lock holder, on the meta leader's monotonic clock

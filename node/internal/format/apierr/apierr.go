@@ -34,3 +34,11 @@ func Message(err error) string {
 	}
 	return err.Error()
 }
+
+// NoTable returns the error for a table that does not exist.
+func NoTable(name string) *api.Error {
+	return &api.Error{
+		Code: api.CodeTableNotFound, Message: "there is no table " + name,
+		Hint: "GET /v1/tables lists the tables; wait for the restore of a lost table, and make a new one with PUT /v1/tables/" + name,
+	}
+}

@@ -12,6 +12,8 @@ import (
 	"tidal/node/internal/rows/kv"
 )
 
+const watchMethod = "etcdserverpb.Watch/Watch"
+
 type handler func(context.Context, *call) error
 
 // method is one call of the API.
@@ -44,7 +46,7 @@ func methods() []method {
 		rows("KV/Compact", unary((*call).compact), "/kv/compaction"),
 		other("KV/RangeStream", instead("read in pages with Range")),
 
-		{name: "etcdserverpb.Watch/Watch", paths: []string{"/watch"}, rows: true, streams: true, waits: true, serve: serveWatch},
+		{name: watchMethod, paths: []string{"/watch"}, rows: true, streams: true, waits: true, serve: serveWatch},
 
 		rows("Lease/LeaseGrant", unary((*call).grant), "/lease/grant"),
 		rows("Lease/LeaseRevoke", unary((*call).revoke), "/lease/revoke", "/kv/lease/revoke"),

@@ -154,6 +154,10 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 		c.Caller, err = s.o.Rows.EtcdCaller(principal)
 		ctx, c.record = c.track(ctx, begun)
 	}
+	// The cluster has no tables and no grants for this client, so no request is read that could show whether the watch resumes.
+	if m.name == watchMethod && api.CodeOf(err) == api.CodeTableNotFound {
+		err = watchAwaitsRestore(c.Table)
+	}
 	if err == nil {
 		err = c.execute(kv.ForEtcd(ctx), m, client)
 	}

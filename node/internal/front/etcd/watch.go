@@ -186,7 +186,7 @@ func (w *watchCall) create(ctx context.Context, id watch.ID, spec watch.Watch) e
 	// A watch that resumes has seen the table before, so the table is lost and not new. A final error
 	// would end the watch for good. Once the table is restored it gets "compacted", and reads again.
 	if api.CodeOf(err) == api.CodeTableNotFound && spec.Start > 1 {
-		return &api.Error{Code: api.CodeNotReady, Message: "the table " + w.Table + " is gone, and the watch waits for its restore"}
+		return watchAwaitsRestore(w.Table)
 	}
 	if err != nil {
 		return err
@@ -196,6 +196,11 @@ func (w *watchCall) create(ctx context.Context, id watch.ID, spec watch.Watch) e
 	case <-ctx.Done():
 	}
 	return nil
+}
+
+// watchAwaitsRestore returns an error after which etcd's clients try the watch again.
+func watchAwaitsRestore(table string) error {
+	return &api.Error{Code: api.CodeNotReady, Message: "the table " + table + " is gone, and the watch waits for its restore"}
 }
 
 func watchOf(req *pb.WatchCreateRequest) watch.Watch {

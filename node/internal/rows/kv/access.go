@@ -28,7 +28,8 @@ const nodePrefix = "node/"
 func IsNode(p api.Principal) bool { return strings.HasPrefix(p.Name, nodePrefix) }
 
 // Authorize returns a forbidden error unless the principal has a role on the table. The grants of a confined client
-// take the place of its certificate's role, except that only a certificate makes an admin.
+// take the place of its certificate's role, except that only a certificate makes an admin. In a cluster without tables,
+// the error for a client without grants is table-not-found.
 func (s *Service) Authorize(p api.Principal, table string, need api.Role) error {
 	a := s.o.Access(p)
 	if a == nil || need == api.RoleAdmin || p.Role == api.RoleNone {
@@ -41,6 +42,9 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 	if err := api.CheckTable(table); err != nil {
 		return err
 	}
+	if s.mayAwaitRestore(a) {
+		return apierr.NoTable(table)
+	}
 	e := &api.Error{
 		Code:    api.CodeForbidden,
 		Message: fmt.Sprintf("%s has no grant on table %s", p.Name, table),
@@ -50,6 +54,13 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 		e.Message = fmt.Sprintf("%s has the role %s on table %s: this request needs the role %s", p.Name, have, table, need)
 	}
 	return e
+}
+
+// mayAwaitRestore reports whether a client's grants may have been lost together with all tables. A restore brings the grants
+// back before the first table. Until then the client learns that its table is missing, because applications give up after
+// "forbidden". The request is refused either way, and a cluster without tables has no name to hide.
+func (s *Service) mayAwaitRestore(a *api.Access) bool {
+	return len(a.Grants) == 0 && s.o.HasNoTables != nil && s.o.HasNoTables()
 }
 
 // Confinement returns the grants that limit what lists show to the principal, or nil if they show all. An admin sees
@@ -74,7 +85,7 @@ func (s *Service) Visible(p api.Principal) func(table string) bool {
 // EtcdCaller returns the caller of a client's etcd calls, which name no table.
 func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
 	c := Caller{Principal: p, Table: api.DefaultEtcdTable, etcd: true}
-	if a := s.o.Access(p); a != nil {
+	if a := s.o.Access(p); a != nil && !s.mayAwaitRestore(a) {
 		c.Table = a.Etcd
 	}
 	if c.Table == "" {
