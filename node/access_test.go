@@ -122,7 +122,13 @@ func TestClientWithoutGrantsAwaitsARestoreOnlyWhileThereIsNoTable(t *testing.T) 
 	}
 	wantRefusals(api.CodeTableNotFound, codes.FailedPrecondition, codes.Unavailable)
 
-	_, _, err := c.streaming("admin", "a").PutTable(ctx, "other", api.TableSettings{})
+	proxied := c.startProxy(client.Options{Endpoints: []string{c.url("a")}, TLS: c.keys("writer").NodeTLS("")})
+	_, err := pb.NewKVClient(proxied.conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+	if status.Code(err) != codes.FailedPrecondition {
+		t.Errorf("a range through a proxy: %v", err)
+	}
+
+	_, _, err = c.streaming("admin", "a").PutTable(ctx, "other", api.TableSettings{})
 	c.must(err)
 	wantRefusals(api.CodeForbidden, codes.PermissionDenied, codes.PermissionDenied)
 }
