@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -111,12 +111,12 @@ func TestClientWithoutGrantsAwaitsARestoreOnlyWhileThereIsNoTable(t *testing.T) 
 		if _, err := app.Get(ctx, "etcd", "k", client.ReadOptions{}); api.CodeOf(err) != ofRow {
 			t.Errorf("a row: %v, want %s", err, ofRow)
 		}
-		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")}); status.Code(err) != ofRange {
+		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")}); grpcstatus.Code(err) != ofRange {
 			t.Errorf("a range: %v, want %s", err, ofRange)
 		}
 		watch, err := pb.NewWatchClient(conn).Watch(ctx)
 		c.must(err)
-		if err = endOf(watch); status.Code(err) != ofWatch {
+		if err = endOf(watch); grpcstatus.Code(err) != ofWatch {
 			t.Errorf("a watch: %v, want %s", err, ofWatch)
 		}
 	}
@@ -124,7 +124,7 @@ func TestClientWithoutGrantsAwaitsARestoreOnlyWhileThereIsNoTable(t *testing.T) 
 
 	proxied := c.startProxy(client.Options{Endpoints: []string{c.url("a")}, TLS: c.keys("writer").NodeTLS("")})
 	_, err := pb.NewKVClient(proxied.conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
-	if status.Code(err) != codes.FailedPrecondition {
+	if grpcstatus.Code(err) != codes.FailedPrecondition {
 		t.Errorf("a range through a proxy: %v", err)
 	}
 
