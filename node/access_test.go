@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
@@ -111,24 +112,22 @@ func TestClientWithoutGrantsAwaitsARestoreOnlyWhileThereIsNoTable(t *testing.T) 
 		if _, err := app.Get(ctx, "etcd", "k", client.ReadOptions{}); api.CodeOf(err) != ofRow {
 			t.Errorf("a row: %v, want %s", err, ofRow)
 		}
-		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")}); grpcstatus.Code(err) != ofRange {
-			t.Errorf("a range: %v, want %s", err, ofRange)
-		}
-		watch, err := pb.NewWatchClient(conn).Watch(ctx)
-		c.must(err)
-		if err = endOf(watch); grpcstatus.Code(err) != ofWatch {
-			t.Errorf("a watch: %v, want %s", err, ofWatch)
+
+		proxied := c.startProxy(client.Options{Endpoints: []string{c.url("a")}, TLS: c.keys("writer").NodeTLS("")})
+		for way, through := range map[string]*grpc.ClientConn{"at a node": conn, "through a proxy": proxied.conn} {
+			if _, err := pb.NewKVClient(through).Range(ctx, &pb.RangeRequest{Key: []byte("k")}); grpcstatus.Code(err) != ofRange {
+				t.Errorf("a range %s: %v, want %s", way, err, ofRange)
+			}
+			watch, err := pb.NewWatchClient(through).Watch(ctx)
+			c.must(err)
+			if err = endOf(watch); grpcstatus.Code(err) != ofWatch {
+				t.Errorf("a watch %s: %v, want %s", way, err, ofWatch)
+			}
 		}
 	}
 	wantRefusals(api.CodeTableNotFound, codes.FailedPrecondition, codes.Unavailable)
 
-	proxied := c.startProxy(client.Options{Endpoints: []string{c.url("a")}, TLS: c.keys("writer").NodeTLS("")})
-	_, err := pb.NewKVClient(proxied.conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})
-	if grpcstatus.Code(err) != codes.FailedPrecondition {
-		t.Errorf("a range through a proxy: %v", err)
-	}
-
-	_, _, err = c.streaming("admin", "a").PutTable(ctx, "other", api.TableSettings{})
+	_, _, err := c.streaming("admin", "a").PutTable(ctx, "other", api.TableSettings{})
 	c.must(err)
 	wantRefusals(api.CodeForbidden, codes.PermissionDenied, codes.PermissionDenied)
 }

@@ -47,6 +47,9 @@ type cluster struct {
 	failure   error       // of the last refresh
 	refusal   *api.Error  // nil unless every node has refused the last refresh
 	tables    map[string]knownTable
+
+	// mayAwaitRestore is set if the client has no grants, and the nodes have not shown that the cluster has a table.
+	mayAwaitRestore bool
 }
 
 type knownTable struct {
@@ -143,6 +146,13 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	if err != nil {
 		return err
 	}
+
+	var access *api.Access
+	if own := slices.IndexFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }); own >= 0 {
+		access = &list.Clients[own]
+	}
+	mayAwaitRestore := access != nil && len(access.Grants) == 0 && !k.isRefusedATable(ctx)
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.clusterID.IsZero() && k.clusterID != status.ClusterID {
@@ -150,16 +160,21 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	}
 	k.clusterID = status.ClusterID
 	k.caller = list.Caller
-	k.access = nil
+	k.access = access
+	k.mayAwaitRestore = mayAwaitRestore
 	k.heard = time.Now()
-	if own := slices.IndexFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }); own >= 0 {
-		k.access = &list.Clients[own]
-	}
 	if !status.Ready {
 		return notReady(&status)
 	}
 	k.served = k.heard
 	return nil
+}
+
+// isRefusedATable reports whether the nodes answer this client with "forbidden". A client without grants may not list the
+// tables, but it gets table-not-found instead while the cluster has none.
+func (k *cluster) isRefusedATable(ctx context.Context) bool {
+	_, err := k.c.Table(ctx, api.DefaultEtcdTable)
+	return api.CodeOf(err) == api.CodeForbidden
 }
 
 // notReady names only the codes of the reasons: their details change, and each new error is logged.
@@ -209,6 +224,13 @@ func (k *cluster) accessOf(api.Principal) *api.Access {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.access
+}
+
+// hasNoTables implements kv.Options.HasNoTables.
+func (k *cluster) hasNoTables() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.mayAwaitRestore
 }
 
 func (k *cluster) id() api.ClusterID {

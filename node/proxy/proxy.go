@@ -99,7 +99,7 @@ func newRows(cluster *cluster, log *slog.Logger) *kv.Service {
 	memory := quota.ProcessMemory()
 	return kv.New(kv.Options{
 		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Memory: memory, Log: log}), Memory: memory,
-		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
+		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, HasNoTables: cluster.hasNoTables, NewID: newID,
 		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
 		Limits: func(string) api.TableLimits {
 			return api.TableLimits{TxnOps: api.MaxTxnOps, RequestBytes: api.MaxRequestBytes}

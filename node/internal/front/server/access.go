@@ -41,9 +41,6 @@ func (x *exchange) listAccess() error {
 	}
 	if own := x.s.o.Rows.Confinement(x.principal); own != nil {
 		list = []api.Access{*own}
-		if x.s.o.Rows.MayAwaitRestore(own) {
-			list = []api.Access{} // A proxy that saw an empty record would answer "forbidden" itself, without asking a node.
-		}
 	}
 	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list, NoAccess: x.s.o.Defaults.Defaults().NoAccess})
 }

@@ -42,7 +42,7 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 	if err := api.CheckTable(table); err != nil {
 		return err
 	}
-	if s.MayAwaitRestore(a) {
+	if s.mayAwaitRestore(a) {
 		return apierr.NoTable(table)
 	}
 	e := &api.Error{
@@ -56,10 +56,10 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 	return e
 }
 
-// MayAwaitRestore reports whether a client's grants may have been lost together with all tables. A restore brings the grants
+// mayAwaitRestore reports whether a client's grants may have been lost together with all tables. A restore brings the grants
 // back before the first table. Until then the client learns that its table is missing, because applications give up after
 // "forbidden". The request is refused either way, and a cluster without tables has no name to hide.
-func (s *Service) MayAwaitRestore(a *api.Access) bool {
+func (s *Service) mayAwaitRestore(a *api.Access) bool {
 	return len(a.Grants) == 0 && s.o.HasNoTables != nil && s.o.HasNoTables()
 }
 
@@ -85,7 +85,7 @@ func (s *Service) Visible(p api.Principal) func(table string) bool {
 // EtcdCaller returns the caller of a client's etcd calls, which name no table.
 func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
 	c := Caller{Principal: p, Table: api.DefaultEtcdTable, etcd: true}
-	if a := s.o.Access(p); a != nil && !s.MayAwaitRestore(a) {
+	if a := s.o.Access(p); a != nil && !s.mayAwaitRestore(a) {
 		c.Table = a.Etcd
 	}
 	if c.Table == "" {

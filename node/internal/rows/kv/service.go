@@ -69,7 +69,7 @@ type Options struct {
 	NewID func() api.RequestID
 	// Access returns the grants of a client in this node's metadata, or nil if the client is not confined.
 	Access func(api.Principal) *api.Access
-	// HasNoTables reports whether this node's metadata has no table at all. It is nil in a proxy, which leaves that to the nodes.
+	// HasNoTables reports whether the cluster has no table at all, as far as this node or proxy knows. It may be nil.
 	HasNoTables func() bool
 	// HasHistory reports whether this node knows a table as a history table.
 	HasHistory func(table string) bool
