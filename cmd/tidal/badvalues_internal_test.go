@@ -181,6 +181,7 @@ func badValues() map[string][]wrong {
 		"roll rollback --binary": each("takes no --binary", "text"), "roll rollback --upgrade-to": each("takes no --upgrade-to", "v2"), "--by-zone": text, "--allow-unavailable": text,
 		"--stop-unchecked":      each("--stop-unchecked goes with", "etcd"),
 		"--disposable":          text,
+		"--change":              text,
 		"--allow-data-loss":     text,
 		"--allow-config-change": text,
 		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"), "roll init --shares-hosts": text, "roll init --append": text,

@@ -43,6 +43,7 @@ type Request struct {
 	AllowDataLoss      bool // No key of the operator's file sets it, because each loss is a decision of its own.
 	Disposable         []string
 	AllowConfigChange  *bool
+	Changes            []string // No key of the operator's file sets it, because a change is named for one roll.
 	UpgradeTo          string
 	BinaryFile         *string
 	Driver             *string
@@ -95,6 +96,7 @@ func optionsOf(request Request, t contexts.Target) (plans.Options, error) {
 		AllowDataLoss:      request.AllowDataLoss,
 		Disposable:         slices.Concat(file.Disposable, request.Disposable),
 		AllowConfigChange:  givenOr(request.AllowConfigChange),
+		Changes:            request.Changes,
 		Driver:             givenOr(request.Driver, file.Driver, DefaultDriver),
 		Command:            roll.Preset(commandOrPreset),
 		HookBefore:         givenOr(request.HookBefore, file.HookBefore),

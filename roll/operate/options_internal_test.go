@@ -36,6 +36,7 @@ func TestEachFieldOfARequestChangesOnlyItsOwnOption(t *testing.T) {
 		{Request{Stall: new("1h")}, func(o *plans.Options) { o.Stall = time.Hour }},
 		{Request{AllowUnavailable: new(true)}, func(o *plans.Options) { o.AllowUnavailable = true }},
 		{Request{AllowConfigChange: new(true)}, func(o *plans.Options) { o.AllowConfigChange = true }},
+		{Request{Changes: []string{"a"}}, func(o *plans.Options) { o.Changes = []string{"a"} }},
 		{Request{UpgradeTo: "v1.0.0"}, func(o *plans.Options) { o.Version = "v1.0.0" }},
 		{Request{If: new("true")}, func(o *plans.Options) { o.If = "true" }},
 		{Request{HookBefore: new("true")}, func(o *plans.Options) { o.HookBefore = "true" }},

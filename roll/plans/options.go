@@ -68,6 +68,9 @@ type Options struct {
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
+	// Changes names the settings and files that the restarts may change: those of --change, those that the
+	// operator has confirmed, and the settings that are known to differ in an accepted file. Ask it with AcceptsChange.
+	Changes []string `json:"changes,omitempty"`
 	// Trial is the time for which the first node must stay up before the second one is stopped. The
 	// last node must stay up equally long before the roll ends. The Settle time counts towards this
 	// period.

@@ -55,6 +55,7 @@ type rollFlags struct {
 	allowDataLoss      bool
 	disposable         cli.StringSlice
 	allowConfigChange  bool
+	changes            cli.StringSlice
 	upgradeTo          string
 	binary             string
 	driver             string
@@ -155,6 +156,11 @@ func planFlags(flags *rollFlags) []cli.Flag {
 			Name:        "disposable",
 			Destination: &flags.disposable,
 			Usage:       "`NAME` of a stream or a table that may be unavailable, and may lose its data (may be repeated)",
+		},
+		&cli.StringSliceFlag{
+			Name:        "change",
+			Destination: &flags.changes,
+			Usage:       "`NAME` of a setting or a file that you have changed, and that the restarts shall load (may be repeated)",
 		},
 		&cli.BoolFlag{
 			Name:        flagAllowConfigChange,
@@ -293,6 +299,7 @@ func requestOf(c *cli.Context, flags *rollFlags) operate.Request {
 		AllowDataLoss:      flags.allowDataLoss,
 		Disposable:         flags.disposable.Value(),
 		AllowConfigChange:  ifGiven(c, flagAllowConfigChange, flags.allowConfigChange),
+		Changes:            flags.changes.Value(),
 		UpgradeTo:          flags.upgradeTo,
 		BinaryFile:         ifGiven(c, flagBinary, flags.binary),
 		Driver:             ifGiven(c, flagDriver, flags.driver),

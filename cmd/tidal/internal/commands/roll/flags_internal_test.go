@@ -27,6 +27,7 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 		"--allow-unavailable":       {AllowUnavailable: new(true)},
 		"--allow-unavailable=false": {AllowUnavailable: new(false)},
 		"--allow-config-change":     {AllowConfigChange: new(true)},
+		"--change maxmemory":        {Changes: []string{"maxmemory"}},
 		"--upgrade-to v1.0.0":       {UpgradeTo: "v1.0.0"},
 		"--binary new":              {BinaryFile: new("new")},
 		"--driver exec":             {Driver: new("exec")},
