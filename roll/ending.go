@@ -81,6 +81,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error)
 		report.Outdated = r.condition.stillOutdated(ctx)
 	}
 	r.comparison.addTo(report)
+	r.handovers.addTo(report)
 	r.addNeighbours(report)
 	report.LimitPackages()
 	r.canaryWatch.addTo(report)
@@ -211,6 +212,7 @@ func (r *Runner) addNeighbours(report *reports.Report) {
 			outcome.Node = name + "/" + outcome.Node
 			report.Outcomes = append(report.Outcomes, outcome)
 		}
+		report.LongestHold = reports.LongerHold(report.LongestHold, ofNeighbour.LongestHold)
 		for _, note := range ofNeighbour.NotCompared {
 			report.NotCompared = append(report.NotCompared, "in cluster "+name+" "+note)
 		}

@@ -10,6 +10,7 @@ import (
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
 	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // handovers takes the roll's part in the handovers of another system. It runs the operator's hooks, and keeps in the
@@ -26,7 +27,8 @@ type handovers struct {
 
 	mu struct {
 		sync.Mutex
-		byNode map[string]HandoverRecord
+		byNode      map[string]HandoverRecord
+		longestHold *reports.Hold
 	}
 }
 
@@ -117,6 +119,20 @@ func (h *handovers) RecordHold(ctx context.Context, node string, isHolding bool)
 	changed := h.recordOf(node)
 	changed.HoldsPoolers = isHolding
 	return h.record(ctx, node, changed)
+}
+
+// ReportHold implements system.HandoverWatcher.
+func (h *handovers) ReportHold(hold *reports.Hold) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.longestHold = reports.LongerHold(h.mu.longestHold, hold)
+}
+
+// addTo adds the longest hold of this run to a report.
+func (h *handovers) addTo(report *reports.Report) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	report.LongestHold = h.mu.longestHold
 }
 
 // Say implements system.HandoverWatcher.

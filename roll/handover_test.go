@@ -12,6 +12,7 @@ import (
 	"tidal/roll"
 	"tidal/roll/internal/system"
 	"tidal/roll/plans"
+	"tidal/roll/reports"
 )
 
 // handingOver is a cluster whose node a hands over to b, as a built-in profile would.
@@ -56,6 +57,8 @@ func TestHookAfterAHandoverRunsUntilItHasSucceeded(t *testing.T) {
 		cluster.during = func(ctx context.Context) error {
 			err := cluster.watcher.RecordHold(ctx, "a", true)
 			whileHeld = cluster.recordOfLeader()
+			cluster.watcher.ReportHold(&reports.Hold{TotalMS: 1800})
+			cluster.watcher.ReportHold(&reports.Hold{TotalMS: 1700})
 			return err
 		}
 
@@ -83,8 +86,12 @@ func TestHookAfterAHandoverRunsUntilItHasSucceeded(t *testing.T) {
 		}
 
 		hookFailure = nil
-		if _, err = cluster.run(t, plans.Options{}, withHooks); err != nil {
+		report, err := cluster.run(t, plans.Options{}, withHooks)
+		if err != nil {
 			t.Fatal(err)
+		}
+		if report.LongestHold == nil || report.LongestHold.TotalMS != 1800 {
+			t.Errorf("the report has the hold %+v", report.LongestHold)
 		}
 		if want := []string{"before a b", "after a b true", "after a b false"}; !slices.Equal(calls, want) {
 			t.Errorf("the hooks have run as %q", calls)

@@ -104,6 +104,7 @@ func (e *EarlierRuns) AddTo(r *Report) {
 	r.P99Before = was.P99Before
 	r.Canary = e.joinCanaries(r.Canary, was.Canary)
 	r.Route = e.joinCanaries(r.Route, was.Route)
+	r.LongestHold = LongerHold(r.LongestHold, was.LongestHold)
 }
 
 // mergeGaps combines the descriptions of what is missing from a node's figures in the earlier runs

@@ -32,6 +32,8 @@ type Report struct {
 	Canary *canary.Report `json:"canary,omitempty"`
 	// Route holds the results of Canary.Route, if there was one. Refused does not include its failures.
 	Route *canary.Report `json:"route,omitempty"`
+	// LongestHold is set if poolers have held their clients during a handover that has succeeded.
+	LongestHold *Hold `json:"longest_hold,omitempty"`
 	// Epoch is the epoch of the run that wrote the report. The figures include all earlier runs.
 	Epoch uint64 `json:"epoch,omitempty"`
 	// Unknown holds an explanation if the effect on clients was not measured. Refused is then

@@ -106,12 +106,26 @@ type PoolerProcess struct {
 	// "replica", or an error.
 	Target []string
 
-	Hold    HoldState
-	HeldFor time.Duration
+	Hold  HoldState
+	Times HoldTimes
 	// WasSignalled is set if the guard has had to resume by a signal, to which PgBouncer gives no answer.
 	WasSignalled bool
 	Pool         PoolVerdict
 }
+
+// HoldTimes has the moments of a hold, as times since the boot of the pooler's machine. One that has not come is 0.
+type HoldTimes struct {
+	// Began precedes PAUSE, and Drained is the end of the last transaction.
+	Began, Drained time.Duration
+	// LastAstray is the end of the guard's last look at the target that found no new primary.
+	LastAstray time.Duration
+	Resumed    time.Duration
+	// Reported is the moment at which the machine has sent this answer.
+	Reported time.Duration
+}
+
+// HeldFor returns the length of a hold that has ended, and otherwise 0.
+func (t HoldTimes) HeldFor() time.Duration { return max(0, t.Resumed-t.Began) }
 
 // Row is a row of a table, by the names of its columns.
 type Row map[string]string
@@ -152,14 +166,14 @@ func (p Pooler) Prepare(ctx context.Context, terms HoldTerms) ([]PoolerProcess, 
 	return p.run(ctx, "prepare", terms, LongestCacheWait+guardPatience)
 }
 
-// Hold follows Prepare, and waits until the guards have paused the pooler or have given up. It fills Hold, and for
-// HoldFoundBusy also Servers. After an error, the pooler may be paused until the limit.
+// Hold follows Prepare, and waits until the guards have paused the pooler or have given up. It fills Hold and Times,
+// and for HoldFoundBusy also Servers. After an error, the pooler may be paused until the limit.
 func (p Pooler) Hold(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
 	return p.run(ctx, "hold", terms, terms.Limit/2)
 }
 
 // AwaitEnd waits until the guards have resumed the pooler and have found its pool on the new primary. It replaces them if
-// they were killed. It fills Hold, HeldFor, WasSignalled and Pool.
+// they were killed. It fills Hold, Times, WasSignalled and Pool.
 func (p Pooler) AwaitEnd(ctx context.Context, terms HoldTerms) ([]PoolerProcess, error) {
 	return p.run(ctx, "await", terms, terms.Limit+guardPatience)
 }
@@ -239,10 +253,22 @@ func (p *PoolerProcess) readSection(name string, lines []string) {
 		p.Target = lines
 	case "state":
 		p.Hold = HoldState(lines[0])
-	case "duration":
-		units, _ := strconv.Atoi(lines[0]) // The duration is only reported.
-		p.HeldFor = time.Duration(units) * poolerTimeUnit
+	case "began":
+		p.Times.Began = parseMoment(lines[0])
+	case "drained":
+		p.Times.Drained = parseMoment(lines[0])
+	case "astray":
+		p.Times.LastAstray = parseMoment(lines[0])
+	case "resumed":
+		p.Times.Resumed = parseMoment(lines[0])
+	case "reported":
+		p.Times.Reported = parseMoment(lines[0])
 	}
+}
+
+func parseMoment(text string) time.Duration {
+	units, _ := strconv.ParseInt(text, 10, 64) // The times are only reported, and decide nothing.
+	return time.Duration(units) * poolerTimeUnit
 }
 
 // parseTable reads a line of headings and a line for each row, with tabs between the columns.

@@ -16,6 +16,9 @@ session= has_tls_of_pooler=
 export HOME=/nonexistent LC_ALL=C PGAPPNAME=tidal PGCONNECT_TIMEOUT=2
 cd / || exit 2
 
+# Debian's /usr/bin/psql is a Perl script, which takes several times as long to start as the program that it calls.
+for folder in /usr/lib/postgresql/1[1-9]/bin /usr/lib/postgresql/[2-9][0-9]/bin; do PATH=$folder:$PATH; done
+
 # systemd may kill all processes of a login when it ends, unless they are in a scope of their own.
 launch_guard() {
 	scope='systemd-run --quiet --scope --collect --description=tidal-hold'
@@ -31,6 +34,7 @@ launch_guard() {
 read_file_of_hold() { cat "$holds/$pid/$1" 2>/dev/null; }
 has_guard() { [ -e "$holds/$pid/lock" ] && ! flock -n "$holds/$pid/lock" true; }
 is_running() { case $(read_file_of_hold state) in starting | ready | pausing | held) ;; *) return 1 ;; esac; }
+is_about_to_hold() { case $(read_file_of_hold state) in starting | ready | pausing) ;; *) return 1 ;; esac; }
 is_holding() { [ -e "$holds/$pid/order" ] && is_running; }
 
 # Several clusters can share a pooler, and the roll of one must not steer the guards of another.
@@ -96,10 +100,11 @@ order_end() { if is_own_hold && is_running; then : >"$holds/$pid/cancel"; fi; }
 
 print_hold() {
 	is_own_hold || return 0
-	for file in state duration servers signalled pool failure; do
+	(cd "$holds/$pid" && for file in state began drained astray resumed servers signalled pool failure; do
 		echo "== $file"
-		read_file_of_hold $file
-	done
+		[ ! -e $file ] || while IFS= read -r line; do print_lines "$line"; done <$file
+	done)
+	print_lines '== reported' "$(now)"
 }
 
 has_patience() { [ "$(now)" -lt "$give_up_at" ]; }
@@ -110,7 +115,7 @@ await_readiness() {
 }
 
 await_pause() {
-	while is_own_hold && is_running && [ "$(read_file_of_hold state)" != held ] && has_patience; do sleep 0.02; done
+	while is_own_hold && is_about_to_hold && has_patience; do sleep 0.01; done
 	print_hold
 }
 
@@ -146,6 +151,9 @@ for_each_process_alone() {
 	for_each_process "$1"
 	exec 8>&-
 }
+
+# All clients wait for these two actions, so on a busy machine they must not wait for a processor themselves.
+case $action in guard | hold) renice -n -10 -p $$ >/dev/null 2>&1 ;; esac
 
 if [ "$action" = guard ]; then
 	choose_process "${10}" "${11}"

@@ -86,7 +86,7 @@ resume() {
 		esac
 	fi
 
-	store duration $(($(now) - $(cat began)))
+	store resumed "$(now)"
 	store state "$outcome"
 }
 
@@ -113,6 +113,7 @@ pause() {
 	store state pausing
 	answer=$(ask_on_new_connection "$drain_limit" PAUSE)
 	code_of_pause=$?
+	now >drained
 
 	# After a refusal, any pause is that of somebody else, and must not be lifted.
 	if print_lines "$answer" | says_already_paused; then
@@ -129,6 +130,7 @@ pause() {
 	drain=$(judge_drain)
 	while [ "$drain" = busy ] && [ $code_of_pause = 0 ] && [ "$(now)" -lt $((began + drain_limit)) ]; do
 		sleep 0.05 9>&-
+		now >drained
 		drain=$(judge_drain)
 	done
 
@@ -155,10 +157,12 @@ pause_on_order() {
 	if may_go_on && state_is ready && has_spare; then pause; fi
 }
 
-# await_new_primary INTERVAL fails at the deadline, and if the hold was cancelled or replaced.
+# await_new_primary INTERVAL fails at the deadline, and if the hold was cancelled or replaced. The file `astray` has the
+# end of the last look that failed. From then on, the clients wait for tidal alone.
 await_new_primary() {
 	while may_go_on; do
 		leads_to_new_primary && return
+		now >astray
 		sleep "$1" 9>&-
 	done
 	return 1
@@ -169,7 +173,7 @@ end_hold() {
 	starting | ready) store state cancelled ;;
 	pausing) resume cancelled ;;
 	held)
-		if await_new_primary 0.1; then
+		if await_new_primary 0.05; then
 			resume routed
 		elif is_wanted; then
 			resume overdue

@@ -22,14 +22,16 @@ pgbouncer
 72
 == state
 routed
-== duration
-215
+== began
+100
+== resumed
+315
 == failure`
 
 func TestAnswerOfAPoolerIsReadForEachProcess(t *testing.T) {
 	want := []PoolerProcess{
 		{SystemUser: "postgres", Socket: "/run/one/.s.PGSQL.6432", PID: "71", IsPaused: true, Databases: []Row{{"name": "app", "host": "", "port": "5000"}}},
-		{SystemUser: "pgbouncer", Socket: "/run/two/.s.PGSQL.6432", PID: "72", Hold: HoldWasRouted, HeldFor: 2150 * time.Millisecond},
+		{SystemUser: "pgbouncer", Socket: "/run/two/.s.PGSQL.6432", PID: "72", Hold: HoldWasRouted, Times: HoldTimes{Began: time.Second, Resumed: 3150 * time.Millisecond}},
 	}
 	if got := parsePoolerProcesses(outputForTwoProcesses); !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)

@@ -77,7 +77,7 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 	ended := p.require(p.AwaitEnd, machine.HoldWasRouted)
 
 	p.requirePaused(false)
-	if ended.WasSignalled || ended.HeldFor != 3*time.Second || ended.Pool != machine.PoolHasFollowed || p.count("RECONNECT") > 0 {
+	if ended.WasSignalled || ended.Times.HeldFor() != 3*time.Second || ended.Pool != machine.PoolHasFollowed || p.count("RECONNECT") > 0 {
 		t.Errorf("the hold has ended with %+v", ended)
 	}
 	if processes := p.count("login") - loginsBefore; processes != 1 {
@@ -85,6 +85,45 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 	}
 	if p.read("dns_max_ttl") != "15" || p.count("SHOW DNS_HOSTS") > 0 {
 		t.Error("the guard has dealt with the cache, although the target is no name")
+	}
+}
+
+func TestGuardNotesEachMomentOfItsHold(t *testing.T) {
+	p := newStandInPooler(t)
+	p.setServers("app active 10.0.0.9 0")
+	p.require(p.Prepare, machine.HoldIsReady)
+	p.set(p.fileOfHold("order"), "")
+	p.awaitRounds("SHOW SERVERS")
+
+	p.setClock(time.Second)
+	p.awaitRounds("SHOW SERVERS")
+	p.setServers()
+	p.awaitFile(p.fileOfHold("state"), "held")
+
+	p.setClock(3 * time.Second)
+	p.requireStillHeld()
+	p.set("server.", newPrimary)
+	p.awaitFile(p.fileOfHold("state"), "routed")
+	p.setClock(4 * time.Second)
+
+	const start = 1000 * time.Second
+	wanted := machine.HoldTimes{
+		Began: start, Drained: start + time.Second, LastAstray: start + 3*time.Second, Resumed: start + 3*time.Second, Reported: start + 4*time.Second,
+	}
+	if ended := p.require(p.AwaitEnd, machine.HoldWasRouted); ended.Times != wanted {
+		t.Errorf("the times are %+v, want %+v", ended.Times, wanted)
+	}
+}
+
+func TestDebiansOwnPsqlIsPreferredToItsWrapper(t *testing.T) {
+	p := newStandInPooler(t)
+	p.set("postgresql/15/bin/psql", p.read("psql"))
+	for _, slowOrOld := range []string{"psql", "postgresql/9.6/bin/psql", "postgresql/10/bin/psql"} {
+		p.set(slowOrOld, "#!/bin/sh\nexit 2")
+	}
+
+	if process := p.run(p.Look); process.Failure != "" {
+		t.Errorf("the look has failed: %s", process.Failure)
 	}
 }
 

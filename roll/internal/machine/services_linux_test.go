@@ -57,7 +57,7 @@ func (fakeShell) Fill(command string) (string, error) { return command, nil }
 
 func (s fakeShell) Run(ctx context.Context, line string, _ time.Duration) machine.Result {
 	intoFolder := strings.NewReplacer("/proc/", s.dir+"/proc/", "/var/lib/", s.dir+"/", "/etc/dnf/", s.dir+"/dnf.d/",
-		"/usr/share/dnf5/", s.dir+"/dnf5/", "/run/tidal-hold", s.dir+"/holds")
+		"/usr/share/dnf5/", s.dir+"/dnf5/", "/run/tidal-hold", s.dir+"/holds", "/usr/lib/postgresql/", s.dir+"/postgresql/")
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", intoFolder.Replace(line))
 	cmd.Env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH")}
 	output, err := cmd.Output()

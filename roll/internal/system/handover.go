@@ -3,6 +3,8 @@ package system
 import (
 	"cmp"
 	"context"
+
+	"tidal/roll/reports"
 )
 
 // HandoverWatcher is the part that a running roll takes in a handover. Its errors are of the type *GivenUpError.
@@ -12,6 +14,8 @@ type HandoverWatcher interface {
 	AfterHandover(ctx context.Context, node, successor string, isDone bool) error
 	// RecordHold notes in the journal whether the poolers may be holding their clients.
 	RecordHold(ctx context.Context, node string, isHolding bool) error
+	// ReportHold offers a hold that has ended for the report, which keeps the longest.
+	ReportHold(hold *reports.Hold)
 	// Say tells the operator something about a node.
 	Say(node, text string)
 }
@@ -56,4 +60,5 @@ type nobodyWatches struct{}
 func (nobodyWatches) BeforeHandover(context.Context, string, string) error      { return nil }
 func (nobodyWatches) AfterHandover(context.Context, string, string, bool) error { return nil }
 func (nobodyWatches) RecordHold(context.Context, string, bool) error            { return nil }
+func (nobodyWatches) ReportHold(*reports.Hold)                                  {}
 func (nobodyWatches) Say(string, string)                                        {}

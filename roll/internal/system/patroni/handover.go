@@ -46,6 +46,8 @@ type switchover struct {
 
 // HandOver implements system.Cluster.
 func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) error {
+	defer c.openSwitchovers.Wait()
+
 	if len(c.recipe.Poolers) > 0 {
 		return c.handOverWithHold(ctx, id, preferred)
 	}
@@ -113,7 +115,7 @@ func (c *cluster) confirmSwitchover(ctx context.Context, planned switchover) err
 
 func (c *cluster) requestSwitchover(ctx context.Context, planned switchover) error {
 	request := switchoverRequest{Leader: planned.leader.entry.Name, Candidate: planned.successor.entry.Name}
-	err := c.client.postSwitchover(ctx, planned.leader.url, request)
+	err := c.switchAndAwaitPromotion(ctx, planned, request)
 	if err != nil && len(planned.consumers) > 0 {
 		return fmt.Errorf("switch over to %s: %w; %s", planned.successor.name(), err, adviceForHangingStop(planned.consumers))
 	}

@@ -46,6 +46,8 @@ type heldSwitchover struct {
 	isHolding bool
 	// mayHaveSwitched is set once Patroni has got the request, and has not refused it.
 	mayHaveSwitched bool
+
+	times switchoverTimes
 }
 
 // handOverWithHold is HandOver for a recipe with poolers.
@@ -107,7 +109,11 @@ func (h *heldSwitchover) holdAndSwitch(ctx context.Context) error {
 		}
 	}
 
+	h.times.requested = time.Now()
 	err := h.requestSwitchover(ctx, h.planned)
+	if err == nil {
+		h.times.promoted = time.Now()
+	}
 
 	// After any other failure, the switchover may be under way, so the guards decide when to resume.
 	answer, isAnswer := errors.AsType[*system.StatusError](err)
@@ -183,6 +189,7 @@ func (h *heldSwitchover) beginHold(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeToPause)
 	defer cancel()
 	answers := h.askPoolers(func(pooler system.Pooler) ([]machine.PoolerProcess, error) { return pooler.Hold(ctx, h.terms) })
+	h.times.holding = answers
 
 	for _, answer := range answers {
 		if answer.err != nil {
@@ -242,6 +249,8 @@ func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 	for _, answer := range answers {
 		haveAllResumed = h.reportEnd(answer) && haveAllResumed
 	}
+
+	h.reportHolds(answers)
 
 	var troubles []string
 	if !haveAllResumed {
@@ -325,7 +334,7 @@ func (h *heldSwitchover) reportEnd(answer poolerAnswer) bool {
 	isConfirmed := answer.err == nil
 	for i := range answer.processes {
 		process := &answer.processes[i]
-		longest = max(longest, process.HeldFor)
+		longest = max(longest, process.Times.HeldFor())
 
 		if process.WasSignalled {
 			h.say("warning: the console of the pooler %s has not taken RESUME, so its guard has sent the signal SIGUSR2", answer.address)
@@ -405,6 +414,7 @@ type poolerAnswer struct {
 	address   systems.Address
 	processes []machine.PoolerProcess
 	err       error
+	received  time.Time
 }
 
 // askPoolers sends a request to all poolers at once.
@@ -417,6 +427,7 @@ func (c *cluster) askPoolers(request func(system.Pooler) ([]machine.PoolerProces
 		asking.Go(func() {
 			answers[i].address = address
 			answers[i].processes, answers[i].err = request(c.recipe.PoolerAt(address, password))
+			answers[i].received = time.Now()
 		})
 	}
 	asking.Wait()

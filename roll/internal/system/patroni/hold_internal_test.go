@@ -21,6 +21,7 @@ import (
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 	"tidal/roll/profile/systems"
+	"tidal/roll/reports"
 )
 
 const startOfLeader = "1700000000.5"
@@ -41,11 +42,16 @@ type holdScene struct {
 	longTransaction     string
 	sessions            string
 	hookTime            time.Duration
-	duringHook          func()
+	// answerTime and promotionTime count from the request for the switchover. A promotionTime of 0 means never.
+	answerTime, promotionTime time.Duration
+	duringHook                func()
 
 	mu    sync.Mutex
 	steps []string
 	said  []string
+	holds []reports.Hold
+	// promotedAt is zero until the switchover is requested, and if the successor is never promoted.
+	promotedAt time.Time
 }
 
 func workingPooler() machine.PoolerProcess {
@@ -122,8 +128,15 @@ func (s *holdScene) checkpoint(context.Context, databaseServer) error {
 	return nil
 }
 
-func (s *holdScene) RoundTrip(*http.Request) (*http.Response, error) {
+func (s *holdScene) RoundTrip(request *http.Request) (*http.Response, error) {
 	s.note("switchover")
+	if s.promotionTime > 0 {
+		s.mu.Lock()
+		s.promotedAt = time.Now().Add(s.promotionTime)
+		s.mu.Unlock()
+	}
+	sleep.For(request.Context(), s.answerTime)
+
 	response := httptest.NewRecorder()
 	response.WriteHeader(s.switchoverCode)
 	return response.Result(), nil
@@ -148,6 +161,17 @@ func (s *holdScene) RecordHold(_ context.Context, _ string, isHolding bool) erro
 	return nil
 }
 
+func (s *holdScene) page(ctx context.Context, url string) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.promotedAt.IsZero() && !time.Now().Before(s.promotedAt) {
+		return []byte(`{"state": "running", "role": "primary"}`), nil
+	}
+	return s.recordedQueries.page(ctx, url)
+}
+
+func (s *holdScene) ReportHold(hold *reports.Hold) { s.holds = append(s.holds, *hold) }
+
 func (s *holdScene) Say(_, text string) { s.said = append(s.said, text) }
 
 type scenePooler struct {
@@ -166,7 +190,7 @@ func (p scenePooler) answer(step string, ofFirst, ofSecond machine.HoldState) []
 	if p.isSecond && step != "" {
 		p.note(step)
 	}
-	process.HeldFor = 2500 * time.Millisecond
+	process.Times = timesOfHold(step)
 	return []machine.PoolerProcess{process}
 }
 

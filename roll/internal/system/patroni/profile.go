@@ -78,8 +78,8 @@ type cluster struct {
 	// queries is the source of the snapshots. Tests replace it with recorded answers.
 	queries queries
 	client  *client
-	// reportTime is the constant of that name. It is 0 for recorded answers, which never change.
-	reportTime time.Duration
+	// reportTime and promotionPatience are the constants of those names. They are 0 for recorded answers, which never change.
+	reportTime, promotionPatience time.Duration
 
 	// witnessed has a key of the type factOnNode for each fact that another member has had at the same time.
 	witnessed sync.Map
@@ -87,11 +87,13 @@ type cluster struct {
 	consumersOfLeaders sync.Map
 	// routeHasMetPrimary is set once a request through the applications' route has reached a primary.
 	routeHasMetPrimary atomic.Bool
+	// openSwitchovers counts the requests for a switchover that Patroni has not answered yet.
+	openSwitchovers sync.WaitGroup
 }
 
 func open(recipe system.Recipe) system.Cluster {
 	connections := &client{recipe: recipe}
-	return &cluster{recipe: recipe, queries: connections, client: connections, reportTime: reportTime}
+	return &cluster{recipe: recipe, queries: connections, client: connections, reportTime: reportTime, promotionPatience: promotionPatience}
 }
 
 // State implements system.Cluster.

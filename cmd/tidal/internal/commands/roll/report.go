@@ -234,6 +234,10 @@ func (w *printer) printCanary(r *reports.Report) error {
 	w.Notef("only the canary's requests are counted: the nodes of another system count nothing")
 	w.Notef("the total leaves out the row \"before\", which covers the seconds before each run of the roll took its first step")
 	w.printRoute(r.Route)
+	if r.LongestHold != nil {
+		w.Notef("%s", r.LongestHold.Describe())
+		w.Notef("%s", r.LongestHold.Advice())
+	}
 	if lost := r.Canary.LostWrites; lost > 0 {
 		w.Notef("the cluster has lost %s of the canary", plural.Count(int(lost), "acknowledged write"))
 	}
@@ -241,17 +245,19 @@ func (w *printer) printCanary(r *reports.Report) error {
 	return err
 }
 
-// lastLineOfReport also has the result on the applications' route. The canary bypasses a hold of the poolers, so its
-// failures alone would suggest that queries have failed.
+// lastLineOfReport leads with what the applications have felt, if that was measured. The canary bypasses a hold of the
+// poolers, so its failures alone would suggest that queries have failed.
 func lastLineOfReport(r *reports.Report) string {
 	attempts := r.Canary.During.Attempts + r.Canary.After.Attempts
-	line := fmt.Sprintf("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, attempts)
+	ofCanary := fmt.Sprintf("%d of %d attempts of the canary failed", r.Refused, attempts)
 	if r.Route == nil || r.Route.SinceFirstStep().Attempts == 0 {
-		return line
+		return fmt.Sprintf("roll %d is %s: %s", r.Roll, r.Status, ofCanary)
 	}
 
 	route := r.Route.SinceFirstStep()
-	return fmt.Sprintf("%s; through %s, %d of %d attempts failed", line, r.Route.Address, route.Failed, route.Attempts)
+	ofRoute := fmt.Sprintf("%d of %d attempts failed on the applications' route, and the slowest took %.1f s",
+		route.Failed, route.Attempts, float64(route.SlowestMS)/1000)
+	return fmt.Sprintf("roll %d is %s: %s; past that route, %s", r.Roll, r.Status, ofRoute, ofCanary)
 }
 
 // printRoute says what the applications have felt, or that this is unknown.

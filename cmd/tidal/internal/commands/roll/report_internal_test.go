@@ -24,16 +24,27 @@ func TestReportPrintsItsCaveatsBeforeTheLastLine(t *testing.T) {
 	}
 }
 
-func TestLastLineOfAReportHasTheResultOnTheApplicationsRoute(t *testing.T) {
+func TestLastLineOfAReportLeadsWithTheResultOnTheApplicationsRoute(t *testing.T) {
 	report := reports.Report{Roll: 1, Status: "done", Refused: 1, Canary: &canary.Report{During: canary.Phase{Attempts: 168, Failed: 1}}}
 	const ofCanary = "roll 1 is done: 1 of 168 attempts of the canary failed"
 	if got := lastLineOfReport(&report); got != ofCanary {
 		t.Errorf("without a route, the line is %q", got)
 	}
 
-	report.Route = &canary.Report{Address: "pooler:6432", During: canary.Phase{Attempts: 336}}
-	if got := lastLineOfReport(&report); got != ofCanary+"; through pooler:6432, 0 of 336 attempts failed" {
-		t.Errorf("with a route, the line is %q", got)
+	report.Route = &canary.Report{Address: "pooler:6432", During: canary.Phase{Attempts: 336, SlowestMS: 1900}}
+	report.LongestHold = &reports.Hold{Pooler: "pooler:6432", TotalMS: 1850, TransactionsMS: 20, SystemMS: 1500, RouteMS: 130, TidalMS: 200}
+	var notes strings.Builder
+	out := &printer{App: console.App{Stdout: io.Discard, Stderr: &notes}}
+	if err := out.printCanary(&report); err != nil {
+		t.Fatal(err)
+	}
+
+	const want = `clients of pooler:6432 waited up to 1.85 s: 0.02 s for their own transactions, 1.50 s for Patroni, 0.13 s for the route, and 0.20 s for tidal
+Patroni took longest, and no setting shortens a switchover of this length
+roll 1 is done: 0 of 336 attempts failed on the applications' route, and the slowest took 1.9 s; past that route, 1 of 168 attempts of the canary failed
+`
+	if !strings.HasSuffix(notes.String(), want) {
+		t.Errorf("with a route, the report ends with\n%s", &notes)
 	}
 }
 

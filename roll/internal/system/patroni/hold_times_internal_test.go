@@ -1,0 +1,53 @@
+package patroni
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/roll/internal/machine"
+	"tidal/roll/reports"
+)
+
+// timesOfHold returns what a pooler of the holdScene says after a step.
+func timesOfHold(step string) machine.HoldTimes {
+	at := func(milliseconds time.Duration) time.Duration { return time.Hour + milliseconds*time.Millisecond }
+
+	if step == "hold" {
+		return machine.HoldTimes{Began: at(0), Drained: at(100), Reported: at(130)}
+	}
+	return machine.HoldTimes{Began: at(0), Drained: at(100), LastAstray: at(2300), Resumed: at(2500), Reported: at(9000)}
+}
+
+func TestHoldIsSplitAtThePromotionAndNotAtPatronisAnswer(t *testing.T) {
+	for name, c := range map[string]struct {
+		answer, promotion time.Duration
+		systemMS, routeMS int64
+	}{
+		"the answer is late":       {2 * time.Second, 1200 * time.Millisecond, 1200, 970},
+		"the answer is early":      {time.Second, 1500 * time.Millisecond, 1500, 670},
+		"the guard sees it sooner": {2 * time.Second, 2400 * time.Millisecond, 2170, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				scene, recorded := newHoldScene(t)
+				recorded.promotionPatience = promotionPatience
+				scene.answerTime = c.answer
+				scene.promotionTime = c.promotion
+
+				began := time.Now()
+				if err := recorded.HandOver(t.Context(), "a", []string{"b", "c"}); err != nil {
+					t.Fatal(err)
+				}
+
+				wanted := reports.Hold{Pooler: "two:6432", TotalMS: 2500, TransactionsMS: 100, SystemMS: c.systemMS, RouteMS: c.routeMS, TidalMS: 230}
+				if len(scene.holds) != 2 || scene.holds[1] != wanted {
+					t.Errorf("the holds are %+v, want %+v as the second", scene.holds, wanted)
+				}
+				if took := time.Since(began); took < c.answer {
+					t.Errorf("the handover has ended after %s, with its request still open", took)
+				}
+			})
+		})
+	}
+}
