@@ -36,14 +36,17 @@ type Adviser interface {
 // advisedProblems returns the cluster's problems as the screen shows them.
 func (vs *viewState) advisedProblems() []api.Finding {
 	problems := slices.Clone(vs.p.problems())
-	if vs.o.Adviser == nil {
-		return problems
-	}
-
 	for i := range problems {
-		problems[i].Text = vs.o.Adviser.CompleteAdvice(problems[i].Text)
+		problems[i].Text = vs.completeAdvice(problems[i].Text)
 	}
 	return problems
+}
+
+func (vs *viewState) completeAdvice(advice string) string {
+	if vs.o.Adviser == nil {
+		return advice
+	}
+	return vs.o.Adviser.CompleteAdvice(advice)
 }
 
 // problemRows returns the findings, with a row for each broken table.

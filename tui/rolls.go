@@ -171,7 +171,7 @@ func (rd renderer) rollDetail(w int) []line {
 	if r.Status == api.RollRunning {
 		return slices.Concat([]line{{}, head}, rd.rollSoFar(r), []line{{}}, nodes)
 	}
-	return slices.Concat([]line{{}, head}, nodes, rd.rollReport(r, w))
+	return slices.Concat(rd.pauseLines(w), []line{{}, head}, nodes, rd.rollReport(r, w))
 }
 
 // rollHeadline returns the status of a roll and, while it runs, how far it is.
@@ -334,6 +334,9 @@ func canaryReport(r *api.Roll) []line {
 	add("after", report.Canary.After)
 	if report.Route != nil {
 		add("route", report.Route.SinceFirstStep())
+	}
+	if hold := report.LongestHold; hold != nil {
+		out = append(out, fact("longest hold", plain, "%s", secondsText(float64(hold.TotalMS)/1000)))
 	}
 	if report.Canary.Unknown != "" {
 		out = append(out, fact("not counted", unsure, "%s", escape.Controls(report.Canary.Unknown)))

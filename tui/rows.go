@@ -78,11 +78,14 @@ func (rd renderer) nodeList(w, h int, fill bool) []string {
 		l := rd.th.row(cols, cellsOfRow(&rows[i]), chosen, widths, i == rd.nodes.index)
 		out = append(out, rd.th.draw(l, w, fill))
 	}
+
+	// The lines below the nodes go first to what the screen has had to cut, and only then to recent events.
+	explanations := rd.pauseLines(w)
 	if rd.p.probed != nil {
-		reasons := cutStopReasons(rows, widths[len(widths)-1], w)
-		for _, l := range reasons[:min(len(reasons), max(h-len(out), 0))] {
-			out = append(out, rd.th.draw(l, w, fill))
-		}
+		explanations = append(explanations, cutStopReasons(rows, widths[len(widths)-1], w)...)
+	}
+	for _, l := range explanations[:min(len(explanations), max(h-len(out), 0))] {
+		out = append(out, rd.th.draw(l, w, fill))
 	}
 	for _, l := range rd.latest(h - len(out)) {
 		out = append(out, rd.th.draw(l, w, fill))
