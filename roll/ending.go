@@ -22,6 +22,8 @@ type TroubleError struct {
 	Node string // empty if no particular node is the cause
 	Why  string
 	Hint string // advice for the operator
+	// FailedSuccessor is set if that node has taken over a leadership, and has not served.
+	FailedSuccessor string
 
 	requested bool // the operator wanted this pause
 	byCrash   bool // a crash of the node could explain the problem
@@ -73,11 +75,14 @@ func (r *Runner) finish(ctx context.Context, err error) (*reports.Report, error)
 	r.counter.Sample(ctx)
 	report := r.counter.Report(r.Roll.ID)
 	report.Epoch = r.Roll.Epoch
-	if r.Change == nil {
+	if wanted := r.Plan.Options.Switchover; wanted != nil && err == nil {
+		report.Leader = wanted.To
+	}
+	if r.Change == nil && r.Plan.Options.Switchover == nil {
 		report.NotRestarted = r.records.leftRunning()
 	}
 	report.Outcomes = r.records.outcomes()
-	if err == nil {
+	if err == nil && r.Plan.Options.Switchover == nil {
 		report.Outdated = r.condition.stillOutdated(ctx)
 	}
 	r.comparison.addTo(report)
@@ -235,6 +240,7 @@ func (r *Runner) explainPause(trouble *TroubleError, report *reports.Report) {
 
 	stopped := r.records.stoppedNodes()
 	report.Failed = !trouble.requested
+	report.FailedSuccessor = trouble.FailedSuccessor
 	report.PausedForLostWrites = trouble.isAboutLostWrites
 	if slices.Contains(stopped, trouble.Node) {
 		report.FailedNode = trouble.Node

@@ -1,12 +1,17 @@
 package roll
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
+	"tidal/node/kit/sleep"
+	"tidal/roll/canary"
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
 	"tidal/roll/plans"
@@ -20,6 +25,8 @@ type handovers struct {
 	before func(ctx context.Context, node, successor string) error
 	after  func(ctx context.Context, node, successor string, isDone bool) error
 
+	cluster System
+	canary  *canary.Canary // It is nil if the roll has none.
 	records *nodeRecords
 	// save writes the result of recordOf to the journal.
 	save func(ctx context.Context, node string) error
@@ -27,6 +34,8 @@ type handovers struct {
 
 	mu struct {
 		sync.Mutex
+		// witnesses has the canaries that have worked before a handover, and so must work after it.
+		witnesses   []*canary.Canary
 		byNode      map[string]HandoverRecord
 		longestHold *reports.Hold
 	}
@@ -37,7 +46,7 @@ func (h *handovers) adoptEarlierRuns() {
 	h.mu.byNode = map[string]HandoverRecord{}
 	for _, node := range h.records.ofEarlierRuns {
 		if earlier := HandoverOf(node.Data); earlier.AwaitsHook {
-			h.mu.byNode[node.Node] = HandoverRecord{Successor: earlier.Successor, AwaitsHook: true}
+			h.mu.byNode[node.Node] = HandoverRecord{From: earlier.From, Successor: earlier.Successor, AwaitsHook: true}
 		}
 	}
 }
@@ -50,7 +59,7 @@ func (h *handovers) finishEarlierHandovers(ctx context.Context) error {
 		if !earlier.AwaitsHook {
 			continue
 		}
-		if err := h.AfterHandover(ctx, node.Node, earlier.Successor, false); err != nil {
+		if err := h.AfterHandover(ctx, cmp.Or(earlier.From, node.Node), earlier.Successor, false); err != nil {
 			return &TroubleError{Why: err.Error()}
 		}
 	}
@@ -83,9 +92,16 @@ func (h *handovers) record(ctx context.Context, node string, changed HandoverRec
 
 // BeforeHandover implements system.HandoverWatcher.
 func (h *handovers) BeforeHandover(ctx context.Context, node, successor string) error {
+	h.noteWitnesses()
+
 	// The journal learns first that the hook after is due, so that another process runs it if this one dies.
 	if h.after != nil {
-		if err := h.record(ctx, node, HandoverRecord{Successor: successor, AwaitsHook: true}); err != nil {
+		keeper := h.keeperOf(node, successor)
+		due := HandoverRecord{Successor: successor, AwaitsHook: true, HoldsPoolers: h.recordOf(keeper).HoldsPoolers}
+		if keeper != node {
+			due.From = node
+		}
+		if err := h.record(ctx, keeper, due); err != nil {
 			return err
 		}
 	}
@@ -111,7 +127,102 @@ func (h *handovers) AfterHandover(ctx context.Context, node, successor string, i
 	if err := h.after(ctx, node, successor, isDone); err != nil {
 		return &system.GivenUpError{Reason: fmt.Sprintf("the hook after the handover of node %s: %v", node, err)}
 	}
-	return h.record(ctx, node, HandoverRecord{HoldsPoolers: h.recordOf(node).HoldsPoolers})
+
+	keeper := h.keeperOf(node, successor)
+	return h.record(ctx, keeper, HandoverRecord{HoldsPoolers: h.recordOf(keeper).HoldsPoolers})
+}
+
+// keeperOf returns the node whose record has a handover. The journal has no record of a node that the roll has not begun,
+// such as a successor that must give the leadership back.
+func (h *handovers) keeperOf(node, successor string) string {
+	_, isBegun := h.records.lookUp(node)
+	_, isSuccessorBegun := h.records.lookUp(successor)
+	if !isBegun && isSuccessorBegun {
+		return successor
+	}
+	return node
+}
+
+// noteWitnesses leaves out a canary that fails already, as it may in a repair or an accepted outage.
+func (h *handovers) noteWitnesses() {
+	if h.canary == nil {
+		return
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, each := range h.canary.WithRoute() {
+		if each.HasSucceeded() && each.PresentFailure() == "" && !slices.Contains(h.mu.witnesses, each) {
+			h.mu.witnesses = append(h.mu.witnesses, each)
+		}
+	}
+}
+
+// AwaitService implements system.HandoverWatcher.
+func (h *handovers) AwaitService(ctx context.Context, node string, since time.Time, limit time.Duration) error {
+	h.mu.Lock()
+	witnesses := slices.Clone(h.mu.witnesses)
+	h.mu.Unlock()
+
+	// A canary that is rare or slow must get its turn.
+	var slowestTurn time.Duration
+	for _, each := range witnesses {
+		slowestTurn = max(slowestTurn, each.TimeForOneAttempt())
+	}
+	deadline := since.Add(max(limit, min(limit, slowestTurn)+slowestTurn))
+
+	for {
+		// The nodes are asked only once the clients are served, so that this wait adds no load to a promotion.
+		isLate := !time.Now().Before(deadline)
+		failure := checkServedSince(witnesses, since)
+		if node != "" && (failure == nil || isLate) {
+			failure = cmp.Or(h.checkLeads(ctx, node), failure)
+		}
+
+		if failure == nil {
+			h.forgetWitnesses()
+			return nil
+		}
+		if isLate || !sleep.For(ctx, pollInterval) {
+			return failure
+		}
+	}
+}
+
+func (h *handovers) forgetWitnesses() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.witnesses = nil
+}
+
+func checkServedSince(witnesses []*canary.Canary, since time.Time) error {
+	for _, each := range witnesses {
+		if !each.WorksSince(since) {
+			return errors.New(cmp.Or(each.DescribeFailure(), "no attempt of the canary has ended"))
+		}
+	}
+	return nil
+}
+
+func (h *handovers) checkLeads(ctx context.Context, node string) error {
+	v, err := h.cluster.View(ctx)
+	if err != nil {
+		return err
+	}
+	return checkLeadsIn(v, node)
+}
+
+// checkLeadsIn fails unless a view shows a node as a leader that is ready.
+func checkLeadsIn(v *clusterview.View, id string) error {
+	switch n, isMember := v.Node(id); {
+	case !isMember:
+		return errors.New("it is no member")
+	case !n.Ready():
+		return errors.New(n.Why())
+	case n.Role != clusterview.RoleLeader:
+		return errors.New("it does not lead")
+	}
+	return nil
 }
 
 // RecordHold implements system.HandoverWatcher.
@@ -188,6 +299,8 @@ func (l *leadership) giveBack(ctx context.Context, id string) {
 
 // HandoverRecord describes a handover that has begun and not ended. The journal has it in the data of the node that steps down.
 type HandoverRecord struct {
+	// From is the node that steps down, if the record is in the data of its successor instead.
+	From string `json:"from,omitempty"`
 	// Successor is empty if the system chooses several, as NATS does for its streams.
 	Successor string `json:"successor,omitempty"`
 	// AwaitsHook is set from the start of the handover until the hook after it has succeeded.

@@ -1,6 +1,7 @@
 package roll_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,8 +32,11 @@ func (h *handingOver) Capabilities() roll.Capabilities {
 func (h *handingOver) Drain(ctx context.Context, id string, hold roll.Hold) (int, error) {
 	if during := h.during; id == "a" && during != nil {
 		h.during = nil
-		recipe := system.Recipe{WatcherOfRoll: func() system.HandoverWatcher { return h.watcher }}
-		if err := recipe.AroundHandover(ctx, "a", "b", func() error { return during(ctx) }); err != nil {
+		err := h.watcher.BeforeHandover(ctx, "a", "b")
+		if err == nil {
+			err = cmp.Or(during(ctx), h.watcher.AfterHandover(ctx, "a", "b", true))
+		}
+		if err != nil {
 			return 0, &roll.TroubleError{Why: err.Error()}
 		}
 	}

@@ -169,6 +169,13 @@ func (r *Runner) run(ctx context.Context, work func(context.Context) error) (*re
 // rollAll rolls the remaining nodes. If it has to stop early, it undrains the nodes that it has
 // drained.
 func (r *Runner) rollAll(ctx context.Context) error {
+	if r.Plan.Options.Switchover != nil {
+		if err := r.switchOver(ctx); err != nil {
+			return r.giveUp(ctx, err)
+		}
+		return nil
+	}
+
 	r.neighbourWatch.rememberLeaders(ctx)
 
 	// Restarts during a pause are accepted first, or the checks before the next stop would take them for crashes.
@@ -396,7 +403,15 @@ func (r *Runner) assemble() error {
 	}
 	r.hook.adoptEarlierHooks()
 
-	r.handovers = &handovers{before: r.BeforeHandover, after: r.AfterHandover, records: records, save: r.writer.refresh, emit: r.emit}
+	r.handovers = &handovers{
+		before:  r.BeforeHandover,
+		after:   r.AfterHandover,
+		cluster: r.System,
+		canary:  r.Canary,
+		records: records,
+		save:    r.writer.refresh,
+		emit:    r.emit,
+	}
 	r.handovers.adoptEarlierRuns()
 	r.writer.handovers = r.handovers
 	if r.capabilities.WatchHandovers != nil {

@@ -67,6 +67,9 @@ type Capabilities struct {
 
 	// TakeOver moves the leadership of a node's group to that node.
 	TakeOver func(ctx context.Context, node string, h Hold) error
+	// SwitchOver moves the leadership from a node that goes on running to a successor, or to any if that is empty. It does
+	// nothing unless the node leads.
+	SwitchOver func(ctx context.Context, leader, successor string, h Hold) error
 	// WatchHandovers lets the roll take part in the handovers of a built-in profile.
 	WatchHandovers func(watcher system.HandoverWatcher)
 	// AwaitStoreContact waits for evidence that a leader still reaches the other system that has its lock. It returns false

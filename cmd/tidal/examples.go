@@ -181,6 +181,11 @@ func clusterExamples() map[string][]string {
 			"tidal roll --driver exec --command patch-ssh",
 			"tidal roll --cluster pg --command patch-ssh --if reboot-required",
 		},
+		"tidal switchover": {
+			"tidal switchover --cluster pg --to b",
+			"tidal switchover --cluster pg --dry-run",
+			"tidal switchover --cluster valkey --from a",
+		},
 		"tidal roll init": {
 			"tidal roll init --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key >etcd.toml",
 			"tidal roll init --profile patroni --statefulset pg --namespace db --node pg-0=pg-0.pg.db.svc --node pg-1=pg-1.pg.db.svc",

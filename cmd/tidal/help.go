@@ -26,7 +26,7 @@ func groupsOf(called string) []commandGroup {
 			{"TRY IT OUT", "dev bench"},
 			{"DATA", "rows tables leases lock"},
 			{"LOOK AT A CLUSTER", "status clients events check wait"},
-			{"OPERATE A CLUSTER", "node join cluster backup access"},
+			{"OPERATE A CLUSTER", "node join cluster switchover backup access"},
 		}
 	case "tidal certs":
 		return []commandGroup{

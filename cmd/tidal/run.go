@@ -173,6 +173,7 @@ func (a *app) commands() []*cli.Command {
 		etcd.Command(a.App),
 		server.proxy,
 		roll.Command(a.App),
+		roll.SwitchoverCommand(a.App),
 		top.Command(a.App, a.topFault),
 		check.Command(a.App),
 		bench.Command(a.App),

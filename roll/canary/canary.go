@@ -295,6 +295,20 @@ func (c *Canary) PresentFailure() string {
 	return c.mu.newestFailure
 }
 
+// WorksSince reports whether the newest attempt that has ended began after a moment, and has succeeded.
+func (c *Canary) WorksSince(moment time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.newestFailure == "" && c.mu.newestBegan.After(moment)
+}
+
+// TimeForOneAttempt is the time within which the next attempt usually begins and ends.
+func (c *Canary) TimeForOneAttempt() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.Every + time.Duration(c.mu.phases[BeforeRoll].SlowestMS)*time.Millisecond
+}
+
 // Report returns the results so far.
 func (c *Canary) Report() *Report {
 	c.mu.Lock()

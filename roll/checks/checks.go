@@ -63,6 +63,8 @@ type Question struct {
 
 	// IsRoutine is set if one of Nodes was ready when the plan was made, so that its restart is no repair.
 	IsRoutine bool
+	// IsSwitchover is set if Nodes only hand over their leadership, and so still count for the quorum.
+	IsSwitchover bool
 }
 
 // BeforeStop runs all checks in a fixed order. Information that is missing from the view never

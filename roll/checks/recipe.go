@@ -199,7 +199,7 @@ func checkCount(v *clusterview.View, q Question) Check {
 	counted := slices.DeleteFunc(slices.Clone(v.Nodes), func(n clusterview.Node) bool { return n.OutsideQuorum })
 	var left []string
 	for i := range counted {
-		if n := &counted[i]; n.Ready() && !slices.Contains(q.Nodes, n.ID) {
+		if n := &counted[i]; n.Ready() && (q.IsSwitchover || !slices.Contains(q.Nodes, n.ID)) {
 			left = append(left, n.ID)
 		}
 	}

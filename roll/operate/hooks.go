@@ -1,6 +1,7 @@
 package operate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -179,7 +180,7 @@ func (w *Session) finishHandovers(ctx context.Context, r *api.Roll) error {
 		if !unfinished.AwaitsHook {
 			continue
 		}
-		if err = afterHandover(ctx, n.Node, unfinished.Successor, false); err != nil {
+		if err = afterHandover(ctx, cmp.Or(unfinished.From, n.Node), unfinished.Successor, false); err != nil {
 			return fmt.Errorf("the hook after the handover of node %s has failed: %w", n.Node, err)
 		}
 		w.Display.Notef("the hook after the handover has run for node %s", n.Node)

@@ -139,10 +139,10 @@ func lockError(err error) error {
 
 // Purpose describes why a roll was made. It is derived from the options in the roll's plan.
 type Purpose struct {
-	// What is "restart", "certificates", "upgrade" or "rollback". It is empty if the plan cannot be
+	// What is "restart", "switchover", "certificates", "upgrade" or "rollback". It is empty if the plan cannot be
 	// read.
 	What string `json:"what,omitempty"`
-	To   string `json:"to,omitempty"` // the wanted version, or the start of the binary's SHA-256
+	To   string `json:"to,omitempty"` // the successor, the wanted version, or the start of the binary's SHA-256
 	// RolledBackBy is the id of the rollback that has undone this upgrade on all its nodes, or 0.
 	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
 }
@@ -157,6 +157,8 @@ func PurposeOf(r *api.Roll, history ...api.Roll) Purpose {
 	o := &p.Options
 	to := cmp.Or(o.Version, fmt.Sprintf("%.12s", o.Binary))
 	switch {
+	case o.Switchover != nil:
+		return Purpose{What: "switchover", To: o.Switchover.To}
 	case o.Back:
 		return Purpose{What: "rollback", To: to}
 	case to != "":

@@ -58,6 +58,9 @@ type Request struct {
 	HookAfterHandover  *string
 	Trial              *string
 	RollbackOnFailure  bool
+
+	// Switchover is set for `tidal switchover`.
+	Switchover *plans.Switchover
 }
 
 // emptyRequest returns the request that leaves everything to the operator's file and the defaults.

@@ -149,6 +149,10 @@ func (g recipeCluster) plan(ctx context.Context, v *clusterview.View, o plans.Op
 		return nil, err
 	}
 
+	if o.Switchover != nil {
+		return g.PlanSwitchover(ctx, v, o)
+	}
+
 	markSharedMachines(ctx, g.Config, v, o)
 	p, err := g.Plan(ctx, v, o)
 	if err != nil {

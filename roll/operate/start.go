@@ -33,6 +33,10 @@ func (w *Session) options(ctx context.Context, request Request) (plans.Options, 
 }
 
 func (w *Session) optionsWithoutBinary(request Request) (plans.Options, error) {
+	if request.Switchover != nil {
+		return w.switchoverOptions(request)
+	}
+
 	o, err := optionsOf(request, w.Target)
 	if err != nil {
 		return o, err
@@ -159,7 +163,7 @@ func Refusal(p *plans.Plan) error {
 		return nil
 	}
 	first := all[0]
-	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("check %s blocks the roll: %s", first.Name, first.Detail)), first.Hint)
+	return fault.WithHint(fault.WithCode(fault.Refused, fmt.Errorf("check %s blocks the %s: %s", first.Name, nounFor(p), first.Detail)), first.Hint)
 }
 
 // Start makes and prints a plan, asks for confirmation, stages the binary and runs the roll. Unless
@@ -186,7 +190,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	}
 
 	if len(p.Rolled()) == 0 {
-		w.Display.Notef("there is nothing to roll")
+		w.Display.Notef("%s", nothingToDoText(p))
 		return w.Display.NotBegun(nil)
 	}
 

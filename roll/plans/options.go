@@ -94,6 +94,16 @@ type Options struct {
 	// Certificates is the folder with the certificates that the roll delivers to the nodes, or "".
 	// roll.Runner.Change does the delivery.
 	Certificates string `json:"certificates,omitempty"`
+	// Switchover is set if the roll only moves a leadership, and restarts nothing. Only then names the nodes that hand over.
+	Switchover *Switchover `json:"switchover,omitempty"`
+}
+
+// Switchover says which leadership moves.
+type Switchover struct {
+	// From is the leader that the operator has named, or "".
+	From string `json:"from,omitempty"`
+	// To is the node that takes over. A plan has one unless the system chooses several, as NATS does for its streams.
+	To string `json:"to,omitempty"`
 }
 
 // Target is the release that a node must run after a roll. An empty field demands nothing.
@@ -129,6 +139,10 @@ func (o *Options) skipReason(n *clusterview.Node) string {
 	runsWantedBinary := o.Binary != "" && n.Binary == o.TargetOf(n.ID).Binary
 	runsWantedVersion := o.Binary == "" && o.Version != "" && n.Version == o.Version
 	switch {
+	case o.Switchover != nil && n.ID == o.Switchover.To:
+		return "it leads afterwards"
+	case o.Switchover != nil && !slices.Contains(o.Only, n.ID):
+		return "it keeps its role"
 	case len(o.Only) > 0 && !slices.Contains(o.Only, n.ID):
 		return "not selected by --only"
 	case slices.Contains(o.Skip, n.ID):

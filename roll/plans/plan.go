@@ -250,6 +250,7 @@ func (p *Plan) Question(nodes []string) checks.Question {
 		Canary:           p.Canary != "",
 		Excused:          p.Excused(),
 		ShareMachine:     len(nodes) > 0 && len(p.NodesOnMachineOf(nodes[0])) > 1,
+		IsSwitchover:     p.Options.Switchover != nil,
 		IsRoutine:        slices.ContainsFunc(p.Nodes, stopsAndServed),
 	}
 }

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,22 +86,32 @@ func (c *Cluster) profileError(err error) error {
 	return plain
 }
 
+// handoverFrom returns the request that moves the leadership from a node to the best of its peers.
+func (c *Cluster) handoverFrom(m *member) system.HandoverRequest {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	request := system.HandoverRequest{Leader: m.id}
+	for _, peer := range c.peersLocked(m) {
+		request.Preferred = append(request.Preferred, peer.id)
+	}
+	return request
+}
+
 // handOver is the built-in drain. Like a command, it runs on if ctx is cancelled, because its result would
 // be unknown otherwise.
-func (c *Cluster) handOver(ctx context.Context, m *member) error {
-	c.mu.Lock()
-	var preferred []string
-	for _, peer := range c.peersLocked(m) {
-		preferred = append(preferred, peer.id)
-	}
-	c.mu.Unlock()
-
+func (c *Cluster) handOver(ctx context.Context, request system.HandoverRequest) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
 	defer cancel()
 
-	err := c.builtIn().HandOver(ctx, m.id, preferred)
+	err := c.builtIn().HandOver(ctx, request)
 	if givenUp, isFinal := errors.AsType[*system.GivenUpError](err); isFinal {
-		return &roll.TroubleError{Node: m.id, Why: c.Config.secrets.hide(givenUp.Reason), Hint: givenUp.Hint}
+		return &roll.TroubleError{
+			Node:            cmp.Or(givenUp.FailedSuccessor, request.Leader),
+			Why:             c.Config.secrets.hide(givenUp.Reason),
+			Hint:            givenUp.Hint,
+			FailedSuccessor: givenUp.FailedSuccessor,
+		}
 	}
 	return c.profileError(err)
 }
@@ -142,11 +153,7 @@ func (c *Cluster) TakeOver(ctx context.Context, id string, h roll.Hold) error {
 	if err = c.Holds(ctx, h); err != nil {
 		return err
 	}
-
-	// A handover that has begun runs to its end, even if the roll is cancelled meanwhile.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Config.limit)
-	defer cancel()
-	return c.profileError(c.builtIn().HandOver(ctx, v.Nodes[at].ID, []string{id}))
+	return c.handOver(ctx, system.HandoverRequest{Leader: v.Nodes[at].ID, Preferred: []string{id}})
 }
 
 // CheckHandover tries the credentials with which the profile will move the leadership away from those
@@ -239,7 +246,7 @@ func (c *Cluster) checkDamage(ctx context.Context, plan *plans.Plan, nodes []clu
 	}
 	for _, answer := range c.askEach(ctx, nodes, questionAbout) {
 		if answer.err != nil {
-			return c.refusalCheck(answer.node, answer.err)
+			return c.refusalCheck(plan, answer.node, answer.err)
 		}
 	}
 	return checks.Check{Level: checks.OK}

@@ -51,7 +51,8 @@ func (f *fakeSystem) MayStop(_ context.Context, q system.Question) (system.Effec
 
 func (f *fakeSystem) CheckHandover(context.Context, string) error { return f.handoverError }
 
-func (f *fakeSystem) HandOver(_ context.Context, node string, preferred []string) error {
+func (f *fakeSystem) HandOver(_ context.Context, request system.HandoverRequest) error {
+	node, preferred := request.Leader, request.Preferred
 	f.handedOver = append([]string{node}, preferred...)
 	return f.handoverError
 }

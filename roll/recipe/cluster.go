@@ -144,6 +144,7 @@ func (c *Cluster) Capabilities() roll.Capabilities {
 		DrainStops:        c.Config.drainStops,
 		RunForNode:        c.RunForNode,
 		TakeOver:          c.TakeOver,
+		SwitchOver:        c.switchOver,
 		WatchHandovers:    c.watchHandovers,
 		AwaitStoreContact: c.AwaitStoreContact,
 	}
@@ -348,7 +349,7 @@ func (c *Cluster) drainAndRemember(ctx context.Context, m *member, h roll.Hold, 
 // runDrain runs the drain command of the recipe, or else the handover of its profile.
 func (c *Cluster) runDrain(ctx context.Context, m *member, h roll.Hold) error {
 	if c.Config.handsOver {
-		return c.handOver(ctx, m)
+		return c.handOver(ctx, c.handoverFrom(m))
 	}
 	return c.commandWithPeer(ctx, c.Config.drain, m, h)
 }

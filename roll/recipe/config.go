@@ -293,6 +293,11 @@ func (c *Config) SharesMachines() bool { return c.profile != nil && c.profile.Sh
 // Describe adds the canary, and the commands and probes of each node, to a plan.
 func (c *Config) Describe(p *plans.Plan) {
 	p.Canary = c.canaryCommand()
+	if p.Options.Switchover != nil {
+		p.Notes = c.switchoverNotes(p)
+		return
+	}
+
 	p.Notes = c.profileNotes(p)
 	restart := c.restart
 	if p.Options.Preset != "" {

@@ -59,7 +59,8 @@ func (s *sharedMachines) MayStop(_ context.Context, q system.Question) (system.E
 	return system.Effects{}, nil
 }
 
-func (s *sharedMachines) HandOver(_ context.Context, node string, preferred []string) error {
+func (s *sharedMachines) HandOver(_ context.Context, request system.HandoverRequest) error {
+	node, preferred := request.Leader, request.Preferred
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.primaries[shardOf(node)] == node {

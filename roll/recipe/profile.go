@@ -86,7 +86,7 @@ func (p *problems) profileValues(c *Config) {
 
 		values := maps.Clone(vars)
 		values["url"] = c.secrets.replace(vars["url"], func(string) string { return "0" })
-		return c.profile.CheckValues(values)
+		return cmp.Or(c.profile.CheckValues(values), system.CheckHandoverLimit(values))
 	})
 }
 

@@ -69,11 +69,11 @@ func (c *Cluster) judge(p *plans.Plan, answers []stopAnswer) checks.Check {
 	}
 	for _, answer := range answers {
 		if answer.err != nil {
-			return c.refusalCheck(answer.node, answer.err)
+			return c.refusalCheck(p, answer.node, answer.err)
 		}
 	}
 	if node, refusal := unacceptedHarm(p, answers); refusal != nil {
-		return c.refusalCheck(node, refusal)
+		return c.refusalCheck(p, node, refusal)
 	}
 
 	var warnings []string
@@ -85,7 +85,7 @@ func (c *Cluster) judge(p *plans.Plan, answers []stopAnswer) checks.Check {
 	if len(warnings) > 0 {
 		return checks.Check{Name: checks.Safe, Level: checks.Warn, Detail: shortened(strings.Join(warnings, "; "))}
 	}
-	return checks.Check{Name: checks.Safe, Level: checks.OK, Detail: "the system lets each node stop"}
+	return checks.Check{Name: checks.Safe, Level: checks.OK, Detail: "the system lets each node " + stepOf(p)}
 }
 
 // questionFor returns the question that the profile must answer before a node of a plan stops.
@@ -98,6 +98,9 @@ func (c *Cluster) questionFor(p *plans.Plan, n *clusterview.Node) system.Questio
 		UpgradesTo:           p.Options.Version,
 		DeliversCertificates: p.Options.Certificates != "",
 		LogsIn:               true,
+	}
+	if wanted := p.Options.Switchover; wanted != nil {
+		q.Switchover = &system.Switchover{To: wanted.To}
 	}
 	q.VersionsInPlan = map[string]string{}
 	for _, planned := range p.Nodes {
@@ -139,7 +142,7 @@ func (c *Cluster) askSafe(ctx context.Context, m *member, q system.Question, nod
 // askProfile checks the certificates between members, and then the rules of the profile. The handshakes come
 // first because they may be slow, and the answer of the rules must be recent.
 func (c *Cluster) askProfile(ctx context.Context, q system.Question, nodeAnswers bool) (system.Effects, error) {
-	if !nodeAnswers { // A node that is down has no connections to lose.
+	if !nodeAnswers || q.IsSwitchover() { // Such a node has no connections to lose.
 		return c.builtIn().MayStop(ctx, q)
 	}
 
@@ -158,12 +161,20 @@ func (c *Cluster) askProfile(ctx context.Context, q system.Question, nodeAnswers
 	return effects, err
 }
 
+// stepOf returns the verb for what the nodes of a plan do.
+func stepOf(p *plans.Plan) string {
+	if p.Options.Switchover != nil {
+		return "hand over"
+	}
+	return "stop"
+}
+
 // refusalCheck returns the check for an error of askSafe.
-func (c *Cluster) refusalCheck(node string, err error) checks.Check {
+func (c *Cluster) refusalCheck(p *plans.Plan, node string, err error) checks.Check {
 	check := checks.Check{
 		Name:   checks.Safe,
 		Level:  checks.Block,
-		Detail: fmt.Sprintf("node %s may not stop now: %v", node, err),
+		Detail: fmt.Sprintf("node %s may not %s now: %v", node, stepOf(p), err),
 		Hint:   "wait until the system has recovered, or repair it; `tidal roll --dry-run --verbose` prints the probe",
 	}
 	if refusal, isRefusal := errors.AsType[*system.RefusalError](err); isRefusal {
@@ -171,7 +182,7 @@ func (c *Cluster) refusalCheck(node string, err error) checks.Check {
 		check.MayPass = refusal.MayPass
 	}
 	if _, isUnknown := errors.AsType[noAnswerError](err); isUnknown && c.Config.profile != nil {
-		check.Detail = fmt.Sprintf("it is unknown whether node %s may stop: %v", node, err)
+		check.Detail = fmt.Sprintf("it is unknown whether node %s may %s: %v", node, stepOf(p), err)
 		check.Hint = unknownHint
 	}
 	return check

@@ -48,6 +48,10 @@ type Report struct {
 	Hint string `json:"hint,omitempty"`
 	// FailedNode is the node that made the roll fail, if that happened after the node's restart.
 	FailedNode string `json:"failed_node,omitempty"`
+	// FailedSuccessor is the node that has taken over a leadership, and has not served. Why has the cause and the outcome.
+	FailedSuccessor string `json:"failed_successor,omitempty"`
+	// Leader is the node that leads after a switchover that is done. It is empty if several have taken over.
+	Leader string `json:"leader,omitempty"`
 	// PausedForLostWrites is set if the roll has paused because the cluster has lost writes of the canary.
 	PausedForLostWrites bool `json:"paused_for_lost_writes,omitempty"`
 	// GoesBack is set for a finished rollback, and for a roll that was aborted so that a rollback

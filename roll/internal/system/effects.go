@@ -19,6 +19,8 @@ type Effects struct {
 	Losses []Harm
 	// Unchecked names what tidal could not find out, and yet refuses no stop for. The plan shows each as unknown.
 	Unchecked []Unchecked
+	// Successor is the node that would take over from a leader. It is empty if there is no single one.
+	Successor string
 }
 
 // Unchecked is a question about a stop that has no answer.

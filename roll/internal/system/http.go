@@ -59,7 +59,7 @@ func Send(client *http.Client, request *http.Request) ([]byte, error) {
 	if len(body) > maxPage {
 		return nil, Unknownf("%s: its answer is longer than %d MiB", subject, maxPage>>20)
 	}
-	if response.StatusCode != http.StatusOK {
+	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusAccepted {
 		return nil, fmt.Errorf("%s: %w", subject, &StatusError{Code: response.StatusCode, Body: string(body)})
 	}
 	return body, nil

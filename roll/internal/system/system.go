@@ -27,6 +27,10 @@ type Profile struct {
 	// Handover tells the operator what happens to the leader. It continues the sentence "Node a leads,
 	// so it stops only after".
 	Handover string
+	// Switchover tells the operator what clients feel of a switchover, in whole sentences.
+	Switchover string
+	// HasManyLeaders is set if several nodes lead at once, and each can hand over to any other.
+	HasManyLeaders bool
 	// HandoverIsPartial is set if a node may still lead after its handover, so that a roll must not wait
 	// for that to end.
 	HandoverIsPartial bool
@@ -103,10 +107,8 @@ type Cluster interface {
 	MayStop(ctx context.Context, q Question) (Effects, error)
 	// CheckHandover tries the credentials that HandOver will need on the leader, and changes nothing.
 	CheckHandover(ctx context.Context, leader string) error
-	// HandOver moves the leadership away from a node, and does nothing if the node does not lead. Among
-	// equally good successors, it takes the first one in preferred. That list has the ready nodes of the
-	// same group that stay up.
-	HandOver(ctx context.Context, node string, preferred []string) error
+	// HandOver moves the leadership away from a node, and does nothing if the node does not lead.
+	HandOver(ctx context.Context, request HandoverRequest) error
 	// Canary returns a new canary, which has written nothing yet.
 	Canary() Canary
 	// RollLock returns a new handle on the lock that keeps other operators out. Unlike the other methods, that may keep
@@ -229,7 +231,12 @@ type Question struct {
 	LogsIn bool
 	// IsLastLook is set if a roll has had all its stops, and asks only in order to find damage. No handover follows.
 	IsLastLook bool
+	// Switchover is set if Nodes would only hand over their leadership, and go on running.
+	Switchover *Switchover
 }
+
+// IsSwitchover reports whether Nodes would only hand over their leadership.
+func (q *Question) IsSwitchover() bool { return q.Switchover != nil }
 
 // Stops reports whether the node is one of those that would stop.
 func (q *Question) Stops(node string) bool { return slices.Contains(q.Nodes, node) }

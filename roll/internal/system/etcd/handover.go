@@ -29,7 +29,8 @@ func (c *cluster) CheckHandover(ctx context.Context, leader string) error {
 }
 
 // HandOver implements system.Cluster.
-func (c *cluster) HandOver(ctx context.Context, node string, preferred []string) error {
+func (c *cluster) HandOver(ctx context.Context, request system.HandoverRequest) error {
+	node := request.Leader
 	address := c.recipe.Node(node).Values["url"]
 	status, err := c.queries.status(ctx, address)
 	if err != nil {
@@ -40,21 +41,49 @@ func (c *cluster) HandOver(ctx context.Context, node string, preferred []string)
 	}
 
 	s := c.observe(ctx, nil)
-	if s.stopsOnlyVoter(&system.Question{Nodes: []string{node}}) {
+	if s.stopsOnlyVoter(&system.Question{Nodes: []string{node}, Switchover: request.Switchover}) {
 		return nil
 	}
 
 	c.observeConnections(ctx, s)
-	successor, _, err := c.findSuccessor(ctx, s, successorRequest{stopping: []string{node}, preferred: preferred, logsIn: true})
+	wanted := successorRequest{stopping: []string{node}, preferred: request.Preferred, switchover: request.Switchover, logsIn: true}
+	successor, _, err := c.findSuccessor(ctx, s, wanted)
 	if err != nil {
 		return err
 	}
-	return c.recipe.AroundHandover(ctx, node, successor.node, func() error {
-		if err = c.client.moveLeader(ctx, address, successor.id); err != nil {
-			return fmt.Errorf("move the leadership to %s: %w", s.nameOf(successor), err)
-		}
-		return nil
+
+	formerID := status.GetHeader().GetMemberId()
+	return c.recipe.HandOver(ctx, system.Handover{
+		Former:    node,
+		Successor: successor.node,
+		Limit:     system.UsualHandoverLimit,
+		Move: func(ctx context.Context) error {
+			if moveErr := c.client.moveLeader(ctx, address, successor.id); moveErr != nil {
+				return fmt.Errorf("move the leadership to %s: %w", s.nameOf(successor), moveErr)
+			}
+			return nil
+		},
+		CheckReturn: func(ctx context.Context) error { return c.checkReturn(ctx, node) },
+		MoveBack:    func(ctx context.Context) error { return c.moveLeaderBack(ctx, formerID) },
 	})
+}
+
+// checkReturn only asks whether a return can work. Raft itself lets no member lead that lacks a committed write.
+func (c *cluster) checkReturn(ctx context.Context, former string) error {
+	if fault := c.observeMember(ctx, former, c.recipe.Node(former).Values["url"]).fault(); fault != nil {
+		return fmt.Errorf("it is unhealthy: %w", fault)
+	}
+	return nil
+}
+
+// moveLeaderBack asks whichever member leads now, because a successor that fails may have lost an election meanwhile.
+func (c *cluster) moveLeaderBack(ctx context.Context, formerID uint64) error {
+	s := c.observe(ctx, nil)
+	at := slices.IndexFunc(s.members, func(m *member) bool { return m.leads() && m.node != "" })
+	if at < 0 {
+		return errors.New("no node that answers leads")
+	}
+	return c.client.moveLeader(ctx, c.recipe.Node(s.members[at].node).Values["url"], formerID)
 }
 
 // What follows chooses the member that leads next.
@@ -71,9 +100,10 @@ const (
 type successorRequest struct {
 	// stopping has the leader, and the nodes that stop with it.
 	stopping []string
-	// preferred is as in system.Cluster.HandOver.
-	preferred []string
-	logsIn    bool
+	// preferred and switchover are as in system.HandoverRequest.
+	preferred  []string
+	switchover *system.Switchover
+	logsIn     bool
 }
 
 // findSuccessor returns the voter that should lead next, or a refusal that says why the most preferred one cannot.
@@ -88,6 +118,10 @@ func (c *cluster) findSuccessor(ctx context.Context, s *snapshot, request succes
 
 	var firstRefusal error
 	for _, candidate := range survivors {
+		if !request.switchover.Admits(candidate.node) {
+			continue
+		}
+
 		unchecked, refusal := s.checkReachesAll(candidate, survivors)
 		if refusal == nil && request.logsIn && candidate.node != "" {
 			var uncheckedDisk []system.Unchecked
@@ -99,6 +133,9 @@ func (c *cluster) findSuccessor(ctx context.Context, s *snapshot, request succes
 			return candidate, unchecked, nil
 		}
 		firstRefusal = cmp.Or(firstRefusal, refusal)
+	}
+	if firstRefusal == nil && request.switchover != nil && request.switchover.To != "" {
+		firstRefusal = system.Refuse(request.switchover.To+" is no healthy voter", "choose another node; a learner cannot lead until `etcdctl member promote`")
 	}
 	return nil, nil, cmp.Or(firstRefusal, system.Refuse("no other voter is healthy", "bring the other voters back first"))
 }

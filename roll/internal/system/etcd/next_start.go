@@ -44,6 +44,10 @@ type nextStart struct {
 
 // observeNextStarts asks the nodes that would stop, and their machines. A machine answers also for a node that is down.
 func (c *cluster) observeNextStarts(ctx context.Context, q *system.Question) []nextStart {
+	if q.IsSwitchover() {
+		return nil
+	}
+
 	starts := make([]nextStart, len(q.Nodes))
 	for i, node := range q.Nodes {
 		starts[i].node = node

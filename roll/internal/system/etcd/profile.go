@@ -28,6 +28,7 @@ func Profile() system.Profile {
 		CheckValues: checkValues,
 		LagUnit:     "entries",
 		Handover:    "it has handed its leadership to another member",
+		Switchover:  "Writes wait for a moment, and etcd renews all leases.",
 		Canary:      func(map[string]string) string { return "writes the key " + canaryKey + system.CanaryFindsLosses },
 		CanaryEvery: 500 * time.Millisecond,
 		Open:        open,

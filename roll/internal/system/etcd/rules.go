@@ -40,7 +40,7 @@ func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
 // because etcd acknowledges a write only once it is on the disk.
 func (s *snapshot) stopsOnlyVoter(q *system.Question) bool {
 	voters := s.voters()
-	if len(voters) != 1 || !voters[0].isHealthy() || !q.Stops(voters[0].node) {
+	if q.IsSwitchover() || len(voters) != 1 || !voters[0].isHealthy() || !q.Stops(voters[0].node) {
 		return false
 	}
 
@@ -227,7 +227,7 @@ func (s *snapshot) checkQuorum(q *system.Question) error {
 	needed := len(voters)/2 + 1
 	remaining := 0
 	for _, m := range voters {
-		if m.isHealthy() && !q.Stops(m.node) {
+		if m.isHealthy() && (q.IsSwitchover() || !q.Stops(m.node)) {
 			remaining++
 		}
 	}
@@ -309,10 +309,12 @@ func (c *cluster) MayStop(ctx context.Context, q system.Question) (system.Effect
 	stopsLeader := slices.ContainsFunc(s.members, func(m *member) bool { return m.leads() && m.isHealthy() && q.Stops(m.node) })
 	if stopsLeader && !q.IsLastLook {
 		c.observeConnections(ctx, s)
-		_, unchecked, err = c.findSuccessor(ctx, s, successorRequest{stopping: q.Nodes, logsIn: q.LogsIn})
+		var successor *member
+		successor, unchecked, err = c.findSuccessor(ctx, s, successorRequest{stopping: q.Nodes, switchover: q.Switchover, logsIn: q.LogsIn})
 		if err != nil {
 			return system.Effects{}, err
 		}
+		effects.Successor = successor.node
 		effects.Unchecked = append(effects.Unchecked, unchecked...)
 	}
 	return effects, nil

@@ -148,7 +148,7 @@ func TestOnlyVoterRestartsInPlace(t *testing.T) {
 
 	verdict := systemtest.Verdict(t, single, system.Question{Nodes: []string{"c"}, Undrained: []string{"c"}})
 	systemtest.Match(t, "may c stop", verdict, "outage: all writes would fail until c is back.*")
-	if err := single.HandOver(t.Context(), "c", nil); err != nil || !single.State(t.Context(), "c").HasNoSuccessor {
+	if err := single.HandOver(t.Context(), system.HandoverRequest{Leader: "c"}); err != nil || !single.State(t.Context(), "c").HasNoSuccessor {
 		t.Errorf("the roll would wait for a handover: %v", err)
 	}
 }

@@ -198,7 +198,7 @@ func TestWhichServerMayStopBesideAnOddReplica(t *testing.T) {
 	}
 
 	withHole := replayWithOrders(t, func(n string, _ uint64, s *streamInfo) { s.State = holding(1, 400, on("c", n, 139)) })
-	if _, err := withHole.chooseSuccessors(t.Context(), "a", []string{"c", "b"}); err == nil {
+	if _, err := withHole.chooseSuccessors(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"c", "b"}}); err == nil {
 		t.Error("the handover overlooks the hole")
 	}
 }
@@ -215,7 +215,7 @@ func TestStreamIsNotHandedToAServerWithoutRoom(t *testing.T) {
 		return replayed
 	}
 
-	successors, err := withFullDisks("b").chooseSuccessors(t.Context(), "a", []string{"b", "c"})
+	successors, err := withFullDisks("b").chooseSuccessors(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"b", "c"}})
 	systemtest.Match(t, "the successors", fmt.Sprint(successors, err), `map\[CACHE:\[n-b n-c\] ORDERS:\[n-c\]\] <nil>`)
 
 	question := system.Question{Nodes: []string{"a"}, LogsIn: true}

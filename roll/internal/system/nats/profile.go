@@ -46,6 +46,9 @@ func Profile() system.Profile {
 		LagUnit: "entries",
 		Handover: "the streams of tidal's account have other leaders. Before NATS 2.11, and for all else, " +
 			"the server itself hands over as it stops",
+		Switchover: "Only the streams of tidal's account move, and their publishers wait for a moment. " +
+			"Consumers and JetStream's metadata keep their leaders.",
+		HasManyLeaders:    true,
 		HandoverIsPartial: true,
 		Canary:            describeCanary,
 		CanaryEvery:       time.Second,

@@ -26,12 +26,18 @@ func (s *snapshot) mayStop(q *system.Question) (system.Effects, error) {
 		s.checkCopiesAgree,
 		s.checkGroups,
 		s.checkSuccessors,
+		s.checkSwitchover,
 		s.checkEmptyServersStartSingly,
 	}
 	for _, rule := range rules {
 		if err := rule(q); err != nil {
 			return system.Effects{}, err
 		}
+	}
+
+	// After a switchover, every server goes on holding its replicas and its clients.
+	if q.IsSwitchover() {
+		return system.Effects{}, nil
 	}
 	return s.effects(q), nil
 }

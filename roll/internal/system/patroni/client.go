@@ -87,8 +87,9 @@ func (c *client) offersTLS(ctx context.Context, server databaseServer) (bool, er
 
 // switchoverRequest is the body of POST /switchover.
 type switchoverRequest struct {
-	Leader    string `json:"leader"`
-	Candidate string `json:"candidate,omitempty"`
+	Leader      string `json:"leader"`
+	Candidate   string `json:"candidate,omitempty"`
+	ScheduledAt string `json:"scheduled_at,omitempty"`
 }
 
 // postSwitchover sends the request to the API at url. Patroni answers once the leader lock has moved.
@@ -97,7 +98,12 @@ func (c *client) postSwitchover(ctx context.Context, url string, switchover swit
 	if err != nil {
 		return err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/switchover", bytes.NewReader(body))
+	return c.sendOrder(ctx, http.MethodPost, url+"/switchover", body)
+}
+
+// sendOrder sends a request that needs the credentials for Patroni's API.
+func (c *client) sendOrder(ctx context.Context, method, url string, body []byte) error {
+	request, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -42,31 +42,29 @@ type switchover struct {
 	// consumers are the leader's logical consumers, which can make its shutdown hang.
 	consumers []consumer
 	permitted time.Time
+	// request is the one for which the rules were applied.
+	request system.HandoverRequest
 }
 
 // HandOver implements system.Cluster.
-func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) error {
+func (c *cluster) HandOver(ctx context.Context, request system.HandoverRequest) error {
 	defer c.openSwitchovers.Wait()
 
 	if len(c.recipe.Poolers) > 0 {
-		return c.handOverWithHold(ctx, id, preferred)
+		return c.handOverWithHold(ctx, request)
 	}
 
-	planned, isNeeded, err := c.planSwitchover(ctx, id, preferred)
+	planned, isNeeded, err := c.planSwitchover(ctx, request)
 	if !isNeeded {
 		return err
 	}
-	return c.recipe.AroundHandover(ctx, id, planned.successor.id, func() error {
-		if err = c.confirmSwitchover(ctx, planned); err != nil {
-			return err
-		}
-		return c.requestSwitchover(ctx, planned)
-	})
+	return c.recipe.HandOver(ctx, c.handoverOf(planned))
 }
 
 // planSwitchover chooses the successor of a node, unless that node does not lead or restarts in place. It applies all
 // rules again, because a switchover is the one step of a roll that can lose data.
-func (c *cluster) planSwitchover(ctx context.Context, id string, preferred []string) (_ switchover, isNeeded bool, _ error) {
+func (c *cluster) planSwitchover(ctx context.Context, request system.HandoverRequest) (_ switchover, isNeeded bool, _ error) {
+	id := request.Leader
 	state := c.State(ctx, id)
 	if state.Down != nil {
 		return switchover{}, false, state.Down
@@ -77,7 +75,7 @@ func (c *cluster) planSwitchover(ctx context.Context, id string, preferred []str
 	}
 
 	// The checks of the roll have settled which other nodes may be away, and whether commits may hang.
-	question := &system.Question{Nodes: []string{id}, LogsIn: true}
+	question := &system.Question{Nodes: []string{id}, LogsIn: true, Switchover: request.Switchover}
 	for _, other := range c.recipe.Nodes {
 		if other.ID != id {
 			question.Excused = append(question.Excused, other.ID)
@@ -94,7 +92,8 @@ func (c *cluster) planSwitchover(ctx context.Context, id string, preferred []str
 
 	return switchover{
 		leader:    leader,
-		successor: s.successor(question, preferred),
+		successor: s.successor(question, request.Preferred),
+		request:   request,
 		consumers: s.dependants.Value.logicalConsumers(),
 		permitted: time.Now(),
 	}, true, nil
@@ -106,7 +105,10 @@ func (c *cluster) confirmSwitchover(ctx context.Context, planned switchover) err
 		return nil
 	}
 
-	present, isNeeded, err := c.planSwitchover(ctx, planned.leader.id, []string{planned.successor.id})
+	request := planned.request
+	request.Preferred = []string{planned.successor.id}
+
+	present, isNeeded, err := c.planSwitchover(ctx, request)
 	if err == nil && (!isNeeded || present.successor.entry.Name != planned.successor.entry.Name) {
 		return fmt.Errorf("%s is no longer the right successor", planned.successor.name())
 	}
@@ -144,25 +146,44 @@ func (s *snapshot) successor(q *system.Question, preferred []string) *node {
 	})
 }
 
-// candidates returns the replicas that stay up, and that Patroni could promote.
+// candidates returns the replicas that stay up, that the operator admits, and that Patroni could promote.
 func (s *snapshot) candidates(q *system.Question) []*node {
-	return slices.DeleteFunc(s.replicas(), func(n *node) bool { return q.Stops(n.id) || !s.canTakeOver(n) })
+	return slices.DeleteFunc(s.replicas(), func(n *node) bool {
+		return q.Stops(n.id) || !q.Switchover.Admits(n.id) || s.checkCanTakeOver(n) != nil
+	})
 }
 
-// canTakeOver reports whether a replica has everything, and could be promoted at once. It must stream from
+// checkCanTakeOver requires that a replica has everything, and could be promoted at once. It must stream from
 // the leader itself, because a primary that shuts down sends the end of its log only to its own standbys.
-func (s *snapshot) canTakeOver(replica *node) bool {
-	leader := s.leader()
-	if !replica.isRunning() || !replica.mayTakeOver() || replica.status.Value.WatchdogFailed {
-		return false
-	}
-	if !leader.status.Value.streamsTo(replica.entry.Name) || !s.streams(replica) {
-		return false
+func (s *snapshot) checkCanTakeOver(replica *node) error {
+	if err := s.checkKeepsUp(replica); err != nil {
+		return err
 	}
 
+	leader := s.leader()
 	mustBeSynchronous := s.config.Value.isSynchronous() && !leader.entry.leadsStandbyCluster()
-	if mustBeSynchronous && !replica.entry.isSynchronous() {
-		return false
+	switch {
+	case !replica.mayTakeOver():
+		return system.Refuse("the tags of "+replica.name()+" forbid its promotion", "choose another node, or remove its tag nofailover or failover_priority")
+	case replica.status.Value.WatchdogFailed:
+		return system.Refuse("the watchdog of "+replica.name()+" has failed", "choose another node, or mend its watchdog")
+	case !leader.status.Value.streamsTo(replica.entry.Name) || !s.streams(replica):
+		return system.Refuse(replica.name()+" does not stream from "+leader.name()+" itself", "choose another node, or remove its tag replicatefrom or nostream")
+	case mustBeSynchronous && !replica.entry.isSynchronous():
+		return system.Refuse(replica.name()+" is no synchronous standby", "in synchronous mode, Patroni promotes only those; choose one, or raise synchronous_node_count")
 	}
-	return s.checkKeepsUp(replica) == nil
+	return nil
+}
+
+// checkChosenSuccessor says why the node that the operator has chosen cannot take over.
+func (s *snapshot) checkChosenSuccessor(q *system.Question) error {
+	if !q.IsSwitchover() || q.Switchover.To == "" {
+		return nil
+	}
+
+	chosen := s.nodeWithID(q.Switchover.To)
+	if chosen.entry == nil {
+		return system.Refuse(chosen.id+" is down", "bring it back, or choose another node")
+	}
+	return s.checkCanTakeOver(chosen)
 }

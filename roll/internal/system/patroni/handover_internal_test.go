@@ -50,7 +50,7 @@ func TestSwitchoverNamesItsCandidateAndHappensOnlyIfTheRulesAllowIt(t *testing.T
 		{"strict-hangs", "a", "", "no member can take over"},
 	} {
 		recorded, api := withSwitchoverAPI(t, c.recording, "op:secret")
-		err := recorded.HandOver(t.Context(), c.node, []string{"b", "c"})
+		err := recorded.HandOver(t.Context(), system.HandoverRequest{Leader: c.node, Preferred: []string{"b", "c"}})
 
 		hasWantedError := (err == nil && c.err == "") || (err != nil && c.err != "" && strings.Contains(err.Error(), c.err))
 		if got := strings.Join(api.requests, "; "); got != c.request || !hasWantedError {

@@ -51,9 +51,10 @@ type heldSwitchover struct {
 }
 
 // handOverWithHold is HandOver for a recipe with poolers.
-func (c *cluster) handOverWithHold(ctx context.Context, id string, preferred []string) error {
+func (c *cluster) handOverWithHold(ctx context.Context, request system.HandoverRequest) error {
+	id := request.Leader
 	for attempt := 1; ; attempt++ {
-		planned, isNeeded, err := c.planSwitchover(ctx, id, preferred)
+		planned, isNeeded, err := c.planSwitchover(ctx, request)
 		if !isNeeded {
 			return err
 		}
@@ -89,10 +90,9 @@ func (h *heldSwitchover) run(ctx context.Context) error {
 	}
 	h.writeCheckpoint(ctx)
 
-	err = h.recipe.AroundHandover(ctx, leader.id, h.planned.successor.id, func() error { return h.holdAndSwitch(ctx) })
+	err = h.recipe.HandOver(ctx, h.heldHandover())
 
-	// A pooler that may have stayed paused matters more than any other failure.
-	return cmp.Or(h.endHold(ctx, system.Pooler.AwaitEnd), err)
+	return gravestFailure(h.endHold(ctx, system.Pooler.AwaitEnd), err)
 }
 
 // writeCheckpoint shortens the leader's shutdown, and so the hold. The switchover also works without it.

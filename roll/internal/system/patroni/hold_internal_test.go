@@ -327,7 +327,7 @@ func TestSwitchoverHappensOnlyWhileAllPoolersHold(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				scene, recorded := newHoldScene(t)
 				c.change(scene)
-				err := recorded.HandOver(t.Context(), "a", []string{"b", "c"})
+				err := recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"b", "c"}})
 
 				outcome := fmt.Sprint(scene.said, err)
 				if _, isFinal := errors.AsType[*system.GivenUpError](err); isFinal {
@@ -379,7 +379,7 @@ func TestRulesAreAppliedAgainAfterASlowHook(t *testing.T) {
 			damaged := replay(systemtest.Load(t, "4.1.5/b-cannot-log-in")).(*cluster)
 
 			scene.duringHook = func() { scene.recordedQueries = damaged.queries.(recordedQueries) }
-			_ = recorded.HandOver(t.Context(), "a", []string{"b", "c"})
+			_ = recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"b", "c"}})
 
 			if steps := strings.Join(scene.steps, ", "); !regexp.MustCompile("before b, (prepare, cancel, )?after false").MatchString(steps) {
 				t.Errorf("b has stopped streaming during the hook, and the steps are %s", steps)
@@ -526,3 +526,5 @@ func TestApplicationsNeverGetThePasswordOfAnotherUser(t *testing.T) {
 		}
 	}
 }
+
+func (*holdScene) AwaitService(context.Context, string, time.Time, time.Duration) error { return nil }

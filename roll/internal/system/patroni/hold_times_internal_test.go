@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/roll/internal/machine"
+	"tidal/roll/internal/system"
 	"tidal/roll/reports"
 )
 
@@ -36,7 +37,7 @@ func TestHoldIsSplitAtThePromotionAndNotAtPatronisAnswer(t *testing.T) {
 				scene.promotionTime = c.promotion
 
 				began := time.Now()
-				if err := recorded.HandOver(t.Context(), "a", []string{"b", "c"}); err != nil {
+				if err := recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"b", "c"}}); err != nil {
 					t.Fatal(err)
 				}
 

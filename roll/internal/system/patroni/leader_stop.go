@@ -97,6 +97,7 @@ func (s *snapshot) addEffectsOfLeaderStop(effects *system.Effects, q *system.Que
 	obstacles := slices.Concat(s.archiveObstacles(), s.consumerObstacles())
 	if s.switchesOver(q) && !q.IsLastLook {
 		successor := s.successor(q, nil)
+		effects.Successor = successor.id
 		result := s.compareWithLeader(successor)
 		effects.Unchecked = append(effects.Unchecked, result.unchecked...)
 		s.addLossesOfSwitchover(effects, successor)

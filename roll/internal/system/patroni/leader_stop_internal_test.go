@@ -119,7 +119,7 @@ func handOver(t *testing.T, recording *systemtest.Recording) (string, error) {
 	recorded := replay(recording).(*cluster)
 	recorded.client = &client{recipe: system.Recipe{HTTP: &http.Client{Transport: api}, Getenv: func(string) string { return "op:secret" }}}
 
-	err := recorded.HandOver(t.Context(), "a", []string{"b", "c"})
+	err := recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"b", "c"}})
 	return strings.Join(api.requests, "; "), err
 }
 
@@ -194,7 +194,7 @@ func TestHangingStopNamesTheConsumer(t *testing.T) {
 	recorded := replay(recording).(*cluster)
 	recorded.client = &client{recipe: system.Recipe{HTTP: &http.Client{Transport: &switchoverAPI{}}, Getenv: func(string) string { return "" }}}
 
-	systemtest.Match(t, "the failed switchover", recorded.HandOver(t.Context(), "a", nil).Error(), advice)
+	systemtest.Match(t, "the failed switchover", recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a"}).Error(), advice)
 	recording.Edit(t, statusOfA, `"state": "running"`, `"state": "stopping"`)
 	systemtest.Match(t, "the state of a", systemtest.Condition(t, recorded, "a"), advice)
 }

@@ -37,6 +37,7 @@ func Profile() system.Profile {
 		LagUnit:     "bytes",
 		Version:     normalVersion,
 		Handover:    "a switchover, which restarts its PostgreSQL and pauses writes for some seconds",
+		Switchover:  "Writes wait for some seconds, and Patroni starts the former primary's PostgreSQL again as a replica.",
 		Canary: func(map[string]string) string {
 			return "commits messages to the write-ahead log, or only reads in a standby cluster" + system.CanaryFindsLosses
 		},

@@ -292,6 +292,10 @@ func (s *snapshot) checkSuccessor(q *system.Question) error {
 			"make sure that `tidal status` shows its role, and the roll will switch over first")
 	}
 
+	if err := s.checkChosenSuccessor(q); err != nil {
+		return err
+	}
+
 	successor := s.successor(q, nil)
 	if successor == nil {
 		return system.Refuse("no member can take over from "+leader.id,
@@ -307,7 +311,7 @@ func (s *snapshot) checkSuccessor(q *system.Question) error {
 // unknown, and it could return and take over while the leader is away.
 func (s *snapshot) restartsLeaderInPlace(q *system.Question) bool {
 	leader := s.leader()
-	if leader == nil || !q.Stops(leader.id) {
+	if leader == nil || !q.Stops(leader.id) || q.IsSwitchover() {
 		return false
 	}
 

@@ -191,7 +191,7 @@ func TestLeaderWithoutASuccessorNeedsNoSwitchover(t *testing.T) {
 
 		question := system.Question{Nodes: []string{"a"}, Undrained: []string{"a"}}
 		systemtest.Match(t, tag, systemtest.Verdict(t, recorded, question), inPlace)
-		if err := recorded.HandOver(t.Context(), "a", nil); err != nil || !recorded.State(t.Context(), "a").HasNoSuccessor {
+		if err := recorded.HandOver(t.Context(), system.HandoverRequest{Leader: "a"}); err != nil || !recorded.State(t.Context(), "a").HasNoSuccessor {
 			t.Errorf("%s: the roll would wait for a switchover: %v", tag, err)
 		}
 	}

@@ -25,6 +25,9 @@ func (s *snapshot) hangingCommits(q *system.Question) []system.Harm {
 	}
 	needed := s.standbysNeeded()
 	remaining := s.standbysRemaining(q, successor)
+	if q.IsSwitchover() && successor != nil && s.config.Value.isSynchronous() && !leader.entry.Tags.forbidSync() {
+		remaining++ // The former leader is back within the switchover.
+	}
 	if remaining >= needed {
 		return nil
 	}

@@ -190,7 +190,7 @@ func TestSuccessorMustHaveWhatClientsUse(t *testing.T) {
 		replayed := replay(recording).(*cluster)
 		systemtest.Match(t, name, systemtest.Verdict(t, replayed, stopOf("a")), c.want)
 
-		if _, err := replayed.chooseSuccessor(t.Context(), "a", []string{"d"}); (err == nil) != (c.want == "yes") {
+		if _, err := replayed.chooseSuccessor(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"d"}}); (err == nil) != (c.want == "yes") {
 			t.Errorf("%s: the handover says %v", name, err)
 		}
 		systemtest.Match(t, name+" in the last look", systemtest.Verdict(t, replayed, system.Question{Nodes: []string{"a"}, IsLastLook: true}), "yes")

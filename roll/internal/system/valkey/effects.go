@@ -17,6 +17,11 @@ func (s *snapshot) effects(q *system.Question) system.Effects {
 		switch {
 		case !primary.answers():
 			effects.Losses = append(effects.Losses, s.lossesOfFailedPrimary(shard, primary)...)
+		case q.IsSwitchover():
+			// The shard keeps all its nodes, so it costs nothing.
+			if successor, err := s.successorOf(q, primary, nil); err == nil {
+				effects.Successor = successor.ID
+			}
 		case s.stopsWithoutSuccessor(q, primary):
 			effects.Outages = append(effects.Outages, s.outageWithoutSuccessor(shard, primary))
 			effects.Losses = append(effects.Losses, s.lossesWithoutSuccessor(q, shard, primary)...)

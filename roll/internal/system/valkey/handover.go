@@ -57,13 +57,13 @@ func (c *cluster) sendFailover(ctx context.Context, replica system.Node, options
 	})
 }
 
-// HandOver implements system.Cluster. Only a node in preferred takes over. If there is none, the primary
+// HandOver implements system.Cluster. Only a preferred node takes over. If there is none, the primary
 // stays one, and the rules then decide whether it may stop like that.
-func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) error {
+func (c *cluster) HandOver(ctx context.Context, request system.HandoverRequest) error {
 	c.failingOver.Lock()
 	defer c.failingOver.Unlock()
 
-	successor, err := c.chooseSuccessor(ctx, id, preferred)
+	successor, err := c.chooseSuccessor(ctx, request)
 	if err != nil || successor == nil {
 		return err
 	}
@@ -71,7 +71,27 @@ func (c *cluster) HandOver(ctx context.Context, id string, preferred []string) e
 		return errNotTakenOver(successor)
 	}
 
-	return c.recipe.AroundHandover(ctx, id, successor.ID, func() error { return c.failOver(ctx, id, successor) })
+	former := &node{Node: c.recipe.Node(request.Leader)}
+	return c.recipe.HandOver(ctx, system.Handover{
+		Former:      former.ID,
+		Successor:   successor.ID,
+		Limit:       system.UsualHandoverLimit,
+		Move:        func(ctx context.Context) error { return c.failOver(ctx, former.ID, successor) },
+		CheckReturn: func(ctx context.Context) error { return c.checkReturn(ctx, former.Node, successor.valkeyID) },
+		MoveBack:    func(ctx context.Context) error { return c.failOver(ctx, successor.ID, former) },
+	})
+}
+
+// checkReturn requires that the former primary replicates its successor. A plain failover then brings it every write.
+func (c *cluster) checkReturn(ctx context.Context, former system.Node, successorID string) error {
+	replica := c.observeNode(ctx, former)
+	if fault := replica.fault(); fault != nil {
+		return fmt.Errorf("it is not ready: %w", fault)
+	}
+	if !replica.isReplica() || replica.myself().primaryID != successorID {
+		return errors.New("it is no replica of its successor")
+	}
+	return nil
 }
 
 func (c *cluster) failOver(ctx context.Context, id string, successor *node) error {
@@ -110,9 +130,11 @@ func errNotTakenOver(successor *node) error {
 }
 
 // chooseSuccessor returns nil if the node holds no slots, or if preferred is empty.
-func (c *cluster) chooseSuccessor(ctx context.Context, id string, preferred []string) (successor *node, _ error) {
+func (c *cluster) chooseSuccessor(ctx context.Context, request system.HandoverRequest) (successor *node, _ error) {
+	id, preferred := request.Leader, request.Preferred
+
 	// The checks of the roll have settled which other nodes may be away.
-	q := &system.Question{Nodes: []string{id}, LogsIn: true, IsHandover: true}
+	q := &system.Question{Nodes: []string{id}, LogsIn: true, IsHandover: true, Switchover: request.Switchover}
 	for _, other := range c.recipe.Nodes {
 		if other.ID != id && !slices.Contains(preferred, other.ID) {
 			q.Excused = append(q.Excused, other.ID)

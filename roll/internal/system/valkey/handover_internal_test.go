@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
 
@@ -36,7 +37,7 @@ func TestFailoverThatDoesNotHappenIsNoHandover(t *testing.T) {
 
 	// The second attempt must wait, and so does not miss the listener.
 	for range 2 {
-		systemtest.Match(t, "the handover", fmt.Sprint(replayed.HandOver(t.Context(), "a", []string{"d"})), "d has not taken over.*")
+		systemtest.Match(t, "the handover", fmt.Sprint(replayed.HandOver(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"d"}})), "d has not taken over.*")
 	}
 }
 

@@ -36,9 +36,10 @@ func Profile() system.Profile {
 		Values:      map[string]string{"port": systems.ValkeyClientPort, valueUser: "", valueVerifyHost: "true", valueVerifyAddress: "true"},
 		CheckValues: checkValues,
 		// The shards decide what may stop, and no count of all nodes says anything about them.
-		Quorum:   1,
-		LagUnit:  "bytes",
-		Handover: "a failover to a replica that has everything, if its shard keeps a replica",
+		Quorum:     1,
+		LagUnit:    "bytes",
+		Handover:   "a failover to a replica that has everything, if its shard keeps a replica",
+		Switchover: "The shard's writes wait for a moment, and its subscribers may lose messages.",
 		// The operator may accept the stop of a primary that has no replica.
 		HandoverIsPartial:  true,
 		HasGroups:          true,

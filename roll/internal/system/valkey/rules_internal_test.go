@@ -282,7 +282,7 @@ func TestSuccessorIsAPreferredReplicaThatMayFailOver(t *testing.T) {
 	recording.Answers["e INFO"] = recording.Answers["d INFO"]
 
 	successor := func(preferred ...string) string {
-		found, err := replay(recording).(*cluster).chooseSuccessor(t.Context(), "a", preferred)
+		found, err := replay(recording).(*cluster).chooseSuccessor(t.Context(), system.HandoverRequest{Leader: "a", Preferred: preferred})
 		if err != nil || found == nil {
 			return fmt.Sprint(err)
 		}

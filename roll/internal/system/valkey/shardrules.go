@@ -74,7 +74,7 @@ func (s *snapshot) checkStoppingPrimaries(q *system.Question) error {
 		if err := s.checkSlotsStandStill(q, primary); err != nil {
 			return err
 		}
-		if len(s.stayingReplicasOf(q, primary.myself())) == 0 {
+		if len(s.stayingReplicasOf(q, primary.myself())) == 0 && !q.IsSwitchover() {
 			continue
 		}
 
@@ -117,6 +117,9 @@ func (s *snapshot) successorOf(q *system.Question, primary *node, preferred []st
 	obstacle := errors.New("it has none that stays")
 	var hindered *node
 	for _, replica := range s.stayingReplicasOf(q, primary.myself()) {
+		if listed := s.byID(replica.id); listed != nil && !q.Switchover.Admits(listed.ID) {
+			continue
+		}
 		if err := s.checkCanTakeOver(q, replica, primary); err != nil {
 			obstacle = fmt.Errorf("%s %w", s.describe(replica), err)
 			hindered = s.byID(replica.id)

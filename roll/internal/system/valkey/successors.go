@@ -211,6 +211,10 @@ func (c *cluster) checkNoOlderFollower(ctx context.Context, q *system.Question, 
 
 // stopUpgrades reports whether the primary will return with the successor's version. That is the usual end of an upgrade.
 func (c *cluster) stopUpgrades(ctx context.Context, q *system.Question, successor, primary *node) bool {
+	if q.IsSwitchover() {
+		return false
+	}
+
 	// The checks of the roll have settled that, unless the shard only goes back to its former primary, and nothing stops.
 	if q.IsHandover {
 		return !c.hasHandedOver(successor, primary)

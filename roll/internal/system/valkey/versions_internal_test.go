@@ -50,12 +50,12 @@ func TestFailoverLeavesNoOlderNodeAsTheReplicaOfANewerOne(t *testing.T) {
 
 func TestShardDoesNotGoBackToAFormerPrimaryThatIsNewerNow(t *testing.T) {
 	recorded := withVersionOfReplica(t, "10.0.1")
-	if successor, err := recorded.chooseSuccessor(t.Context(), "a", []string{"d"}); successor == nil {
+	if successor, err := recorded.chooseSuccessor(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"d"}}); successor == nil {
 		t.Errorf("the failover that the checks have permitted is refused: %v", err)
 	}
 
 	recorded.rememberHandover("d", "a")
-	if successor, _ := recorded.chooseSuccessor(t.Context(), "a", []string{"d"}); successor != nil {
+	if successor, _ := recorded.chooseSuccessor(t.Context(), system.HandoverRequest{Leader: "a", Preferred: []string{"d"}}); successor != nil {
 		t.Errorf("the shard goes back to %s", successor.ID)
 	}
 }

@@ -46,6 +46,9 @@ func (w *printer) ConfirmPlan(p *plans.Plan) error {
 
 	what := fmt.Sprintf("%d of %s of cluster %s will be %s, at most %d at a time.",
 		len(p.Rolled()), plural.Count(len(p.Nodes), "node"), p.Cluster, actionText(p.Options), atOnce)
+	if p.Options.Switchover != nil {
+		what = switchoverText(p)
+	}
 	if p.Options.If != "" {
 		what = "Up to " + what
 	}
@@ -75,7 +78,7 @@ func (w *printer) printPlan(p *plans.Plan, showsPassedChecks bool) error {
 	}
 
 	notes := planNotes(p)
-	if hidesCommands {
+	if hidesCommands && p.Options.Switchover == nil {
 		notes = append(notes, "--verbose shows the commands.")
 	}
 	if len(notes) > 0 {
@@ -227,6 +230,10 @@ func stepRows(p *plans.Plan) (headings []string, rows [][]string) {
 		method = p.Options.Preset
 	}
 
+	if p.Options.Switchover != nil {
+		method = "hand over to " + successorText(p)
+	}
+
 	headings = []string{"NODE", "STEP", "READY", "ROLE", "TABLES", "ZONE", "VERSION", "INCARNATION"}
 	if p.Kind == clusterview.KindGeneric {
 		headings[4] = "GROUP"
@@ -234,7 +241,9 @@ func stepRows(p *plans.Plan) (headings []string, rows [][]string) {
 
 	for _, n := range p.Nodes {
 		step := fmt.Sprintf("%d. %s", n.Set, method)
-		if n.Skip != "" {
+		if n.Skip != "" && p.Options.Switchover != nil {
+			step = n.Skip
+		} else if n.Skip != "" {
 			step = "skip: " + n.Skip
 		} else if others := p.StopsWith(n.Node); len(others) > 0 {
 			step += ", together with " + strings.Join(others, ", ")

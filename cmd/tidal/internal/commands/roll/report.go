@@ -20,6 +20,9 @@ func (w *printer) printReport(r *reports.Report) error {
 	if w.printsJSON {
 		return w.writeLine(r)
 	}
+	if r.FailedSuccessor != "" {
+		w.Notef("the handover to node %s has failed", r.FailedSuccessor)
+	}
 	w.printOutcomes(r)
 	w.printOutdated(r.Outdated)
 	for _, note := range r.NotCompared {
