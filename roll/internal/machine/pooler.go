@@ -117,7 +117,7 @@ type PoolerProcess struct {
 type HoldTimes struct {
 	// Began precedes PAUSE, and Drained is the end of the last transaction.
 	Began, Drained time.Duration
-	// LastAstray is the end of the guard's last look at the target that found no new primary.
+	// LastAstray is the time of the guard's last look at the target before it has found a new primary.
 	LastAstray time.Duration
 	Resumed    time.Duration
 	// Reported is the moment at which the machine has sent this answer.

@@ -10,7 +10,7 @@
 source=$1 action=$2 port=$3 database=$4 login=$5 former_primary=$6 drain_limit=$7 limit=$8 patience=$9
 holds=/run/tidal-hold
 tab=$(printf '\t')
-session= has_tls_of_pooler=
+session= has_tls_of_pooler= scouts=
 
 # psql must read no files of root, which PgBouncer's user cannot open.
 export HOME=/nonexistent LC_ALL=C PGAPPNAME=tidal PGCONNECT_TIMEOUT=2

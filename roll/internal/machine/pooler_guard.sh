@@ -157,13 +157,43 @@ pause_on_order() {
 	if may_go_on && state_is ready && has_spare; then pause; fi
 }
 
-# await_new_primary INTERVAL fails at the deadline, and if the hold was cancelled or replaced. The file `astray` has the
-# end of the last look that failed. From then on, the clients wait for tidal alone.
+# send_scout TIME logs in once at the target, in the background. A login that begins before the route has moved can hang
+# for seconds, as long as a balancer retries the former primary, so the guard does not wait for it.
+send_scout() {
+	{ [ "$(judge_server '')" = followed ] && [ ! -e sighted ] && echo "$1" >sighted; } 6>&- 7<&- 9>&- &
+	scouts="$scouts $!"
+}
+
+# await_sighting COUNT waits for up to so many fiftieths of a second until a scout has reached a new primary.
+await_sighting() {
+	remaining_pauses=$1
+	until [ -s sighted ]; do
+		[ $((remaining_pauses -= 1)) -ge 0 ] || return
+		sleep 0.02 9>&-
+	done
+}
+
+# await_new_primary COUNT fails at the deadline, and if the hold was cancelled or replaced. It leaves in the file `astray` the
+# start of the last look before the one that has succeeded. From then on, the clients wait for tidal alone.
 await_new_primary() {
+	previous_look=$(now)
 	while may_go_on; do
-		leads_to_new_primary && return
-		now >astray
-		sleep "$1" 9>&-
+		# The pooler's target may change at any time. If it is unknown, no earlier sighting counts.
+		if ! read_target; then
+			rm -f sighted
+			sleep 0.1 9>&-
+			continue
+		fi
+
+		this_look=$(now)
+		[ -s sighted ] || send_scout "$previous_look"
+		previous_look=$this_look
+
+		if await_sighting "$1"; then
+			mv sighted astray
+			leads_to_new_primary && return
+			previous_look=$(now)
+		fi
 	done
 	return 1
 }
@@ -173,7 +203,7 @@ end_hold() {
 	starting | ready) store state cancelled ;;
 	pausing) resume cancelled ;;
 	held)
-		if await_new_primary 0.05; then
+		if await_new_primary 3; then
 			resume routed
 		elif is_wanted; then
 			resume overdue
@@ -223,7 +253,7 @@ follow_primary() {
 
 	case $(cat state) in
 	lifted) renew_connections || return ;;
-	overdue) await_new_primary 1 && renew_connections && store state reconnected || return ;;
+	overdue) await_new_primary 50 && renew_connections && store state reconnected || return ;;
 	esac
 	watch_pool
 }
@@ -259,4 +289,5 @@ guard() {
 	follow_primary
 	restore_cache
 	: >finished
+	[ -z "$scouts" ] || wait $scouts
 }

@@ -59,8 +59,8 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 	p := newStandInPooler(t)
 	p.beginHold()
 
-	sevenGood := strings.Repeat(newPrimary+" ", 7)
-	for _, answers := range []string{formerPrimary, replica, "down", "nonsense", sevenGood + formerPrimary, sevenGood + "down"} {
+	threeGood := strings.Repeat(newPrimary+" ", 3)
+	for _, answers := range []string{formerPrimary, replica, "down", "nonsense", threeGood + formerPrimary, threeGood + "down"} {
 		p.set("server.", answers)
 		p.requireStillHeld()
 	}
@@ -72,7 +72,6 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 	p.requireStillHeld()
 
 	p.setClock(3 * time.Second)
-	loginsBefore := p.count("login")
 	p.remove("refusal.DATABASES")
 	ended := p.require(p.AwaitEnd, machine.HoldWasRouted)
 
@@ -80,12 +79,24 @@ func TestGuardResumesOnlyIfEachLoginReachesANewPrimary(t *testing.T) {
 	if ended.WasSignalled || ended.Times.HeldFor() != 3*time.Second || ended.Pool != machine.PoolHasFollowed || p.count("RECONNECT") > 0 {
 		t.Errorf("the hold has ended with %+v", ended)
 	}
-	if processes := p.count("login") - loginsBefore; processes != 1 {
-		t.Errorf("the clients have waited for %d processes of psql", processes)
-	}
 	if p.read("dns_max_ttl") != "15" || p.count("SHOW DNS_HOSTS") > 0 {
 		t.Error("the guard has dealt with the cache, although the target is no name")
 	}
+}
+
+func TestGuardDoesNotWaitForALoginThatHangs(t *testing.T) {
+	p := newStandInPooler(t)
+	p.beginHold()
+
+	p.set("server.", "hang")
+	awaitCondition(t, func() bool { return p.read("hanging") != "" })
+	p.set("server.", newPrimary)
+
+	p.awaitFile(p.fileOfHold("state"), "routed")
+	if !isAlive(strings.Fields(p.read("hanging"))[0]) {
+		t.Error("the guard has waited for a login that hung")
+	}
+	p.remove("hanging")
 }
 
 func TestGuardNotesEachMomentOfItsHold(t *testing.T) {

@@ -63,6 +63,7 @@ case $* in
 	logins=$(grep -c gset) answers=$(cat "server.$PGHOSTADDR") || exit 2
 	set -- $answers
 	for _ in $(seq "$logins"); do
+		[ "$1" != hang ] || { echo $$ >>hanging; while [ -e hanging ]; do sleep 0.1; done; exit 2; }
 		[ "$1" != down ] || { echo 'psql: error: connection refused' >&2; exit 2; }
 		echo "$1"
 		[ $# = 1 ] || shift

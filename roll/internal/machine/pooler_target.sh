@@ -86,20 +86,30 @@ time_until_deadline() {
 	echo $((remaining > 600 ? 600 : remaining < 1 ? 1 : remaining))
 }
 
-# judge_server COUNT ADDRESS prints followed if each login reaches a new primary, astray if one reaches another server,
-# and otherwise unknown.
-judge_server() {
-	ask_target "$(time_until_deadline)" "$1" "$2" "$former_primary" | awk -v count="$1" -v former="$former_primary" '
+# judge_logins COUNT reads the output of ask_target. It prints followed if so many logins have reached a new primary, astray
+# if one has reached another server, and otherwise unknown.
+judge_logins() {
+	awk -v count="$1" -v former="$former_primary" '
 		$0 == "replica" || $0 "" == former "" { is_astray = 1 }
 		/^[0-9.]+$/ { primaries++ }
 		END { print (is_astray ? "astray" : primaries == count ? "followed" : "unknown") }'
 }
 
-# leads_to_new_primary succeeds if the connections that the pooler opens from now on will reach a new primary. It takes
-# eight logins, because a balancer may alternate between servers, and the guards of other poolers may take turns.
+# judge_server ADDRESS judges one login.
+judge_server() { ask_target "$(time_until_deadline)" 1 "$1" "$former_primary" | judge_logins 1; }
+
+# log_in_eight_times uses two processes, so that their waits for a busy server overlap.
+log_in_eight_times() {
+	time_for_logins=$(time_until_deadline)
+	ask_target "$time_for_logins" 4 '' "$former_primary" &
+	ask_target "$time_for_logins" 4 '' "$former_primary"
+	wait $!
+}
+
+# leads_to_new_primary follows read_target. It succeeds if the connections that the pooler opens from now on will reach a new
+# primary. It takes eight logins, because a balancer may alternate between servers, and the guards of other poolers may take turns.
 leads_to_new_primary() {
-	read_target || return
-	[ "$(judge_server 8 '')" = followed ] || return
+	[ "$(log_in_eight_times | judge_logins 8)" = followed ] || return
 	target_is_name || return 0
 
 	# The pooler uses a former address as long as its cache has it. If the name has it still, the pooler takes it in turn
@@ -108,7 +118,7 @@ leads_to_new_primary() {
 	present_addresses=$(timeout --foreground -s KILL "$(seconds_of "$(time_until_deadline)")" getent ahosts "$target_host" 9>&-) || return
 	for address in $cached_addresses; do
 		if [ "$cached_seconds" != 0 ] || print_lines "$present_addresses" | cut -d ' ' -f 1 | grep -qxF "$address"; then
-			[ "$(judge_server 1 "$address")" = followed ] || return
+			[ "$(judge_server "$address")" = followed ] || return
 		fi
 	done
 }
@@ -134,7 +144,7 @@ judge_pool() {
 	verdict=followed
 	for address in $addresses; do
 		case $address in new) continue ;; unix) address= ;; esac
-		case $(judge_server 1 "$address") in
+		case $(judge_server "$address") in
 		astray) echo astray && return ;;
 		unknown) verdict=unknown ;;
 		esac
