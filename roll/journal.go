@@ -287,6 +287,8 @@ type journalWriter struct {
 	records *nodeRecords
 	counter *reports.Counter
 	earlier *reports.EarlierRuns
+	// requestStop is Runner.requestStop.
+	requestStop func(what, why string)
 
 	comparison  *comparison
 	canaryWatch *canaryWatch
@@ -375,6 +377,11 @@ func (j *journalWriter) refreshAnyNode(ctx context.Context) error {
 func (j *journalWriter) writeOnce(ctx context.Context, c api.RollChange) error {
 	ctx, cancel := context.WithTimeout(ctx, min(j.plan.Options.Stall, time.Minute)/recordAttempts)
 	defer cancel()
-	_, err := j.journal.ChangeRoll(ctx, api.RollNote, j.hold.Roll, c)
+	written, err := j.journal.ChangeRoll(ctx, api.RollNote, j.hold.Roll, c)
+
+	// The next renewal would bring a request to pause too, but by then the next node may have stopped.
+	if err == nil && written.Ask != "" {
+		j.requestStop(written.Ask, "")
+	}
 	return err
 }

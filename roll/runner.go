@@ -380,6 +380,8 @@ func (r *Runner) assemble() error {
 		records: records,
 		counter: r.counter,
 		earlier: &r.earlier,
+
+		requestStop: r.requestStop,
 	}
 
 	r.claims = &drainClaims{

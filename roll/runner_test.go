@@ -417,7 +417,6 @@ func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 					s.mu.Lock()
 					s.roll.Ask = tc.ask
 					s.mu.Unlock()
-					<-time.After(3 * time.Second) // until it is heard
 				}
 			})
 			s.wantTouched(t, tc.told...)
