@@ -46,6 +46,11 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 
 		blocked = r.blockedNow(ctx, v, q, id)
 
+		// Nobody takes an edit back while the roll waits, and each look is a login.
+		if len(blocked) > 0 && strings.HasSuffix(blocked[0].Name, checks.Changes) {
+			return false, "", &TroubleError{Why: fmt.Sprintf("check %s blocks node %s: %s", blocked[0].Name, id, blocked[0].Detail), Hint: blocked[0].Hint}
+		}
+
 		// A link that was broken must stay whole for a while, so that a good moment of a flapping link permits no stop.
 		aLinkIsBroken := slices.ContainsFunc(blocked, func(c checks.Check) bool { return c.Name == checks.Links })
 		linksAreOnProbation := probation.Observe(aLinkIsBroken, time.Now())
@@ -115,6 +120,9 @@ func (r *Runner) blockedNow(ctx context.Context, v *clusterview.View, q checks.Q
 	}
 	if isMember && len(blocked) == 0 {
 		blocked = CheckStore(ctx, r.Plan.Profile, []clusterview.Node{*n}, r.Watched)
+	}
+	if isMember && len(blocked) == 0 && r.CheckChanges != nil {
+		blocked = r.CheckChanges(ctx, *n)
 	}
 	if len(blocked) == 0 {
 		return r.blockedByNeighbours(ctx, id)

@@ -101,6 +101,8 @@ type Procedure struct {
 	Canary *canary.Canary
 	// Safe is a further check, which asks the rolled system itself whether the nodes may stop now.
 	Safe func(ctx context.Context, nodes []clusterview.Node) checks.Check
+	// CheckChanges returns a check that blocks if the restart of a node would load a change that the plan does not accept.
+	CheckChanges func(ctx context.Context, n clusterview.Node) []checks.Check
 }
 
 // Driver stops a node and starts it again.

@@ -10,6 +10,7 @@ const (
 	Budget  = "budget"
 	Refused = "refused"
 
+	Changes   = "changes"
 	Condition = "condition"
 )
 

@@ -3,7 +3,9 @@ package contexts
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"tidal/node/client"
 	"tidal/node/config"
@@ -76,8 +78,20 @@ func (s contextHints) write(file hintsFile) error {
 // Remembered returns the cache of the target's context.
 func (t Target) Remembered() client.Hints { return t.hints.Load() }
 
+// InputsFolder returns the cache of the files that the target's nodes have read. It is "" without a context.
+func (t Target) InputsFolder() string {
+	if t.hints == nil {
+		return ""
+	}
+	return filepath.Join(strings.TrimSuffix(t.hints.path, hintsSuffix)+".inputs", t.Name)
+}
+
 // Forget deletes the cache of the target's context.
 func (t Target) Forget() error {
+	if err := os.RemoveAll(t.InputsFolder()); err != nil {
+		return fault.WithCode(fault.Config, err)
+	}
+
 	file := t.hints.read()
 	if _, there := file.Contexts[t.Name]; !there {
 		return nil

@@ -93,6 +93,7 @@ func OpenRecipe(selector Selector, t Target) (*recipe.Cluster, Journal, error) {
 			return lost
 		},
 	}
+	cluster.RememberInputsIn(t.InputsFolder())
 	return cluster, journal, nil
 }
 

@@ -173,6 +173,7 @@ func (r *Report) addFindings() {
 	r.Findings = append(r.Findings, r.probeFindings()...)
 	r.blameExpiredClientCertificate()
 	r.Findings = append(r.Findings, r.outdatedFindings()...)
+	r.Findings = append(r.Findings, r.changeFindings()...)
 	r.Findings = append(r.Findings, r.rollFindings()...)
 	r.Findings = append(r.Findings, r.pausedPoolers...)
 	for _, loss := range r.losses {

@@ -16,6 +16,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/pending"
 	"tidal/roll/plans"
 	"tidal/roll/preflight"
 	"tidal/roll/recipe"
@@ -26,6 +27,7 @@ import (
 type hostPlanner struct {
 	main     *Session
 	plan     *plans.Plan
+	changes  *pending.Summary
 	machines machines
 	views    []*clusterview.View // The plan's cluster comes first, and then each neighbour.
 	// covered says what the roll looks after on the machine of each of the plan's nodes.
@@ -47,8 +49,8 @@ func (w *Session) checkStore(ctx context.Context, v *clusterview.View, p *plans.
 
 // planSharedHosts extends p, a plan that reboots machines. It adds the nodes that other clusters
 // have on those machines, and the checks for the machines and for those clusters.
-func (w *Session) planSharedHosts(ctx context.Context, v *clusterview.View, p *plans.Plan) error {
-	h := &hostPlanner{main: w, plan: p, machines: machines{}, views: []*clusterview.View{v}, covered: map[string]preflight.Covered{}}
+func (w *Session) planSharedHosts(ctx context.Context, v *clusterview.View, p *plans.Plan, changes *pending.Summary) error {
+	h := &hostPlanner{main: w, changes: changes, plan: p, machines: machines{}, views: []*clusterview.View{v}, covered: map[string]preflight.Covered{}}
 	h.machines.resolve(ctx, addressesOf(v))
 
 	rebooted := p.Pick(v)
@@ -149,6 +151,7 @@ func (h *hostPlanner) addNeighbour(ctx context.Context, name string) error {
 		part.Checks = append(part.Checks, checks.Blocked(checks.BeforeStop(v, first))...)
 	}
 
+	findChanges(ctx, n.cluster, part.Pick(v), &o, h.changes, name+"/")
 	h.adopt(name, part)
 	return nil
 }

@@ -96,6 +96,7 @@ func (w *Session) optionsAsNeighbour(main *plans.Plan) (plans.Options, error) {
 		MaxRefusals:      defaults.MaxRefusals,
 		AllowUnavailable: defaults.AllowUnavailable || main.Options.AllowUnavailable,
 		AllowDataLoss:    main.Options.AllowDataLoss,
+		Changes:          main.Options.Changes,
 		Disposable:       defaults.Disposable, // The same name may stand for something else in the main cluster.
 		Driver:           plans.DriverExec,
 		Command:          roll.Preset(plans.PresetReboot),

@@ -65,6 +65,7 @@ func (w *Session) runner(r api.Roll, p *plans.Plan, tell func(string)) *roll.Run
 		Hooks:   w.hooksOf(p, r.ID),
 	}
 	w.cluster.prepare(out, tell)
+	w.checkChangesBeforeEachStop(out)
 	return out
 }
 

@@ -11,6 +11,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/internal/inputs"
 	"tidal/roll/plans"
 	"tidal/roll/recipe"
 	"tidal/roll/reports"
@@ -56,6 +57,10 @@ type Caller struct {
 	Selector contexts.Selector
 	// Command is the command's name, such as "tidal roll", with which usage errors begin.
 	Command string
+	// CommandLine has the words of a `tidal roll` to which the operator can add flags. It is empty for other commands.
+	CommandLine []string
+	// AsksPerson is set if a person at a terminal will answer Display.ConfirmPlan.
+	AsksPerson bool
 	// OwnProgram is the path by which this process starts itself as a guard. If it is empty, commands have no guard.
 	OwnProgram string
 	// NoteSlow reports a request that is still being retried. It may be nil.
@@ -110,6 +115,7 @@ func Open(caller Caller, t contexts.Target) (*Session, error) {
 // OpenWithClient returns a session for a tidal cluster to which the caller is connected already.
 func OpenWithClient(caller Caller, t contexts.Target, cl *client.Client) *Session {
 	nodes := storeCluster{Cluster: &store.Cluster{Client: cl}, notes: caller.Display, env: caller.Selector.Env}
+	nodes.inputMemory = &inputs.Memory{Folder: t.InputsFolder()}
 	return &Session{Caller: caller, Target: t, Journal: cl, cluster: nodes, title: t.String(), operator: t.Operator()}
 }
 
@@ -121,6 +127,7 @@ func (w *Session) announce() { w.Display.Notef("cluster %s", w.title) }
 type cluster interface {
 	roll.System
 	planner
+	changeFinder
 	executor
 	sharedLock
 }

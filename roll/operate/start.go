@@ -17,6 +17,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/contexts"
+	"tidal/roll/pending"
 	"tidal/roll/plans"
 	"tidal/roll/recipe"
 	"tidal/roll/store"
@@ -150,10 +151,14 @@ func (w *Session) planFromView(ctx context.Context, v *clusterview.View, o plans
 	p.Checks = append(p.Checks, checkCondition(&o)...)
 	p.Checks = append(p.Checks, w.checkEarlierLosses(ctx, p)...)
 	p.Checks = append(p.Checks, w.checkStore(ctx, v, p)...)
-	if !o.Reboots() {
-		return p, nil
+
+	var changes pending.Summary
+	findChanges(ctx, w.cluster, p.Pick(v), &o, &changes, "")
+	if o.Reboots() {
+		err = w.planSharedHosts(ctx, v, p, &changes)
 	}
-	return p, w.planSharedHosts(ctx, v, p)
+	w.planChanges(p, &changes)
+	return p, err
 }
 
 // Refusal returns an error if a check blocks the plan.
@@ -185,6 +190,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err != nil {
 		return w.Display.NotBegun(err)
 	}
+	w.leaveChangesToQuestion(p)
 	if err = w.showAndCheck(p); err != nil {
 		return w.Display.NotBegun(err)
 	}
@@ -197,6 +203,7 @@ func (w *Session) Start(ctx context.Context, request Request, planFile string) e
 	if err = w.Display.ConfirmPlan(p); err != nil {
 		return w.Display.NotBegun(err)
 	}
+	p.Options.AcceptChanges(p.Pending)
 
 	// The binary is staged before the lock is taken, so a binary that a node refuses leaves no open roll. Staging also
 	// puts its version into the plan, which begin stores.
@@ -226,6 +233,7 @@ func (w *Session) begin(ctx context.Context, p *plans.Plan) (api.Roll, error) {
 	const storedOutages = 100
 	stored := *p
 	stored.Outages = p.Outages[:min(len(p.Outages), storedOutages)]
+	stored.Pending = nil // Options.Changes has their names.
 
 	data, err := json.Marshal(&stored)
 	if err != nil {

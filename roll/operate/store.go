@@ -20,6 +20,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/impact"
+	"tidal/roll/internal/inputs"
 	"tidal/roll/kube"
 	"tidal/roll/plans"
 	"tidal/roll/preflight"
@@ -38,6 +39,8 @@ type storeCluster struct {
 
 	notes phrase.Notes
 	env   func(name string) (value string, isSet bool)
+
+	inputMemory *inputs.Memory
 }
 
 func (storeCluster) fitOptions(request Request, o plans.Options) (plans.Options, error) {

@@ -3,6 +3,8 @@ package plans
 import (
 	"slices"
 	"strings"
+
+	"tidal/roll/pending"
 )
 
 // AcceptsChange reports whether the operator has accepted that a restart changes a setting or loads a changed file.
@@ -26,4 +28,34 @@ func namesChange(accepted, name string) bool {
 	accepted = strings.ToLower(accepted)
 	name = strings.ToLower(name)
 	return name == accepted || strings.HasPrefix(name, accepted+".")
+}
+
+// Accepts reports whether a restart may load a pending change.
+func (o *Options) Accepts(change *pending.Change) bool {
+	if change.MadeBy != "" || o.AllowConfigChange || (change.File != "" && o.AcceptsChange(change.File)) {
+		return true
+	}
+	return !slices.ContainsFunc(change.Names(), func(name string) bool { return !o.AcceptsChange(name) })
+}
+
+// Unaccepted returns those changes that the operator has not named.
+func (o *Options) Unaccepted(changes []pending.Change) []pending.Change {
+	return slices.DeleteFunc(slices.Clone(changes), func(change pending.Change) bool { return o.Accepts(&change) })
+}
+
+// AcceptChanges adds the names of some changes to Changes. It adds a file only if its settings do not tell all, so that a
+// later edit of the same file still needs consent.
+func (o *Options) AcceptChanges(changes []pending.Change) {
+	for _, change := range changes {
+		names := change.Settings
+		if change.HasUnnamedPart && change.MadeBy == "" {
+			names = append(slices.Clone(names), change.File)
+		}
+
+		for _, name := range names {
+			if !o.AcceptsChange(name) {
+				o.Changes = append(slices.Clip(o.Changes), name)
+			}
+		}
+	}
 }

@@ -66,7 +66,7 @@ type Options struct {
 	Back bool `json:"back,omitempty"`
 	// Preset is the name of the preset that Command comes from.
 	Preset string `json:"preset,omitempty"`
-	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config".
+	// AllowConfigChange lets the roll restart nodes whose files fail the check named "config", and accepts all changes.
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
 	// Changes names the settings and files that the restarts may change: those of --change, those that the
 	// operator has confirmed, and the settings that are known to differ in an accepted file. Ask it with AcceptsChange.

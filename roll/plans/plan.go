@@ -12,6 +12,7 @@ import (
 
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
+	"tidal/roll/pending"
 )
 
 // planVersion is the format of a new plan. Stored plans may also have format 1, which has the same fields.
@@ -41,6 +42,8 @@ type Plan struct {
 	// built-in profile finds them.
 	Outages []Harm `json:"outages,omitempty"`
 	Losses  []Harm `json:"losses,omitempty"`
+	// Pending lists what the restarts would load, whether Options.Changes accepts it or not.
+	Pending []pending.Change `json:"pending_changes,omitempty"`
 	// Commands are the commands run in a generic cluster, in order.
 	Commands []PlannedCommand `json:"commands,omitempty"`
 	// Canary is the canary's command, or "".

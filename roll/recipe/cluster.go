@@ -20,6 +20,7 @@ import (
 	"tidal/roll/canary"
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
+	"tidal/roll/internal/inputs"
 	"tidal/roll/internal/system"
 	"tidal/roll/recipe/probed"
 	"tidal/roll/remote"
@@ -66,6 +67,8 @@ type Cluster struct {
 	StopsWith func(node string) []string
 
 	memberLooks singleflight.Group // joins the concurrent looks at one node's ports between members
+
+	inputMemory inputs.Memory
 
 	// tolerates is nil unless a roll runs.
 	tolerates atomic.Pointer[facts.Tolerance]

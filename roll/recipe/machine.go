@@ -14,7 +14,9 @@ import (
 // This file lets a profile ask the machines of its nodes.
 
 // machineOf returns the machine of a node. tidal logs in only where the roll itself would, and in the same way.
-func (c *Cluster) machineOf(node string) system.Machine {
+func (c *Cluster) machineOf(node string) system.Machine { return c.loginOf(node) }
+
+func (c *Cluster) loginOf(node string) machine.Machine {
 	m, err := c.Config.member(node)
 	if err != nil {
 		return machine.WithoutLogin()

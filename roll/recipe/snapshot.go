@@ -63,6 +63,9 @@ func (s *Survey) Snapshot() probed.Cluster {
 			s.addSafeLocked(node, &s.mu.nodes[i].safe)
 		}
 		s.addPlanLocked(node, &s.mu.nodes[i].plan)
+		if node.Reachable && !s.mu.nodes[i].changes.answered.IsZero() {
+			addPending(node, &s.mu.nodes[i].changes.value)
+		}
 	}
 
 	if failure := s.mu.route.err; failure != nil {

@@ -11,6 +11,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/system"
+	"tidal/roll/pending"
 	"tidal/roll/recipe/probed"
 	"tidal/roll/reports"
 )
@@ -66,6 +67,7 @@ type surveyedNode struct {
 	safe        reading[system.Effects]
 	outdated    reading[reports.Outdated]
 	plan        reading[[]checks.Check]
+	changes     reading[pending.Look]
 }
 
 // reading holds the latest answer to one of the survey's questions about a node, such as its lag.
@@ -164,6 +166,7 @@ func (s *Survey) probeState(ctx context.Context, n *surveyedNode) nodeAnswers {
 	if hasRestarted {
 		n.lag.answered = time.Time{}
 		n.outdated.answered = time.Time{}
+		n.changes.answered = time.Time{}
 		n.certificate.answered = time.Time{}
 		n.memberPorts.answered = time.Time{}
 	}
@@ -219,7 +222,8 @@ func (s *Survey) beginDetails(ctx context.Context, tasks *sync.WaitGroup) {
 	}
 }
 
-// beginPlans starts CheckStop for the nodes whose stop nothing else forbids, if it is due.
+// beginPlans starts what logs in to the machines, if it is due: the look for pending changes, and CheckStop for the nodes
+// whose stop nothing else forbids.
 func (s *Survey) beginPlans(ctx context.Context, tasks *sync.WaitGroup) {
 	if s.CheckStop == nil {
 		return
@@ -232,6 +236,10 @@ func (s *Survey) beginPlans(ctx context.Context, tasks *sync.WaitGroup) {
 	for i := range s.mu.nodes {
 		n := &s.mu.nodes[i]
 		pause := max(s.interval, planInterval)
+		if n.state.value.node.Live() && n.changes.isDue(pause) {
+			n.changes.refreshLocked(tasks, &s.mu, func() (pending.Look, error) { return s.cluster.PendingChanges(ctx, n.member.id), nil })
+		}
+
 		if n.plan.asked.Before(s.mu.changed) {
 			pause = s.interval
 		}

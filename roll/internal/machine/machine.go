@@ -97,6 +97,9 @@ const (
 	quickScriptLimit = 20 * time.Second
 )
 
+// longestAnswer allows for the files of settings that ReadInputs reads.
+const longestAnswer = 16 << 20
+
 // These lines enclose a script's answer, because a login shell or sudo may print a greeting or a warning around it.
 const (
 	answerBegins = "tidal: the answer begins"
@@ -147,6 +150,10 @@ func (m Machine) askScriptWithin(ctx context.Context, limit time.Duration, scrip
 	if !hasAnswered && strings.Contains(result.FailureOutput, "Unmatched '") {
 		return false, "", errLoginShell
 	}
+	// A part of an answer may hold secrets, which the summary would show.
+	if !hasAnswered && strings.Contains(result.Stdout, answerBegins) {
+		return false, "", errors.New("the answer of its machine was cut off")
+	}
 	if !hasAnswered {
 		return false, "", errors.New(result.FailureSummary)
 	}
@@ -183,6 +190,7 @@ func (s LocalShell) Run(ctx context.Context, line string, limit time.Duration) R
 	process := s.Process
 	process.Argv = []string{"/bin/sh", "-c", line}
 	process.Limit = limit
+	process.StdoutKept = longestAnswer
 	stdout, err := process.Run(ctx)
 
 	result := Result{Stdout: stdout, Err: err}

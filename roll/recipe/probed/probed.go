@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"strconv"
 	"time"
+
+	"tidal/roll/pending"
 )
 
 // State is the condition of a node. The first four are also states of tidal's own nodes.
@@ -90,6 +92,12 @@ type Node struct {
 	// can do that, and says what can.
 	Outdated  string `json:"outdated,omitempty"`
 	Procedure string `json:"outdated_procedure,omitempty"`
+
+	// PendingChanges lists what the node's restart would load, and a roll would have to name. RewrittenFiles may have such
+	// changes too, and ChangesUnknown says what tidal could not read.
+	PendingChanges []pending.Change `json:"pending_changes,omitempty"`
+	RewrittenFiles []string         `json:"rewritten_files,omitempty"`
+	ChangesUnknown string           `json:"changes_unknown,omitempty"`
 
 	// MayStop is nil if the answer is unknown. WhyNotStop explains both nil and false.
 	MayStop    *bool            `json:"may_stop"`

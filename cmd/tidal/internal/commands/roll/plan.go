@@ -15,6 +15,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/operate"
+	"tidal/roll/pending"
 	"tidal/roll/plans"
 	"tidal/roll/store"
 )
@@ -59,7 +60,12 @@ func (w *printer) ConfirmPlan(p *plans.Plan) error {
 		what += " This erases the data that the plan lists."
 	}
 	// Each command has a line of its own, so that its end is clear.
-	what = strings.Join(append(commandNotes(&p.Options), what), "\n")
+	lines := commandNotes(&p.Options)
+	if unnamed := p.Options.Unaccepted(p.Pending); len(unnamed) > 0 {
+		lines = append(lines, "Going on accepts these changes:")
+		lines = append(lines, changeLines(unnamed)...)
+	}
+	what = strings.Join(append(lines, what), "\n")
 	return w.Confirm(what, p.Cluster)
 }
 
@@ -87,6 +93,11 @@ func (w *printer) printPlan(p *plans.Plan, showsPassedChecks bool) error {
 		}
 	}
 
+	if len(p.Pending) > 0 {
+		if err := w.WriteTextf("Pending changes, which the restarts would load:\n%s\n\n", strings.Join(changeLines(p.Pending), "\n")); err != nil {
+			return err
+		}
+	}
 	if err := w.printHarms(p); err != nil {
 		return err
 	}
@@ -168,6 +179,14 @@ func (w *printer) printHarms(p *plans.Plan) error {
 		return nil
 	}
 	return w.WriteTextf("Erased by the roll, which needs --allow-data-loss:\n%s\n\n", strings.Join(harmLines(losses), "\n"))
+}
+
+func changeLines(changes []pending.Change) []string {
+	var lines []string
+	for i := range changes {
+		lines = append(lines, "  "+changes[i].String())
+	}
+	return lines
 }
 
 func harmLines(harms []plans.Harm) []string {

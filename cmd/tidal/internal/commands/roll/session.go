@@ -57,6 +57,10 @@ func (a *app) inSession(c *cli.Context, work func(*session) error, args ...strin
 	out := &printer{App: a.App, target: target, printsJSON: console.Format(c) == console.FormatJSON, isVerbose: c.Bool(flagVerbose), command: c}
 	caller := out.caller()
 	caller.Command = c.Command.HelpName
+	caller.AsksPerson = console.IsTerminal(a.Stdin) && !c.Bool("yes")
+	if !c.IsSet("plan") && len(a.Arguments) > 0 { // A saved plan takes no further flag.
+		caller.CommandLine = append([]string{"tidal"}, a.Arguments[1:]...)
+	}
 
 	opened, err := operate.Open(caller, target)
 	if err != nil {
