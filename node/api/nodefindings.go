@@ -75,8 +75,8 @@ func (v *MemberView) configFindings() []Finding {
 	case l.ConfigProblem != "":
 		return []Finding{{Kind: finding.ConfigUnusable, Text: "node " + v.Node + " cannot restart with its configuration file: " + l.ConfigProblem}}
 	case len(l.ConfigChanged) > 0:
-		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from its running configuration in %s: `tidal node restart %s` checks and applies it",
-			v.Node, strings.Join(l.ConfigChanged, ", "), v.Node)}
+		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from its running configuration in %s: `tidal roll --change %s` loads what is pending",
+			v.Node, strings.Join(l.ConfigChanged, ", "), strings.Join(l.ConfigChanged, " --change "))}
 	}
 	return nil
 }

@@ -100,8 +100,8 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		{"no binary", machine{}, manual, nil, checks.Warn},
 	} {
 		results := upgradeTo(t, &tc.m, tc.o)
-		c := results[len(results)-1]
-		if c.Name != "config" || c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
+		c := results[slices.IndexFunc(results, func(c checks.Check) bool { return c.Name == checks.Config })]
+		if c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
 			t.Errorf("%s: checked %v with the result %+v", tc.name, tc.m.checked, c)
 		}
 	}

@@ -85,65 +85,6 @@ func Words(line string) []string {
 	return words
 }
 
-// ParseYAML returns the settings of a YAML file, with dots between the levels. A list, a block of text and a map in
-// braces each count as one value.
-func ParseYAML(text string) map[string]string {
-	type level struct {
-		indentation int
-		name        string
-		// isClosed is set once all deeper lines belong to the value.
-		isClosed bool
-	}
-	keyPattern := regexp.MustCompile(`^["']?([\w.-]+)["']?\s*:(?:\s+(.*))?$`)
-
-	settings := map[string]string{}
-	levels := []level{{indentation: -1}}
-	for line := range strings.Lines(text) {
-		content := strings.TrimSpace(line)
-		if content == "" || content[0] == '#' || content == "---" {
-			continue
-		}
-
-		// The entries of a list may be as far left as its key.
-		indentation := len(line) - len(strings.TrimLeft(line, " \t"))
-		if content[0] == '-' {
-			indentation++
-		}
-		levels = slices.DeleteFunc(levels, func(outer level) bool { return outer.indentation >= indentation })
-		parent := &levels[len(levels)-1]
-
-		found := keyPattern.FindStringSubmatch(content)
-		if found == nil || parent.isClosed {
-			parent.isClosed = len(levels) > 1
-			AddSetting(settings, parent.name, content)
-			continue
-		}
-
-		name := strings.TrimPrefix(parent.name+"."+found[1], ".")
-		value := plainYAMLValue(found[2])
-		if value != "" {
-			AddSetting(settings, name, value)
-		}
-		levels = append(levels, level{indentation: indentation, name: name, isClosed: value != ""})
-	}
-	return settings
-}
-
-// plainYAMLValue removes the comment after a value, and the quotes around it.
-func plainYAMLValue(text string) string {
-	if quoted := regexp.MustCompile(`^(?:"([^"\\]+)"|'([^']+)')(?:\s+#.*)?$`).FindStringSubmatch(text); quoted != nil {
-		return quoted[1] + quoted[2]
-	}
-	if strings.HasPrefix(text, "#") {
-		return ""
-	}
-	if strings.ContainsAny(text, `"'`) {
-		return text
-	}
-	value, _, _ := strings.Cut(text, " #")
-	return strings.TrimSpace(value)
-}
-
 // mostIncludes limits the files that one file leads to, which may include each other.
 const mostIncludes = 200
 

@@ -274,8 +274,7 @@ func (p *configParser) readBare() *configValue {
 	case word[0] == '$' && !strings.HasPrefix(word, "$2a$"): // The latter is a password in bcrypt.
 		return p.lookUp(word[1:])
 	case word[0] == '-' || (word[0] >= '0' && word[0] <= '9'):
-		// The server takes a whole number right before the end of a list for a text.
-		if number, isNumber := parseNumber(lower); isNumber && (strings.Contains(word, ".") || !strings.HasPrefix(p.rest, "]")) {
+		if number, isNumber := parseNumber(lower); isNumber {
 			value.scalar = number
 		}
 	}

@@ -1,8 +1,10 @@
 package foreign
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -17,6 +19,8 @@ type Service struct {
 	User     *syscall.Credential // nil: ours
 	Log      string
 	Pooler   *Service // It is the PgBouncer on the same host, or nil.
+	// EnvironmentFile has lines of NAME=VALUE, which each start reads. It may be empty.
+	EnvironmentFile string
 
 	mu     sync.Mutex
 	last   *harness.Process
@@ -27,6 +31,9 @@ type Service struct {
 func (s *Service) Start() error {
 	cmd := exec.Command(s.Argv[0], s.Argv[1:]...)
 	cmd.Dir = filepath.Dir(s.Log)
+	if variables, err := os.ReadFile(s.EnvironmentFile); err == nil {
+		cmd.Env = append(os.Environ(), strings.Fields(string(variables))...)
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Credential: s.User} // Patroni must stop its PostgreSQL
 	process, err := harness.Start(cmd, s.Log)
 	if err != nil {

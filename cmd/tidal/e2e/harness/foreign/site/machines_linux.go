@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +28,8 @@ type Machines struct {
 
 	unit string
 	sshd *foreign.SSHD
+	// describesUnits is set once the stand-in also answers questions about the files of a unit.
+	describesUnits atomic.Bool
 }
 
 // NewMachines starts the sshd of n machines, each with one systemd unit of that name. It starts no server.
@@ -49,6 +52,10 @@ func NewMachines(t *testing.T, unit string, n int) *Machines {
 func (c *Machines) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	words, _ := io.ReadAll(r.Body)
 	s := c.All[slices.IndexFunc(c.All, func(s *foreign.Service) bool { return r.URL.Path == "/"+s.Host })]
+	if c.describesUnits.Load() && c.answerProperty(w, s, string(words)) {
+		return
+	}
+
 	switch command, _ := strings.CutSuffix(string(words), " "+c.unit); command {
 	case "restart", "start":
 		if command == "restart" {

@@ -33,7 +33,8 @@ func StartValkey(t *testing.T) *Cluster {
 	for _, s := range c.All {
 		node := serverconfig.Valkey{Host: s.Host, Port: ports[0], BusPort: ports[1], Password: ValkeyPassword, TLS: c.TLSFiles(s)}
 		ownFiles := []string{"--cluster-config-file", filepath.Join(c.Dir, s.ID+".conf"), "--dbfilename", s.ID + ".rdb"}
-		c.Launch(t, s, slices.Concat([]string{bin}, node.Args(), ownFiles)...)
+		foreign.WriteFile(t, c.ValkeyFile(s), "maxmemory 1gb\n", 0o600)
+		c.Launch(t, s, slices.Concat([]string{bin, c.ValkeyFile(s)}, node.Args(), ownFiles)...)
 		create = append(create, net.JoinHostPort(s.Host, ports[0]))
 	}
 	ask := func(s *foreign.Service, command string) (string, error) {
@@ -66,6 +67,11 @@ func StartValkey(t *testing.T) *Cluster {
 		Client:  func(n int) Client { return &valkeyWriter{Machines: c, port: ports[0], seed: n} },
 		ownView: askValkeyCLI(t, c, ports[0]),
 	}
+}
+
+// ValkeyFile returns the configuration file of a node of StartValkey.
+func (c *Machines) ValkeyFile(s *foreign.Service) string {
+	return filepath.Join(c.Dir, s.ID+".valkey.conf")
 }
 
 type valkeyConn struct {
