@@ -38,9 +38,16 @@ func (o *Options) Accepts(change *pending.Change) bool {
 	return !slices.ContainsFunc(change.Names(), func(name string) bool { return !o.AcceptsChange(name) })
 }
 
-// Unaccepted returns those changes that the operator has not named.
+// Unaccepted returns those changes that the operator has not named, without the settings in them that are named.
 func (o *Options) Unaccepted(changes []pending.Change) []pending.Change {
-	return slices.DeleteFunc(slices.Clone(changes), func(change pending.Change) bool { return o.Accepts(&change) })
+	var unaccepted []pending.Change
+	for _, change := range changes {
+		if !o.Accepts(&change) {
+			change.Settings = slices.DeleteFunc(slices.Clone(change.Settings), o.AcceptsChange)
+			unaccepted = append(unaccepted, change)
+		}
+	}
+	return unaccepted
 }
 
 // AcceptChanges adds the names of some changes to Changes. It adds a file only if its settings do not tell all, so that a

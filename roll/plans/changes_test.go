@@ -1,8 +1,10 @@
 package plans_test
 
 import (
+	"slices"
 	"testing"
 
+	"tidal/roll/pending"
 	"tidal/roll/plans"
 )
 
@@ -25,5 +27,23 @@ func TestChangeIsAcceptedByItsNameItsSectionOrTheEndOfItsPath(t *testing.T) {
 		if got := options.AcceptsChange(tc.name); got != tc.want {
 			t.Errorf("--change %s accepts %s: %t, want %t", tc.accepted, tc.name, got, tc.want)
 		}
+	}
+}
+
+func TestPlanKeepsTheSettingsOfAnAcceptedFileAndRefusesTheRest(t *testing.T) {
+	changes := []pending.Change{
+		{File: "/etc/a.conf", Settings: []string{"limit", "password"}},
+		{File: "/etc/b.conf", Settings: []string{"port"}},
+		{File: "/etc/c.conf", Settings: []string{"limit"}, HasUnnamedPart: true},
+		{File: "/usr/d.service", Settings: []string{"User"}, MadeBy: pending.ByPackage},
+	}
+	options := plans.Options{Changes: []string{"limit", "b.conf"}}
+	if got := pending.NamesOf(options.Unaccepted(changes)); !slices.Equal(got, []string{"/etc/c.conf", "password"}) {
+		t.Errorf("the operator must still name %q", got)
+	}
+
+	options.AcceptChanges(changes)
+	if want := []string{"limit", "b.conf", "password", "port", "/etc/c.conf", "User"}; !slices.Equal(options.Changes, want) {
+		t.Errorf("the plan keeps %q, want %q", options.Changes, want)
 	}
 }

@@ -1,8 +1,10 @@
 package machine
 
 import (
+	"cmp"
 	"context"
-	_ "embed" // for the script
+	"crypto/sha256"
+	_ "embed"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -16,6 +18,9 @@ import (
 
 //go:embed inputs.sh
 var inputsScript string
+
+// longestText is the size above which a file counts as a whole, and not as one with settings.
+const longestText = 1 << 20
 
 // ErrUnitDoesNotRun says that systemd does not know a unit, or that the unit has no process.
 var ErrUnitDoesNotRun = errors.New("systemd shows no process of the unit")
@@ -101,12 +106,14 @@ func parseInputs(answer string, hasProcess bool) (Inputs, error) {
 	path := ""
 
 	for line := range strings.Lines(answer) {
-		key, encoded, _ := strings.Cut(strings.TrimSpace(line), " ")
-		decoded, err := base64.StdEncoding.DecodeString(encoded)
-		if err != nil {
-			return Inputs{}, errUnreadableInputs
+		key, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if slices.Contains([]string{"text", "folder", "arguments", "variables"}, key) {
+			decoded, err := base64.StdEncoding.DecodeString(value)
+			if err != nil {
+				return Inputs{}, errUnreadableInputs
+			}
+			value = string(decoded)
 		}
-		value := string(decoded)
 
 		switch key {
 		case "unit":
@@ -144,20 +151,22 @@ func (f File) with(key, value string) File {
 	case "unreadable":
 		f.IsUnreadable = true
 	case "text":
-		f.Text = value
-		f.HasText = true
+		if len(value) <= longestText {
+			f.Text = value
+			f.HasText = true
+			// The machine has read the file again for its checksum, and somebody may have written it in between.
+			f.Sum = fmt.Sprintf("%x", sha256.Sum256([]byte(value)))
+		}
 	case "sum":
-		f.Sum = value
+		f.Sum = cmp.Or(f.Sum, value)
 	case "maker":
 		f.IsOfPackage = value == "package"
 		f.IsOfDelivery = value == "delivery"
 	case "status":
-		owner, times, _ := strings.Cut(value, " ")
+		owner, seconds, _ := strings.Cut(value, " ")
 		f.Owner = owner
-		for text := range strings.FieldsSeq(times) {
-			if changed := timeOfSeconds(text); changed.After(f.Changed) {
-				f.Changed = changed
-			}
+		if changed := timeOfSeconds(seconds); changed.After(f.Changed) { // A link has two such lines.
+			f.Changed = changed
 		}
 	}
 	return f
@@ -174,7 +183,7 @@ func (p *Process) read(described map[string]string) error {
 	var pid int
 	var startTicks, ticksPerSecond, uptime float64
 	_, processErr := fmt.Sscan(described["process"], &boot, &pid, &startTicks)
-	_, clockErr := fmt.Sscan(described["clock"], &ticksPerSecond, &uptime, &now)
+	_, clockErr := fmt.Sscan(described["ticks"]+" "+described["clock"], &ticksPerSecond, &uptime, &now)
 	if processErr != nil || clockErr != nil || ticksPerSecond <= 0 {
 		return errUnreadableInputs
 	}

@@ -4,20 +4,22 @@
 unit=$1
 shift
 
-encoded() { base64 | tr -d '\n'; }
-say() { printf '%s %s\n' "$1" "$(printf %s "$2" | encoded)"; }
-property() { systemctl show --property="$1" --value -- "$unit"; }
+# A machine may be busy, so the script starts few processes. Whatever a service can choose freely is encoded.
+say() { printf '%s %s\n' "$1" "$2"; }
+say_encoded() { printf '%s ' "$1"; base64 -w 0; echo; }
 
 # maker_of FILE SHA256 prints who has written exactly this content, if that is tidal's delivery or a package.
 maker_of() {
 	name=${1##*/}
 	if grep -qs "^$2 " "${1%/*}/.tidal/known/$name"; then
 		echo delivery
+	elif [ "${1#/etc/}" = "$1" ] && [ "${1#/usr/}" = "$1" ] && [ "${1#/lib/}" = "$1" ]; then
+		return
 	elif [ -d /var/lib/dpkg/info ]; then
 		md5=$(md5sum <"$1" | cut -d ' ' -f 1)
-		# Lists of checksums may name a file below /lib that is below /usr/lib.
 		if grep -qsF " $1 $md5" /var/lib/dpkg/status; then echo package; return; fi
-		case $1 in /usr/* | /lib/*) ;; *) return ;; esac
+		case $1 in /etc/*) return ;; esac
+		# The lists may name a file below /lib that is below /usr/lib.
 		if grep -hs "^$md5 " /var/lib/dpkg/info/*.md5sums | grep -qF "/$name"; then echo package; fi
 	elif rpm --query --dump --file "$1" 2>/dev/null | grep -F "$1 " | grep -qF " $2 "; then
 		echo package
@@ -30,42 +32,59 @@ describe() {
 	[ -f "$2" ] || return 0
 	[ -r "$2" ] || { echo unreadable; return; }
 
-	# The text and its checksum must come from one reading, and the times must not be older than that.
-	if [ "$1" = text ] && [ "$(stat -Lc %s -- "$2")" -le 1048576 ]; then
-		content=$(encoded <"$2")
-		echo "text $content"
-		sum=$(printf %s "$content" | base64 -d | sha256sum)
-	else
-		sum=$(sha256sum <"$2")
+	if [ "$1" = text ]; then
+		# ReadInputs takes a longer file for one without settings.
+		head -c 1048577 <"$2" | say_encoded text
 	fi
+	sum=$(sha256sum <"$2")
 	say sum "${sum%% *}"
-	say status "$(stat -Lc '%u %.9Z' -- "$2") $(stat -c %.9Z -- "$2")"
-	say maker "$(maker_of "$2" "${sum%% *}")"
+
+	# The times come last, so that they are not older than the content.
+	if [ -L "$2" ]; then stat -c 'status %u %.9Z' -- "$2"; fi
+	stat -Lc 'status %u %.9Z' -- "$2"
+	printf 'maker '
+	maker_of "$2" "${sum%% *}"
+	echo
 }
 
 if [ -n "$unit" ]; then
-	state=$(property LoadState) || exit 2
-	pid=$(property MainPID)
-	[ "$state" = loaded ] && [ "${pid:-0}" != 0 ] || exit 11
+	properties=$(systemctl show --property=Id,LoadState,MainPID,NeedDaemonReload,FragmentPath,DropInPaths,EnvironmentFiles -- "$unit") || exit 2
+	full_name=$unit.service state= pid=0 stale= fragment= drop_ins= environment_files=
+	while IFS== read -r name value; do
+		case $name in
+		Id) full_name=${value:-$full_name} ;;
+		LoadState) state=$value ;;
+		MainPID) pid=${value:-0} ;;
+		NeedDaemonReload) stale=$value ;;
+		FragmentPath) fragment=$value ;;
+		DropInPaths) drop_ins=$value ;;
+		EnvironmentFiles) environment_files="$environment_files $value" ;;
+		esac
+	done <<-END
+		$properties
+	END
+	[ "$state" = loaded ] && [ "$pid" != 0 ] || exit 11
 	[ -r "/proc/$pid/environ" ] || { echo "the process of the unit $unit cannot be read"; exit 2; }
 
-	say process "$(cat /proc/sys/kernel/random/boot_id) $pid $(sed 's/.*) //' "/proc/$pid/stat" | cut -d ' ' -f 20)"
-	say clock "$(getconf CLK_TCK) $(cut -d ' ' -f 1 /proc/uptime) $(date +%s.%N)"
-	say user "$(sed -n 's/^Uid:[[:space:]]*\([0-9]*\).*/\1/p' "/proc/$pid/status")"
-	say folder "$(readlink "/proc/$pid/cwd")"
-	echo "arguments $(encoded <"/proc/$pid/cmdline")"
-	echo "variables $(encoded <"/proc/$pid/environ")"
-	say stale "$(property NeedDaemonReload)"
+	read -r boot </proc/sys/kernel/random/boot_id
+	say process "$boot $pid $(awk '{ sub(/.*\) /, ""); ticks = $20 } END { print ticks }' "/proc/$pid/stat")"
+	say ticks "$(getconf CLK_TCK)"
+	# The clock is read first, so that a delay makes the process seem older, and hides no edit.
+	now=$(date +%s.%N)
+	read -r uptime _ </proc/uptime
+	say clock "$uptime $now"
+	say user "$(awk '/^Uid:/ { print $2 }' "/proc/$pid/status")"
+	readlink -n "/proc/$pid/cwd" | say_encoded folder
+	say_encoded arguments <"/proc/$pid/cmdline"
+	say_encoded variables <"/proc/$pid/environ"
+	say stale "$stale"
 
 	# systemd lists a new drop-in only after its next reload.
-	full_name=$(property Id)
-	fragment=$(property FragmentPath)
-	for file in $fragment $(property DropInPaths) "${fragment:-/nonexistent}".d/*.conf "/etc/systemd/system/${full_name:-$unit.service}.d"/*.conf; do
+	for file in $fragment $drop_ins "${fragment:-/nonexistent}".d/*.conf "/etc/systemd/system/$full_name.d"/*.conf; do
 		if [ -f "$file" ]; then say unit "$file"; describe text "$file"; fi
 	done
-	for file in $(property EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)//g'); do
-		say environment "$file"
-		describe text "$file"
+	for file in $environment_files; do
+		case $file in /*) say environment "$file"; describe text "$file" ;; esac
 	done
 fi
 

@@ -52,7 +52,7 @@ func realProcessInUnit(t *testing.T, pid int, environmentFile string) machine.Ma
 	shell := fakeShell{dir: t.TempDir()}
 	shell.write(t, "ssh", "#!/bin/sh\n"+`echo Welcome; exec sh -c "$*"`)
 	shell.write(t, "sudo", "#!/bin/sh\n"+`shift; exec "$@"`)
-	shell.write(t, "systemctl", fmt.Sprintf("#!/bin/sh\ncase $2 in *LoadState) echo loaded ;; *MainPID) echo %d ;; *Files) echo '%s (ignore_errors=yes)' ;; esac", pid, environmentFile))
+	shell.write(t, "systemctl", fmt.Sprintf("#!/bin/sh\necho LoadState=loaded; echo MainPID=%d; echo 'EnvironmentFiles=%s (ignore_errors=yes)'", pid, environmentFile))
 
 	return machine.OfRecipe(machine.LocalShell{
 		Placeholders: func(command string) (string, error) { return command, nil },

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -37,22 +36,19 @@ func (c *Machines) DescribeUnits(t *testing.T) {
 	c.describesUnits.Store(true)
 }
 
-// answerProperty answers a question about one property, and reports whether the command was one.
-func (c *Machines) answerProperty(w io.Writer, s *foreign.Service, command string) bool {
-	found := regexp.MustCompile(`^show --property=(\w+) --value -- (\S+)$`).FindStringSubmatch(command)
-	if found == nil {
-		return false
+// describeUnit answers the question about the inputs of a unit, and reports whether the command was that.
+func (c *Machines) describeUnit(w io.Writer, s *foreign.Service, command string) bool {
+	unit, isQuestion := strings.CutPrefix(command, "show --property=Id,LoadState,MainPID,NeedDaemonReload,FragmentPath,DropInPaths,EnvironmentFiles -- ")
+	switch {
+	case !isQuestion:
+	case unit == c.unit:
+		fmt.Fprintf(w, "LoadState=loaded\nMainPID=%d\nFragmentPath=%s\nEnvironmentFiles=%s (ignore_errors=no)\n", s.PID(), c.UnitFile(s), s.EnvironmentFile)
+	case unit == "pgbouncer" && s.Pooler != nil:
+		fmt.Fprintf(w, "LoadState=loaded\nMainPID=%d\n", s.Pooler.PID())
+	default:
+		fmt.Fprintln(w, "LoadState=not-found\nMainPID=0")
 	}
-
-	properties := map[string]string{"LoadState": "not-found", "MainPID": "0"}
-	if found[2] == "pgbouncer" && s.Pooler != nil {
-		properties = map[string]string{"LoadState": "loaded", "MainPID": fmt.Sprint(s.Pooler.PID())}
-	}
-	if found[2] == c.unit {
-		properties = map[string]string{"LoadState": "loaded", "MainPID": fmt.Sprint(s.PID()), "FragmentPath": c.UnitFile(s), "EnvironmentFiles": s.EnvironmentFile}
-	}
-	fmt.Fprintln(w, properties[found[1]])
-	return true
+	return isQuestion
 }
 
 // Edit is a line that is added to a file of each node.

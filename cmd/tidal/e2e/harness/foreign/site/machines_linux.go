@@ -52,7 +52,7 @@ func NewMachines(t *testing.T, unit string, n int) *Machines {
 func (c *Machines) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	words, _ := io.ReadAll(r.Body)
 	s := c.All[slices.IndexFunc(c.All, func(s *foreign.Service) bool { return r.URL.Path == "/"+s.Host })]
-	if c.describesUnits.Load() && c.answerProperty(w, s, string(words)) {
+	if c.describesUnits.Load() && c.describeUnit(w, s, string(words)) {
 		return
 	}
 
