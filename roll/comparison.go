@@ -18,6 +18,7 @@ import (
 	"tidal/roll/checks"
 	"tidal/roll/clusterview"
 	"tidal/roll/internal/facts"
+	"tidal/roll/internal/machine"
 	"tidal/roll/plans"
 	"tidal/roll/reports"
 )
@@ -48,12 +49,18 @@ type comparisonRecord struct {
 	NotCompared []string                `json:"not_compared,omitempty"`
 	// Accepted holds the losses that were found on this node, and that the operator has accepted for all nodes.
 	Accepted []facts.Group `json:"accepted,omitempty"`
+	// Changed holds the settings that differed at the last comparison, and AcceptedChanges the names of those that the
+	// operator has since accepted for all nodes.
+	Changed         []facts.Change `json:"changed,omitempty"`
+	AcceptedChanges []string       `json:"accepted_changes,omitempty"`
 }
 
 // nodeComparison is the state of one node's comparison.
 type nodeComparison struct {
 	baselines map[string]*facts.Baseline // by source; nil unless the node is in hand
-	record    comparisonRecord
+	// settings is nil unless this run has noted them.
+	settings *notedSettings
+	record   comparisonRecord
 }
 
 // comparison compares the nodes of one cluster. It is safe for concurrent use, if only one goroutine works on a node.
@@ -84,6 +91,11 @@ func (c *comparison) sourcesOf(id string) map[string]facts.Source {
 	at := slices.IndexFunc(c.plan.Nodes, func(n plans.Planned) bool { return n.Node == id })
 	if rebootsMachine && standsForMachine && at >= 0 {
 		sources["machine"] = MachineOf(clusterview.Node{ID: id, Address: c.plan.Nodes[at].Host})
+	}
+
+	// A profile names the folders of its nodes by itself.
+	if rebootsMachine && at >= 0 && c.plan.Kind != clusterview.KindGeneric {
+		sources["folders"] = machine.NodeFolders{Machine: MachineOf(clusterview.Node{ID: id, Address: c.plan.Nodes[at].Host})}
 	}
 	return sources
 }
@@ -117,6 +129,9 @@ func (c *comparison) adoptRecords(acceptsLosses bool) {
 				node.record.Accepted = append(node.record.Accepted, node.baselines[source].Losses()...)
 			}
 		}
+		if acceptsLosses {
+			node.record.acceptChanges()
+		}
 		c.store(id, node)
 	}
 }
@@ -130,7 +145,7 @@ func (c *comparison) stateOf(id string) nodeComparison {
 // store prepares the baselines of a node for its next record in the journal.
 func (c *comparison) store(id string, node nodeComparison) {
 	// The accepted losses share the record with the facts, so they reduce the room for those.
-	room := journalRoomForFacts
+	room := journalRoomForFacts - node.record.bytesOfChanges()
 	for _, name := range facts.Describe(node.record.Accepted) {
 		room -= len(name) + len(`{"name":"","lost":true},`)
 	}
@@ -162,6 +177,7 @@ func (c *comparison) noteBeforeStop(ctx context.Context, id string) {
 		baseline.NotCompared = shortenNotes(baseline.NotCompared)
 		node.baselines[name] = baseline
 	}
+	node.settings = c.noteSettings(ctx, id)
 	c.store(id, node)
 }
 
@@ -193,8 +209,11 @@ func (c *comparison) awaitNothingLost(ctx context.Context, id string, d nodeData
 			kinds = append(kinds, node.baselines[source].Kinds()...)
 		}
 	}
-	if len(kinds) > 0 {
-		err := c.awaitComparison(ctx, id, d, sources, node.baselines)
+	if node.settings != nil {
+		kinds = append(kinds, node.settings.own.Kinds()...)
+	}
+	if len(kinds) > 0 || len(node.record.Changed) > 0 {
+		err := c.awaitComparison(ctx, id, d, &node)
 
 		// The baselines are stored even after a failure, because they now mark the losses that a resume may accept.
 		c.store(id, node)
@@ -208,33 +227,58 @@ func (c *comparison) awaitNothingLost(ctx context.Context, id string, d nodeData
 	return nil
 }
 
-func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData, sources map[string]facts.Source, baselines map[string]*facts.Baseline) error {
+func (c *comparison) awaitComparison(ctx context.Context, id string, d nodeData, node *nodeComparison) error {
+	sources := c.sourcesOf(id)
 	giveUpAt := time.Now().Add(min(comparisonPatience, c.plan.Options.Stall))
 	wait := waitOptions{what: fmt.Sprintf("node %s to have again what it had", id), node: id, interval: settleInterval}
 
 	var losses []string
+	var settings settingsVerdict
 	err := c.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		losses = nil
 		if _, err := answeringNode(v, id, d); err != nil {
 			return false, "", err
 		}
 
-		for _, source := range slices.Sorted(maps.Keys(baselines)) {
+		for _, source := range slices.Sorted(maps.Keys(node.baselines)) {
 			if sources[source] != nil {
-				losses = append(losses, baselines[source].Compare(ctx, sources[source], id, c.tolerates)...)
+				losses = append(losses, node.baselines[source].Compare(ctx, sources[source], id, c.tolerates)...)
 			}
 		}
-		return len(losses) == 0 || time.Now().After(giveUpAt), "it lacks " + phrase.FirstNames(losses), nil
+		settings = c.compareSettings(ctx, v, id, node)
+
+		isEqual := len(losses) == 0 && len(settings.unaccepted) == 0
+		return isEqual || time.Now().After(giveUpAt), "it " + describeDamage(losses, settings.unaccepted, phrase.FirstNames), nil
 	})
 
-	// The wait ends without an error when its patience runs out, so the last losses decide. They also explain a stall
+	// The wait ends without an error when its patience runs out, so the last look decides. That also explains a stall
 	// better than the wait's own error.
 	_, hasStalled := errors.AsType[*TroubleError](err)
-	if len(losses) > 0 && (err == nil || hasStalled) {
-		why := fmt.Sprintf("node %s is back, but has lost %s", id, listLosses(losses))
-		return &TroubleError{Node: id, Why: why, Hint: lossHint}
+	isDamaged := len(losses) > 0 || len(settings.unaccepted) > 0
+	if isDamaged && (err == nil || hasStalled) {
+		node.record.Changed = settings.unaccepted[:min(len(settings.unaccepted), mostRecordedChanges)]
+		why := fmt.Sprintf("node %s is back, but %s", id, describeDamage(losses, settings.unaccepted, listLosses))
+		return &TroubleError{Node: id, Why: why, Hint: hintAfterComparison(settings.unaccepted)}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	node.record.Changed = nil
+	c.announceChanges(id, &settings)
+	return nil
+}
+
+// describeDamage continues a sentence that begins with the node.
+func describeDamage(losses []string, changes []facts.Change, list func([]string) string) string {
+	var parts []string
+	if len(losses) > 0 {
+		parts = append(parts, "has lost "+list(losses))
+	}
+	if len(changes) > 0 {
+		parts = append(parts, "runs with other settings: "+list(facts.DescribeChanges(changes)))
+	}
+	return strings.Join(parts, "; and it ")
 }
 
 // listLosses names many more losses than other messages do, because the operator is asked to accept them.
@@ -249,12 +293,13 @@ func listLosses(losses []string) string {
 // keepOnlyNotes frees the journal of the facts of a node that is back. If the node gets another turn, as after a failed
 // trial, it gets a new baseline.
 func (c *comparison) keepOnlyNotes(id string, node nodeComparison) {
-	node.record.NotCompared = node.notCompared()
+	node.record.NotCompared = c.notCompared(&node)
 	node.baselines = nil
+	node.settings = nil
 	c.store(id, node)
 }
 
-func (n *nodeComparison) notCompared() []string {
+func (c *comparison) notCompared(n *nodeComparison) []string {
 	if n.baselines == nil {
 		return n.record.NotCompared
 	}
@@ -263,20 +308,28 @@ func (n *nodeComparison) notCompared() []string {
 	for _, source := range slices.Sorted(maps.Keys(n.baselines)) {
 		notes = append(notes, n.baselines[source].NotCompared...)
 	}
+
+	switch {
+	case n.settings != nil:
+		notes = append(notes, shortenNotes(n.settings.own.NotCompared())...)
+	case c.cluster.Capabilities().Settings != nil:
+		notes = append(notes, "the settings, because the roll was resumed, and its journal holds none of their values")
+	}
 	return notes
 }
 
 // tolerates implements facts.Tolerance.
-func (c *comparison) tolerates(kind, name string) bool {
-	isInPlan := slices.ContainsFunc(c.plan.Losses, func(loss plans.Harm) bool { return facts.IsAbout(name, loss.Subject) })
-	if isInPlan {
+func (c *comparison) tolerates(fact facts.Fact) bool {
+	isInPlan := slices.ContainsFunc(c.plan.Losses, func(loss plans.Harm) bool { return facts.IsAbout(fact.Name, loss.Subject) })
+	isDelivered := fact.Kind == facts.KindTrust && c.plan.Options.Certificates != ""
+	if isInPlan || isDelivered || slices.ContainsFunc(strings.Fields(fact.Settings), c.acceptsChange) {
 		return true
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, node := range c.mu.nodes {
-		if facts.Covers(node.record.Accepted, kind, name) {
+		if facts.Covers(node.record.Accepted, fact.Kind, fact.Name) {
 			return true
 		}
 	}
@@ -289,7 +342,10 @@ func (c *comparison) addTo(report *reports.Report) {
 	for _, id := range c.plan.Rolled() {
 		node := c.stateOf(id)
 		report.AcceptedLosses = append(report.AcceptedLosses, facts.Describe(node.record.Accepted)...)
-		for _, note := range node.notCompared() {
+		for _, name := range node.record.AcceptedChanges {
+			report.AcceptedLosses = append(report.AcceptedLosses, "the former value of "+name)
+		}
+		for _, note := range c.notCompared(&node) {
 			nodesByNote[note] = append(nodesByNote[note], id)
 		}
 	}
@@ -315,6 +371,9 @@ type EarlierLoss struct {
 	Node string
 	// Text is a sentence that names the node, the roll and the facts.
 	Text string
+
+	// onlyChanges is set if the node lacks no fact, and only runs with these other settings.
+	onlyChanges []facts.Change
 }
 
 // EarlierLosses compares those nodes again whose comparison had failed when their roll was aborted. It contacts no other.
@@ -369,6 +428,9 @@ func lossesOfAbortedRoll(ctx context.Context, aborted *api.Roll, plan *plans.Pla
 		if lacking := earlier.compareLostAgain(ctx, id); len(lacking) > 0 {
 			text := fmt.Sprintf("node %s has lost in roll %d, and still lacks, %s", id, aborted.ID, listLosses(lacking))
 			losses = append(losses, EarlierLoss{Node: id, Text: text})
+		} else if changes := earlier.compareChangedAgain(ctx, id); len(changes) > 0 {
+			text := fmt.Sprintf("node %s runs with other settings since roll %d: %s", id, aborted.ID, listLosses(facts.DescribeChanges(changes)))
+			losses = append(losses, EarlierLoss{Node: id, Text: text, onlyChanges: changes})
 		}
 	}
 	return losses, nil
@@ -413,6 +475,10 @@ func onlyLost(baseline *facts.Baseline) *facts.Baseline {
 // CheckEarlierLosses blocks a plan that would restart a further node, which would probably lose the same. The restart of a
 // node that has the loss may be its repair, and so may a new certificate. It returns no check if there is no loss.
 func CheckEarlierLosses(p *plans.Plan, losses []EarlierLoss) []checks.Check {
+	isNamedInPlan := func(loss EarlierLoss) bool {
+		return len(loss.onlyChanges) > 0 && len(facts.Unaccepted(loss.onlyChanges, p.Options.AcceptsChange, len(p.Options.Changes) > 0)) == 0
+	}
+	losses = slices.DeleteFunc(slices.Clone(losses), isNamedInPlan)
 	if len(losses) == 0 {
 		return nil
 	}

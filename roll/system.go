@@ -78,6 +78,8 @@ type Capabilities struct {
 
 	// Facts names what each node has, so that the roll can compare it before its stop and after its return.
 	Facts facts.Source
+	// Settings reads all settings of a node, which the roll compares too.
+	Settings func(ctx context.Context, node string) []facts.Page
 	// UseTolerance tells the cluster which losses the operator has accepted. A leader that has not restarted yet still has
 	// what its successor has lost, and that difference must not block the handover.
 	UseTolerance func(tolerates facts.Tolerance)

@@ -28,18 +28,19 @@ const (
 
 // These checks concern only another system.
 const (
-	Groups    = "groups"
-	Handover  = "handover"
-	Hold      = "hold"
-	Route     = "route"
-	Leader    = "leader"
-	Login     = "login"
-	Losses    = "losses"
-	Quorum    = "quorum"
-	Restart   = "restart"
-	Safe      = "safe"
-	Unchecked = "unchecked"
-	Unlisted  = "unlisted"
+	Applications = "applications"
+	Groups       = "groups"
+	Handover     = "handover"
+	Hold         = "hold"
+	Route        = "route"
+	Leader       = "leader"
+	Login        = "login"
+	Losses       = "losses"
+	Quorum       = "quorum"
+	Restart      = "restart"
+	Safe         = "safe"
+	Unchecked    = "unchecked"
+	Unlisted     = "unlisted"
 )
 
 // These checks concern the way in which a roll restarts a node.
@@ -51,6 +52,7 @@ const (
 	Pods         = "pods"
 	Unit         = "unit"
 	Listeners    = "listeners"
+	Mounts       = "mounts"
 	Updates      = "updates"
 	Hosts        = "hosts"
 	SharedHosts  = "shared-hosts"

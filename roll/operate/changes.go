@@ -155,6 +155,11 @@ func (w *Session) checkChangesBeforeEachStop(r *roll.Runner) {
 
 func (g recipeCluster) lookForChanges(ctx context.Context, n clusterview.Node, o *plans.Options) pending.Look {
 	look := g.PendingChanges(ctx, n.ID)
+
+	// A setting that no file has may still differ after the restart, so its name is not misspelt.
+	if len(o.Changes) > 0 {
+		look.Names = append(look.Names, g.NamesOfSettings(ctx, n.ID)...)
+	}
 	if o.Certificates == "" {
 		return look
 	}

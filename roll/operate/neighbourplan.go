@@ -58,6 +58,7 @@ func (w *Session) planSharedHosts(ctx context.Context, v *clusterview.View, p *p
 	p.Checks = append(p.Checks, refuseIncompleteRoll(&p.Options, w.cluster.checkBystanders(ctx, rebooted))...)
 	firstOnMachines := slices.DeleteFunc(slices.Clone(rebooted), func(n clusterview.Node) bool { return !p.IsFirstOnMachine(n.ID) })
 	p.Checks = append(p.Checks, preflight.CheckListeners(ctx, firstOnMachines), preflight.CheckAutomaticUpdates(ctx, firstOnMachines))
+	p.Checks = append(p.Checks, preflight.CheckMounts(ctx, firstOnMachines))
 
 	for _, name := range p.Options.SharesHosts {
 		if err := h.addNeighbour(ctx, name); err != nil {

@@ -84,6 +84,27 @@ func CheckListeners(ctx context.Context, nodes []clusterview.Node) checks.Check 
 	return checks.Check{Name: checks.Listeners, Level: checks.OK, Detail: "no listening service is known to stay down after a reboot"}
 }
 
+// CheckMounts warns of the file systems on the nodes' machines that nothing would mount after a reboot. It asks each
+// machine over ssh, and never blocks a roll.
+func CheckMounts(ctx context.Context, nodes []clusterview.Node) checks.Check {
+	found, failure := askMachines(nodes, func(n clusterview.Node) ([]string, error) {
+		mountPoints, err := roll.MachineOf(n).MountsNotMadeAtBoot(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("not checked: the file systems on the machine of node %s, because %w", n.ID, err)
+		}
+		return mountPoints, nil
+	})
+
+	if found != "" {
+		detail := "the roll pauses if a file system does not return from the reboot, and nothing mounts " + found
+		return checks.Check{Name: checks.Mounts, Level: checks.Warn, Detail: detail, Hint: "add it to /etc/fstab, or unmount it"}
+	}
+	if failure != nil {
+		return checks.Check{Name: checks.Mounts, Level: checks.Unknown, Detail: failure.Error()}
+	}
+	return checks.Check{Name: checks.Mounts, Level: checks.OK, Detail: "no file system is known to stay away after a reboot"}
+}
+
 // CheckAutomaticUpdates warns of the machines that install updates by themselves. A package may then restart a node at
 // any time, without the checks of a roll, and on several machines at once. It asks each machine over ssh, and never
 // blocks a roll.

@@ -51,7 +51,7 @@ func profiles() map[string]defaults {
 				"monitor_port":   systems.NATSMonitorPort,
 				"monitor_scheme": "http",
 			},
-			optionalValues: []string{valueHandshakeFirst, "canary_stream", "canary_subject", valuePeerPort, systems.ValueClientAddress},
+			optionalValues: []string{valueHandshakeFirst, "canary_stream", "canary_subject", valuePeerPort, systems.ValueClientAddress, systems.ValueClientCreds},
 		},
 		systems.Valkey: {
 			unit:           "valkey-server",
@@ -68,7 +68,7 @@ func profiles() map[string]defaults {
 			},
 			optionalValues: []string{
 				valueScheme, valueSSLMode, valueCatchUpLimit, valuePgBouncerPort, valuePgBouncerUnit, "switchover_accepts", "local_settings",
-				systems.ValueClientAddress, "client_database", "client_user", "client_sslmode", systems.ValuePoolers, "hold_limit", "hold_drain_limit",
+				systems.ValueClientAddress, "client_database", "client_sslmode", systems.ValuePoolers, "hold_limit", "hold_drain_limit",
 			},
 		},
 	}
@@ -103,7 +103,8 @@ func ValueKeys(name string) []string {
 		return nil
 	}
 
-	return slices.Concat(slices.Sorted(maps.Keys(d.values)), d.optionalValues, []string{valueCheckMemberPorts})
+	ofAllProfiles := []string{systems.ValueClientUser, systems.ValueClientCert, systems.ValueClientKey, valueCheckMemberPorts}
+	return slices.Concat(slices.Sorted(maps.Keys(d.values)), d.optionalValues, ofAllProfiles)
 }
 
 // Node is a node of the cluster.

@@ -210,26 +210,10 @@ func (c *Cluster) builtInCanary() *canary.Canary {
 	}
 }
 
-// profileFacts frees the profile's texts of the recipe's secrets, because they may come from a server.
-type profileFacts struct {
-	facts.Source
-
-	cluster *Cluster
-}
-
-// Facts implements facts.Source.
-func (p profileFacts) Facts(ctx context.Context, node string) facts.Set {
-	set := p.Source.Facts(ctx, node)
-	for i, unread := range set.Unread {
-		set.Unread[i].Why = p.cluster.profileError(errors.New(unread.Why)).Error()
-	}
-	return set
-}
-
 // acceptsLoss implements system.Recipe.Tolerance.
-func (c *Cluster) acceptsLoss(kind, name string) bool {
+func (c *Cluster) acceptsLoss(fact facts.Fact) bool {
 	tolerates := c.tolerates.Load()
-	return tolerates != nil && (*tolerates)(kind, name)
+	return tolerates != nil && (*tolerates)(fact)
 }
 
 // checkDamage asks the system whether each node could stop alone, and disregards what that stop would cost.

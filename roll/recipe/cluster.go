@@ -70,6 +70,8 @@ type Cluster struct {
 
 	inputMemory inputs.Memory
 
+	// uses remembers what the applications could do on each process of a node.
+	uses system.FactHistory
 	// tolerates is nil unless a roll runs.
 	tolerates atomic.Pointer[facts.Tolerance]
 	// lockHolder is nil until a roll has called HoldLock.
@@ -152,7 +154,8 @@ func (c *Cluster) Capabilities() roll.Capabilities {
 		AwaitStoreContact: c.AwaitStoreContact,
 	}
 	if c.Config.profile != nil {
-		capabilities.Facts = profileFacts{Source: c.builtIn(), cluster: c}
+		capabilities.Facts = nodeFacts{cluster: c}
+		capabilities.Settings = c.settingsOf
 		capabilities.UseTolerance = func(tolerates facts.Tolerance) { c.tolerates.Store(&tolerates) }
 		capabilities.CheckDamage = c.checkDamage
 	}

@@ -24,6 +24,7 @@ func (c *Cluster) Plan(ctx context.Context, v *clusterview.View, o plans.Options
 	// The first check that blocks gives the hint. A paused pooler fails both of these, and only the hold knows why.
 	p.Checks = append(p.Checks, c.checkHold(ctx, p.Pick(v))...)
 	p.Checks = append(p.Checks, c.checkRoute(ctx, p.Pick(v))...)
+	p.Checks = append(p.Checks, c.checkLogins(ctx, p.Pick(v))...)
 
 	return p, nil
 }

@@ -1,6 +1,10 @@
 package recipe
 
-import "testing"
+import (
+	"testing"
+
+	"tidal/roll/internal/facts"
+)
 
 // Otherwise a loss that the operator has accepted would still block the handover of a leader.
 func TestProfileLearnsWhichLossesAreAccepted(t *testing.T) {
@@ -10,9 +14,9 @@ func TestProfileLearnsWhichLossesAreAccepted(t *testing.T) {
 		t.Fatal("a roll cannot name the accepted losses")
 	}
 
-	useTolerance(func(kind, name string) bool { return kind == "user" && name == "app" })
+	useTolerance(func(fact facts.Fact) bool { return fact.Kind == "user" && fact.Name == "app" })
 	for name, want := range map[string]bool{"app": true, "other": false} {
-		if got := cluster.acceptsLoss("user", name); got != want {
+		if got := cluster.acceptsLoss(facts.Fact{Kind: "user", Name: name}); got != want {
 			t.Errorf("the loss of the user %s is accepted: %t", name, got)
 		}
 	}

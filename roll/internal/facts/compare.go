@@ -29,6 +29,7 @@ type Noted struct {
 	Name      string `json:"name"`
 	Level     int64  `json:"level,omitempty"`
 	HasSecret bool   `json:"has_secret,omitempty"`
+	Settings  string `json:"settings,omitempty"`
 	// IsLost is the result of the last comparison.
 	IsLost bool `json:"lost,omitempty"`
 
@@ -46,7 +47,7 @@ func NewBaseline(set Set) *Baseline {
 			baseline.Groups = append(baseline.Groups, Group{Kind: fact.Kind})
 		}
 
-		noted := Noted{Name: fact.Name, Level: fact.Level, HasSecret: fact.Secret != "", secret: fact.Secret}
+		noted := Noted{Name: fact.Name, Level: fact.Level, HasSecret: fact.Secret != "", Settings: fact.Settings, secret: fact.Secret}
 		baseline.Groups[at].Facts = append(baseline.Groups[at].Facts, noted)
 	}
 	return baseline
@@ -80,7 +81,7 @@ func (b *Baseline) Kinds() []string {
 }
 
 // Tolerance reports whether the operator has accepted the loss of a fact. An empty name asks about the whole kind.
-type Tolerance func(kind, name string) bool
+type Tolerance func(Fact) bool
 
 // Compare looks at the node again. It marks what the node has lost, and returns a phrase for each loss, which continues
 // the sentence "Node a has lost".
@@ -97,12 +98,12 @@ func (b *Baseline) Compare(ctx context.Context, source Source, node string, tole
 		whyUnread := now.WhyUnread(group.Kind)
 
 		// tidal could read the kind before the stop. So the node has lost at least the right or the port for that.
-		group.IsLostWhole = whyUnread != "" && !tolerates(group.Kind, "")
+		group.IsLostWhole = whyUnread != "" && !tolerates(Fact{Kind: group.Kind})
 		if group.IsLostWhole {
 			losses = append(losses, fmt.Sprintf("the means to read its %s (%s)", group.Kind, whyUnread))
 		}
 		if whyUnread == "" {
-			missing = append(missing, group.missingFrom(present, tolerates)...)
+			missing = append(missing, group.missingFrom(present, now.Failures, tolerates)...)
 		}
 	}
 	if len(missing) > 0 {
@@ -125,13 +126,13 @@ func (b *Baseline) Compare(ctx context.Context, source Source, node string, tole
 
 type key struct{ kind, name string }
 
-func (g *Group) missingFrom(present map[key]*Fact, tolerates Tolerance) []Missing {
+func (g *Group) missingFrom(present map[key]*Fact, failures map[string]string, tolerates Tolerance) []Missing {
 	var missing []Missing
 	for _, noted := range g.Facts {
+		former := Fact{Kind: g.Kind, Name: noted.Name, Level: noted.Level, Secret: noted.secret, Settings: noted.Settings}
 		now := present[key{g.Kind, noted.Name}]
-		if !noted.isKeptBy(now) && !tolerates(g.Kind, noted.Name) {
-			former := Fact{Kind: g.Kind, Name: noted.Name, Level: noted.Level, Secret: noted.secret}
-			missing = append(missing, Missing{Fact: former, Now: now})
+		if !noted.isKeptBy(now) && !tolerates(former) {
+			missing = append(missing, Missing{Fact: former, Now: now, Failure: failures[noted.Name]})
 		}
 	}
 	return missing
@@ -158,6 +159,8 @@ func (g *Group) markLosses(isLost map[key]bool) {
 
 func (m Missing) phrase() string {
 	switch {
+	case m.Failure != "":
+		return fmt.Sprintf("%s (%s)", m.Name, m.Failure)
 	case m.Now == nil:
 		return m.Name
 	case m.Now.Level < m.Level:

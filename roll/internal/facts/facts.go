@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 )
@@ -23,7 +24,13 @@ type Fact struct {
 	// Secret is a digest of something that must stay equal and must not be stored, such as a password. It never leaves
 	// the memory of the roll.
 	Secret string
+	// Settings names the settings on which the fact depends, with spaces between them. Whoever accepts the change of one
+	// also accepts the loss of the fact.
+	Settings string
 }
+
+// KindTrust is the kind of the authorities whose clients a node admits. A delivery of certificates may change those.
+const KindTrust = "trusted authorities"
 
 // Unread says why a kind of facts could not be read.
 type Unread struct {
@@ -37,6 +44,8 @@ type Unread struct {
 type Set struct {
 	Facts  []Fact
 	Unread []Unread
+	// Failures has the cause for each attempt that has failed, by the name of its fact.
+	Failures map[string]string
 }
 
 // Add adds a fact that has neither a level nor a secret.
@@ -52,6 +61,30 @@ func (s *Set) AddIf(has bool, kind, name string) {
 // AddLevel adds a fact that has a level.
 func (s *Set) AddLevel(kind, name string, level int64) {
 	s.Facts = append(s.Facts, Fact{Kind: kind, Name: name, Level: level})
+}
+
+// AddAttempt adds the fact that an attempt has succeeded, such as a login, or else notes why it has failed.
+func (s *Set) AddAttempt(kind, name string, failure error) {
+	if failure == nil {
+		s.Add(kind, name)
+		return
+	}
+
+	if s.Failures == nil {
+		s.Failures = map[string]string{}
+	}
+	s.Failures[name] = failure.Error()
+}
+
+// Append adds all that another set has.
+func (s *Set) Append(other Set) {
+	s.Facts = append(s.Facts, other.Facts...)
+	s.Unread = append(s.Unread, other.Unread...)
+
+	if s.Failures == nil {
+		s.Failures = map[string]string{}
+	}
+	maps.Copy(s.Failures, other.Failures)
 }
 
 // LevelOf turns a count or a sequence number into a level.
@@ -78,6 +111,8 @@ type Missing struct {
 
 	// Now is set if the node still has the fact, but with a lower level or another secret.
 	Now *Fact
+	// Failure is set if the fact is an attempt that fails now.
+	Failure string
 }
 
 // Source reads the facts of nodes. Its methods are safe for concurrent use.
@@ -142,17 +177,26 @@ func (s *Stored) add(groupIndex int, noted Noted, room int) int {
 
 // Baseline returns what a resumed roll can compare, and notes what it cannot.
 func (s *Stored) Baseline() *Baseline {
-	baseline := &Baseline{Groups: s.Groups, NotCompared: s.NotCompared}
+	baseline := &Baseline{NotCompared: s.NotCompared}
 	note := func(format, kind string) {
 		if sentence := fmt.Sprintf(format, kind); !slices.Contains(baseline.NotCompared, sentence) {
 			baseline.NotCompared = append(baseline.NotCompared, sentence)
 		}
 	}
 
+	// A journal of 0.8.0 has chosen settings as facts. No source names those any more, so all would seem to be lost.
+	for _, group := range s.Groups {
+		if slices.Contains([]string{"settings", "preloaded libraries", "quotas"}, group.Kind) {
+			note("the %s, because an older tidal has noted them", group.Kind)
+		} else {
+			baseline.Groups = append(baseline.Groups, group)
+		}
+	}
+
 	for _, kind := range s.Omitted {
 		note("some of the %s, because the roll was resumed, and its journal has no room for all", kind)
 	}
-	for _, group := range s.Groups {
+	for _, group := range baseline.Groups {
 		if slices.ContainsFunc(group.Facts, func(noted Noted) bool { return noted.HasSecret && !noted.IsLost }) {
 			note("some values of the %s, because the roll was resumed, and its journal holds no passwords or ids", group.Kind)
 		}

@@ -3,6 +3,7 @@ package inputs
 import (
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -234,12 +235,22 @@ func (u *unit) scripts() []Input {
 	return []Input{input}
 }
 
+// Flags returns the flags of a running program by their names. The words before the first flag get the name ExecStart.
+func Flags(arguments []string) map[string]string {
+	flags := map[string]string{}
+	addFlags(flags, arguments, "ExecStart")
+	return flags
+}
+
 // addFlags adds each flag of a command line as a setting. The words before the first flag get the name rest.
 func addFlags(settings map[string]string, words []string, rest string) {
+	// A password may begin with a dash too, and must not become a name. So a flag with one dash is short, or has a hyphen.
+	isFlag := regexp.MustCompile(`^(--[A-Za-z][\w.-]{0,63}|-[A-Za-z]{1,4}|-[a-z]+([-_][a-z]+)+)(=|$)`)
+
 	name := rest
 	for _, word := range words {
 		flag := strings.TrimLeft(word, "-")
-		if flag == word || flag == "" || (flag[0] >= '0' && flag[0] <= '9') {
+		if !isFlag.MatchString(word) {
 			AddSetting(settings, name, word)
 			continue
 		}

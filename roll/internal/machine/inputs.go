@@ -52,6 +52,9 @@ type Process struct {
 	Folder    string
 	Arguments []string
 	Variables map[string]string
+	// Addresses has those on which the process listens, by their ports and in the kernel's notation. It lacks the ports that
+	// the kernel may have picked at random.
+	Addresses map[int][]string
 
 	// UnitFiles has the unit's own file and its drop-ins.
 	UnitFiles        []string
@@ -196,6 +199,8 @@ func (p *Process) read(described map[string]string) error {
 	p.HasStaleUnit = described["stale"] == "yes"
 	p.Arguments = strings.Split(strings.TrimRight(described["arguments"], "\x00"), "\x00")
 
+	p.Addresses = addressesByPort(described["addresses"], described["random"])
+
 	p.Variables = map[string]string{}
 	for variable := range strings.SplitSeq(described["variables"], "\x00") {
 		if name, value, isVariable := strings.Cut(variable, "="); isVariable {
@@ -203,4 +208,20 @@ func (p *Process) read(described map[string]string) error {
 		}
 	}
 	return nil
+}
+
+// addressesByPort reads words such as 0100007F:0016, and leaves out the ports in the kernel's range of random ones.
+func addressesByPort(addresses, randomRange string) map[int][]string {
+	var lowestRandom, highestRandom int
+	_, _ = fmt.Sscan(randomRange, &lowestRandom, &highestRandom) // Without the range, each port counts.
+
+	byPort := map[int][]string{}
+	for address := range strings.FieldsSeq(addresses) {
+		host, hexPort, _ := strings.Cut(address, ":")
+		number, err := strconv.ParseUint(hexPort, 16, 16)
+		if port := int(number); err == nil && (port < lowestRandom || port > highestRandom) {
+			byPort[port] = append(byPort[port], host)
+		}
+	}
+	return byPort
 }

@@ -26,6 +26,14 @@ maker_of() {
 	fi
 }
 
+# addresses_of PID prints the TCP addresses on which a process listens. The state 0A is LISTEN.
+addresses_of() {
+	{
+		find "/proc/$1/fd" -maxdepth 1 -lname 'socket:*' -printf '%l\n'
+		cat "/proc/$1/net/tcp" "/proc/$1/net/tcp6"
+	} 2>/dev/null | awk 'NF == 1 { is_own[$1] = 1 } $4 == "0A" && is_own["socket:[" $10 "]"] { print $2 }' | sort -u
+}
+
 # describe KIND FILE
 describe() {
 	say file "$2"
@@ -78,6 +86,8 @@ if [ -n "$unit" ]; then
 	say_encoded arguments <"/proc/$pid/cmdline"
 	say_encoded variables <"/proc/$pid/environ"
 	say stale "$stale"
+	say random "$(cat /proc/sys/net/ipv4/ip_local_port_range)"
+	say addresses "$(addresses_of "$pid")"
 
 	# systemd lists a new drop-in only after its next reload.
 	for file in $fragment $drop_ins "${fragment:-/nonexistent}".d/*.conf "/etc/systemd/system/$full_name.d"/*.conf; do

@@ -15,10 +15,17 @@ import (
 
 const kindServices = "listening services"
 
-// Facts implements facts.Source. It returns a fact for each port of each service, and ignores the node's id.
+// Facts implements facts.Source. It returns the facts of the machine's file systems and services, and ignores the node's id.
+func (m Machine) Facts(ctx context.Context, _ string) facts.Set {
+	set := m.serviceFacts(ctx)
+	set.Append(m.mountFacts(ctx))
+	return set
+}
+
+// serviceFacts returns a fact for each port of each service.
 //
 // The level of a port that may be random is the number of such ports that its owner has. Unexplained needs that.
-func (m Machine) Facts(ctx context.Context, _ string) facts.Set {
+func (m Machine) serviceFacts(ctx context.Context) facts.Set {
 	var set facts.Set
 	all, err := m.listeners(ctx)
 	if err != nil {

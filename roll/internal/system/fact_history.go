@@ -45,15 +45,16 @@ func (h *FactHistory) Note(witnesses []Witness) {
 // WasRemovedEverywhere reports whether none of the other nodes has a fact, and one of them has given it up without a
 // restart.
 func (h *FactHistory) WasRemovedEverywhere(fact facts.Fact, others []Witness) bool {
-	if AnyWitnessHas(others, fact) {
-		return false
-	}
+	return !AnyWitnessHas(others, fact) && h.WasGivenUp(fact, others)
+}
 
+// WasGivenUp reports whether one of the other nodes has given up a fact without a restart.
+func (h *FactHistory) WasGivenUp(fact facts.Fact, others []Witness) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.ContainsFunc(others, func(other Witness) bool {
 		hadFact := h.seen[sighting{incarnation: other.Incarnation, fact: fact}]
-		return hadFact && other.WhyUnread(fact.Kind) == ""
+		return hadFact && other.WhyUnread(fact.Kind) == "" && !slices.Contains(other.Facts, fact)
 	})
 }
 

@@ -43,6 +43,9 @@ type Profile struct {
 	Canary      func(values map[string]string) string
 	CanaryEvery time.Duration
 
+	// PortSettings names the settings that open ports. Whoever accepts the change of one also accepts other ports.
+	PortSettings []string
+
 	// Open returns a cluster. It contacts no node.
 	Open func(Recipe) Cluster
 	// ReloadCertificates makes a node read its TLS files again. It is nil if the recipe needs a command
@@ -80,7 +83,7 @@ type Recipe struct {
 // AcceptsLoss reports whether the operator has accepted the loss of a fact for all nodes of the running roll. A
 // successor need not have such a fact.
 func (r *Recipe) AcceptsLoss(fact facts.Fact) bool {
-	return r.Tolerance != nil && r.Tolerance(fact.Kind, fact.Name)
+	return r.Tolerance != nil && r.Tolerance(fact)
 }
 
 // Node is a node of a recipe.

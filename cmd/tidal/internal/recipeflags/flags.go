@@ -186,7 +186,31 @@ func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (
 		}
 		*path = absolute
 	}
+	for key, list := range cluster.Values {
+		if !systems.ListsFiles(key) {
+			continue
+		}
+		absolute, err := withAbsolutePaths(list)
+		if err != nil {
+			return profile.Cluster{}, err
+		}
+		cluster.Values[key] = absolute
+	}
 	return cluster, nil
+}
+
+// withAbsolutePaths rewrites a value of a recipe that lists files.
+func withAbsolutePaths(list string) (_ string, err error) {
+	paths := systems.ParseList(list)
+	for i, path := range paths {
+		if path == "" {
+			continue
+		}
+		if paths[i], err = filepath.Abs(path); err != nil {
+			return "", err
+		}
+	}
+	return strings.Join(paths, ","), nil
 }
 
 // shellCommand returns the value of --command, or "" if that names a preset. With a preset, the

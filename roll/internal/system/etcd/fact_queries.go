@@ -21,6 +21,8 @@ type factQueries interface {
 	demandsLogin(ctx context.Context, url string) (bool, error)
 	// accessRights describes each user, role, grant and permission, as the name of a fact.
 	accessRights(ctx context.Context, url string) ([]string, error)
+	// trustedAuthorities returns the subjects that a member names when it asks for a client's certificate.
+	trustedAuthorities(ctx context.Context, url string) ([]string, error)
 }
 
 // mostDescribedAccounts limits the users, and the roles, whose rights are read. etcd passes each such question

@@ -24,7 +24,6 @@ const (
 	kindMembership     = "details of the membership"
 	kindLinks          = "links to other members"
 	kindClientURLs     = "addresses for clients"
-	kindQuota          = "quotas"
 	kindKeys           = "keys"
 	kindAuthentication = "settings for authentication"
 	kindAccessRights   = "users and roles"
@@ -38,7 +37,7 @@ func (c *cluster) Facts(ctx context.Context, id string) facts.Set {
 
 	var set facts.Set
 	if !m.answers() {
-		for _, kind := range []string{kindMembership, kindLinks, kindClientURLs, kindQuota, kindKeys, kindAuthentication, kindAccessRights} {
+		for _, kind := range []string{kindMembership, kindLinks, kindClientURLs, facts.KindTrust, kindKeys, kindAuthentication, kindAccessRights} {
 			set.AddUnread(kind, m.status.Err)
 		}
 		return set
@@ -47,7 +46,7 @@ func (c *cluster) Facts(ctx context.Context, id string) facts.Set {
 	addMembership(&set, m)
 	s.addLinks(&set, m)
 	c.addClientURLs(ctx, &set, s, m)
-	c.addQuota(ctx, &set, id)
+	c.addTrust(ctx, &set, m.url)
 
 	// The remaining queries go through the leader, and would hang on a member that does not replicate.
 	obstacle := m.fault()
@@ -99,22 +98,6 @@ func (s *snapshot) addLinks(set *facts.Set, m *member) {
 
 func linkName(peer *pb.Member) string {
 	return fmt.Sprintf("its link to member %s (%x)", peer.GetName(), peer.GetID())
-}
-
-// addQuota notes the limit of the database, because a member whose data exceed it stops the writes of the whole cluster.
-func (c *cluster) addQuota(ctx context.Context, set *facts.Set, id string) {
-	metrics, err := c.queries.page(ctx, metricsURL(c.recipe.Node(id).Values))
-	if err != nil {
-		set.AddUnread(kindQuota, err)
-		return
-	}
-
-	quota, isShown := quotaIn(metrics)
-	if !isShown {
-		set.AddUnread(kindQuota, errors.New("its metrics have no etcd_server_quota_backend_bytes"))
-		return
-	}
-	set.Facts = append(set.Facts, facts.Fact{Kind: kindQuota, Name: "its quota in bytes", Level: quota})
 }
 
 // quotaIn reads the quota from a member's metrics. A negative value there means that it has none.
@@ -269,7 +252,10 @@ func (c *cluster) addClientURLs(ctx context.Context, set *facts.Set, s *snapshot
 	dialing.Wait()
 
 	for i, url := range urls {
-		set.AddIf(failures[i] == nil, kindClientURLs, nameOfClientURL(url, entry.GetPeerURLs()))
+		if failures[i] == nil {
+			name := nameOfClientURL(url, entry.GetPeerURLs())
+			set.Facts = append(set.Facts, facts.Fact{Kind: kindClientURLs, Name: name, Settings: "advertise-client-urls listen-client-urls"})
+		}
 	}
 }
 

@@ -17,7 +17,7 @@ func lossesAfter(t *testing.T, recording *systemtest.Recording, node string, cha
 	baseline := facts.NewBaseline(source.Facts(t.Context(), node))
 
 	change()
-	acceptsNothing := func(string, string) bool { return false }
+	acceptsNothing := func(facts.Fact) bool { return false }
 	return strings.Join(baseline.Compare(t.Context(), source, node, acceptsNothing), "; ")
 }
 
@@ -34,8 +34,6 @@ func TestOnlyWhatTheMemberAloneHasLostIsALoss(t *testing.T) {
 		{"a newer revision", "status" + ofB, `"revision": "\d+"`, `"revision": "99"`, ""},
 		{"it reaches no peer", "metrics" + ofB, `} 1`, `} 0`, links},
 		{"no peer reaches it", "metrics" + ofOthers, `} 1`, `} 0`, links},
-		{"a lower quota", "metrics" + ofB, `bytes 2\.`, `bytes 1.`, "its quota .*"},
-		{"no quota", "metrics" + ofB, `bytes 2\.`, `bytes -2.`, ""},
 		{"keys are gone there", "keys" + ofB, `"count": "3"`, `"count": "2"`, "keys that the other members have"},
 		{"keys are gone everywhere", "keys", `"count": "3"`, `"count": "2"`, ""},
 		{"a user is gone there", "rights" + ofB, `"the user app",`, "", "the user app"},
@@ -48,6 +46,30 @@ func TestOnlyWhatTheMemberAloneHasLostIsALoss(t *testing.T) {
 		losses := lossesAfter(t, recording, "b", func() { recording.Edit(t, c.query, c.pattern, c.replacement) })
 		systemtest.Match(t, c.name, losses, c.losses)
 	}
+}
+
+func TestFlagsAndShownSettingsAreCompared(t *testing.T) {
+	const started = `"--name", "b", "--max-request-bytes=100"`
+	for _, c := range []struct{ arguments, quota, changes string }{
+		{`"--max-request-bytes", "100", "--name=b"`, "2.", ""},
+		{`"--name", "b", "--max-request-bytes=99"`, "2.", "max-request-bytes"},
+		{`"--name", "b", "--strict-reconfig-check"`, "2.", `max-request-bytes \(removed\); strict-reconfig-check \(added\)`},
+		{started, "1.", "quota-backend-bytes"},
+	} {
+		recording := systemtest.Load(t, "3.7.3/with-users")
+		startWith(recording, started)
+
+		changes := systemtest.Changes(t, replay(recording), "b", func() {
+			startWith(recording, c.arguments)
+			recording.Rewrite(`bytes 2\.`, "bytes "+c.quota)
+		})
+		systemtest.Match(t, c.arguments, changes, c.changes)
+	}
+}
+
+func startWith(recording *systemtest.Recording, arguments string) {
+	page := `{"cmdline": ["etcd", ` + arguments + `]}`
+	recording.Answers["variables "+recording.Nodes[1].Values["url"]+"/debug/vars"] = systemtest.Answer{Value: []byte(page)}
 }
 
 func TestAdvertisedAddressThatAnsweredMustAnswerAgain(t *testing.T) {

@@ -128,6 +128,9 @@ func (c *cluster) findSuccessor(ctx context.Context, s *snapshot, request succes
 			uncheckedDisk, refusal = c.checkHasRoom(ctx, candidate.node)
 			unchecked = append(unchecked, uncheckedDisk...)
 		}
+		if refusal == nil && request.logsIn && candidate.node != "" {
+			refusal = c.checkAdmitsApplications(ctx, s, candidate.node)
+		}
 
 		if refusal == nil {
 			return candidate, unchecked, nil
@@ -180,7 +183,13 @@ func (c *cluster) checkHasRoom(ctx context.Context, node string) ([]system.Unche
 	return nil, nil
 }
 
+// These patterns match the files that a member keeps open.
+const (
+	databasePattern = "*/member/snap/db"
+	logPattern      = "*.wal"
+)
+
 // dataFoldersOf returns the folders of a member's database and of its log, which no client is told.
 func (c *cluster) dataFoldersOf(ctx context.Context, node string) ([]string, error) {
-	return c.recipe.Machine(node).FoldersOfOpenFiles(ctx, "*/member/snap/db", "*.wal")
+	return c.recipe.Machine(node).FoldersOfOpenFiles(ctx, databasePattern, logPattern)
 }

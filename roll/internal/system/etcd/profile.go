@@ -25,13 +25,14 @@ func Profile() system.Profile {
 			"http_scheme": "",
 			"http_port":   "",
 		},
-		CheckValues: checkValues,
-		LagUnit:     "entries",
-		Handover:    "it has handed its leadership to another member",
-		Switchover:  "Writes wait for a moment, and etcd renews all leases.",
-		Canary:      func(map[string]string) string { return "writes the key " + canaryKey + system.CanaryFindsLosses },
-		CanaryEvery: 500 * time.Millisecond,
-		Open:        open,
+		CheckValues:  checkValues,
+		LagUnit:      "entries",
+		Handover:     "it has handed its leadership to another member",
+		Switchover:   "Writes wait for a moment, and etcd renews all leases.",
+		Canary:       func(map[string]string) string { return "writes the key " + canaryKey + system.CanaryFindsLosses },
+		CanaryEvery:  500 * time.Millisecond,
+		PortSettings: []string{"listen-client-urls", "listen-client-http-urls", "listen-metrics-urls", "listen-peer-urls"},
+		Open:         open,
 	}
 }
 

@@ -141,6 +141,9 @@ func (q recordedQueries) authStatus(ctx context.Context, url string) (*pb.AuthSt
 	return answer, err
 }
 
+// trustedAuthorities finds none, because no recorded cluster has TLS.
+func (recordedQueries) trustedAuthorities(context.Context, string) ([]string, error) { return nil, nil }
+
 func (q recordedQueries) accessRights(ctx context.Context, url string) ([]string, error) {
 	text, err := q.recording.Ask("rights "+url, func() ([]byte, error) {
 		names, err := q.live.accessRights(ctx, url)

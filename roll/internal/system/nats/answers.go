@@ -160,12 +160,14 @@ type jetStreamInfo struct {
 	API struct {
 		Level int64 `json:"level"`
 	} `json:"api"`
-	Now         time.Time     `json:"now"`
-	UsedMemory  int64         `json:"memory"`
-	UsedStorage int64         `json:"storage"`
-	Meta        *raftView     `json:"meta_cluster"`
-	StreamCount int           `json:"streams"`
-	Accounts    []accountInfo `json:"account_details"`
+	Now             time.Time     `json:"now"`
+	UsedMemory      int64         `json:"memory"`
+	UsedStorage     int64         `json:"storage"`
+	ReservedMemory  int64         `json:"reserved_memory"`
+	ReservedStorage int64         `json:"reserved_storage"`
+	Meta            *raftView     `json:"meta_cluster"`
+	StreamCount     int           `json:"streams"`
+	Accounts        []accountInfo `json:"account_details"`
 }
 
 type accountInfo struct {

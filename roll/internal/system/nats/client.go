@@ -84,10 +84,21 @@ func connectTo(ctx context.Context, recipe *system.Recipe, node system.Node) (*s
 	return &session{connection: connection, denials: denials}, nil
 }
 
+// refusedLoginError says that a server runs, and refuses a login. What tidal wanted to know is unknown then.
+type refusedLoginError struct{ cause error }
+
+// Error implements error.
+func (e *refusedLoginError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns a *system.UnknownError.
+func (e *refusedLoginError) Unwrap() error {
+	return system.Unknownf("%v; export NATS_USER and NATS_PASSWORD, NATS_TOKEN, NATS_CREDS or NATS_NKEY", e.cause)
+}
+
 func explainConnectionFailure(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, natsclient.ErrAuthorization), errors.Is(err, natsclient.ErrAuthExpired), errors.Is(err, natsclient.ErrAuthRevoked):
-		return system.Unknownf("%v; export NATS_USER and NATS_PASSWORD, NATS_TOKEN, NATS_CREDS or NATS_NKEY", err)
+		return &refusedLoginError{cause: err}
 	case errors.Is(err, io.EOF), errors.Is(err, os.ErrDeadlineExceeded):
 		return errors.New(`the server sends no greeting; if its TLS has handshake_first, set the value handshake_first to "true"`)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
@@ -261,7 +262,7 @@ func TestClientsMustFindTheSameOnAnotherServer(t *testing.T) {
 		}
 		systemtest.Match(t, name, outages(), c.want)
 
-		replayed.recipe.Tolerance = func(string, string) bool { return true }
+		replayed.recipe.Tolerance = func(facts.Fact) bool { return true }
 		systemtest.Match(t, name+", once accepted", outages(), "yes")
 	}
 }

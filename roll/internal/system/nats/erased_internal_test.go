@@ -82,7 +82,7 @@ func TestErasedStreamIsLostAlthoughItsSequenceIsRefilled(t *testing.T) {
 	}
 }
 
-func toleratesNothing(string, string) bool { return false }
+func toleratesNothing(facts.Fact) bool { return false }
 
 // setRaftLogs gives a the log of the metadata, and that of one stream. Both had committed 21 entries before the stop.
 func setRaftLogs(recording *systemtest.Recording, ofMetadata, streamGroup, ofStream string) {
@@ -122,7 +122,7 @@ func TestServerThatItsPeersHaveRefilledHasLostItsStore(t *testing.T) {
 		recording := systemtest.Load(t, "2.15.2/with-every-link")
 		setRaftLogs(recording, old, c.group, old)
 		recorded := replay(recording).(*cluster)
-		recorded.recipe.Tolerance = func(string, string) bool { return c.isAccepted }
+		recorded.recipe.Tolerance = func(facts.Fact) bool { return c.isAccepted }
 
 		losses := systemtest.Losses(t, recorded, "a", func() {
 			restartServerA(t, recording)

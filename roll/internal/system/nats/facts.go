@@ -8,15 +8,14 @@ import (
 	"strings"
 
 	"tidal/roll/internal/facts"
-	"tidal/roll/internal/system"
 )
 
 // This file turns the answers of a server into facts. normal_life.go decides which of the missing ones are no loss.
 
 const (
-	kindSettings  = "settings"
+	kindJetStream = "shares in JetStream"
+	kindOffers    = "offers to clients"
 	kindLogins    = "logins"
-	kindUsers     = "users"
 	kindRoutes    = "routes"
 	kindGateways  = "gateways"
 	kindLeafNodes = "leaf nodes"
@@ -42,7 +41,7 @@ func (v *inventory) facts(all []*inventory) facts.Set {
 		err  error
 		add  func(*facts.Set)
 	}{
-		{kindSettings, v.jetStream.Err, v.addSettings},
+		{kindJetStream, v.jetStream.Err, v.addShareInJetStream},
 		{kindRoutes, v.routes.Err, func(set *facts.Set) { v.addRoutes(set, all) }},
 		{kindGateways, v.gateways.Err, v.addGateways},
 		{kindLeafNodes, v.leaves.Err, v.addLeafNodes},
@@ -57,36 +56,30 @@ func (v *inventory) facts(all []*inventory) facts.Set {
 	return set
 }
 
-func (v *inventory) addSettings(set *facts.Set) {
-	info := &v.info.Value
-	set.AddIf(info.RequiresLogin, kindSettings, "the demand that clients log in")
-	set.AddIf(info.RequiresTLS, kindSettings, "the demand that clients use TLS")
-	set.AddIf(info.VerifiesClients, kindSettings, "the demand that clients show a certificate")
-	set.AddIf(info.Cluster.RequiresTLS, kindSettings, "TLS for routes")
-	set.AddIf(info.Gateway.Port != 0, kindSettings, "its port for gateways")
-	set.AddIf(info.Gateway.RequiresTLS, kindSettings, "TLS for gateways")
-	set.AddIf(info.Leaf.Port != 0, kindSettings, "its port for leaf nodes")
-	set.AddIf(info.Leaf.RequiresTLS, kindSettings, "TLS for leaf nodes")
-	v.addOffers(set)
-	set.AddIf(info.WebSocket.Port != 0 && !info.WebSocket.HasNoTLS, kindSettings, "TLS for WebSocket")
-
-	if v.jetStream.Value.IsDisabled {
+// addShareInJetStream adds what no setting shows. Without max_file_store, each start takes that limit from the free disk.
+func (v *inventory) addShareInJetStream(set *facts.Set) {
+	jetStream := &v.jetStream.Value
+	if jetStream.IsDisabled {
 		return
 	}
-	config := &v.jetStream.Value.Config
-	set.Add(kindSettings, "JetStream")
-	set.AddIf(v.meta() != nil, kindSettings, "its vote in JetStream's metadata")
-	set.AddIf(config.Domain != "", kindSettings, "the JetStream domain "+config.Domain)
-	set.AddIf(config.SyncsAlways, kindSettings, "the setting sync_interval always")
-	set.AddIf(!system.IsTemporaryFolder(config.StoreDir), kindSettings, "a store_dir that outlasts a reboot")
+
+	set.AddIf(v.meta() != nil, kindJetStream, "its vote in JetStream's metadata")
+	set.AddIf(jetStream.ReservedStorage <= jetStream.Config.MaxStorage, kindJetStream, "the room that its streams have reserved under max_file_store")
+	set.AddIf(jetStream.ReservedMemory <= jetStream.Config.MaxMemory, kindJetStream, "the room that its streams have reserved under max_memory_store")
 }
 
 // addOffers adds the settings that a client also needs on the server to which it moves.
 func (v *inventory) addOffers(set *facts.Set) {
 	info := &v.info.Value
-	set.AddIf(info.MQTT.Port != 0, kindSettings, "its port for MQTT")
-	set.AddIf(info.WebSocket.Port != 0, kindSettings, "its port for WebSocket")
-	set.AddLevel(kindSettings, "room for a message under max_payload", info.MaxPayload)
+	if info.MQTT.Port != 0 {
+		set.Facts = append(set.Facts, facts.Fact{Kind: kindOffers, Name: "its port for MQTT", Settings: "mqtt.port"})
+	}
+	if info.WebSocket.Port != 0 {
+		set.Facts = append(set.Facts, facts.Fact{Kind: kindOffers, Name: "its port for WebSocket", Settings: "websocket.port"})
+	}
+
+	payload := facts.Fact{Kind: kindOffers, Name: "room for a message under max_payload", Level: info.MaxPayload, Settings: "max_payload"}
+	set.Facts = append(set.Facts, payload)
 }
 
 // addRoutes names a peer by its node, because its id changes with each start, and NATS 2.9 does not tell its name.

@@ -3,8 +3,10 @@ package nats
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
+	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
@@ -43,9 +45,6 @@ func TestLossesAfterARestart(t *testing.T) {
 		want          string
 	}{
 		"nothing has changed":    {},
-		"no login is needed":     {after: []answerEdit{{varzOfA, `"auth_required": true`, `"x": 0`}}, want: "the demand that clients log in"},
-		"a port is gone":         {after: []answerEdit{{varzOfA, `"websocket"`, `"other"`}}, want: "its port for WebSocket"},
-		"a setting is new":       {after: []answerEdit{{varzOfA, `"no_tls": true`, `"no_tls": false`}}},
 		"the routes are gone":    {after: []answerEdit{routesAreGone}, want: "the route to node b; the route to node c"},
 		"the peers are down":     {after: []answerEdit{routesAreGone, {`\.[23]:\d+/varz`, `"server_id"`, `"other"`}}},
 		"a gateway is gone":      {after: []answerEdit{{gatewaysOfA, `"outbound_gateways"`, `"other"`}}, want: "the gateway to the cluster west"},
@@ -83,10 +82,9 @@ func TestLossesAfterARestart(t *testing.T) {
 			after:  []answerEdit{leafIsGone, {`\.2:\d+/leafz`, `"leafs": \[`, `$0 {"is_spoke": true, "account": "APP"}`}},
 			want:   "a connection to a hub for the account APP",
 		},
-		"it syncs less often": {
-			before: []answerEdit{{"jsz", `"store_dir"`, `"sync_always": true, $0`}},
-			after:  []answerEdit{{streamsOfA, `"sync_always": true`, `"x": 0`}},
-			want:   "the setting sync_interval always",
+		"its limit is below its reservations": {
+			after: []answerEdit{{streamsOfA, `^{`, `{"reserved_storage": 9000000000000000,`}},
+			want:  "the room that its streams have reserved under max_file_store",
 		},
 		"an ephemeral consumer is gone": {
 			before: []answerEdit{{streamsOfA, `"durable_name"`, `"other"`}},
@@ -115,15 +113,52 @@ func TestOldestServerHasItsLinksCompared(t *testing.T) {
 	systemtest.Match(t, "the losses", systemtest.Losses(t, replay(recording), "a", restart), want)
 }
 
-func TestUsersAreReportedAsNotComparedIfClientsLogIn(t *testing.T) {
-	recording := systemtest.Load(t, "2.15.2/with-every-link")
-	set := replay(recording).Facts(t.Context(), "a")
-	systemtest.Match(t, "with a login", set.WhyUnread("users"), "NATS does not list them.*")
+func TestSettingsOfVarzAreCompared(t *testing.T) {
+	const others = `"config_digest": "one", "jetstream": {"config": {"max_storage": 7, "sync_always": true}, "stats": {"memory": 1}}, $0`
+	for _, c := range []struct{ pattern, replacement, accepted, changes string }{
+		{`"auth_required": true`, `"x": 0`, "", `auth_required \(removed\)`},
+		{`"auth_required": true`, `"x": 0`, "authorization", ""},
+		{`"websocket"`, `"other"`, "", `websocket.no_tls \(removed\); websocket.port \(removed\)`},
+		{`"sync_always": true`, `"sync_always": false`, "", "jetstream.sync_always"},
+		{`"port": 27998`, `"port": 1`, "", "leafnodes.port"},
+		{`"port": 27998`, `"port": 1`, "leafnodes.listen", ""},
+		{`"one"`, `"two"`, "", "config_digest"},
+		{`"one"`, `"two"`, "max_payload", ""},
+		{`"(connections|routes|max_storage|memory)": \d`, `"$1": 9`, "", ""},
+	} {
+		recording := systemtest.Load(t, "2.15.2/with-every-link")
+		recording.Edit(t, varzOfA, `"server_id"`, others)
 
-	recording.Edit(t, varzOfA, `"auth_required": true`, `"x": 0`)
-	setRaftLogs(recording, "{}", "S-R3F-abc", "{}")
-	if unread := replay(recording).Facts(t.Context(), "a").Unread; len(unread) > 0 {
-		t.Errorf("without a login, something is not compared: %v", unread)
+		restart := func() { recording.Edit(t, varzOfA, c.pattern, c.replacement) }
+		systemtest.Match(t, c.pattern, systemtest.Changes(t, replay(recording), "a", restart, strings.Fields(c.accepted)...), c.changes)
+	}
+}
+
+func TestOnlyANarrowerRightOfAnApplicationIsLost(t *testing.T) {
+	had := permissions{Allow: []string{"orders.*", "bills.>"}, Deny: []string{"bills.secret.>"}}
+	for _, c := range []struct {
+		allow, deny string
+		lost        int
+	}{
+		{"orders.* bills.>", "bills.secret.>", 0},
+		{"", "", 0},
+		{"*.* bills.>", "other bills.secret.one", 0},
+		{"orders.new bills.>", "", 1},
+		{"orders.> bills.*", "", 1},
+		{"orders.* bills.>", "*.old", 2},
+	} {
+		var server cluster
+		useWith := func(granted permissions) (set facts.Set) {
+			var info userInfo
+			info.Data.Permissions = map[string]permissions{"publish": granted}
+			server.addRights(&set, "shop", system.Read(info, nil))
+			return set
+		}
+
+		useWith(had)
+		if lost := useWith(permissions{Allow: strings.Fields(c.allow), Deny: strings.Fields(c.deny)}).Failures; len(lost) != c.lost {
+			t.Errorf("with %q but not %q, the login has lost %v", c.allow, c.deny, lost)
+		}
 	}
 }
 

@@ -3,7 +3,6 @@ package nats
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/url"
 	"slices"
 	"sync"
@@ -32,14 +31,11 @@ func (c *cluster) Facts(ctx context.Context, id string) facts.Set {
 	c.history.Note(witnessesBeside(own, all))
 	set := own.facts(all)
 
-	// NATS does not list its users, so tidal can try only its own.
+	// NATS does not list its users. applications.go tries those that the recipe names.
 	if err := c.logIn(ctx, c.recipe.Node(id)); err != nil {
 		set.AddUnread(kindLogins, err)
 	} else {
 		set.Add(kindLogins, "the login of tidal's user")
-	}
-	if own.info.Value.RequiresLogin {
-		set.AddUnread(kindUsers, errors.New("NATS does not list them or their permissions, so tidal can try only its own login"))
 	}
 
 	if err := cmp.Or(own.info.Err, own.jetStream.Err); err != nil {

@@ -52,7 +52,11 @@ func Profile() system.Profile {
 		HandoverIsPartial: true,
 		Canary:            describeCanary,
 		CanaryEvery:       time.Second,
-		Open:              open,
+		PortSettings: []string{
+			"listen", "port", "http", "http_port", "https_port", "cluster.listen", "cluster.port", "gateway.listen", "gateway.port",
+			"leafnodes.listen", "leafnodes.port", "mqtt.listen", "mqtt.port", "websocket.listen", "websocket.port",
+		},
+		Open: open,
 	}
 }
 
@@ -79,6 +83,7 @@ type cluster struct {
 	creations creationTimes
 	losses    lossMemory
 	stores    storeHistory
+	rights    rightsMemory
 }
 
 func open(recipe system.Recipe) system.Cluster {

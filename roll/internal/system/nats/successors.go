@@ -33,7 +33,7 @@ func (c *cluster) askForBelongings(ctx context.Context, q *system.Question, s *s
 
 		asking.Go(func() {
 			folder := each.jetStream.Value.Config.StoreDir
-			own.offers = system.Read(c.readOffers(ctx, each))
+			own.offers = system.Read(c.readOffers(ctx, q, each))
 			if s.dependsOnFolderOf(q, each) {
 				own.folder = c.recipe.AskAboutFolder(ctx, q, each.node, folder)
 			}
@@ -45,7 +45,7 @@ func (c *cluster) askForBelongings(ctx context.Context, q *system.Question, s *s
 	asking.Wait()
 }
 
-func (c *cluster) readOffers(ctx context.Context, each *server) ([]facts.Fact, error) {
+func (c *cluster) readOffers(ctx context.Context, q *system.Question, each *server) ([]facts.Fact, error) {
 	found := &inventory{server: each}
 	if !each.info.Value.loadsAccountsOnDemand() {
 		found.accounts = system.Read(c.readAccounts(ctx, c.recipe.Node(each.node)))
@@ -54,6 +54,9 @@ func (c *cluster) readOffers(ctx context.Context, each *server) ([]facts.Fact, e
 	var set facts.Set
 	found.addOffers(&set)
 	found.addAccounts(&set)
+	if q.LogsIn {
+		set.Append(c.UseAsApplications(ctx, each.node))
+	}
 
 	// A client reaches JetStream through any server, also through one that runs none.
 	isNeedless := func(fact facts.Fact) bool {

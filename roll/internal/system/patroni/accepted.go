@@ -20,12 +20,13 @@ const (
 	topicConsumers  topic = "consumers"
 	topicHostRules  topic = "pg_hba"
 	topicLibraries  topic = "libraries"
+	topicLogins     topic = "logins"
 	topicSettings   topic = "settings"
 	topicSlots      topic = "slots"
 )
 
 func allTopics() []topic {
-	return []topic{topicArchive, topicCollations, topicConsumers, topicHostRules, topicLibraries, topicSettings, topicSlots}
+	return []topic{topicArchive, topicCollations, topicConsumers, topicHostRules, topicLibraries, topicLogins, topicSettings, topicSlots}
 }
 
 // obstacle is a reason against the stop of a leader, although the cluster replicates.

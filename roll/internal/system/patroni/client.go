@@ -23,6 +23,8 @@ type queries interface {
 	page(ctx context.Context, url string) ([]byte, error)
 	// row runs an SQL query that returns one value.
 	row(ctx context.Context, server databaseServer, query string) ([]byte, error)
+	// table runs a query, and returns its rows by the names of their columns.
+	table(ctx context.Context, server databaseServer, query string) ([]map[string]string, error)
 	// checkpoint makes a PostgreSQL write its changed pages, and waits for that.
 	checkpoint(ctx context.Context, server databaseServer) error
 	// offersTLS greets a PostgreSQL or a PgBouncer, which needs no login, and reports whether it would accept TLS.
@@ -34,8 +36,10 @@ type queries interface {
 // databaseServer says how to reach the PostgreSQL of a member.
 type databaseServer struct {
 	host, port, user, database, sslMode string
-	// isOfApplications is set for the applications' login, which has a password of its own.
-	isOfApplications bool
+	// application is nil unless the login is that of an application, which has credentials of its own.
+	application *system.Login
+	// isPooler is set for the PgBouncer of a node.
+	isPooler bool
 }
 
 func databaseServerOf(node system.Node) databaseServer {
@@ -134,7 +138,41 @@ func (c *client) rowWithin(ctx context.Context, limit time.Duration, server data
 		return nil, err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // The answer has arrived.
-	return lastValue(ctx, conn, query)
+	value, err := lastValue(ctx, conn, query)
+
+	// PgBouncer would keep its connection to the server for minutes, where it takes a place and blocks DROP DATABASE. It
+	// closes one whose client leaves within a transaction.
+	if err == nil && server.isPooler {
+		_, _ = conn.Exec(ctx, "begin").ReadAll() // A pool of statements refuses that, and closes the connection too.
+	}
+	return value, err
+}
+
+func (c *client) table(ctx context.Context, server databaseServer, query string) ([]map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
+	defer cancel()
+	conn, err := c.connect(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // The answer has arrived.
+
+	results, err := conn.Exec(ctx, query).ReadAll()
+	if err != nil {
+		return nil, explain(ctx, err)
+	}
+
+	var rows []map[string]string
+	for _, result := range results {
+		for _, values := range result.Rows {
+			row := map[string]string{}
+			for i, column := range result.FieldDescriptions[:min(len(values), len(result.FieldDescriptions))] {
+				row[column.Name] = string(values[i])
+			}
+			rows = append(rows, row)
+		}
+	}
+	return rows, nil
 }
 
 // lastValue runs statements in one transaction, and returns the single value that the last one selects.
@@ -160,7 +198,7 @@ func (c *client) connect(ctx context.Context, server databaseServer) (*pgconn.Pg
 		return nil, err
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
-	if err != nil && server.isOfApplications {
+	if err != nil && server.application != nil {
 		return nil, inTermsOfApplications(explain(ctx, err))
 	}
 	if err != nil {
@@ -176,6 +214,11 @@ func (c *client) connectionConfig(server databaseServer) (*pgconn.Config, error)
 	if sslMode == "" && c.recipe.CA != "" {
 		sslMode = "verify-full"
 	}
+	cert, key := c.recipe.Cert, c.recipe.Key
+	if server.application != nil && server.application.Cert != "" {
+		cert, key = server.application.Cert, server.application.Key
+	}
+
 	settings := [][2]string{
 		{"host", server.host},
 		{"port", server.port},
@@ -183,8 +226,8 @@ func (c *client) connectionConfig(server databaseServer) (*pgconn.Config, error)
 		{"dbname", server.database},
 		{"sslmode", sslMode},
 		{"sslrootcert", c.recipe.CA},
-		{"sslcert", c.recipe.Cert},
-		{"sslkey", c.recipe.Key},
+		{"sslcert", cert},
+		{"sslkey", key},
 		{"target_session_attrs", "any"},
 	}
 	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
@@ -201,7 +244,7 @@ func (c *client) connectionConfig(server databaseServer) (*pgconn.Config, error)
 	}
 	// PGOPTIONS could make the session behave unlike that of a client, so it is dropped.
 	config.RuntimeParams = map[string]string{"application_name": "tidal"}
-	if server.isOfApplications {
+	if server.application != nil {
 		config.Password = c.applicationPassword(server)
 	}
 	return config, nil

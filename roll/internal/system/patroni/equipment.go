@@ -21,6 +21,10 @@ type equipment struct {
 	slotsWithoutLog system.Reading[[]string]
 	// fullDisk describes a disk that has no room for a promotion. It is read only from a replica, and only for a roll.
 	fullDisk system.Reading[string]
+	// lackedUse describes something that the applications can do only on the leader. It is read like fullDisk.
+	lackedUse string
+	// usersWithMD5 have a password that scram-sha-256 cannot use. They are read only from the leader, and only for a roll.
+	usersWithMD5 []string
 }
 
 // basicEquipment is the part of the equipment that any user may read.
@@ -133,13 +137,21 @@ func (c *cluster) observeEquipment(ctx context.Context, s *snapshot, q *system.Q
 			}
 			if q.LogsIn {
 				candidate.equipment.fullDisk = system.Read(c.fullDiskOf(ctx, candidate, s.database.Value.SegmentBytes))
+				candidate.equipment.lackedUse = c.firstLackedUse(ctx, candidate, s.leader())
 			}
 		})
 	}
 	asking.Wait()
 
 	s.leader().equipment = c.readEquipment(ctx, s.leader())
+
+	// Only a superuser sees the passwords. For any other user, the logins of the applications are the evidence.
+	if q.LogsIn {
+		s.leader().equipment.usersWithMD5 = selectValue[[]string](ctx, c.queries, s.leader().server, usersWithMD5Query).Value
+	}
 }
+
+const usersWithMD5Query = `select to_json(array(select rolname from pg_authid where rolcanlogin and rolpassword like 'md5%'))`
 
 const dataFolderQuery = `select to_json(current_setting('data_directory'))`
 

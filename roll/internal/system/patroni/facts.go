@@ -65,9 +65,8 @@ func (s *snapshot) addPosition(set *facts.Set, own *node) {
 
 // addPooler notes what the node's PgBouncer does for clients, if the recipe names its port.
 func (c *cluster) addPooler(ctx context.Context, set *facts.Set, described system.Node) {
-	pooler := databaseServerOf(described)
-	pooler.port = described.Values["pgbouncer_port"]
-	if pooler.port == "" {
+	pooler, hasPooler := poolerOf(described)
+	if !hasPooler {
 		return
 	}
 
@@ -200,8 +199,6 @@ func factQueries() []factQuery {
 	return []factQuery{
 		{kind: kindRecovery, sql: recoveryQuery},
 		{kind: kindDirectory, sql: directoryQuery, right: rightToExamineFiles},
-		{kind: kindSettings, sql: settingsQuery},
-		{kind: kindLibraries, sql: librariesQuery, right: rightToReadSettings},
 		{kind: kindHostRules, sql: hostRulesQuery, right: rightToReadHostRules},
 		{kind: kindCatalog, sql: catalogQuery},
 	}
@@ -219,7 +216,7 @@ const recoveryQuery = `select to_json(array(select name from (values
 const directoryQuery = `select to_json(array['its data directory, which was created at ' ||
 	to_char((pg_stat_file('pg_multixact')).modification at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"')])`
 
-// settingsQuery names the settings that keep data or protect them. It leaves out those that only tune the server. The
+// settingsQuery names the settings that a successor needs in order to keep data or protect them. It leaves out those that only tune the server. The
 // command "true" is the usual way to switch the archive off without a restart.
 const settingsQuery = `select to_json(array(select name from (values
 	('fsync', current_setting('fsync') = 'on'),

@@ -1,6 +1,7 @@
 package patroni
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -16,7 +17,7 @@ func lossesAfter(t *testing.T, recording *systemtest.Recording, node string, cha
 	baseline := facts.NewBaseline(source.Facts(t.Context(), node))
 
 	change()
-	acceptsNothing := func(string, string) bool { return false }
+	acceptsNothing := func(facts.Fact) bool { return false }
 	return strings.Join(baseline.Compare(t.Context(), source, node, acceptsNothing), "; ")
 }
 
@@ -30,9 +31,8 @@ func TestOnlyWhatTheNodeAloneHasLostIsALoss(t *testing.T) {
 		{"an older position", "b", statusOfB, `location": \d+`, `location": 1`, "its position .*"},
 		{"only the archive", "c", statusOfC, `"streaming"`, `"in archive recovery"`, "its streaming replication"},
 		{"no slot", "b", sqlOfB, `"its replication slot on the source",`, "", "its replication slot on the source"},
-		{"a setting there", "b", sqlOfB, `"the setting archive_mode",`, "", "the setting archive_mode"},
-		{"a setting there and on the leader", "b", "SQL 127.0.0.1[12]", `"the setting archive_mode",`, "", "the setting archive_mode"},
-		{"a setting everywhere", "b", "SQL", `"the setting archive_mode",`, "", ""},
+		{"a rule there and on the leader", "b", "SQL 127.0.0.1[12]", `host all all`, "host all app", `the rule "host all all .*`},
+		{"a rule everywhere", "b", "SQL", `host all all`, "host all app", ""},
 		{"a rule there", "b", sqlOfB, `host all all`, "host all app", `the rule "host all all .*`},
 		{"a database there", "b", sqlOfB, `"the database shop",`, "", "the database shop"},
 		{"a database that the delayed c still has", "b", "SQL 127.0.0.1[12]", `"the database shop",`, "", ""},
@@ -50,12 +50,46 @@ func TestOnlyWhatTheNodeAloneHasLostIsALoss(t *testing.T) {
 	}
 }
 
-func TestSettingThatOnlyTheNodeHadIsALoss(t *testing.T) {
+func TestRuleThatOnlyTheNodeHadIsALoss(t *testing.T) {
 	recording := systemtest.Load(t, "4.1.5/with-consumers")
-	recording.Edit(t, "SQL 127.0.0.12", "full_page_writes", "fsync")
+	recording.Edit(t, "SQL 127.0.0.12", "host all all", "host all own")
 
-	losses := lossesAfter(t, recording, "b", func() { recording.Edit(t, "SQL", "fsync", "full_page_writes") })
-	systemtest.Match(t, "the losses of b", losses, "the setting fsync")
+	losses := lossesAfter(t, recording, "b", func() { recording.Edit(t, "SQL", "host all own", "host all app") })
+	systemtest.Match(t, "the losses of b", losses, `the rule "host all own .*`)
+}
+
+func TestOnlyASettingThatNobodyHasAnnouncedCounts(t *testing.T) {
+	fromFile := func(value string) runningSetting {
+		return runningSetting{Value: value, Type: "integer", Minimum: "0", Maximum: "999", Source: "configuration file"}
+	}
+	byDefault := func(value string) runningSetting { return runningSetting{Value: value, Source: "default"} }
+	pending := fromFile("1")
+	pending.AwaitsRestart = true
+
+	for _, c := range []struct {
+		name          string
+		before, after runningSetting
+		changes       string
+	}{
+		{"work_mem", fromFile("1"), fromFile("2"), "work_mem"},
+		{"work_mem", fromFile("1"), byDefault("2"), "work_mem"},
+		{"work_mem", fromFile("1"), byDefault("1"), ""},
+		{"restore_command", fromFile("1"), fromFile("2"), "restore_command"},
+		{"wal_buffers", byDefault("1"), byDefault("2"), ""},
+		{"shared_buffers", pending, fromFile("2"), ""},
+		{"max_connections", fromFile("100"), fromFile("200"), ""},
+		{"max_connections", fromFile("200"), fromFile("100"), "max_connections"},
+		{"primary_conninfo", fromFile("1"), fromFile("2"), ""},
+	} {
+		recording := systemtest.Load(t, "4.1.5/with-consumers")
+		answerWith(t, recording, "GET "+recording.Nodes[1].Values["url"]+"/config", json.RawMessage(`{"postgresql": {"parameters": {"max_connections": 200}}}`))
+		runWith := func(shown runningSetting) {
+			answerWith(t, recording, "SQL 127.0.0.12 running settings", runningSettings{ByName: map[string]runningSetting{c.name: shown}})
+		}
+
+		runWith(c.before)
+		systemtest.Match(t, fmt.Sprint(c), systemtest.Changes(t, replay(recording), "b", func() { runWith(c.after) }), c.changes)
+	}
 }
 
 func TestPromotionIsNoLoss(t *testing.T) {
@@ -139,11 +173,11 @@ func TestPgBouncerMustComeBack(t *testing.T) {
 
 func TestUnreadKindNamesTheRightThatItNeeds(t *testing.T) {
 	recording := systemtest.Load(t, "4.1.5/with-consumers")
-	recording.Answers["SQL 127.0.0.12 "+kindLibraries] = systemtest.Answer{Error: "permission denied"}
+	recording.Answers["SQL 127.0.0.12 "+kindHostRules] = systemtest.Answer{Error: "permission denied"}
 	answerWith(t, recording, "SQL 127.0.0.12 progress", progress{})
 
 	set := replay(recording).Facts(t.Context(), "b")
-	systemtest.Match(t, "what is unread", fmt.Sprint(set.Unread), `\[{preloaded libraries .*pg_read_all_settings: permission denied}\]`)
+	systemtest.Match(t, "what is unread", fmt.Sprint(set.Unread), `\[{rules of pg_hba.conf .*pg_hba_file_rules.*: permission denied}\]`)
 }
 
 func TestMembersThatTheRecipeLacksAreListed(t *testing.T) {

@@ -512,10 +512,10 @@ func TestApplicationsNeverGetThePasswordOfAnotherUser(t *testing.T) {
 		{"listed", "", "from-file"},
 		{"", "", "of-postgres"},
 	} {
-		variables := map[string]string{"PGPASSWORD": "of-postgres", "PGPASSFILE": passwordFile, variableClientPassword: c.ownVariable}
+		variables := map[string]string{"PGPASSWORD": "of-postgres", "PGPASSFILE": passwordFile, systems.VariableClientPassword: c.ownVariable}
 		t.Setenv("PGPASSWORD", "of-postgres")
 		opened := open(system.Recipe{
-			Nodes:  []system.Node{{Values: map[string]string{"pg_user": "postgres", valueClientUser: c.user}}},
+			Nodes:  []system.Node{{Values: map[string]string{"pg_user": "postgres", systems.ValueClientUser: c.user}}},
 			Route:  systems.Address{Host: "pooler", Port: "6432"},
 			Getenv: func(name string) string { return variables[name] },
 		}).(*cluster)

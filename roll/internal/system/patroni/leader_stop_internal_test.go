@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
@@ -81,7 +82,7 @@ func TestSuccessorHasWhatClientsUseOnTheLeader(t *testing.T) {
 			systemtest.Match(t, "the last look", systemtest.Verdict(t, replay(recording), lastLook), "yes")
 
 			afterAcceptedLosses := replay(recording).(*cluster)
-			afterAcceptedLosses.recipe.Tolerance = func(string, string) bool { return true }
+			afterAcceptedLosses.recipe.Tolerance = func(facts.Fact) bool { return true }
 			isFact := regexp.MustCompile(`^it (lacks the (setting|preloaded)|does not admit)`).MatchString(d.reason)
 			if verdict := systemtest.Verdict(t, afterAcceptedLosses, rollOfLeader()); strings.HasPrefix(verdict, "yes") != isFact {
 				t.Errorf("%s: after --accept-loss, the answer is %s", d.reason, verdict)

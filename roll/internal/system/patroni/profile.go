@@ -41,8 +41,9 @@ func Profile() system.Profile {
 		Canary: func(map[string]string) string {
 			return "commits messages to the write-ahead log, or only reads in a standby cluster" + system.CanaryFindsLosses
 		},
-		CanaryEvery: time.Second,
-		Open:        open,
+		CanaryEvery:  time.Second,
+		PortSettings: []string{"restapi.listen"},
+		Open:         open,
 	}
 }
 
@@ -86,6 +87,7 @@ type cluster struct {
 	witnessed sync.Map
 	// consumersOfLeaders maps the id of a node to a []consumer, because nobody can ask a PostgreSQL that shuts down.
 	consumersOfLeaders sync.Map
+	pooled             pooledNames
 	// routeHasMetPrimary is set once a request through the applications' route has reached a primary.
 	routeHasMetPrimary atomic.Bool
 	// openSwitchovers counts the requests for a switchover that Patroni has not answered yet.

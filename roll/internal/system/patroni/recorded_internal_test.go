@@ -2,6 +2,7 @@ package patroni
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"maps"
 	"net/http"
@@ -81,6 +82,20 @@ func subjectsOfLeaderStop() map[string]string {
 		unloggedTablesQuery:   " unlogged tables",
 		runningSettingsQuery:  " running settings",
 	}
+}
+
+func (q recordedQueries) table(ctx context.Context, server databaseServer, query string) (rows []map[string]string, _ error) {
+	answer, err := q.recording.Ask("console "+server.host+" "+query, func() ([]byte, error) {
+		live, err := q.live.table(ctx, server, query)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(live)
+	})
+	if err == nil {
+		err = json.Unmarshal(answer, &rows)
+	}
+	return rows, err
 }
 
 func (recordedQueries) checkpoint(context.Context, databaseServer) error { return nil }

@@ -134,16 +134,13 @@ func TestSuccessorIsJudgedByWhatItsPromotionGivesIt(t *testing.T) {
 func TestWhatBelongsToAnotherRoleIsNoLoss(t *testing.T) {
 	const (
 		bothReplicas = "SQL 127.0.0.1[23]"
-		setting      = "the setting full_page_writes"
 		settingKeys  = `"parameters_primary": {"full_page_writes": true}`
 		ruleKeys     = `"pg_hba_replica": ["host replication all all trust"]`
 	)
 	for _, c := range []struct{ version, keys, where, pattern, losses string }{
-		{"5.0.0", settingKeys, bothReplicas, setting, ""},
-		{"5.0.0", settingKeys, onB, setting, setting},
-		{"4.1.5", settingKeys, bothReplicas, setting, setting},
-		{"5.0.0", ruleKeys, bothReplicas, setting, setting},
 		{"5.0.0", ruleKeys, bothReplicas, "host all all", ""},
+		{"5.0.0", ruleKeys, onB, "host all all", `the rule "host all all .*`},
+		{"4.1.5", ruleKeys, bothReplicas, "host all all", `the rule "host all all .*`},
 		{"5.0.0", ruleKeys, bothReplicas, "without errors", "a pg_hba.conf without errors"},
 		{"5.0.0", settingKeys, bothReplicas, "host all all", `the rule "host all all .*`},
 		{"5.0.0", `"pg_hba_replica": ["host all all 127.0.0.0/8 trust"]`, bothReplicas, "host all all", `the rule "host all all .*`},

@@ -9,19 +9,18 @@ import (
 	"strings"
 
 	"github.com/jackc/pgpassfile"
+
+	"tidal/roll/internal/system"
+	"tidal/roll/profile/systems"
 )
 
 // These values describe the login of the applications. Each has the default of its counterpart, such as pg_user.
 const (
 	valueClientDatabase = "client_database"
-	valueClientUser     = "client_user"
 	valueClientSSLMode  = "client_sslmode"
 )
 
-const (
-	variableClientPassword = "TIDAL_CLIENT_PASSWORD" //nolint:gosec // This is the name of a variable.
-	clientLoginHint        = "export " + variableClientPassword + " or use ~/.pgpass, and check the values client_user and client_database"
-)
+const clientLoginHint = "export " + systems.VariableClientPassword + " or use ~/.pgpass, and check the values client_user and client_database"
 
 // routeStatement commits a write that needs no table, and that a replica refuses.
 const routeStatement = `select pg_logical_emit_message(true, 'tidal-canary', 'route'::text)`
@@ -57,24 +56,29 @@ func (c *cluster) sendOnRoute(ctx context.Context, statement string) error {
 	return err
 }
 
-// applicationServer returns the login of the applications.
+// applicationServer returns the login on the applications' route, which is the first that the recipe names.
 func (c *cluster) applicationServer() databaseServer {
-	values := c.recipe.Nodes[0].Values
-	return databaseServer{
-		host:     c.recipe.Route.Host,
-		port:     c.recipe.Route.Port,
-		user:     cmp.Or(values[valueClientUser], values["pg_user"]),
-		database: cmp.Or(values[valueClientDatabase], values["pg_database"]),
-		sslMode:  cmp.Or(values[valueClientSSLMode], values["pg_sslmode"]),
+	first := c.recipe.Nodes[0]
+	route := databaseServerOf(first)
+	route.host, route.port = c.recipe.Route.Host, c.recipe.Route.Port
+	route.database = cmp.Or(first.Values[valueClientDatabase], route.database)
 
-		isOfApplications: true,
-	}
+	logins := append(c.recipe.Logins(), system.Login{Password: c.recipe.Getenv(systems.VariableClientPassword)})
+	return c.asApplication(route, logins[0])
 }
 
-// applicationPassword returns the password for the result of applicationServer, or "". PGPASSWORD belongs to pg_user, so
-// it is never sent in the name of another user.
+// asApplication replaces tidal's own login at a server by that of an application.
+func (c *cluster) asApplication(server databaseServer, login system.Login) databaseServer {
+	server.user = cmp.Or(login.User, server.user)
+	server.sslMode = cmp.Or(c.recipe.Nodes[0].Values[valueClientSSLMode], server.sslMode)
+	server.application = &login
+	return server
+}
+
+// applicationPassword returns the password for a result of asApplication, or "". PGPASSWORD belongs to pg_user, so it is
+// never sent in the name of another user.
 func (c *client) applicationPassword(server databaseServer) string {
-	password := c.recipe.Getenv(variableClientPassword)
+	password := server.application.Password
 	if server.user == c.recipe.Nodes[0].Values["pg_user"] {
 		password = cmp.Or(password, c.recipe.Getenv("PGPASSWORD"))
 	}

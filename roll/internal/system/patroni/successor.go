@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
@@ -79,6 +80,9 @@ func (s *snapshot) compareWithLeader(replica *node) comparison {
 	if result.canRead("whether the successor sorts text as the leader does", "", original.collations.Err, copied.collations.Err) {
 		compareCollations(&result, original.collations.Value, copied.collations.Value)
 	}
+	if copied.lackedUse != "" {
+		result.add(topicLogins, "it lacks "+copied.lackedUse, system.LackedUseHint)
+	}
 	return result
 }
 
@@ -136,7 +140,8 @@ func (s *snapshot) compareSettings(result *comparison, successor *node) {
 
 	for _, name := range leader.Settings {
 		if !slices.Contains(replica.Settings, name) && !leader.changesAtNextStart(name) && lasts(parametersOfFact(name)...) {
-			result.addLackedFact(topicSettings, facts.Fact{Kind: kindSettings, Name: name}, "it lacks "+name, remedyForSettings)
+			lacked := facts.Fact{Kind: kindSettings, Name: name, Settings: strings.Join(parametersOfFact(name), " ")}
+			result.addLackedFact(topicSettings, lacked, "it lacks "+name, remedyForSettings)
 		}
 	}
 
@@ -144,7 +149,8 @@ func (s *snapshot) compareSettings(result *comparison, successor *node) {
 	bothArchive := leader.ArchiverDigest != "" && replica.ArchiverDigest != ""
 	archiveDifferently := bothArchive && leader.ArchiverDigest != replica.ArchiverDigest
 	if archiveDifferently && !slices.Contains(s.localSettings, "archive_command") && lasts(parametersOfFact("archive_command")...) {
-		result.add(topicSettings, "its archive_command differs from the leader's, and has never run",
+		lacked := facts.Fact{Kind: kindSettings, Name: "the archive_command of the leader", Settings: "archive_command archive_library"}
+		result.addLackedFact(topicSettings, lacked, "its archive_command differs from the leader's, and has never run",
 			remedyForSettings+"; if it is meant to differ, name archive_command in the recipe's value "+valueLocalSettings)
 	}
 
@@ -174,7 +180,8 @@ func compareLibraries(result *comparison, leader, replica *equipment) {
 
 	for _, name := range leader.libraries.Value {
 		if !slices.Contains(replica.libraries.Value, name) {
-			result.addLackedFact(topicLibraries, facts.Fact{Kind: kindLibraries, Name: name}, "it lacks "+name, remedyForSettings)
+			lacked := facts.Fact{Kind: kindLibraries, Name: name, Settings: "shared_preload_libraries"}
+			result.addLackedFact(topicLibraries, lacked, "it lacks "+name, remedyForSettings)
 		}
 	}
 }

@@ -28,7 +28,11 @@ type numberedHostRule struct {
 func (r numberedHostRule) hasError() bool { return r.Name == "" }
 
 // admitsLoginsOf reports whether a client that logs in by the method of another rule can also do so by that of this one.
-func (r numberedHostRule) admitsLoginsOf(other numberedHostRule) bool {
+func (r numberedHostRule) admitsLoginsOf(other parsedHostRule) bool {
+	if other.hasUserWithMD5 && r.Method == "scram-sha-256" && (other.Method == "md5" || other.Method == "password") {
+		return false
+	}
+
 	asksForPassword := func(method string) bool { return slices.Contains([]string{"password", "md5", "scram-sha-256"}, method) }
 	return r.Method == other.Method || r.Method == "trust" || (asksForPassword(r.Method) && asksForPassword(other.Method))
 }
@@ -52,6 +56,10 @@ func compareHostRules(result *comparison, leader, replica *node, ofReplica []num
 			continue
 		}
 
+		wanted.hasUserWithMD5 = slices.ContainsFunc(leader.equipment.usersWithMD5, func(user string) bool {
+			return wanted.clients.coversUserOf(hostRule{user: user})
+		})
+
 		mirrored := wanted
 		mirrored.clients.address = cmp.Or(counterparts[wanted.clients.address], wanted.clients.address)
 		if !admits(presentRules, wanted, wantedRules[:i]) && !admits(presentRules, mirrored, wantedRules[:i]) {
@@ -66,6 +74,8 @@ type parsedHostRule struct {
 	numberedHostRule
 
 	clients hostRule
+	// hasUserWithMD5 is set if the password of one of those clients is stored as MD5.
+	hasUserWithMD5 bool
 }
 
 // parseNumberedRules leaves out a rule whose fields are ambiguous.
@@ -91,7 +101,7 @@ func admits(ofReplica []parsedHostRule, wanted parsedHostRule, earlierOnLeader [
 
 	for _, present := range ofReplica {
 		if present.clients.covers(wanted.clients) {
-			return present.admitsLoginsOf(wanted.numberedHostRule) || comesFirstOnLeader(present)
+			return present.admitsLoginsOf(wanted) || comesFirstOnLeader(present)
 		}
 		if present.Method == methodReject && present.clients.overlaps(wanted.clients) && !comesFirstOnLeader(present) {
 			return false

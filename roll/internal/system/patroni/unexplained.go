@@ -48,7 +48,7 @@ func (c *cluster) Unexplained(ctx context.Context, id string, missing []facts.Mi
 			return (leads && !hasLostData) || leaderLacksIt
 		case kindConsumers:
 			return anotherHasIt || !c.awaitsConsumer(ctx, own, lost.Name)
-		case kindSettings, kindLibraries, kindHostRules:
+		case kindHostRules:
 			// If the other members have lost it too, without a restart, then an administrator has removed it from all.
 			_, wasShared := c.witnessed.Load(factOnNode{node: id, fact: lost.Fact})
 			othersWereRead := len(witnesses) > 0 && ofOthers.WhyUnread(lost.Kind) == ""
@@ -76,7 +76,7 @@ func (c *cluster) withoutSuperseded(ctx context.Context, own *node, missing []fa
 	})
 }
 
-// withoutThoseOfOtherRoles leaves out the settings and rules that Patroni 5 has taken from a node with its former role.
+// withoutThoseOfOtherRoles leaves out the rules that Patroni 5 has taken from a node with its former role.
 // Such a fact is one that only members in another role still have, and that the configuration lets differ.
 func (c *cluster) withoutThoseOfOtherRoles(ctx context.Context, own *node, witnesses []*node, missing []facts.Missing) []facts.Missing {
 	role := own.configRole()
@@ -109,21 +109,15 @@ func (c *cluster) withoutThoseOfOtherRoles(ctx context.Context, own *node, witne
 
 // mayWithhold reports whether the configuration can be the reason why a member lacks a fact that one in another role has.
 func (c *postgresConfig) mayWithhold(fact facts.Fact, role, otherRole configRole) bool {
-	switch fact.Kind {
-	case kindSettings:
-		return slices.ContainsFunc(parametersOfFact(fact.Name), func(name string) bool { return c.differsByRole(name, role, otherRole) })
-	case kindHostRules:
-		lines := c.hostRulesWrittenFor(role)
-		if len(lines) == 0 {
-			lines = c.HostRules.lines()
-		}
-		configured, _ := parseConfiguredHostRules(lines) // Rules that tidal cannot read promise nothing.
-		isPromised := slices.ContainsFunc(configured, func(rule numberedHostRule) bool { return rule.Name == fact.Name })
-
-		_, isRule := parseHostRule(fact.Name)
-		return isRule && !isPromised && c.hostRulesDifferByRole(role, otherRole)
+	lines := c.hostRulesWrittenFor(role)
+	if len(lines) == 0 {
+		lines = c.HostRules.lines()
 	}
-	return false
+	configured, _ := parseConfiguredHostRules(lines) // Rules that tidal cannot read promise nothing.
+	isPromised := slices.ContainsFunc(configured, func(rule numberedHostRule) bool { return rule.Name == fact.Name })
+
+	_, isRule := parseHostRule(fact.Name)
+	return isRule && !isPromised && c.hostRulesDifferByRole(role, otherRole)
 }
 
 func (c *cluster) isDelayed(ctx context.Context, replica *node) bool {

@@ -159,6 +159,9 @@ func send(ctx context.Context, connection redis.Conn, words ...string) (string, 
 		if strings.Join(words, " ") == commandSlots {
 			return endpointsOfPrimaries(value)
 		}
+		if strings.HasPrefix(strings.Join(words, " "), commandDetails) {
+			return namesOfKnownCommands(value)
+		}
 		if words[0] != "CONFIG" {
 			lines, linesErr := redis.Strings(value, nil)
 			return strings.Join(lines, "\r\n"), linesErr

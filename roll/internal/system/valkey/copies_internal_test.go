@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/roll/internal/facts"
 	"tidal/roll/internal/system"
 	"tidal/roll/internal/system/systemtest"
 )
@@ -195,7 +196,7 @@ func TestSuccessorMustHaveWhatClientsUse(t *testing.T) {
 		}
 		systemtest.Match(t, name+" in the last look", systemtest.Verdict(t, replayed, system.Question{Nodes: []string{"a"}, IsLastLook: true}), "yes")
 
-		replayed.recipe.Tolerance = func(string, string) bool { return true }
+		replayed.recipe.Tolerance = func(facts.Fact) bool { return true }
 		systemtest.Match(t, name+", once accepted", systemtest.Verdict(t, replayed, stopOf("a")), "yes")
 
 		replayed.recipe.Tolerance = nil

@@ -74,9 +74,10 @@ func (c *cluster) Facts(ctx context.Context, id string) facts.Set {
 		set.AddUnread(kindData, own.silence)
 	}
 
-	lasting := own.witness()
-	set.Facts = append(set.Facts, lasting.Facts...)
-	set.Unread = append(set.Unread, lasting.Unread...)
+	// The chosen settings only judge a successor. Around a restart, settings.go reads all.
+	set.Append(own.witness().Set)
+	set.Facts = slices.DeleteFunc(set.Facts, func(fact facts.Fact) bool { return fact.Kind == kindSettings })
+	set.Unread = slices.DeleteFunc(set.Unread, func(unread facts.Unread) bool { return unread.Kind == kindSettings })
 	return set
 }
 
@@ -173,7 +174,26 @@ func (v *inventory) addData(set *facts.Set) {
 	}
 }
 
+// chosenFacts adds the facts of one kind that depend on settings.
+type chosenFacts struct {
+	set  *facts.Set
+	kind string
+}
+
+// addIf takes the settings as facts.Fact.Settings has them.
+func (c chosenFacts) addIf(has bool, name, settings string) {
+	if has {
+		c.add(facts.Fact{Name: name, Settings: settings})
+	}
+}
+
+func (c chosenFacts) add(fact facts.Fact) {
+	fact.Kind = c.kind
+	c.set.Facts = append(c.set.Facts, fact)
+}
+
 func (v *inventory) addFeatures(set *facts.Set) {
+	features := chosenFacts{set: set, kind: kindFeatures}
 	if limit := v.info.number("maxmemory"); limit > 0 {
 		set.AddLevel(kindFeatures, factMemoryLimit, facts.LevelOf(limit))
 	} else {
@@ -181,50 +201,50 @@ func (v *inventory) addFeatures(set *facts.Set) {
 	}
 
 	policy := v.info["maxmemory_policy"]
-	set.AddIf(v.info["aof_enabled"] == "1", kindFeatures, "the setting appendonly yes")
-	set.AddIf(policy == "noeviction", kindFeatures, "the setting maxmemory-policy noeviction")
-	set.AddIf(!strings.HasPrefix(policy, "allkeys"), kindFeatures, "a maxmemory-policy that spares the keys which never expire")
-	set.AddIf(v.info.hasListener("tls"), kindFeatures, "its port with TLS")
-	set.AddIf(v.info.hasListener("tcp"), kindFeatures, "its port without TLS")
-	set.AddIf(v.info.hasListener("unix"), kindFeatures, factUnixSocket)
+	features.addIf(v.info["aof_enabled"] == "1", "the setting appendonly yes", "appendonly")
+	features.addIf(policy == "noeviction", "the setting maxmemory-policy noeviction", "maxmemory-policy")
+	features.addIf(!strings.HasPrefix(policy, "allkeys"), "a maxmemory-policy that spares the keys which never expire", "maxmemory-policy")
+	features.addIf(v.info.hasListener("tls"), "its port with TLS", "tls-port")
+	features.addIf(v.info.hasListener("tcp"), "its port without TLS", "port")
+	features.addIf(v.info.hasListener("unix"), factUnixSocket, "unixsocket")
 
 	// Valkey 9.1 lists its Lua as a module, which is no loss after a return to an older version.
 	for _, module := range v.modules {
-		set.AddIf(module != "lua", kindFeatures, "the module "+module)
+		features.addIf(module != "lua", "the module "+module, "loadmodule")
 	}
 }
 
+// addSettings adds the settings that a successor must have too.
 func (v *inventory) addSettings(set *facts.Set) {
 	if v.keptSettings.Err != nil {
 		set.AddUnread(kindSettings, v.keptSettings.Err)
 		return
 	}
 	settings := v.keptSettings.Value
+	chosen := chosenFacts{set: set, kind: kindSettings}
 
 	// An append-only file keeps more than snapshots do, so a change from those to that is no loss.
 	appends := v.info["aof_enabled"] == "1"
 	persists := appends || settings["save"] != ""
-	set.AddIf(persists, kindSettings, "its persistence by save or appendonly")
-	set.AddIf(persists && !system.IsTemporaryFolder(settings["dir"]), kindSettings, "a dir that outlasts a reboot")
-	set.AddIf(appends && settings["appendfsync"] != "no", kindSettings, "the setting appendfsync everysec or always")
-	set.AddIf(appends && settings["appendfsync"] == "always", kindSettings, "the setting appendfsync always")
+	chosen.addIf(persists, "its persistence by save or appendonly", "save appendonly")
+	chosen.addIf(persists && !system.IsTemporaryFolder(settings["dir"]), "a dir that outlasts a reboot", "dir save appendonly")
+	chosen.addIf(appends && settings["appendfsync"] != "no", "the setting appendfsync everysec or always", "appendfsync appendonly")
+	chosen.addIf(appends && settings["appendfsync"] == "always", "the setting appendfsync always", "appendfsync appendonly")
 
 	if replicas := settings.number("min-replicas-to-write"); replicas > 0 {
-		set.AddLevel(kindSettings, "the setting min-replicas-to-write", facts.LevelOf(replicas))
+		chosen.add(facts.Fact{Name: "the setting min-replicas-to-write", Level: facts.LevelOf(replicas), Settings: "min-replicas-to-write"})
 	}
 	if password := settings["requirepass"]; password != "" {
-		digest := fmt.Sprintf("%x", sha256.Sum256([]byte(password)))
-		set.Facts = append(set.Facts, facts.Fact{Kind: kindSettings, Name: factRequirepass, Secret: digest})
+		chosen.add(facts.Fact{Name: factRequirepass, Secret: fmt.Sprintf("%x", sha256.Sum256([]byte(password))), Settings: "requirepass"})
 	}
 	for _, name := range []string{"tls-auth-clients", "tls-cluster", "tls-replication"} {
-		set.AddIf(v.info.hasListener("tls") && settings[name] == "yes", kindSettings, "the setting "+name+" yes")
+		chosen.addIf(v.info.hasListener("tls") && settings[name] == "yes", "the setting "+name+" yes", name)
 	}
 
 	// The flag A is short for most classes of events. Without K or E, no event is sent at all.
-	if flags := settings["notify-keyspace-events"]; strings.ContainsAny(flags, "KE") {
-		for _, flag := range strings.ReplaceAll(flags, "A", "g$lshzxetd") {
-			set.Add(kindSettings, fmt.Sprintf("the flag %c of notify-keyspace-events", flag))
-		}
+	flags := settings["notify-keyspace-events"]
+	for _, flag := range strings.ReplaceAll(flags, "A", "g$lshzxetd") {
+		chosen.addIf(strings.ContainsAny(flags, "KE"), fmt.Sprintf("the flag %c of notify-keyspace-events", flag), "notify-keyspace-events")
 	}
 }
 

@@ -39,15 +39,11 @@ func TestLossesAfterARestart(t *testing.T) {
 		"a channel is gone":              {"d", "^d ACL", `news`, "other", lostRights},
 		"the databases are fewer":        {"d", "^d ACL", `news( alldbs)?`, "news db=1", lostRights},
 		"a selector is gone":             {"d", "^d ACL", ` \(.*\)`, "", "rights of the user app: %R~log:.*"},
-		"the append-only file is off":    {"d", "^d INFO", "aof_enabled:1", "aof_enabled:0", "the setting appendonly yes; .*"},
-		"it syncs less often":            {"d", "^d CONFIG", "appendfsync:always", "appendfsync:everysec", "the setting appendfsync always"},
-		"only the snapshots are off":     {"d", "^d CONFIG", `"save:[^"]*`, `"save:`, ""},
+		"the append-only file is off":    {"d", "^d INFO", "aof_enabled:1", "aof_enabled:0", "the setting appendonly yes"},
 		"it may evict":                   {"d", "^d INFO", "noeviction", "volatile-lru", "the setting maxmemory-policy noeviction"},
 		"its keys do not fit":            {"d", "^d INFO", "maxmemory:0", "maxmemory:1000", "room for its keys .*"},
 		"its keys fit a new limit":       {"d", "^d INFO", "maxmemory:0", "maxmemory:1000000000", ""},
 		"its keys fit after evictions":   {"d", "^d INFO", `(?s)maxmemory:0(.*)evicted_keys:0`, "maxmemory:1000000000${1}evicted_keys:5", "room for its keys .*"},
-		"an event is off":                {"d", "^d CONFIG", "events:xE", "events:gE", "the flag x of notify-keyspace-events"},
-		"all events are on":              {"d", "^d CONFIG", "events:xE", "events:AKE", ""},
 		"a port is gone":                 {"d", "^d INFO", "name=tcp", "name=tls", "its port without TLS"},
 		"it has a new id":                {"d", "^d CLUSTER NODES", `"\w+( \S+ myself)`, `"1$1`, "its id in the cluster .*"},
 		"a link is gone":                 {"d", "^d CLUSTER NODES", linkToE, "$1 disconnected", `the link to [.\d]+\.5:\d+`},
@@ -63,6 +59,30 @@ func TestLossesAfterARestart(t *testing.T) {
 			restart := func() { recording.Edit(t, c.queries, c.pattern, c.replacement) }
 			systemtest.Match(t, version+": "+name, systemtest.Losses(t, replay(recording), c.node, restart), c.want)
 		}
+	}
+}
+
+func TestAllSettingsAreComparedUnderOneName(t *testing.T) {
+	const settings = `["appendfsync:always", "hz:10", "notify-keyspace-events:xE", "replica-priority:100", "slave-priority:100", "replicaof:a", "slaveof:a"]`
+	for _, c := range []struct{ pattern, replacement, version, accepted, changes string }{
+		{"always", "everysec", "9.1.0", "", "appendfsync"},
+		{"xE", "gE", "9.1.0", "", "notify-keyspace-events"},
+		{"xE", "Ex", "9.1.0", "", ""},
+		{"priority:100", "priority:1", "9.1.0", "", "replica-priority"},
+		{"priority:100", "priority:1", "9.1.0", "slave-priority", ""},
+		{"of:a", "of:b", "9.1.0", "", ""},
+		{`"hz:10"`, `"hz:20", "new:1"`, "9.1.1", "", "hz"},
+		{`"hz:10"`, `"hz:20", "new:1"`, "9.2.0", "", ""},
+		{"always", "everysec", "9.2.0", "", "appendfsync"},
+	} {
+		recording := systemtest.Load(t, "9.1.0/with-users")
+		recording.Answers["d "+commandAllSettings] = systemtest.Answer{Value: []byte(settings)}
+
+		restart := func() {
+			recording.Edit(t, `^d CONFIG GET \*`, c.pattern, c.replacement)
+			recording.Rewrite("valkey_version:9.1.0", "valkey_version:"+c.version)
+		}
+		systemtest.Match(t, fmt.Sprint(c), systemtest.Changes(t, replay(recording), "d", restart, strings.Fields(c.accepted)...), c.changes)
 	}
 }
 
@@ -169,7 +189,7 @@ func TestForbiddenCommandsAreUnreadWithTheirRight(t *testing.T) {
 	recording.Answers["d "+commandKeptSettings] = systemtest.Answer{Error: "ERR unknown command", IsUnknown: true}
 
 	unread := replay(recording).Facts(t.Context(), "d").Unread
-	systemtest.Match(t, "the causes", fmt.Sprint(unread), `\[{settings .* renamed .*} {users .* \+acl\|list}\]`)
+	systemtest.Match(t, "the causes", fmt.Sprint(unread), `\[{users .* \+acl\|list}\]`)
 	systemtest.Match(t, "the losses", systemtest.Losses(t, replay(recording), "d", func() {}), "")
 }
 

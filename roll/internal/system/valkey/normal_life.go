@@ -35,8 +35,6 @@ func (c *cluster) Unexplained(ctx context.Context, id string, missing []facts.Mi
 			return true
 		case lost.Name == factMemoryLimit, lost.Name == factNoMemoryLimit:
 			return !own.exceedsMemoryLimit() && own.info.number("evicted_keys") == 0
-		case lost.Name == factRequirepass && own.users.Err == nil:
-			return true // The password may have moved into a file of users, whose facts know better.
 		case lost.Secret == "" && lost.Now != nil && lost.Now.Secret != "":
 			// A resumed roll does not know the former password. It is back if another node has the same.
 			return system.AnyWitnessHas(witnesses, *lost.Now)

@@ -46,6 +46,7 @@ func Profile() system.Profile {
 		SharesMachines:     true,
 		Canary:             describeCanary,
 		CanaryEvery:        500 * time.Millisecond,
+		PortSettings:       []string{"bind", "port", "tls-port", "cluster-port"},
 		Open:               open,
 		ReloadCertificates: reloadCertificates,
 	}

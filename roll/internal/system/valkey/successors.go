@@ -98,6 +98,12 @@ func (c *cluster) fitnessOf(ctx context.Context, q *system.Question, s *snapshot
 	// A roll that gives a shard back to its former primary restores what clients had before.
 	if !c.hasHandedOver(replica, primary) {
 		found.lacks = c.lackedFacts(ctx, ofReplica, ofPrimary)
+		if q.LogsIn {
+			usePrimary := func() facts.Set { return c.UseAsApplications(ctx, primary.ID) }
+			if lacked, isLacked := c.recipe.FirstLackedUse(c.UseAsApplications(ctx, replica.ID), usePrimary); isLacked {
+				found.lacks = append(found.lacks, lacked)
+			}
+		}
 	}
 
 	// Even a node without persistence exits if it cannot write nodes.conf, as it must in a failover.

@@ -16,6 +16,7 @@ import (
 	"tidal/node/kit/shelltext"
 	"tidal/roll/contexts"
 	"tidal/roll/profile"
+	"tidal/roll/profile/systems"
 )
 
 // addRecipe is `tidal context add --profile`.
@@ -68,6 +69,10 @@ func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *r
 	}
 	if next.WhyNoRoll != "" {
 		a.Notef("warning: %s", next.WhyNoRoll)
+	}
+	if !systems.NamesLogin(next.Context.Values) {
+		a.Notef("a roll can log in as your applications at each restarted node. For that, export %s, and run:\n"+
+			"  tidal context add %s --force --set %s=NAME", systems.VariableClientPassword, shelltext.Quote(name), systems.ValueClientUser)
 	}
 
 	former, exists := f.Clusters[name]

@@ -22,8 +22,13 @@ import (
 // StartNATS starts three servers with mutual TLS, and a stream with three replicas.
 func StartNATS(t *testing.T) *Cluster {
 	t.Helper()
+	return StartNATSProgram(t, rig.Foreign(t, "nats-server"))
+}
+
+// StartNATSProgram is like StartNATS, for any version.
+func StartNATSProgram(t *testing.T, bin string) *Cluster {
+	t.Helper()
 	rig.Foreign(t, "nats") // for the profile's commands
-	bin := rig.Foreign(t, "nats-server")
 	c, ports := NewMachines(t, "nats-server", 3), foreign.ReservePorts(t, 3)
 	var routes []string
 	for _, s := range c.All {

@@ -26,7 +26,12 @@ const ValkeyPassword = `pass$word'of;valkey`
 // StartValkey starts three shards of two nodes, with mutual TLS and a password.
 func StartValkey(t *testing.T) *Cluster {
 	t.Helper()
-	bin := rig.Foreign(t, "valkey-server")
+	return StartValkeyProgram(t, rig.Foreign(t, "valkey-server"))
+}
+
+// StartValkeyProgram is like StartValkey, for any version.
+func StartValkeyProgram(t *testing.T, bin string) *Cluster {
+	t.Helper()
 	c, ports := NewMachines(t, "valkey-server", 6), foreign.ReservePorts(t, 2)
 	ca, cert, key := c.Files(c.All[0])
 	create := []string{"--tls", "--cacert", ca, "--cert", cert, "--key", key, "--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
