@@ -59,7 +59,7 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 	editConfig(t, c, n, "[disk]", "[dsik]")
 	c.Admin(t, 7, "roll --yes", "dsik")
 	editConfig(t, c, n, n.Listen, free)
-	c.Admin(t, 0, "roll --dry-run", "every node can start")
+	c.Admin(t, 0, "roll --dry-run --change node --change cluster.members", "every node can start")
 }
 
 func TestRollIfOutdatedRestartsOnlyTheNodeWhoseFileHasChanged(t *testing.T) {
@@ -69,7 +69,9 @@ func TestRollIfOutdatedRestartsOnlyTheNodeWhoseFileHasChanged(t *testing.T) {
 	c.StartAll(t)
 	editConfig(t, c, c.Nodes[0], "[node]", "[node]\nzone = \"east\"")
 
-	c.Admin(t, 0, "roll --yes --if outdated --settle 0s -o json", `"not_restarted":["n2","n3"]`)
+	c.Admin(t, 7, "roll --yes --if outdated", "node.zone (node n1)", "--change node.zone")
+	c.Admin(t, 7, "roll --yes --change node.zone --change node.zoen", "what no node has: node.zoen")
+	c.Admin(t, 0, "roll --yes --if outdated --change node.zone --settle 0s -o json", `"not_restarted":["n2","n3"]`)
 	c.Admin(t, 0, "roll --yes --if outdated --settle 0s -o json", `"not_restarted":["n1","n2","n3"]`)
 }
 
