@@ -34,7 +34,7 @@ func (c *cluster) Settings(ctx context.Context, id string) []facts.Page {
 		names := slices.DeleteFunc(strings.Fields(commands.Value), func(name string) bool { return strings.Contains(name, "|") })
 		commands = c.queries.ask(ctx, listed, commandDetails+" "+strings.Join(slices.Sorted(slices.Values(names)), " "))[0]
 	}
-	offered := facts.Page{Kind: "commands", Version: version, Err: explainUnread(commands.Err, "COMMAND", "+command")}
+	offered := facts.Page{Kind: "commands", Version: version, Err: explainUnread(commands.Err, "COMMAND", "+command|list or +command|info")}
 	for name := range strings.FieldsSeq(commands.Value) {
 		offered.Add("commands."+name, "", facts.OriginUnknown, "rename-command", "loadmodule")
 	}
