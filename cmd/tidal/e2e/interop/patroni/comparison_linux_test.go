@@ -33,7 +33,8 @@ func TestRollOfPatroniComparesSettingsLoginsAndPoolers(t *testing.T) {
 		settings := fmt.Sprintf("[databases]\n* = host=%[1]s port=%[2]s\nbilling = host=%[1]s port=%[2]s dbname=orders\n", home, postgresPort) +
 			fmt.Sprintf("[pgbouncer]\nlisten_addr = %s\nlisten_port = %s\nunix_socket_dir =\n", s.Host, poolerPort) +
 			fmt.Sprintf("auth_type = trust\nauth_file = %s/users\nstats_users = postgres\n", home) +
-			fmt.Sprintf("client_tls_sslmode = require\nclient_tls_cert_file = %s\nclient_tls_key_file = %s\n", files.Cert, files.Key)
+			fmt.Sprintf("client_tls_sslmode = require\nclient_tls_cert_file = %s\nclient_tls_key_file = %s\n", files.Cert, files.Key) +
+			"client_tls_ca_file = " + files.CA + "\n"
 		foreign.WriteFile(t, filepath.Join(home, "users"), `"postgres" ""`+"\n"+`"shop" ""`+"\n", 0o644)
 		foreign.WriteFile(t, filepath.Join(home, "pgbouncer.ini"), settings, 0o644)
 
