@@ -28,18 +28,38 @@ type changeFinder interface {
 }
 
 // findChanges looks at those nodes that run. One that is down has read nothing, and its restart is a repair.
-func findChanges(ctx context.Context, finder changeFinder, nodes []clusterview.Node, o *plans.Options, summary *pending.Summary, prefix string) {
+func findChanges(ctx context.Context, target cluster, nodes []clusterview.Node, o *plans.Options, summary *pending.Summary, prefix string) {
 	looks := make([]pending.Look, len(nodes))
 	roll.AskEach(nodes, func(i int, n clusterview.Node) {
-		if n.Live() {
-			looks[i] = finder.lookForChanges(ctx, n, o)
-		} else {
+		if !n.Live() {
 			looks[i].Unread = []string{"it does not run"}
+			return
+		}
+
+		looks[i] = target.lookForChanges(ctx, n, o)
+		if len(o.Changes) > 0 {
+			looks[i].Names = append(looks[i].Names, comparedSettings(ctx, target, n.ID)...)
 		}
 	})
 	for i := range nodes {
 		summary.Add(prefix+nodes[i].ID, looks[i])
 	}
+}
+
+// comparedSettings names those that the roll compares around a restart. --change accepts them even if no file has them.
+func comparedSettings(ctx context.Context, target cluster, node string) []string {
+	read := target.Capabilities().Settings
+	if read == nil {
+		return nil
+	}
+
+	var names []string
+	for _, page := range read(ctx, node) {
+		for _, setting := range page.Settings {
+			names = append(append(names, setting.Name), setting.Aliases...)
+		}
+	}
+	return names
 }
 
 // planChanges lists the pending changes in a plan, and adds their checks.
@@ -137,7 +157,9 @@ func (w *Session) checkChangesBeforeEachStop(r *roll.Runner) {
 
 	r.CheckChanges = func(ctx context.Context, n clusterview.Node) []checks.Check {
 		var found pending.Summary
-		findChanges(ctx, w.cluster, []clusterview.Node{n}, &r.Plan.Options, &found, "")
+		if n.Live() {
+			found.Add(n.ID, w.cluster.lookForChanges(ctx, n, &r.Plan.Options))
+		}
 
 		unnamed := r.Plan.Options.Unaccepted(found.Changes)
 		if len(unnamed) == 0 {

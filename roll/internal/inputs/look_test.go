@@ -183,6 +183,17 @@ func TestDeletedDropInIsAChangeUntilTheRestart(t *testing.T) {
 	}
 }
 
+func TestFlagInAWrapperIsComparedWithTheProcess(t *testing.T) {
+	m := startedMachine(t)
+	m.write(unitFile, "[Service]\nExecStart=/bin/start\n")
+	m.restart()
+
+	m.write("/bin/start", "#!/bin/sh\nexec /bin/db --config $FILE \\\n --port 2\n")
+	if got := m.look(t); got != "port in /bin/start; ?/bin/start" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestFileThatIsEmptyWhileItIsRewrittenIsNoChange(t *testing.T) {
 	m := startedMachine(t)
 	m.look(t)

@@ -231,8 +231,26 @@ func (u *unit) scripts() []Input {
 	input := Input{Path: script, Settings: map[string]string{}}
 	for _, line := range joinedLines(text) {
 		addFlags(input.Settings, Words(line), Unnamed)
+		if command, becomesProcess := strings.CutPrefix(line, "exec "); becomesProcess && !u.program.OverwritesStart {
+			u.compareWithProcess(&input, Words(command))
+		}
 	}
 	return []Input{input}
+}
+
+// compareWithProcess finds the flags to which a script gives another plain value than the process has.
+func (u *unit) compareWithProcess(script *Input, command []string) {
+	running := map[string]string{}
+	addFlags(running, u.files.Process().Arguments, Unnamed)
+	coming := map[string]string{}
+	addFlags(coming, command, Unnamed)
+
+	for name, value := range coming {
+		isPlain := !strings.ContainsAny(value, "$`\\<>|&;*~#")
+		if name != Unnamed && isPlain && running[name] != "" && running[name] != value {
+			script.Compare(name, false)
+		}
+	}
 }
 
 // Flags returns the flags of a running program by their names. The words before the first flag get the name ExecStart.

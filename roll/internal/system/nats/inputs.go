@@ -57,9 +57,7 @@ func (c *cluster) PendingChanges(ctx context.Context, node inputs.Node) pending.
 		return inputs.Unread(loaded.Err)
 	}
 
-	look := node.LookAtMain(ctx, inputs.Program{Describe: loaded.Value.describe})
-	look.Names = slices.AppendSeq(look.Names, maps.Keys(loaded.Value.limits()))
-	return look
+	return node.LookAtMain(ctx, inputs.Program{Describe: loaded.Value.describe})
 }
 
 func (l *loadedConfig) describe(files *inputs.Files) []inputs.Input {

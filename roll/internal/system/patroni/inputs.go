@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"tidal/roll/internal/inputs"
+	"tidal/roll/internal/system"
 	"tidal/roll/pending"
 )
 
@@ -35,7 +37,7 @@ func (c *cluster) PendingChanges(ctx context.Context, machineNode inputs.Node) p
 			Name:       "pgbouncer",
 			Unit:       cmp.Or(member.Values["pgbouncer_unit"], "pgbouncer"),
 			IsOptional: member.Values["pgbouncer_port"] == "",
-			Describe:   describePooler,
+			Describe:   c.observePooler(ctx, member).describe,
 		})
 	}
 	looks.Wait()
@@ -141,8 +143,77 @@ func (s *serverInputs) mayHaveReloadedPatroni(files *inputs.Files, moment time.T
 	return places.Loaded.After(moment) && !isExplained && !isStart
 }
 
-// describePooler leaves out the auth_file, which PgBouncer reads again by itself.
-func describePooler(files *inputs.Files) []inputs.Input {
+// runningPooler holds what the console of a PgBouncer shows. A map is nil if tidal may not read it.
+type runningPooler struct {
+	settings  map[string]string
+	databases map[string]map[string]string
+}
+
+func (c *cluster) observePooler(ctx context.Context, member system.Node) *runningPooler {
+	pooler, hasPooler := poolerOf(member)
+	if !hasPooler {
+		return &runningPooler{}
+	}
+
+	settings, settingsErr := c.showOnConsole(ctx, pooler, "CONFIG")
+	databases, databasesErr := c.showOnConsole(ctx, pooler, "DATABASES")
+	if settingsErr != nil || databasesErr != nil {
+		return &runningPooler{}
+	}
+
+	running := &runningPooler{settings: map[string]string{}, databases: map[string]map[string]string{}}
+	for _, row := range settings {
+		running.settings[row["key"]] = row["value"]
+	}
+	for _, row := range databases {
+		running.databases["databases."+row["name"]] = row
+	}
+	delete(running.databases, "databases.pgbouncer")
+	return running
+}
+
+// compare tells a file what the console shows of its settings. all has the last value of each one in any file.
+func (r *runningPooler) compare(input *inputs.Input, all map[string]string) {
+	if r.databases == nil {
+		return
+	}
+	isWholeNumber := regexp.MustCompile(`^(0|[1-9]\d*)$`).MatchString
+
+	for name, written := range input.Settings {
+		running, isShown := r.settings[name]
+		row, isServed := r.databases[name]
+		switch {
+		case written != all[name], name == fallbackDatabase:
+		case isShown && (running == written || (isWholeNumber(running) && isWholeNumber(written))):
+			input.Compare(name, running == written)
+		case strings.HasPrefix(name, "databases.") && (!isServed || leadsTo(row, written)):
+			input.Compare(name, isServed)
+		}
+	}
+
+	input.IsGone = func(name string) bool {
+		return strings.HasPrefix(name, "databases.") && name != fallbackDatabase && r.databases[name] == nil
+	}
+}
+
+// fallbackDatabase serves each database that has no entry. The console lists those that it has served.
+const fallbackDatabase = "databases.*"
+
+// leadsTo reports whether a row of SHOW DATABASES is known to have all that an entry says.
+func leadsTo(row map[string]string, entry string) bool {
+	written := map[string]string{"port": "5432", "dbname": row["name"]}
+	for _, word := range inputs.Words(entry) {
+		key, value, _ := strings.Cut(word, "=")
+		written[key] = value
+	}
+
+	shown := map[string]string{"host": row["host"], "port": row["port"], "dbname": row["database"], "user": row["force_user"]}
+	maps.DeleteFunc(shown, func(_, value string) bool { return value == "" })
+	return maps.Equal(written, shown)
+}
+
+// describe leaves out the auth_file, which PgBouncer reads again by itself.
+func (r *runningPooler) describe(files *inputs.Files) []inputs.Input {
 	at := slices.IndexFunc(files.Command, func(word string) bool { return strings.HasSuffix(word, ".ini") })
 	if at < 0 {
 		at = len(files.Command) - 1
@@ -155,6 +226,15 @@ func describePooler(files *inputs.Files) []inputs.Input {
 	for _, input := range found {
 		maps.Copy(settings, input.Settings)
 	}
+	for i := range found {
+		r.compare(&found[i], settings)
+	}
+	for name := range r.databases {
+		if settings[name] == "" && settings[fallbackDatabase] == "" {
+			found[0].Compare(name, false)
+		}
+	}
+
 	for _, name := range []string{"auth_hba_file", "auth_ident_file"} {
 		if settings[name] != "" {
 			found = append(found, describeRules(files, files.Resolve(settings[name]), 0)...)

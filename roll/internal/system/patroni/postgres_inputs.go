@@ -106,7 +106,7 @@ func (c *cluster) lookAtPostgres(ctx context.Context, machineNode inputs.Node, o
 // itself before each start, so its differences are those of Patroni's own configuration.
 func (s *serverInputs) compareSettings(role configRole, local []string) pending.Look {
 	running := s.running.Value.ByName
-	look := pending.Look{Names: slices.Collect(maps.Keys(running))}
+	var look pending.Look
 	ownFile := s.places.Value.ConfigFile
 
 	namesByFile := map[string][]string{}

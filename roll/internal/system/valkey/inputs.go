@@ -2,7 +2,6 @@ package valkey
 
 import (
 	"context"
-	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -43,9 +42,7 @@ func (c *cluster) PendingChanges(ctx context.Context, node inputs.Node) pending.
 		running.values[name] = rules
 	}
 
-	look := node.LookAtMain(ctx, inputs.Program{OverwritesStart: true, Describe: running.describe})
-	look.Names = slices.AppendSeq(look.Names, maps.Keys(running.values))
-	return look
+	return node.LookAtMain(ctx, inputs.Program{OverwritesStart: true, Describe: running.describe})
 }
 
 // splitDirective returns the name and the value of a line of valkey.conf, or of the file of users.
