@@ -161,7 +161,9 @@ func (s *serverInputs) differencesByFile() map[string][]string {
 		line, isWritten := lastLines[name]
 		file := line.File
 		// The value may differ because a file that has overridden Patroni's does so no more.
-		if !isWritten || (file == ownFile && running.File != "") {
+		// A file that still has its line is merely overridden by Patroni now, as initdb's shared_buffers is.
+		isStillThere := slices.ContainsFunc(s.lines.Value, func(other fileSetting) bool { return other.Name == name && other.File == running.File })
+		if !isWritten || (file == ownFile && running.File != "" && !isStillThere) {
 			file = running.File
 		}
 

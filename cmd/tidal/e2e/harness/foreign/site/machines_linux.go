@@ -73,7 +73,7 @@ func (c *Machines) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = s.Process().Signal(syscall.SIGHUP)
 	case "kill --kill-who=main --signal=SIGHUP pgbouncer":
 		_ = s.Pooler.Process().Signal(syscall.SIGHUP)
-	case "show --property=MainPID --value":
+	case "show --property=MainPID --value", "show --property=MainPID --value --":
 		fmt.Fprintln(w, s.PID())
 	case "show --property=LoadState --property=ActiveState":
 		fmt.Fprintln(w, "LoadState=loaded\nActiveState=active")
