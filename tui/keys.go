@@ -160,6 +160,8 @@ func (m *model) viewKey(name string) tea.Cmd {
 		m.askHandOver()
 	case "R":
 		return m.askRoll()
+	case "L":
+		return m.askSwitchover()
 	default:
 		m.tableViewKey(name)
 	}

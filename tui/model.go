@@ -98,6 +98,8 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		m.h = msg.Height
 	case tea.KeyMsg:
 		cmd = m.keys(msg)
+	case switchoverPlanMsg:
+		m.switchoverPlanned(msg)
 	case planMsg:
 		m.planned(msg)
 	case stopCheckMsg:

@@ -272,6 +272,7 @@ func probedHelpLines() []string {
 		"p                freeze the screen; the probes and a roll go on",
 		"y                copy the incarnation, the event or the problem",
 		"R                start a roll, pause it, resume it; it asks first",
+		"L                let the selected node lead; it asks first",
 		"ctrl-z, q        to the background; quit",
 		"",
 		"nodes     ● serving   + not-ready   - restarting   ✗ down",

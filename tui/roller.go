@@ -102,7 +102,6 @@ func (m *model) planned(msg planMsg) {
 		return // another dialog was opened meanwhile
 	}
 
-	newest := m.newestRoll()
 	action := cmp.Or(msg.plan.Action, "restarted in place")
 	d := &dialog{
 		title:      "roll cluster " + cut(escape.Controls(m.p.Status.Cluster), 40),
@@ -122,16 +121,21 @@ func (m *model) planned(msg planMsg) {
 		d.text = append(d.text, escape.Controls(note))
 	}
 
-	d.recheck = func(p *Picture) string {
+	d.recheck = noRollAfter(m.newestRoll())
+	d.do = func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Start(ctx) }
+
+	m.dialog = d
+	m.notice = notice{}
+}
+
+// noRollAfter returns a dialog's recheck function, which detects that somebody has begun another roll.
+func noRollAfter(newest uint64) func(*Picture) string {
+	return func(p *Picture) string {
 		if p.Roll != nil && p.Roll.ID != newest {
 			return fmt.Sprintf("%s has begun roll %d", escape.Controls(p.Roll.By), p.Roll.ID)
 		}
 		return ""
 	}
-	d.do = func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Start(ctx) }
-
-	m.dialog = d
-	m.notice = notice{}
 }
 
 func (vs *viewState) newestRoll() uint64 {

@@ -17,6 +17,7 @@ type Options struct {
 	Prober   Prober      // replaces Source for a cluster of another system
 	Journal  Journal     // if nil, rolls are not shown
 	Roller   Roller      // if nil, no roll can be started
+	Switcher Switcher    // It is nil for a tidal cluster.
 	Stops    StopChecker // if nil, the drain dialog does not check quorums
 	Adviser  Adviser     // if nil, problems are shown as they were found
 	Cluster  string      // display name

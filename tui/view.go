@@ -401,6 +401,9 @@ func (rd renderer) footerKeys() []string {
 	switch rd.view {
 	case viewNodes:
 		keys = []string{"enter open", "/ filter", "s sort", "r reverse", "d drain", "u undrain", "R roll"}
+		if rd.o.Switcher != nil {
+			keys = append(keys, "L let it lead")
+		}
 	case viewTables:
 		keys = []string{"enter open", "/ filter", "s sort", "c columns", "r reverse", "b rows", "F follow", "o hand over"}
 	case viewEvents:

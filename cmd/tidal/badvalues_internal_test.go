@@ -11,6 +11,7 @@ func goodLines() map[string]string {
 	const self = "certs/nodes/a/tls.crt"
 	return map[string]string{
 		"context list": "", "context show": "dev", "context use": "dev", "context remove": "dev", "context reset": "dev",
+		"switchover":  "--yes",
 		"context add": "new --endpoint=https://127.0.0.1:1",
 
 		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "dev status": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
@@ -132,6 +133,7 @@ func badValues() map[string][]wrong {
 		"--replicas":       each("--replicas", "0", "-1", "8"),
 		"bench --replicas": each("--replicas", "-1", "8"),
 		"--from":           each("--from", "B", "a b"), "--to": each("--to", "B", "a b"), "--no-wait": text,
+		"switchover --from": text, "switchover --to": text, "switchover --skip": text, // Only a recipe has nodes to compare them with.
 		"rows list --from": text, "rows list --to": text, "--after": text, "--prefix": text, "--limit": each("--limit", "-1"),
 		"--duration": durations("duration", "0s"), "tables handover --ttl": durations("ttl", "0s", "25h"),
 		"--timeout":         durations("timeout", "0s"),

@@ -200,6 +200,7 @@ func rollChanges() []change {
 		{line: "roll abort", proof: "roll history", shows: "aborted"},
 		{line: "roll unlock --reason gone --yes", code: 1, says: "aborted"},
 		{line: "roll --only b --yes", code: 7, says: "would keep 1 of its 3 voters"},
+		{line: "switchover --to b --yes", code: 2, says: "no single leader"},
 		{line: "roll rollback --yes", code: 7, says: "nothing to roll back"},
 		{line: "roll stage --binary DIR/config.toml", code: 7, says: "node"},
 	}

@@ -13,18 +13,19 @@ import (
 // switchoverOptions takes from the operator's file only what concerns a handover. Whatever else it says about rolls, such
 // as a preset or a hook around a restart, must not apply.
 func (w *Session) switchoverOptions(request Request) (plans.Options, error) {
-	if w.Recipe == nil {
-		err := fault.Usagef("%s: the nodes of a tidal cluster have no single leader, because each table has its own owner", request.Origin)
-		return plans.Options{}, fault.WithHint(err, "`tidal node drain NODE` moves all work away from a node, and `tidal cluster prefer` moves it to a zone")
-	}
-	if err := w.Recipe.Config.CheckCanSwitchOver(); err != nil {
+	withoutPreset := w.Target
+	withoutPreset.Roll.Command = ""
+	withoutPreset.Roll.Driver = ""
+	ofRoll, err := optionsOf(request, withoutPreset)
+	if err != nil {
 		return plans.Options{}, err
 	}
 
-	withoutPreset := w.Target
-	withoutPreset.Roll.Command = ""
-	ofRoll, err := optionsOf(request, withoutPreset)
-	if err != nil {
+	if w.Recipe == nil {
+		err = fault.Usagef("%s: the nodes of a tidal cluster have no single leader, because each table has its own owner", request.Origin)
+		return plans.Options{}, fault.WithHint(err, "`tidal tables handover NAME --to NODE` moves one table, and `tidal node drain NODE` all tables of a node")
+	}
+	if err = w.Recipe.Config.CheckCanSwitchOver(); err != nil {
 		return plans.Options{}, err
 	}
 

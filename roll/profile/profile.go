@@ -14,6 +14,7 @@ import (
 	"tidal/node/config"
 	"tidal/roll/checks"
 	"tidal/roll/contexts"
+	"tidal/roll/internal/system"
 	"tidal/roll/profile/systems"
 	"tidal/roll/recipe"
 	"tidal/roll/remote"
@@ -103,7 +104,7 @@ func ValueKeys(name string) []string {
 		return nil
 	}
 
-	ofAllProfiles := []string{systems.ValueClientUser, systems.ValueClientCert, systems.ValueClientKey, valueCheckMemberPorts}
+	ofAllProfiles := []string{systems.ValueClientUser, systems.ValueClientCert, systems.ValueClientKey, valueCheckMemberPorts, system.ValueHandoverLimit}
 	return slices.Concat(slices.Sorted(maps.Keys(d.values)), d.optionalValues, ofAllProfiles)
 }
 

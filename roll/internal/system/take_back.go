@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"tidal/node/kit/duration"
@@ -72,7 +73,7 @@ func (r *Recipe) takeBackUnlessServed(ctx context.Context, handover Handover) er
 	}
 
 	outcome, hint := r.returnOrExplain(ctx, handover, obstacle)
-	return &GivenUpError{Reason: reason + ". " + outcome, Hint: hint, FailedSuccessor: handover.Successor}
+	return &GivenUpError{Reason: strings.TrimSuffix(reason, ".") + ". " + outcome, Hint: hint, FailedSuccessor: handover.Successor}
 }
 
 // awaitSafeReturn returns the last reason against a return, or nil once there is none.

@@ -150,7 +150,7 @@ func (h *streamHandover) checkReturn(ctx context.Context) error {
 }
 
 func (h *streamHandover) moveBack(ctx context.Context) error {
-	opened, err := connect(ctx, &h.recipe)
+	opened, err := connect(ctx, &h.recipe, h.request.Preferred...)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,12 @@ func (h *streamHandover) moveBack(ctx context.Context) error {
 
 	var failures []error
 	for _, stream := range slices.Sorted(maps.Keys(h.moved)) {
-		if _, err = h.moveStream(ctx, opened, stream, h.moved[stream], []string{h.former.name()}); err != nil {
+		// A successor that fails may have lost an election meanwhile.
+		leader := cmp.Or(leaderOf(ctx, opened, stream), h.moved[stream])
+		if leader == h.former.name() {
+			continue
+		}
+		if _, err = h.moveStream(ctx, opened, stream, leader, []string{h.former.name()}); err != nil {
 			failures = append(failures, fmt.Errorf("move the stream %s: %w", stream, err))
 		}
 	}

@@ -15,18 +15,19 @@ const valueAccepts = "switchover_accepts"
 type topic string
 
 const (
-	topicArchive    topic = "archive"
-	topicCollations topic = "collations"
-	topicConsumers  topic = "consumers"
-	topicHostRules  topic = "pg_hba"
-	topicLibraries  topic = "libraries"
-	topicLogins     topic = "logins"
-	topicSettings   topic = "settings"
-	topicSlots      topic = "slots"
+	topicArchive        topic = "archive"
+	topicCollations     topic = "collations"
+	topicConsumers      topic = "consumers"
+	topicHostRules      topic = "pg_hba"
+	topicLibraries      topic = "libraries"
+	topicLogins         topic = "logins"
+	topicRestoreCommand topic = "restore_command"
+	topicSettings       topic = "settings"
+	topicSlots          topic = "slots"
 )
 
 func allTopics() []topic {
-	return []topic{topicArchive, topicCollations, topicConsumers, topicHostRules, topicLibraries, topicLogins, topicSettings, topicSlots}
+	return []topic{topicArchive, topicCollations, topicConsumers, topicHostRules, topicLibraries, topicLogins, topicRestoreCommand, topicSettings, topicSlots}
 }
 
 // obstacle is a reason against the stop of a leader, although the cluster replicates.

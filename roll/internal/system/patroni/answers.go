@@ -54,10 +54,12 @@ func (s *memberStatus) streamsTo(name string) bool {
 
 // sender is a row of pg_stat_replication.
 type sender struct {
-	Name      string `json:"application_name"` // For a member, Patroni sets this to the member's name.
-	User      string `json:"usename"`
-	State     string `json:"state"`
-	SyncState string `json:"sync_state"`
+	Name string `json:"application_name"` // For a member, Patroni sets this to the member's name.
+	User string `json:"usename"`
+	// ClientAddress is empty for a connection through a Unix socket.
+	ClientAddress string `json:"client_addr"`
+	State         string `json:"state"`
+	SyncState     string `json:"sync_state"`
 }
 
 func (s sender) isStreaming() bool { return s.State == "streaming" }

@@ -3,6 +3,7 @@ package patroni
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"sync"
 
 	"tidal/roll/internal/system"
@@ -25,6 +26,9 @@ type equipment struct {
 	lackedUse string
 	// usersWithMD5 have a password that scram-sha-256 cannot use. They are read only from the leader, and only for a roll.
 	usersWithMD5 []string
+	// restoreTrial is made only for a roll, and only on a replica that has a restore_command.
+	restoreTrial system.Reading[restoreTrial]
+	addresses    []netip.Addr
 }
 
 // basicEquipment is the part of the equipment that any user may read.
@@ -37,6 +41,7 @@ type basicEquipment struct {
 	AlteredSettings      []string      `json:"altered_settings"`
 	IsReadOnly           bool          `json:"read_only_by_default"`
 	NamesStandbys        bool          `json:"names_standbys"`
+	HasRestoreCommand    bool          `json:"has_restore_command"`
 	SendsFeedback        bool          `json:"hot_standby_feedback"`
 	LogicalSlots         []logicalSlot `json:"logical_slots"`
 	ConnectableDatabases []string      `json:"databases"`
@@ -64,6 +69,7 @@ const basicEquipmentQuery = `select json_build_object(
 	'altered_settings', array(select name from pg_settings where sourcefile like '%postgresql.auto.conf'),
 	'read_only_by_default', current_setting('default_transaction_read_only')::boolean,
 	'names_standbys', current_setting('synchronous_standby_names') <> '',
+	'has_restore_command', current_setting('restore_command') <> '',
 	'hot_standby_feedback', current_setting('hot_standby_feedback')::boolean,
 	'archiver_digest', case when current_setting('archive_mode') <> 'off' then
 		sha256(convert_to(concat(current_setting('archive_command'), current_setting('archive_library', true)), 'UTF8')) end,
@@ -120,6 +126,7 @@ func (c *cluster) readEquipment(ctx context.Context, n *node) *equipment {
 	found.libraries = selectValue[[]string](ctx, c.queries, n.server, librariesQuery)
 	found.hostRules = selectValue[[]numberedHostRule](ctx, c.queries, n.server, orderedHostRulesQuery)
 	found.collations = selectValue[map[string]string](ctx, c.queries, n.server, versionsQuery)
+	found.addresses = c.addressesOfMember(ctx, n)
 	return &found
 }
 
@@ -134,6 +141,9 @@ func (c *cluster) observeEquipment(ctx context.Context, s *snapshot, q *system.Q
 			candidate.equipment = c.readEquipment(ctx, candidate)
 			if q.LogsIn && len(candidate.equipment.basics.Value.LogicalSlots) > 0 {
 				candidate.equipment.slotsWithoutLog = selectValue[[]string](ctx, c.queries, candidate.server, slotsWithoutLogQuery)
+			}
+			if q.LogsIn && candidate.equipment.basics.Value.HasRestoreCommand {
+				candidate.equipment.restoreTrial = c.tryRestoreCommand(ctx, candidate)
 			}
 			if q.LogsIn {
 				candidate.equipment.fullDisk = system.Read(c.fullDiskOf(ctx, candidate, s.database.Value.SegmentBytes))

@@ -41,8 +41,9 @@ func replay(recording *systemtest.Recording) system.Cluster {
 // addAnswersOfLeaderStop completes a recording that concerns only the members. It gets equal members without dependants.
 func addAnswersOfLeaderStop(recording *systemtest.Recording) {
 	plainAnswers := map[string]string{
-		basicEquipmentQuery: `{}`, librariesQuery: `[]`, orderedHostRulesQuery: `[]`, collationsQuery: `{}`, dependantsQuery: `{}`,
+		basicEquipmentQuery: `{}`, librariesQuery: `[]`, collationsQuery: `{}`, dependantsQuery: `{}`,
 		unloggedTablesQuery: `[]`, runningSettingsQuery: `{}`, slotsWithoutLogQuery: `[]`,
+		orderedHostRulesQuery: `[{"name": "the rule \"host replication all all\" of pg_hba.conf", "method": "trust"}]`,
 	}
 	for _, host := range []string{"127.0.0.11", "127.0.0.12", "127.0.0.13"} {
 		for query, answer := range plainAnswers {

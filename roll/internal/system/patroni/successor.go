@@ -65,6 +65,8 @@ func (s *snapshot) compareWithLeader(replica *node) comparison {
 		result.add("", "its disk is full: "+full.Value, "free some space there, or its promotion would fail")
 	}
 
+	judgeRestoreTrial(&result, copied.restoreTrial)
+
 	if result.canRead("whether the successor has the leader's slots and settings", "", original.basics.Err, copied.basics.Err) {
 		s.compareSlots(&result, &original.basics.Value, copied)
 		s.compareSettings(&result, replica)
@@ -75,6 +77,7 @@ func (s *snapshot) compareWithLeader(replica *node) comparison {
 	if result.canRead("whether the successor has the leader's rules of pg_hba.conf", rightToReadHostRules, original.hostRules.Err, copied.hostRules.Err) {
 		if rules, areComparable := s.hostRulesAfterPromotion(&result, replica); areComparable {
 			compareHostRules(&result, s.leader(), replica, rules)
+			checkAdmitsFormerLeader(&result, s.leader(), replica, rules)
 		}
 	}
 	if result.canRead("whether the successor sorts text as the leader does", "", original.collations.Err, copied.collations.Err) {

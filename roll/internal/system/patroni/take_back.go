@@ -47,6 +47,9 @@ func (h *heldSwitchover) heldHandover() system.Handover {
 	handover.Limit = max(system.UsualHandoverLimit, h.terms.Limit/2)
 	handover.Move = h.holdAndSwitch
 	handover.MoveBack = func(ctx context.Context) error {
+		// A hold that includes a return says nothing about the parts of a switchover.
+		h.times.promoted = time.Time{}
+
 		if err := h.holdAgain(ctx); err != nil {
 			h.say("warning: the poolers do not hold their clients during the return: %v", err)
 		}

@@ -11,10 +11,11 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-func TestHealthyEtcdIsRolled(t *testing.T) {
+func startHealthyEtcd(t *testing.T) (_ *foreign.Services, ports []string) {
+	t.Helper()
 	program := rig.Foreign(t, "etcd")
 	c := foreign.NewServices(t, 3)
-	ports := foreign.ReservePorts(t, 2)
+	ports = foreign.ReservePorts(t, 2)
 
 	var members []string
 	for _, s := range c.All {
@@ -31,5 +32,10 @@ func TestHealthyEtcdIsRolled(t *testing.T) {
 		c.Launch(t, s, append([]string{program}, member.Args()...)...)
 	}
 
+	return c, ports
+}
+
+func TestHealthyEtcdIsRolled(t *testing.T) {
+	c, ports := startHealthyEtcd(t)
 	healthy.CheckRoll(t, c, "--profile=etcd", "--set=port="+ports[0], healthy.StartBalancer(t, c, ports[0]))
 }

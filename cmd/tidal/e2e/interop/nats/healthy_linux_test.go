@@ -11,10 +11,11 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-func TestHealthyNATSIsRolled(t *testing.T) {
+func startHealthyNATS(t *testing.T) (_ *foreign.Services, ports []string) {
+	t.Helper()
 	program := rig.Foreign(t, "nats-server")
 	c := foreign.NewServices(t, 3)
-	ports := foreign.ReservePorts(t, 3)
+	ports = foreign.ReservePorts(t, 3)
 
 	// NATS knows a peer by the source of its connections, which on loopback is always this address.
 	c.All[2].Host = "127.0.0.1"
@@ -35,5 +36,10 @@ func TestHealthyNATSIsRolled(t *testing.T) {
 		c.Launch(t, s, append([]string{program}, server.Args()...)...)
 	}
 
+	return c, ports
+}
+
+func TestHealthyNATSIsRolled(t *testing.T) {
+	c, ports := startHealthyNATS(t)
 	healthy.CheckRoll(t, c, "--profile=nats", "--set=port="+ports[0], "--set=monitor_port="+ports[1], healthy.StartBalancer(t, c, ports[0]))
 }

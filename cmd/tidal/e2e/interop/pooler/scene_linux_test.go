@@ -36,6 +36,8 @@ type scene struct {
 	operator     *operator
 	applications []*application
 	formerLeader *machine
+	// successor is set if the roll is a switchover to that node.
+	successor *machine
 
 	roll *startedCommand
 	// heldBy is a moment at which the hold has already begun. It is zero until the test has seen the hold.
@@ -58,6 +60,10 @@ func (l *laboratory) newScene(t *testing.T, poolers ...*pooler) *scene {
 func (s *scene) startRoll(t *testing.T, flags ...string) {
 	t.Helper()
 
+	if s.successor != nil {
+		s.roll = s.operator.startSwitchover(t, s.successor, flags...)
+		return
+	}
 	s.roll = s.operator.startRoll(t, slices.Concat([]string{"--only", s.formerLeader.name}, flags)...)
 }
 

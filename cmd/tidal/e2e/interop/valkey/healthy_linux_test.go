@@ -11,12 +11,13 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-func TestHealthyValkeyIsRolled(t *testing.T) {
+func startHealthyValkey(t *testing.T) (_ *foreign.Services, ports []string) {
+	t.Helper()
 	rig.Need(t, "micromamba")
 	program := rig.Foreign(t, "valkey-server")
 	client := rig.Foreign(t, "valkey-cli")
 	c := foreign.NewServices(t, 6)
-	ports := foreign.ReservePorts(t, 2)
+	ports = foreign.ReservePorts(t, 2)
 
 	create := []string{"--cluster-replicas", "1", "--cluster-yes", "--cluster", "create"}
 	for _, s := range c.All {
@@ -30,5 +31,10 @@ func TestHealthyValkeyIsRolled(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	return c, ports
+}
+
+func TestHealthyValkeyIsRolled(t *testing.T) {
+	c, ports := startHealthyValkey(t)
 	healthy.CheckRoll(t, c, "--profile=valkey", "--set=port="+ports[0])
 }

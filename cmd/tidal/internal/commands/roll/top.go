@@ -42,6 +42,19 @@ func (t *TopRoller) Plan(ctx context.Context) (tui.RollPlan, error) {
 	if err != nil {
 		return tui.RollPlan{}, err
 	}
+	return previewOf(p), nil
+}
+
+// PlanSwitchover implements tui.Switcher.
+func (t *TopRoller) PlanSwitchover(ctx context.Context, successor string) (tui.RollPlan, error) {
+	p, err := t.Background.PlanSwitchover(ctx, successor)
+	if err != nil {
+		return tui.RollPlan{}, err
+	}
+	return previewOf(p), nil
+}
+
+func previewOf(p *plans.Plan) tui.RollPlan {
 	out := tui.RollPlan{Nodes: p.Rolled(), Action: actionText(p.Options), Notes: planNotes(p)}
 	if p.Options.Driver == plans.DriverInPlace {
 		out.Action += " in place"
@@ -51,7 +64,7 @@ func (t *TopRoller) Plan(ctx context.Context) (tui.RollPlan, error) {
 			out.Notes = append(out.Notes, "check "+c.Name+": "+c.Detail)
 		}
 	}
-	return out, nil
+	return out
 }
 
 // Leave pauses a roll that is still running when the screen has closed, and prints the report of the last run.

@@ -220,6 +220,7 @@ func (a *topApp) topOfProbes(c *cli.Context, t contexts.Target, o tui.Options, s
 		return err
 	}
 	defer closeRoller()
+	o.Switcher = roller
 
 	o.Cluster = t.Name
 	o.Prober = watch
