@@ -23,6 +23,8 @@ const (
 	// returnPatience is the time that the former leader gets to follow its successor, and so to become fit for a return.
 	returnPatience = 20 * time.Second
 	returnInterval = 500 * time.Millisecond
+	// electedFormerPatience lets the canary make another attempt.
+	electedFormerPatience = 3 * time.Second
 	// returnTimeout limits the return itself, with the hook before it.
 	returnTimeout = 5 * time.Minute
 )
@@ -90,7 +92,12 @@ func awaitSafeReturn(ctx context.Context, handover Handover) error {
 func (r *Recipe) returnOrExplain(ctx context.Context, handover Handover, obstacle error) (outcome, hint string) {
 	const wayOn = "; then `tidal roll resume` goes on, or `tidal roll abort` ends the roll"
 	const outageHint = "clients may fail now, and `tidal status` shows who leads. Mend that node, or choose a leader with the system's own tools" + wayOn
+	const mendHint = "mend the cause, or raise the value " + ValueHandoverLimit + " if the handover is only slow" + wayOn
 
+	// The system may have elected the former leader by itself, for example after a script of the successor has failed.
+	if obstacle != nil && r.Watcher().AwaitService(ctx, handover.Former, time.Now(), electedFormerPatience) == nil {
+		return "Node " + handover.Former + " leads again, and serves", mendHint
+	}
 	if obstacle != nil {
 		return fmt.Sprintf("tidal has not returned the leadership to %s, because %v", handover.Former, obstacle), outageHint
 	}
@@ -111,7 +118,7 @@ func (r *Recipe) returnOrExplain(ctx context.Context, handover Handover, obstacl
 	if failure := r.Watcher().AwaitService(ctx, handover.Former, time.Now(), r.limitOf(handover)); failure != nil {
 		return fmt.Sprintf("%s, which does not serve either: %v", outcome, failure), outageHint
 	}
-	return outcome + ", which serves again", "mend the cause, or raise the value " + ValueHandoverLimit + " if the handover is only slow" + wayOn
+	return outcome + ", which serves again", mendHint
 }
 
 // returnsTo is the successor that the hooks get for the return. Hooks that got none for the way there get none for the way back.

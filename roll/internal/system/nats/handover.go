@@ -64,10 +64,20 @@ func (c *cluster) HandOver(ctx context.Context, request system.HandoverRequest) 
 		Diagnose:    streams.describeMoves,
 	}
 
-	// Unless the operator has chosen one, each stream has a successor of its own.
-	if request.Switchover != nil {
-		handover.Successor = request.Switchover.To
+	if request.Switchover == nil {
+		return c.recipe.HandOver(ctx, handover)
 	}
+
+	// A successor that gets no stream from this server would not lead, and so would seem to have failed.
+	movesAny, err := streams.movesAny(ctx)
+	if err != nil {
+		return err
+	}
+	if !movesAny {
+		return streams.accountForRemainingStreams(ctx)
+	}
+
+	handover.Successor = request.Switchover.To
 	return c.recipe.HandOver(ctx, handover)
 }
 
@@ -81,6 +91,16 @@ type streamHandover struct {
 	successors map[string][]string
 	// moved has the name of the server that has taken over, by the name of each stream.
 	moved map[string]string
+}
+
+func (h *streamHandover) movesAny(ctx context.Context) (bool, error) {
+	opened, err := connect(ctx, &h.recipe)
+	if err != nil {
+		return false, err
+	}
+	defer opened.close()
+
+	return slices.ContainsFunc(h.ownStreams(ctx, opened), func(stream string) bool { return len(h.successors[stream]) > 0 }), nil
 }
 
 func (h *streamHandover) move(ctx context.Context) error {
