@@ -146,6 +146,9 @@ func (w *Session) leaveChangesToQuestion(p *plans.Plan) {
 	// The check of the unnamed changes is the first one of its name.
 	at := slices.IndexFunc(p.Checks, func(c checks.Check) bool { return c.Name == checks.Changes })
 	p.Checks[at].Level = checks.Warn
+
+	// The hint repeats the operator's command line, whose hooks may have secrets, and the journal stores the checks.
+	p.Checks[at].Hint = ""
 }
 
 // checkChangesBeforeEachStop makes the runner look at each node again, because a file can change during a roll.

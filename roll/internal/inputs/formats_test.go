@@ -9,7 +9,7 @@ import (
 )
 
 func TestYAMLIsSplitIntoSettingsInEachStyle(t *testing.T) {
-	want := map[string]string{"name": "a", "api.port": "1", "api.tls.file": "/a, b#c", "rules": "[x, y]"}
+	want := map[string]string{"name": "a", "api.port": "1", "api.tls.file": "/a, b#c", "rules": "1:x,1:y"}
 	for _, text := range []string{
 		"---\nname: a # who\napi:\n  port: 1\n  # why\n  tls:\n    file: \"/a, b#c\"\nrules: [x, y]\n",
 		"name: 'a'\r\napi: {port: 1, # why, not\n  tls: {file: '/a, b#c'}}\r\nrules: [x, y]",
@@ -24,8 +24,15 @@ func TestYAMLIsSplitIntoSettingsInEachStyle(t *testing.T) {
 
 func TestListsAndTextsOfYAMLGiveNoNames(t *testing.T) {
 	got := inputs.ParseYAML("hosts:\n- name: a\n  port: 1\nkey: |\n  secret: text\nlast: 1\n")
-	want := map[string]string{"hosts": "- name: a\nport: 1", "key": "|\nsecret: text", "last": "1"}
+	want := map[string]string{"hosts": "21:4:name,1:a,4:port,1:1", "key": "secret: text\n", "last": "1"}
 	if !maps.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestDamagedYAMLIsOneUnnamedSetting(t *testing.T) {
+	const text = "password: 'a\nb: c\n"
+	if got := inputs.ParseYAML(text); !maps.Equal(got, map[string]string{inputs.Unnamed: text}) {
 		t.Errorf("got %q", got)
 	}
 }
