@@ -153,8 +153,8 @@ func (w *Session) leaveChangesToQuestion(p *plans.Plan) {
 
 // checkChangesBeforeEachStop makes the runner look at each node again, because a file can change during a roll.
 func (w *Session) checkChangesBeforeEachStop(r *roll.Runner) {
-	// A rollback is urgent, and a node on trial may crash at any moment anyway.
-	if r.Plan.Options.Back || r.Plan.Options.GoesBack() {
+	// A rollback is urgent, and a node on trial may crash at any moment anyway. A switchover stops no node.
+	if r.Plan.Options.Back || r.Plan.Options.GoesBack() || r.Plan.Options.Switchover != nil {
 		return
 	}
 

@@ -152,6 +152,11 @@ func (w *Session) planFromView(ctx context.Context, v *clusterview.View, o plans
 	p.Checks = append(p.Checks, w.checkEarlierLosses(ctx, p)...)
 	p.Checks = append(p.Checks, w.checkStore(ctx, v, p)...)
 
+	// A switchover restarts no node, so it does not ask what a restart would load.
+	if o.Switchover != nil {
+		return p, nil
+	}
+
 	var changes pending.Summary
 	findChanges(ctx, w.cluster, p.Pick(v), &o, &changes, "")
 	if o.Reboots() {

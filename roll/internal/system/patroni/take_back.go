@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
+	"tidal/node/kit/sleep"
 	"tidal/roll/internal/system"
 )
 
@@ -46,6 +48,12 @@ func (h *heldSwitchover) heldHandover() system.Handover {
 	handover := h.handoverOf(h.planned)
 	handover.Limit = max(system.UsualHandoverLimit, h.terms.Limit/2)
 	handover.Move = h.holdAndSwitch
+	handover.CheckReturn = func(ctx context.Context) error {
+		if err := h.excludeFaultOfPoolers(ctx); err != nil {
+			return err
+		}
+		return h.observe(ctx, nil).checkReturn(h.planned)
+	}
 	handover.MoveBack = func(ctx context.Context) error {
 		// A hold that includes a return says nothing about the parts of a switchover.
 		h.times.promoted = time.Time{}
@@ -56,6 +64,27 @@ func (h *heldSwitchover) heldHandover() system.Handover {
 		return h.switchBack(ctx, h.planned)
 	}
 	return handover
+}
+
+// excludeFaultOfPoolers keeps a promoted successor from being blamed for its poolers. It fails if tidal cannot ask one,
+// because then perhaps only tidal's own way there is broken. A pooler that does not hold may have failed a login, and so
+// gets the time of a switchover without a hold.
+func (h *heldSwitchover) excludeFaultOfPoolers(ctx context.Context) error {
+	status := h.readStatus(ctx, h.planned.successor.url)
+	if !status.Value.isPrimary() {
+		return nil
+	}
+
+	paused := h.PausedPoolers(ctx)
+	if slices.ContainsFunc(paused, func(pooler system.PausedPooler) bool { return !pooler.IsGuarded }) {
+		return errors.New("a pooler does not answer or stays paused, which a return would not mend")
+	}
+
+	hasOwnLimit := h.recipe.Node(h.planned.leader.id).Values[system.ValueHandoverLimit] != ""
+	if len(paused) < len(h.recipe.Poolers) && !hasOwnLimit {
+		sleep.For(ctx, time.Until(h.times.promoted.Add(unheldHandoverLimit)))
+	}
+	return nil
 }
 
 // holdAgain begins another hold if the poolers have resumed for a successor that was promoted.
