@@ -16,18 +16,18 @@ import (
 
 // KnowsOutdated reports whether the recipe has a probe "outdated", or its profile answers that question.
 func (c *Cluster) KnowsOutdated() bool {
-	return !c.Config.outdated.empty() || c.pendingChanges() != nil
+	return !c.Config.outdated.empty() || c.outdatedSource() != nil
 }
 
-func (c *Cluster) pendingChanges() system.PendingChanges {
+func (c *Cluster) outdatedSource() system.OutdatedSource {
 	if c.Config.profile == nil {
 		return nil
 	}
-	changes, _ := c.builtIn().(system.PendingChanges)
+	changes, _ := c.builtIn().(system.OutdatedSource)
 	return changes
 }
 
-// changeChecker is a system.PendingChanges that can tell before any restart that a change is invalid.
+// changeChecker is a system.OutdatedSource that can tell before any restart that a change is invalid.
 type changeChecker interface {
 	// CheckPendingChange returns a *system.RefusalError for an invalid change. Any other error means that the roll
 	// cannot prove the change on that node.
@@ -36,7 +36,7 @@ type changeChecker interface {
 
 // checkPendingChange returns a check if a roll with the condition "outdated" cannot apply or prove its change.
 func (c *Cluster) checkPendingChange(ctx context.Context, options plans.Options, nodes []clusterview.Node) []checks.Check {
-	checker, canCheck := c.pendingChanges().(changeChecker)
+	checker, canCheck := c.outdatedSource().(changeChecker)
 	if !canCheck || options.If != plans.ConditionOutdated || !c.Config.outdated.empty() {
 		return nil
 	}
@@ -62,11 +62,11 @@ func (c *Cluster) checkPendingChange(ctx context.Context, options plans.Options,
 // AwaitNotice waits until a node has had the time to notice a change that was made at changedAt. Before
 // that, Outdated may overlook the change. For example, Patroni reads its configuration every ten seconds.
 func (c *Cluster) AwaitNotice(ctx context.Context, id string, changedAt time.Time) error {
-	if !c.Config.outdated.empty() || c.pendingChanges() == nil {
+	if !c.Config.outdated.empty() || c.outdatedSource() == nil {
 		return nil
 	}
 
-	noticeTime, err := c.pendingChanges().NoticeTime(ctx, id)
+	noticeTime, err := c.outdatedSource().NoticeTime(ctx, id)
 	if err != nil {
 		return c.profileError(err)
 	}
@@ -83,11 +83,11 @@ func (c *Cluster) Outdated(ctx context.Context, id string) (reports.Outdated, er
 	case !c.Config.outdated.empty():
 		why, probeErr := c.probeOutdated(ctx, m)
 		return reports.Outdated{Why: why}, probeErr
-	case c.pendingChanges() == nil:
+	case c.outdatedSource() == nil:
 		return reports.Outdated{}, errors.New("the recipe has no probe outdated")
 	}
 
-	why, procedure, err := c.pendingChanges().Outdated(ctx, id)
+	why, procedure, err := c.outdatedSource().Outdated(ctx, id)
 	return reports.Outdated{Why: shortened(why), Procedure: shortened(procedure)}, c.profileError(err)
 }
 

@@ -130,8 +130,8 @@ type Observer interface {
 	UnlistedMembers(ctx context.Context) ([]Member, error)
 }
 
-// PendingChanges is implemented by a Cluster whose system tells that a node needs a restart.
-type PendingChanges interface {
+// OutdatedSource is implemented by a Cluster whose system tells that a node needs a restart.
+type OutdatedSource interface {
 	// Outdated returns why a node needs a restart, or "" if it needs none. procedure is set if the restart
 	// of a roll would not help, and tells the operator what does.
 	Outdated(ctx context.Context, node string) (why, procedure string, _ error)

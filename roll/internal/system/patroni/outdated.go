@@ -38,7 +38,7 @@ func sharedMemorySettings() map[string]sharedMemorySetting {
 const runningLimitsQuery = `select json_object_agg(name, setting::int) from pg_settings where name in
 	('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', 'max_worker_processes')`
 
-// Outdated implements system.PendingChanges.
+// Outdated implements system.OutdatedSource.
 func (c *cluster) Outdated(ctx context.Context, id string) (why, procedure string, _ error) {
 	s := c.observeAround(ctx, c.recipe.Node(id))
 	own := s.nodes[0]
@@ -113,7 +113,7 @@ func (c *cluster) CheckPendingChange(ctx context.Context, id string) error {
 	return nil
 }
 
-// NoticeTime implements system.PendingChanges. A member reads the configuration once in each cycle. Its field
+// NoticeTime implements system.OutdatedSource. A member reads the configuration once in each cycle. Its field
 // dcs_last_seen does not show that cycle, because a request for /cluster renews the field too.
 func (c *cluster) NoticeTime(ctx context.Context, id string) (time.Duration, error) {
 	config := readPage[dynamicConfig](ctx, c.queries, newNode(c.recipe.Node(id)).url+"/config")

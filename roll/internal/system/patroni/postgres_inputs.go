@@ -82,6 +82,17 @@ func (c *cluster) lookAtPostgres(ctx context.Context, machineNode inputs.Node, o
 	}
 	local := wordsOf(strings.ToLower(c.recipe.Node(own.id).Values[valueLocalSettings]))
 	look := server.compareSettings(own.configRole(), local)
+
+	// PostgreSQL may have read a file while Patroni or another tool was writing it, so a finding needs a second look.
+	needsName := func(change pending.Change) bool { return change.MadeBy == "" }
+	if server.hasBadRules || slices.ContainsFunc(look.Changes, needsName) {
+		server = c.observeInputs(ctx, own)
+		if server.running.Err != nil {
+			return inputs.Unread(server.running.Err)
+		}
+		look = server.compareSettings(own.configRole(), local)
+	}
+
 	if server.places.Err != nil {
 		look.Add(inputs.Unread(withRight(server.places.Err, rightToReadSettings)))
 		return look
