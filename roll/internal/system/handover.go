@@ -76,6 +76,8 @@ type Handover struct {
 	// Limit is the time in which the successor must serve, unless the recipe has the value ValueHandoverLimit.
 	Limit time.Duration
 	Move  func(ctx context.Context) error
+	// BesideWait begins what must go on while tidal waits for the successor to serve. It returns at once, and may be nil.
+	BesideWait func(ctx context.Context)
 
 	// CheckReturn fails unless the successor is the only leader, and the former one could take over with every
 	// acknowledged write. It changes nothing. MoveBack is called only after it has succeeded.
@@ -93,7 +95,11 @@ func (r *Recipe) HandOver(ctx context.Context, handover Handover) error {
 	}
 
 	// Clients depend on what follows, so it also runs after a hook has failed, or the handover has used up its time.
-	return JoinFailures(r.takeBackUnlessServed(context.WithoutCancel(ctx), handover), err)
+	ctx = context.WithoutCancel(ctx)
+	if handover.BesideWait != nil {
+		handover.BesideWait(ctx)
+	}
+	return JoinFailures(r.takeBackUnlessServed(ctx, handover), err)
 }
 
 // moveBetweenHooks also runs the second hook after a failure, so that it can take back what the first one has done.

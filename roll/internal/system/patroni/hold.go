@@ -46,6 +46,8 @@ type heldSwitchover struct {
 	isHolding bool
 	// mayHaveSwitched is set once Patroni has got the request, and has not refused it.
 	mayHaveSwitched bool
+	// awaitedEnd is set once the poolers have been asked for the end of the hold. It waits for their answers.
+	awaitedEnd func() []poolerAnswer
 
 	times switchoverTimes
 }
@@ -229,6 +231,15 @@ func describeBusyServer(servers []machine.Row) string {
 // endOfHold is one of the methods AwaitEnd and Cancel of a pooler.
 type endOfHold func(system.Pooler, context.Context, machine.HoldTerms) ([]machine.PoolerProcess, error)
 
+// askForEnd sets awaitedEnd, and returns at once.
+func (h *heldSwitchover) askForEnd(ctx context.Context, end endOfHold) {
+	terms := h.terms
+	h.awaitedEnd = sync.OnceValue(func() []poolerAnswer {
+		return h.askPoolers(func(pooler system.Pooler) ([]machine.PoolerProcess, error) { return end(pooler, ctx, terms) })
+	})
+	go h.awaitedEnd()
+}
+
 // endHold waits until the poolers serve again, and tells the operator how long their clients were held.
 func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 	if !h.hasGuards {
@@ -238,7 +249,11 @@ func (h *heldSwitchover) endHold(ctx context.Context, end endOfHold) error {
 
 	// Even a handover that has run out of time must leave no pooler paused.
 	ctx = context.WithoutCancel(ctx)
-	answers := h.askPoolers(func(pooler system.Pooler) ([]machine.PoolerProcess, error) { return end(pooler, ctx, h.terms) })
+	if h.awaitedEnd == nil {
+		h.askForEnd(ctx, end)
+	}
+	answers := h.awaitedEnd()
+	h.awaitedEnd = nil
 
 	// Guards that have had no order to pause end by themselves, even if this request has not reached them.
 	if !h.isHolding {

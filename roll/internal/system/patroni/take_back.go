@@ -48,6 +48,8 @@ func (h *heldSwitchover) heldHandover() system.Handover {
 	handover := h.handoverOf(h.planned)
 	handover.Limit = max(system.UsualHandoverLimit, h.terms.Limit/2)
 	handover.Move = h.holdAndSwitch
+	// The wait for the end of the hold also replaces guards that were killed, so it must not wait for the route.
+	handover.BesideWait = func(ctx context.Context) { h.askForEnd(ctx, system.Pooler.AwaitEnd) }
 	handover.CheckReturn = func(ctx context.Context) error {
 		if err := h.excludeFaultOfPoolers(ctx); err != nil {
 			return err
@@ -99,6 +101,10 @@ func (h *heldSwitchover) holdAgain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The roll pauses for the successor in any case, so the end of the first hold is only awaited.
+	h.awaitedEnd()
+	h.awaitedEnd = nil
 	h.terms = terms
 
 	if err = h.prepareGuards(ctx); err == nil {
