@@ -133,6 +133,8 @@ func (h *valkeyHost) answer(t *testing.T, command string) (exitCode int, output 
 		return 0, ""
 	case strings.Contains(command, "apt-daily-upgrade"), strings.Contains(command, "if is_patching; then exit 10; else"):
 		return exitOfScriptForNo, ""
+	case strings.Contains(command, "findmnt"):
+		return exitOfScriptForYes, ""
 	case strings.Contains(command, "df -k"):
 		return exitOfScriptForYes, "ext4 1000000 1000 1000"
 	case strings.Contains(command, "PrivateTmp"):
