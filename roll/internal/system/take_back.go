@@ -115,7 +115,10 @@ func (r *Recipe) returnOrExplain(ctx context.Context, handover Handover, obstacl
 	if err != nil {
 		outcome += ", after which " + err.Error()
 	}
-	if failure := r.Watcher().AwaitService(ctx, handover.Former, time.Now(), r.limitOf(handover)); failure != nil {
+
+	// No further step depends on this wait, so it allows for a route that is only slow.
+	limit := r.limitOf(handover) + returnPatience
+	if failure := r.Watcher().AwaitService(ctx, handover.Former, time.Now(), limit); failure != nil {
 		return fmt.Sprintf("%s, which does not serve either: %v", outcome, failure), outageHint
 	}
 	return outcome + ", which serves again", mendHint
