@@ -13,8 +13,7 @@ func TestUpgradeOfNATSPausesForNoSetting(t *testing.T) {
 	c := site.StartNATSProgram(t, oldestNATS(t).program)
 	c.DescribeWithLogin(t, "nats")
 
-	c.StartNextWith(rig.Foreign(t, "nats-server"))
-	c.CheckBusyRollCompares(t, "file systems of its folders", "as expected")
+	c.CheckBusyUpgradeCompares(t, rig.Foreign(t, "nats-server"), "file systems of its folders")
 }
 
 func TestRollOfNATSPausesIfAnApplicationLosesARight(t *testing.T) {

@@ -11,8 +11,7 @@ func TestRollOfValkeyComparesSettingsCommandsAndLoginsAlsoInAnUpgrade(t *testing
 	c.Secrets = append(c.Secrets, "TIDAL_CLIENT_PASSWORD="+site.ValkeyPassword)
 	c.DescribeWithLogin(t, "valkey", "--set", "client_user=default")
 
-	c.StartNextWith(newestValkey(t))
-	c.CheckBusyRollCompares(t, "settings, commands", "file systems of its folders", "as expected")
+	c.CheckBusyUpgradeCompares(t, newestValkey(t), "settings, commands", "file systems of its folders")
 
 	c.AddAtNextStart("--hz", "20", "--rename-command", "EVAL", "hidden")
 	c.CheckRollPausesAtFirstNode(t, "hz", "commands.eval (removed)")

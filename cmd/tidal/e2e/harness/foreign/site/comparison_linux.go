@@ -1,6 +1,8 @@
 package site
 
 import (
+	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -35,8 +37,28 @@ func (c *Cluster) rollAndTell(t *testing.T, flags ...string) (code int, output s
 // CheckBusyRollCompares requires that a roll under load is done, and that it prints each of some texts.
 func (c *Cluster) CheckBusyRollCompares(t *testing.T, texts ...string) {
 	t.Helper()
+	c.checkBusyRoll(t, nil, texts)
+}
+
+// CheckBusyUpgradeCompares is like CheckBusyRollCompares, but each server starts another program.
+func (c *Cluster) CheckBusyUpgradeCompares(t *testing.T, program string, texts ...string) {
+	t.Helper()
+	banner, err := exec.CommandContext(t.Context(), program, "--version").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(string(banner))
+
+	for _, s := range c.All {
+		s.Argv = append([]string{program}, s.Argv[1:]...)
+	}
+	c.checkBusyRoll(t, []string{"--upgrade-to", version}, append(texts, "as expected"))
+}
+
+func (c *Cluster) checkBusyRoll(t *testing.T, flags, texts []string) {
+	t.Helper()
 	c.UnderLoad(t, func() {
-		code, output := c.rollAndTell(t)
+		code, output := c.rollAndTell(t, flags...)
 		if code != 0 {
 			t.Fatal("the roll of a healthy cluster is not done")
 		}
@@ -84,13 +106,6 @@ func (c *Cluster) CheckNewRollNeedsChange(t *testing.T, setting string) {
 	}
 	if code, _ := c.rollAndTell(t, "--change", setting); code != 0 {
 		t.Fatalf("a roll that names %s exits with %d", setting, code)
-	}
-}
-
-// StartNextWith makes the next start of each server run another program.
-func (c *Machines) StartNextWith(program string) {
-	for _, s := range c.All {
-		s.Argv = append([]string{program}, s.Argv[1:]...)
 	}
 }
 
