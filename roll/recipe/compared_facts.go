@@ -158,7 +158,7 @@ func (c *Cluster) checkLogins(ctx context.Context, rolled []clusterview.Node) []
 			Name:   checks.Applications,
 			Level:  checks.Warn,
 			Detail: fmt.Sprintf("no node admits %s from this machine, so the roll cannot try it after a restart: %s", login.FactName(), why),
-			Hint:   fmt.Sprintf("correct that login in the recipe, or export its password as %s", system.PasswordVariable(login.Name())),
+			Hint:   "correct that login in the recipe, or export its password as " + system.PasswordVariable(login.Name()),
 		})
 	}
 
