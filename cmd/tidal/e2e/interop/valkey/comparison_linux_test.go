@@ -17,7 +17,7 @@ func TestRollOfValkeyComparesSettingsCommandsAndLoginsAlsoInAnUpgrade(t *testing
 	c.CheckRollPausesAtFirstNode(t, "hz", "commands.eval (removed)")
 
 	// A resume accepts what the pause has named, on all nodes.
-	code, out, talk := c.Tidal(t, "roll", "resume", "--yes", "--accept-loss")
+	code, out, talk := c.Tidal(t, "roll", "resume", "--accept-loss")
 	if code != 0 {
 		t.Fatalf("the resume exits with %d:\n%s%s", code, out, talk)
 	}
