@@ -28,6 +28,16 @@ func TestHoldCostsLittleBeyondPatronisSwitchover(t *testing.T) {
 		occupyProcessors(t)
 		measureHolds(t, lab, beforeHAProxy)
 	})
+
+	// This comes last, because PgBouncer remembers its failed logins.
+	t.Run("control-with-patronictl", func(t *testing.T) {
+		s := lab.newSwitchoverScene(t, beforeHAProxy)
+		s.formerLeader.mustRun(t, "patronictl", "--config-file", s.formerLeader.path("patroni.yml"), "switchover", "--force", "--candidate", s.successor.name)
+
+		if felt := s.applications[0].finish(t); felt.failedCount == 0 {
+			t.Error("no query has failed without a hold")
+		}
+	})
 }
 
 // measureHolds moves the leadership some times with the manual's hooks, and returns the longest hold.
@@ -35,11 +45,11 @@ func measureHolds(t *testing.T, lab *laboratory, held *pooler) *reports.Hold {
 	t.Helper()
 
 	var longest *reports.Hold
-	for range tier.Pick(t, 1, 2, 10) {
-		s := lab.newScene(t, held)
+	for range tier.Pick(t, 1, 3, 10) {
+		s := lab.newSwitchoverScene(t, held)
 		s.operator.copyHooksFromManual(t, "master_direct")
-		s.startRoll(t, "-o", "json")
-		hold := parseReportedHold(t, s.roll.awaitExit(t, foreign.ExitOfDoneRoll))
+		output := s.operator.startSwitchover(t, s.successor, "-o", "json").awaitExit(t, foreign.ExitOfDoneRoll)
+		hold := parseReportedHold(t, output)
 		felt := s.applications[0].finish(t)
 		felt.requireNoFailure(t)
 
