@@ -2,6 +2,7 @@ package patroni
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -41,6 +42,7 @@ type holdScene struct {
 	switchoverCode      int
 	longTransaction     string
 	sessions            string
+	isReadOnly          bool
 	hookTime            time.Duration
 	// answerTime and promotionTime count from the request for the switchover. A promotionTime of 0 means never.
 	answerTime, promotionTime time.Duration
@@ -117,6 +119,8 @@ func (s *holdScene) row(ctx context.Context, server databaseServer, query string
 		return []byte(`"` + startOfLeader + `"`), nil
 	case strings.Contains(query, "which has run for"):
 		return []byte(`"` + s.longTransaction + `"`), nil
+	case query == takesWritesQuery:
+		return json.Marshal(!s.isReadOnly)
 	case query == sessionsQuery:
 		return []byte(s.sessions), nil
 	}

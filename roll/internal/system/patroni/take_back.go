@@ -69,8 +69,7 @@ func (h *heldSwitchover) heldHandover() system.Handover {
 }
 
 // excludeFaultOfPoolers keeps a promoted successor from being blamed for its poolers. It fails if tidal cannot ask one,
-// because then perhaps only tidal's own way there is broken. A pooler that does not hold may have failed a login, and so
-// gets the time of a switchover without a hold.
+// because then perhaps only tidal's own way there is broken.
 func (h *heldSwitchover) excludeFaultOfPoolers(ctx context.Context) error {
 	status := h.readStatus(ctx, h.planned.successor.url)
 	if !status.Value.isPrimary() {
@@ -83,11 +82,23 @@ func (h *heldSwitchover) excludeFaultOfPoolers(ctx context.Context) error {
 	}
 
 	hasOwnLimit := h.recipe.Node(h.planned.leader.id).Values[system.ValueHandoverLimit] != ""
-	if len(paused) < len(h.recipe.Poolers) && !hasOwnLimit {
+	if hasOwnLimit {
+		return nil
+	}
+
+	// A route that is only slow costs no query while the hold lasts, and the way back would be just as slow. A pooler that
+	// does not hold may have failed a login, and so gets the time of a switchover without a hold.
+	allHold := len(paused) == len(h.recipe.Poolers)
+	switch {
+	case !allHold:
 		sleep.For(ctx, time.Until(h.times.promoted.Add(unheldHandoverLimit)))
+	case selectValue[bool](ctx, h.queries, h.planned.successor.server, takesWritesQuery).Value:
+		sleep.For(ctx, time.Until(h.times.requested.Add(h.terms.Limit)))
 	}
 	return nil
 }
+
+const takesWritesQuery = `select to_json(not current_setting('transaction_read_only')::boolean)`
 
 // holdAgain begins another hold if the poolers have resumed for a successor that was promoted.
 func (h *heldSwitchover) holdAgain(ctx context.Context) error {
