@@ -116,10 +116,7 @@ func (c *client) trustedAuthorities(ctx context.Context, url string) (names []st
 	ownCertificate := config.GetClientCertificate
 	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		for _, encoded := range request.AcceptableCAs {
-			var subject pkix.RDNSequence
-			if _, unreadable := asn1.Unmarshal(encoded, &subject); unreadable == nil {
-				names = append(names, subject.String())
-			}
+			names = append(names, subjectName(encoded))
 		}
 
 		if ownCertificate == nil {
@@ -136,4 +133,11 @@ func (c *client) trustedAuthorities(ctx context.Context, url string) (names []st
 	}
 	_ = conn.Close() // Nothing was sent.
 	return names, nil
+}
+
+// subjectName returns a subject as text, such as "CN=etcd-ca".
+func subjectName(encoded []byte) string {
+	var subject pkix.RDNSequence
+	_, _ = asn1.Unmarshal(encoded, &subject) // A damaged subject gives an empty name, in a file as in a handshake.
+	return subject.String()
 }

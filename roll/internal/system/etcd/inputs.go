@@ -3,11 +3,8 @@ package etcd
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,9 +18,9 @@ import (
 
 // runningConfig holds the little that a member tells about a configuration file.
 type runningConfig struct {
-	// quota is 0 if it is unknown.
-	quota float64
-	// authorities has the sorted subjects of those that the port for clients trusts. It is empty if they are unknown.
+	quota      int64
+	showsQuota bool
+	// authorities has the subjects of those that the port for clients trusts. It is empty if they are unknown.
 	authorities []string
 }
 
@@ -34,11 +31,14 @@ func (c *cluster) PendingChanges(ctx context.Context, node inputs.Node) pending.
 	}
 
 	values := c.recipe.Node(node.ID).Values
-	running := runningConfig{authorities: c.trustedAuthorities(ctx, values)}
-	metrics, _ := c.queries.page(ctx, httpURL(values, "metrics")) // Without it, only the files are compared.
-	if found := regexp.MustCompile(`(?m)^etcd_server_quota_backend_bytes (\S+)$`).FindStringSubmatch(metrics); found != nil {
-		running.quota, _ = strconv.ParseFloat(found[1], 64)
+
+	// Without these answers, only the files are compared.
+	var running runningConfig
+	if parseURL(values["url"]).Scheme == "https" {
+		running.authorities, _ = c.queries.trustedAuthorities(ctx, values["url"])
 	}
+	metrics, _ := c.queries.page(ctx, metricsURL(values))
+	running.quota, running.showsQuota = quotaIn(metrics)
 
 	return node.LookAtMain(ctx, inputs.Program{VariablePrefix: variablePrefix, NameOfVariable: flagOfVariable, Describe: running.describe})
 }
@@ -80,8 +80,8 @@ func (r *runningConfig) describeConfigFile(files *inputs.Files, path string) inp
 	file := inputs.Input{Path: path, Settings: inputs.ParseYAML(files.Text(path)), IsRequired: true}
 
 	// A quota that is too low stops the writes of all members, so the first restart would be too late to find it.
-	quota, err := strconv.ParseFloat(file.Settings[quotaKey], 64)
-	if err == nil && quota > 0 && r.quota > 0 {
+	quota, err := strconv.ParseInt(file.Settings[quotaKey], 10, 64)
+	if err == nil && quota > 0 && r.showsQuota {
 		file.Compare(quotaKey, quota == r.quota)
 	}
 	return file
@@ -92,43 +92,17 @@ func (r *runningConfig) describeClientTrust(files *inputs.Files, path string) in
 	for block, rest := pem.Decode([]byte(files.Text(path))); block != nil; block, rest = pem.Decode(rest) {
 		if certificate, err := x509.ParseCertificate(block.Bytes); err == nil {
 			certificates = append(certificates, string(certificate.Raw))
-			subjects = append(subjects, string(certificate.RawSubject))
+			subjects = append(subjects, subjectName(certificate.RawSubject))
 		}
 	}
 	slices.Sort(certificates)
 	slices.Sort(subjects)
+	trusted := slices.Compact(slices.Sorted(slices.Values(r.authorities)))
 
 	// Equal subjects prove nothing, because a new authority may have the name of the former one.
 	file := inputs.Input{Path: path, Settings: map[string]string{inputs.Unnamed: strings.Join(certificates, "")}}
-	if len(r.authorities) > 0 && !slices.Equal(slices.Compact(subjects), r.authorities) {
+	if len(trusted) > 0 && !slices.Equal(slices.Compact(subjects), trusted) {
 		file.Compare(inputs.Unnamed, false)
 	}
 	return file
-}
-
-// trustedAuthorities returns the subjects that a member names when it asks a client for its certificate.
-func (c *cluster) trustedAuthorities(ctx context.Context, values map[string]string) []string {
-	address := parseURL(values["url"])
-	if address.Scheme != "https" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.recipe.Timeout)
-	defer cancel()
-
-	var subjects []string
-	config := &tls.Config{
-		InsecureSkipVerify: true, //nolint:gosec // The handshake ends before anything is sent.
-		GetClientCertificate: func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			for _, subject := range request.AcceptableCAs {
-				subjects = append(subjects, string(subject))
-			}
-			return nil, errors.New("the authorities are known")
-		},
-	}
-	if connection, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address.Host); err == nil {
-		_ = connection.Close() // The member has asked for no certificate.
-	}
-
-	slices.Sort(subjects)
-	return slices.Compact(subjects)
 }
