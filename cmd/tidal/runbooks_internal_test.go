@@ -75,6 +75,8 @@ func TestEveryStepOfARunbookIsFollowedByATest(t *testing.T) {
 		"deploy/server", "deploy/others", "deploy/kubernetes", "deploy/outdated.sh", "deploy/poolers.sh",
 		"backup/drills_linux_test.go", "backup/fulldrills_linux_test.go", "faults/lostwrites_test.go",
 		"interop/etcd/switchover_linux_test.go", "interop/nats/page_linux_test.go", "interop/valkey/page_linux_test.go",
+		"interop/etcd/changes_linux_test.go", "interop/nats/changes_linux_test.go", "interop/valkey/changes_linux_test.go",
+		"interop/patroni/changes_linux_test.go",
 	}
 	for _, file := range followers {
 		calls.WriteString(readDoc(t, "cmd/tidal/e2e/"+file))

@@ -230,7 +230,8 @@ func TestMemoryHoldsNoValueAndSavesLogins(t *testing.T) {
 
 	m.logins = 0
 	m.rewriteAll()
-	if m.look(t); m.logins != 1 {
+	m.look(t)
+	if m.logins != 1 {
 		t.Errorf("the second look has made %d logins", m.logins)
 	}
 }

@@ -31,4 +31,7 @@ func TestRollOfPatroniLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: inHome("pgbouncer.ini"), Line: "billing = host=127.0.0.1 user=shop", Name: "databases.billing"},
 		site.Edit{File: c.UnitFile, Line: "LimitNOFILE=100", Name: "LimitNOFILE"},
 	)
+
+	c.ReaderOfPage(t, "--cluster pg", "--cluster prod", "pg_hba.conf", "max_files_per_process").FollowPage("operate/patroni.md", "Load an edited file")
+	c.ExpectNothingPending(t)
 }

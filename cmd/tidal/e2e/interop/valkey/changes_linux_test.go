@@ -19,6 +19,9 @@ func TestRollOfValkeyLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: c.ValkeyFile, Line: `rename-command EVAL ""`, Name: "rename-command"},
 		site.Edit{File: c.UnitFile, Line: "LimitNOFILE=100", Name: "LimitNOFILE"},
 	)
+
+	c.ReaderOfPage(t, "--cluster cache", "--cluster prod").FollowPage("operate/valkey.md", "Change a setting")
+	c.ExpectNothingPending(t)
 }
 
 func TestConfigRewriteOfValkeyIsNoPendingChange(t *testing.T) {

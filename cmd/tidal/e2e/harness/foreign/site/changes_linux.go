@@ -75,8 +75,8 @@ func (e Edit) apply(t *testing.T, c *Cluster) (undo func()) {
 	}
 }
 
-// CheckChanges rolls a healthy cluster while a tool rewrites its files, and then applies an intended edit with one command.
-// Beside each of the forgotten edits, that command must stop no node. DescribeUnits must have been called.
+// CheckChanges rolls a healthy cluster while a tool rewrites its files, and then makes an intended edit. Beside each of the
+// forgotten edits, the command for the intended one must stop no node. DescribeUnits must have been called.
 func (c *Cluster) CheckChanges(t *testing.T, profile string, intended Edit, forgotten ...Edit) {
 	t.Helper()
 	c.ShareSSHConnections(t)
@@ -85,7 +85,7 @@ func (c *Cluster) CheckChanges(t *testing.T, profile string, intended Edit, forg
 
 	stopRewriting := c.rewriteFiles(t, append([]Edit{intended}, forgotten...))
 	c.Roll(t, "--settle", "1s")
-	c.expectNothingPending(t)
+	c.ExpectNothingPending(t)
 	stopRewriting()
 
 	intended.apply(t, c)
@@ -102,9 +102,12 @@ func (c *Cluster) CheckChanges(t *testing.T, profile string, intended Edit, forg
 		c.expectRefusal(t, edit.Name+"\n", "--change", intended.Name)
 		undo()
 	}
+}
 
-	c.Roll(t, "--settle", "1s", "--change", intended.Name)
-	c.expectNothingPending(t)
+// ReaderOfPage returns an operator who follows the manual on this cluster. changes is as in foreign.PageReader.
+func (c *Cluster) ReaderOfPage(t *testing.T, changes ...string) foreign.PageReader {
+	t.Helper()
+	return foreign.PageReader{T: t, Docs: "../../../../../docs", Environment: c.Environment(t), Changes: changes}
 }
 
 // rewriteFiles writes the same content to the units and to the files of some edits, again and again.
@@ -145,7 +148,8 @@ func (c *Cluster) rewriteFiles(t *testing.T, edits []Edit) (stop func()) {
 	return stop
 }
 
-func (c *Cluster) expectNothingPending(t *testing.T) {
+// ExpectNothingPending requires a plan that knows of no pending change.
+func (c *Cluster) ExpectNothingPending(t *testing.T) {
 	t.Helper()
 	var plan plans.Plan
 	if err := json.Unmarshal(c.AwaitSuccess(t, rig.Binary(t), "roll", "--dry-run", "-o", "json"), &plan); err != nil {
