@@ -83,7 +83,8 @@ func (w *Session) planChanges(p *plans.Plan, found *pending.Summary) {
 
 	rewritten := slices.DeleteFunc(slices.Clone(found.Rewritten), func(file pending.Change) bool { return o.AcceptsChange(file.File) })
 	if len(rewritten) > 0 {
-		p.Checks = append(p.Checks, checks.Check{Name: checks.Changes, Level: checks.Unknown, Detail: pending.DescribeRewritten(rewritten)})
+		hint := "look at those files before you go on. tidal can name an edit only if `tidal status` or a plan has seen the file before it"
+		p.Checks = append(p.Checks, checks.Check{Name: checks.Changes, Level: checks.Unknown, Detail: pending.DescribeRewritten(rewritten), Hint: hint})
 	}
 	if found.Unread != "" {
 		p.Checks = append(p.Checks, checks.Check{Name: checks.Changes, Level: checks.Unknown, Detail: "not checked: what a restart would load " + found.Unread})

@@ -63,7 +63,7 @@ func nodesText(nodes []string) string {
 	if len(nodes) == 1 {
 		return "node " + nodes[0]
 	}
-	return "nodes " + phrase.FirstNames(nodes)
+	return "nodes " + phrase.FirstNames(slices.Sorted(slices.Values(nodes)))
 }
 
 // Look is what tidal has found out about the inputs of one node.

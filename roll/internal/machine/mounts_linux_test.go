@@ -138,7 +138,7 @@ func TestProcessIsDescribedWithItsOwnPorts(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = server.Wait() })
 
-	dir := folderWithSystemd(t, fmt.Sprintf("*MainPID:db) echo %d ;; *LoadState:db) echo loaded ;;", server.Process.Pid))
+	dir := folderWithSystemd(t, fmt.Sprintf("*MainPID*:db) echo MainPID=%d; echo LoadState=loaded ;;", server.Process.Pid))
 	read, err := machine.OfRecipe(bootedShell{dir: dir}, "ssh", "db").ReadInputs(t.Context(), machine.InputRequest{Unit: "db"})
 	if got, want := fmt.Sprint(read.Process.Addresses, err), fmt.Sprintf("map[%d:[0100007F]] <nil>", port); got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -259,9 +259,14 @@ func (s *upgradeSite) wantInstalledEverywhere(t *testing.T, binary string) {
 		if !isRunning || !isInstalled {
 			t.Errorf("%s runs %+v and has installed %+v, want %s", n.ID, binaries.Running, binaries.Installed, binary)
 		}
-		if s.Local(t, i).OnTrial {
-			t.Errorf("%s is still on trial", n.ID)
-		}
+
+		// A node installs its binary first, and ends the trial once that is on its disk.
+		rig.Eventually(t, rig.Patience, func() error {
+			if s.Local(t, i).OnTrial {
+				return fmt.Errorf("%s is still on trial", n.ID)
+			}
+			return nil
+		})
 	}
 
 	s.Admin(t, 0, "rows list app", "before-trial", "during-trial")
