@@ -21,6 +21,8 @@ type handingOver struct {
 	*fakeCluster
 
 	watcher system.HandoverWatcher
+	// before is called ahead of the first hook. It may be nil.
+	before func()
 	// during is called between the hooks, once.
 	during func(ctx context.Context) error
 }
@@ -32,6 +34,9 @@ func (h *handingOver) Capabilities() roll.Capabilities {
 func (h *handingOver) Drain(ctx context.Context, id string, hold roll.Hold) (int, error) {
 	if during := h.during; id == "a" && during != nil {
 		h.during = nil
+		if h.before != nil {
+			h.before()
+		}
 		err := h.watcher.BeforeHandover(ctx, "a", "b")
 		if err == nil {
 			err = cmp.Or(during(ctx), h.watcher.AfterHandover(ctx, "a", "b", true))

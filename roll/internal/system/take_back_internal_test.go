@@ -78,3 +78,29 @@ func TestHandoverIsTakenBackOnlyIfThatIsNeededAndSafe(t *testing.T) {
 		})
 	}
 }
+
+func TestHandoverThatHasUsedUpItsTimeIsStillTakenBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		scene := &handoverScene{successorServesAfter: time.Hour}
+		recipe := Recipe{Nodes: []Node{{ID: "a"}}, WatcherOfRoll: func() HandoverWatcher { return scene }}
+		limited, endTime := context.WithCancel(t.Context())
+		defer endTime()
+
+		err := recipe.HandOver(limited, Handover{
+			Former: "a", Successor: "b", Limit: UsualHandoverLimit,
+			Move: func(context.Context) error {
+				scene.leader = "b"
+				endTime()
+				return nil
+			},
+			CheckReturn: func(ctx context.Context) error { return ctx.Err() },
+			MoveBack: func(ctx context.Context) error {
+				scene.leader = "a"
+				return ctx.Err()
+			},
+		})
+		if !strings.HasSuffix(fmt.Sprint(err), "tidal has returned the leadership to a, which serves again") {
+			t.Errorf("the handover has ended with %v", err)
+		}
+	})
+}

@@ -52,3 +52,20 @@ func TestHoldIsSplitAtThePromotionAndNotAtPatronisAnswer(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitForASlowerPoolerCountsAsTidalsPartOfTheHold(t *testing.T) {
+	scene, recorded := newHoldScene(t)
+	answerAfter := func(step string, received time.Time) []poolerAnswer {
+		return []poolerAnswer{{received: received, processes: []machine.PoolerProcess{{Hold: machine.HoldWasRouted, Times: timesOfHold(step)}}}}
+	}
+
+	confirmed := time.Now()
+	requested := confirmed.Add(400 * time.Millisecond)
+	held := &heldSwitchover{cluster: recorded}
+	held.times = switchoverTimes{holding: answerAfter("hold", confirmed), requested: requested, promoted: requested.Add(time.Second)}
+	held.reportHolds(answerAfter("end", time.Time{}))
+
+	if len(scene.holds) != 1 || scene.holds[0].TidalMS != 630 || scene.holds[0].RouteMS != 770 {
+		t.Errorf("the holds are %+v, want 630 ms for tidal and 770 ms for the route", scene.holds)
+	}
+}
