@@ -143,6 +143,11 @@ func prepareAccess(s *site) {
 	s.do("access grant shop=writer --table other")
 	s.do("backup create DIR/grants.gz --exclude orders")
 	s.do("access reset shop --yes")
+
+	// The restore would prefer the authority's record of that reset, and so would hurt nobody.
+	records, err := filepath.Glob(filepath.Join(s.dir, "certs", "grants-*"))
+	s.check(err)
+	s.check(os.RemoveAll(records[0]))
 }
 
 func accessChanges() []change {
