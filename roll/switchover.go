@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/roll/clusterview"
@@ -66,6 +67,9 @@ func (r *Runner) awaitNewRoles(ctx context.Context) error {
 	wait := waitOptions{what: "the nodes to serve in their new roles", interruptible: true}
 	err := r.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
 		if successor != "" {
+			if other := r.electedInstead(v); other != "" {
+				return false, "", &TroubleError{Node: successor, Why: fmt.Sprintf("node %s has not taken over, and node %s leads instead", successor, other)}
+			}
 			if fault := checkLeadsIn(v, successor); fault != nil {
 				return false, "", &unobservedError{fmt.Sprintf("node %s: %v", successor, fault)}
 			}
@@ -80,11 +84,28 @@ func (r *Runner) awaitNewRoles(ctx context.Context) error {
 	})
 
 	if trouble, pauses := errors.AsType[*TroubleError](err); pauses {
-		trouble.Hint = "`tidal status` shows more. Mend that node, and `tidal roll resume` looks again; " +
-			"or end this switchover with `tidal roll abort`, and start another"
+		trouble.Hint = "`tidal status` and that node's log show more. Once the chosen node leads and all serve, `tidal roll resume` " +
+			"ends this switchover; otherwise end it with `tidal roll abort`, and start another"
 	}
 	if err == nil && successor != "" {
 		r.emit(Event{Event: "note", Node: successor, Note: "it leads and serves"})
 	}
 	return err
+}
+
+// electedInstead returns the third node that leads the chosen node's group, or "". No wait would change that.
+func (r *Runner) electedInstead(v *clusterview.View) string {
+	chosen, isMember := v.Node(r.Plan.Options.Switchover.To)
+	if !isMember || chosen.Role == clusterview.RoleLeader {
+		return ""
+	}
+
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		isThird := n.Group == chosen.Group && !slices.Contains(r.Plan.Rolled(), n.ID)
+		if isThird && n.Role == clusterview.RoleLeader && n.Ready() {
+			return n.ID
+		}
+	}
+	return ""
 }

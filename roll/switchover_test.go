@@ -2,6 +2,8 @@ package roll_test
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +73,32 @@ func TestRouteThatFailedBeforeAHandoverDoesNotCountAgainstTheSuccessor(t *testin
 		})
 		if !hasHandedOver {
 			t.Errorf("the roll has ended without a handover: %v", err)
+		}
+	})
+}
+
+func TestSwitchoverPausesAtOnceIfAThirdNodeIsElected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeCluster()
+		cluster.view.Kind = clusterview.KindGeneric
+		cluster.view.Quorum = 1
+
+		electC := func(_ context.Context, leader, _ string, _ roll.Hold) error {
+			cluster.mu.Lock()
+			defer cluster.mu.Unlock()
+			cluster.nodeLocked(leader).Role = cluster.nodeLocked("c").Role
+			cluster.nodeLocked("c").Role = clusterview.RoleLeader
+			return nil
+		}
+
+		began := time.Now()
+		options := plans.Options{Switchover: &plans.Switchover{To: "b"}, Only: []string{"a"}, Stall: time.Hour}
+		_, err := cluster.run(t, options, func(r *roll.Runner) {
+			r.Plan.Profile = "patroni"
+			r.System = capableCluster{cluster, roll.Capabilities{SwitchOver: electC}}
+		})
+		if !strings.Contains(fmt.Sprint(err), "node b has not taken over, and node c leads instead") || time.Since(began) > time.Minute {
+			t.Errorf("after %s, the error is %v", time.Since(began), err)
 		}
 	})
 }

@@ -58,7 +58,10 @@ func deferToProfile(v *clusterview.View, q Question, members, budget, count *Che
 	if budget.Level == Block && count.Level != Block {
 		budget.Hint += "; or leave it out with --skip, which leaves the cluster with one copy less during the roll"
 	}
-	if count.Level == Block && !allAreReady(v) {
+	if budget.Level == Block && q.IsSwitchover {
+		budget.Hint = "bring it back, or go ahead without it with --skip"
+	}
+	if count.Level == Block && !allAreReady(v) && !q.IsSwitchover {
 		count.Hint += "; --only restarts a node that is down"
 	}
 

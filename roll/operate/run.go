@@ -34,7 +34,7 @@ func (w *Session) run(ctx context.Context, r api.Roll, p *plans.Plan) (*reports.
 	report, err := w.execute(context.WithoutCancel(ctx), runner)
 	printErr := progress.Finish(p, report, err == nil)
 	if _, isPaused := errors.AsType[*roll.TroubleError](err); isPaused {
-		w.warnOfPausedPoolers(ctx, &r)
+		w.warnOfPausedPoolers(context.WithoutCancel(ctx), &r)
 	}
 	if err != nil {
 		// printErr is not needed here. If the output has failed during the roll, that has paused

@@ -27,6 +27,12 @@ func (c *Cluster) PlanSwitchover(ctx context.Context, v *clusterview.View, o pla
 	if o.Only, err = c.Config.leadersThatHandOver(v, wanted); err != nil {
 		return nil, err
 	}
+	for _, id := range o.Skip {
+		if id == wanted.To || slices.Contains(o.Only, id) {
+			return nil, fault.Usagef("--skip names node %s, which takes part in the switchover", id)
+		}
+	}
+
 	p, err := plans.New(v, o)
 	if err != nil {
 		return nil, fault.WithCode(fault.Usage, err)
@@ -93,11 +99,14 @@ func (c *Config) leadersThatHandOver(v *clusterview.View, wanted plans.Switchove
 		}
 	}
 
+	// A repeated command finds its work done, unless the node that should hand over still leads another group.
+	former, isFormerNamed := v.Node(wanted.From)
 	leadsAlready := isChosen && successor.Role == clusterview.RoleLeader
+	formerStillLeads := isFormerNamed && former.Role == clusterview.RoleLeader
 	switch {
 	case slices.Contains(leaders, wanted.From):
 		return []string{wanted.From}, nil
-	case leadsAlready && (len(leaders) == 0 || wanted.From != ""):
+	case leadsAlready && !formerStillLeads && (len(leaders) == 0 || isFormerNamed):
 		return nil, nil
 	case wanted.From != "" && isChosen:
 		return nil, refuseSwitchover(fmt.Errorf("node %s leads nothing that %s could take over", wanted.From, wanted.To), "`tidal status` shows the roles")
@@ -142,7 +151,7 @@ func (c *Config) switchoverNotes(p *plans.Plan) []string {
 	if len(c.poolers) > 0 {
 		notes = append(notes, c.holdNote())
 	}
-	notes = append(notes, "If the new leader does not serve, the former one takes over again.")
+	notes = append(notes, "If the new leader does not serve, the former one takes over again, provided that the system lets it.")
 	if c.canary.builtIn {
 		notes = append(notes, "Throughout the switchover, a canary "+c.builtInCanaryText()+".")
 	}

@@ -166,6 +166,8 @@ func (s *snapshot) checkReturn(undone switchover) error {
 		return errors.New("its PostgreSQL does not run")
 	case leader.status.Value.actsAsLeader():
 		return s.checkCanTakeOver(former)
+	case s.config.Value.isSynchronous() && !former.entry.isSynchronous():
+		return errors.New("in synchronous mode, Patroni promotes only a synchronous standby, and a leader that is not promoted has none")
 	}
 
 	// A successor that was never promoted has written nothing, and may have no slot from which the former leader could stream.
