@@ -73,7 +73,7 @@ func (w *Session) planChanges(p *plans.Plan, found *pending.Summary) {
 			Name:   checks.Changes,
 			Level:  checks.Block,
 			Detail: "a restart would load what you have not named: " + pending.List(unnamed),
-			Hint:   w.hintForUnnamed(o, unnamed),
+			Hint:   w.hintForUnnamed(unnamed),
 		})
 	}
 	p.Checks = append(p.Checks, w.checkNamedChanges(o, found)...)
@@ -94,7 +94,7 @@ func (w *Session) planChanges(p *plans.Plan, found *pending.Summary) {
 	}
 }
 
-func (w *Session) hintForUnnamed(o *plans.Options, unnamed []pending.Change) string {
+func (w *Session) hintForUnnamed(unnamed []pending.Change) string {
 	// Only `tidal roll` has the flag, so a delivery or `top` sends the operator there.
 	command := w.CommandLine
 	if len(command) == 0 {

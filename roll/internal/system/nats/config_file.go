@@ -51,7 +51,7 @@ func (v *configValue) digest() string {
 }
 
 func inJSON[T string | float64](value T) string {
-	text, _ := json.Marshal(value) // Only an infinite number fails, and that gives another digest.
+	text, _ := json.Marshal(value) //nolint:errchkjson // Only an infinite number fails, and that gives another digest.
 	return string(text)
 }
 

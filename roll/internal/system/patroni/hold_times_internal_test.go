@@ -12,7 +12,7 @@ import (
 
 // timesOfHold returns what a pooler of the holdScene says after a step.
 func timesOfHold(step string) machine.HoldTimes {
-	at := func(milliseconds time.Duration) time.Duration { return time.Hour + milliseconds*time.Millisecond }
+	at := func(milliseconds int) time.Duration { return time.Hour + time.Duration(milliseconds)*time.Millisecond }
 
 	if step == "hold" {
 		return machine.HoldTimes{Began: at(0), Drained: at(100), Reported: at(130)}

@@ -37,8 +37,11 @@ func TestOnlySettingsOutsideOfPatronisOwnFileNeedAName(t *testing.T) {
 		"same": fromFile(auto, "900"), "edited": fromFile(own, "1"), "reset": fromFile(auto, "2"), "removed": fromFile(auto, "1"), "of_patroni": fromFile(own, "1"),
 	}
 	server.lines.Value = []fileSetting{
-		{Name: "edited", Value: "1", File: own}, {Name: "reset", Value: "1", File: own}, {Name: "of_patroni", Value: "2", File: own},
-		{Name: "same", Value: "15min", File: auto}, {Name: "edited", Value: "2", File: auto},
+		{Name: "edited", Value: "1", File: own},
+		{Name: "reset", Value: "1", File: own},
+		{Name: "of_patroni", Value: "2", File: own},
+		{Name: "same", Value: "15min", File: auto},
+		{Name: "edited", Value: "2", File: auto},
 	}
 
 	const want = "of_patroni, by Patroni; edited, removed, reset in " + auto
