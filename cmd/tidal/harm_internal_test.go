@@ -30,6 +30,8 @@ type change struct {
 	hurts        bool   // writes of shop fail, so says must be a warning
 	proof, shows string // a command line, and a regular expression for the effect in its output
 	undo         string // ends the harm
+	// endsQuorum is set if the change takes the quorum away as it is applied, so that its answer may be lost.
+	endsQuorum bool
 }
 
 // walk is a sequence of changes to one cluster.
@@ -54,7 +56,7 @@ func walks() map[string]walk {
 		"rolls":     {(*site).startRoll, rollChanges()},
 		"stolen": {automatic, []change{
 			{line: "certs issuer remove b --compromised", code: 7, says: needsB},
-			{line: "certs remove node/b --yes", says: needsB, hurts: true},
+			{line: "certs remove node/b --yes", says: needsB, hurts: true, endsQuorum: true},
 		}},
 	}
 }
@@ -278,7 +280,12 @@ func (s *site) walk(w walk) {
 // try makes a change, judges it, and returns its output.
 func (s *site) try(c *change) string {
 	s.failures.Store(0)
-	said := s.expect(c.line, c.code, c.says)
+	code, said := s.tidal(c.line)
+	hasLostAnswer := c.endsQuorum && code == 1 && strings.Contains(said, "(outcome-unknown)")
+	if (code != c.code && !hasLostAnswer) || !regexp.MustCompile(c.says).MatchString(said) {
+		s.Fatalf("tidal %.100s: exit code %d, want %d and %q:\n%s", c.line, code, c.code, c.says, said)
+	}
+
 	s.pass(time.Second)
 	if c.proof != "" {
 		if _, shown := s.tidal(c.proof); !regexp.MustCompile(c.shows).MatchString(shown) {
