@@ -111,12 +111,13 @@ func TestErrorCodesAreDocumented(t *testing.T) {
 func TestDocsShowRealCommands(t *testing.T) {
 	root := (&app{}).root()
 	shown := regexp.MustCompile(`(?m)^(?:bin/)?tidal ([^\n#|]*)`)
-	pages, err := filepath.Glob("../../docs/*/*.md")
-	if err != nil {
-		t.Fatal(err)
+	pages := []string{"README.md"}
+	for _, name := range pagesIn(t, "*/*.md", "systems/reference/*.md") {
+		pages = append(pages, "docs/"+name)
 	}
-	for _, page := range append(pages, "../../README.md") {
-		text := fenced(readDoc(t, strings.TrimPrefix(page, "../../")))
+
+	for _, page := range pages {
+		text := fenced(readDoc(t, page))
 		for _, m := range shown.FindAllStringSubmatch(text, -1) {
 			checkShown(t, root, page, m[1])
 		}

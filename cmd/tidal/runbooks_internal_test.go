@@ -33,7 +33,7 @@ func pagesIn(t *testing.T, patterns ...string) []string {
 
 func runbooks(t *testing.T) []string {
 	t.Helper()
-	return pagesIn(t, "deploy/*.md", "operate/*.md", "repair/*.md")
+	return pagesIn(t, "deploy/*.md", "operate/*.md", "repair/*.md", "systems/*.md")
 }
 
 // taskPages returns the pages whose blocks can be pasted.
@@ -100,7 +100,7 @@ func TestBlocksHaveTheSyntaxOfBashAndZsh(t *testing.T) {
 	for _, program := range []string{"bash", "zsh"} {
 		t.Run(program, func(t *testing.T) {
 			rig.Need(t, program)
-			for _, name := range pagesIn(t, "*/*.md") {
+			for _, name := range pagesIn(t, "*/*.md", "systems/reference/*.md") {
 				for _, step := range shellSteps(t, name) {
 					cmd := exec.CommandContext(t.Context(), program, "-n")
 					cmd.Stdin = strings.NewReader(step.Commands)

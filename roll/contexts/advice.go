@@ -64,7 +64,7 @@ func commandFor(code api.Code) string {
 		return "`tidal node list` lists the nodes"
 	case api.CodeRollNotFound:
 		return "`tidal roll history` lists the last rolls of this cluster, and --cluster NAME selects another of `tidal context list`; " +
-			"on another system than tidal, you see the rolls of other operators only in a shared journal: docs/reference/recipes.md#several-operators"
+			"on another system than tidal, you see the rolls of other operators only in a shared journal: docs/systems/reference/recipes.md#several-operators"
 	default:
 		return ""
 	}

@@ -112,7 +112,7 @@ func (e *SilentError) Advice() string {
 
 	switch e.cause {
 	case causeExpiredClient:
-		return "replace that file and its key; `tidal certs renew` does so once tls.clients names it, see docs/reference/certificates.md#clients"
+		return "replace that file and its key; `tidal certs renew` does so once tls.clients names it, see docs/systems/reference/certificates.md#clients"
 	case causeUntrustedServer:
 		return "in the operator's file, set the cluster's ca to the authority that signed the nodes' certificates; " +
 			"with a built-in profile, `tidal context add NAME --force --ca FILE` does that"

@@ -26,13 +26,13 @@ func FolderOfRecipe(t contexts.Target) string {
 }
 
 // signerAdvice is for a cluster of another system that has neither a signer nor an authority of tidal's.
-const signerAdvice = "let tidal renew under your own authority with the recipe's key tls.sign; see docs/operate/certificates.md#name-the-files-and-the-signer"
+const signerAdvice = "let tidal renew under your own authority with the recipe's key tls.sign; see docs/systems/certificates.md#name-the-files-and-the-signer"
 
 // CheckDeliverable checks that the recipe says how to install certificates, and who signs them.
 func (s *System) CheckDeliverable() error {
 	if s.Target.TLS == nil || s.Target.TLS.Install == nil {
 		return fault.WithHint(fault.Usagef("the recipe of cluster %s does not say how to install certificates: it has no tls.install", s.Target.Name),
-			"repeat `tidal context add` with --force, --ca and --set tls_dir=DIR; see docs/operate/certificates.md#name-the-files-and-the-signer")
+			"repeat `tidal context add` with --force, --ca and --set tls_dir=DIR; see docs/systems/certificates.md#name-the-files-and-the-signer")
 	}
 	if err := s.CheckHasAuthority(); err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	referencePage = "docs/reference/certificates.md"
+	referencePage = "docs/systems/reference/certificates.md"
 	nothingIsDue  = "no certificate is due; --all also renews those that are not yet in the last third of their life"
 )
 

@@ -127,7 +127,7 @@ func checkSelection(renewal pki.Renewal, holders []holder) error {
 	slices.Sort(known)
 	if unknown := missingFrom(known, renewal.What); len(unknown) > 0 {
 		err := fault.Usagef("certs renew: the recipe has no certificate %q: want one of %s", unknown[0], strings.Join(slices.Compact(known), ", "))
-		return fault.WithHint(err, "a client's certificate, also tidal's own, needs a table tls.clients.NAME; see docs/reference/certificates.md#clients")
+		return fault.WithHint(err, "a client's certificate, also tidal's own, needs a table tls.clients.NAME; see docs/systems/reference/certificates.md#clients")
 	}
 	return nil
 }

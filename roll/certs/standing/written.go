@@ -151,7 +151,7 @@ func (s *Standing) NoteWritten(written *Written) {
 
 // otherAuthorityAdvice is for a cluster of another system whose certificates may not be tidal's.
 const otherAuthorityAdvice = "If its certificates come from another authority, keep that with the recipe's key tls.sign, or replace it by a rotation, " +
-	"as in docs/reference/certificates.md#move-from-another-authority"
+	"as in docs/systems/reference/certificates.md#move-from-another-authority"
 
 // noteNodeFiles tells the user how to get the report's node certificates onto the nodes.
 func (s *Standing) noteNodeFiles(report pki.Report, written []authority.Holder) {

@@ -35,7 +35,7 @@ start_three_clusters() {
 	start_patroni
 	start_tidal
 	sql 'create table written (id int primary key)'
-	follow operate/patroni.md 'Describe the clusters'
+	follow systems/patroni.md 'Describe the clusters'
 
 	# Debian's packages of etcd and Patroni restart their services themselves. On node-c the administrator forbids that.
 	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$machines/node-c/usr/sbin/policy-rc.d"
@@ -104,7 +104,7 @@ raise_setting() {
 	# The roll begins before the members have noticed the change.
 	await 60 tidal check --cluster pg
 	edit_max_connections 120
-	instead=$quickly under_load follow operate/patroni.md 'Apply a setting'
+	instead=$quickly under_load follow systems/patroni.md 'Apply a setting'
 	all_run_with_max_connections 120
 	await 60 tidal check --cluster pg
 	[[ $(tidal status --cluster pg 2>&1) != *outdated* ]] || fail 'status still calls a node outdated'
@@ -124,7 +124,7 @@ lower_setting() {
 	[[ $(<"$work/report") =~ $procedure ]] || fail 'the roll names no command'
 	on node-a sh -c "PATRONICTL_CONFIG_FILE=/etc/patroni/config.yml ${BASH_REMATCH[1]} --force"
 	await 60 tidal check --cluster pg
-	instead=$quickly under_load follow operate/patroni.md 'Apply a setting'
+	instead=$quickly under_load follow systems/patroni.md 'Apply a setting'
 	all_run_with_max_connections 80
 }
 

@@ -13,7 +13,7 @@ create_machines_with_greetings() {
 }
 
 describe_etcd() {
-	follow operate/etcd.md 'Describe the cluster'
+	follow systems/etcd.md 'Describe the cluster'
 	await 60 tidal check --cluster etcd
 }
 
@@ -138,7 +138,7 @@ refuse_forced_start() {
 	exits 7 'b has --force-new-cluster in the file /etc/default/etcd' tidal roll --cluster etcd --yes
 	sed -i 's/^ETCD_FORCE_NEW/#&/' "$machines/node-b/etc/default/etcd"
 
-	grep '^incarnation = ' "$top/docs/operate/etcd.md" >"$work/probe"
+	grep '^incarnation = ' "$top/docs/systems/etcd.md" >"$work/probe"
 	sed -i "/^profile = /r $work/probe" "$machines/operator/root/.config/tidal/config.toml"
 	sed -i '/^unit = /a http_port = "1"' "$machines/operator/root/.config/tidal/config.toml"
 	keep_report tidal roll --cluster etcd --yes --settle 1s

@@ -21,7 +21,7 @@ patch_behind_pooler() {
 
 	tidal context add pg --profile patroni --node={a=node-a,b=node-b,c=node-c}.example.com
 	await 60 tidal check --cluster pg
-	awk '/^```/ { is_wanted = ($0 == "```toml") } is_wanted && / = /' "$top/docs/operate/poolers.md" >"$work/values"
+	awk '/^```/ { is_wanted = ($0 == "```toml") } is_wanted && / = /' "$top/docs/systems/poolers.md" >"$work/values"
 	sed -i "/^\[clusters.pg.values\]/r $work/values" "$machines/operator/root/.config/tidal/config.toml"
 
 	step 'the plan tries the password of the applications'
@@ -35,7 +35,7 @@ patch_behind_pooler() {
 
 	step 'patch and reboot'
 	for n in node-{a,b,c}; do offer_patch $n 'touch /run/reboot-required'; done
-	instead=$quickly under_load boot_during follow operate/poolers.md 'Roll'
+	instead=$quickly under_load boot_during follow systems/poolers.md 'Roll'
 	rebooted node-{a,b,c}
 
 	through_pooler -c 'select id from written' >"$work/stored"

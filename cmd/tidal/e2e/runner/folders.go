@@ -99,10 +99,13 @@ func assignmentsOfManual() []assignment {
 		{"docs/start docs/develop docs/deploy docs/operate docs/repair", "random backup commands deploy"},
 		{"docs/reference/backups.md", "random backup deploy"},
 		{"docs/reference/certificates.md docs/reference/configuration.md docs/operate/certificates.md", "random interop-certs deploy"},
-		{"docs/reference/rolls.md docs/operate/poolers.md", "random interop interop-pooler deploy"},
-		{"docs/operate/etcd.md docs/operate/patroni.md", "random deploy"},
-		{"docs/operate/nats.md", "random interop-nats"},
-		{"docs/operate/valkey.md", "random interop-valkey"},
+		{"docs/reference/rolls.md docs/systems/poolers.md", "random interop interop-pooler deploy"},
+		{"docs/systems/certificates.md docs/systems/reference/certificates.md", "random interop-certs deploy"},
+		{"docs/systems/start.md docs/systems/switchover.md", "random interop-etcd interop-nats interop-valkey deploy"},
+		{"docs/systems/etcd.md", "random deploy"},
+		{"docs/systems/patroni.md", "random interop-patroni deploy"},
+		{"docs/systems/nats.md", "random interop-nats"},
+		{"docs/systems/valkey.md", "random interop-valkey"},
 		{"docs/reference/limits.md docs/deploy/plan.md", "random load deploy"},
 	}
 }

@@ -122,7 +122,7 @@ func TestChangeRepeatsThePartsOfItsFolder(t *testing.T) {
 		"node/node_test.go":                   "random",
 		"pki/directory.go":                    "random released certs interop-certs",
 		"docs/deploy/servers.md":              "random backup commands deploy",
-		"docs/operate/valkey.md":              "random interop-valkey",
+		"docs/systems/valkey.md":              "random interop-valkey",
 		"README.md":                           "random",
 		"node/DESIGN.md":                      "",
 		"CHANGELOG.md":                        "",

@@ -166,7 +166,7 @@ func (n *node) alarmAboutPrimaries() string {
 	lacksMajority := len(missing) > 0 && len(primaries)-len(missing) <= len(primaries)/2
 	if lacksMajority {
 		return fmt.Sprintf("%s cannot reach %d of the %d primaries, and without most of them no replica takes over by itself; "+
-			"see docs/operate/valkey.md#a-primary-has-failed before you start one", n.ID, len(missing), len(primaries))
+			"see docs/systems/valkey.md#a-primary-has-failed before you start one", n.ID, len(missing), len(primaries))
 	}
 
 	// The flag fail needs the agreement of most primaries. A mere suspicion often passes.

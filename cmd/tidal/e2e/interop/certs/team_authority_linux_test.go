@@ -163,7 +163,7 @@ func (c *certifiedSystem) describe(values ...string) {
 // exampleOnRenewalPage returns the text of the first group of a pattern.
 func exampleOnRenewalPage(t *testing.T, pattern string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../../../docs/operate/certificates.md")
+	page, err := os.ReadFile("../../../../../docs/systems/certificates.md")
 	found := regexp.MustCompile(pattern).FindStringSubmatch(string(page))
 	if found == nil {
 		t.Fatalf("the page has no /%s/: %v", pattern, err)

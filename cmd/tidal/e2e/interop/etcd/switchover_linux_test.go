@@ -58,5 +58,5 @@ func TestEtcdSwitchesOverAndTakesBack(t *testing.T) {
 		Mend:  func(node *foreign.Service) { _ = node.Process().Signal(syscall.SIGCONT) },
 	}
 	switchovers.Check(t)
-	switchovers.ReaderOfPage(t).FollowPage("operate/switchover.md", "Switch over")
+	switchovers.ReaderOfPage(t).FollowPage("systems/switchover.md", "Switch over")
 }

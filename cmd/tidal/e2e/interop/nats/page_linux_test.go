@@ -29,6 +29,6 @@ func TestPageOnNATSCanBeFollowed(t *testing.T) {
 		reader.Changes = append(reader.Changes, "node-"+s.ID+".example.com", s.Host)
 	}
 
-	reader.FollowPage("operate/nats.md", "Describe the cluster")
-	reader.FollowPage("operate/nats.md", "Restart the servers")
+	reader.FollowPage("systems/nats.md", "Describe the cluster")
+	reader.FollowPage("systems/nats.md", "Restart the servers")
 }

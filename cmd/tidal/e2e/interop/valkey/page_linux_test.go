@@ -30,7 +30,7 @@ func TestPageOnValkeyCanBeFollowed(t *testing.T) {
 		Changes: []string{"db1.example.com", hosts[0].address, "db2.example.com", hosts[1].address, "db3.example.com", hosts[2].address},
 	}
 
-	reader.FollowPage("operate/valkey.md", "Describe the cluster")
-	reader.FollowPage("operate/valkey.md", "Restart the nodes")
-	reader.FollowPage("operate/valkey.md", "Patch and reboot the machines")
+	reader.FollowPage("systems/valkey.md", "Describe the cluster")
+	reader.FollowPage("systems/valkey.md", "Restart the nodes")
+	reader.FollowPage("systems/valkey.md", "Patch and reboot the machines")
 }
