@@ -108,18 +108,24 @@ func (a *app) writeHelp(root *cli.App, l *commandLine) error {
 	return err
 }
 
-const rootDescription = "The commands status, check, top, roll and certs also work on etcd, Patroni, NATS and Valkey Cluster. " +
-	"These commands look at an etcd, and change nothing there:\n\n" +
-	"   tidal context add etcd --profile etcd \\\n" +
-	"      --node a=db1 --node b=db2 --node c=db3\n" +
-	"   tidal top --cluster etcd"
+// rootUsage says what tidal is. The README begins with the same words.
+const rootUsage = "a replicated key-value store with built-in tools for certificates, rolling restarts and monitoring, " +
+	"made so that no request fails during a planned change"
+
+const rootDescription = "Make the certificates, run a node on each host, restart the nodes one by one, and watch them:\n\n" +
+	"   tidal certs gen --cluster prod --wildcard '*.db.example.com'\n" +
+	"   tidal serve --config tidal.toml\n" +
+	"   tidal roll --cluster prod\n" +
+	"   tidal top --cluster prod\n\n" +
+	"The commands status, check, top, roll and certs also work on etcd, Patroni, NATS and Valkey Cluster. " +
+	"`tidal help context add` shows how to describe such a cluster."
 
 // root returns the tree of commands.
 func (a *app) root() *cli.App {
 	return &cli.App{
 		Name:                      "tidal",
 		HelpName:                  "tidal",
-		Usage:                     "a replicated key-value store that fails no request while you restart, upgrade or scale it, or replace its certificates",
+		Usage:                     rootUsage,
 		UsageText:                 "tidal COMMAND [flags] [arguments]",
 		Description:               rootDescription,
 		HideVersion:               true,
