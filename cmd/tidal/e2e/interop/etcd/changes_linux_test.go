@@ -22,6 +22,6 @@ func TestRollOfEtcdLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: authorities, Line: foreign.ReadFile(t, otherCertificate), Name: filepath.Base(authorities(c.All[0]))},
 	)
 
-	c.ReaderOfPage(t).FollowPage("systems/etcd.md", "Change a setting")
+	c.ReaderOfPage(t).FollowPage("systems/start.md", "Change a setting")
 	c.ExpectNothingPending(t)
 }

@@ -19,6 +19,6 @@ func TestRollOfNATSLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: func(s *foreign.Service) string { return s.EnvironmentFile }, Line: "GOMEMLIMIT=1MiB", Name: "GOMEMLIMIT"},
 	)
 
-	c.ReaderOfPage(t, "--cluster bus", "--cluster nats").FollowPage("systems/nats.md", "Change a setting")
+	c.ReaderOfPage(t, "--cluster etcd", "--cluster nats", "quota-backend-bytes", "max_payload").FollowPage("systems/start.md", "Change a setting")
 	c.ExpectNothingPending(t)
 }

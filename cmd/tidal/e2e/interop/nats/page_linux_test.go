@@ -23,12 +23,12 @@ func TestPageOnNATSCanBeFollowed(t *testing.T) {
 		T:           t,
 		Docs:        "../../../../../docs",
 		Environment: c.Environment(t),
-		Changes:     []string{"--profile nats", "--profile nats " + ownFlags},
+		Changes:     []string{"--profile nats", "--profile nats " + ownFlags, "--cluster etcd", "--cluster bus"},
 	}
 	for _, s := range c.All {
 		reader.Changes = append(reader.Changes, "node-"+s.ID+".example.com", s.Host)
 	}
 
 	reader.FollowPage("systems/nats.md", "Describe the cluster")
-	reader.FollowPage("systems/nats.md", "Restart the servers")
+	reader.FollowPage("systems/start.md", "Restart the nodes")
 }

@@ -32,6 +32,6 @@ func TestRollOfPatroniLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: c.UnitFile, Line: "LimitNOFILE=100", Name: "LimitNOFILE"},
 	)
 
-	c.ReaderOfPage(t, "--cluster pg", "--cluster patroni", "pg_hba.conf", "max_files_per_process").FollowPage("systems/patroni.md", "Load an edited file")
+	c.ReaderOfPage(t, "--cluster etcd", "--cluster patroni", "quota-backend-bytes", "max_files_per_process").FollowPage("systems/start.md", "Change a setting")
 	c.ExpectNothingPending(t)
 }

@@ -20,7 +20,7 @@ func TestRollOfValkeyLoadsOnlyNamedChanges(t *testing.T) {
 		site.Edit{File: c.UnitFile, Line: "LimitNOFILE=100", Name: "LimitNOFILE"},
 	)
 
-	c.ReaderOfPage(t, "--cluster cache", "--cluster valkey").FollowPage("systems/valkey.md", "Change a setting")
+	c.ReaderOfPage(t, "--cluster etcd", "--cluster valkey", "quota-backend-bytes", "maxmemory").FollowPage("systems/start.md", "Change a setting")
 	c.ExpectNothingPending(t)
 }
 

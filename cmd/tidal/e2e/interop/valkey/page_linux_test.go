@@ -27,10 +27,13 @@ func TestPageOnValkeyCanBeFollowed(t *testing.T) {
 		Docs: "../../../../../docs",
 		Environment: append(harness.Environment(),
 			"TIDAL_CONFIG="+filepath.Join(cluster.Dir, "config.toml"), "PATH="+programs+":"+os.Getenv("PATH"), "REDISCLI_AUTH="+valkeyPassword),
-		Changes: []string{"db1.example.com", hosts[0].address, "db2.example.com", hosts[1].address, "db3.example.com", hosts[2].address},
+		Changes: []string{
+			"db1.example.com", hosts[0].address, "db2.example.com", hosts[1].address, "db3.example.com", hosts[2].address,
+			"--cluster etcd", "--cluster cache",
+		},
 	}
 
 	reader.FollowPage("systems/valkey.md", "Describe the cluster")
-	reader.FollowPage("systems/valkey.md", "Restart the nodes")
+	reader.FollowPage("systems/start.md", "Restart the nodes")
 	reader.FollowPage("systems/valkey.md", "Patch and reboot the machines")
 }
