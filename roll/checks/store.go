@@ -77,8 +77,7 @@ func checkMeta(v *clusterview.View, q Question) Check {
 }
 
 // checkLinks checks that, in each raft group of the stopping nodes, the remaining voters can reach
-// each other. A broken link between any other two remaining nodes gives only a warning. So does a
-// node whose release cannot probe its links.
+// each other. A broken link between any other two remaining nodes gives only a warning.
 func checkLinks(v *clusterview.View, q Question) Check {
 	if v.LinksSkipped {
 		return Check{
