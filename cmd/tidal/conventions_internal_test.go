@@ -69,7 +69,7 @@ func TestHelpGroupsNameExistingCommandsAndBeginWithTheMainOnes(t *testing.T) {
 			}
 		}
 	}
-	mainCommandsFirst := regexp.MustCompile(`(?s)\[arguments\]\n\nDESCRIPTION:\n[^:]*Patroni[^:]*:[^:]*\nMAIN COMMANDS:\n   serve .*\n   roll .*\n   certs .*\n   top .*\nTRY`)
+	mainCommandsFirst := regexp.MustCompile(`(?s)\[arguments\]\n\nDESCRIPTION:\n[^:]*:[^:]*Patroni[^:]*\nMAIN COMMANDS:\n   serve .*\n   roll .*\n   certs .*\n   top .*\nTRY`)
 	if help := said(t, "tidal --help", nil); !mainCommandsFirst.MatchString(help) {
 		t.Errorf("the help does not begin with serve, roll, certs and top:\n%s", help)
 	}

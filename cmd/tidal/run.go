@@ -118,7 +118,7 @@ const rootDescription = "Make the certificates, run a node on each host, restart
 	"   tidal roll --cluster prod\n" +
 	"   tidal top --cluster prod\n\n" +
 	"The commands status, check, top, roll and certs also work on etcd, Patroni, NATS and Valkey Cluster. " +
-	"`tidal help context add` shows how to describe such a cluster."
+	"`tidal context add --help` shows how to describe such a cluster."
 
 // root returns the tree of commands.
 func (a *app) root() *cli.App {
