@@ -4,8 +4,6 @@ import (
 	"context"
 	"path"
 	"strings"
-
-	"tidal/roll/internal/machine"
 )
 
 // This file has what the profiles ask a machine about the folder of a store.
@@ -76,26 +74,4 @@ func (r *Recipe) AskAboutDisk(ctx context.Context, node, folder string) DiskRoom
 		return DiskRoom{Unchecked: []Unchecked{{Question: "whether the successor's disk is full", Why: err}}}
 	}
 	return DiskRoom{Shortage: shortage}
-}
-
-// Machine answers what only the machine of a node knows. Each question is a login over ssh, so a profile asks only if
-// Question.LogsIn is set, and in a handover.
-//
-// An error means that the answer is unknown, for example because the recipe restarts its nodes without ssh, or because
-// sudo permits only that restart. It refuses no stop, and belongs in Effects.Unchecked.
-type Machine interface {
-	ComingVersion(ctx context.Context, programPatterns string, includesUpgrades bool) (string, error)
-	FindSwitch(ctx context.Context, wanted machine.Switch) (place string, _ error)
-	FoldersOfOpenFiles(ctx context.Context, patterns ...string) ([]string, error)
-	FullDisk(ctx context.Context, neededBytes uint64, folders ...string) (description string, _ error)
-	IsInMemory(ctx context.Context, folder string) (bool, error)
-	SettingThatErases(ctx context.Context, folder string) (setting string, _ error)
-}
-
-// Machine returns the machine of a node. It contacts nothing.
-func (r *Recipe) Machine(node string) Machine {
-	if r.MachineOf == nil {
-		return machine.WithoutLogin()
-	}
-	return r.MachineOf(node)
 }

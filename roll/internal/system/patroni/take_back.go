@@ -22,6 +22,8 @@ const unheldHandoverLimit = 30 * time.Second
 const (
 	// orderPatience is the time beyond loop_wait in which a member must have begun a switchover.
 	orderPatience = 3 * time.Second
+	// suspensionMargin allows for the look at the members, and for the withdrawal of an order.
+	suspensionMargin = time.Minute
 )
 
 // handoverOf returns the steps of a switchover without a hold.
@@ -191,21 +193,52 @@ func (c *cluster) switchBack(ctx context.Context, undone switchover) error {
 	}
 
 	loopWait := time.Duration(s.config.Value.LoopWait.number(defaultLoopWait)) * time.Second
-	err := c.switchBackBeforePromotion(ctx, back, loopWait+orderPatience)
+	return c.switchBackBeforePromotion(ctx, back, loopWait+orderPatience)
+}
+
+// startupProcessQuery returns the id of the process that replays the log, or 0.
+const startupProcessQuery = `select to_json(coalesce((select pid from pg_stat_activity where backend_type = 'startup'), 0))`
+
+// switchBackBeforePromotion takes the leadership from a node that is not promoted, and from which nobody may be streaming. Its
+// promotion could end at any moment, and a write that it then took would be lost. So the promotion is suspended first.
+func (c *cluster) switchBackBeforePromotion(ctx context.Context, back switchover, patience time.Duration) error {
+	name := back.leader.name()
+	leadersMachine := c.recipe.Machine(back.leader.id)
+
+	startupPID := selectValue[int](ctx, c.queries, back.leader.server, startupProcessQuery)
+	err := startupPID.Err
 	if err == nil {
-		return nil
+		err = leadersMachine.SuspendPromotion(ctx, startupPID.Value, patience+suspensionMargin)
+	}
+	if err != nil {
+		return fmt.Errorf("a write could be lost, because tidal cannot suspend the promotion of %s: %w", name, err)
 	}
 
-	// Patroni would otherwise carry the order out whenever the promotion ends, when the former leader may lack new writes.
-	if withdrawErr := c.withdrawSwitchover(context.WithoutCancel(ctx), back); withdrawErr != nil {
-		return fmt.Errorf("%w; Patroni may still carry the switchover out, because tidal could not withdraw it: %w", err, withdrawErr)
+	// Only a look after the suspension proves that the node has acknowledged nothing.
+	s := c.observe(ctx, nil)
+	err = s.checkReturn(switchover{leader: back.successor, successor: back.leader})
+	if err == nil && s.leader().status.Value.actsAsLeader() {
+		err = fmt.Errorf("the promotion of %s has ended meanwhile", name)
 	}
+
+	cleaningUp := context.WithoutCancel(ctx)
+	if err == nil {
+		if err = c.requestPromptSwitchover(ctx, back, patience); err == nil {
+			return nil
+		}
+
+		// Patroni would otherwise carry the order out whenever the promotion ends, when the former leader may lack new writes.
+		if withdrawErr := c.withdrawSwitchover(cleaningUp, back); withdrawErr != nil {
+			return fmt.Errorf("%w; Patroni may still carry the switchover out, because tidal could not withdraw it: %w", err, withdrawErr)
+		}
+	}
+
+	_ = leadersMachine.ContinuePromotion(cleaningUp, startupPID.Value) // The suspension also ends by itself.
 	return err
 }
 
-// switchBackBeforePromotion requests a switchover from a leader that is not promoted. It fails as soon as that leader is
-// promoted after all, and if it has not begun its shutdown within patience.
-func (c *cluster) switchBackBeforePromotion(ctx context.Context, back switchover, patience time.Duration) error {
+// requestPromptSwitchover fails if the leader has not begun its shutdown within patience.
+func (c *cluster) requestPromptSwitchover(ctx context.Context, back switchover, patience time.Duration) error {
 	requesting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -222,8 +255,6 @@ func (c *cluster) switchBackBeforePromotion(ctx context.Context, back switchover
 		switch status := c.readStatus(requesting, back.leader.url); {
 		case status.Err == nil && !status.Value.isRunning():
 			return <-answer
-		case status.Value.isPrimary():
-			cancel(fmt.Errorf("the promotion of %s has ended meanwhile", back.leader.name()))
 		case time.Since(began) > patience:
 			cancel(fmt.Errorf("the Patroni of %s does not begin it, perhaps because its script pre_promote still runs", back.leader.name()))
 		}

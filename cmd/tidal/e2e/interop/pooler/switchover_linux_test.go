@@ -77,6 +77,7 @@ func TestKilledSwitchoverLeavesOneLeaderAndNoPoolerPaused(t *testing.T) {
 		{"before-the-switchover", killRollBeforeSwitchover},
 		{"during-the-switchover", killRollDuringSwitchover},
 		{"after-the-switchover", killRollAfterSwitchover},
+		{"interrupted", interruptDuringSwitchover},
 	} {
 		hasPassed := t.Run(each.name, func(t *testing.T) {
 			s := lab.newSwitchoverScene(t, held)
@@ -87,6 +88,28 @@ func TestKilledSwitchoverLeavesOneLeaderAndNoPoolerPaused(t *testing.T) {
 			return
 		}
 	}
+}
+
+// Ctrl-C lets the handover end, so the command must not warn of the poolers.
+func interruptDuringSwitchover(t *testing.T, s *scene) {
+	t.Helper()
+
+	shutdown := s.rollUntilLeaderShutsDown(t)
+	if err := s.roll.process.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	shutdown.letFinish(t)
+
+	output := s.roll.awaitExit(t, foreign.ExitOfPausedRoll)
+	requireNonePaused(t, s.poolers...)
+	for line := range strings.Lines(output) {
+		if strings.Contains(line, "warning") && strings.Contains(line, "pooler") {
+			t.Errorf("a false alarm: %s", line)
+		}
+	}
+
+	s.resumeRoll(t)
+	finishWithoutFailure(t, s.applications)
 }
 
 func (l *laboratory) requireOnlyLeader(t *testing.T, wanted *machine) {
@@ -108,6 +131,7 @@ func TestSuccessorThatBreaksOnceItLeadsIsTakenBack(t *testing.T) {
 		{"route-does-not-follow", switchToNodeThatBalancerAvoids},
 		{"killed-during-the-return", killSwitchoverDuringReturn},
 		{"promotion-hangs-in-a-roll", rollToHangingPromotion},
+		{"promotion-could-end-in-the-return", letPromotionEndDuringReturn},
 		{"read-only-after-the-hold", makeSuccessorReadOnlyAfterHold},
 	} {
 		hasPassed := t.Run(each.name, func(t *testing.T) {
@@ -233,21 +257,52 @@ func makeSuccessorReadOnlyAfterHold(t *testing.T, s *scene) {
 	changeSetting("reset default_transaction_read_only")
 }
 
-// The archive still answers the question for a timeline's history, so tidal's trial of the command passes.
-func rollToHangingPromotion(t *testing.T, s *scene) {
+// hangPromotion returns the file without which the promotion of a replica goes on. The archive still answers the question
+// for a timeline's history, so tidal's trial of the command passes.
+func (l *laboratory) hangPromotion(t *testing.T, replica *machine) (obstacle string) {
 	t.Helper()
 
 	const command = "case %f in *.history) ;; *) while [ -e ../archive-hangs ]; do sleep 0.2; done ;; esac; exit 1"
-	s.lab.setRestoreCommand(t, command)
-	for _, replica := range s.lab.replicas(t) {
-		foreign.WriteFile(t, replica.path("archive-hangs"), "", 0o644)
-		defer os.Remove(replica.path("archive-hangs"))
-	}
+	l.setRestoreCommand(t, command)
+
+	obstacle = replica.path("archive-hangs")
+	foreign.WriteFile(t, obstacle, "", 0o644)
+	t.Cleanup(func() { _ = os.Remove(obstacle) })
+	return obstacle
+}
+
+func rollToHangingPromotion(t *testing.T, s *scene) {
+	t.Helper()
+
+	preferred := s.lab.nodeThatRollPrefers(s.formerLeader)
+	s.lab.hangPromotion(t, preferred)
 
 	s.successor = nil
 	s.startRoll(t)
-	s.awaitReturn(t, s.lab.nodeThatRollPrefers(s.formerLeader), "its promotion waits for its restore_command")
+	s.awaitReturn(t, preferred, "its promotion waits for its restore_command")
 	finishWithoutFailure(t, s.applications)
+}
+
+// The archive answers again just before the successor's shutdown. A promotion then would take writes that nobody else gets.
+func letPromotionEndDuringReturn(t *testing.T, s *scene) {
+	t.Helper()
+
+	s.lab.awaitHealthyCluster(t)
+	obstacle := s.lab.hangPromotion(t, s.successor)
+	const promotedLine = "database system is ready to accept connections"
+	promotionsBefore := strings.Count(mustReadFile(t, s.successor.path("patroni.log")), promotedLine)
+
+	s.startRoll(t)
+	rig.Eventually(t, clusterPatience, func() error { return s.successor.run("pgrep", "--runstates", "T", "--full", "^postgres: .*startup") })
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+
+	s.awaitReturn(t, s.successor, "its promotion waits for its restore_command")
+	finishWithoutFailure(t, s.applications)
+	if strings.Count(mustReadFile(t, s.successor.path("patroni.log")), promotedLine) != promotionsBefore {
+		t.Error("the successor was promoted after tidal's last look")
+	}
 }
 
 // nodeThatRollPrefers returns the first node of the recipe that is not the leader.
