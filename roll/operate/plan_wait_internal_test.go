@@ -1,12 +1,16 @@
 package operate
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"tidal/roll/checks"
+	"tidal/roll/clusterview"
 	"tidal/roll/plans"
+	"tidal/roll/store"
 )
 
 func TestPlanWaitsOnlyForStatesThatMayPass(t *testing.T) {
@@ -35,5 +39,32 @@ func TestPlanWaitsOnlyForStatesThatMayPass(t *testing.T) {
 				t.Errorf("%s: after %s: %+v, %v", name, time.Since(began), p, err)
 			}
 		})
+	}
+}
+
+// interruptedCluster gets an interrupt while it answers the questions of a plan.
+type interruptedCluster struct {
+	storeCluster
+
+	interrupt func()
+}
+
+func (interruptedCluster) View(context.Context) (*clusterview.View, error) {
+	return &clusterview.View{}, nil
+}
+
+func (c interruptedCluster) plan(context.Context, *clusterview.View, plans.Options, *store.Binary) (*plans.Plan, error) {
+	c.interrupt()
+	return &plans.Plan{Checks: []checks.Check{{Level: checks.Block, Detail: "node a does not answer"}}}, nil
+}
+
+func TestInterruptedPlanBlamesNoNode(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	session := &Session{cluster: interruptedCluster{interrupt: interrupt}}
+
+	p, err := session.plan(ctx, plans.Options{Switchover: &plans.Switchover{}}, nil)
+	if p != nil || !errors.Is(err, context.Canceled) {
+		t.Errorf("the plan is %+v, and the error is %v", p, err)
 	}
 }

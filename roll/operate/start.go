@@ -138,7 +138,13 @@ func (w *Session) plan(ctx context.Context, o plans.Options, b *store.Binary) (*
 	if err != nil {
 		return nil, fmt.Errorf("get the state of the cluster: %w", err)
 	}
-	return w.planFromView(ctx, v, o, b)
+
+	// After an interrupt every question fails, so the plan would blame a healthy cluster.
+	p, err := w.planFromView(ctx, v, o, b)
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("make the plan: %w", ctx.Err())
+	}
+	return p, err
 }
 
 // planFromView makes a plan from the view v. If the roll reboots machines, the plan also covers the
