@@ -1,7 +1,9 @@
 package patroni_test
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -56,4 +58,28 @@ func TestRollOfPatroniComparesSettingsLoginsAndPoolers(t *testing.T) {
 		s.Argv = slices.Concat([]string{"sh", "-c", edit, filepath.Join(c.Dir, s.ID)}, s.Argv)
 	}
 	c.CheckRollPausesAtFirstNode(t, "work_mem", "the access of shop to the database orders (no pg_hba.conf entry")
+}
+
+func TestMinorUpgradeOfPostgreSQLPausesForNoSetting(t *testing.T) {
+	formerPrograms := rig.Foreign(t, "postgresql-18.3")
+	newPrograms := rig.Foreign(t, "postgresql-18")
+
+	// A link stands in for the folder whose programs a package replaces.
+	folder, err := os.MkdirTemp("", "tidal-postgres-") //nolint:usetesting // The user postgres cannot enter t.TempDir.
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(folder) })
+	installed := filepath.Join(folder, "bin")
+	if err = errors.Join(os.Chmod(folder, 0o755), os.Symlink(formerPrograms, installed)); err != nil {
+		t.Fatal(err)
+	}
+
+	c := site.StartPatroniWith(t, installed)
+	c.DescribeWithLogin(t, "patroni", "--set", "client_user=postgres")
+
+	if err = errors.Join(os.Remove(installed), os.Symlink(newPrograms, installed)); err != nil {
+		t.Fatal(err)
+	}
+	c.CheckBusyUpgradeToInstalled(t, filepath.Join(newPrograms, "postgres"), "settings")
 }

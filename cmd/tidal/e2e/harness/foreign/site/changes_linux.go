@@ -15,6 +15,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/roll/checks"
 	"tidal/roll/plans"
 )
@@ -75,8 +76,8 @@ func (e Edit) apply(t *testing.T, c *Cluster) (undo func()) {
 	}
 }
 
-// CheckChanges rolls a healthy cluster while a tool rewrites its files, and then makes an intended edit. Beside each of the
-// forgotten edits, the command for the intended one must stop no node. DescribeUnits must have been called.
+// CheckChanges rolls a healthy, busy cluster while a tool rewrites its files, and then makes an intended edit. Beside each of
+// the forgotten edits, the command for the intended one must stop no node. DescribeUnits must have been called.
 func (c *Cluster) CheckChanges(t *testing.T, profile string, intended Edit, forgotten ...Edit) {
 	t.Helper()
 	c.ShareSSHConnections(t)
@@ -84,7 +85,11 @@ func (c *Cluster) CheckChanges(t *testing.T, profile string, intended Edit, forg
 	c.AwaitPlan(t)
 
 	stopRewriting := c.rewriteFiles(t, append([]Edit{intended}, forgotten...))
-	c.Roll(t, "--settle", "1s")
+	c.UnderLoad(t, func() {
+		for range tier.Pick(t, 1, 1, 10) {
+			c.Roll(t, "--settle", "1s")
+		}
+	})
 	c.ExpectNothingPending(t)
 	stopRewriting()
 

@@ -43,15 +43,21 @@ func (c *Cluster) CheckBusyRollCompares(t *testing.T, texts ...string) {
 // CheckBusyUpgradeCompares is like CheckBusyRollCompares, but each server starts another program.
 func (c *Cluster) CheckBusyUpgradeCompares(t *testing.T, program string, texts ...string) {
 	t.Helper()
+	for _, s := range c.All {
+		s.Argv = append([]string{program}, s.Argv[1:]...)
+	}
+	c.CheckBusyUpgradeToInstalled(t, program, texts...)
+}
+
+// CheckBusyUpgradeToInstalled is like CheckBusyUpgradeCompares, for servers that find the new program by themselves.
+func (c *Cluster) CheckBusyUpgradeToInstalled(t *testing.T, program string, texts ...string) {
+	t.Helper()
 	banner, err := exec.CommandContext(t.Context(), program, "--version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(string(banner))
 
-	for _, s := range c.All {
-		s.Argv = append([]string{program}, s.Argv[1:]...)
-	}
+	version := regexp.MustCompile(`\d+(\.\d+)+`).FindString(string(banner))
 	c.checkBusyRoll(t, []string{"--upgrade-to", version}, append(texts, "as expected"))
 }
 

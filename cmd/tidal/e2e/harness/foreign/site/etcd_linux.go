@@ -22,7 +22,12 @@ import (
 // StartEtcd starts three members with mutual TLS.
 func StartEtcd(t *testing.T) *Cluster {
 	t.Helper()
-	bin := rig.Foreign(t, "etcd")
+	return StartEtcdProgram(t, rig.Foreign(t, "etcd"))
+}
+
+// StartEtcdProgram is like StartEtcd, for any version.
+func StartEtcdProgram(t *testing.T, bin string) *Cluster {
+	t.Helper()
 	c, ports := NewMachines(t, "etcd", 3), foreign.ReservePorts(t, 2)
 	var members []string
 	for _, s := range c.All {

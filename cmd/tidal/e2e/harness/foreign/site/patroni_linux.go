@@ -67,11 +67,19 @@ func PatroniNode(t *testing.T, s *foreign.Service, home, apiPort, postgresPort s
 // StartPatroni starts three nodes with mutual TLS for the API and for PostgreSQL.
 func StartPatroni(t *testing.T) *Cluster {
 	t.Helper()
+	return StartPatroniWith(t, foreign.PostgresPrograms(t))
+}
+
+// StartPatroniWith is like StartPatroni, for the folder of any PostgreSQL's programs.
+func StartPatroniWith(t *testing.T, postgresPrograms string) *Cluster {
+	t.Helper()
 	store := serverconfig.Section{"host": foreign.StartPatroniStore(t)}
 	c, ports := NewMachines(t, "patroni", 3), foreign.ReservePorts(t, 2)
 	for _, s := range c.All {
 		home := foreign.PatroniHome(t, c.Services, s)
-		c.LaunchPatroni(t, s, foreign.Tool(t, "patroni"), PatroniNode(t, s, home, ports[0], ports[1], store))
+		node := PatroniNode(t, s, home, ports[0], ports[1], store)
+		node.Programs = postgresPrograms
+		c.LaunchPatroni(t, s, foreign.Tool(t, "patroni"), node)
 	}
 	c.TLSDir = filepath.Join(c.Dir, "{node}")
 	system := &Cluster{
