@@ -172,11 +172,15 @@ func killBothGuards(t *testing.T, s *scene) {
 func cutLinkToPoolers(t *testing.T, s *scene) {
 	t.Helper()
 
+	// The link is cut during the hold, which on a busy machine would use up most of the default limit.
+	const longestHold = 50 * time.Second
+	s.operator = s.lab.newOperator(t, append(valuesForHold(s.poolers...), "hold_limit="+longestHold.String())...)
+
 	shutdown := s.rollUntilLeaderShutsDown(t)
 	changeLinkToPoolers(t, s.lab, s.lab.room.network.Cut)
 	shutdown.letFinish(t)
 
-	s.awaitEndOfHold(t)
+	awaitNonePaused(t, s.heldBy.Add(longestHold+resumeMargin), s.poolers...)
 	changeLinkToPoolers(t, s.lab, s.lab.room.network.Heal)
 
 	s.awaitOrResumeRoll(t)

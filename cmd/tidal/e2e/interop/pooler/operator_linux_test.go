@@ -41,7 +41,7 @@ func (l *laboratory) newOperator(t *testing.T, values ...string) *operator {
 
 	args := []string{
 		"context", "add", "pg", "--profile", "patroni", "--ca", l.trustBundlePath(), "--set", "scheme=http",
-		"--command", "{ssh} service-manager restart patroni",
+		"--set", "ssh=ssh {host}", "--command", "{ssh} service-manager restart patroni",
 	}
 	for _, node := range l.nodes {
 		args = append(args, "--node", node.name+"="+node.host)
