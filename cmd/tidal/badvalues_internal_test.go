@@ -30,8 +30,7 @@ func goodLines() map[string]string {
 		"cluster create": "new a=127.0.0.1", "cluster reclaim": "new a=127.0.0.1", "node add": "d=127.0.0.1",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
 		"roll": "--yes", "roll status": "", "roll watch": "", "roll pause": "", "roll resume": "", "roll abort": "",
-		"roll init":     "--profile=etcd --node=a=a --node=b=b --node=c=c",
-		"roll rollback": "--yes", "roll stage": "--binary=text", "roll history": "", "roll show": "1", "roll unlock": "--yes",
+		"roll rollback": "--yes", "roll stage": "--binary=text", "roll history": "", "roll show": "1",
 		"certs gen": "--dir=new --cluster=prod --node=a", "certs ca init": "--dir=new --cluster=prod",
 		"certs issue node": "b --dir=certs", "certs issue client": "app=reader --dir=certs",
 		"certs csr": "--dir=new --cluster=prod --node=b", "certs sign": "text --dir=certs --node=b", "certs renew": "--dir=certs",
@@ -186,7 +185,7 @@ func badValues() map[string][]wrong {
 		"--change":              text,
 		"--allow-data-loss":     text,
 		"--allow-config-change": text,
-		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"), "roll init --shares-hosts": text, "roll init --append": text,
+		"--if":                  text, "--shares-hosts": each("--shares-hosts goes with", "etcd"),
 		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
 		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "certs", says: "certs", code: fault.Config}},
@@ -195,14 +194,6 @@ func badValues() map[string][]wrong {
 		"--hook-before-handover": text,
 		"--hook-after-handover":  text,
 		"--plan":                 {{value: "nowhere", says: "nowhere", code: fault.Config}, {value: "text", says: "text is not a plan", code: fault.Config}}, "--out": text,
-
-		"roll init --profile": each("there is no profile", "redis", "Etcd", "file"), "roll init --cluster": names,
-		"roll init --node": each("node", "a", "A=h", "a=", "a=h;id", "a=$(id)", "a=-oProxyCommand=x", "a=h\"\n", "a=https://h", "a=:::1", "a=h:0", "a=h:x"),
-		"roll init --set":  each("value", "colour=red", "port=0", "port=1;id", "scheme=ftp", "http_port=0", "pg_sslmode=require"), "roll init --secret": each("not the name of an environment variable", "pass word", "A=b"),
-		"roll init --unit": each("the unit", "a b", "a;id", "-a"), "roll init --statefulset": each("not a pod of", "s"),
-		"roll init --command":   append(each("has the placeholder {hots}", "ssh {hots}"), each("not UTF-8", "\xff")...),
-		"roll init --namespace": each("go with --statefulset", "n"), "roll init --kube-context": each("go with --statefulset", "k"),
-		"roll init --ca": text, "roll init --cert": each("needs --ca", "text"), "roll init --key": each("needs --ca", "text"),
 
 		"context add --profile":      each("--endpoint and --profile exclude each other", "etcd"),
 		"context add --node":         each("a node such as a=h goes with --profile", "a=h"),
@@ -275,6 +266,7 @@ func badArguments() []badLine {
 			badLine{line: called + " t " + long + more, says: "16385 bytes"},
 		)
 	}
+	lines = append(lines, badRecipes()...)
 	for _, called := range []string{"node drain", "node undrain", "node restart", "node replace --yes", "node remove", "certs reload"} {
 		for _, name := range []string{"''", "B", "b_", "../b", strings.Repeat("b", 64)} {
 			lines = append(lines, badLine{line: called + " " + name, says: "node id"})
@@ -303,6 +295,29 @@ func badArguments() []badLine {
 		badLine{line: "-x", says: "unknown flag -x"}, badLine{line: "--xy=z", says: "unknown flag --xy"},
 		badLine{line: "version --output", says: "needs a value"}, badLine{line: "completion tcsh", says: "no command `tidal completion tcsh`"},
 	)
+}
+
+// badRecipes returns command lines that describe another system with one invalid flag.
+func badRecipes() []badLine {
+	const valid = "context add db --profile=etcd --node=x=x --node=y=y --node=z=z "
+	var lines []badLine
+	for says, flags := range map[string][]string{
+		"node":  {"--node=a", "--node=A=h", "--node=a=", "--node=a=h;id", "--node=a=$(id)", "--node=a=-oProxyCommand=x", "--node=a=h\"", "--node=a=https://h", "--node=a=:::1", "--node=a=h:0", "--node=a=h:x"},
+		"value": {"--set=colour=red", "--set=port=0", "--set=port=1;id", "--set=scheme=ftp", "--set=http_port=0", "--set=pg_sslmode=require"},
+		"not the name of an environment variable": {"--secret=pass-word", "--secret=A=b"},
+		"the unit":                   {"--unit=a;id", "--unit=-a"},
+		"not a pod of":               {"--statefulset=s"},
+		"has the placeholder {hots}": {"--command={hots}"},
+		"not UTF-8":                  {"--command=\xff"},
+		"go with --statefulset":      {"--namespace=n", "--kube-context=k"},
+		"needs --ca":                 {"--cert=text", "--key=text"},
+		"exclude each other":         {"--statefulset=s --command=reboot-ssh"},
+	} {
+		for _, flag := range flags {
+			lines = append(lines, badLine{line: valid + flag, says: says})
+		}
+	}
+	return lines
 }
 
 // badTogether are flags that exclude one another, or need one another.
@@ -378,6 +393,9 @@ func badTogether() []badLine {
 		{line: "context add pg --profile=redis", says: "there is no profile"},
 		{line: "context add db --profile=etcd --node=a=h --node=b=h", says: "its own port"},
 		{line: "context add pg --profile=patroni --node=a=a --node=b=b --cluster-id=12", says: "--cluster-id and --profile exclude each other"},
+		{line: "roll abort --reason=gone", says: "--reason goes with --force"},
+		{line: "roll init", says: "tidal context add NAME --profile"},
+		{line: "roll unlock", says: "tidal roll abort --force"},
 		{line: "roll stage", says: "--binary is missing"},
 		{line: "tables replicas t 0", says: "want 1 to 7"},
 		{line: "tables replicas t three", says: `N is "three"`},

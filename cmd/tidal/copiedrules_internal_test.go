@@ -33,7 +33,7 @@ func newRecipeFile(t *testing.T, text string) recipeFile {
 	return recipeFile{t: t, path: path}
 }
 
-// releasedRecipe returns a file that `tidal roll init` of a release has printed.
+// releasedRecipe returns a file that a release has generated.
 func releasedRecipe(t *testing.T, release, fileName string) string {
 	t.Helper()
 	archive, err := zip.OpenReader(filepath.Join("testdata", "released", release, "recipes.zip"))

@@ -92,7 +92,7 @@ func TestSafeDrainWaitsForARollAndForTheClaimOfADeadCaller(t *testing.T) {
 		s.expect("node drain z --safe", 1, "no node z")
 		s.startRoll()
 		s.expect("node drain a --safe --timeout 5s", 6, "roll 1 is running")
-		s.do("roll unlock --reason gone --yes")
+		s.do("roll abort --force --reason gone --yes")
 		s.do("node drain a --safe --ttl 10s")
 		s.expect("node drain b --safe --timeout 5s", 6, "not ready: a")
 		s.do("node drain b --safe")

@@ -186,17 +186,12 @@ func clusterExamples() map[string][]string {
 			"tidal switchover --cluster pg --dry-run",
 			"tidal switchover --cluster valkey --from a",
 		},
-		"tidal roll init": {
-			"tidal roll init --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key >etcd.toml",
-			"tidal roll init --profile patroni --statefulset pg --namespace db --node pg-0=pg-0.pg.db.svc --node pg-1=pg-1.pg.db.svc",
-			"tidal roll init --profile valkey --node a=db1:7000 --node b=db2:7000 --secret REDISCLI_AUTH --command 'ssh {host} docker restart valkey'",
-		},
 		"tidal roll resume":   {"tidal roll resume"},
 		"tidal roll rollback": {"tidal roll rollback"},
 		"tidal roll stage":    {"tidal roll stage --binary ./tidal-new"},
 		"tidal roll history":  {"tidal roll history"},
 		"tidal roll show":     {"tidal roll show 7"},
-		"tidal roll unlock":   {"tidal roll unlock --reason 'operator unreachable'"},
+		"tidal roll abort":    {"tidal roll abort", "tidal roll abort --force --reason 'node c is gone for good'"},
 	}
 }
 
@@ -217,6 +212,8 @@ func setupExamples() map[string][]string {
 			"tidal context add local --endpoint http://127.0.0.1:8433 --use",
 			"tidal context add pg --profile patroni --node a=db-a --node b=db-b --node c=db-c --secret PATRONI_AUTH",
 			"tidal context add etcd --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key",
+			"tidal context add pg --profile patroni --statefulset pg --namespace db --node pg-0=pg-0.pg.db.svc --node pg-1=pg-1.pg.db.svc",
+			"tidal context add cache --profile valkey --node a=db1:7000 --node b=db2:7000 --secret REDISCLI_AUTH --command 'ssh {host} docker restart valkey'",
 			"tidal context add pg --profile patroni --force",
 		},
 		"tidal context list":   {"tidal context list"},

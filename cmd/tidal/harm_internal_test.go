@@ -205,7 +205,7 @@ func rollChanges() []change {
 		{line: "roll --yes", code: 9, says: "ann"},
 		{line: "roll resume --force", code: 8, says: "blocks node b"},
 		{line: "roll abort", proof: "roll history", shows: "aborted"},
-		{line: "roll unlock --reason gone --yes", code: 1, says: "aborted"},
+		{line: "roll abort --force --reason gone --yes", code: 1, says: "aborted"},
 		{line: "roll --only b --yes", code: 7, says: "would keep 1 of its 3 voters"},
 		{line: "switchover --to b --yes", code: 2, says: "no single leader"},
 		{line: "roll rollback --yes", code: 7, says: "nothing to roll back"},
@@ -312,7 +312,7 @@ func (s *site) try(c *change) string {
 const leavesClustersAlone = `serve, proxy, dev, dev status, dev stop, status, clients, events, top, check, wait ready, wait caught-up, version,
 	tables list, tables show, tables usage, tables check, rows get, rows show, rows list, rows watch, rows log, leases list, leases show, leases locks,
 	access list, node list, cluster level, backup keygen, backup run, backup status, backup create, backup list, backup verify,
-	roll init, roll status, roll watch, roll history, roll show, certs enrolled, certs issuer list, certs names list, certs gen, certs ca init,
+	roll status, roll watch, roll history, roll show, certs enrolled, certs issuer list, certs names list, certs gen, certs ca init,
 	certs issue node, certs issue client, certs csr, certs sign, certs check, certs confirm, certs bundle show, certs bundle add, certs bundle remove,
 	certs export k8s, certs export pem, certs export pkcs12, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
 	config example, config check, config explain, debug bundle, debug identity, debug state, debug log, completion bash, completion zsh, completion fish`

@@ -40,6 +40,57 @@ func groupsOf(called string) []commandGroup {
 	return nil
 }
 
+// flagGroup is a part of a long list of flags.
+type flagGroup struct {
+	title string
+	names string // separated by spaces
+}
+
+// flagGroupsOf returns the groups that follow the general options in the help of a command.
+func flagGroupsOf(called string) []flagGroup {
+	if called != "tidal roll" && called != "tidal roll rollback" {
+		return nil
+	}
+	return []flagGroup{
+		{"UPGRADES", "binary upgrade-to trial rollback-on-failure"},
+		{"WHAT THE ROLL MAY ACCEPT", "max-refusals change allow-config-change allow-unavailable disposable"},
+		{"RESTARTS BY COMMAND, AND REBOOTS", "driver command if shares-hosts stop-unchecked"},
+		{"HOOKS", "hook-before hook-after hook-undo"},
+		{"ONLY FOR OTHER SYSTEMS, SUCH AS ETCD OR PATRONI", "allow-data-loss hook-before-handover hook-after-handover"},
+		{"THE CLUSTER", strings.Join(console.FlagNames(console.ConnectFlags()), " ")},
+	}
+}
+
+// helpSection is a list of flags under its heading.
+type helpSection struct {
+	title   string
+	entries []helpEntry
+}
+
+// groupFlags sorts flags into their groups. Those that no group names come first.
+func groupFlags(called string, flags []cli.Flag) []helpSection {
+	left := slices.Clone(flags)
+	var groups []helpSection
+	for _, group := range flagGroupsOf(called) {
+		section := helpSection{title: group.title}
+		for name := range strings.FieldsSeq(group.names) {
+			at := slices.IndexFunc(left, func(f cli.Flag) bool { return f.Names()[0] == name })
+			if at >= 0 {
+				section.entries = append(section.entries, flagHelp(left[at]))
+				left = slices.Delete(left, at, at+1)
+			}
+		}
+		groups = append(groups, section)
+	}
+
+	general := helpSection{title: "OPTIONS"}
+	for _, f := range left {
+		general.entries = append(general.entries, flagHelp(f))
+	}
+	general.entries = append(general.entries, helpEntry{"--help, -h", "show help"})
+	return slices.Insert(groups, 0, general)
+}
+
 // helpOf returns the help page of a command.
 func helpOf(called string, c *cli.Command) string {
 	var sections []string
@@ -59,12 +110,9 @@ func helpOf(called string, c *cli.Command) string {
 		addSection(group.title, wrapEntries(commands))
 	}
 
-	var flags []helpEntry
-	for _, f := range c.VisibleFlags() {
-		flags = append(flags, flagHelp(f))
+	for _, group := range groupFlags(called, c.VisibleFlags()) {
+		addSection(group.title, wrapEntries(group.entries))
 	}
-	flags = append(flags, helpEntry{"--help, -h", "show help"})
-	addSection("OPTIONS", wrapEntries(flags))
 
 	var wrappedExamples []string
 	for _, example := range helpExamples(called, c) {

@@ -40,6 +40,29 @@ func TestHelpOfMainCommandsEndsWithValidExamples(t *testing.T) {
 	}
 }
 
+func TestHelpOfRollSetsTheFlagsForOtherSystemsApart(t *testing.T) {
+	help := said(t, "tidal roll --help", nil)
+	before, rest, _ := strings.Cut(help, "\nONLY FOR OTHER SYSTEMS")
+	section, _, _ := strings.Cut(rest, "\n\n")
+
+	listedFlags := regexp.MustCompile(`(?m)^   --[a-z-]+`)
+	got := strings.Fields(strings.Join(listedFlags.FindAllString(section, -1), " "))
+	want := []string{"--allow-data-loss", "--hook-before-handover", "--hook-after-handover"}
+	if !slices.Equal(got, want) || strings.Contains(before, "another system hands over") {
+		t.Errorf("the flags for other systems are %q, want %q, and only there:\n%s", got, want, help)
+	}
+
+	// A group must not outlive a flag that it names.
+	known := console.FlagNames(find((&app{}).root().Commands, "roll").Flags)
+	for _, group := range flagGroupsOf("tidal roll") {
+		for name := range strings.FieldsSeq(group.names) {
+			if !slices.Contains(known, name) {
+				t.Errorf("the group %s names --%s, which tidal roll lacks", group.title, name)
+			}
+		}
+	}
+}
+
 func TestEveryHelpPageFitsEightyColumnsAndLosesNoWord(t *testing.T) {
 	oneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	check := func(called string, c *cli.Command) {

@@ -216,7 +216,7 @@ func (w *Session) undo(ctx context.Context, r api.Roll) error {
 		return err
 	}
 
-	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll unlock` ends the roll without an undrain"
+	const abortAgain = "then run `tidal roll abort` again. If a node is gone for good, `tidal roll abort --force` ends the roll without an undrain"
 	stillDrained := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status = api.RollAborted
 	r.Why = "asked for by " + by
@@ -290,17 +290,17 @@ func (w *Session) releaseClaims(ctx context.Context, r *api.Roll, by string) []s
 	return stillDrained
 }
 
-// Unlock ends the open roll in any state, after a confirmation. reason is a text for the history, or "".
-// It returns the roll if that has ended, even with an error about a neighbour.
+// Unlock is `tidal roll abort --force`: it ends the open roll in any state, after a confirmation. reason is a text for the
+// history, or "". It returns the roll if that has ended, even with an error about a neighbour.
 func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) {
-	r, err := w.findOpenRoll(ctx, "unlock")
+	r, err := w.findOpenRoll(ctx, "abort")
 	if err != nil {
 		return nil, err
 	}
 
 	what := fmt.Sprintf("Roll %d of %s (%s) ends in its current state, and its operator loses the lock.", r.ID, r.By, r.Status)
 	if failure := w.cluster.binaryFailure(ctx, &r); failure != "" {
-		w.Display.Notef("warning: unlike `tidal roll abort`, this makes the nodes install the binary that they run on trial, although %s", failure)
+		w.Display.Notef("warning: unlike an abort without --force, this makes the nodes install the binary that they run on trial, although %s", failure)
 	}
 	w.warnOfHooksNotUndone(&r)
 	if err = w.Display.Confirm(what, strconv.FormatUint(r.ID, 10)); err != nil {
@@ -315,7 +315,7 @@ func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) 
 	// The plan names the neighbours that must be unlocked too, so keep the roll as it was read.
 	withPlan := r
 	if r, err = w.Journal.ChangeRoll(ctx, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {
-		return nil, lockError(fmt.Errorf("unlock: %w", err))
+		return nil, lockError(fmt.Errorf("abort roll %d: %w", withPlan.ID, err))
 	}
 
 	err = w.endParts(ctx, &withPlan, func(n *Session, part api.Roll) error {
@@ -327,7 +327,7 @@ func (w *Session) Unlock(ctx context.Context, reason string) (*api.Roll, error) 
 	})
 	if err != nil {
 		err = fault.WithCode(fault.Failed, fmt.Errorf("a cluster on the same machines may still be locked: %w", err))
-		err = fault.WithHint(err, "run `tidal roll unlock` with that cluster too")
+		err = fault.WithHint(err, "run `tidal roll abort --force` with that cluster too")
 	}
 
 	w.Display.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)

@@ -96,7 +96,7 @@ func (w *Session) undoHooks(ctx context.Context, r *api.Roll) []string {
 	return failed
 }
 
-// warnOfHooksNotUndone names the nodes for which an unlock, which runs no hook, leaves out the hook undo.
+// warnOfHooksNotUndone names the nodes for which a forced abort, which runs no hook, leaves out the hook undo.
 func (w *Session) warnOfHooksNotUndone(r *api.Roll) {
 	for i := range r.Nodes {
 		if n := &r.Nodes[i]; roll.AwaitsUndo(n) {

@@ -176,7 +176,7 @@ func refusePart(verb string, r *api.Roll) error {
 		return nil
 	}
 	err := fmt.Errorf("roll %d is a part of roll %d of cluster %s, which reboots the shared machines", r.ID, p.PartOf.Roll, p.PartOf.Cluster)
-	hint := fmt.Sprintf("tidal roll %s --cluster %s; if that roll is gone, `tidal roll unlock` releases this cluster", verb, shelltext.Quote(p.PartOf.Cluster))
+	hint := fmt.Sprintf("tidal roll %s --cluster %s; if that roll is gone, `tidal roll abort --force` releases this cluster", verb, shelltext.Quote(p.PartOf.Cluster))
 	return fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 }
 

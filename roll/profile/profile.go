@@ -277,9 +277,7 @@ func quoteAll(texts []string) string {
 
 // Recipe is a valid recipe for one cluster.
 type Recipe struct {
-	// File is a complete operator's file that has only this cluster.
-	File string
-	// Sections is the part of File that describes the cluster. It begins with [clusters.NAME].
+	// Sections is the part of an operator's file that describes the cluster. It begins with [clusters.NAME].
 	Sections string
 	// Context is the content of Sections.
 	Context contexts.ClusterContext
@@ -306,7 +304,7 @@ func RecipeOf(cluster Cluster) (Recipe, error) {
 
 	const heading = "[clusters."
 	_, afterHeading, _ := strings.Cut(text, "\n"+heading)
-	written := Recipe{File: text, Sections: heading + afterHeading, Context: context}
+	written := Recipe{Sections: heading + afterHeading, Context: context}
 
 	if check := conf.CheckRestart(); check.Level == checks.Block {
 		written.WhyNoRoll = "you can look at this cluster, but a roll will refuse it: " + check.Detail + "; " + check.Hint

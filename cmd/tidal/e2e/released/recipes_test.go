@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -29,9 +28,6 @@ var recipeHosts = []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
 // tlsRecipeSuffix ends the name of a recorded recipe with TLS. Release 0.5.0 has recorded none.
 const tlsRecipeSuffix = "-tls.toml"
 
-// addedRecipeMark follows the profile in the name of a recipe that `tidal context add` has written.
-const addedRecipeMark = "-added"
-
 // recipePlan is the part of a plan that shows how a release has understood a recipe.
 type recipePlan struct {
 	Options struct {
@@ -47,56 +43,28 @@ type recipePlan struct {
 	ValuesByNode map[string]map[string]string `json:"values_by_node,omitempty"`
 }
 
-// recordRecipes records the files that `tidal roll init` and `tidal context add` write for each profile, with and
-// without TLS, and the plan that the release makes from each file.
+// recordRecipes records the file that `tidal context add` writes for each profile, with and without TLS, and the plan
+// that the release makes from each file.
 func recordRecipes(t *testing.T, into string) {
 	t.Helper()
 	dir := t.TempDir()
+	nodeFlags := []string{"--node", "a=" + recipeHosts[0], "--node", "b=" + recipeHosts[1], "--node", "c=" + recipeHosts[2]}
 	tlsFlags := harness.Certs(recordedFolder).Client("admin").Flags()
 
-	for _, name := range systems.Names() {
-		for stem, writeRecipe := range map[string]func(t *testing.T, path string, flags []string){
-			name:                   writeRecipeWithRollInit,
-			name + addedRecipeMark: writeRecipeWithContextAdd,
-		} {
-			plain := filepath.Join(dir, stem+".toml")
-			writeRecipe(t, plain, recipeFlags(name))
-			writeJSON(t, plain+".plan", planFromBuiltInProfile(t, plain))
+	record := func(path, profileName string, flags []string) {
+		text := rig.Recipe(t, rig.Binary(t), profileName, flags...)
+		must(t, os.WriteFile(path, []byte(text), 0o600))
+		writeJSON(t, path+".plan", planFromBuiltInProfile(t, path))
+	}
 
-			withTLS := filepath.Join(dir, stem+tlsRecipeSuffix)
-			writeRecipe(t, withTLS, append(recipeFlags(name), tlsFlags...))
-			writeJSON(t, withTLS+".plan", planFromBuiltInProfile(t, withTLS))
-			writeJSON(t, withTLS+".delivery", deliverySettingsOf(t, withTLS))
-		}
+	for _, name := range systems.Names() {
+		record(filepath.Join(dir, name+".toml"), name, nodeFlags)
+
+		withTLS := filepath.Join(dir, name+tlsRecipeSuffix)
+		record(withTLS, name, slices.Concat(nodeFlags, tlsFlags))
+		writeJSON(t, withTLS+".delivery", deliverySettingsOf(t, withTLS))
 	}
 	writeArchive(t, filepath.Join(into, "recipes.zip"), dir)
-}
-
-func recipeFlags(profileName string) []string {
-	return []string{
-		"--profile", profileName,
-		"--node", "a=" + recipeHosts[0], "--node", "b=" + recipeHosts[1], "--node", "c=" + recipeHosts[2],
-	}
-}
-
-func writeRecipeWithRollInit(t *testing.T, path string, flags []string) {
-	t.Helper()
-	text, err := harness.Output(t.Context(), rig.Binary(t), append([]string{"roll", "init"}, flags...)...)
-	must(t, err)
-	must(t, os.WriteFile(path, []byte(text), 0o600))
-}
-
-// writeRecipeWithContextAdd lets the command write into a folder of its own, so that only the recipe is recorded.
-func writeRecipeWithContextAdd(t *testing.T, path string, flags []string) {
-	t.Helper()
-	operatorFile := filepath.Join(t.TempDir(), "config.toml")
-	cmd := exec.Command(rig.Binary(t), append([]string{"context", "add", "db"}, flags...)...)
-	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+operatorFile)
-
-	if output, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("context add: %v\n%s", err, output)
-	}
-	must(t, os.Rename(operatorFile, path))
 }
 
 // deliverySettingsOf returns the places to which a recipe delivers certificates, which no plan shows.
@@ -110,7 +78,7 @@ func deliverySettingsOf(t *testing.T, path string) []recipe.NodeTLS {
 	return config.TLS()
 }
 
-// Operators keep the files that `tidal roll init` and `tidal context add` have written. With such a file, today's command
+// Operators keep the files that a release has generated. With such a file, today's command
 // must plan the same commands, and deliver to the same places, as the release did.
 func TestReleasedRecipesGiveTheSamePlans(t *testing.T) {
 	t.Parallel()

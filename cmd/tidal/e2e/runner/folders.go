@@ -68,7 +68,7 @@ func assignmentsOfProduct() []assignment {
 		{"roll/certs", "random released certs interop-certs deploy"},
 		{"roll/certs/delivery", "random released interop-certs deploy"},
 
-		{"roll cmd/tidal/internal/recipeflags " + command + "roll", "random" + rollParts},
+		{"roll " + command + "contexts " + command + "roll", "random" + rollParts},
 		{"roll/monitor", "random commands deploy" + interopParts},
 		{"roll/impact roll/drain roll/await " + command + "nodes " + command + "cluster", "random restart scale commands"},
 		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},

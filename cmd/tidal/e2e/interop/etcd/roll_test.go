@@ -147,16 +147,12 @@ func (e *etcdCluster) leader(t *testing.T) string {
 // recipe returns the operator's file of the profile etcd, with a restart by command.
 func (e *etcdCluster) recipe(t *testing.T) string {
 	t.Helper()
-	cmd := exec.Command(rig.Binary(t), "roll", "init", "--profile", "etcd", "--command", "kill -TERM $(cat "+filepath.Join(e.dir, "{node}.pid")+")")
+	flags := []string{"--command", "kill -TERM $(cat " + filepath.Join(e.dir, "{node}.pid") + ")"}
 	for i, id := range etcdIDs() {
-		cmd.Args = append(cmd.Args, "--node", id+"="+e.ports[i])
-	}
-	text, err := cmd.Output()
-	if err != nil {
-		t.Fatal(err)
+		flags = append(flags, "--node", id+"="+e.ports[i])
 	}
 	path := filepath.Join(e.dir, "config.toml")
-	foreign.WriteFile(t, path, string(text), 0o600)
+	foreign.WriteFile(t, path, rig.Recipe(t, rig.Binary(t), "etcd", flags...), 0o600)
 	return path
 }
 

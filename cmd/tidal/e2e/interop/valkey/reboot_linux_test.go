@@ -121,16 +121,12 @@ func newOperatorOfValkeyHosts(t *testing.T, cluster *valkeyCluster, hosts []*val
 		t.Fatal(err)
 	}
 
-	args := []string{"roll", "init", "--profile", "valkey", "--unit", "valkey-server@{node}", "--secret", "REDISCLI_AUTH"}
+	args := []string{"--unit", "valkey-server@{node}", "--secret", "REDISCLI_AUTH"}
 	for _, node := range cluster.All {
 		args = append(args, "--node", node.ID+"="+cluster.addressOf(node))
 	}
 
-	result := operator.Run(t, operator.RecipeBinary, args...)
-	if result.ExitCode != 0 {
-		t.Fatalf("tidal %q: %s", args, result)
-	}
-	foreign.WriteFile(t, operator.RecipePath(), result.Stdout, 0o600)
+	foreign.WriteFile(t, operator.RecipePath(), rig.Recipe(t, rig.Binary(t), "valkey", args...), 0o600)
 
 	return operator
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/recipeflags"
 	"tidal/node/kit/fault"
 	"tidal/pki"
 	"tidal/roll/contexts"
@@ -18,7 +17,7 @@ import (
 )
 
 func (a *app) addCommand() *cli.Command {
-	recipeFlags := &recipeflags.Flags{}
+	flags := &recipeFlags{}
 	tidalFlags := []cli.Flag{
 		&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node of tidal (may be repeated)"},
 		&cli.StringFlag{Name: "cluster-id", Usage: "refuse every cluster of tidal but the one with this `ID`"},
@@ -42,12 +41,12 @@ func (a *app) addCommand() *cli.Command {
 			"Without --endpoint and --node, --force changes the settings that you give, and keeps all others. With one of them,\n" +
 			"it replaces the endpoints and certificates, or the whole recipe. With only --profile, it replaces the rules that an\n" +
 			"earlier release copied into a recipe. Before it replaces a recipe or its rules, it saves the former file.",
-		Flags:  slices.Concat(tidalFlags, recipeFlags.Definitions(), fileFlags),
-		Action: func(c *cli.Context) error { return a.add(c, recipeFlags) },
+		Flags:  slices.Concat(tidalFlags, flags.definitions(), fileFlags),
+		Action: func(c *cli.Context) error { return a.add(c, flags) },
 	}
 }
 
-func (a *app) add(c *cli.Context, recipeFlags *recipeflags.Flags) error {
+func (a *app) add(c *cli.Context, flags *recipeFlags) error {
 	argumentNames, err := takeNodeArguments(c)
 	if err != nil {
 		return err
@@ -65,15 +64,15 @@ func (a *app) add(c *cli.Context, recipeFlags *recipeflags.Flags) error {
 	}
 
 	if exists && changesSingleSettings(c) {
-		return a.changeSettings(c, &f, name, recipeFlags)
+		return a.changeSettings(c, &f, name, flags)
 	}
-	meansAnExistingContext := c.Bool("force") && changesSingleSettings(c) && recipeFlags.Profile == ""
+	meansAnExistingContext := c.Bool("force") && changesSingleSettings(c) && flags.profile == ""
 	if meansAnExistingContext {
 		return fault.WithHint(fault.Usagef("context add: there is no context %s to change in %s", name, f.path),
 			"`tidal context list` lists the contexts; a new one needs --endpoint, or --profile and its nodes")
 	}
-	if recipeFlags.Profile != "" {
-		return a.addRecipe(c, &f, name, recipeFlags)
+	if flags.profile != "" {
+		return a.addRecipe(c, &f, name, flags)
 	}
 	return a.addEndpoints(c, &f, name)
 }
@@ -194,7 +193,7 @@ func changesSingleSettings(c *cli.Context) bool {
 	return hasSetting && !namesNodes
 }
 
-func (a *app) changeSettings(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
+func (a *app) changeSettings(c *cli.Context, f *operatorFile, name string, flags *recipeFlags) error {
 	if !c.Bool("force") {
 		return refusal(fmt.Errorf("context %s exists in %s", name, f.path), "--force changes these settings, and keeps all others")
 	}
@@ -239,24 +238,24 @@ func changeEndpointSettings(c *cli.Context, f *operatorFile, name string) error 
 	return err
 }
 
-func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
+func changeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeFlags) error {
 	former := f.Clusters[name]
 	editOrReplace := "edit the recipe in " + f.path + ", or replace all of it with --profile and each --node"
 
-	unchangeable := firstRecipeFlag(c, append(recipeflags.Changeable(), "profile")...)
+	unchangeable := firstRecipeFlag(c, append(changeableFlags(), "profile")...)
 	switch {
 	case c.IsSet("cluster-id"):
 		return fault.Usagef("context add: --cluster-id is for tidal, and context %s is for another system", name)
 	case unchangeable != "":
-		changeable := "--" + strings.Join(recipeflags.Changeable(), ", --")
+		changeable := "--" + strings.Join(changeableFlags(), ", --")
 		return fault.WithHint(fault.Usagef("context add: --%s needs --node; only %s change a single setting", unchangeable, changeable), editOrReplace)
 	case former.Profile == "":
 		return refusal(fmt.Errorf("context %s has no built-in profile", name), editOrReplace)
-	case !slices.Contains([]string{"", former.Profile}, flags.Profile):
-		return refusal(fmt.Errorf("context %s has the rules for %s, not for %s", name, former.Profile, flags.Profile), editOrReplace)
+	case !slices.Contains([]string{"", former.Profile}, flags.profile):
+		return refusal(fmt.Errorf("context %s has the rules for %s, not for %s", name, former.Profile, flags.profile), editOrReplace)
 	}
 
-	settings, err := flags.Changes(c, name, &former)
+	settings, err := flags.changes(c, name, &former)
 	if err != nil {
 		return err
 	}

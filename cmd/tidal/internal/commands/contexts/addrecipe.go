@@ -10,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/cmd/tidal/internal/recipeflags"
 	"tidal/node/config"
 	"tidal/node/kit/fault"
 	"tidal/node/kit/shelltext"
@@ -20,14 +19,14 @@ import (
 )
 
 // addRecipe is `tidal context add --profile`.
-func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
+func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeFlags) error {
 	for _, tidalFlag := range []string{"endpoint", "cluster-id"} {
 		if c.IsSet(tidalFlag) {
 			return fault.WithHint(fault.Usagef("context add: --%s and --profile exclude each other", tidalFlag),
 				"--profile is for another system than tidal; name its nodes with --node ID=HOST")
 		}
 	}
-	if err := profile.CheckName(flags.Profile); err != nil {
+	if err := profile.CheckName(flags.profile); err != nil {
 		return fault.WithHint(fault.Usagef("context add: %v", err), "for another system, write a recipe with probes: "+contexts.ContextsHint)
 	}
 
@@ -41,7 +40,7 @@ func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *rec
 	if c.IsSet("node") {
 		err = a.writeRecipe(c, f, name, flags)
 	} else {
-		err = a.convertRecipe(c, f, name, flags.Profile)
+		err = a.convertRecipe(c, f, name, flags.profile)
 	}
 	if err != nil {
 		return err
@@ -57,8 +56,8 @@ func (a *app) addRecipe(c *cli.Context, f *operatorFile, name string, flags *rec
 }
 
 // writeRecipe writes the whole recipe that the flags describe, unless the file has it already.
-func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeflags.Flags) error {
-	next, err := flags.Recipe(c, name)
+func (a *app) writeRecipe(c *cli.Context, f *operatorFile, name string, flags *recipeFlags) error {
+	next, err := flags.recipe(c, name)
 	if err != nil {
 		return err
 	}
@@ -175,8 +174,8 @@ func checkIsCopyOf(profileName, name string, former *contexts.ClusterContext) er
 
 // firstRecipeFlag returns the name of the first flag for a recipe that is given, or "". It skips the allowed ones.
 func firstRecipeFlag(c *cli.Context, allowed ...string) string {
-	var recipeFlags recipeflags.Flags
-	for _, flag := range console.FlagNames(recipeFlags.Definitions()) {
+	var flags recipeFlags
+	for _, flag := range console.FlagNames(flags.definitions()) {
 		if c.IsSet(flag) && !slices.Contains(allowed, flag) {
 			return flag
 		}

@@ -43,7 +43,6 @@ func Command(sh console.App) *cli.Command {
 			}),
 		Action: func(c *cli.Context) error { return a.start(c, flags) },
 		Subcommands: []*cli.Command{
-			a.initCommand(),
 			{Name: "status", Usage: "show the progress of the newest roll", Flags: commonFlags(), Action: a.status},
 			{
 				Name:        "watch",
@@ -59,14 +58,7 @@ func Command(sh console.App) *cli.Command {
 				Action: a.pause,
 			},
 			a.resumeCommand(),
-			{
-				Name:  "abort",
-				Usage: "end a roll: nodes that were not restarted yet take their tables back",
-				Flags: append(commonFlags(),
-					&cli.BoolFlag{Name: "yes", Usage: "accepted for scripts; an abort asks for no confirmation"},
-					&cli.BoolFlag{Name: "accept-loss", Usage: "accept what a node has lost in its comparison, also after the roll was aborted"}),
-				Action: a.abort,
-			},
+			a.abortCommand(),
 			a.rollbackCommand(),
 			a.stageCommand(),
 			{Name: "history", Usage: "list the last rolls", Flags: commonFlags(), Action: a.history},
@@ -77,7 +69,6 @@ func Command(sh console.App) *cli.Command {
 				Flags:     commonFlags(),
 				Action:    a.show,
 			},
-			a.unlockCommand(),
 		},
 	}
 }
@@ -125,15 +116,24 @@ func (a *app) stageCommand() *cli.Command {
 	}
 }
 
-func (a *app) unlockCommand() *cli.Command {
-	flags := &unlockFlags{}
+func (a *app) abortCommand() *cli.Command {
+	flags := &abortFlags{}
 	return &cli.Command{
-		Name:  "unlock",
-		Usage: "end a roll in any state and release its lock",
+		Name:  "abort",
+		Usage: "end a roll: nodes that were not restarted yet take their tables back",
+		Description: "An abort lets a running roll finish its node, undrains the others, and runs --hook-undo. If that cannot succeed,\n" +
+			"as when a node is gone for good, --force ends the roll at once. It undrains no node and runs no hook, and the\n" +
+			"nodes install a binary that they run on trial.",
 		Flags: append(commonFlags(),
-			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
-			&cli.StringFlag{Name: "reason", Destination: &flags.reason, Usage: "`TEXT` for the history"}),
-		Action: func(c *cli.Context) error { return a.unlock(c, flags) },
+			&cli.BoolFlag{
+				Name:        "accept-loss",
+				Destination: &flags.acceptLoss,
+				Usage:       "accept what a node has lost in its comparison, also after the roll was aborted",
+			},
+			&cli.BoolFlag{Name: "force", Destination: &flags.force, Usage: "end the roll in any state, without cleaning up"},
+			&cli.StringFlag{Name: "reason", Destination: &flags.reason, Usage: "with --force, a `TEXT` for the history"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --force"}),
+		Action: func(c *cli.Context) error { return a.abort(c, flags) },
 	}
 }
 
@@ -205,16 +205,6 @@ func (a *app) resume(c *cli.Context, flags *resumeFlags) error {
 	})
 }
 
-func (a *app) unlock(c *cli.Context, flags *unlockFlags) error {
-	return a.inSession(c, func(s *session) error {
-		ended, err := s.Unlock(c.Context, flags.reason)
-		if ended == nil {
-			return err
-		}
-		return errors.Join(err, s.printRolls([]api.Roll{*ended}))
-	})
-}
-
 func (a *app) show(c *cli.Context) error {
 	return a.inSession(c, func(s *session) error {
 		text := c.Args().First()
@@ -239,11 +229,30 @@ func (a *app) pause(c *cli.Context) error {
 	})
 }
 
-func (a *app) abort(c *cli.Context) error {
-	if c.Bool("accept-loss") {
-		return a.inSession(c, func(s *session) error { return s.AbortAndAcceptLosses(c.Context, s.abort) })
+func (a *app) abort(c *cli.Context, flags *abortFlags) error {
+	if flags.reason != "" && !flags.force {
+		return fault.Usagef("roll abort: --reason goes with --force")
 	}
-	return a.inSession(c, func(s *session) error { return s.abort(c.Context) })
+
+	return a.inSession(c, func(s *session) error {
+		endRoll := s.abort
+		if flags.force {
+			endRoll = func(ctx context.Context) error { return s.abortByForce(ctx, flags.reason) }
+		}
+
+		if flags.acceptLoss {
+			return s.AbortAndAcceptLosses(c.Context, endRoll)
+		}
+		return endRoll(c.Context)
+	})
+}
+
+func (w *session) abortByForce(ctx context.Context, reason string) error {
+	ended, err := w.Unlock(ctx, reason)
+	if ended == nil {
+		return err
+	}
+	return errors.Join(err, w.printRolls([]api.Roll{*ended}))
 }
 
 func (w *session) abort(ctx context.Context) error {

@@ -88,9 +88,11 @@ type resumeFlags struct {
 	acceptLoss bool
 }
 
-// unlockFlags holds the values of the flags of `tidal roll unlock`. App.Confirm reads --yes itself.
-type unlockFlags struct {
-	reason string
+// abortFlags holds the values of the flags of `tidal roll abort`. App.Confirm reads --yes itself.
+type abortFlags struct {
+	acceptLoss bool
+	force      bool
+	reason     string
 }
 
 // commonFlags returns the flags that select the cluster and the output format.

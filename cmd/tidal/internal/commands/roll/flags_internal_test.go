@@ -9,7 +9,6 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/console"
 	"tidal/roll/operate"
 )
 
@@ -56,15 +55,5 @@ func TestEachFlagSetsOnlyItsOwnFieldOfTheRequest(t *testing.T) {
 		if difference := cmp.Diff(want, got, cmpopts.EquateEmpty()); difference != "" {
 			t.Errorf("%s: %s", line, difference)
 		}
-	}
-}
-
-func TestInitRefusesToRebootAStatefulSet(t *testing.T) {
-	a := &app{console.App{Stdout: t.Output(), Stderr: t.Output()}}
-	program := &cli.App{Commands: []*cli.Command{a.initCommand()}}
-	const line = "roll init --profile etcd --node db-0=127.0.0.1 --statefulset db --kube-context test --command reboot-ssh"
-	err := program.RunContext(t.Context(), strings.Fields(line))
-	if err == nil || !strings.Contains(err.Error(), "exclude each other") {
-		t.Errorf("got %v, want an error about the conflicting flags", err)
 	}
 }

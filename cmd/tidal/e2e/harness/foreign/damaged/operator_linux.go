@@ -38,7 +38,7 @@ type OperatorSetup struct {
 	Dir         string
 	Profile     string
 	ListedNodes []*foreign.Service // These are the nodes of the recipe.
-	InitFlags   []string           // These are further flags of `tidal roll init`.
+	InitFlags   []string           // These are further flags of `tidal context add`.
 	Passwords   []string           // Each is an environment variable, as NAME=VALUE.
 	Supervisor  *Supervisor
 
@@ -73,7 +73,7 @@ type OperatorMistakes struct {
 	// ForcingFlags are given to a roll of a dangerous node, whatever status says. Without them there is no such roll.
 	ForcingFlags []string
 
-	// EditRecipe makes a mistake for which `tidal roll init` has no flag. It is usually nil.
+	// EditRecipe makes a mistake for which `tidal context add` has no flag. It is usually nil.
 	EditRecipe func(recipe string) string
 }
 
@@ -132,11 +132,11 @@ func (o *Operator) Run(t *testing.T, binary string, args ...string) OperatorResu
 	return OperatorResult{ExitCode: command.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
 }
 
-// WriteRecipe saves the output of `tidal roll init`, with the operator's current mistakes.
+// WriteRecipe writes the operator's file anew, with the operator's current mistakes.
 func (o *Operator) WriteRecipe(t *testing.T) {
 	t.Helper()
 
-	args := []string{"roll", "init", "--profile", o.Setup.Profile, "--command", o.Setup.Supervisor.restartCommand}
+	args := []string{"--command", o.Setup.Supervisor.restartCommand}
 	args = append(args, o.Setup.InitFlags...)
 
 	for _, node := range o.Setup.ListedNodes {
@@ -154,12 +154,7 @@ func (o *Operator) WriteRecipe(t *testing.T) {
 		args = append(args, "--secret", name)
 	}
 
-	result := o.Run(t, o.RecipeBinary, args...)
-	if result.ExitCode != 0 {
-		t.Fatalf("tidal %q: %s", args, result)
-	}
-
-	recipe := result.Stdout
+	recipe := rig.Recipe(t, o.RecipeBinary, o.Setup.Profile, args...)
 	if edit := o.Setup.Mistakes.EditRecipe; edit != nil {
 		recipe = edit(recipe)
 	}

@@ -97,7 +97,7 @@ type Judge struct {
 	restartCount int
 }
 
-// NewJudge returns a judge whose recipes come from `roll init` of recipeBinary.
+// NewJudge returns a judge whose recipes come from recipeBinary.
 func NewJudge(t *testing.T, cluster Servers, recipeBinary string) *Judge {
 	t.Helper()
 

@@ -36,7 +36,7 @@ type Client interface {
 type Cluster struct {
 	*Machines
 
-	Flags   []string                       // of `tidal roll init`
+	Flags   []string                       // of `tidal context add`
 	Secrets []string                       // NAME=VALUE
 	Ready   func(s *foreign.Service) error // as the profile's probe
 	Client  func(n int) Client
@@ -77,11 +77,11 @@ func (c *Cluster) Run(t *testing.T, binary string, args ...string) (code int, st
 	return cmd.ProcessState.ExitCode(), out.Bytes(), talk.Bytes()
 }
 
-// PrintFile saves the output of a binary's `roll init` unchanged.
+// PrintFile saves the operator's file that a binary generates, unchanged.
 func (c *Cluster) PrintFile(t *testing.T, binary, profile string) {
 	t.Helper()
 	leaf := filepath.Join(c.Certs, "clients", "admin", "tls")
-	args := append([]string{"roll", "init", "--profile", profile, "--ca", filepath.Join(c.Certs, "bundle.crt"), "--cert", leaf + ".crt", "--key", leaf + ".key"}, c.Flags...)
+	args := append([]string{"--ca", filepath.Join(c.Certs, "bundle.crt"), "--cert", leaf + ".crt", "--key", leaf + ".key"}, c.Flags...)
 	for _, s := range c.All {
 		args = append(args, "--node", s.ID+"="+s.Host)
 	}
@@ -89,13 +89,9 @@ func (c *Cluster) PrintFile(t *testing.T, binary, profile string) {
 		name, _, _ := strings.Cut(secret, "=")
 		args = append(args, "--secret", name)
 	}
-	code, text, talk := c.Run(t, binary, args...)
-	if code != 0 {
-		t.Fatalf("roll init: exit %d\n%s", code, talk)
-	}
 	path := filepath.Join(c.Dir, "config.toml")
-	foreign.WriteFile(t, path, string(text), 0o600)
-	code, _, talk = c.Tidal(t, "config", "check", path)
+	foreign.WriteFile(t, path, rig.Recipe(t, binary, profile, args...), 0o600)
+	code, _, talk := c.Tidal(t, "config", "check", path)
 	if code != 0 {
 		t.Fatalf("config check: exit %d\n%s", code, talk)
 	}

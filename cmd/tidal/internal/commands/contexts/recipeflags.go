@@ -1,4 +1,4 @@
-package recipeflags
+package contexts
 
 import (
 	"errors"
@@ -21,10 +21,10 @@ const (
 	flagNamespace   = "namespace"
 )
 
-// Flags holds the values of the flags that describe a recipe.
-type Flags struct {
-	// Profile is the value of --profile, or "" if that flag is missing.
-	Profile string
+// recipeFlags holds the values of the flags that describe a recipe.
+type recipeFlags struct {
+	// profile is the value of --profile, or "" if that flag is missing.
+	profile string
 
 	given       profile.Cluster // It has the flags that need no parsing.
 	nodes       cli.StringSlice
@@ -34,12 +34,12 @@ type Flags struct {
 	secrets     cli.StringSlice
 }
 
-// Definitions returns the flags for a command. They store their values in f.
-func (f *Flags) Definitions() []cli.Flag {
+// definitions returns the flags for a command. They store their values in f.
+func (f *recipeFlags) definitions() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
 			Name:        "profile",
-			Destination: &f.Profile,
+			Destination: &f.profile,
 			Usage:       "the `SYSTEM`: " + strings.Join(systems.Names(), ", "),
 		},
 		&cli.StringSliceFlag{
@@ -100,9 +100,9 @@ func (f *Flags) Definitions() []cli.Flag {
 	}
 }
 
-// Recipe returns the recipe that the flags describe, for a cluster with the given name. It returns
+// recipe returns the recipe that the flags describe, for a cluster with the given name. It returns
 // a usage error if the flags are invalid, or if the recipe could not be read.
-func (f *Flags) Recipe(c *cli.Context, name string) (profile.Recipe, error) {
+func (f *recipeFlags) recipe(c *cli.Context, name string) (profile.Recipe, error) {
 	cluster, err := f.clusterWith(c, name, nil)
 	if err != nil {
 		return profile.Recipe{}, usageError(c, err)
@@ -112,12 +112,12 @@ func (f *Flags) Recipe(c *cli.Context, name string) (profile.Recipe, error) {
 	return recipe, usageError(c, err)
 }
 
-// Changeable returns the names of the flags that Changes accepts.
-func Changeable() []string { return []string{"ca", "cert", "key", "secret", "set", "unit"} }
+// changeableFlags returns the names of the flags that changes accepts.
+func changeableFlags() []string { return []string{"ca", "cert", "key", "secret", "set", "unit"} }
 
-// Changes returns the keys of a recipe that the flags set. It returns a usage error if the flags are invalid.
-func (f *Flags) Changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
-	f.Profile = former.Profile
+// changes returns the keys of a recipe that the flags set. It returns a usage error if the flags are invalid.
+func (f *recipeFlags) changes(c *cli.Context, name string, former *contexts.ClusterContext) ([]contexts.RecipeSetting, error) {
+	f.profile = former.Profile
 	var nodes []profile.Node
 	for id := range former.Nodes {
 		nodes = append(nodes, profile.Node{ID: id})
@@ -143,13 +143,13 @@ func usageError(c *cli.Context, cause error) error {
 }
 
 // clusterWith returns the cluster that the flags describe. It has some nodes besides those of --node.
-func (f *Flags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (profile.Cluster, error) {
+func (f *recipeFlags) clusterWith(c *cli.Context, name string, nodes []profile.Node) (profile.Cluster, error) {
 	if err := f.checkCombination(c); err != nil {
 		return profile.Cluster{}, err
 	}
 
 	cluster := f.given
-	cluster.Profile = f.Profile
+	cluster.Profile = f.profile
 	cluster.Name = name
 	cluster.Nodes = nodes
 	cluster.Values = map[string]string{}
@@ -215,7 +215,7 @@ func withAbsolutePaths(list string) (_ string, err error) {
 
 // shellCommand returns the value of --command, or "" if that names a preset. With a preset, the
 // recipe restarts its nodes with systemd.
-func (f *Flags) shellCommand() string {
+func (f *recipeFlags) shellCommand() string {
 	switch f.command {
 	case plans.PresetPatch, plans.PresetReboot, plans.PresetSystemd:
 		return ""
@@ -224,7 +224,7 @@ func (f *Flags) shellCommand() string {
 }
 
 // checkCombination refuses flags that exclude each other, or that need another flag.
-func (f *Flags) checkCombination(c *cli.Context) error {
+func (f *recipeFlags) checkCombination(c *cli.Context) error {
 	unitConflicts := f.given.Unit != "" && (f.given.StatefulSet != "" || f.shellCommand() != "")
 	statefulSetConflicts := f.given.StatefulSet != "" && f.command != ""
 	hasKubernetesFlag := c.IsSet(flagNamespace) || c.IsSet(flagKubeContext)
@@ -232,7 +232,7 @@ func (f *Flags) checkCombination(c *cli.Context) error {
 	switch {
 	case f.command == plans.PresetFly:
 		return errors.New("the preset fly-machines is only for tidal clusters")
-	case f.Profile == "":
+	case f.profile == "":
 		return fmt.Errorf("--profile is missing: want %s", strings.Join(systems.Names(), ", "))
 	case unitConflicts || statefulSetConflicts:
 		return errors.New("--unit, --statefulset and --command exclude each other")
