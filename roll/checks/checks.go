@@ -32,6 +32,8 @@ type Check struct {
 	Hint   string `json:"hint,omitempty"`
 	// MayPass is set if the check blocks for a state that a healthy cluster leaves by itself.
 	MayPass bool `json:"-"`
+	// IsOfLaterStop is set in a plan, for a check of other nodes than those that stop first.
+	IsOfLaterStop bool `json:"-"`
 }
 
 // Question is the input of BeforeStop. It names the nodes that are to be restarted, and the limits that

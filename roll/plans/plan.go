@@ -192,6 +192,7 @@ func (p *Plan) addChecks(set []string, all []checks.Check) {
 		isShownOnlyOnce := slices.Contains([]string{checks.Budget, checks.View, checks.Leader}, c.Name)
 		if warnsOrBlocks && !isShownOnlyOnce {
 			c.Detail = subject + strings.Join(set, ", ") + ": " + c.Detail
+			c.IsOfLaterStop = true
 			p.Checks = append(p.Checks, c)
 		}
 	}

@@ -32,7 +32,8 @@ func (bs *Bootstrap) tryForm(ctx context.Context) (string, error) {
 		m := wire.Founder{Node: id, Address: bs.o.Members[id], Disk: found[id].hello.Disk}
 		p := found[id]
 		if p.err != nil && !p.hello.ClusterID.IsZero() {
-			return bs.askToJoin(ctx, m.Address) // there is a cluster: it cannot be formed again
+			refusals, err := bs.askToJoin(ctx, []string{m.Address}) // there is a cluster: it cannot be formed again
+			return strings.Join(refusals, "; "), err
 		}
 		if p.err != nil {
 			missing = append(missing, p.err.Error())
@@ -220,33 +221,38 @@ func (bs *Bootstrap) askAll(ctx context.Context) ([]string, error) {
 			urls = append(urls, h.Address)
 		}
 	}
-	var refusals []string
+	return bs.askToJoin(ctx, urls)
+}
+
+// askToJoin asks one member after another to admit this node with its empty disk. If none does, it returns their distinct
+// reasons. An error means that the membership could not be stored.
+func (bs *Bootstrap) askToJoin(ctx context.Context, urls []string) (refusals []string, _ error) {
+	isReported := map[string]bool{}
 	for _, url := range urls {
-		why, err := bs.askToJoin(ctx, url)
-		if err != nil || bs.Formed() {
-			return nil, err
+		admission, err := bs.requestAdmission(ctx, url)
+		if err == nil {
+			return nil, bs.becomeMember(&admission.Formation, admission.Replica)
 		}
-		_, answer, _ := strings.Cut(why, url)
-		if !slices.ContainsFunc(refusals, func(earlier string) bool { return strings.HasSuffix(earlier, answer) }) {
-			refusals = append(refusals, why)
+		if bs.Formed() {
+			return nil, nil
+		}
+
+		if !isReported[err.Error()] {
+			isReported[err.Error()] = true
+			refusals = append(refusals, fmt.Sprintf("asked %s to be admitted: %v", url, err))
 		}
 	}
 	return refusals, nil
 }
 
-// askToJoin asks a member to admit this node with its empty disk, and returns the reason if that
-// fails. An error means that the membership could not be stored.
-func (bs *Bootstrap) askToJoin(ctx context.Context, url string) (string, error) {
+func (bs *Bootstrap) requestAdmission(ctx context.Context, url string) (wire.Admission, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	ask := wire.JoinRequest{Address: bs.o.Advertise, Zone: bs.o.Zone, Known: len(bs.o.Join) == 0}
-	_, b, err := bs.o.Net.CallAddress(ctx, url, wire.MethodJoin, wire.AppendJoinRequest(nil, &ask))
+	_, answer, err := bs.o.Net.CallAddress(ctx, url, wire.MethodJoin, wire.AppendJoinRequest(nil, &ask))
 	if err != nil {
-		return fmt.Sprintf("asked %s to be admitted: %v", url, err), nil
+		return wire.Admission{}, err
 	}
-	a, err := wire.DecodeAdmission(b)
-	if err != nil {
-		return fmt.Sprintf("asked %s to be admitted: %v", url, err), nil
-	}
-	return "", bs.becomeMember(&a.Formation, a.Replica)
+	return wire.DecodeAdmission(answer)
 }

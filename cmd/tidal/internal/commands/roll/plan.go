@@ -103,9 +103,9 @@ func (w *printer) printPlan(p *plans.Plan, showsPassedChecks bool) error {
 	}
 
 	var rows [][]string
-	for i, c := range p.Checks {
+	for _, c := range p.Checks {
 		if showsPassedChecks || c.Level != checks.OK {
-			rows = append(rows, []string{c.Name, string(c.Level), detailInPlan(p, i)})
+			rows = append(rows, []string{c.Name, string(c.Level), detailInPlan(p, c)})
 		}
 	}
 	if len(rows) == 0 {
@@ -114,17 +114,13 @@ func (w *printer) printPlan(p *plans.Plan, showsPassedChecks bool) error {
 	return w.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
 }
 
-// detailInPlan returns the detail of a plan's check. The first row of each check concerns the nodes that stop first. It
-// names them if a later row has another result, because the two would seem to contradict each other.
-func detailInPlan(p *plans.Plan, position int) string {
-	check := p.Checks[position]
-	isFirstRow := slices.IndexFunc(p.Checks, func(other checks.Check) bool { return other.Name == check.Name }) == position
-	differsLater := slices.ContainsFunc(p.Checks[position+1:], func(later checks.Check) bool {
-		return later.Name == check.Name && later.Level != check.Level && strings.HasPrefix(later.Detail, "node")
-	})
+// detailInPlan returns the detail of a plan's check. A check that passes concerns the nodes that stop first. It
+// names them if it fails for a later stop, because the two would seem to contradict each other.
+func detailInPlan(p *plans.Plan, check checks.Check) string {
+	differsLater := slices.ContainsFunc(p.Checks, func(other checks.Check) bool { return other.Name == check.Name && other.IsOfLaterStop })
 
 	rolled := p.Rolled()
-	if !isFirstRow || !differsLater || check.Level != checks.OK || len(rolled) == 0 {
+	if !differsLater || check.Level != checks.OK || len(rolled) == 0 {
 		return check.Detail
 	}
 

@@ -28,12 +28,12 @@ func TestCheckWithTwoResultsNamesTheNodeOfEach(t *testing.T) {
 		Checks: []checks.Check{
 			{Name: "quorum", Level: checks.OK, Detail: "it remains"},
 			{Name: "links", Level: checks.OK, Detail: "they work"},
-			{Name: "quorum", Level: checks.Block, Detail: "node a: it would be lost"},
+			{Name: "quorum", Level: checks.Block, Detail: "node a: it would be lost", IsOfLaterStop: true},
 		},
 	}
 
 	for position, want := range []string{"for c: it remains", "they work", "node a: it would be lost"} {
-		if got := detailInPlan(plan, position); got != want {
+		if got := detailInPlan(plan, plan.Checks[position]); got != want {
 			t.Errorf("row %d says %q, want %q", position, got, want)
 		}
 	}
