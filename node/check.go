@@ -42,7 +42,7 @@ func Check(c config.Config, version string, speaks api.Levels) error {
 	if err == nil && known && !speaks.Speaks(level) {
 		// The binary may be one that a roll has only uploaded, so the node need not be running it.
 		hint := meta.LevelError(c.Node.ID, version, speaks, level).Hint
-		err = fmt.Errorf("this binary is release %s, which speaks %s, and the cluster is at level %d: %s", version, speaks, level, hint)
+		err = fmt.Errorf("this binary is release %s, which supports %s, and the cluster is at level %d: %s", version, speaks, level, hint)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrSetup, err)

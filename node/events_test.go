@@ -47,7 +47,7 @@ func TestEventsAreEmittedAndResumeByID(t *testing.T) {
 		all = c.events("a", "")
 		return tells(all, "table t created") && tells(all, "table t owned by a"), "not yet"
 	})
-	for _, what := range []string{"node a: phase serving", "node a is live as a.1.", "metadata led by a"} {
+	for _, what := range []string{"node a: phase serving", "node a is live, with the boot id a.1.", "metadata led by a"} {
 		if !tells(all, what) {
 			t.Errorf("no event has %q: %v", what, all)
 		}
@@ -71,6 +71,6 @@ func TestEventsAreEmittedAndResumeByID(t *testing.T) {
 		if len(again) == 0 || again[0].Kind == api.EventGap {
 			t.Fatalf("after a restart: %v", again)
 		}
-		return tells(again, "node a is live as a.2."), "not yet"
+		return tells(again, "node a is live, with the boot id a.2."), "not yet"
 	})
 }

@@ -11,14 +11,14 @@ import (
 
 func TestLongRestartsWarnOfEachLimitThatTheyPass(t *testing.T) {
 	const (
-		lease = "over 2.33 s, they can lose a lease of 5 s"
-		owner = lease + "; over 5 s, they give up on a new connection; over 8 s, they wait longer than for an owner"
+		lease = " s for its restart; leases of 5 s may have expired"
+		owner = lease + "; new connections may have timed out; requests that waited for a table's owner may have failed"
 	)
 	for shut, want := range map[int64]string{
 		2300:  "",
-		3000:  "its restart held clients for 3.00 s: " + lease,
-		9000:  "its restart held clients for 9.00 s: " + owner,
-		10500: "its restart held clients for 10.50 s: " + owner + "; over 10 s, they give up on a response",
+		3000:  "clients waited 3.0" + lease,
+		9000:  "clients waited 9.0" + owner,
+		10500: "clients waited 10.5" + owner + "; other requests may have timed out",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFakeCluster()

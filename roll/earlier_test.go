@@ -129,8 +129,8 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 		paused bool // before it was taken by who died
 		want   string
 	}{
-		{"at once", false, "requests before epoch 2 of the roll: the previous operator left no report"},
-		{"after a pause", true, "requests from the last pause to epoch 3 of the roll: the previous operator left no report"},
+		{"at once", false, "requests before the roll was taken over: the previous operator left no report"},
+		{"after a pause", true, "requests from the last pause until the roll was taken over: the previous operator left no report"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -226,7 +226,7 @@ func TestRollEndedFromOutsideKeepsItsFigures(t *testing.T) {
 		{"paused", api.Roll{Epoch: 4, Status: api.RollPaused, Why: "refused", Report: paused}, 3, ""},
 		{"resumed", api.Roll{Epoch: 5, Status: api.RollRunning, Report: paused}, 0, "-"},
 		{"aborted while it was paused", api.Roll{Epoch: 5, Status: api.RollAborted, Why: "asked for", Report: paused}, 3, ""},
-		{"resumed, and unlocked", api.Roll{Epoch: 6, Status: api.RollAborted, Why: "unlocked", Report: paused}, 3, "from the last pause to epoch 6"},
+		{"resumed, and unlocked", api.Roll{Epoch: 6, Status: api.RollAborted, Why: "unlocked", Report: paused}, 3, "from the last pause until the roll was taken over"},
 		{"never ended", api.Roll{Epoch: 2, Status: api.RollAborted}, 0, "-"},
 	} {
 		report, err := reports.Of(&tc.roll)

@@ -145,7 +145,7 @@ func (r *Runner) runHookAfter(ctx context.Context, id string, d *nodeData) error
 
 	d.After = incarnation
 	d.LeftRunning = false
-	note := "it has restarted during the hook, and is " + incarnation + "; the roll's count may lack requests that this has failed"
+	note := "it has restarted during the hook, and has the boot id " + incarnation + "; the roll's count may lack requests that this has failed"
 	if err = r.record(ctx, id, StateStarted, *d, note); err != nil {
 		return err
 	}

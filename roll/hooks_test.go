@@ -59,7 +59,7 @@ func TestNodeThatIsNotReadyAfterTheHooksRestartIsNotDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeCluster()
 		_, err := s.runWithRestartingHook(t, func(id string) { s.nodeLocked(id).Wrong = []string{"its disk is full"} })
-		wantPause(t, err, "node b to be level and ready", "/health")
+		wantPause(t, err, "node b to catch up and be ready", "/health")
 		s.wantTouched(t, "b")
 	})
 }

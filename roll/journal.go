@@ -46,13 +46,18 @@ func States() []State {
 // Label names the state for a person who follows a roll. The journal records some states only when their step is over,
 // so their labels name the step that follows. For example, the roll still compares a node that has settled.
 func (s State) Label() string {
-	if s == StateOwnersBack {
+	switch s {
+	case StatePeersAcked:
+		return "no traffic"
+	case StateLevel:
+		return "caught up"
+	case StateOwnersBack:
 		return "settling"
-	}
-	if s == StateSettled {
+	case StateSettled:
 		return "last checks"
+	default:
+		return string(s)
 	}
-	return string(s)
 }
 
 // stopped reports whether the state is StateStop or later.

@@ -52,7 +52,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		case resumed && d.RestartIsUnproven && n.Draining:
 			return false, "an earlier restart command may still be running", nil
 		case restartIsInDoubt && d.Before == "":
-			return false, "", &retryError{"its previous incarnation is unknown"}
+			return false, "", &retryError{"its previous boot id is unknown"}
 		case restartIsInDoubt && r.capabilities.DrainStops && n.Incarnation == "":
 			return false, "", &retryError{"its drain has stopped it, and it was not started"}
 		case keepsServing && r.mayBlameCommand(id):
@@ -68,7 +68,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		case restartIsInDoubt && n.Incarnation == d.Before && n.Live():
 			return false, "", &retryError{"it runs as before, and was not restarted"}
 		case n.Incarnation == d.Before && n.Silent != "":
-			return false, "", &unobservedError{fmt.Sprintf("its peers still see incarnation %s, and it does not answer: %s", d.Before, n.Silent)}
+			return false, "", &unobservedError{fmt.Sprintf("its peers still see boot id %s, and it does not answer: %s", d.Before, n.Silent)}
 		case n.Incarnation == d.Before:
 			return false, fmt.Sprintf(traitsOf(r.Plan).oldIncarnation, d.Before, n.Why()), nil
 		}
@@ -104,7 +104,7 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 
 	// A failed command pauses the roll only after the node has recovered, so the journal keeps the failure until then.
 	d.CommandFailure = r.unexcusedCommandFailure(id, d)
-	return r.record(ctx, id, StateStarted, *d, "it is "+d.After)
+	return r.record(ctx, id, StateStarted, *d, "its boot id is "+d.After)
 }
 
 // checkRelease fails if a restarted node runs the wrong binary or version.
@@ -247,7 +247,7 @@ func (r *Runner) awaitSettled(ctx context.Context, id string, d *nodeData) error
 		hint  string
 	}{
 		{StateJoined, "to have its lease and answer", rejoining.joined, "the node's log shows the cause. If nothing starts the node, first start it yourself; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", caughtUpAndReady, traitsOf(r.Plan).notLevelHint},
+		{StateLevel, "to catch up and be ready", caughtUpAndReady, traitsOf(r.Plan).notLevelHint},
 	} {
 		wait := waitOptions{what: fmt.Sprintf("node %s %s", id, s.what), node: id, catchUps: newCatchUpWatcher(id)}
 		err := r.await(ctx, wait, func(v *clusterview.View) (bool, string, error) {
@@ -332,7 +332,7 @@ func caughtUpAndReady(v *clusterview.View, n *clusterview.Node) (done bool, how 
 			}
 		}
 	}
-	return len(behind) == 0, "not level in " + phrase.FirstNames(behind)
+	return len(behind) == 0, "it has not caught up in " + phrase.FirstNames(behind)
 }
 
 // awaitOwners waits until the given node owns all tables for which it is the preferred owner. If
@@ -366,7 +366,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 
 	text := traitsOf(r.Plan).ownersBackNote
 	if away > 0 {
-		text = "the roll goes on, and waits no longer for " + plural.Count(away, "table") + " to return; other nodes serve them meanwhile"
+		text = "it is ready; " + plural.Count(away, "table") + " will move back later"
 	}
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }

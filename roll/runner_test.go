@@ -68,7 +68,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 			delete(s.away, id)
 			s.nodeLocked(id).Incarnation = id + ".1.00000001"
 			return nil
-		}, why: "its peers still see incarnation b.1.00000001"},
+		}, why: "its peers still see boot id b.1.00000001"},
 		{name: "it has the wrong version", options: plans.Options{Version: "2.0"}, restarts: back(time.Second, func(*clusterview.Node) {}), why: "node b came back with version 1.0, and 2.0 is wanted"},
 		{name: "it is never level", restarts: back(time.Second, func(n *clusterview.Node) { n.Wrong = []string{"table t: behind"} }), why: "nothing moved for 30s: table t: behind"},
 		{name: "it flaps", views: func(s *fakeCluster) error {
@@ -110,7 +110,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 				s.nodeLocked("b").Wrong = []string{fmt.Sprintf("table t lacks %d entries", time.Now().Second()%2)}
 			}
 			return nil
-		}, why: "waited for node b to be level and ready, and nothing moved for 30s: table t lacks"},
+		}, why: "waited for node b to catch up and be ready, and nothing moved for 30s: table t lacks"},
 		{name: "the view comes and goes", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Wrong = []string{"table t: behind"}
@@ -119,7 +119,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 				}
 			}
 			return nil
-		}, why: "waited for node b to be level and ready, and nothing moved for 30s"},
+		}, why: "waited for node b to catch up and be ready, and nothing moved for 30s"},
 		{name: "it is silent in ever other words", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Silent = "read tcp 127.0.0.1: reset at " + time.Now().String()

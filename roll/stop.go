@@ -87,7 +87,7 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (journa
 		r.claims.stopRenewing(id)
 		e.data.After = node.Incarnation
 		r.emit(Event{Event: "note", Node: id, Note: "it runs the old binary already, and needs no restart"})
-		return e, r.record(ctx, id, StateStarted, e.data, "it is "+node.Incarnation)
+		return e, r.record(ctx, id, StateStarted, e.data, "its boot id is "+node.Incarnation)
 	}
 
 	// Every node on the machine passes its checks before any of them is drained.
@@ -352,7 +352,7 @@ func (r *Runner) commandFailed(at clusterview.Node, failed *remote.CommandError)
 	if at.Incarnation == "" {
 		return &TroubleError{
 			Node: at.ID,
-			Why:  fmt.Sprintf("the command for node %s failed, and its previous incarnation is unknown: %v", at.ID, failed),
+			Why:  fmt.Sprintf("the command for node %s failed, and its previous boot id is unknown: %v", at.ID, failed),
 			Hint: "fix the command, then `tidal roll resume`, which checks the node again and restarts it",
 		}
 	}

@@ -97,7 +97,7 @@ func TestNoFurtherNodeStopsUntilTheRestartedOneIsKnownToBeWell(t *testing.T) {
 		"the hook after node b": func(_ *fakeCluster, r *roll.Runner) {
 			r.After = func(context.Context, string) error { return errors.New("the smoke test failed") }
 		},
-		"waited for node b to be level and ready": func(s *fakeCluster, _ *roll.Runner) {
+		"waited for node b to catch up and be ready": func(s *fakeCluster, _ *roll.Runner) {
 			s.restarts = func(s *fakeCluster, _ string) error {
 				s.view.Tables[0].Replicas[1].Level = false // This is the replica of node b.
 				return nil

@@ -218,7 +218,7 @@ func tidalTraits() clusterTraits {
 			return fmt.Sprintf("it owns %s, and leads the metadata: %t", plural.Count(owned, "table"), leads)
 		},
 		notLevelHint:   "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`",
-		oldIncarnation: "its peers still see incarnation %s, %s",
+		oldIncarnation: "its peers still see boot id %s, %s",
 		undrainFailed:  "its claim could not be released, and will expire: %v",
 	}
 }
@@ -232,7 +232,7 @@ func genericTraits() clusterTraits {
 		peersAckedNote: "not checked: requests still routed to the node",
 		ownersBackNote: "not checked: the return of its leadership",
 		notLevelHint:   "the node's log shows the cause, or it needs longer than --stall to catch up; once `tidal status` shows it serving: `tidal roll resume`",
-		oldIncarnation: "its incarnation is still %s, %s",
+		oldIncarnation: "its boot id is still %s, %s",
 		undrainFailed:  "it could not be undrained, and stays drained: %v",
 	}
 }

@@ -178,7 +178,7 @@ func TestFailedCommandForDeadNodePausesRoll(t *testing.T) {
 		s := newFakeCluster()
 		s.nodeLocked("b").Incarnation = ""
 		_, err := s.run(t, plans.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
-		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "the command for node b failed, and its previous incarnation is unknown") {
+		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "the command for node b failed, and its previous boot id is unknown") {
 			t.Error(err)
 		}
 		s.wantTouched(t, "b")

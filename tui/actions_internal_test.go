@@ -38,7 +38,9 @@ func (r *roller) Pause(_ context.Context, id uint64) (string, error) {
 	return "roll 7 pauses", r.err
 }
 
-func (r *roller) Running() (id uint64, doing string) { return r.id, "node b: waits until it is level" }
+func (r *roller) Running() (id uint64, doing string) {
+	return r.id, "node b: waits until it has caught up"
+}
 
 // A hand-over applies to the table and owner shown in the dialog, even if rows have
 // moved.
@@ -57,7 +59,7 @@ func TestHandOverAppliesToTableInDialog(t *testing.T) {
 	m.press("o")
 	m.shows(t, "hand over table "+first)
 	m.shows(t, "id "+id)
-	m.shows(t, "owned by "+owner+", incarnation "+owner+".17.3f2a9c1b")
+	m.shows(t, "owned by "+owner+", boot id "+owner+".17.3f2a9c1b")
 	m.press("enter", "o") // enter alone confirms nothing
 	if len(o.handed) != 0 {
 		t.Fatalf("handed over by enter: %q", o.handed)
@@ -188,7 +190,7 @@ func TestLeavingPausesARoll(t *testing.T) {
 	if cmd := m.press("q"); cmd != nil {
 		t.Fatal("it leaves unasked")
 	}
-	m.shows(t, "This command is running roll 7: node b: waits until it is")
+	m.shows(t, "This command is running roll 7: node b: waits until it has")
 	m.press("n")
 	m.press("q")
 	cmd := m.press("y")
@@ -196,7 +198,7 @@ func TestLeavingPausesARoll(t *testing.T) {
 		t.Error("it stays")
 	}
 	m.press("4")
-	m.shows(t, "from here: node b: waits until it is level")
+	m.shows(t, "from here: node b: waits until it has caught up")
 	x.id = 0
 	if cmd := m.press("q"); cmd == nil || cmd() != tea.Quit() {
 		t.Error("it asks although nothing is carried out here")

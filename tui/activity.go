@@ -54,14 +54,7 @@ func activityCells(a *api.TableActivity, st style) []cell {
 // so the activity columns appear only if the user asks for them or sorts by one. They then take
 // priority over the other columns.
 func (vs *viewState) shownTableColumns() []column {
-	cols := tableColumns()
-
-	// The output for scripts keeps the documented titles of these columns.
-	plainTitles := map[string]string{"place": "PREFERS", "frontier": "COMMITTED"}
-	for i := range cols {
-		cols[i].title = cmp.Or(plainTitles[cols[i].id], cols[i].title)
-	}
-
+	cols := forPerson(tableColumns())
 	sorted := slices.ContainsFunc(activityColumns(), func(c column) bool { return c.id == strings.TrimPrefix(vs.tables.sort, "-") })
 	if !vs.showActivity && !sorted {
 		return cols

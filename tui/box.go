@@ -89,7 +89,7 @@ func (vs *viewState) helpLines() []string {
 		"                 ] [ turn the page;  / takes a prefix of the keys",
 		"p                freeze the screen; the cluster and a roll go on",
 		"f                the chart's scale stays as it is, or follows",
-		"y                copy the incarnation, the table's id, the key or the event",
+		"y                copy the boot id, the table's id, the key or the event",
 		"d u              drain a node, end its drain",
 		"o                hand a table over to another owner",
 		"R                start a roll, pause it, resume it",

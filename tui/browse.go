@@ -129,13 +129,14 @@ func (rd renderer) entryList(w, h int) []string {
 	for i := range all {
 		key = max(key, width(excerpt(all[i].key, w/2)))
 	}
+	reservedForKey := min(key, 16)
 	key = min(key, max(w*2/5, 8))
 	cols := []column{{title: "KEY", width: key}, {title: "VERSION", width: 11, rank: 2}, {title: "SIZE", width: 6, right: true, rank: 1}}
 	if rd.view == viewChanges {
 		cols = append(cols, column{title: "TIME", width: 8, rank: 1})
 	}
 
-	chosen, widths := chooseColumns(cols, w-w/4, key)
+	chosen, widths := chooseColumns(cols, w-w/4, reservedForKey)
 	rest := w - gutter
 	for _, n := range widths {
 		rest -= n + gap

@@ -104,7 +104,8 @@ func (rd renderer) clientList(w, h int) []string {
 		table = max(table, width(escape.Controls(rows[i].Table)))
 	}
 	cols[0].width = min(name+1, cols[0].width)
-	cols[1].width = min(table, max(cols[1].width, w/6))
+	cols[1].width = min(table, cols[1].width)
+	cols[1].most = table
 	chosen, widths := chooseColumns(cols, w, min(name, max(12, w/6)))
 
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.clients.sort), w, false)}
@@ -172,14 +173,17 @@ func (rd renderer) slowList(w, h int) []string {
 		{title: "TABLE", width: 5, rank: 2},
 		{title: "OP", width: 7, rank: 3},
 		{title: "TOOK", width: 5, right: true, rank: 0},
-		{title: "WHERE IT WAITED", width: max(20, w/4), rank: 1},
+		{title: "WHERE IT WAITED", width: 20, most: w / 4, rank: 1},
 		{title: "VIA", width: 6, rank: 5},
-		{title: "KEY", width: max(10, w/5), rank: 4},
+		{title: "KEY", width: 10, most: w / 5, rank: 4},
 	}
 	for i := range slow {
-		cols[1].width = min(max(cols[1].width, width(escape.Controls(slow[i].Client))), max(12, w/8))
-		cols[2].width = min(max(cols[2].width, width(escape.Controls(slow[i].Table))), max(12, w/8))
+		cols[1].most = max(cols[1].most, width(escape.Controls(slow[i].Client)))
+		cols[2].most = max(cols[2].most, width(escape.Controls(slow[i].Table)))
 	}
+	const reservedForName = 12
+	cols[1].width = max(cols[1].width, min(cols[1].most, reservedForName))
+	cols[2].width = max(cols[2].width, min(cols[2].most, reservedForName))
 
 	chosen, widths := chooseColumns(cols, w, cols[0].width)
 	out := []string{"", rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}

@@ -18,6 +18,53 @@ import (
 	"tidal/pki/certrules"
 )
 
+// The pane shows the details of the selected node or table beside its list.
+const (
+	detailWidth = 52              // of the pane's text
+	paneCells   = detailWidth + 3 // with its border
+	paneWidth   = 150             // of the narrowest screen with a pane
+	// paneRank puts the pane among the columns of its list. Those of a lower rank get their cells first, and the others
+	// only after the pane, which shows their values too. So the pane never displaces a column.
+	paneRank = 6
+)
+
+// columnsBeside returns the columns that a list may show with or without the pane.
+func columnsBeside(cols []column, hasPane bool) []column {
+	if hasPane {
+		return cols
+	}
+
+	allowed := slices.Clone(cols)
+	for i := range allowed {
+		if allowed[i].rank >= paneRank {
+			allowed[i].rank = neverShown
+		}
+	}
+	return allowed
+}
+
+// hasRoomForPane reports whether the view has a pane, and all columns that rank before it fit beside it.
+func (rd renderer) hasRoomForPane() bool {
+	if rd.w < paneWidth || (rd.view != viewNodes && rd.view != viewTables) {
+		return false
+	}
+
+	listWidth := rd.w - paneCells
+	cols, needed := rd.tableLayout(listWidth)
+	if rd.view == viewNodes {
+		rows := rd.nodeRows()
+		cols, _ = rd.nodeLayout(rows, listWidth)
+		needed = rd.nameWidth(rows)
+	}
+
+	for _, c := range cols[1:] {
+		if c.rank < paneRank {
+			needed += gap + c.width
+		}
+	}
+	return gutter+needed <= listWidth
+}
+
 // pane renders the selected item beside the list.
 func (rd renderer) pane() []line {
 	switch rd.view {
@@ -84,7 +131,7 @@ func (rd renderer) nodeLines(r *nodeRow, w int) []line {
 		out = append(out, fact("down since", plain, "%s", rd.p.clock(r.down, time.DateTime)))
 	}
 	out = append(out,
-		fact("incarnation", plain, "%s", phrase.OrDash(r.incarnation)),
+		fact("boot id", plain, "%s", phrase.OrDash(r.incarnation)),
 		fact("lease", plain, "%s", rd.leaseText(r)),
 		fact("address", plain, "%s", phrase.OrDash(r.address)),
 		fact("disk id", plain, "%s", r.member.Disk),
@@ -124,7 +171,7 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	var out []line
 	if !r.answered {
 		st = faint
-		out = append(out, fact("age", unsure, "%s old, as %s", duration.Compact(rd.p.Now.Sub(r.local.At)), escape.Controls(s.Incarnation.String())))
+		out = append(out, fact("age", unsure, "%s old, of boot id %s", duration.Compact(rd.p.Now.Sub(r.local.At)), escape.Controls(s.Incarnation.String())))
 	}
 	out = append(out, fact("phase", st, "%s", escape.Controls(s.Phase)), fact("up", st, "%s", duration.Compact(rd.p.Now.Sub(s.Started))))
 
@@ -142,7 +189,7 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	}
 
 	if s.Claim != nil {
-		out = append(out, fact("drain", draining, "claimed by %s, epoch %d, ends in %s", escape.Controls(s.Claim.By), s.Claim.Epoch, escape.Controls(s.Claim.EndsIn)))
+		out = append(out, fact("drain", draining, "claimed by %s, ends in %s", escape.Controls(s.Claim.By), escape.Controls(s.Claim.EndsIn)))
 	}
 	if s.Space != nil {
 		out = append(out, fact("disk", st, "%s free of %s", bytesize.Compact(float64(s.Space.Available)), bytesize.Compact(float64(s.Space.Total))))
@@ -240,9 +287,9 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		word = "stale, was " + word
 	}
 
-	committed := none
+	commitIndex := none
 	if t.Frontier != nil {
-		committed = "up to entry " + strconv.FormatUint(*t.Frontier, 10)
+		commitIndex = strconv.FormatUint(*t.Frontier, 10)
 	}
 	reads, rows, size := usageTexts(t.Usage)
 
@@ -252,7 +299,7 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		fact("owner", plain, "%s in term %d", phrase.OrDash(escape.Controls(t.Owner)), t.Term),
 		fact("prefers node", plain, "%s", phrase.OrDash(escape.Controls(t.Place))),
 		fact("id", plain, "%s", t.ID),
-		fact("committed", plain, "%s", committed),
+		fact("commit index", plain, "%s", commitIndex),
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
 	}

@@ -93,7 +93,7 @@ func (m *model) nodeDialog(r *nodeRow, verb, done string) *dialog {
 	return &dialog{
 		title:     verb + " node " + r.id,
 		verb:      verb,
-		text:      []string{"incarnation " + r.incarnation},
+		text:      []string{"boot id " + r.incarnation},
 		cancelled: fmt.Sprintf("node %s was not %s", r.id, done),
 		pending:   "asking node " + r.id + "…",
 		recheck:   func(p *Picture) string { return p.incarnationChange(was) },
@@ -292,8 +292,8 @@ func (m *model) askHandOver() {
 		choices:   append([]string{"any"}, nodes...),
 		text: []string{
 			"id " + t.ID.String(),
-			"owned by " + escape.Controls(t.Owner) + ", incarnation " + escape.Controls(owner.Incarnation.String()),
-			fmt.Sprintf("It stays there for %s, and then returns to its preferred owner. Its requests wait during the hand-over.", duration.Compact(api.DefaultStay)),
+			"owned by " + escape.Controls(t.Owner) + ", boot id " + escape.Controls(owner.Incarnation.String()),
+			fmt.Sprintf("It stays there for %s, and then returns to its preferred leader. Its requests wait during the hand-over.", duration.Compact(api.DefaultStay)),
 		},
 	}
 

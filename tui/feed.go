@@ -345,6 +345,9 @@ func (f *feed) recordStatus(a answer) {
 	p.From = a.endpoint
 	p.Err = ""
 	p.Tries = 0
+	if p.firstCluster.IsZero() {
+		p.firstCluster = s.ClusterID
+	}
 
 	if s.Window == nil {
 		return

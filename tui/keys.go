@@ -324,7 +324,7 @@ func (m *model) copySelected() {
 	switch m.view {
 	case viewNodes, viewNode:
 		if r := m.selectedNode(); r != nil {
-			m.yank("incarnation", r.incarnation)
+			m.yank("boot id", r.incarnation)
 		}
 	case viewTables, viewTable:
 		if t := m.selectedTable(); t != nil {

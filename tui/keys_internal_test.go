@@ -229,7 +229,7 @@ func TestCopySendsSelectionToClipboard(t *testing.T) {
 	if got != "\x1b]52;c;"+want+"\x07" {
 		t.Errorf("%q", got)
 	}
-	m.shows(t, "copied incarnation a.17.3f2a9c1b")
+	m.shows(t, "copied boot id a.17.3f2a9c1b")
 	m.o.Tmux = true
 	m.press("2")
 	m.press("y")

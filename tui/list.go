@@ -1,5 +1,11 @@
 package tui
 
+import (
+	"slices"
+
+	"tidal/node/kit/phrase"
+)
+
 // list holds the cursor, sort order and filter of a list whose rows can change at any time. The
 // cursor stays on the first row until the user moves it. After that it stays with the selected row,
 // even if the row changes its position.
@@ -51,8 +57,17 @@ type column struct {
 	id    string // the sort key, or "" if the column is not sortable
 	title string
 	width int  // in cells; a maximum for the first column
+	most  int  // a later column grows up to this width if cells are left over; 0 if it does not grow
 	right bool // align right
 	rank  int  // columns of higher rank are dropped first on narrow screens
+}
+
+// forPerson gives columns the titles that a terminal shows. It changes cols, and returns it.
+func forPerson(cols []column) []column {
+	for i := range cols {
+		cols[i].title = phrase.Heading(cols[i].title)
+	}
+	return cols
 }
 
 // cell is one column of a row.
@@ -70,30 +85,36 @@ const (
 )
 
 // chooseColumns returns the indexes and widths of the columns that fit into w cells. The argument
-// narrowest is the number of cells to reserve for the first column. That column also gets any space
-// that is left over, up to cols[0].width.
+// narrowest is the number of cells to reserve for the first column.
+//
+// A wider screen never loses a column, as long as the reserved widths grow more slowly than w. That is why no column
+// takes the place of a more important one that is too wide: it would have to give way again.
 func chooseColumns(cols []column, w, narrowest int) (chosen, widths []int) {
-	used := gutter + narrowest
-	take := make([]bool, len(cols))
-	take[0] = true
-	for rank := range neverShown {
-		for i, c := range cols {
-			if i > 0 && c.rank == rank && used+gap+c.width <= w {
-				take[i] = true
-				used += gap + c.width
-			}
-		}
+	var byRank []int
+	for i := 1; i < len(cols); i++ {
+		byRank = append(byRank, i)
 	}
-	first := min(cols[0].width, narrowest+max(0, w-used))
-	for i, c := range cols {
-		switch {
-		case i == 0:
-			chosen = append(chosen, i)
-			widths = append(widths, max(1, min(first, w-gutter)))
-		case take[i]:
-			chosen = append(chosen, i)
-			widths = append(widths, c.width)
+	slices.SortStableFunc(byRank, func(a, b int) int { return cols[a].rank - cols[b].rank })
+
+	chosen = []int{0}
+	spare := w - gutter - narrowest
+	for _, i := range byRank {
+		if cols[i].rank >= neverShown || gap+cols[i].width > spare {
+			break
 		}
+		chosen = append(chosen, i)
+		spare -= gap + cols[i].width
+	}
+	slices.Sort(chosen)
+
+	// The cells that are left over go to the columns that can grow, from left to right.
+	first := min(cols[0].width, narrowest+max(spare, 0))
+	spare -= first - narrowest
+	widths = []int{max(1, min(first, w-gutter))}
+	for _, i := range chosen[1:] {
+		growth := max(0, min(cols[i].most-cols[i].width, spare))
+		widths = append(widths, cols[i].width+growth)
+		spare -= growth
 	}
 	return chosen, widths
 }

@@ -103,7 +103,8 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 func (r *Report) Write(w io.Writer) error { return r.WriteWithin(w, 0) }
 
 // WriteWithin is like Write, but limits the lists of nodes and tables to maxWidth cells. Like the
-// screen, it drops the least important columns first. A maxWidth of 0 keeps all columns.
+// screen, it drops the least important columns first. A maxWidth of 0 is for a pipe, which gets all columns under
+// the headings that scripts know.
 func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	th := theme{ascii: true}
 	m := newModel(Options{Cluster: r.picture.Cluster}, th, nil)
@@ -112,8 +113,7 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	var b strings.Builder
 	s := &r.Status
 	ready, all := m.ready()
-	leader := api.Event{Kind: api.EventMetaLeader, To: escape.Controls(s.MetaLeader), Term: s.MetaTerm}
-	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", escape.Controls(s.Cluster), s.ClusterID, escape.Controls(s.Node), ready, all, leader)
+	fmt.Fprintln(&b, escape.Controls(monitor.Headline(s, ready, all)))
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "! %s\n", p)
 	}
@@ -155,6 +155,10 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 // columns without an id, such as charts, and those whose ids are in omitted. Charts and rates need
 // several samples, and a Report has only one.
 func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, omitted ...string) {
+	if maxWidth > 0 {
+		cols = forPerson(cols)
+	}
+
 	var kept, widths []int
 	for i, c := range cols {
 		if c.id == "" || slices.Contains(omitted, c.id) {

@@ -54,6 +54,9 @@ type Picture struct {
 	probed         *probed.Cluster
 	probedFindings []api.Finding
 
+	// firstCluster is the id that the cluster had when this process first saw one.
+	firstCluster api.ClusterID
+
 	content content
 	// forScript is set by Once. Planned restarts are then reported as problems, because a script
 	// must learn of every loss of redundancy.
@@ -285,6 +288,13 @@ func (p *Picture) problems() []api.Finding {
 	var out []api.Finding
 	if p.stale() { // listed first, because the other findings are stale
 		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", duration.Compact(p.age()), p.Tries, escape.Controls(p.Err))})
+	}
+
+	// A cluster that was founded anew on wiped disks is healthy by all other signs.
+	if id := p.Status.ClusterID; !id.IsZero() && !p.firstCluster.IsZero() && id != p.firstCluster {
+		const text = "this is another cluster than before: its id has changed from %s to %s. " +
+			"After a recovery or a restore, start top again; otherwise the nodes have lost the former tables"
+		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf(text, p.firstCluster, id)})
 	}
 
 	o := p.overview()

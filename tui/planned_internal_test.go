@@ -111,13 +111,15 @@ func TestFindingsOfTheNodesDecideTheVerdict(t *testing.T) {
 
 func TestAdministrativeRequestsAreSentences(t *testing.T) {
 	for request, want := range map[string]string{
-		`POST /v1/nodes/b/restart {"ttl":"30s"}`: "ann asked to restart node b",
-		"POST /v1/node/drain":                    "ann asked to drain node a",
-		"PUT /v1/tables/t?replicas=3":            "ann asked to create table t",
-		"PUT /v1/tables/t/limits {}":             "ann asked to set the limits of table t",
-		"POST /v1/rolls":                         "ann asked to start a roll",
-		"POST /v2":                               "client ann: POST /v2",
-		"":                                       "client ann: other requests",
+		`POST /v1/nodes/b/restart {"ttl":"30s"}`:            "ann ordered a restart of node b",
+		"POST /v1/node/drain":                               "ann ordered a drain of node a",
+		"PUT /v1/tables/t?replicas=3":                       "ann created table t",
+		"PUT /v1/tables/t/limits {}":                        "ann set the limits of table t",
+		`PUT /v1/tables/t/restore {"id":"x","closed":true}`: "ann began to restore table t",
+		`PUT /v1/tables/t/restore {"id":"x","index":9}`:     "ann restored table t",
+		"POST /v1/rolls":                                    "ann started a roll",
+		"POST /v2":                                          "client ann: POST /v2",
+		"":                                                  "client ann: other requests",
 	} {
 		if got := sentence(&api.Event{Kind: api.EventAdmin, Node: "a", Client: "ann", Request: request}); got != want {
 			t.Errorf("%s: %s", request, got)

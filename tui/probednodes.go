@@ -70,15 +70,13 @@ func (rd renderer) probedColumns(rows []nodeRow, w int) []column {
 	if rd.p.hasDatabases() {
 		cols = append(cols, column{title: "DB OF QUOTA", width: 11, right: true, rank: 5})
 	}
-	cols = append(cols, column{title: "MAY STOP", width: leastStopWidth})
+	cols = append(cols, column{title: "MAY STOP", width: leastStopWidth, most: w})
 
 	for i := range rows {
 		for k, c := range rd.probedCells(&rows[i])[:len(cols)-1] {
 			cols[k].width = max(cols[k].width, min(width(c.text), mostCellWidth))
 		}
 	}
-	_, widths := chooseColumns(cols, w, cols[0].width)
-	cols[len(cols)-1].width += max(0, w-gutter-tableWidth(widths))
 	return cols
 }
 
@@ -236,7 +234,7 @@ func (rd renderer) probedLines(r *nodeRow, w int) []line {
 	add("host", plain, n.Address)
 	add("zone", plain, n.Zone)
 	add("group", plain, n.Group)
-	add("incarnation", plain, withoutExponent(n.Incarnation))
+	add("boot id", plain, withoutExponent(n.Incarnation))
 	if n.State != probed.Asking {
 		add("probed", faint, duration.Compact(n.Age.Truncate(time.Second))+" ago")
 	}
@@ -270,7 +268,7 @@ func probedHelpLines() []string {
 		"/                filter: db  role=leader  state!=serving  lag>1000",
 		"s S, r           sort by the next, the previous column; reverse",
 		"p                freeze the screen; the probes and a roll go on",
-		"y                copy the incarnation, the event or the problem",
+		"y                copy the boot id, the event or the problem",
 		"R                start a roll, pause it, resume it; it asks first",
 		"L                let the selected node lead; it asks first",
 		"ctrl-z, q        to the background; quit",

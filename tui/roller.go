@@ -153,7 +153,7 @@ func (m *model) askPause(r *api.Roll) {
 		pending:   "asking for a pause…",
 		cancelled: fmt.Sprintf("roll %d was not paused", id),
 		recheck:   sameRoll(r),
-		text:      []string{"epoch " + strconv.FormatUint(r.Epoch, 10) + ", by " + escape.Controls(r.By), "It pauses as soon as the node that it has stopped is back."},
+		text:      []string{"run by " + escape.Controls(r.By), "It pauses as soon as the node that it has stopped is back."},
 		do:        func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Pause(ctx, id) },
 	}
 }
@@ -168,7 +168,7 @@ func (m *model) askResume(r *api.Roll) {
 		pending:    "taking the roll…",
 		cancelled:  fmt.Sprintf("roll %d was not resumed", id),
 		recheck:    sameRoll(r),
-		text:       []string{"epoch " + strconv.FormatUint(epoch, 10) + ", by " + escape.Controls(r.By)},
+		text:       []string{"last run by " + escape.Controls(r.By)},
 		do:         func(ctx context.Context, _ int) (string, error) { return m.o.Roller.Resume(ctx, id, epoch) },
 	}
 	if _, alone := r.Alone(); alone {

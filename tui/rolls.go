@@ -35,7 +35,7 @@ func rollColumns() []column {
 		{title: "STATUS", width: 9, rank: 0},
 		{title: "BEGAN", width: 20, rank: 1},
 		{title: "FOR", width: 5, right: true, rank: 2},
-		{title: "WHY", width: 40, rank: 3},
+		{title: "WHY", width: 24, most: 60, rank: 3},
 		{title: "BY", width: 24, rank: 4},
 	}
 }

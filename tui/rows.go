@@ -53,7 +53,7 @@ func (rd renderer) nodeLayout(rows []nodeRow, w int) ([]column, func(*nodeRow) [
 	if rd.p.probed != nil {
 		return rd.probedColumns(rows, w), rd.probedCells
 	}
-	cols := lagBesideLease(nodeColumns())
+	cols := lagBesideLease(forPerson(nodeColumns()))
 	if versions := rd.versions(); len(versions) > 1 { // an upgrade is under way
 		c := &cols[slices.IndexFunc(cols, func(c column) bool { return c.id == "version" })]
 		c.rank = 0
@@ -65,18 +65,22 @@ func (rd renderer) nodeLayout(rows []nodeRow, w int) ([]column, func(*nodeRow) [
 	return cols, func(r *nodeRow) []cell { return lagBesideLease(nodeCells(r)) }
 }
 
-// nodeList renders the list of nodes.
-func (rd renderer) nodeList(w, h int, fill bool) []string {
+// nodeList renders the list of nodes. With hasPane, each line is filled up to the width w.
+func (rd renderer) nodeList(w, h int, hasPane bool) []string {
 	rows := rd.nodeRows()
 	cols, cellsOfRow := rd.nodeLayout(rows, w)
-	chosen, widths := chooseColumns(cols, w, rd.nameWidth(rows))
-	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.nodes.sort), w, fill)}
+	chosen, widths := chooseColumns(columnsBeside(cols, hasPane), w, rd.nameWidth(rows))
+	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.nodes.sort), w, hasPane)}
 	if len(rows) == 0 {
-		return append(out, rd.empty(w, "no node matches the filter; esc clears it"))
+		text := "no node is a member yet"
+		if rd.nodes.filter != "" {
+			text = "no node matches the filter; esc clears it"
+		}
+		return append(out, rd.empty(w, text))
 	}
 	for i := rd.nodes.top; i < min(len(rows), rd.nodes.top+h-1); i++ {
 		l := rd.th.row(cols, cellsOfRow(&rows[i]), chosen, widths, i == rd.nodes.index)
-		out = append(out, rd.th.draw(l, w, fill))
+		out = append(out, rd.th.draw(l, w, hasPane))
 	}
 
 	// The lines below the nodes go first to what the screen has had to cut, and only then to recent events.
@@ -85,10 +89,10 @@ func (rd renderer) nodeList(w, h int, fill bool) []string {
 		explanations = append(explanations, cutStopReasons(rows, widths[len(widths)-1], w)...)
 	}
 	for _, l := range explanations[:min(len(explanations), max(h-len(out), 0))] {
-		out = append(out, rd.th.draw(l, w, fill))
+		out = append(out, rd.th.draw(l, w, hasPane))
 	}
 	for _, l := range rd.latest(h - len(out)) {
-		out = append(out, rd.th.draw(l, w, fill))
+		out = append(out, rd.th.draw(l, w, hasPane))
 	}
 	return out
 }
@@ -233,16 +237,16 @@ func tableColumns() []column {
 		{title: "LIMIT", width: 5, right: true},
 		{title: "LAST MINUTE", width: 12, rank: 4},
 		{id: "replicas", title: "REPLICAS", width: 14, rank: 3},
-		{id: "place", title: "PLACE", width: 8, rank: 5},
+		{id: "place", title: "PLACE", width: 16, rank: 5},
 		{id: "term", title: "TERM", width: 5, right: true, rank: 5},
-		{id: "frontier", title: "FRONTIER", width: 9, right: true, rank: 6},
+		{id: "frontier", title: "FRONTIER", width: 12, right: true, rank: 6},
 		{id: "id", title: "ID", width: 16, rank: 7},
 	}
 }
 
-// tableList renders the loaded window of the table list.
-func (rd renderer) tableList(w, h int, fill bool) []string {
-	cols := rd.shownTableColumns()
+// tableLayout returns the columns of the list of tables, and the number of cells to reserve for the names.
+func (rd renderer) tableLayout(w int) (cols []column, nameWidth int) {
+	cols = rd.shownTableColumns()
 	limit := &cols[slices.IndexFunc(cols, func(c column) bool { return c.title == "LIMIT" })]
 	limit.rank = neverShown
 	name := 8
@@ -252,9 +256,14 @@ func (rd renderer) tableList(w, h int, fill bool) []string {
 		}
 		name = max(name, width(escape.Controls(rd.p.Status.Tables[i].Name)))
 	}
+	return cols, min(name, max(10, w/4))
+}
 
-	chosen, widths := chooseColumns(cols, w, min(name, max(10, w/4)))
-	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.tables.sort), w, fill)}
+// tableList renders the loaded window of the table list. With hasPane, each line is filled up to the width w.
+func (rd renderer) tableList(w, h int, hasPane bool) []string {
+	cols, nameWidth := rd.tableLayout(w)
+	chosen, widths := chooseColumns(columnsBeside(cols, hasPane), w, nameWidth)
+	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.tables.sort), w, hasPane)}
 
 	n := rd.matched()
 	if n == 0 {
@@ -272,11 +281,11 @@ func (rd renderer) tableList(w, h int, fill bool) []string {
 			continue
 		}
 		l := rd.th.row(cols, rd.tableCells(t), chosen, widths, i == rd.tables.index)
-		out = append(out, rd.th.draw(l, w, fill))
+		out = append(out, rd.th.draw(l, w, hasPane))
 	}
 
 	for _, l := range rd.latest(h - len(out)) {
-		out = append(out, rd.th.draw(l, w, fill))
+		out = append(out, rd.th.draw(l, w, hasPane))
 	}
 	return out
 }

@@ -2,6 +2,7 @@ package tui
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"path"
 	"strings"
@@ -11,15 +12,17 @@ import (
 )
 
 // sentence describes an event in words. For an administrative request it gives the purpose, such as
-// "asked to drop table t", instead of the route and the body.
+// "ann dropped table t", instead of the route and the body.
 func sentence(e *api.Event) string {
-	purpose := purposeOf(e)
-	if purpose == "" {
+	x, isKnown := purposeOf(e)
+	if !isKnown {
 		return escape.Controls(eventText(e))
 	}
-	text := cmp.Or(e.Client, "a client") + " asked to " + purpose
+
+	who := cmp.Or(e.Client, "a client")
+	text := who + " " + x.done + " " + x.object
 	if e.Why != "" {
-		text += ", and failed with " + e.Why
+		text = who + " asked to " + x.verb + " " + x.object + ", and failed with " + e.Why
 	}
 	if e.Count > 1 {
 		text += fmt.Sprintf(" (%d times)", e.Count)
@@ -34,69 +37,112 @@ func eventText(e *api.Event) string {
 	return e.String()
 }
 
-// purposeOf returns what an administrative request asks for, or "".
-func purposeOf(e *api.Event) string {
+// purposeOf returns what an administrative request asks for, with the names from its path.
+func purposeOf(e *api.Event) (_ purpose, isKnown bool) {
 	words := strings.FieldsFunc(e.Request, func(r rune) bool { return r == ' ' || r == '?' })
 	if e.Kind != api.EventAdmin || len(words) < 2 {
-		return ""
+		return purpose{}, false
 	}
+
 	route := strings.Replace(words[1], "/v1/node/", "/v1/nodes/"+e.Node+"/", 1)
 	request := words[0] + strings.TrimPrefix(route, "/v1")
 	if strings.HasPrefix(request, "POST/rolls/") && len(words) > 2 {
 		request += "/" + words[2] // Append the roll's new status.
 	}
+	if mark := bodyOf(e); mark.Closed {
+		request += "/closed"
+	} else if mark.Index > 0 {
+		request += "/complete"
+	}
+
 	segments := append(strings.Split(request, "/"), "", "", "", "")
 	for _, x := range purposes() {
 		length := strings.Count(x.prefix, "/") + 1
 		if matches, _ := path.Match(x.prefix, path.Join(segments[:length]...)); matches {
-			return strings.NewReplacer("NAME", segments[2], "PART", segments[3]).Replace(x.text)
+			x.object = strings.NewReplacer("NAME", segments[2], "PART", segments[3]).Replace(x.object)
+			return x, true
 		}
 	}
-	return ""
+	return purpose{}, false
 }
 
-// purpose holds the text to show for requests whose method and path begin with the pattern prefix.
-// In text, NAME and PART are replaced by the second and the third segment of the path.
-type purpose struct{ prefix, text string }
+// requestBody has the fields of an administrative request's body that change how it is shown.
+type requestBody struct {
+	Roll   uint64 `json:"roll"`   // A roll gives this order to a node.
+	Closed bool   `json:"closed"` // A restore begins.
+	Index  uint64 `json:"index"`  // A restore is complete.
+}
+
+// bodyOf returns the body that an event quotes after the method and the path. It is empty if there is none.
+func bodyOf(e *api.Event) (body requestBody) {
+	if parts := strings.SplitN(e.Request, " ", 3); len(parts) == 3 {
+		_ = json.Unmarshal([]byte(parts[2]), &body) // A remark or a shortened body only says less.
+	}
+	return body
+}
+
+// purpose holds the words for requests whose method and path begin with the pattern prefix.
+type purpose struct {
+	prefix     string
+	verb, done string // the present and the past tense
+	object     string // NAME and PART stand for the second and the third segment of the path
+	isDetail   bool   // If the request succeeds, other events report its effect.
+}
 
 // purposes returns the known requests. The first match wins, so more specific patterns come first.
 func purposes() []purpose {
 	return []purpose{
-		{"POST/tables/*/replicas", "move a replica of table NAME"},
-		{"POST/tables/*/*", "PART table NAME"},
-		{"PUT/tables/*/read-only", "change whether table NAME is read-only"},
-		{"PUT/tables/*/*", "set the PART of table NAME"},
-		{"PUT/tables", "create table NAME"},
-		{"DELETE/tables", "drop table NAME"},
-		{"GET/nodes", "read the PART of node NAME"},
-		{"*/nodes/*/certs", "load certificates on node NAME"},
-		{"POST/nodes/*/binary", "check a binary on node NAME"},
-		{"*/nodes/*/binary", "prepare a binary on node NAME"},
-		{"*/nodes/*/issuer", "make node NAME an issuer"},
-		{"POST/nodes", "PART node NAME"},
-		{"POST/rolls/*/ask", "interrupt roll NAME"},
-		{"POST/rolls/*/end/(done)", "record roll NAME as done"},
-		{"POST/rolls/*/end/(paused)", "pause roll NAME"},
-		{"POST/rolls/*/end/(aborted)", "abort roll NAME"},
-		{"POST/rolls/*/end", "pause or finish roll NAME"},
-		{"POST/rolls/*/*", "PART roll NAME"},
-		{"POST/rolls", "start a roll"},
-		{"*/access", "change the rights of client NAME"},
-		{"*/cluster/init", "found the cluster"},
-		{"*/cluster/removals", "change which nodes leave"},
-		{"*/cluster", "set the cluster's NAME"},
-		{"*/certs/revoked", "revoke a certificate"},
-		{"*/certs", "change the NAME of the certificates"},
+		{"POST/tables/*/replicas", "order", "ordered", "a move of a replica of table NAME", false},
+		{"POST/tables/*/compact", "compact", "compacted", "table NAME", false},
+		{"POST/tables/*/check", "check", "checked", "table NAME", false},
+		{"POST/tables/*/load", "load", "loaded", "rows into table NAME", false},
+		{"PUT/tables/*/read-only", "change", "changed", "whether table NAME is read-only", false},
+		{"PUT/tables/*/restore/closed", "begin", "began", "to restore table NAME", false},
+		{"PUT/tables/*/restore/complete", "restore", "restored", "table NAME", false},
+		{"PUT/tables/*/restore", "end", "ended", "the restore of table NAME", false},
+		{"PUT/tables/*/*", "set", "set", "the PART of table NAME", false},
+		{"PUT/tables", "create", "created", "table NAME", true},
+		{"DELETE/tables", "drop", "dropped", "table NAME", true},
+		{"*/nodes/*/certs", "load", "loaded", "certificates on node NAME", false},
+		{"GET/nodes/*/binary", "list", "listed", "the binaries of node NAME", true},
+		{"GET/nodes", "read", "read", "the PART of node NAME", false},
+		{"POST/nodes/*/binary", "check", "checked", "a binary on node NAME", true},
+		{"*/nodes/*/binary", "prepare", "prepared", "a binary on node NAME", true},
+		{"*/nodes/*/issuer", "make", "made", "node NAME an issuer", false},
+		{"POST/nodes/*/replace", "order", "ordered", "the replacement of node NAME", false},
+		{"POST/nodes/*/undrain", "undrain", "undrained", "node NAME", false},
+		{"POST/nodes", "order", "ordered", "a PART of node NAME", false},
+		{"POST/rolls/*/ask", "interrupt", "interrupted", "roll NAME", false},
+		{"POST/rolls/*/end/(done)", "finish", "finished", "roll NAME", false},
+		{"POST/rolls/*/end/(paused)", "pause", "paused", "roll NAME", false},
+		{"POST/rolls/*/end/(aborted)", "abort", "aborted", "roll NAME", false},
+		{"POST/rolls/*/end", "pause or finish", "paused or finished", "roll NAME", false},
+		{"POST/rolls/*/take", "take", "took", "roll NAME over", false},
+		{"POST/rolls/*/unlock", "abort", "aborted", "roll NAME by force", false},
+		{"POST/rolls/*/*", "update", "updated", "roll NAME", false},
+		{"POST/rolls", "start", "started", "a roll", false},
+		{"*/access", "change", "changed", "the rights of client NAME", false},
+		{"*/cluster/init", "found", "founded", "the cluster", false},
+		{"*/cluster/removals", "change", "changed", "which nodes leave", false},
+		{"*/cluster/level", "raise", "raised", "the feature level", false},
+		{"*/cluster", "set", "set", "the cluster's NAME", false},
+		{"*/certs/revoked", "revoke", "revoked", "a certificate", false},
+		{"*/certs", "change", "changed", "the NAME of the certificates", false},
 	}
 }
 
 // isDetail reports whether an event is a minor step that other events sum up. Such events are left
 // out of the recent events below a list.
 func isDetail(e *api.Event) bool {
-	orderOfRoll := e.Kind == api.EventAdmin && (strings.Contains(e.Request, `"roll":`) || strings.Contains(e.Request, "/binary"))
-	election := e.Kind == api.EventMetaLeader && e.To == ""
-	copied := e.Kind == api.EventSnapshot && e.Why != "failed"
-	purpose := purposeOf(e)
-	createdOrDropped := e.Why == "" && (strings.HasPrefix(purpose, "create table ") || strings.HasPrefix(purpose, "drop table "))
-	return orderOfRoll || createdOrDropped || election || copied || e.Kind == api.EventPhase || e.Kind == api.EventClaim
+	switch e.Kind {
+	case api.EventAdmin:
+		x, _ := purposeOf(e)
+		return bodyOf(e).Roll != 0 || (x.isDetail && e.Why == "")
+	case api.EventMetaLeader:
+		return e.To == ""
+	case api.EventSnapshot:
+		return e.Why != "failed"
+	default:
+		return e.Kind == api.EventPhase || e.Kind == api.EventClaim
+	}
 }

@@ -16,8 +16,6 @@ import (
 const (
 	tinyWidth, tinyHeight = 20, 4 // smaller screens show only one or two lines
 	tabsHeight            = 12    // minimum height for the tab bar
-	paneWidth             = 150   // minimum width for the detail pane
-	detailWidth           = 52    // width of the detail pane
 	clockWidth            = 100   // minimum width for the clock
 	manyProblems          = 10    // One more problem is shown for every manyProblems lines of screen height.
 )
@@ -450,8 +448,8 @@ func (rd renderer) body(h int) []string {
 
 	w := rd.w
 	var pane []line
-	if rd.w >= paneWidth && (rd.view == viewNodes || rd.view == viewTables) {
-		w -= detailWidth + 3
+	if rd.hasRoomForPane() {
+		w -= paneCells
 		pane = rd.pane()
 	}
 

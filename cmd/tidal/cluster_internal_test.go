@@ -255,7 +255,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "node list", asks: members + "\n" + local, stdout: "a     serving   serving  1       leader   -      http://127.0.0.1:"},
 		{line: "node list", asks: members + "\n" + local, stdout: "b     draining  -        0       learner  -      -"},
 		{line: "node list -o json", asks: members + "\n" + local, stdout: `"tables_owned": 1`},
-		{line: "node drain a --ttl 5m --allow-unavailable", stdout: "me, epoch 3, 10m0s left", stderr: says, asks: `POST /v1/nodes/a/drain {"ttl":"5m","by":"` + contexts.Claimant() + `"}`},
+		{line: "node drain a --ttl 5m --allow-unavailable", stdout: "me, 10m0s left", stderr: says, asks: `POST /v1/nodes/a/drain {"ttl":"5m","by":"` + contexts.Claimant() + `"}`},
 		{
 			line: "node drain a --wait -o json --allow-unavailable", stdout: `"draining": true`, stderr: "node a owns nothing",
 			asks: `POST /v1/nodes/a/drain {"ttl":"10m","by":"` + contexts.Claimant() + `"}` + "\n" + `POST /v1/nodes/a/drain {"ttl":"10m","epoch":3,"by":"` + contexts.Claimant() + `"}`,

@@ -205,7 +205,7 @@ func TestAdviceWithoutBackquotesKeepsTheClusterToo(t *testing.T) {
 		want := strings.ReplaceAll(marked, "*", " --cluster db")
 
 		stderr.Reset()
-		listing.NoteFindings(a.App, []api.Finding{{Text: advice}}, "")
+		listing.NoteFindings(a.App, []api.Finding{{Text: advice}}, nil)
 		if got := stderr.String(); got != "warning: "+want+"\n" {
 			t.Errorf("the finding became %q, want %q", got, want)
 		}

@@ -45,6 +45,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	a := &app{console.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
 	a.OwnProgram = roll.OwnProgram()
 	a.Arguments = args
+	a.PrintsToTerminal = console.IsTerminal(stdout)
 	if roll.IsGuard(&a.App) {
 		return roll.RunGuard(ctx, &a.App)
 	}

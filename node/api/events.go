@@ -147,7 +147,7 @@ func (e Event) String() string {
 	case EventGap:
 		return plural.Count(e.Count, "event") + " discarded"
 	case EventLease:
-		return "node " + e.Member + " is live as " + e.incarnation()
+		return "node " + e.Member + " is live, with the boot id " + e.incarnation()
 	case EventLeaseEnded:
 		if e.Why == "given up" {
 			return "node " + e.Member + " has released its lease for an orderly stop"
@@ -190,7 +190,7 @@ func (e Event) String() string {
 	case EventNodeRefused:
 		who := "node " + e.Member
 		if e.Incarnation != nil {
-			who += ", running as " + e.incarnation() + ","
+			who += ", with the boot id " + e.incarnation() + ","
 		}
 		return who + " is refused by " + e.From + because(e.Why)
 	case EventCertificateDue:
@@ -289,7 +289,7 @@ func (e Event) ofTables() string {
 func ownerReason(why string) string {
 	switch why {
 	case "to its place":
-		return ", the preferred owner"
+		return ", the preferred leader"
 	case "it had none", "found so":
 		return ""
 	}

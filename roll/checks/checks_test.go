@@ -48,7 +48,7 @@ func TestEachCheckBlocksForItsOwnReason(t *testing.T) {
 		{"of which the plan knows the zone", downIn("", "x"), "budget", checks.Warn, "not ready: c (it has no lease)"},
 		{"of which it knows another", downIn("", "y"), "budget", checks.Block, "and b is in another zone than c"},
 		{"another is silent", func(v *clusterview.View, _ *checks.Question) { v.Nodes[2].Silent = "no answer" }, "table-quorum", checks.Block, "t would keep 1 of 3"},
-		{"another drains, and two may be down", drains, "table-quorum", checks.Block, "t would keep 1 of 3 replicas that are level (a)"},
+		{"another drains, and two may be down", drains, "table-quorum", checks.Block, "t would keep 1 of 3 replicas that have caught up (a)"},
 		{"its vote", drains, "meta-quorum", checks.Block, "would keep 1 of its 3 voters (a) and needs 2"},
 		{"the node itself drains", func(v *clusterview.View, _ *checks.Question) { v.Nodes[1].Draining = true }, "", checks.OK, ""},
 		{"the node itself is not ready", func(v *clusterview.View, _ *checks.Question) { v.Nodes[1].Wrong = []string{"behind"} }, "", checks.OK, ""},
@@ -74,7 +74,7 @@ func TestEachCheckBlocksForItsOwnReason(t *testing.T) {
 			v.Tables = append(v.Tables, viewtest.Table("u", "a", "a", "c"))
 			v.Tables[1].Moving = true
 		}, "", checks.OK, ""},
-		{"a replica is behind", func(v *clusterview.View, _ *checks.Question) { v.Tables[0].Replicas[2].Level = false }, "table-quorum", checks.Block, "t would keep 1 of 3 replicas that are level (a) and needs 2"},
+		{"a replica is behind", func(v *clusterview.View, _ *checks.Question) { v.Tables[0].Replicas[2].Level = false }, "table-quorum", checks.Block, "t would keep 1 of 3 replicas that have caught up (a) and needs 2"},
 		{"of another table", func(v *clusterview.View, _ *checks.Question) {
 			v.Tables = append(v.Tables, viewtest.Table("u", "a", "a", "c"))
 			v.Tables[1].Replicas[1].Level = false

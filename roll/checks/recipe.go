@@ -190,7 +190,7 @@ func equalIncarnations(v *clusterview.View) string {
 	if first == "" || slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Incarnation != first }) {
 		return ""
 	}
-	return fmt.Sprintf("the incarnation of every node is %s: does a restart change that value?", first)
+	return fmt.Sprintf("the probe incarnation gives every node the boot id %s: does a restart change that value?", first)
 }
 
 func unknown(name, what string) Check {

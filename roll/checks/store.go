@@ -153,7 +153,7 @@ func checkTables(v *clusterview.View, q Question) Check {
 		}
 		held++
 		if verdict := available.AfterStop(tableGroup(t), q.Nodes...); !verdict.HasMajority() {
-			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d",
+			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that have caught up (%s) and needs %d",
 				t.Name, len(verdict.Remaining), len(t.Replicas), phrase.FirstNames(verdict.Remaining), verdict.Needed))
 		}
 	}
@@ -165,7 +165,7 @@ func checkTables(v *clusterview.View, q Question) Check {
 	if len(lost) > 0 {
 		c.Level = Block
 		c.Detail = phrase.FirstItems("table ", lost, "; ")
-		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
+		c.Hint = "bring the replicas back, or wait until they have caught up: tidal wait caught-up; tidal tables show NAME shows the lags; " +
 			"a table with two replicas needs a third"
 	}
 	return c

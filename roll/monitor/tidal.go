@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -90,6 +91,16 @@ func (r *Status) Verdict() string {
 		return "partly unavailable"
 	}
 	return "degraded"
+}
+
+// Headline returns the first line of `tidal status` and `tidal top --once`. It escapes no names.
+func Headline(s *api.Status, serving, all int) string {
+	if s.ClusterID.IsZero() && all == 0 {
+		return fmt.Sprintf("node %s runs, and waits to form or join cluster %s", s.Node, s.Cluster)
+	}
+
+	leader := api.Event{Kind: api.EventMetaLeader, To: s.MetaLeader, Term: s.MetaTerm}
+	return fmt.Sprintf("cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s", s.Cluster, s.ClusterID, s.Node, serving, all, leader)
 }
 
 // Node is a node in the output of `tidal status` and `tidal node list`.

@@ -31,3 +31,10 @@ func TestVerdictTellsAnOutageFromASurvivedFault(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadlineOfAClusterThatHasNotFormedShowsNoZeros(t *testing.T) {
+	const want = "node a runs, and waits to form or join cluster prod"
+	if got := Headline(&api.Status{Node: "a", Cluster: "prod"}, 0, 0); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

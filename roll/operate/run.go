@@ -22,7 +22,7 @@ import (
 func (w *Session) run(ctx context.Context, r api.Roll, p *plans.Plan) (*reports.Report, error) {
 	progress, endProgress := w.Display.Follow()
 	defer endProgress()
-	w.Display.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
+	w.Display.Notef("roll %d is run by %s", r.ID, r.By)
 
 	runner := w.runner(r, p, progress.Message)
 	runner.AcceptLoss = w.acceptsLoss

@@ -194,7 +194,7 @@ func (t storeCluster) nextStep(ctx context.Context, p *plans.Plan) string {
 	if err != nil || l.Possible <= l.Level {
 		return ""
 	}
-	levels := fmt.Sprintf("the cluster uses feature level %d, and every member speaks %d: ", l.Level, l.Possible)
+	levels := fmt.Sprintf("the cluster uses feature level %d, and every member supports %d: ", l.Level, l.Possible)
 
 	// The roll has seen the installed binaries only of the nodes that it has restarted.
 	if len(p.Rolled()) < len(p.Nodes) && !t.mayFinalize(ctx) {

@@ -357,8 +357,8 @@ func (p *Plan) Changes(v *clusterview.View) []string {
 		case now.Disk != was.Disk:
 			out = append(out, "node "+was.Node+" has another disk")
 		case now.Incarnation != was.Incarnation:
-			const none = "without a lease"
-			out = append(out, fmt.Sprintf("node %s is %s, and was %s", was.Node, cmp.Or(now.Incarnation, none), cmp.Or(was.Incarnation, none)))
+			const none = "none"
+			out = append(out, fmt.Sprintf("node %s has the boot id %s, and had %s", was.Node, cmp.Or(now.Incarnation, none), cmp.Or(was.Incarnation, none)))
 		case now.Version != was.Version:
 			out = append(out, fmt.Sprintf("node %s runs %s, and ran %s", was.Node, now.Version, was.Version))
 		}

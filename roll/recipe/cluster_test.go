@@ -269,10 +269,10 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 		{name: "it is never ready", told: []string{"n1"}, why: "it is not ready: GET ", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, what string) (int, string, bool) { return 503, "no", node == "n1" && what == "ready" })
 		}},
-		{name: "it does not come back", told: []string{"n1"}, why: "its incarnation is not known: GET ", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
+		{name: "it does not come back", told: []string{"n1"}, why: "its boot id is not known: GET ", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, _ string) (int, string, bool) { return 500, "", node == "n1" })
 		}},
-		{name: "the command does nothing", told: nil, why: "its incarnation is still 0", change: func(s *recipe.Settings) { s.Restart = []any{"true"} }},
+		{name: "the command does nothing", told: nil, why: "its boot id is still 0", change: func(s *recipe.Settings) { s.Restart = []any{"true"} }},
 		{name: "the command fails", told: nil, why: "its command had failed: false: exit status 1", change: func(s *recipe.Settings) { s.Restart = []any{"false"} }},
 		{name: "it flaps", told: []string{"n1"}, why: "node n1 does not stay up", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			var run atomic.Int64
@@ -286,7 +286,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 		{name: "the view is empty", told: []string{"n1"}, why: "start (\\S+) is not in the answer", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(string, string) (int, string, bool) { return 200, "", true })
 		}},
-		{name: "the view is partial", told: []string{"n1"}, why: "check budget blocks node n2: not ready: n3 (its incarnation is not known", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
+		{name: "the view is partial", told: []string{"n1"}, why: "check budget blocks node n2: not ready: n3 (its boot id is not known", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, _ string) (int, string, bool) { return 502, "", node == "n3" })
 		}},
 		{name: "its drain fails", told: nil, why: "its drain failed: exit 3: not while …", change: func(s *recipe.Settings) { s.Drain = "echo not while 12:00:01; exit 3" }},

@@ -132,7 +132,7 @@ func (b *history) change(now time.Time, a api.RollAction, id uint64, c *api.Roll
 }
 
 func staleEpochError(r *api.Roll, epoch uint64) error {
-	return refuse(api.CodeStaleEpoch, "roll %d has epoch %d now and is held by %s (%s): epoch %d is over", r.ID, r.Epoch, r.By, r.Status, epoch)
+	return refuse(api.CodeStaleEpoch, "roll %d is %s, and was last taken by %s: the fencing token %d is no longer valid", r.ID, r.Status, r.By, epoch)
 }
 
 func checkHolder(r *api.Roll, epoch uint64) error {

@@ -43,14 +43,14 @@ func (c *Cluster) withPlainErrors(state system.State) system.State {
 func (s *nodeSources) incarnation() (string, error) {
 	if !s.config.incarnation.builtIn {
 		text, err := s.ask(s.config.incarnation)
-		return label("incarnation", text, err)
+		return label("boot id", text, err)
 	}
 
 	state := s.state()
 	if state.Down != nil {
 		return "", fmt.Errorf("tidal cannot ask it: %w", state.Down)
 	}
-	return label("incarnation", state.Incarnation.Value, state.Incarnation.Err)
+	return label("boot id", state.Incarnation.Value, state.Incarnation.Err)
 }
 
 // checkReady fails unless the node does its job.

@@ -51,7 +51,7 @@ func TestNodeThatMissesOneProbeIsStillDrained(t *testing.T) {
 			continue
 		}
 		trouble, ok := errors.AsType[*roll.TroubleError](err)
-		if !ok || !strings.Contains(trouble.Why, "node n2 has stopped answering: its incarnation is not known") || !strings.Contains(trouble.Hint, "tidal roll abort") {
+		if !ok || !strings.Contains(trouble.Why, "node n2 has stopped answering: its boot id is not known") || !strings.Contains(trouble.Hint, "tidal roll abort") {
 			t.Errorf("%+v", err)
 		}
 		if got := p.restarted(); !slices.Equal(got, []string{"n1"}) {

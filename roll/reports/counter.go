@@ -343,16 +343,15 @@ func shutWarning(shut time.Duration) string {
 	if shut <= leaseTolerance {
 		return ""
 	}
-	text := fmt.Sprintf("its restart held clients for %.2f s: over %.2f s, they can lose a lease of %.0f s",
-		shut.Seconds(), leaseTolerance.Seconds(), shortestLease.Seconds())
+	text := fmt.Sprintf("clients waited %.1f s for its restart; leases of %.0f s may have expired", shut.Seconds(), shortestLease.Seconds())
 	if shut > connectTolerance {
-		text += fmt.Sprintf("; over %.0f s, they give up on a new connection", connectTolerance.Seconds())
+		text += "; new connections may have timed out"
 	}
 	if shut > ownerTolerance {
-		text += fmt.Sprintf("; over %.0f s, they wait longer than for an owner", ownerTolerance.Seconds())
+		text += "; requests that waited for a table's owner may have failed"
 	}
 	if shut > responseTolerance {
-		text += fmt.Sprintf("; over %.0f s, they give up on a response", responseTolerance.Seconds())
+		text += "; other requests may have timed out"
 	}
 	return text
 }

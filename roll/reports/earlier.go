@@ -16,21 +16,20 @@ import (
 type EarlierRuns struct {
 	Report *Report // the report of the last pause, or nil
 	gap    string  // description of the missing figures, or ""
-	epoch  uint64  // the epoch of the current run
 }
 
 // EarlierOf returns the results from before the roll's current epoch.
 func EarlierOf(r *api.Roll) EarlierRuns {
-	e := EarlierRuns{epoch: r.Epoch}
+	var e EarlierRuns
 	var err error
 	e.Report, err = readReport(r)
 	switch {
 	case err != nil:
-		e.gap = fmt.Sprintf("requests before epoch %d of the roll: %v", r.Epoch, err)
+		e.gap = fmt.Sprintf("requests before the roll was taken over: %v", err)
 	case e.Report == nil && len(r.Nodes) > 0:
-		e.gap = fmt.Sprintf("requests before epoch %d of the roll: the previous operator left no report", r.Epoch)
+		e.gap = "requests before the roll was taken over: the previous operator left no report"
 	case e.Report != nil && e.Report.Epoch+1 < r.Epoch:
-		e.gap = fmt.Sprintf("requests from the last pause to epoch %d of the roll: the previous operator left no report", r.Epoch)
+		e.gap = "requests from the last pause until the roll was taken over: the previous operator left no report"
 	}
 	return e
 }
@@ -114,9 +113,9 @@ func (e *EarlierRuns) mergeGaps(was, now string) string {
 	case was == neverAnswered && now == neverAnswered:
 		return neverAnswered
 	case was == neverAnswered:
-		was = fmt.Sprintf("everything before epoch %d of the roll: it did not answer", e.epoch)
+		was = "everything before the roll was resumed: it did not answer"
 	case now == neverAnswered:
-		now = fmt.Sprintf("everything since epoch %d of the roll: it did not answer", e.epoch)
+		now = "everything since the roll was resumed: it did not answer"
 	}
 	return joinGaps(joinGaps(was, e.gap), now)
 }

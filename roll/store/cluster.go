@@ -278,7 +278,7 @@ func (c *Cluster) queryNode(ctx context.Context, n *clusterview.Node, s *api.Sta
 		return nil, err
 	}
 	if l.Incarnation.String() != n.Incarnation {
-		return nil, fmt.Errorf("another incarnation, %s, answers at its address", l.Incarnation)
+		return nil, fmt.Errorf("a process with another boot id, %s, answers at its address", l.Incarnation)
 	}
 
 	held := map[api.TableID]api.LocalTable{}

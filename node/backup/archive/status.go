@@ -251,7 +251,7 @@ func describeCause(stored string) string {
 	case storedBacklog:
 		return "the archiver had a backlog of changes to store"
 	case storedSmallScan:
-		return "it has no history, and was between two scans"
+		return "it has no history, so its later writes wait for the next scan"
 	case storedLargeScan:
 		return "it has no history and is large, so its scans are paced by --rate"
 	case storedStopped:
@@ -292,7 +292,10 @@ func (v *Verdict) Explanation() string {
 	if v.Table == "" {
 		return v.Cause
 	}
-	return "table " + v.Table + " is behind: " + v.Cause
+	if v.Stored.IsZero() {
+		return "table " + v.Table + " is not backed up yet: " + v.Cause
+	}
+	return "table " + v.Table + " is backed up to " + v.Stored.Local().Format(time.DateTime) + ": " + v.Cause
 }
 
 // assess returns the verdict on an archive. runs must list its runs that have segments, the newest

@@ -21,11 +21,11 @@ func TestPeerWithoutClusterFeatureLevelIsRefused(t *testing.T) {
 	}{
 		{name: "our release", min: 1, max: 1},
 		{name: "the release after ours", min: 1, max: 2},
-		{name: "two after ours", min: 2, max: 3, want: "node b runs release v1, which speaks levels 2 to 3, and the cluster is at level 1 (forbidden): every release supports all earlier levels"},
+		{name: "two after ours", min: 2, max: 3, want: "node b runs release v1, which supports levels 2 to 3, and the cluster is at level 1 (forbidden): every release supports all earlier levels"},
 		{name: "two after ours, seen by one that is behind", min: 2, max: 3, behind: true},
 		{name: "too old", want: "older releases cannot read what a cluster writes"},
 		{name: "too old, seen by one that is behind", behind: true, want: "older releases cannot read"},
-		{name: "too old, with an empty disk", joins: true, want: "which speaks level 0, and the cluster is at level 1"},
+		{name: "too old, with an empty disk", joins: true, want: "which supports level 0, and the cluster is at level 1"},
 	} {
 		c := idleCluster(newMetaFixture(t).state.View())
 		if !test.behind {
@@ -56,7 +56,7 @@ func TestMemberStopsAtUnsupportedFeatureLevel(t *testing.T) {
 	c.o.Levels = api.Levels{Min: 1, Max: 1}
 	m := &machine{md: c.Metadata, state: w.state}
 	_, _, err := m.Apply(nil, rafthost.Entry{Index: 9, Data: wire.AppendMetaCommand(nil, &wire.MetaCommand{Kind: wire.MetaRaiseLevel, ID: newID(), Level: 2})})
-	if !errors.Is(err, wire.ErrNewer) || !strings.Contains(err.Error(), "meta entry 9") || !strings.Contains(err.Error(), "which speaks level 1, and the cluster is at level 2") {
+	if !errors.Is(err, wire.ErrNewer) || !strings.Contains(err.Error(), "meta entry 9") || !strings.Contains(err.Error(), "which supports level 1, and the cluster is at level 2") {
 		t.Errorf("the node kept running: %v", err)
 	}
 	if err = c.Metadata.checkFeatureLevel(w.state.View()); !errors.Is(err, wire.ErrNewer) {

@@ -273,7 +273,7 @@ func (pl *Placement) transfer(ctx context.Context, w *wire.HandOver) (to string,
 		}
 	case w.To == pl.o.Node:
 		if !pl.pins.keep(pinKey{w.Table, w.To}, pinOf(w)) {
-			return "", &api.Error{Code: api.CodeStaleOwner, Message: "node " + pl.o.Node + " is handing the table to its preferred owner"}
+			return "", &api.Error{Code: api.CodeStaleOwner, Message: "node " + pl.o.Node + " is handing the table to its preferred leader"}
 		}
 		return w.To, nil
 	}

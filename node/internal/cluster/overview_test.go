@@ -113,7 +113,7 @@ func TestEachDrainEventIsEmittedOnce(t *testing.T) {
 		}
 		b.check(b.at("b").cluster.Drain.Release(api.NodeOrder{}))
 		b.within(20*time.Second, "the end is told", func() bool { return a.tells(since, "node b takes tables again") })
-		b.within(40*time.Second, "b has its table again", func() bool { return a.tells(since, "to b, the preferred owner") })
+		b.within(40*time.Second, "b has its table again", func() bool { return a.tells(since, "to b, the preferred leader") })
 		seen := map[string]int{}
 		for _, e := range a.told(since) {
 			seen[e.String()]++

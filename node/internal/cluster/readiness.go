@@ -38,7 +38,7 @@ func (rp *Replicas) updateLatches() bool {
 	all = all && len(rp.mu.behind) == 0 && rp.reconciled.Load() == rp.View()
 	if all && rp.lease.granted() && !rp.mu.caughtUp {
 		rp.mu.caughtUp = true
-		rp.o.Log.Info("all replicas are level", "tables", len(rp.mu.latches), "since_last_applied", rp.sinceApplied())
+		rp.o.Log.Info("all replicas have caught up", "tables", len(rp.mu.latches), "since_last_applied", rp.sinceApplied())
 	}
 	return all
 }

@@ -83,3 +83,25 @@ func FirstItems(before string, list []string, between string) string {
 	}
 	return before + strings.Join(list, between+before) + more
 }
+
+// Heading returns the heading of a column for a person at a terminal. Callers pass the heading that a pipe gets, which
+// never changes, because scripts find a column by it.
+func Heading(inPipe string) string {
+	switch inPipe {
+	case "EPOCH":
+		return "FENCING TOKEN"
+	case "FRONTIER":
+		return "COMMIT INDEX"
+	case "INCARNATION":
+		return "BOOT ID"
+	case "LEVEL":
+		return "RESULT"
+	case "PLACE":
+		return "PREFERRED LEADER"
+	case "PORT SHUT":
+		return "ACCEPT PAUSE"
+	case "SPEAKS":
+		return "SUPPORTS"
+	}
+	return inPipe
+}

@@ -28,7 +28,7 @@ func Check(status *api.LocalStatus, level uint64) error {
 		refusal.Message = "may not start again with its certificate files: " + status.Certificates.Problem
 		refusal.Hint = "correct those files"
 	case !next.Levels.Speaks(level):
-		refusal.Message = fmt.Sprintf("could not start again at level %d: its installed binary %s is release %s, which speaks %s", level, next.Path, next.Version, next.Levels)
+		refusal.Message = fmt.Sprintf("could not start again at level %d: its installed binary %s is release %s, which supports %s", level, next.Path, next.Version, next.Levels)
 		refusal.Hint = "if a tool such as configuration management has put that file there, correct it first; then " + installHint
 	default:
 		return nil

@@ -127,7 +127,7 @@ func (s *site) requireNoWarning(t *testing.T, state string) {
 		output, err := s.command(workstation, "tidal "+line+" --cluster prod").CombinedOutput()
 
 		// This warning reports a measured time, so an overloaded machine earns it rightly.
-		judged := regexp.MustCompile(`(?m)^.*its restart held clients for.*$`).ReplaceAllString(string(output), "")
+		judged := regexp.MustCompile(`(?m)^.*clients waited .* for its restart.*$`).ReplaceAllString(string(output), "")
 		if err != nil || harness.FirstWarning(judged) != "" {
 			t.Errorf("%s: tidal %s: %v\n%s", state, line, err, output)
 		}

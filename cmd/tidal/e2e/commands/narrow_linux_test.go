@@ -45,7 +45,7 @@ func TestStatusNodeListAndPlanFitATerminalOf80Columns(t *testing.T) {
 	for _, command := range []string{"status", "node list", "roll --dry-run"} {
 		expectFit(command, "VERSION")
 		wide := printedAt80Columns(t, c, command+" -o wide")
-		if !strings.Contains(wide, "INCARNATION") {
+		if !strings.Contains(wide, "BOOT ID") {
 			t.Errorf("tidal %s -o wide leaves out a column:\n%s", command, wide)
 		}
 	}

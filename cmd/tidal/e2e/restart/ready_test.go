@@ -279,7 +279,7 @@ func comeBack(t *testing.T, c *rig.Cluster, i int) *readinessRecord {
 	if b.snapshots, err = c.Metric(i, "tidal_snapshots_received_total"); err != nil {
 		t.Fatal(err)
 	}
-	const last = `msg="all replicas are level"` // logged shortly after /health changes
+	const last = `msg="all replicas have caught up"` // logged shortly after /health changes
 	var text []byte
 	rig.Eventually(t, rig.Patience, func() error {
 		if text, err = os.ReadFile(n.LogFile); err == nil && !strings.Contains(string(text[logged:]), last) {

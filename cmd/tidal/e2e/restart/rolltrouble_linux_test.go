@@ -150,7 +150,7 @@ func rollNeverLevel(t *testing.T, c *rollTrouble) {
 	cmd := begin(t, c.Cluster, `"state":"stop"`, c.flags(1, "--driver", "exec", "--command", command)...)
 	<-n.Process.Exited()
 	n.Start(t, "no-frontier")
-	c.paused(t, cmd, "waited for node "+n.ID+" to be level and ready, and nothing moved for 5s", c.first)
+	c.paused(t, cmd, "waited for node "+n.ID+" to catch up and be ready, and nothing moved for 5s", c.first)
 	if a := c.Must(t, c.first, http.MethodGet, "/health", "", nil); a.Status != http.StatusServiceUnavailable {
 		t.Errorf("it is to be behind, and its health is %s", a)
 	}

@@ -114,7 +114,7 @@ func noWayBack(t *testing.T, c *rig.Cluster) {
 			t.Fatalf("finalize: exit %d\n%s", code, out)
 		}
 	}
-	const sentence = "speaks level 1, and the cluster is at level 2"
+	const sentence = "supports level 1, and the cluster is at level 2"
 	rig.Eventually(t, rig.Patience, func() error {
 		out := c.Roll(t, "rollback", "--yes")
 		if out.Code != 7 || strings.Count(out.String(), sentence) != len(c.Nodes) {

@@ -151,7 +151,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 		}
 	}
 	switchTo("", 0, 1)
-	c.Admin(t, 7, "cluster finalize --yes", "node n3 speaks level 1")
+	c.Admin(t, 7, "cluster finalize --yes", "node n3 supports level 1")
 	c.Admin(t, 0, "tables move t0 --from n1 --to n4")
 	switchTo("", 2, 3)
 	for _, line := range []string{"node remove --yes n4", "tables replicas t0 1 --yes", "cluster balance off"} {

@@ -27,6 +27,9 @@ type App struct {
 	// Arguments are those of the command line.
 	Arguments []string
 
+	// PrintsToTerminal is set if the process's stdout is a terminal. A command may wrap Stdout, which would hide that.
+	PrintsToTerminal bool
+
 	// Completer may be nil.
 	Completer Completer
 

@@ -16,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/kit/escape"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/phrase"
 	"tidal/roll/contexts"
 )
 
@@ -63,13 +64,19 @@ func (a *App) WriteJSON(v any) error {
 }
 
 // WriteTable writes aligned columns to stdout. It escapes control characters, since cells may
-// hold text from other users.
+// hold text from other users. A terminal gets the headings of phrase.Heading.
 //
 // After FitToTerminal, a table that is too wide leaves out the columns whose headings are listed in
 // optional. List the least important column first.
 func (a *App) WriteTable(headings []string, rows [][]string, optional ...string) error {
+	firstRow := headings
+	if a.PrintsToTerminal {
+		firstRow = headingsForPerson(headings)
+		optional = headingsForPerson(optional)
+	}
+
 	cleanRows := make([][]string, 0, 1+len(rows))
-	for _, row := range append([][]string{headings}, rows...) {
+	for _, row := range append([][]string{firstRow}, rows...) {
 		cells := make([]string, 0, len(row))
 		for _, cell := range row {
 			cells = append(cells, escape.Controls(cell))
@@ -87,6 +94,14 @@ func (a *App) WriteTable(headings []string, rows [][]string, optional ...string)
 		}
 	}
 	return w.Flush()
+}
+
+func headingsForPerson(inPipe []string) []string {
+	translated := make([]string, len(inPipe))
+	for i, heading := range inPipe {
+		translated[i] = phrase.Heading(heading)
+	}
+	return translated
 }
 
 // WriteTextf writes sentences to stdout. Like a table, they are escaped and fitted to the terminal.

@@ -8,9 +8,6 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/internal/console"
-	"tidal/node/api"
-	"tidal/node/kit/fault"
-	"tidal/node/kit/phrase"
 	"tidal/roll"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
@@ -43,13 +40,12 @@ func ShowProbed(ctx context.Context, a console.App, t contexts.Target, format st
 	if unreachable != nil {
 		return unreachable
 	}
-	reasons := phrase.FirstFew(r.Problems)
-	NoteFindings(a, r.Findings, reasons)
+	NoteFindings(a, r.Findings, r.Problems)
 	if r.HasLostQuorum() {
-		return fault.WithCode(fault.Degraded, errors.New("unavailable: "+reasons))
+		return Verdict(a, "unavailable", r.Problems)
 	}
 	if r.Degraded {
-		return fault.WithCode(fault.Degraded, errors.New("degraded: "+reasons))
+		return Verdict(a, "degraded", r.Problems)
 	}
 	return nil
 }
@@ -90,13 +86,4 @@ func writeProbed(a console.App, r *monitor.Report) error {
 		})
 	}
 	return a.WriteTable([]string{"NODE", "STATE", "ROLE", "VERSION", "LAG", "CERT EXPIRES", "MAY STOP"}, rows)
-}
-
-// NoteFindings prints a warning for each finding that a command's verdict does not name already.
-func NoteFindings(a console.App, findings []api.Finding, verdict string) {
-	for _, f := range findings {
-		if !strings.Contains(verdict, f.Text) {
-			a.Notef("warning: %s", a.CompleteAdvice(f.Text))
-		}
-	}
 }

@@ -80,7 +80,7 @@ func (s *State) AcquireForRoll(o api.NodeOrder, now time.Time, ttl time.Duration
 func (s *State) staleLocked(o api.NodeOrder) error {
 	return &api.Error{
 		Code:    api.CodeStaleEpoch,
-		Message: fmt.Sprintf("this node has accepted roll epoch %d: epoch %d of roll %d is stale", s.rollEpoch, o.Epoch, o.Roll),
+		Message: fmt.Sprintf("this node has accepted the fencing token %d, so token %d of roll %d is stale", s.rollEpoch, o.Epoch, o.Roll),
 	}
 }
 
@@ -88,7 +88,7 @@ func (s *State) staleLocked(o api.NodeOrder) error {
 func (s *State) takenLocked() error {
 	return &api.Error{
 		Code:    api.CodeClaimed,
-		Message: fmt.Sprintf("the drain of this node is claimed by %s with epoch %d", s.by, s.epoch),
+		Message: fmt.Sprintf("the drain of this node is claimed by %s, with the fencing token %d", s.by, s.epoch),
 		Hint:    "wait until it is given up, or end it: tidal node undrain NODE",
 	}
 }

@@ -254,7 +254,7 @@ func TestCommonVersionIsNegotiatedOrRefused(t *testing.T) {
 	a := wire.Hello{Min: 1, Max: 1, Version: "1.0", Incarnation: api.Incarnation{Node: "a"}}
 	b := wire.Hello{Min: 2, Max: 3, Version: "2.0", Incarnation: api.Incarnation{Node: "b"}}
 	_, err := wire.Common(&a, &b)
-	want := "the releases are too far apart: node a runs 1.0 and speaks level 1, node b runs 2.0 and speaks levels 2 to 3 (forbidden): " +
+	want := "the releases are too far apart: node a runs 1.0 and supports level 1, node b runs 2.0 and supports levels 2 to 3 (forbidden): " +
 		"every release supports all earlier levels: replace the binary that does not with a released one"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)

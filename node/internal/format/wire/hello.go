@@ -115,7 +115,7 @@ func Common(local, remote *Hello) (uint64, error) {
 	if v < max(local.Min, remote.Min) {
 		return 0, &api.Error{
 			Code: api.CodeForbidden,
-			Message: fmt.Sprintf("the releases are too far apart: node %s runs %s and speaks %s, node %s runs %s and speaks %s",
+			Message: fmt.Sprintf("the releases are too far apart: node %s runs %s and supports %s, node %s runs %s and supports %s",
 				local.Incarnation.Node, local.Version, local.Levels(), remote.Incarnation.Node, remote.Version, remote.Levels()),
 			Hint: "every release supports all earlier levels: replace the binary that does not with a released one",
 		}

@@ -19,7 +19,7 @@ func TestFeatureLevelRouteValidatesAndCallsBackend(t *testing.T) {
 		{method: "GET", as: "reader", status: 200, want: `{"level":1,"possible":2,"members":[]}`},
 		{method: "PUT", as: "admin", body: `{"level":2}`, status: 200, level: 2, raised: true, want: `"level":2`},
 		{method: "PUT", as: "admin", status: 200, raised: true},
-		{method: "PUT", as: "admin", err: &api.Error{Code: api.CodeConflict, Message: "node c speaks level 1"}, status: 409, raised: true, want: "node c speaks level 1"},
+		{method: "PUT", as: "admin", err: &api.Error{Code: api.CodeConflict, Message: "node c supports level 1"}, status: 409, raised: true, want: "node c supports level 1"},
 		{method: "PUT", as: "writer", status: 403},
 		{method: "GET", status: 401},
 		{method: "PUT", as: "admin", body: `{"level":-1}`, status: 400},

@@ -98,7 +98,7 @@ func checkLevel(binary api.Program, level uint64) error {
 	if !bothAreKnown || binary.Levels.Speaks(level) {
 		return nil
 	}
-	return fmt.Errorf("it is release %s, which speaks %s, and the cluster is at level %d", binary.Version, binary.Levels, level)
+	return fmt.Errorf("it is release %s, which supports %s, and the cluster is at level %d", binary.Version, binary.Levels, level)
 }
 
 // CheckFailed returns the error for a binary that cannot run this node.

@@ -31,7 +31,7 @@ var (
 	errStopped = errors.New("this node is stopping")
 	errRemoved = errors.New("no longer a peer")
 	errMoved   = errors.New("the peer's address changed")
-	errOlder   = errors.New("a newer incarnation has connected")
+	errOlder   = errors.New("a later start of the node has connected")
 
 	errNonMember = errors.New("the peer belongs to no cluster yet")
 
@@ -370,7 +370,7 @@ func (t *Transport) outdated(remote *wire.Hello) error {
 func (t *Transport) outdatedLocked(remote *wire.Hello) error {
 	k := t.mu.known[remote.Incarnation.Node]
 	if k != nil && k.disk == remote.Disk && k.contact.inc.Compare(remote.Incarnation) > 0 {
-		return fmt.Errorf("incarnation %s is outdated: %s has connected", remote.Incarnation, k.contact.inc)
+		return fmt.Errorf("boot id %s is outdated: %s has connected", remote.Incarnation, k.contact.inc)
 	}
 	return nil
 }

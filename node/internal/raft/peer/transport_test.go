@@ -342,7 +342,7 @@ func TestNewIncarnationEndsOldConnections(t *testing.T) {
 		if got := a.list("raft"); len(got) != 0 {
 			t.Errorf("a still listens to the old incarnation: %v", got)
 		}
-		if !strings.Contains(b.log.String(), "incarnation b.1.00000abc is outdated: b.2.00000abc has connected") {
+		if !strings.Contains(b.log.String(), "boot id b.1.00000abc is outdated: b.2.00000abc has connected") {
 			t.Error("the old incarnation was not told why it is refused")
 		}
 		<-time.After(90 * time.Second)
@@ -422,7 +422,7 @@ func TestRefusalsReachCallerAndLog(t *testing.T) {
 				h.Min, h.Max, h.Version = 8, 9, "9.0"
 				return h
 			}
-		}, "the releases are too far apart: node b runs 9.0 and speaks levels 8 to 9, node a runs 1.0 and speaks " + wire.Levels().String()},
+		}, "the releases are too far apart: node b runs 9.0 and supports levels 8 to 9, node a runs 1.0 and supports " + wire.Levels().String()},
 		{"another node", elsewhere, "this is the address of node b, and node x answers there"},
 	}
 	for _, test := range tests {

@@ -23,11 +23,11 @@ func (d *draft) raiseLevel(level uint64) wire.MetaAnswer {
 		case m.Levels == api.Levels{}:
 			cannot = append(cannot, "node "+m.Node+" never had a lease")
 		case !m.Levels.Speaks(level):
-			cannot = append(cannot, fmt.Sprintf("node %s speaks %s", m.Node, m.Levels))
+			cannot = append(cannot, fmt.Sprintf("node %s supports %s", m.Node, m.Levels))
 		}
 	}
 	if len(cannot) > 0 {
-		return conflict("not every member speaks level %d: %s", level, strings.Join(cannot, ", "))
+		return conflict("not every member supports level %d: %s", level, strings.Join(cannot, ", "))
 	}
 	if d.Level < wire.Level4 && level >= wire.Level4 {
 		d.markUnreported()
@@ -53,7 +53,7 @@ func (v *View) Possible() uint64 {
 func LevelError(node, version string, speaks api.Levels, level uint64) *api.Error {
 	e := &api.Error{
 		Code:    api.CodeForbidden,
-		Message: fmt.Sprintf("node %s runs release %s, which speaks %s, and the cluster is at level %d", node, version, speaks, level),
+		Message: fmt.Sprintf("node %s runs release %s, which supports %s, and the cluster is at level %d", node, version, speaks, level),
 		Hint:    "run the release that it ran before, or a newer one: older releases cannot read what a cluster writes at that level",
 	}
 	if speaks.Min > level {

@@ -103,7 +103,7 @@ func rollAnswer(r *wire.Roll, changed bool) wire.MetaAnswer {
 func StaleEpoch(r *wire.Roll, epoch uint64) wire.MetaAnswer {
 	return wire.MetaAnswer{
 		Code:    api.CodeStaleEpoch,
-		Message: fmt.Sprintf("roll %d has epoch %d now and is held by %s (%s): epoch %d is over", r.ID, r.Epoch, r.By, r.Status, epoch),
+		Message: fmt.Sprintf("roll %d is %s, and was last taken by %s: the fencing token %d is no longer valid", r.ID, r.Status, r.By, epoch),
 	}
 }
 

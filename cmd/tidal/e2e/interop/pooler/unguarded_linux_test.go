@@ -20,7 +20,7 @@ func TestPoolerWithoutGuardsIsNamedAndFreedByThePrintedCommand(t *testing.T) {
 
 	// The resumed roll would wait for the applications' route, so the test ends it in order to try the abort.
 	s.roll = s.operator.start(t, "roll", "resume")
-	resumption := s.roll.awaitOutput(t, "epoch 2")
+	resumption := s.roll.awaitOutput(t, "roll 1 is run by")
 	s.killRoll(t)
 
 	abortion := s.operator.run(t, exitOfSuccess, "roll", "abort")

@@ -1,8 +1,7 @@
 package check
 
 import (
-	"errors"
-	"strings"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -66,7 +65,14 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	list := conditions(c, r)
+
+	ofFlags := conditions(c, r)
+	list := ofFlags
+	judgesFindings := !c.Bool("ignore-degraded")
+	if judgesFindings {
+		list = append(slices.Clip(list), r.NotDegraded())
+	}
+
 	if console.Format(c) == console.FormatJSON {
 		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.Findings})
 	} else {
@@ -79,21 +85,25 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var failed []string
-	for _, x := range list {
+
+	var problems []string
+	for _, x := range ofFlags {
 		if !x.Holds {
-			failed = append(failed, x.Name+": "+x.Found)
+			problems = append(problems, x.Name+": "+x.Found)
 		}
 	}
-	reasons := strings.Join(failed, "; ")
-	listing.NoteFindings(a.App, r.Findings, reasons)
-	if len(failed) > 0 {
-		return fault.WithCode(fault.Degraded, errors.New("check failed: "+reasons))
+	if judgesFindings {
+		problems = append(problems, monitor.Degrading(r.Findings)...)
+	}
+
+	listing.NoteFindings(a.App, r.Findings, problems)
+	if slices.ContainsFunc(list, func(x monitor.Condition) bool { return !x.Holds }) {
+		return listing.Verdict(a.App, "check failed", problems)
 	}
 	return nil
 }
 
-// conditions evaluates the conditions of the flags, and then the verdict of `tidal status`.
+// conditions evaluates the conditions of the flags.
 func conditions(c *cli.Context, r *monitor.Facts) []monitor.Condition {
 	var out []monitor.Condition
 	if n := c.Int64("max-lag"); n >= 0 {
@@ -105,8 +115,5 @@ func conditions(c *cli.Context, r *monitor.Facts) []monitor.Condition {
 	if c.IsSet("min-cert-ttl") {
 		out = append(out, r.CertsLast("min-cert-ttl "+c.String("min-cert-ttl"), console.Duration(c, "min-cert-ttl").Hours()/24))
 	}
-	if c.Bool("ignore-degraded") {
-		return out
-	}
-	return append(out, r.NotDegraded())
+	return out
 }

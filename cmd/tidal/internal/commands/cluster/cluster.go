@@ -187,7 +187,7 @@ func (a *app) nothingToRaise(ctx context.Context, cl *client.Client, format stri
 		case m.Levels == nil:
 			behind = append(behind, "node "+m.Node+" never had a lease")
 		case m.Levels.Max < newest:
-			behind = append(behind, fmt.Sprintf("node %s speaks %s", m.Node, m.Levels))
+			behind = append(behind, fmt.Sprintf("node %s supports %s", m.Node, m.Levels))
 		}
 	}
 	if newest > l.Level {
@@ -195,10 +195,10 @@ func (a *app) nothingToRaise(ctx context.Context, cl *client.Client, format stri
 		if last, err := cl.Roll(ctx, 0); err == nil && last.Status.Open() {
 			hint = await.OpenRollHint
 		}
-		err := fmt.Errorf("the feature level stays %d: not every member speaks level %d: %s", l.Level, newest, phrase.FirstFew(behind))
+		err := fmt.Errorf("the feature level stays %d: not every member supports level %d: %s", l.Level, newest, phrase.FirstFew(behind))
 		return fault.WithHint(fault.WithCode(fault.Refused, err), hint)
 	}
-	a.Notef("the feature level is %d, the newest that the nodes' releases speak: there is nothing to do", l.Level)
+	a.Notef("the feature level is %d, the newest that the nodes' releases support: there is nothing to do", l.Level)
 	return a.printLevel(format, l)
 }
 
@@ -206,7 +206,7 @@ func (a *app) printLevel(format string, l api.ClusterLevel) error {
 	if format == console.FormatJSON {
 		return a.WriteJSON(l)
 	}
-	if _, err := fmt.Fprintf(a.Stdout, "feature level %d; every member speaks level %d\n\n", l.Level, l.Possible); err != nil {
+	if _, err := fmt.Fprintf(a.Stdout, "feature level %d; every member supports level %d\n\n", l.Level, l.Possible); err != nil {
 		return err
 	}
 	rows := make([][]string, 0, len(l.Members))

@@ -108,7 +108,7 @@ func claimText(c *api.Claim) string {
 	if c == nil {
 		return "-"
 	}
-	return fmt.Sprintf("%s, epoch %d, %s left", c.By, c.Epoch, c.EndsIn)
+	return fmt.Sprintf("%s, %s left", c.By, c.EndsIn)
 }
 
 // openNode returns the argument NODE and a client, for a command that changes a node.
@@ -182,7 +182,7 @@ func (a *app) startDrain(c *cli.Context, d *drain.Drain, ttl time.Duration) erro
 	if err := d.Claim(c.Context); err != nil {
 		return drain.ClaimError(err)
 	}
-	a.Notef("node %s hands over its %s; %s", d.Node, plural.Count(d.Report.Owned, "table"), claimText(d.Report.Claim))
+	a.Notef("node %s hands over its %s; its drain is claimed by %s", d.Node, plural.Count(d.Report.Owned, "table"), claimText(d.Report.Claim))
 	if !console.Waits(c) && !c.Bool("hold") {
 		return nil
 	}
@@ -232,7 +232,7 @@ func (a *app) nodeRestart(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("restart node %s: %w", node, drain.ClaimError(err))
 	}
-	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
+	a.Notef("node %s restarts in place; its boot id was %s", node, r.Incarnation)
 	if !console.Waits(c) && !needed {
 		return a.printReport(console.Format(c), r)
 	}
@@ -242,7 +242,7 @@ func (a *app) nodeRestart(c *cli.Context) error {
 	if r, err = await.NodeReport(c.Context, cl, node); err != nil {
 		return fmt.Errorf("node %s has restarted: %w", node, err)
 	}
-	a.Notef("node %s is ready as %s", node, r.Incarnation)
+	a.Notef("node %s is ready, with the boot id %s", node, r.Incarnation)
 	return a.printReport(console.Format(c), r)
 }
 

@@ -73,7 +73,7 @@ func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 		}
 		if format == console.FormatJSON {
 			var last reports.Report
-			if err = json.Unmarshal(out.Bytes(), &last); err != nil || last.Status != "aborted" || last.Refused != 3 || !strings.Contains(last.Nodes[0].Unknown, "from the last pause to epoch 3") {
+			if err = json.Unmarshal(out.Bytes(), &last); err != nil || last.Status != "aborted" || last.Refused != 3 || !strings.Contains(last.Nodes[0].Unknown, "from the last pause until the roll was taken over") {
 				t.Errorf("unlocked its last line is %s, %v", &out, err)
 			}
 		}

@@ -113,6 +113,8 @@ func (s *progress) Event(e roll.Event) {
 
 	text := e.Time.Local().Format(time.TimeOnly) + "  "
 	switch {
+	case s.brief && e.State == roll.StateOwnersBack: // The line is printed for its note, which needs no name of a step.
+		text += fmt.Sprintf("%-10s %s", e.Node, e.Note)
 	case e.Event == "state":
 		text += fmt.Sprintf("%-10s %-12s %s", e.Node, stateText(e.State, s.terminal), e.Note)
 	case e.Node != "":

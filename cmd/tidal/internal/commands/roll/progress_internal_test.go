@@ -67,7 +67,7 @@ func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
 		words := strings.Fields(line)
 		ends = append(ends, words[len(words)-1])
 	}
-	if strings.Join(ends, " ") != "stop done away warning 20s 40s" {
+	if strings.Join(ends, " ") != "stop done away warning 20s 40s" || strings.Contains(out.String(), "owners-back") {
 		t.Errorf("printed:\n%s", &out)
 	}
 }
@@ -81,6 +81,8 @@ func TestTerminalGetsTheLabelOfAStateAndAPipeItsName(t *testing.T) {
 		isForTerminal bool
 		want          string
 	}{
+		{roll.StateLevel, true, "caught up"},
+		{roll.StateLevel, false, "level"},
 		{roll.StateOwnersBack, true, "settling"},
 		{roll.StateOwnersBack, false, "owners-back"},
 		{roll.StateSettled, true, "last checks"},

@@ -249,7 +249,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 	if console.Format(c) == console.FormatJSON {
 		return a.WriteJSON(namedRow(args[0], args[1], v))
 	}
-	text := v.String()
+	text := "the row is stored, as version " + v.String()
 	if !console.IsTerminal(a.Stdout) {
 		text = api.ETag(v) // scripts compare it with the header ETag
 	}

@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -15,8 +14,6 @@ import (
 	"tidal/cmd/tidal/internal/listing"
 	"tidal/node/api"
 	"tidal/node/inquiry"
-	"tidal/node/kit/fault"
-	"tidal/node/kit/phrase"
 	"tidal/roll/contexts"
 	"tidal/roll/monitor"
 	"tidal/roll/operate"
@@ -74,13 +71,13 @@ func (a *app) statusOfTidal(c *cli.Context, t contexts.Target) error {
 	if err != nil {
 		return err
 	}
-	reasons := phrase.FirstFew(monitor.Degrading(r.Findings))
-	listing.NoteFindings(a.App, r.Findings, reasons)
+	problems := monitor.Degrading(r.Findings)
+	listing.NoteFindings(a.App, r.Findings, problems)
 	a.noteRemedies(&r.Status)
 	if !r.Degraded {
 		return nil
 	}
-	return fault.WithCode(fault.Degraded, errors.New(r.Verdict()+": "+reasons))
+	return listing.Verdict(a.App, r.Verdict(), problems)
 }
 
 // noteRemedies prints the hints for findings that take the list of all tables to work out.
@@ -101,14 +98,13 @@ func (a *app) printStatus(r *monitor.Status) error {
 			serve++
 		}
 	}
-	metadata := "the metadata has no leader"
-	if r.MetaLeader != "" {
-		metadata = fmt.Sprintf("metadata led by %s in term %d", r.MetaLeader, r.MetaTerm)
-	}
-	if err := a.WriteTextf("cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n\n",
-		r.Cluster, r.ClusterID, r.Node, serve, len(r.Nodes), metadata); err != nil {
+	if err := a.WriteTextf("%s\n\n", monitor.Headline(&r.Status, serve, len(r.Nodes))); err != nil {
 		return err
 	}
+	if len(r.Nodes) == 0 { // The cluster has not formed, so it has no tables either.
+		return a.printRefusals(r.Refusals)
+	}
+
 	rows := make([][]string, 0, len(r.Nodes))
 	for i := range r.Nodes {
 		rows = append(rows, listing.NodeRow(&r.Nodes[i]))

@@ -21,6 +21,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/kit/duration"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/plural"
 	"tidal/node/kit/poll"
 	"tidal/roll/contexts"
 	"tidal/roll/impact"
@@ -348,10 +349,16 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 	if err != nil {
 		return err
 	}
-	if r.Degraded {
-		return fault.WithCode(fault.Degraded, errors.New("degraded: "+strings.Join(monitor.Degrading(r.Findings), "; ")))
+
+	problems := monitor.Degrading(r.Findings)
+	switch {
+	case !r.Degraded:
+		return nil
+	case format == console.FormatJSON:
+		return listing.Verdict(a.App, "degraded", problems)
 	}
-	return nil
+	// The snapshot lists the problems already.
+	return fault.WithCode(fault.Degraded, errors.New("degraded: "+plural.Count(len(problems), "problem")))
 }
 
 // maxCachedAdvice limits the cache, because some texts name an age, and so change every second.

@@ -45,7 +45,7 @@ func Command(sh console.App) *cli.Command {
 				Usage: "wait until all voting replicas on the nodes have caught up, even on draining nodes",
 				Flags: flags(),
 				Action: func(c *cli.Context) error {
-					return a.wait(c, await.Condition{Name: "level", Missing: await.NotCaughtUp, Replicas: true})
+					return a.wait(c, await.Condition{Name: "caught up", Missing: await.NotCaughtUp, Replicas: true})
 				},
 			},
 		},
