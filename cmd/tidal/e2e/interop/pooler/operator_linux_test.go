@@ -39,10 +39,7 @@ func (l *laboratory) newOperator(t *testing.T, values ...string) *operator {
 	t.Helper()
 	created := &operator{lab: l, home: t.TempDir()}
 
-	args := []string{
-		"context", "add", "pg", "--profile", "patroni", "--ca", l.trustBundlePath(), "--set", "scheme=http",
-		"--set", "ssh=ssh {host}", "--command", "{ssh} service-manager restart patroni",
-	}
+	args := []string{"context", "add", "pg", "--profile", "patroni", "--ca", l.trustBundlePath(), "--set", "scheme=http"}
 	for _, node := range l.nodes {
 		args = append(args, "--node", node.name+"="+node.host)
 	}
@@ -50,6 +47,10 @@ func (l *laboratory) newOperator(t *testing.T, values ...string) *operator {
 		args = append(args, "--set", value)
 	}
 	created.run(t, exitOfSuccess, args...)
+
+	// These machines have no systemd. The recipe keeps its login, which --command would take from it.
+	recipe := mustReadFile(t, created.recipePath())
+	overwrite(t, created.recipePath(), strings.Replace(recipe, "sudo -n systemctl restart {unit}", "service-manager restart patroni", 1))
 
 	return created
 }
