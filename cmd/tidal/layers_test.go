@@ -14,6 +14,9 @@ func floors() []string { return []string{"examples", "cmd", "tui", "roll", "node
 // kit has the helpers. Those that need only the standard library may also be imported from a lower floor.
 const kit = "node/kit"
 
+// exampleFiles embeds files, and has no code, so any floor may import it.
+const exampleFiles = "examples"
+
 func floorOf(pkg string) int {
 	return slices.IndexFunc(floors(), func(floor string) bool { return isBelow(pkg, floor) })
 }
@@ -120,7 +123,7 @@ func TestImportsGoDownTheFloors(t *testing.T) {
 		for _, imported := range imports {
 			to, ours := strings.CutPrefix(imported, module+"/")
 			switch {
-			case !ours:
+			case !ours, to == exampleFiles:
 			case isTestOnly(to):
 				t.Errorf("%s imports %s, which is only for tests", from, to)
 			case floorOf(to) < floorOf(from) && !isPlainHelper(to, importsOf):
