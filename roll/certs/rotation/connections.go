@@ -64,17 +64,13 @@ func (r *Rotation) connectedClients(all []*authority.Member) ([]string, error) {
 	if r.watch.firstLook.IsZero() {
 		r.watch.firstLook = time.Now()
 	}
-	places := map[string][]string{} // by identity
+	isConnected := map[string]bool{} // by identity
 	for _, m := range all {
-		counts := map[string]int{}
 		for _, conn := range m.Connections {
 			if outgoing[conn.Peer] && isClient(conn.Identity) {
-				counts[conn.Identity] += conn.Count
+				isConnected[conn.Identity] = true
+				r.watch.lastOpen[conn.Identity] = time.Now()
 			}
-		}
-		for identity, count := range counts {
-			places[identity] = append(places[identity], plural.Count(count, "connection")+" to node "+m.Node)
-			r.watch.lastOpen[identity] = time.Now()
 		}
 	}
 
@@ -82,15 +78,15 @@ func (r *Rotation) connectedClients(all []*authority.Member) ([]string, error) {
 	for _, identity := range slices.Sorted(maps.Keys(r.watch.lastOpen)) {
 		name := certrules.Holder(identity)
 		switch wait := r.waitAfterConnection(identity); {
-		case len(places[identity]) > 0:
-			open = append(open, fmt.Sprintf("client %s still shows its old certificate on %s: give each of its processes the current files, and restart those that do not reload them",
-				name, strings.Join(places[identity], ", ")))
+		case isConnected[identity]:
+			open = append(open, "client "+name+" still shows its old certificate on an open connection: "+
+				"give each of its processes the current files, and restart those that do not reload them")
 		case time.Since(r.watch.lastOpen[identity]) < wait:
-			open = append(open, fmt.Sprintf("client %s was just connected with its old certificate, and has %v to return with it", name, wait))
+			open = append(open, fmt.Sprintf("%.0f s, to see whether client %s reconnects with its old certificate", wait.Seconds(), name))
 		}
 	}
 	if len(open) == 0 && r.isFirstLookRecent() {
-		open = append(open, "clients that may be reconnecting")
+		open = append(open, "a moment, to see whether a client reconnects")
 	}
 	return open, nil
 }

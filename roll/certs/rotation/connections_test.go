@@ -68,7 +68,10 @@ func TestNodesKeepTheirCertificatesWhileAClientKeepsConnectingWithItsOldOne(t *t
 				begun := time.Now()
 				c.connectWithOldCertificate(tt.identity, func() bool { return tt.isOpen(time.Since(begun)) })
 
-				c.requirePause(2*time.Minute, api.RotateIssue, "client web still shows its old certificate on 2 connections to node a, 2 connections to node b")
+				c.requirePause(2*time.Minute, api.RotateIssue, "client web still shows its old certificate on an open connection")
+				if lines := strings.Count(c.output.String(), "waiting: client web still shows"); lines != 1 {
+					t.Errorf("the obstacle is printed %d times:\n%s", lines, &c.output)
+				}
 				for _, n := range c.nodes {
 					if n.root(n) != old {
 						t.Errorf("node %s has its new certificate", n.name)

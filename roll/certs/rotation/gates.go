@@ -203,8 +203,8 @@ func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open [
 	restarted := startedWithin(all, quiet)
 	for _, h := range authority.LastHandshakes(all) {
 		if isApplication(h.Identity) && h.Root == root && (h.Age() < quiet || restarted) && !r.auto.hasKey(h.Key) {
-			open = append(open, fmt.Sprintf("client %s must not use its former certificate for %v: if it has several instances, give each the files from %s",
-				certrules.Holder(h.Identity), quiet, r.o.Dir))
+			open = append(open, fmt.Sprintf("%.0f s, to see whether client %s still uses its old certificate: if it has several instances, give each the files from %s",
+				quiet.Seconds(), certrules.Holder(h.Identity), r.o.Dir))
 		}
 	}
 	return slices.Compact(open)
@@ -301,7 +301,7 @@ func (r *Rotation) soaked(open []string) []string {
 		r.cleanSince = time.Now()
 	}
 	if end := r.cleanSince.Add(r.o.Soak); time.Now().Before(end) {
-		return []string{"the soak, until " + end.UTC().Format(time.RFC3339)}
+		return []string{"the time of --soak, which ends at " + end.UTC().Format(time.RFC3339)}
 	}
 	return nil
 }

@@ -20,6 +20,9 @@ import (
 const (
 	pollInterval  = 300 * time.Millisecond // for polling the nodes' progress
 	deliveryRetry = 5 * time.Second        // after a node has refused a file
+
+	lastingObstacle = 2 * reconnectTime // after which an obstacle is worth printing
+	longestSilence  = 30 * time.Second  // after which any new obstacle is printed
 )
 
 // Options configure a Rotation.
@@ -214,13 +217,13 @@ func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.C
 // awaitGate waits until open names no obstacle, and pauses the rotation if that takes too long.
 func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error {
 	begun := time.Now()
-	printed := ""
+	waits := waitLog{notes: r.o.Notes, phase: phase, lastLine: begun, firstSeen: map[string]time.Time{}, printed: map[string]bool{}}
 	blocked := begun // start of the wait for an obstacle other than the soak
 
 	for {
 		left, err := open(ctx)
 		if err == nil && len(left) == 0 {
-			r.o.Notes.Notef("%s: all members are through, after %s", phase, time.Since(begun).Round(time.Millisecond))
+			r.o.Notes.Notef("%s: finished on all nodes after %s", phase, time.Since(begun).Round(time.Millisecond))
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -229,10 +232,7 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error
 		if err != nil {
 			left = []string{err.Error()} // may be temporary
 		}
-		if now := strings.Join(left, "; "); now != printed && time.Since(begun) > 2*time.Second {
-			printed = now
-			r.o.Notes.Notef("%s: waiting: %s", phase, now)
-		}
+		waits.note(left)
 
 		// The time of an undisturbed soak does not count against the timeout.
 		if phase == api.RotateSoak && !r.cleanSince.IsZero() {
@@ -243,6 +243,34 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error
 			return r.pause(phase, left)
 		}
 		sleep.For(ctx, pollInterval)
+	}
+}
+
+// waitLog prints each obstacle of a phase once, on a line of its own.
+type waitLog struct {
+	notes     phrase.Notes
+	phase     string
+	lastLine  time.Time
+	firstSeen map[string]time.Time
+	printed   map[string]bool
+}
+
+// note prints those of the present obstacles that have lasted. The others end by themselves, such as the connections that
+// this command has made with its old certificate, and would only send the operator on an errand.
+func (l *waitLog) note(obstacles []string) {
+	// The text of an error can differ each time, so that no obstacle seems to last.
+	isOverdue := time.Since(l.lastLine) > longestSilence
+
+	for _, obstacle := range obstacles {
+		if l.firstSeen[obstacle].IsZero() {
+			l.firstSeen[obstacle] = time.Now()
+		}
+		hasLasted := time.Since(l.firstSeen[obstacle]) > lastingObstacle
+		if !l.printed[obstacle] && (hasLasted || isOverdue) {
+			l.printed[obstacle] = true
+			l.lastLine = time.Now()
+			l.notes.Notef("%s: waiting: %s", l.phase, obstacle)
+		}
 	}
 }
 

@@ -122,7 +122,7 @@ func TestRotationWaitsForItsObstacleAndThenContinues(t *testing.T) {
 		"one of two instances keeps its files": {func(c *cluster, _ bool) {
 			c.twin = &holder{name: "the second instance"}
 			c.twin.load(pki.ClientFiles(c.dir, "app"))
-		}, fault.Paused, api.RotateIssue, "client app must not use its former certificate"},
+		}, fault.Paused, api.RotateIssue, "whether client app still uses its old certificate"},
 		"an old connection stays open": {func(c *cluster, blocks bool) {
 			old := pki.Serial(c.client.chain[0])
 			c.connections = nil

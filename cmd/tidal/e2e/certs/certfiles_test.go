@@ -123,7 +123,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	if err := c.AskOnce(c.CopyLeaf(t, "clients/cron", filepath.Dir(cron.CA))); err != nil {
 		t.Fatal(err)
 	}
-	c.Exits(t, 0, append(rotate, "--timeout", "30s"), "client cron must not use its former certificate for 15s", "done: ",
+	c.Exits(t, 0, append(rotate, "--timeout", "30s"), "15 s, to see whether client cron still uses its old certificate", "done: ",
 		"were not seen with a new certificate, and need their tls.crt and bundle.crt from "+c.Certs()+": unused\n")
 	c.Nodes[0].Kill()
 	c.Nodes[0].Start(t, "")
