@@ -189,7 +189,7 @@ func issuerHint(issuer *x509.Certificate) string {
 
 const (
 	newDirHint = "make a new authority: tidal certs gen with all nodes and another --dir"
-	widenHint  = "tidal certs rotate --allow DOMAIN replaces it by one for all addresses and that domain"
+	widenHint  = "`tidal certs rotate --allow DOMAIN` replaces it by one that covers that domain too"
 )
 
 // issue signs a leaf certificate and verifies it against the root as a peer would, including name
@@ -233,8 +233,8 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 		return &Error{
 			Code:    fault.Refused,
 			Err:     err,
-			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, describeConstraints(a.root)),
-			Hint:    "an authority's name constraints are fixed: " + widenHint + "; without a running cluster, " + newDirHint,
+			Message: fmt.Sprintf("%s: %s", l, outsideConstraints(a.root, l.names)),
+			Hint:    "if no cluster uses this authority yet, use a new --dir; otherwise " + widenHint,
 		}
 	}
 	if err != nil {
@@ -289,18 +289,16 @@ func (s scope) constrain(t *x509.Certificate) {
 
 func inDomain(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
 
-// describeConstraints formats a root's name constraints for a message.
-func describeConstraints(root *x509.Certificate) string {
-	var all []string
-	if len(root.PermittedDNSDomains) == 0 {
-		all = append(all, "every host name")
+// outsideConstraints says which of some names a root may not sign, and to what it is limited.
+func outsideConstraints(root *x509.Certificate, names []Name) string {
+	refused := slices.DeleteFunc(slices.Clone(names), func(n Name) bool { return permits(root, n) })
+
+	// Every authority of tidal's permits localhost, so naming it would only distract.
+	limits := slices.DeleteFunc(slices.Clone(root.PermittedDNSDomains), func(domain string) bool { return domain == "localhost" })
+	for _, network := range root.PermittedIPRanges {
+		limits = append(limits, network.String())
 	}
-	if len(root.PermittedIPRanges) == 0 {
-		all = append(all, "every address")
-	}
-	all = append(all, root.PermittedDNSDomains...)
-	for _, r := range root.PermittedIPRanges {
-		all = append(all, r.String())
-	}
-	return strings.Join(all, ", ")
+
+	return fmt.Sprintf("this authority is limited to %s, and may not sign for %s",
+		cmp.Or(strings.Join(limits, ", "), "localhost"), cmp.Or(strings.Join(nameTexts(refused), ", "), "this identity"))
 }

@@ -17,7 +17,7 @@ func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 		{"NODE-A.example.com", ""},
 		{"10.0.0.1", ""},
 		{"::1", ""},
-		{"node-a", "tls.crt: the certificate is not valid for node-a, by which others dial this node: it has node-a.example.com: the short form node-a is another name"},
+		{"node-a", "tls.crt: the certificate is not valid for node-a, which this node advertises: it has node-a.example.com: the short form node-a is another name"},
 		{"10.0.0.2", "is not valid for 10.0.0.2"},
 		{"a..b", "the node's advertised host: name \"a..b\" has an empty label"},
 	} {

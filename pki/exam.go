@@ -87,7 +87,7 @@ func Examine(ctx context.Context, conn net.Conn, host, node string, k *Keypair, 
 	}
 
 	x.pass("handshake", "%s", tls.VersionName(result.Version))
-	x.checkServer(result.Chain, m.roots, k.cluster, node, now)
+	x.checkServer(result.Chain, m.trusted, k.cluster, node, now)
 	x.probeServer(ctx, c, m.cert, now)
 	return *x
 }
@@ -108,7 +108,7 @@ func (x *Exam) explainHandshake(err error) {
 }
 
 // checkServer verifies the server's certificates.
-func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, cluster, node string, now time.Time) {
+func (x *Exam) checkServer(certs, roots []*x509.Certificate, cluster, node string, now time.Time) {
 	leaf := certs[0]
 	x.Serial = Serial(leaf)
 	x.Identity = uriOf(leaf)
@@ -150,14 +150,14 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 	}
 }
 
-func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) {
+func (x *Exam) checkChain(chain, roots []*x509.Certificate, now time.Time) {
 	// The leaf's dates are checked separately, so verify the chain at a time when the leaf is valid.
 	at := now
 	if now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
 		at = chain[0].NotAfter
 	}
 	_, err := verify(chain[0], x509.VerifyOptions{
-		Roots:         roots,
+		Roots:         certrules.Pool(roots...),
 		Intermediates: certrules.Pool(chain[1:]...),
 		CurrentTime:   at,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
@@ -172,13 +172,39 @@ func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now t
 	case errors.As(err, &unknown) && len(chain) == 1 && strings.Contains(last.Issuer.CommonName, " issuing "):
 		x.fail("chain", SideServer, "its tls.crt must hold the certificate and then its intermediate", "it does not send the intermediate %q that signed its certificate", clip.Input(last.Issuer.CommonName))
 	case errors.As(err, &unknown):
-		x.fail("chain", SideThis, "is the trust bundle that of this cluster, and up to date? if so, another cluster answers here", "no root in the trust bundle signed its chain, which ends at the issuer %q", clip.Input(last.Issuer.CommonName))
+		x.explainUnknownAuthority(chain, roots)
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		x.fail("chain", SideServer, "a node's certificate needs both server and client authentication", "its certificate is not made for serving")
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		x.fail("chain", SideServer, "tidal certs renew ca, then renew the leaves", "%s", dateProblem(now, chain))
 	default:
 		x.fail("chain", SideServer, "", "%s", reason(err))
+	}
+}
+
+// explainUnknownAuthority finds the side that has missed a rotation, by the ages of the two sides' authorities.
+func (x *Exam) explainUnknownAuthority(chain, roots []*x509.Certificate) {
+	var theirs *x509.Certificate // the intermediate that has signed the server's certificate
+	var ours []time.Time         // when the trusted roots of the same cluster were made
+	if len(chain) > 1 {
+		theirs = chain[1]
+		for _, root := range roots {
+			if cluster := certrules.SignsFor(root); cluster != "" && cluster == certrules.SignsFor(theirs) {
+				ours = append(ours, root.NotBefore)
+			}
+		}
+	}
+
+	switch {
+	case len(ours) > 0 && theirs.NotBefore.Before(slices.MinFunc(ours, time.Time.Compare)):
+		x.fail("chain", SideServer, "copy the present tls.crt and bundle.crt from the authority's folder to that node",
+			"it uses a retired authority of cluster %s", certrules.SignsFor(theirs))
+	case len(ours) > 0 && theirs.NotBefore.After(slices.MaxFunc(ours, time.Time.Compare)):
+		x.fail("chain", SideThis, "copy the present bundle.crt and tls.crt from the authority's folder to this machine",
+			"it uses an authority of cluster %s that the trust bundle here lacks", certrules.SignsFor(theirs))
+	default:
+		x.fail("chain", SideThis, "check the address, and that the trust bundle is that of this cluster",
+			"no root in the trust bundle signed its chain, which ends at the issuer %q", clip.Input(chain[len(chain)-1].Issuer.CommonName))
 	}
 }
 

@@ -68,6 +68,9 @@ func TestExamineNamesFaultySideAndHint(t *testing.T) {
 		pair.Certificate = pair.Certificate[:1]
 		return &tls.Config{Certificates: []tls.Certificate{pair}}
 	}
+	earlier, foreign := t.TempDir(), t.TempDir()
+	mustGen(t, foreign, pki.Plan{Cluster: "other", Nodes: []pki.Node{{ID: "a"}}}, now)
+	mustGen(t, earlier, abc(), now.Add(-time.Hour))
 	strict := b.ServerTLS()
 	strict.GetConfigForClient, strict.ClientAuth = nil, tls.RequireAndVerifyClientCert
 	for _, tt := range []struct {
@@ -84,7 +87,9 @@ func TestExamineNamesFaultySideAndHint(t *testing.T) {
 		{"a node", b.ServerTLS(), "node-b.example.com", "b", client(t, pki.NodeFiles(dir, "a")), now, "", "", ""},
 		{"another name", b.ServerTLS(), "node-c.example.com", "", admin, now, "name", pki.SideServer, "not valid for node-c.example.com"},
 		{"another node", b.ServerTLS(), "localhost", "c", admin, now, "identity", pki.SideServer, "it is node b, and node c is wanted"},
-		{"another authority there", server(t, other, "b").ServerTLS(), "localhost", "", bare, now, "chain", pki.SideThis, "no root in the trust bundle"},
+		{"another cluster there", server(t, other, "b").ServerTLS(), "localhost", "", client(t, pki.Files{CA: foreign + "/bundle.crt"}), now, "chain", pki.SideThis, "no root in the trust bundle"},
+		{"a retired authority there", server(t, earlier, "b").ServerTLS(), "localhost", "", bare, now, "chain", pki.SideServer, "a retired authority of cluster prod"},
+		{"a retired authority here", b.ServerTLS(), "localhost", "", client(t, pki.Files{CA: earlier + "/bundle.crt"}), now, "chain", pki.SideThis, "the trust bundle here lacks"},
 		{"another authority here", b.ServerTLS(), "localhost", "", client(t, pki.ClientFiles(other, "admin")), now, "accepted", pki.SideServer, "no root in its trust bundle signed our certificate"},
 		{"no intermediate", lonely(), "localhost", "", admin, now, "chain", pki.SideServer, "does not send the intermediate"},
 		{"client only", minted(func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }), "localhost", "", admin, now, "chain", pki.SideServer, "not made for serving"},

@@ -91,9 +91,12 @@ func Gen(ctx context.Context, dir string, p Plan, now time.Time) (Report, error)
 }
 
 func gen(ctx context.Context, d directory, p Plan, now time.Time) (Report, error) {
-	if len(p.Nodes) == 0 || len(p.Nodes) > maxNodes {
+	if len(p.Nodes) == 0 {
 		return Report{}, errors.Join(CheckCluster(p.Cluster),
-			usage("name each node, as in --node a=node-a.example.com", "%d nodes are named, and 1 to %d can be made at once", len(p.Nodes), maxNodes))
+			usage("give --wildcard '*.db.example.com', or --node a=node-a.example.com for each node", "no node is named"))
+	}
+	if len(p.Nodes) > maxNodes {
+		return Report{}, usage("name the others in a second run", "%d nodes are named, and the limit of one run is %d", len(p.Nodes), maxNodes)
 	}
 	leaves, err := p.leaves(Client{Name: "admin", Role: "admin"})
 	if err != nil {

@@ -236,7 +236,7 @@ func TestRefusedGenCreatesNothing(t *testing.T) {
 	}{
 		{"no cluster", pki.Plan{Nodes: []pki.Node{{ID: "a"}}}, "cluster name"},
 		{"bad cluster", pki.Plan{Cluster: "Prod", Nodes: []pki.Node{{ID: "a"}}}, `"Prod"`},
-		{"no node", pki.Plan{Cluster: "prod"}, "0 nodes"},
+		{"no node", pki.Plan{Cluster: "prod"}, "no node is named"},
 		{"many nodes", pki.Plan{Cluster: "prod", Nodes: many}, "201 nodes"},
 		{"bad node", plan(pki.Node{ID: "a.b"}), `"a.b"`},
 		{"path", plan(pki.Node{ID: "../a"}), `"../a"`},
@@ -339,7 +339,7 @@ func TestNamesOutsideConstraintsAreRefused(t *testing.T) {
 			before := tree(t, dir)
 			for _, n := range tt.refuse {
 				_, err := pki.Gen(t.Context(), dir, plan(pki.Node{ID: "d", Names: []string{n}}), start())
-				wantError(t, err, fault.Refused, "node d", n, "another --dir")
+				wantError(t, err, fault.Refused, "node d", n, "a new --dir")
 			}
 			if !maps.Equal(before, tree(t, dir)) {
 				t.Error("a refused run changed something")

@@ -151,8 +151,7 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 	out := make([]string, 0, len(parsed))
 	for _, n := range parsed {
 		if !permits(root, n) {
-			return nil, refusal("use one of those names, or another authority: "+widenHint,
-				"the authority may not sign for %s; it may for %s", n, describeConstraints(root))
+			return nil, refusal("use a name within those limits, or widen the authority: "+widenHint, "%s", outsideConstraints(root, parsed))
 		}
 		out = append(out, n.String())
 	}

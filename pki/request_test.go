@@ -154,7 +154,7 @@ func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 	client := pki.Plan{Clients: []pki.Client{{Name: "eve", Role: "reader"}}}
 	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.URIs = []*url.URL{admin} }), client), fault.Refused, "asks to be spiffe://prod/role/admin/eve", "spiffe://prod/role/reader/eve")
 	wantError(t, sign(request(func(*x509.CertificateRequest) {}), client), fault.Config, "client certificates have no host names")
-	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"evil.example.org"} }), e), fault.Refused, "may not sign for it")
+	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"evil.example.org"} }), e), fault.Refused, "may not sign for evil.example.org")
 	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"*.com"} }), e), fault.Usage, "wildcard")
 	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.DNSNames = []string{"10.0.0.1"} }), e), fault.Config, "which is an address")
 	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.EmailAddresses = []string{"a@b.c"} }), e), fault.Config, "mail addresses")

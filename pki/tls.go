@@ -177,8 +177,8 @@ func checkDialled(f Files, leaf *x509.Certificate) error {
 		return wrapUsage("the node's advertised host", err)
 	}
 	if !cover.Covers {
-		return badFile(f.Cert, "tidal certs gen or issue with --overwrite and all its names makes one, or have the node dialled by a name that it has",
-			"the certificate is not valid for %s, by which others dial this node: %s", cover.Name, cover.Why)
+		return badFile(f.Cert, "set node.advertise to a name that the certificate covers, or issue a certificate that has "+cover.Name,
+			"the certificate is not valid for %s, which this node advertises: %s", cover.Name, cover.Why)
 	}
 	return nil
 }

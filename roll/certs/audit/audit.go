@@ -222,7 +222,7 @@ func probe(ctx context.Context, dial contexts.DialFunc, e *Entry, pair *pki.Keyp
 		concernsCertificate := bad.Name != "role" && bad.Name != "clock"
 		hasBadDates := e.State == pki.StateExpired || e.State == pki.StateEarly
 		if concernsCertificate && !hasBadDates {
-			fail(bad.Side+" is at fault: "+bad.Detail, bad.Hint)
+			fail(bad.Detail, bad.Hint)
 			return
 		}
 		e.Problem = bad.Detail

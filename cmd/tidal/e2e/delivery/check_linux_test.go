@@ -15,7 +15,7 @@ func TestAnyTLSServerIsJudgedByTheRulesOfTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 0)
 	s.tidal(check+" --server "+s.address("a"), fault.OK, "only TLS is checked.*admits this client")
-	s.tidal("certs check --server "+s.address("a")+" --ca "+s.path("certs/bundle.crt"), fault.Auth, "this side is at fault: the server requires")
+	s.tidal("certs check --server "+s.address("a")+" --ca "+s.path("certs/bundle.crt"), fault.Auth, "the server requires")
 	s.tidal(check+" --name db.example.com", fault.Failed, "not db.example.com")
 
 	stranger := httptest.NewTLSServer(http.NotFoundHandler())

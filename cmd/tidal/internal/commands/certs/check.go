@@ -234,7 +234,7 @@ func (a *app) checkServer(c *cli.Context, opts *checkOptions) error {
 	}
 
 	if bad := exam.Failed(); bad != nil {
-		return fault.WithHint(fault.WithCode(fault.Auth, fmt.Errorf("%s: %s is at fault: %s", address.Host, bad.Side, bad.Detail)), bad.Hint)
+		return fault.WithHint(fault.WithCode(fault.Auth, fmt.Errorf("%s: %s", address.Host, bad.Detail)), bad.Hint)
 	}
 	return nil
 }
