@@ -5,6 +5,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -152,7 +153,8 @@ func TestRestoreKeepsOutWhatWasRevokedAfterItsBackup(t *testing.T) {
 
 		s.do("certs revoke stolen")
 		s.do("certs revoke DIR/certs/clients/serial/tls.crt --serial-only")
-		s.do("certs remove enrolled")
+		listed := regexp.MustCompile(`(?m)^enrolled +reader +(\w+)`).FindStringSubmatch(s.expect("certs enrolled", 0, "\nenrolled +reader"))
+		s.expect("certs revoke "+listed[1], 0, "the enrolled key "+listed[1]+" of client enrolled is revoked")
 		s.do("certs issue node a=192.0.2.1 b=192.0.2.2 c=192.0.2.3 --overwrite")
 		for id := range s.machines {
 			s.machines[id].powerOff()

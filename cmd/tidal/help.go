@@ -32,7 +32,7 @@ func groupsOf(called string) []commandGroup {
 		return []commandGroup{
 			{"EVERYDAY COMMANDS", "gen check issue renew revoke"},
 			{"ANY CLUSTER", "rotate revoked export"},
-			{"AUTOMATIC CERTIFICATES", "token enrol enrolled remove names issuer auto"},
+			{"AUTOMATIC CERTIFICATES", "token enrol enrolled names issuer auto"},
 			{"CERTIFICATES IN FILES", "reload ca csr sign bundle"},
 			{"OTHER SYSTEMS", "confirm"},
 		}

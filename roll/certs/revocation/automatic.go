@@ -10,78 +10,74 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/phrase"
 	"tidal/pki/certrules"
 	"tidal/roll/certs/authority"
 	"tidal/roll/impact"
 )
 
-// OfEnrolled revokes enrolled keys and withdraws tokens, and returns their holder. The argument is the beginning of an id,
-// or the name of a node or client.
-func OfEnrolled(ctx context.Context, operator Operator, cl *client.Client, argument string) (authority.Holder, error) {
-	r, err := authority.AutomaticRegistry(ctx, cl)
-	if err != nil {
-		return authority.Holder{}, err
-	}
-	selected := selectEnrolled(r.Enrolled, argument)
-	if len(selected) == 0 {
-		return authority.Holder{}, fault.WithHint(fmt.Errorf("%q is not in the registry", argument), "`tidal certs enrolled` lists the clients, and the nodes as node/ID; `tidal certs revoke NAME` also covers certificates in files")
-	}
-
-	isNodeKey := func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }
-	if i := slices.IndexFunc(selected, isNodeKey); i >= 0 {
-		node := api.NodeOf(selected[i].Identity)
-		impact.WarnOfStop(ctx, operator, cl, node)
-		impact.WarnOfLastIssuer(ctx, operator, cl, node)
-		if err = operator.Confirm("The key of node "+node+" is revoked permanently, and the node is cut off.", node); err != nil {
-			return authority.Holder{}, err
-		}
-	}
-
-	impact.WarnOfRefusals(ctx, operator, cl, func(t api.ClientTraffic) bool { return t.Client == strings.TrimPrefix(argument, "client/") })
-	holder := authority.HolderOf(selected[0].Identity)
-	if !holder.IsNode() && slices.ContainsFunc(selected, func(e api.Enrolment) bool { return e.Key != "" }) {
-		if err = operator.ConfirmPermanent("The selected keys of "+holder.String()+" will be revoked.", holder.Name); err != nil {
-			return authority.Holder{}, err
-		}
-	}
-
-	return holder, forgetEntries(ctx, operator, cl, selected)
+// MayBeEnrolmentID reports whether an argument has the form of the id of an enrolled key or a token, which may be
+// abbreviated. A serial number and a client's name can have that form too.
+func MayBeEnrolmentID(argument string) bool {
+	const shortest = 8
+	return len(argument) >= shortest && strings.Trim(argument, "0123456789abcdef") == "" && !files.IsFile(argument)
 }
 
-// minIDPrefix is the minimum length of an abbreviated id of a key or token.
-const minIDPrefix = 8
+// OfEnrolled revokes the enrolled keys and withdraws the tokens whose ids begin with the request's argument, and returns
+// them. If there are none, it does nothing.
+func OfEnrolled(ctx context.Context, request *Request) ([]api.Enrolment, error) {
+	if request.Target.CA == "" {
+		return nil, nil // A plaintext cluster enrols nothing.
+	}
+	cl, err := request.Target.Connect()
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
 
-// selectEnrolled returns the entries whose id begins with arg. If there are none, it treats arg as
-// the name of a node or client, and returns the entries for that name.
-func selectEnrolled(all []api.Enrolment, arg string) []api.Enrolment {
-	var byID, byHolder []api.Enrolment
-	for _, e := range all {
-		if len(arg) >= minIDPrefix && strings.HasPrefix(e.ID, arg) {
-			byID = append(byID, e)
-		}
-		holder := certrules.Holder(e.Identity)
-		if arg == holder || (api.NodeOf(e.Identity) == "" && arg == "client/"+holder) {
-			byHolder = append(byHolder, e)
+	registry, err := authority.ReadRegistry(ctx, cl)
+	if err != nil {
+		return nil, err
+	}
+	selected := slices.DeleteFunc(registry.Enrolled, func(e api.Enrolment) bool { return !strings.HasPrefix(e.ID, request.Argument) })
+	if len(selected) == 0 {
+		return nil, nil
+	}
+	if request.OnlyReplaced || request.SerialOnly {
+		return nil, fault.Usagef("certs revoke: %s is an enrolled key or a token, which takes neither --replaced nor --serial-only", request.Argument)
+	}
+
+	request.Operator.Notef("cluster %s", request.Target)
+	for _, entry := range selected {
+		if err = approveEnrolled(ctx, request.Operator, cl, &entry); err != nil {
+			return nil, err
 		}
 	}
-	if len(byID) > 0 {
-		return byID
+	return selected, forgetEntries(ctx, cl, selected)
+}
+
+// approveEnrolled asks the operator before a key is revoked. Withdrawing a token cuts nobody off.
+func approveEnrolled(ctx context.Context, operator Operator, cl *client.Client, entry *api.Enrolment) error {
+	holder := authority.HolderOf(entry.Identity)
+	switch {
+	case entry.Key == "":
+		return nil
+	case !holder.IsNode():
+		return operator.ConfirmPermanent(fmt.Sprintf("The key %.16s of %s will be revoked.", entry.ID, holder), holder.Name)
 	}
-	return byHolder
+
+	impact.WarnOfStop(ctx, operator, cl, holder.Name)
+	impact.WarnOfLastIssuer(ctx, operator, cl, holder.Name)
+	return operator.Confirm("The key of node "+holder.Name+" is revoked permanently, and the node is cut off.", holder.Name)
 }
 
 // forgetEntries removes keys and tokens from the registry, and waits until the nodes refuse them.
-func forgetEntries(ctx context.Context, notes phrase.Notes, cl *client.Client, selected []api.Enrolment) error {
+func forgetEntries(ctx context.Context, cl *client.Client, selected []api.Enrolment) error {
 	lastKey := ""
 	for _, e := range selected {
 		if err := cl.ForgetKey(ctx, e.ID); err != nil {
 			return fmt.Errorf("remove %.16s of %s: %w", e.ID, certrules.Holder(e.Identity), err)
-		}
-		if e.Key == "" {
-			notes.Notef("%s: the token %.16s is withdrawn", certrules.Holder(e.Identity), e.ID)
-		} else {
-			notes.Notef("%s: the key with the id %.16s is revoked", certrules.Holder(e.Identity), e.ID)
 		}
 		// Wait only for the keys of clients. Revoking a node's key cuts the node off, so it could
 		// never confirm the revocation.
@@ -93,6 +89,31 @@ func forgetEntries(ctx context.Context, notes phrase.Notes, cl *client.Client, s
 		return nil
 	}
 	return awaitRefused(ctx, cl, api.Revocation{Key: lastKey})
+}
+
+// KeysOf returns the revocations that removing some enrolments causes. A token has no key to revoke.
+func KeysOf(enrolments []api.Enrolment) []api.Revocation {
+	keys := []api.Revocation{}
+	for _, entry := range enrolments {
+		if entry.Key != "" {
+			keys = append(keys, api.Revocation{Key: entry.Key})
+		}
+	}
+	return keys
+}
+
+// EnrolmentSummary returns a line for each enrolment that was removed.
+func EnrolmentSummary(enrolments []api.Enrolment) []string {
+	var lines []string
+	for _, entry := range enrolments {
+		holder := authority.HolderOf(entry.Identity)
+		if entry.Key == "" {
+			lines = append(lines, fmt.Sprintf("the token %.16s of %s is withdrawn", entry.ID, holder))
+		} else {
+			lines = append(lines, fmt.Sprintf("the enrolled key %.16s of %s is revoked", entry.ID, holder))
+		}
+	}
+	return lines
 }
 
 // RetireIssuer stops a node from signing. Its issuer key is revoked once its last certificate has expired.

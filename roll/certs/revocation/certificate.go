@@ -31,7 +31,7 @@ func SerialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	if _, err := os.Stat(arg); errors.Is(err, fs.ErrNotExist) && r.Check() == nil {
 		if len(serial) < api.MinSerial-authority.DroppedZeros {
 			return "", nil, fault.WithHint(fault.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
-				"name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
+				"`tidal certs enrolled` has no such ID either; name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
 		}
 		return r.Serial, nil, nil
 	}

@@ -137,6 +137,12 @@ func (r *Holder) approve(ctx context.Context, request *Request) error {
 			impact.WarnOfStop(ctx, r.Notes, r.cl, m.Node)
 		}
 	}
+	if r.holder.IsNode() && len(KeysOf(r.enrolments)) > 0 {
+		impact.WarnOfLastIssuer(ctx, r.Notes, r.cl, r.holder.Name)
+	}
+	if !r.holder.IsNode() && !r.onlyReplaced {
+		impact.WarnOfRefusals(ctx, r.Notes, r.cl, func(t api.ClientTraffic) bool { return t.Client == r.holder.Name })
+	}
 	for _, last := range api.LastHandshakes(authority.Statuses(r.Members)...) {
 		if last.OfClient() && r.covers(last.Serial, last.Key) {
 			r.Notes.Notef("warning: %s has connected with certificate %s, and is refused if it still uses it", authority.HolderOf(last.Identity), pki.ShortSerial(last.Serial))
@@ -239,13 +245,7 @@ func (r *Holder) awaitEnforced(ctx context.Context) error {
 // Committed returns this run's revocations in the order in which commit stores them: first the
 // enrolled keys, and then the certificates.
 func (r *Holder) Committed() []api.Revocation {
-	all := []api.Revocation{}
-	for _, entry := range r.enrolments {
-		if entry.Key != "" {
-			all = append(all, api.Revocation{Key: entry.Key})
-		}
-	}
-	return append(all, r.revocations...)
+	return append(KeysOf(r.enrolments), r.revocations...)
 }
 
 // keptFromElsewhere describes the holder's credentials that do not come from the certificate
@@ -257,7 +257,7 @@ func (r *Holder) keptFromElsewhere() []string {
 	}
 	var kept []string
 	for _, entry := range r.EnrolmentsOf(r.holder) {
-		remedy := fmt.Sprintf("`tidal certs remove %.16s %s` ends it permanently", entry.ID, authority.ClusterFlags(r.Target))
+		remedy := fmt.Sprintf("`tidal certs revoke %.16s %s` ends it permanently", entry.ID, authority.ClusterFlags(r.Target))
 		if r.holder.IsNode() && entry.Key != "" {
 			remedy = r.AutomaticRekeyAdvice()
 		}
@@ -284,10 +284,7 @@ func (r *Holder) noteKept() {
 
 // Summary returns a line for each thing that was revoked, and one on what the holder has left.
 func (r *Holder) Summary() []string {
-	var lines []string
-	for _, entry := range r.enrolments {
-		lines = append(lines, fmt.Sprintf("the enrolled key or token %.16s is withdrawn", entry.ID))
-	}
+	lines := EnrolmentSummary(r.enrolments)
 	for _, revoked := range r.revocations {
 		lines = append(lines, RefusalText(&revoked))
 	}

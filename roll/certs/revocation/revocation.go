@@ -41,7 +41,7 @@ type Operator interface {
 type Request struct {
 	Operator Operator
 	Target   contexts.Target
-	Argument string // a file, a serial number, or the name of a node or client
+	Argument string // a file, a serial number, the id of an enrolment, or the name of a node or client
 	Dir      string // of the certificates; "": that of the file, or of the target's bundle
 	Reason   string
 

@@ -175,7 +175,7 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 func (a *autoRotation) trustOnlyLostRoot() (open []string) {
 	for _, e := range a.registry.Enrolled {
 		if e.BeforeRotation && api.NodeOf(e.Identity) == "" {
-			open = append(open, fmt.Sprintf("client %s trusts only the lost root: give it a new token, or run `tidal certs remove %.16s`", certrules.Holder(e.Identity), e.ID))
+			open = append(open, fmt.Sprintf("client %s trusts only the lost root: give it a new token, or run `tidal certs revoke %.16s`", certrules.Holder(e.Identity), e.ID))
 		}
 	}
 	return open

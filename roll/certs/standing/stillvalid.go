@@ -17,22 +17,21 @@ func (s *Standing) NoteRisky() {
 	s.NoteFormer(slices.DeleteFunc(s.Former(), func(former authority.Former) bool { return former.Risk == "" }))
 }
 
-// NoteFormer lists certificates that have been replaced but are still valid. If one permits more
-// than its replacement, for example through a former key or role, it also prints how to revoke it.
+// NoteFormer says that replaced certificates are still valid. It lists those that permit more than
+// their replacement, for example through a former key or role, and prints how to revoke them.
 func (s *Standing) NoteFormer(all []authority.Former) {
 	validity := "is still valid"
 	if !s.Answered() && !s.Target.IsGeneric() {
 		validity += ", unless the cluster has revoked it,"
 	}
 
-	var harmless []string
+	hasHarmless := false
 	var holders []authority.Holder
 	purposes := map[authority.Holder]string{}
-	// Begin with the newest, because only the first few harmless certificates are printed.
 	for _, former := range slices.Backward(all) {
 		holder := former.Holder()
 		if former.Risk == "" {
-			harmless = append(harmless, pki.ShortSerial(former.Serial)+" of "+holder.String())
+			hasHarmless = true
 			continue
 		}
 		which, purpose := s.wordsFor(&former)
@@ -43,8 +42,8 @@ func (s *Standing) NoteFormer(all []authority.Former) {
 		}
 	}
 
-	if len(harmless) > 0 {
-		s.Notes.Notef("note: earlier certificates of the same keys stay valid until they expire: %s", phrase.FirstFew(harmless))
+	if hasHarmless {
+		s.Notes.Notef("note: earlier certificates of the same keys stay valid until they expire")
 	}
 	if s.Target.IsGeneric() && len(holders) > 0 {
 		s.next("this system does not know tidal's revocations, so only a new authority ends them sooner", s.Command("rotate"))
@@ -92,7 +91,7 @@ func (s *Standing) NoteOutlastsToken(identity string) {
 	}
 	for _, entry := range s.EnrolmentsOf(holder) {
 		if entry.Identity != identity {
-			s.Notes.Notef("note: %s is also enrolled as %s; `tidal certs remove %.16s %s` ends that permanently", holder, entry.Identity, entry.ID, authority.ClusterFlags(s.Target))
+			s.Notes.Notef("note: %s is also enrolled as %s; `tidal certs revoke %.16s %s` ends that permanently", holder, entry.Identity, entry.ID, authority.ClusterFlags(s.Target))
 		}
 	}
 }

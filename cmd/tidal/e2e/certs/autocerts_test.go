@@ -82,7 +82,7 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	c.Admin(t, 7, "certs revoke "+strings.Repeat("1", 16)+sibling[16:], "revoking one revokes its key")
 	second := c.Enrol(t, "second")
 	c.Admin(t, 0, "certs revoke "+pki.Serial(rig.LeafIn(t, second)))
-	c.Admin(t, 0, "certs remove app", "is revoked")
+	c.Admin(t, 0, "certs revoke app", "is revoked")
 	for _, dir := range []string{app, second} {
 		rig.Eventually(t, rig.AutoPatience, func() error {
 			_, out := c.Tidal(t, "certs", "enrol", "--dir", dir)
@@ -323,7 +323,7 @@ func TestAutomaticRegistryOutlastsReplacementRecoveryAndRestore(t *testing.T) {
 	c := rig.NewAutomatic(t, "15s")
 	founders, lost := c.Founders(), c.Nodes[2]
 	app, gone := c.Enrol(t, "app"), c.Enrol(t, "gone")
-	c.Admin(t, 0, "certs remove client/gone")
+	c.Admin(t, 0, "certs revoke client/gone")
 	c.DropFiles(t)
 	remove := func(paths ...string) {
 		for _, path := range paths {

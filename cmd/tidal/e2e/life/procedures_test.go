@@ -89,7 +89,7 @@ func (w *world) forget() {
 	a := pick(w, w.apps)
 	a.stop()
 	key := copyKey("the key of the forgotten client "+a.name, a.dir)
-	w.do("certs", "remove", "client/"+a.name)
+	w.do("certs", "revoke", "client/"+a.name)
 	w.keepOut(key)
 	a.name += "x"
 	a.dir += "x"

@@ -101,7 +101,7 @@ func (d *draft) executeRegistry(c *wire.RegistryCommand) wire.MetaAnswer {
 
 func (d *draft) addEnrolment(e *wire.Enrolment) wire.MetaAnswer {
 	if len(d.Enrolled) >= api.MaxEnrolled {
-		return conflict("the registry has %d keys and tokens, which is the limit: `tidal certs remove` takes clients out", len(d.Enrolled))
+		return conflict("the registry has %d keys and tokens, which is the limit: `tidal certs revoke` takes clients out", len(d.Enrolled))
 	}
 	d.record(d.putEnrolment(e))
 	return wire.MetaAnswer{}

@@ -23,11 +23,13 @@ func (a *app) revokeCommand() *cli.Command {
 	request := &revocation.Request{}
 	return &cli.Command{
 		Name:  "revoke",
-		Usage: "shut out a client, or revoke one certificate and its key",
+		Usage: "shut out a client, or revoke one certificate, enrolled key or token",
 		UsageText: "tidal certs revoke CLIENT|node/ID [--replaced] [--reason TEXT] [--dir DIR] [--cluster NAME]\n" +
-			"tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]",
+			"tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]\n" +
+			"tidal certs revoke ID [--cluster NAME]",
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
-			"A name selects all valid certificates of that client or node, with its enrolled keys and tokens.\n\n" +
+			"A name selects all valid certificates of that client or node, with its enrolled keys and tokens.\n" +
+			"An ID from `tidal certs enrolled` selects one enrolled key or token.\n\n" +
 			"The key is revoked too, and the directory of certificates never signs it again. If a renewed certificate\n" +
 			"has the same key, revoke that one, or give --serial-only. A SERIAL whose key is unknown needs that flag too.\n" +
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
@@ -56,9 +58,9 @@ func (a *app) revokeCommand() *cli.Command {
 				Usage:       "with a name, revoke only the certificates with a former key, role or host name",
 				Destination: &request.OnlyReplaced,
 			},
-			yesOnTerminalFlag(),
+			&cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for on a terminal, and for the ID of a node's key"},
 			console.OutputFlag()),
-		Action: func(c *cli.Context) error { return a.revoke(c, request) },
+		Action: func(c *cli.Context) error { return a.revokeAndRecord(c, request) },
 	}
 }
 
@@ -69,6 +71,10 @@ func (a *app) revoke(c *cli.Context, request *revocation.Request) error {
 	}
 	request.Argument = args[0]
 	request.Operator = dialogue{a, c}
+
+	if found, enrolledErr := a.revokeEnrolled(c, request); found || enrolledErr != nil {
+		return enrolledErr
+	}
 
 	serial, cert, noCertificate := revocation.SerialOf(args[0])
 	holder, isName := authority.ParseHolder(args[0])
@@ -115,53 +121,39 @@ func (a *app) revokeCertificate(c *cli.Context, request *revocation.Request, ser
 	return err
 }
 
-func (a *app) forgetCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "remove",
-		Usage:     "revoke enrolled keys and withdraw tokens",
-		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
-		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
-			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
-		Flags:  append(console.ConnectFlags(), &cli.BoolFlag{Name: flagYes, Usage: "skip the confirmation, which is asked for a node, or on a terminal"}),
-		Action: a.forget,
+// revokeEnrolled revokes the enrolled keys and tokens whose ids begin with the argument. It reports whether there were any.
+func (a *app) revokeEnrolled(c *cli.Context, request *revocation.Request) (found bool, _ error) {
+	if !revocation.MayBeEnrolmentID(request.Argument) {
+		return false, nil
 	}
-}
+	var err error
+	if request.Target, err = a.Target(c); err != nil {
+		return false, err
+	}
 
-func (a *app) forget(c *cli.Context) error {
-	args, err := console.Args(c, "HOLDER")
-	if err != nil {
-		return err
+	selected, err := revocation.OfEnrolled(c.Context, request)
+	if err != nil || len(selected) == 0 {
+		return false, err
 	}
-	cl, err := a.ConnectToChange(c)
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
 
-	holder, err := revocation.OfEnrolled(c.Context, dialogue{a, c}, cl, args[0])
-	if err == nil && !holder.IsNode() {
+	if holder := authority.HolderOf(selected[0].Identity); !holder.IsNode() {
 		a.clusters(c).NoteSelected(c.Context, func(s *standing.Standing) { s.NoteStillAccepted(holder) })
 	}
-	return err
+	if console.Format(c) == console.FormatJSON {
+		return true, a.WriteJSON(api.RevocationList{Revoked: revocation.KeysOf(selected)})
+	}
+	return true, a.WriteTextf("%s\n", strings.Join(revocation.EnrolmentSummary(selected), "\n"))
 }
 
-// recordingRevocations makes a command that revokes end by copying the cluster's list into the authority's directory.
-// That also covers what the command cannot name itself, such as the key behind an automatic certificate.
-func (a *app) recordingRevocations(command *cli.Command) *cli.Command {
-	revoke := command.Action
-	command.Action = func(c *cli.Context) error {
-		err := revoke(c)
-		mayBeCommitted := err == nil || fault.CodeOf(err) == fault.NotReady
-		if !mayBeCommitted {
-			return err
-		}
-
-		// The command has already used this target, so it cannot fail.
-		target, _ := a.Target(c)
-		revocation.Record(c.Context, a, target, c.String(flagDir), c.Args().First())
-		return err
+// revokeAndRecord ends a revocation by copying the cluster's list into the authority's directory. That also covers what
+// the command cannot name itself, such as the key behind an automatic certificate.
+func (a *app) revokeAndRecord(c *cli.Context, request *revocation.Request) error {
+	err := a.revoke(c, request)
+	mayBeCommitted := err == nil || fault.CodeOf(err) == fault.NotReady
+	if mayBeCommitted {
+		revocation.Record(c.Context, a, request.Target, request.Dir, request.Argument)
 	}
-	return command
+	return err
 }
 
 func (a *app) revokedCommand() *cli.Command {

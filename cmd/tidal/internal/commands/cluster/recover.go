@@ -90,7 +90,7 @@ func nextSteps(r *recovery.Result, p *recovery.Plan) []string {
 	byHand := "start them with new data directories, and with cluster.join set to the address of node " + r.Node + "."
 	const (
 		enrol = "give each a token, with `tidal certs token node ID=HOST` and `tidal join -` on its machine,\n     and "
-		end   = "For each node that will not return, run `tidal certs remove node/ID` and `tidal certs issuer remove ID`."
+		end   = "For each node that will not return, run `tidal certs revoke node/ID` and `tidal certs issuer remove ID`."
 	)
 	add := "Add the other nodes with `tidal node add ID=HOST`. Without ssh, "
 	switch {
