@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/config"
 	"tidal/node/kit/fault"
 	"tidal/pki"
 )
@@ -68,27 +69,36 @@ func TestCertsGenNamesKubernetesPods(t *testing.T) {
 
 func TestCertsGenCreatesSharedCertificate(t *testing.T) {
 	dir := t.TempDir()
-	code, stdout, stderr := certsRun(t, dir, "--cluster", "prod", "--node", "a=node-a.example.com", "--node", "b", "--shared-leaf")
+	code, stdout, stderr := certsRun(t, dir, "--cluster", "prod", "--node", "a=node-a.example.com", "--node", "b", "--wildcard", "*.db.example.com")
 	if code != 0 || !strings.Contains(stdout, "node          _shared  made") || !strings.Contains(stderr, "all nodes share one key") {
 		t.Errorf("exit %d\n%s%s", code, stdout, stderr)
 	}
 }
 
-func TestCertsGenPrintsCommandsThatSuitItsNodes(t *testing.T) {
-	for _, tt := range []struct{ flags, want string }{
-		{"--wildcard *.db.example.com", "my certs/nodes/_shared/tls.key' c.db.example.com:\n"},
-		{"--wildcard *.db.example.com", "--node-advertise https://new.db.example.com:8433 "},
-		{"--wildcard *.db.example.com --node x=db1.db.example.com", "--cluster-members x=https://db1.db.example.com:8433 "},
-		{"--wildcard *.db.example.com --node a --node b", "--cluster-members a=https://127.0.0.1:8433,b=https://127.0.0.1:8434 "},
-		{"--node a=fd00::1 --name lb.example.com", "nodes/a/tls.key' '[fd00::1]:'\n"},
-		{"--node a --node b --node c --node d --node e --node f", "127.0.0.1:8437 --node-advertise https://127.0.0.1:8438 "},
+func TestCertsGenPreparesFoldersThatSuitItsNodes(t *testing.T) {
+	for _, tt := range []struct{ flags, node, printed, configured string }{
+		{"--wildcard *.db.example.com", "c", "my certs/hosts/c' c.db.example.com: && ", `advertise = "https://c.db.example.com:8433"`},
+		{"--wildcard *.db.example.com --node x=db1.db.example.com", "x", "ssh -n db1.db.example.com sudo sh x/install\n", `x = "https://db1.db.example.com:8433"`},
+		{"--wildcard *.db.example.com --node a --node b", "a", "my certs/hosts/a/tidal.toml'\n", `b = "https://127.0.0.1:8434"`},
+		{"--node a=fd00::1 --name lb.example.com", "a", "'[fd00::1]:' && ssh -n fd00::1 ", `listen = "[::]:8433"`},
+		{"--node a --node b --node c --node d --node e --node f", "f", "127.0.0.1:8437 \\\n", `advertise = "https://127.0.0.1:8438"`},
 	} {
 		dir := filepath.Join(t.TempDir(), "my certs")
 		words := strings.Fields("--cluster prod " + tt.flags)
 		for _, again := range []bool{false, true} {
 			code, _, stderr := certsRun(t, dir, words...)
-			if code != 0 || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "if it runs already") != again {
-				t.Errorf("%s, again %t: exit %d, want %q in\n%s", tt.flags, again, code, tt.want, stderr)
+			if code != 0 || !strings.Contains(stderr, tt.printed) || strings.Contains(stderr, "if it runs already") != again {
+				t.Errorf("%s, again %t: exit %d, want %q in\n%s", tt.flags, again, code, tt.printed, stderr)
+			}
+
+			path := filepath.Join(dir, "hosts", tt.node, "tidal.toml")
+			loaded, err := config.Load(config.Sources{File: path})
+			if err == nil {
+				err = loaded.Config.Validate()
+			}
+			text, _ := os.ReadFile(path)
+			if err != nil || !strings.Contains(string(text), tt.configured) {
+				t.Errorf("%s, again %t: %v; want %q in\n%s", tt.flags, again, err, tt.configured, text)
 			}
 		}
 	}
@@ -131,7 +141,7 @@ func TestCertsGenErrorsHaveExitCodeAndCause(t *testing.T) {
 		say  string
 	}{
 		{"--node a", fault.Usage, "--cluster is missing"},
-		{"--cluster prod", fault.Usage, "0 nodes"},
+		{"--cluster prod", fault.Usage, "give --wildcard"},
 		{"--cluster prod --node a=", fault.Usage, "has no name or address"},
 		{"--cluster prod --node a=,", fault.Usage, "empty"},
 		{"--cluster prod --node a=x:1", fault.Usage, "has a port"},
@@ -145,7 +155,7 @@ func TestCertsGenErrorsHaveExitCodeAndCause(t *testing.T) {
 		{"--cluster prod --node a -o xml", fault.Usage, "xml"},
 		{"--cluster prod --node a=10.0.0.7", fault.Refused, "hint: --overwrite"},
 		{"--cluster other --node a", fault.Refused, `cluster "prod"`},
-		{"--cluster prod --node d=d.example.com", fault.Refused, "may not sign for it"},
+		{"--cluster prod --node d=d.example.com", fault.Refused, "limited to localhost, and may not sign for d.example.com"},
 		{"--cluster prod --node a --dir /dev/null", fault.Config, "not a directory"},
 	} {
 		code, stdout, stderr := certsRun(t, dir, strings.Fields(tt.line)...)

@@ -56,7 +56,7 @@ func walks() map[string]walk {
 		"rolls":     {(*site).startRoll, rollChanges()},
 		"stolen": {automatic, []change{
 			{line: "certs issuer remove b --compromised", code: 7, says: needsB},
-			{line: "certs remove node/b --yes", says: needsB, hurts: true, endsQuorum: true},
+			{line: "certs revoke node/b --force --yes", says: needsB, hurts: true, endsQuorum: true},
 		}},
 	}
 }
@@ -193,7 +193,7 @@ func automaticCertChanges() []change {
 		{line: "access default none --yes", code: 7, says: "client shop has certificates as reader and as writer"},
 		{line: "certs token client shop=writer --table other", says: refusesShop, hurts: true, undo: "access grant shop=writer --table orders"},
 		{line: "certs token client shop=reader", says: "warning: client shop has a grant as writer", proof: "certs enrolled", shows: "shop +reader.*token"},
-		{line: "certs remove shop", says: refusesShop, proof: "certs revoked", shows: "refused"},
+		{line: "certs revoke shop", says: refusesShop, proof: "certs revoked", shows: "refused"},
 		{line: "certs issuer remove a", says: "warning: no other issuer is live", proof: "certs issuer list", shows: "a +retir"},
 		{line: "certs issuer add b", proof: "certs issuer list", shows: `\nb `},
 	}
@@ -434,8 +434,10 @@ func TestCertsGenLetsALaterHostJoinTheClusterOfAContext(t *testing.T) {
 	const gen = "certs gen --dir DIR/certs --cluster prod --wildcard *.db.example.com"
 	s.do(gen)
 	s.do("context add prod --endpoint https://a.db.example.com:8433")
-	said := s.expect(gen+" --node a=a.db.example.com --node d=d.db.example.com", 0, "--node-id d .* --cluster-join https://a.db.example.com:8433 ")
-	if strings.Contains(said, "--cluster-members") || strings.Contains(said, "--node-id a") {
-		t.Error(said)
+	said := s.expect(gen+" --node a=a.db.example.com --node d=d.db.example.com", 0, "which joins cluster prod:\n  scp -r .*/hosts/d d.db.example.com: ")
+	configuration, err := os.ReadFile(filepath.Join(s.dir, "certs", "hosts", "d", "tidal.toml"))
+	s.check(err)
+	if strings.Contains(said, "hosts/a") || !strings.Contains(string(configuration), `join = ["https://a.db.example.com:8433"]`) {
+		t.Errorf("%s\n%s", said, configuration)
 	}
 }

@@ -119,7 +119,7 @@ func keyFindings(nodes []*LocalStatus) []Finding {
 	}
 	if len(sharing) > 0 && len(sharing) < len(nodes) {
 		out = append(out, advice(finding.SharedKey, "shared certificates are in use (nodes %s): their keys can impersonate any node; "+
-			"tidal certs gen without --wildcard and --shared-leaf creates one for each node", strings.Join(sharing, ", ")))
+			"tidal certs gen without --wildcard creates one for each node", strings.Join(sharing, ", ")))
 	}
 	return out
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"tidal/node/config"
@@ -16,18 +15,20 @@ import (
 	"tidal/node/kit/shelltext"
 	"tidal/pki"
 	"tidal/roll/certs/authority"
+	"tidal/roll/provision"
 )
 
 // Generated describes a run of `tidal certs gen`.
 type Generated struct {
-	Plan     pki.Plan
-	Report   pki.Report
-	Named    []pki.Node // the nodes as the command line names them
-	Wildcard string     // "" if the nodes have certificates without one
+	Plan      pki.Plan
+	Report    pki.Report
+	Named     []pki.Node // the nodes as the command line names them
+	Wildcards []string
 }
 
-// NoteNextSteps prints the commands to run after `certs gen`, which start a new cluster or add nodes to an existing one.
-func (s *Standing) NoteNextSteps(clusters Clusters, gen *Generated) {
+// PrepareGenerated writes a folder for each new node of `certs gen`, and prints the commands that start those nodes. They
+// form a new cluster, or join an existing one.
+func (s *Standing) PrepareGenerated(clusters Clusters, gen *Generated) error {
 	// A context without certificates cannot be used to query the cluster. But if it has the name
 	// that --cluster gives, it still shows that the cluster exists.
 	namesake, err := clusters.Selected()
@@ -47,39 +48,37 @@ func (s *Standing) NoteNextSteps(clusters Clusters, gen *Generated) {
 	case s.HasCluster() && len(gen.Named) == 0:
 		s.Notes.Notef("note: cluster %s has a context, so new nodes join it; name each with --node ID=HOST", gen.Report.Cluster)
 	case s.HasCluster() || extendsEarlierRun || leavesShared:
-		s.noteJoins(added, gen.Plan, gen.Report.Cluster)
+		return s.prepareJoins(added, gen.Plan, gen.Report.Cluster)
 	default:
-		s.noteFounding(gen)
+		return s.prepareFounding(gen)
 	}
+	return nil
 }
 
-// NoteIssuedNodes prints the steps by which the new nodes of `certs issue` join a running cluster.
-func (s *Standing) NoteIssuedNodes(plan pki.Plan, report pki.Report) {
-	if s.Answered() && !s.runsOnKubernetes() {
-		s.noteJoins(s.newcomers(plan.Nodes, plan, report), plan, report.Cluster)
+// PrepareIssued does the same for the new nodes of `certs issue`, if they have a running cluster to join.
+func (s *Standing) PrepareIssued(plan pki.Plan, report pki.Report) error {
+	if !s.Answered() || s.runsOnKubernetes() {
+		return nil
 	}
+	return s.prepareJoins(s.newcomers(plan.Nodes, plan, report), plan, report.Cluster)
 }
 
-// noteFounding prints the commands that start a new cluster.
-func (s *Standing) noteFounding(gen *Generated) {
+// prepareFounding prepares the nodes of a new cluster.
+func (s *Standing) prepareFounding(gen *Generated) error {
 	report := gen.Report
 	named := gen.Named
-	wildcard := []string{gen.Wildcard}
 	if len(named) == 0 {
-		named = []pki.Node{{ID: "a", Names: wildcard}, {ID: "b", Names: wildcard}, {ID: "c", Names: wildcard}}
-		s.Notes.Notef("note: the hosts below are examples; for yours, repeat this command with --node ID=HOST for each, or with --node ID for this machine")
-	}
-	if report.Files[0].State == "kept" {
-		s.Notes.Notef("note: the commands below create a cluster; if it runs already, give a new node --cluster-join MEMBER-URL and --node-advertise OWN-URL instead of --cluster-members")
+		named = usualNodes(gen.Wildcards)
 	}
 
 	var nodes []newNode
-	var members, endpoints []string
+	var endpoints []string
+	founders := map[string]string{}
 	for i, n := range named {
-		node := placeNode(n, i, gen.Plan, report.Dir)
+		node := placeNode(n, i, gen.Plan, s.Dir)
 		nodes = append(nodes, node)
-		if i < config.MaxMembers {
-			members = append(members, node.id+"="+node.url)
+		if i < config.MaxMembers { // The nodes that the list lacks join the founders.
+			founders[node.id] = node.url
 			endpoints = append(endpoints, node.url)
 		}
 	}
@@ -88,31 +87,38 @@ func (s *Standing) noteFounding(gen *Generated) {
 	someRemote := slices.ContainsFunc(nodes, func(n newNode) bool { return n.host != "" })
 	if someLocal && someRemote {
 		s.Notes.Notef("warning: other hosts cannot reach a node without a name; repeat this command with --node ID=HOST for each node, and --overwrite")
-		return
-	}
-	if len(gen.Named) > 0 {
-		rememberAddresses(report.Dir, nodes...)
+		return nil
 	}
 
-	join := "--cluster-join " + shelltext.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
-	for i, node := range nodes {
-		entry := "--cluster-members " + shelltext.Quote(strings.Join(members, ","))
-		if i >= config.MaxMembers {
-			entry = join + shelltext.Quote(node.url)
-		}
-		s.Notes.Notef("next: %s", node.start(report.Cluster, entry))
+	if len(gen.Named) == 0 {
+		s.Notes.Notef("note: if your hosts have other names than those below, repeat this command with --node ID=HOST for each")
+	} else {
+		rememberAddresses(s.Dir, nodes...)
+	}
+	if report.Files[0].State == "kept" {
+		s.Notes.Notef("note: the steps below create a cluster; if it runs already, take only the last one, with the addresses of its members, and repeat this command")
+	}
+
+	if err := s.prepareNodes(nodes, config.Cluster{Name: report.Cluster, Members: founders}); err != nil {
+		return err
 	}
 
 	admin := pki.ClientFiles(report.Dir, "admin")
-	s.Notes.Notef("next: name the cluster on this machine:\n  tidal context add %s --endpoint %s --ca %s --cert %s --key %s",
-		report.Cluster, shelltext.Quote(strings.Join(endpoints, ",")), shelltext.Quote(admin.CA), shelltext.Quote(admin.Cert), shelltext.Quote(admin.Key))
-	if gen.Wildcard != "" && nodes[0].host != "" {
-		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, gen.Plan, report.Dir)
-		s.Notes.Notef("later: a further host needs no new certificate; %s", later.start(report.Cluster, join+later.url))
+	s.next("name the cluster on this machine", fmt.Sprintf("tidal context add %s --endpoint %s \\\n    --ca %s --cert %s --key %s",
+		report.Cluster, shelltext.Quote(strings.Join(endpoints, ",")), shelltext.Quote(admin.CA), shelltext.Quote(admin.Cert), shelltext.Quote(admin.Key)))
+	if len(gen.Wildcards) == 0 {
+		s.Notes.Notef("note: for etcd, Patroni, NATS or Valkey, skip these steps, and see docs/reference/certificates.md#begin-with-tidals-authority")
 	}
-	s.Notes.Notef("note: for etcd, Patroni, NATS or Valkey instead, describe the cluster with `tidal context add NAME --profile SYSTEM`. %s. "+
-		"Otherwise run `tidal certs renew --cluster %s --dir %s`",
-		otherAuthorityAdvice, report.Cluster, shelltext.Quote(report.Dir))
+	return nil
+}
+
+// usualNodes returns the nodes a, b and c, which take the domains of the wildcards in turn.
+func usualNodes(wildcards []string) []pki.Node {
+	var nodes []pki.Node
+	for i, id := range []string{"a", "b", "c"} {
+		nodes = append(nodes, pki.Node{ID: id, Names: []string{wildcards[i%len(wildcards)]}})
+	}
+	return nodes
 }
 
 // newcomers filters the nodes from the command line, and returns those that are not members of the
@@ -155,14 +161,16 @@ func (s *Standing) earlierNodes(added []pki.Node) int {
 	return max(len(folders), len(readAddresses(s.Dir)))
 }
 
-// noteJoins prints the steps by which new nodes enter a cluster that exists.
-func (s *Standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
+// prepareJoins prepares the nodes that are to enter an existing cluster.
+func (s *Standing) prepareJoins(added []pki.Node, plan pki.Plan, cluster string) error {
 	members := s.memberURLs()
 	membersAreLocal := slices.ContainsFunc(members, isLoopbackURL)
 	// A loopback address in a context may be the end of a tunnel to members on other hosts.
 	mayBeTunnel := membersAreLocal && s.HasCluster() && !s.Answered()
 	firstIndex := max(len(s.Members), s.earlierNodes(added))
+
 	for _, n := range added {
+		var err error
 		node := s.placeNewcomer(n, firstIndex, plan)
 		switch {
 		case s.Automatic():
@@ -171,19 +179,25 @@ func (s *Standing) noteJoins(added []pki.Node, plan pki.Plan, cluster string) {
 		case s.Answered() && node.host == "" && !membersAreLocal:
 			s.Notes.Notef("warning: the members run on other hosts, and cannot reach a node without a name; repeat this command for %s=HOST alone, with --overwrite", n.ID)
 		case node.host != "" && mayBeTunnel:
-			s.noteJoin(node, cluster, []string{unknownMemberURL})
+			err = s.prepareJoin(node, cluster, []string{unknownMemberURL})
 		case node.host != "" && membersAreLocal:
 			s.Notes.Notef("warning: the members have loopback addresses, so node %s on %s cannot join them; for a new cluster, choose another --dir", n.ID, node.host)
 		default:
-			s.noteJoin(node, cluster, members[:min(len(members), config.MaxMembers)])
+			err = s.prepareJoin(node, cluster, members[:min(len(members), config.MaxMembers)])
+		}
+		if err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
-func (s *Standing) noteJoin(node newNode, cluster string, members []string) {
-	flags := "--cluster-join " + shelltext.Quote(strings.Join(members, ",")) + " --node-advertise " + shelltext.Quote(node.url)
-	s.Notes.Notef("next: %s", node.start(cluster, flags))
+func (s *Standing) prepareJoin(node newNode, cluster string, members []string) error {
+	if slices.Contains(members, unknownMemberURL) {
+		s.Notes.Notef("next: in %s, replace %s by the URL of a running member", s.hostFolder(node).Path(provision.HostConfig), unknownMemberURL)
+	}
 	rememberAddresses(s.Dir, node)
+	return s.prepareNodes([]newNode{node}, config.Cluster{Name: cluster, Join: members})
 }
 
 // unknownMemberURL is the placeholder that the operator must fill in if no member's address is known.
@@ -216,9 +230,9 @@ func isLoopbackURL(url string) bool {
 
 // newNode is a node in the commands that `certs gen` prints.
 type newNode struct {
-	id, url, listen string
-	host            string // "" on this machine
-	files           pki.Files
+	id, url string
+	host    string // "" on this machine
+	files   pki.Files
 }
 
 // placeNewcomer chooses the address of a joining node. A node on this machine keeps the port from
@@ -228,7 +242,6 @@ func (s *Standing) placeNewcomer(n pki.Node, index int, plan pki.Plan) newNode {
 	node := placeNode(n, index, plan, s.Dir)
 	if node.host == "" && isLoopbackURL(remembered[n.ID]) {
 		node.url = remembered[n.ID]
-		node.listen = shelltext.Quote(config.HostPort(node.url))
 		return node
 	}
 	taken := slices.Concat(s.memberURLs(), s.Target.Endpoints, slices.Collect(maps.Values(remembered)))
@@ -248,31 +261,13 @@ func placeNode(n pki.Node, index int, plan pki.Plan, dir string) newNode {
 		node.files = pki.NodeFiles(dir, pki.Shared)
 	}
 	if len(n.Names) == 0 || slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, n.Names[0]) {
-		node.listen = fmt.Sprint("127.0.0.1:", config.DefaultPort+index)
-		node.url = "https://" + node.listen
+		node.url = fmt.Sprint("https://127.0.0.1:", config.DefaultPort+index)
 		return node
 	}
 	name, _ := pki.ParseName(n.Names[0]) // pki has already validated the name
-	port := strconv.Itoa(config.DefaultPort)
-	address := net.JoinHostPort(strings.Replace(name.String(), "*", n.ID, 1), port)
-	node.host = strings.TrimSuffix(address, ":"+port)
-	node.listen = "0.0.0.0:" + port // Go listens on IPv6 too
-	node.url = "https://" + address
+	node.host = strings.Replace(name.String(), "*", n.ID, 1)
+	node.url = "https://" + net.JoinHostPort(node.host, provision.Port)
 	return node
-}
-
-// start returns the instructions for starting node n. entry holds the flags of `tidal serve` that
-// make the node create or join the cluster.
-func (n newNode) start(cluster, entry string) string {
-	serve := fmt.Sprintf("tidal serve --node-id %s --node-data data-%[1]s --node-listen %s --cluster-name %s %s", n.id, n.listen, cluster, entry)
-	ca := shelltext.Quote(n.files.CA)
-	cert := shelltext.Quote(n.files.Cert)
-	key := shelltext.Quote(n.files.Key)
-	if n.host == "" {
-		return fmt.Sprintf("start node %s in a terminal of its own:\n  %s --tls-ca %s --tls-cert %s --tls-key %s", n.id, serve, ca, cert, key)
-	}
-	return fmt.Sprintf("copy the files to %s, and start node %s there:\n  scp %s %s %s %s\n  %s --tls-ca bundle.crt --tls-cert tls.crt --tls-key tls.key",
-		n.host, n.id, ca, cert, key, shelltext.Quote(n.host+":"), serve)
 }
 
 // addressesFile is the file that remembers each node's URL from the printed instructions, so that a

@@ -229,7 +229,11 @@ func (s *Standing) NoteBacklog() {
 
 func (s *Standing) noteDelivery(backlog *authority.Backlog) {
 	for _, m := range backlog.Key {
-		s.noteCopy(s.HolderFor(m), m.Node)
+		if install := s.reinstallCommand(m); install != "" {
+			s.next("give node "+m.Node+" its new key; it needs no restart", install)
+		} else {
+			s.noteCopy(s.HolderFor(m), m.Node)
+		}
 	}
 	if len(backlog.Key) > 0 {
 		s.next("see that the nodes have loaded the copies", "tidal certs reload "+authority.ClusterFlags(s.Target))

@@ -73,21 +73,26 @@ func (s *site) follow(t *testing.T, line string) (transcript string) {
 		t.Fatalf("%v\n%s", err, transcript)
 	}
 	_, steps, _ := strings.Cut(string(out), "next: ")
-	host := workstation
-	for printed := range strings.Lines(steps) {
-		words := strings.Fields(printed)
-		switch {
-		case !strings.HasPrefix(printed, "  "):
-		case words[1] == "serve":
-			rig.StartBackground(t, s.command(host, printed))
-		case words[0] == "scp":
-			host = strings.TrimSuffix(words[len(words)-1], ":")
-			fallthrough
-		default:
-			transcript += s.follow(t, strings.TrimSpace(printed))
+	for printed := range strings.Lines(strings.ReplaceAll(steps, "\\\n", "")) {
+		if !strings.HasPrefix(printed, "  ") {
+			continue
+		}
+		command, _, installs := strings.Cut(strings.TrimSpace(printed), " && ssh ")
+		transcript += s.follow(t, command)
+		if installs {
+			words := strings.Fields(command)
+			s.startCopy(t, strings.TrimSuffix(words[3], ":"), filepath.Base(words[2]))
 		}
 	}
 	return transcript
+}
+
+// startCopy starts a node from the copy of its folder, in place of the folder's script. That needs systemd, and runs in
+// the tests of e2e/deploy.
+func (s *site) startCopy(t *testing.T, host, folder string) {
+	t.Helper()
+	const serve = "tidal serve --config %[1]s/tidal.toml --node-data data --tls-ca %[1]s/bundle.crt --tls-cert %[1]s/tls.crt --tls-key %[1]s/tls.key"
+	rig.StartBackground(t, s.command(host, fmt.Sprintf(serve, folder)))
 }
 
 func TestPrintedCommandsLeadFromAWildcardToARolledClusterWithAFourthHost(t *testing.T) {
@@ -101,6 +106,7 @@ func TestPrintedCommandsLeadFromAWildcardToARolledClusterWithAFourthHost(t *test
 		}
 	}
 	s.follow(t, "tidal tables create books")
+	s.follow(t, "tidal certs gen --cluster prod --wildcard '*.db.example.com' --node d=new.db.example.com")
 	rig.Eventually(t, rig.Patience, func() error {
 		return s.command(workstation, "tidal rows put books k v --endpoint https://new.db.example.com:8433").Run()
 	})

@@ -36,6 +36,9 @@ func (w *world) currentCredentials() map[string]credential {
 	current := map[string]credential{}
 	for _, key := range must(filepath.Glob(filepath.Join(w.dir(), "*", "*", certrules.KeyFile))) {
 		dir := filepath.Dir(key)
+		if filepath.Base(filepath.Dir(dir)) == "hosts" { // These are links to the other pairs.
+			continue
+		}
 		folder := must(filepath.Rel(w.dir(), dir))
 		leaf := must(pki.ReadCert(filepath.Join(dir, certrules.CertFile)))
 		current[folder] = credential{revokedKey: copyKey(folder, dir), folder: folder, leaf: leaf}

@@ -15,10 +15,16 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/pki"
+	"tidal/pki/certrules"
+	"tidal/roll/certs/authority"
+	"tidal/roll/provision"
 )
 
 // This file holds the life of a cluster with certificates in files. Its operator knows only the
 // first command of each procedure, and then does what the output says.
+
+// sharedKey makes `certs gen` create one certificate, which also has the machines' addresses.
+const sharedKey = "--wildcard *.db.example.com"
 
 func fileSteps() []step {
 	return []step{
@@ -44,7 +50,7 @@ func TestPrintedStepsKeepFilesAndClusterInAgreement(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			inWorld(t, seed, func(w *world) {
-				w.foundWithFiles(3, "--shared-leaf")
+				w.foundWithFiles(3, sharedKey)
 				all := fileSteps()
 				for _, i := range w.random.Perm(len(all)) {
 					w.logf("STEP %s", all[i].name)
@@ -84,10 +90,27 @@ func (w *world) checkNothingRemains() {
 	if o := w.do("certs", "check", w.dir()); strings.Contains(o.said, "next:") {
 		w.t.Fatalf("a step remains: %s", o.said)
 	}
+	w.checkHostFoldersAreCurrent()
 	current := w.currentCredentials()
 	for _, c := range w.credentials {
 		if c.isSuperseded(current) && w.accepts(c) {
 			w.t.Fatalf("a former key of %s still gets in", c.folder)
+		}
+	}
+}
+
+// checkHostFoldersAreCurrent checks that each node would get its present files again if its folder were installed.
+func (w *world) checkHostFoldersAreCurrent() {
+	w.t.Helper()
+	if authority.IsAutomatic(w.dir()) {
+		return // The nodes no longer use such files.
+	}
+	for _, m := range w.machines {
+		folder := provision.HostFolder{Dir: w.dir(), Node: m.id}
+		for _, name := range []string{certrules.BundleFile, certrules.CertFile, certrules.KeyFile} {
+			if m.read(folder.Path(name)) != m.read(m.path("etc", "tls", name)) {
+				w.t.Fatalf("%s differs from the file of node %s", folder.Path(name), m.id)
+			}
 		}
 	}
 }
@@ -189,15 +212,13 @@ var copiesToNode = regexp.MustCompile(`^next: copy (\S+) and (\S+) to node (\w+)
 // followOutput takes each printed step, and fails on a step that it cannot take.
 func (w *world) followOutput(said string) {
 	w.t.Helper()
-	for line := range strings.SplitSeq(said, "\n") {
+	for line := range strings.SplitSeq(strings.ReplaceAll(said, "\\\n", ""), "\n") {
 		words := strings.Fields(strings.ReplaceAll(line, "'", ""))
 		switch copied := copiesToNode.FindStringSubmatch(line); {
 		case copied != nil:
 			w.machineCalled(copied[3]).receive(copied[1:3])
-		case strings.HasPrefix(line, "  scp "):
-			w.machineCalled(strings.TrimSuffix(words[4], ":")).receive(words[1:4])
-		case strings.HasPrefix(line, "  tidal serve "):
-			w.machineCalled(words[3]).serveWith(words[2:])
+		case strings.HasPrefix(line, "  scp -r "):
+			w.machineCalled(strings.TrimSuffix(words[3], ":")).install(words[2])
 		case strings.HasPrefix(line, "  tidal context add "):
 			w.updateContext()
 		case strings.HasPrefix(line, "  "):
@@ -216,27 +237,18 @@ func (w *world) machineCalled(idOrHost string) *machine {
 
 func (m *machine) receive(paths []string) {
 	for _, path := range paths {
-		m.write(m.path("etc", filepath.Base(path)), string(must(os.ReadFile(path))))
+		m.write(m.path("etc", "tls", filepath.Base(path)), string(must(os.ReadFile(path))))
 	}
 }
 
-// serveWith starts the node with the settings in the flags of `tidal serve`.
-func (m *machine) serveWith(flags []string) {
+// install does what the script in a host's folder does; `make verify PART=deploy` runs the script itself.
+func (m *machine) install(folder string) {
 	if m.powerOff != nil {
 		m.w.t.Fatalf("the operator is told to start node %s, which runs", m.id)
 	}
-	var settings strings.Builder
-	for flag := range slices.Chunk(flags, 2) {
-		key := strings.Replace(strings.TrimPrefix(flag[0], "--"), "-", ".", 1)
-		switch key {
-		case "cluster.members":
-			fmt.Fprintf(&settings, "%s = {%s'}\n", key, strings.NewReplacer("=", "='", ",", "',").Replace(flag[1]))
-		case "cluster.join":
-			fmt.Fprintf(&settings, "%s = ['%s']\n", key, strings.ReplaceAll(flag[1], ",", "','"))
-		default:
-			fmt.Fprintf(&settings, "%s = %q\n", key, flag[1])
-		}
+	for _, name := range []string{certrules.BundleFile, certrules.CertFile, certrules.KeyFile} {
+		m.receive([]string{filepath.Join(folder, name)})
 	}
-	m.write(m.configFile(), settings.String())
+	m.write(m.configFile(), m.local(m.read(filepath.Join(folder, provision.HostConfig))))
 	m.start()
 }

@@ -71,11 +71,11 @@ func TestStepsOfNodeAddAndRemoveEndTheFormerKeys(t *testing.T) {
 func TestStepsOfNodeRemoveEndTheSharedKey(t *testing.T) {
 	t.Parallel()
 	inWorld(t, 1, func(w *world) {
-		w.foundWithFiles(3, "--shared-leaf")
+		w.foundWithFiles(3, sharedKey)
 		m := w.machines[2]
 		removed := w.do("node", "remove", "--yes", m.id)
 		w.dropMachine(m)
-		shared := w.acceptedKey(m.path("etc"))
+		shared := w.acceptedKey(m.path("etc", "tls"))
 		w.followQuoted(removed.said)
 		w.keepOut(shared)
 		w.checkNothingRemains()
@@ -118,7 +118,7 @@ func TestRevokingReplacedCertificatesNamesTheKeysThatItKeeps(t *testing.T) {
 			w.t.Errorf("the new file is not called unused: %s", o.said)
 		}
 		said = revokeReplaced("node/" + m.id)
-		served := w.acceptedKey(m.path("etc"))
+		served := w.acceptedKey(m.path("etc", "tls"))
 		w.followQuoted(said)
 		w.keepOut(served)
 	})
@@ -159,7 +159,7 @@ func TestCheckFindsARevocationThatTheClusterHasLost(t *testing.T) {
 		}
 		m := w.machines[0]
 		m.stop()
-		check(os.RemoveAll(m.path("etc", "data-"+m.id)))
+		check(os.RemoveAll(m.path("volume", "data")))
 		m.start()
 		w.await("the new cluster does not answer", func() error { return w.tidal("status").err })
 		revived := w.acceptedKey(filepath.Join(w.dir(), "clients", "ada"))

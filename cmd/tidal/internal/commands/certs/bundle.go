@@ -10,6 +10,7 @@ import (
 	"tidal/node/kit/phrase"
 	"tidal/pki"
 	"tidal/roll/certs/authority"
+	"tidal/roll/certs/standing"
 )
 
 func (a *app) bundleCommand() *cli.Command {
@@ -81,6 +82,8 @@ func (a *app) bundleRemove(c *cli.Context, dir string) error {
 // reportRoots prints the roots in a directory's trust bundle, and a note for each node that trusts
 // a different set of roots.
 func (a *app) reportRoots(c *cli.Context, dir string, roots []pki.Root) error {
+	standing.RefreshHostFolders(a, dir)
+
 	if err := a.printRoots(c, roots); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 type genOptions struct {
 	dir           string
 	cluster       string
-	wildcard      string
+	wildcards     cli.StringSlice
 	nodes         cli.StringSlice
 	names         cli.StringSlice
 	clients       cli.StringSlice
@@ -27,7 +27,6 @@ type genOptions struct {
 	namespace     string
 	clusterDomain string
 	podCount      int
-	sharedLeaf    bool
 	overwrite     bool
 }
 
@@ -35,12 +34,14 @@ func (a *app) genCommand() *cli.Command {
 	opts := &genOptions{}
 	return &cli.Command{
 		Name:  "gen",
-		Usage: "create an authority, a certificate for each node, and an admin certificate",
+		Usage: "create the certificates of a cluster, and a folder that starts each node",
 		UsageText: "tidal certs gen --cluster NAME --wildcard '*.DOMAIN' [--node ID[=HOST] …]\n" +
 			"tidal certs gen --cluster NAME --node ID[=NAME-OR-IP,…] [--node …]\n" +
 			"tidal certs gen --cluster NAME --statefulset S --service SVC --namespace NS --nodes N",
-		Description: "Prints the commands that start the cluster, or that change a running one. A --node without a name runs on this machine.\n" +
-			"Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
+		Description: "Creates an authority, the nodes' certificates and an admin's. Each host gets a folder in DIR/hosts, with its\n" +
+			"certificates, its configuration, the systemd units and a script that installs them. The command prints how to copy and start them.\n" +
+			"Without --node, the hosts are a, b and c in the wildcard's domain. A --node without a name runs on this machine.\n" +
+			"Existing certificates are kept: a second run only adds new nodes and clients, and new nodes join the running cluster.\n" +
 			"A node's certificate is also valid for localhost, 127.0.0.1 and ::1.",
 		Flags:  genFlags(opts),
 		Action: func(c *cli.Context) error { return a.gen(c, opts) },
@@ -60,10 +61,10 @@ func genFlags(opts *genOptions) []cli.Flag {
 			Usage:       "`NAME` of the cluster, as in the nodes' configuration",
 			Destination: &opts.cluster,
 		},
-		&cli.StringFlag{
+		&cli.StringSliceFlag{
 			Name:        flagWildcard,
-			Usage:       "create one certificate for all present and later hosts of a `NAME` such as '*.db.example.com'; its key can impersonate any node",
-			Destination: &opts.wildcard,
+			Usage:       "create one certificate for all nodes, and for later hosts of a `NAME` such as '*.db.example.com' (may be repeated); its key can impersonate any node",
+			Destination: &opts.wildcards,
 		},
 		&cli.StringSliceFlag{
 			Name:        flagNode,
@@ -99,11 +100,6 @@ func genFlags(opts *genOptions) []cli.Flag {
 		},
 		&cli.IntFlag{Name: flagNodes, Usage: "create certificates for `N` pods", Destination: &opts.podCount},
 		&cli.BoolFlag{
-			Name:        "shared-leaf",
-			Usage:       "create one certificate for all nodes; its key can impersonate any node",
-			Destination: &opts.sharedLeaf,
-		},
-		&cli.BoolFlag{
 			Name:        "overwrite",
 			Usage:       "replace the keys and certificates of the named nodes and clients; the authority is kept",
 			Destination: &opts.overwrite,
@@ -117,7 +113,7 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	if _, err := console.Args(c); err != nil {
 		return err
 	}
-	const example = "tidal certs gen --dir certs --cluster prod --node a=node-a.example.com --node b=… --node c=…"
+	const example = "tidal certs gen --cluster prod --wildcard '*.db.example.com'"
 	if opts.dir == "" {
 		return fault.WithHint(fault.Usagef("certs gen: --dir is missing"), example)
 	}
@@ -141,8 +137,8 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	if err != nil {
 		return err
 	}
-	if console.Format(c) != console.FormatJSON {
-		a.noteNextSteps(c, opts, s, standing.Generated{Plan: plan, Report: report, Wildcard: opts.wildcard})
+	if err = a.prepareNodes(c, opts, s, standing.Generated{Plan: plan, Report: report, Wildcards: opts.wildcards.Value()}); err != nil {
+		return err
 	}
 	grants.NoteIssued(c.Context, a.clusters(c), report.Dir, plan.Clients)
 	return nil
@@ -154,7 +150,7 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 		return pki.Plan{}, err
 	}
 
-	plan := pki.Plan{Cluster: opts.cluster, Overwrite: opts.overwrite, Life: life, SharedLeaf: opts.sharedLeaf}
+	plan := pki.Plan{Cluster: opts.cluster, Overwrite: opts.overwrite, Life: life}
 	switch set := opts.statefulSet; {
 	case set != "" && len(opts.nodes.Value()) > 0:
 		return plan, fault.Usagef("certs gen: --node and --statefulset exclude each other")
@@ -178,8 +174,8 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 		return plan, err
 	}
 
-	if c.IsSet(flagWildcard) {
-		if err = plan.AddWildcard(opts.wildcard); err != nil {
+	for _, wildcard := range opts.wildcards.Value() {
+		if err = plan.AddWildcard(wildcard); err != nil {
 			return plan, err
 		}
 	}
@@ -191,13 +187,14 @@ func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
 	return plan, err
 }
 
-func (a *app) noteNextSteps(c *cli.Context, opts *genOptions, s *standing.Standing, gen standing.Generated) {
+// prepareNodes prints the steps that start the new nodes, and writes the folders that those steps need.
+func (a *app) prepareNodes(c *cli.Context, opts *genOptions, s *standing.Standing, gen standing.Generated) error {
 	if set := opts.statefulSet; set != "" {
 		a.Notef("next: tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, shelltext.Quote(gen.Report.Dir), opts.namespace)
-		return
+		return nil
 	}
 	gen.Named, _ = pki.ParseNodes(opts.nodes.Value()) // genPlan has already validated them.
-	s.NoteNextSteps(a.clusters(c), &gen)
+	return s.PrepareGenerated(a.clusters(c), &gen)
 }
 
 // caInitOptions holds the flags of `certs ca init`.

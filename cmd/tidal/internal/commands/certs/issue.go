@@ -113,10 +113,7 @@ func (a *app) writeIssued(c *cli.Context, dir string, plan pki.Plan) error {
 	if err != nil {
 		return err
 	}
-	if console.Format(c) != console.FormatJSON {
-		s.NoteIssuedNodes(plan, r)
-	}
-	return nil
+	return s.PrepareIssued(plan, r)
 }
 
 // requestOptions holds the flags of `certs csr` and `certs sign`. Only the former has --cluster.

@@ -163,6 +163,7 @@ func (r *rotateRun) forward(ctx context.Context) error {
 		}
 	}
 	result, err := r.rotation.Forward(ctx)
+	standing.RefreshHostFolders(r, r.dir) // A rotation that has paused has changed the files too.
 	if err != nil {
 		return err
 	}
@@ -171,6 +172,7 @@ func (r *rotateRun) forward(ctx context.Context) error {
 
 func (r *rotateRun) rollback(ctx context.Context) error {
 	result, err := r.rotation.Rollback(ctx)
+	standing.RefreshHostFolders(r, r.dir)
 	if err != nil {
 		return err
 	}
@@ -199,6 +201,9 @@ func (r *rotateRun) printResult(result rotation.Result) error {
 	}
 	if result.Retired != "" {
 		r.Notef("the retired authority is in %s: delete it", result.Retired)
+	}
+	if state.Phase == api.RotateDone {
+		r.Notef("your copies of %s have the retired authority, and can no longer administer the cluster: back the folder up again", r.dir)
 	}
 
 	switch {
@@ -236,15 +241,19 @@ func (r *rotateRun) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys := "with its key"
+	keys := "for the same keys"
 	if r.rekey {
-		keys = "with a new key"
+		keys = "for new keys"
+	}
+	soaked := "no connection uses the old authority"
+	if r.soak > 0 {
+		soaked = "no connection has used the old authority for " + duration.Compact(r.soak)
 	}
 	steps := []rotationStep{
-		{api.RotateTrust, "a new authority beside ca/, its root added to bundle.crt", "every member trusts both roots"},
-		{api.RotateIssue, "the new authority in ca/, every certificate signed anew " + keys, "recent clients and then every member use their new ones"},
-		{api.RotateSoak, "nothing", "no connection is open or made with a certificate of the old authority, for " + r.soak.String()},
-		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it, or has outdated files in its configuration"},
+		{api.RotateTrust, "create a new authority, and add its root to bundle.crt", "every node trusts both roots"},
+		{api.RotateIssue, "reissue all certificates " + keys, "the recent clients, and then all nodes, use their new certificates"},
+		{api.RotateSoak, "keep both roots", soaked},
+		{api.RotateDrop, "remove the old root from bundle.crt", "no node trusts it, or has outdated files"},
 	}
 	if r.format == console.FormatJSON {
 		err = r.WriteJSON(struct {
@@ -264,7 +273,7 @@ func (r *rotateRun) plan(ctx context.Context) error {
 
 func (r *rotateRun) printPlan(steps []rotationStep, obstacles []string) error {
 	for i, s := range steps {
-		if _, err := fmt.Fprintf(r.Stdout, "%d. %s: %s; until %s\n", i+1, s.Phase, s.Does, s.Until); err != nil {
+		if _, err := fmt.Fprintf(r.Stdout, "%d. %s: %s; wait until %s\n", i+1, s.Phase, s.Does, s.Until); err != nil {
 			return err
 		}
 	}
@@ -272,7 +281,7 @@ func (r *rotateRun) printPlan(steps []rotationStep, obstacles []string) error {
 		r.Notef("a rotation is in phase %s, and would go on from there", state.Phase)
 	}
 	for _, o := range obstacles {
-		r.Notef("in the way: %s", o)
+		r.Notef("blocked: %s", o)
 	}
 	return nil
 }
@@ -295,7 +304,7 @@ func (r *rotateRun) status(ctx context.Context) error {
 		}{state, append([]string{}, obstacles...)})
 	}
 	if state.Phase == "" {
-		_, err := fmt.Fprintln(r.Stdout, "there never was a rotation")
+		_, err := fmt.Fprintln(r.Stdout, "the authority has never been rotated")
 		return err
 	}
 	if _, err := fmt.Fprintf(r.Stdout, "phase %s, from root %.16s to root %.16s, by %s\n", state.Phase, state.Old, state.New, phrase.OrDash(state.By)); err != nil {

@@ -16,6 +16,8 @@ import (
 
 // reportWritten prints the files that a command has written, and what the cluster still lacks.
 func (a *app) reportWritten(c *cli.Context, report pki.Report) (*standing.Standing, error) {
+	standing.RefreshHostFolders(a, report.Dir)
+
 	s, err := a.clusters(c).Compare(c.Context, report.Dir)
 	if err != nil {
 		return nil, err
