@@ -72,7 +72,7 @@ func TestEveryStepOfARunbookShowsItsOutput(t *testing.T) {
 func TestEveryStepOfARunbookIsFollowedByATest(t *testing.T) {
 	var calls strings.Builder
 	followers := []string{
-		"deploy/server", "deploy/others", "deploy/kubernetes", "deploy/outdated.sh", "deploy/poolers.sh",
+		"deploy/hosts", "deploy/server", "deploy/others", "deploy/kubernetes", "deploy/outdated.sh", "deploy/poolers.sh",
 		"backup/drills_linux_test.go", "backup/fulldrills_linux_test.go", "faults/lostwrites_test.go",
 		"interop/etcd/switchover_linux_test.go", "interop/nats/page_linux_test.go", "interop/valkey/page_linux_test.go",
 		"interop/etcd/changes_linux_test.go", "interop/nats/changes_linux_test.go", "interop/valkey/changes_linux_test.go",

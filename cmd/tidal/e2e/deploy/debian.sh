@@ -77,6 +77,12 @@ on() {
 	nsenter --all --target "$(pgrep -P "${booted[$1]}")" env -iC /root HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin "${@:2}"
 }
 
+# add_name MACHINE NAME: all machines resolve the name to that machine.
+add_name() {
+	local other
+	for other in "${!addresses[@]}"; do echo "${addresses[$1]} $2" >>"$machines/$other/etc/hosts"; done
+}
+
 # offer_patch MACHINE SCRIPT: the machine's only source of packages is a folder with version 2 of an installed package.
 offer_patch() {
 	local root=$machines/$1 version

@@ -3,6 +3,7 @@ package deploy_test
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -54,6 +55,17 @@ func TestInstallsFromSourceAndArchiveWork(t *testing.T) {
 
 func TestServersAreInstalledAsPrinted(t *testing.T) {
 	runScene(t, tier.Release, "first_install")
+}
+
+func TestHostsLiveAsPrintedUnderAWatchAndALock(t *testing.T) {
+	rig.Foreign(t, "debian")
+	rig.NeedRoot(t)
+	etcdctl := rig.Foreign(t, "etcdctl")
+	t.Parallel()
+
+	nextRelease := filepath.Join(t.TempDir(), "tidal")
+	rig.MarkedBinary(t, nextRelease, "proctest-release-B", "1-5")
+	runWithoutPackages(t, "hosts", "main", rig.Binary(t), nextRelease, etcdctl)
 }
 
 func TestServersRunOnCertificatesInFiles(t *testing.T) {
