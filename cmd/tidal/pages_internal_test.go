@@ -29,6 +29,8 @@ type page struct {
 	pasted        bool     // it starts a cluster of its own, and runs for a user whose current context is another
 	zsh           bool     // it runs in an interactive zsh instead of bash
 	prints        string   // a pattern for its output, beside the lines that its steps show
+
+	afterFirst string // commands that adapt what the first step has written
 }
 
 const (
@@ -48,7 +50,9 @@ func introductoryPages() []page {
 	byHand := page{
 		name: "docs/start/by-hand.md", pasted: true, ports: []string{"8433", "8434", "8435"},
 		before: "trap 'test ! -e pids || kill $(cat pids)' EXIT\n", after: "rm pids\nwait\n",
-		prints: rollUnderLoadAndTop,
+		// The brackets keep the ports of the generated files from being replaced in this command too.
+		afterFirst: "sed -i 's/:843[3]/:8433/; s/:843[4]/:8434/; s/:843[5]/:8435/' certs/hosts/*/tidal.toml\n",
+		prints:     rollUnderLoadAndTop,
 	}
 	byHandInZsh := byHand
 	byHandInZsh.zsh = true
@@ -164,7 +168,7 @@ func TestPagesRunAsPrinted(t *testing.T) {
 }
 
 // The README's commands for real hosts cannot run here, so they are compared with the printed steps.
-func TestReadmeShowsTheServeCommandThatCertsGenPrints(t *testing.T) {
+func TestReadmeShowsTheStepsThatCertsGenPrints(t *testing.T) {
 	steps, err := manual.Section(readDoc(t, "README.md"), "On real hosts")
 	if err != nil {
 		t.Fatal(err)
@@ -172,8 +176,7 @@ func TestReadmeShowsTheServeCommandThatCertsGenPrints(t *testing.T) {
 	t.Chdir(t.TempDir())
 	gen := strings.ReplaceAll(steps[0].Commands, "'", "")
 	printed := said(t, gen, map[string]string{"TIDAL_CONFIG": "contexts.toml"})
-	serve := strings.ReplaceAll(steps[1].Commands, "\\\n  ", "")
-	for _, want := range []string{serve, "tidal context add prod "} {
+	for _, want := range []string{steps[1].Commands, "tidal context add prod "} {
 		if !strings.Contains(printed, want) {
 			t.Errorf("the command does not print %q:\n%s", want, printed)
 		}
@@ -189,8 +192,11 @@ func (p *page) run(t *testing.T) {
 	steps := p.steps(t)
 	const mark = "echo; echo " + endOfStep + "\n" // a value is printed without an end of line
 	script := "set -eu\nmake() { test \"$1\" = build; }\n" + p.before + mark
-	for _, step := range steps {
+	for i, step := range steps {
 		script += step.Commands + mark
+		if i == 0 {
+			script += p.afterFirst
+		}
 	}
 	script = p.withFreePorts(t, script)
 	cmd := p.shell(t)

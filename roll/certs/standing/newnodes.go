@@ -107,7 +107,7 @@ func (s *Standing) prepareFounding(gen *Generated) error {
 	s.next("name the cluster on this machine", fmt.Sprintf("tidal context add %s --endpoint %s \\\n    --ca %s --cert %s --key %s",
 		report.Cluster, shelltext.Quote(strings.Join(endpoints, ",")), shelltext.Quote(admin.CA), shelltext.Quote(admin.Cert), shelltext.Quote(admin.Key)))
 	if len(gen.Wildcards) == 0 {
-		s.Notes.Notef("note: for etcd, Patroni, NATS or Valkey, skip these steps, and see docs/reference/certificates.md#begin-with-tidals-authority")
+		s.Notes.Notef("note: for etcd, Patroni, NATS or Valkey, skip these steps, and see docs/systems/reference/certificates.md#begin-with-tidals-authority")
 	}
 	return nil
 }

@@ -71,7 +71,8 @@ func assignmentsOfProduct() []assignment {
 		{"roll " + command + "contexts " + command + "roll", "random" + rollParts},
 		{"roll/monitor", "random commands deploy" + interopParts},
 		{"roll/impact roll/drain roll/await " + command + "nodes " + command + "cluster", "random restart scale commands"},
-		{"roll/provision " + command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
+		{command + "hosts cmd/tidal/packaging goreleaser.yaml Makefile", "random deploy"},
+		{"roll/provision", "random certs deploy"},
 
 		// Only the rolls of tidal's own nodes run this code.
 		{"roll/store roll/kube node/binaries " + command + "serve", "random restart released commands interop deploy"},
