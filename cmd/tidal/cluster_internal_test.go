@@ -312,7 +312,7 @@ func TestDegradedClusterListsProblemsWithOwnExitCode(t *testing.T) {
 		"tables t, t, t and 10 more have no owner": func(s *api.Status) {
 			s.Tables = slices.Repeat([]api.Table{{Name: "t", State: api.TableNoOwner}}, 13)
 		},
-		"; and 3 more": func(s *api.Status) { s.Members = slices.Repeat([]api.Member{{Node: "b"}}, 13) },
+		"13 problems\n- node b is down": func(s *api.Status) { s.Members = slices.Repeat([]api.Member{{Node: "b"}}, 13) },
 	} {
 		for _, form := range []string{"table", "json"} {
 			n := newFakeNode(t)

@@ -41,14 +41,14 @@ func TestPlanSelectsNodesAndDetectsChanges(t *testing.T) {
 		t.Errorf("nothing has changed: %q", changes)
 	}
 	for name, change := range map[string]func(v *clusterview.View){
-		"and this is":           func(v *clusterview.View) { v.ClusterID = "c2" },
-		"a is a.2.":             func(v *clusterview.View) { v.Nodes[0].Incarnation = "a.2.00000001" },
-		"without a lease":       func(v *clusterview.View) { v.Nodes[0].Incarnation = "" },
-		"has another disk":      func(v *clusterview.View) { v.Nodes[0].Disk = "new" },
-		"a runs 3.0":            func(v *clusterview.View) { v.Nodes[0].Version = "3.0" },
-		"d is new":              func(v *clusterview.View) { v.Nodes = append(v.Nodes, clusterview.Node{ID: "d"}) },
-		"no longer a member":    func(v *clusterview.View) { v.Nodes = v.Nodes[:2] },
-		"replicas have changed": func(v *clusterview.View) { v.Tables[0].Replicas = v.Tables[0].Replicas[:2] },
+		"and this is":            func(v *clusterview.View) { v.ClusterID = "c2" },
+		"a has the boot id a.2.": func(v *clusterview.View) { v.Nodes[0].Incarnation = "a.2.00000001" },
+		"the boot id none":       func(v *clusterview.View) { v.Nodes[0].Incarnation = "" },
+		"has another disk":       func(v *clusterview.View) { v.Nodes[0].Disk = "new" },
+		"a runs 3.0":             func(v *clusterview.View) { v.Nodes[0].Version = "3.0" },
+		"d is new":               func(v *clusterview.View) { v.Nodes = append(v.Nodes, clusterview.Node{ID: "d"}) },
+		"no longer a member":     func(v *clusterview.View) { v.Nodes = v.Nodes[:2] },
+		"replicas have changed":  func(v *clusterview.View) { v.Tables[0].Replicas = v.Tables[0].Replicas[:2] },
 	} {
 		v := viewtest.Healthy()
 		v.Nodes[2].Version = "2.0"
