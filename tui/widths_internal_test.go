@@ -14,7 +14,7 @@ const widestScreen = 400
 
 // titlesOnScreen returns those of the titles that the screen shows above a list, not counting the pane.
 func titlesOnScreen(m *model, titles []string) (shown []string) {
-	for _, line := range m.renderer().body(12) {
+	for _, line := range m.renderer().body(m.layout().body) {
 		list, _, _ := strings.Cut(line, " | ")
 		headings := strings.NewReplacer("^", " ", "v", " ").Replace(list) + "  " // These letters mark the sort column.
 		if !strings.HasPrefix(headings, "  "+titles[0]+" ") {

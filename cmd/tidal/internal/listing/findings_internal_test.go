@@ -19,7 +19,7 @@ func TestEachFindingIsPrintedOnceOnALineOfItsOwn(t *testing.T) {
 	err := Verdict(a, "degraded", problems)
 	a.ReportError(err)
 
-	const want = "warning: start it\ntidal: degraded: 2 problems\n- node c is down; start it\n- node b is stale\\n- forged\n"
+	const want = "warning: start it\ntidal: degraded: 2 problems\n- node c is down; start it\n- node b is stale\\x0a- forged\n"
 	if stderr.String() != want || fault.CodeOf(err) != fault.Degraded {
 		t.Errorf("exit code %d, and:\n%s", fault.CodeOf(err), &stderr)
 	}
