@@ -22,7 +22,7 @@ const (
 	deliveryRetry = 5 * time.Second        // after a node has refused a file
 
 	lastingObstacle = 2 * reconnectTime // after which an obstacle is worth printing
-	longestSilence  = 30 * time.Second  // after which any new obstacle is printed
+	longestSilence  = 30 * time.Second  // of a wait that no printed obstacle explains
 )
 
 // Options configure a Rotation.
@@ -217,7 +217,7 @@ func (r *Rotation) runPhase(ctx context.Context, phase string, do func(context.C
 // awaitGate waits until open names no obstacle, and pauses the rotation if that takes too long.
 func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error {
 	begun := time.Now()
-	waits := waitLog{notes: r.o.Notes, phase: phase, lastLine: begun, firstSeen: map[string]time.Time{}, printed: map[string]bool{}}
+	waits := waitLog{notes: r.o.Notes, phase: phase, explained: begun, firstSeen: map[string]time.Time{}, printed: map[string]bool{}}
 	blocked := begun // start of the wait for an obstacle other than the soak
 
 	for {
@@ -250,7 +250,7 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open gate) error
 type waitLog struct {
 	notes     phrase.Notes
 	phase     string
-	lastLine  time.Time
+	explained time.Time // when a printed obstacle was last present
 	firstSeen map[string]time.Time
 	printed   map[string]bool
 }
@@ -259,7 +259,7 @@ type waitLog struct {
 // this command has made with its old certificate, and would only send the operator on an errand.
 func (l *waitLog) note(obstacles []string) {
 	// The text of an error can differ each time, so that no obstacle seems to last.
-	isOverdue := time.Since(l.lastLine) > longestSilence
+	isOverdue := time.Since(l.explained) > longestSilence
 
 	for _, obstacle := range obstacles {
 		if l.firstSeen[obstacle].IsZero() {
@@ -268,8 +268,10 @@ func (l *waitLog) note(obstacles []string) {
 		hasLasted := time.Since(l.firstSeen[obstacle]) > lastingObstacle
 		if !l.printed[obstacle] && (hasLasted || isOverdue) {
 			l.printed[obstacle] = true
-			l.lastLine = time.Now()
 			l.notes.Notef("%s: waiting: %s", l.phase, obstacle)
+		}
+		if l.printed[obstacle] {
+			l.explained = time.Now()
 		}
 	}
 }
