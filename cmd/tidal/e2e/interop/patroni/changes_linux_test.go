@@ -6,6 +6,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness/foreign"
 	"tidal/cmd/tidal/e2e/harness/foreign/site"
+	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
 func TestRollOfPatroniLoadsOnlyNamedChanges(t *testing.T) {
@@ -21,7 +22,7 @@ func TestRollOfPatroniLoadsOnlyNamedChanges(t *testing.T) {
 		settings := "[pgbouncer]\nlisten_addr = " + s.Host + "\nlisten_port = " + poolerPort + "\nunix_socket_dir =\nauth_type = any\n[databases]\n"
 		foreign.WriteFile(t, file, settings, 0o644)
 		s.Pooler = &foreign.Service{ID: s.ID + "-pooler", Host: s.Host, User: s.User, Log: s.Log + ".pooler"}
-		c.Launch(t, s.Pooler, foreign.Tool(t, "pgbouncer"), file)
+		c.Launch(t, s.Pooler, rig.Foreign(t, "pgbouncer"), file)
 	}
 
 	c.CheckChanges(t, "patroni",

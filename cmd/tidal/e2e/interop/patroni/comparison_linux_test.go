@@ -41,7 +41,7 @@ func TestRollOfPatroniComparesSettingsLoginsAndPoolers(t *testing.T) {
 		foreign.WriteFile(t, filepath.Join(home, "pgbouncer.ini"), settings, 0o644)
 
 		s.Pooler = &foreign.Service{ID: s.ID + "-pooler", Host: s.Host, User: s.User, Log: s.Log + ".pooler"}
-		c.Launch(t, s.Pooler, foreign.Tool(t, "pgbouncer"), filepath.Join(home, "pgbouncer.ini"))
+		c.Launch(t, s.Pooler, rig.Foreign(t, "pgbouncer"), filepath.Join(home, "pgbouncer.ini"))
 	}
 	c.DescribeWithLogin(t, "patroni", "--set", "client_user=shop", "--set", "pgbouncer_port="+poolerPort)
 
@@ -62,7 +62,7 @@ func TestRollOfPatroniComparesSettingsLoginsAndPoolers(t *testing.T) {
 
 func TestMinorUpgradeOfPostgreSQLPausesForNoSetting(t *testing.T) {
 	formerPrograms := rig.Foreign(t, "postgresql-18.3")
-	newPrograms := rig.Foreign(t, "postgresql-18")
+	newest := newestPatroni(t)
 
 	// A link stands in for the folder whose programs a package replaces.
 	folder, err := os.MkdirTemp("", "tidal-postgres-") //nolint:usetesting // The user postgres cannot enter t.TempDir.
@@ -75,11 +75,11 @@ func TestMinorUpgradeOfPostgreSQLPausesForNoSetting(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c := site.StartPatroniWith(t, installed)
+	c := site.StartPatroniWith(t, newest.program, installed)
 	c.DescribeWithLogin(t, "patroni", "--set", "client_user=postgres")
 
-	if err = errors.Join(os.Remove(installed), os.Symlink(newPrograms, installed)); err != nil {
+	if err = errors.Join(os.Remove(installed), os.Symlink(newest.postgresPrograms, installed)); err != nil {
 		t.Fatal(err)
 	}
-	c.CheckBusyUpgradeToInstalled(t, filepath.Join(newPrograms, "postgres"), "settings")
+	c.CheckBusyUpgradeToInstalled(t, filepath.Join(newest.postgresPrograms, "postgres"), "settings")
 }

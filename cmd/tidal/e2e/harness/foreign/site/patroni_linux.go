@@ -67,11 +67,11 @@ func PatroniNode(t *testing.T, s *foreign.Service, home, apiPort, postgresPort s
 // StartPatroni starts three nodes with mutual TLS for the API and for PostgreSQL.
 func StartPatroni(t *testing.T) *Cluster {
 	t.Helper()
-	return StartPatroniWith(t, foreign.PostgresPrograms(t))
+	return StartPatroniWith(t, foreign.Tool(t, "patroni"), foreign.PostgresPrograms(t))
 }
 
-// StartPatroniWith is like StartPatroni, for the folder of any PostgreSQL's programs.
-func StartPatroniWith(t *testing.T, postgresPrograms string) *Cluster {
+// StartPatroniWith is like StartPatroni, for any Patroni, and the folder of any PostgreSQL's programs.
+func StartPatroniWith(t *testing.T, program, postgresPrograms string) *Cluster {
 	t.Helper()
 	store := serverconfig.Section{"host": foreign.StartPatroniStore(t)}
 	c, ports := NewMachines(t, "patroni", 3), foreign.ReservePorts(t, 2)
@@ -79,7 +79,7 @@ func StartPatroniWith(t *testing.T, postgresPrograms string) *Cluster {
 		home := foreign.PatroniHome(t, c.Services, s)
 		node := PatroniNode(t, s, home, ports[0], ports[1], store)
 		node.Programs = postgresPrograms
-		c.LaunchPatroni(t, s, foreign.Tool(t, "patroni"), node)
+		c.LaunchPatroni(t, s, program, node)
 	}
 	c.TLSDir = filepath.Join(c.Dir, "{node}")
 	system := &Cluster{
