@@ -15,7 +15,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden screens anew")
 
-func goldenSizes() [][2]int { return [][2]int{{200, 50}, {120, 40}, {80, 24}, {40, 10}, {15, 2}} }
+func goldenSizes() [][2]int { return [][2]int{{240, 50}, {120, 40}, {80, 24}, {40, 10}, {15, 2}} }
 
 // goldenLook is the theme of a golden screen.
 type goldenLook struct {
