@@ -23,15 +23,12 @@ type scaleOut struct {
 	tableCount int
 	// growing is the operator's command after the nodes n4 and n5 have started.
 	growing string
-	// removalIsQuicker is false if the removal has to copy just as much as the growth, at the same rate.
-	removalIsQuicker bool
 }
 
 func TestScaleOutToFiveNodesAndBackIsQuickAndHardlyFelt(t *testing.T) {
 	scaleOut{
-		tableCount:       10,
-		growing:          "cluster balance --wait",
-		removalIsQuicker: true,
+		tableCount: 10,
+		growing:    "cluster balance --wait",
 	}.run(t)
 }
 
@@ -70,7 +67,7 @@ func (s scaleOut) run(t *testing.T) {
 	expectEvenReplicas(t, c, len(c.Nodes), s.tableCount)
 
 	// The five nodes share the machine's processors. These windows are slow without any copy.
-	resting := clients.measure(t, "five nodes at rest", usual, func() { rig.Pause(2 * usualFor) })
+	clients.measure(t, "five nodes at rest", usual, func() { rig.Pause(2 * usualFor) })
 
 	shrinking := clients.measure(t, "shrinking", usual, func() { c.Admin(t, 0, "node remove --yes n4 n5") })
 	for _, joiner := range joiners {
@@ -81,12 +78,7 @@ func (s scaleOut) run(t *testing.T) {
 
 	tier.Goal(t, "growing", growing.took, growingGoal)
 	tier.Goal(t, "growing above twice the usual p99 of three nodes", clients.timeAbove(2*usual, growing.began, growing.took), slowGoal)
-
-	usualOfFive := rig.Median(clients.p99s(resting.began, resting.took))
-	tier.Goal(t, "shrinking above twice the usual p99 of five nodes", clients.timeAbove(2*usualOfFive, shrinking.began, shrinking.took), slowGoal)
-	if s.removalIsQuicker {
-		tier.Goal(t, "shrinking", shrinking.took, growing.took)
-	}
+	tier.Goal(t, "shrinking above twice the usual p99 of three nodes", clients.timeAbove(2*usual, shrinking.began, shrinking.took), slowGoal)
 
 	clients.expectAnswersOfAllNodes(t)
 	clients.expectWrites(t)

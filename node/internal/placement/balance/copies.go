@@ -29,7 +29,7 @@ func PriorityOfCopy(v *meta.View, id api.TableID, replica uint64) pace.Priority 
 	switch {
 	case !isNewReplica || isUrgentMove(v, t, t.Reason):
 		return pace.Urgent
-	case t.Reason == wire.ReasonLoad || t.Reason == wire.ReasonZones:
+	case t.Reason == wire.ReasonLoad || t.Reason == wire.ReasonZones || t.Reason == wire.ReasonRemoval:
 		return pace.Optional
 	}
 

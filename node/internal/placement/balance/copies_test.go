@@ -106,8 +106,8 @@ func TestRepairDoesNotWaitForACopyThatEvensOutTheLoad(t *testing.T) {
 
 func TestPriorityOfACopyFollowsItsReason(t *testing.T) {
 	reasons := map[wire.Reason]pace.Priority{
-		wire.ReasonLoad: pace.Optional, wire.ReasonZones: pace.Optional,
-		wire.ReasonOperator: pace.Planned, wire.ReasonRemoval: pace.Planned, wire.ReasonCount: pace.Planned,
+		wire.ReasonLoad: pace.Optional, wire.ReasonZones: pace.Optional, wire.ReasonRemoval: pace.Optional,
+		wire.ReasonOperator: pace.Planned, wire.ReasonCount: pace.Planned,
 		wire.ReasonRepair: pace.Urgent,
 	}
 

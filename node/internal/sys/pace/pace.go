@@ -30,9 +30,10 @@ const (
 type Priority uint8
 
 const (
-	// Optional copies only improve the layout, for example by filling a new node. They leave the most room for clients.
+	// Optional copies have no deadline, such as those that fill a new node or empty a live one. They leave the most room
+	// for clients.
 	Optional Priority = iota
-	// Planned copies are those that an operator waits for, as in the removal of a node.
+	// Planned copies are those that an operator has asked for one by one, or that add a replica.
 	Planned
 	// Urgent copies restore a table's redundancy. Other copies in the same direction give way to them.
 	Urgent
@@ -191,8 +192,7 @@ func (l *Limiter) adjustLocked(direction *budget, now time.Time) {
 // lowestLocked returns the rate that a copy always keeps, because it has to end however busy the node is. By default, 6 GB
 // take seven minutes if the copy is optional, and otherwise four and a half.
 //
-// A node that both sends and receives burdens its clients twice, as all remaining nodes do during a removal. Its planned
-// copies may therefore slow down further.
+// A node that both sends and receives burdens its clients twice. Its planned copies may therefore slow down further.
 func (l *Limiter) lowestLocked(priority Priority, direction *budget, now time.Time) int64 {
 	opposite := &l.mu.sending
 	if direction == opposite {
