@@ -62,6 +62,11 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 		case more:
 			order = bytes.Compare(heads.Key()[prefixBytes:], past.key)
 		}
+		if order >= 0 && past.isTooEarly {
+			err = past.skipEarlierHeads()
+			continue
+		}
+
 		if order < 0 {
 			err = emit(heads.Key()[prefixBytes:], heads.Value())
 		} else if err = emit(past.key, past.view.Value()); err == nil {
@@ -74,8 +79,9 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 	return err
 }
 
-// pastRows walks the rows that were replaced or deleted at a cursor or later. For each, the view stands at the first
-// such head.
+// pastRows finds the rows that were replaced or deleted at a cursor or later, and the first such head of each. It goes only
+// as far as the current heads have come. If it searched ahead for the next such row, each page of a list could visit the
+// past of all later pages.
 //
 // The span may have millions of earlier heads, and the table millions of later events. So for each step that leads to an
 // earlier head it reads one event, and when the events end it visits only the rows that they name. That costs about
@@ -88,6 +94,8 @@ type pastRows struct {
 	key     []byte // of that row
 	target  []byte // database key to advance to
 	steps   int    // the cost of the last advance
+
+	isTooEarly bool // that head was replaced before the cursor
 }
 
 // start moves to the first row.
@@ -101,24 +109,29 @@ func (p *pastRows) start() error {
 	return p.settle(p.view.Seek(nil))
 }
 
-// settle moves on from the view's position, if it has one, to the first head that was replaced at the cursor or later.
+// settle reads the view's position, if it has one.
 func (p *pastRows) settle(valid bool) error {
-	for p.valid = valid; p.valid; p.valid = p.advance() {
-		shared, replaced, err := splitPast(p.view.Key())
-		if err != nil {
-			return err
-		}
-		p.target = append(p.target[:0], shared...)
-		if !replaced.Before(p.at) {
-			p.key = appendUnescaped(p.key[:0], shared)
-			return nil
-		}
-		p.target = appendPlace(p.target, p.at)
-		if err = p.changed.read(p.steps); err != nil {
-			return err
-		}
+	p.valid = valid
+	if !valid {
+		return nil
 	}
+	shared, replaced, err := splitPast(p.view.Key())
+	if err != nil {
+		return err
+	}
+	p.target = append(p.target[:0], shared...)
+	p.key = appendUnescaped(p.key[:0], shared)
+	p.isTooEarly = replaced.Before(p.at)
 	return nil
+}
+
+// skipEarlierHeads moves past the heads of the row that were replaced before the cursor.
+func (p *pastRows) skipEarlierHeads() error {
+	p.target = appendPlace(p.target, p.at)
+	if err := p.changed.read(p.steps); err != nil {
+		return err
+	}
+	return p.settle(p.advance())
 }
 
 // next moves to the next row.

@@ -20,8 +20,8 @@ func (x *testTable) putEach(prefix string, n int) {
 	}
 }
 
-// costOf returns the number of rows in a span at a revision, and the number of keys that the read has visited.
-func (x *testTable) costOf(span history.Span, revision int64) (rows int64, visited int) {
+// costOf returns the count of a range, and the number of keys that the read has visited.
+func (x *testTable) costOf(q history.Range) (rows int64, visited int) {
 	x.Helper()
 	view, err := x.db.View(store.GroupRange(uint64(tableID)))
 	x.check(err)
@@ -32,7 +32,7 @@ func (x *testTable) costOf(span history.Span, revision int64) (rows int64, visit
 		return nil
 	})
 	r := mvcc.NewReader(view, tableID, x.w.State())
-	result, err := r.Query(&history.Txn{Then: []history.Op{{Range: &history.Range{Span: span, Revision: revision}}}})
+	result, err := r.Query(&history.Txn{Then: []history.Op{{Range: &q}}})
 	x.check(err)
 	x.check(r.Close())
 	return result.Results[0].Count, visited
@@ -53,11 +53,25 @@ func TestPastRangeCostsTheLesserOfEarlierHeadsAndLaterEvents(t *testing.T) {
 			revision := x.must(txn(put("lock/a", 1, 0), put("lock/z", 1, 0))).Revision
 			x.putEach("other/", c.later)
 			x.must(txn(remove(history.Key("lock/z"))))
-			rows, visited := x.costOf(span, revision)
+			rows, visited := x.costOf(history.Range{Span: span, Revision: revision})
 			if rows != 2 || visited > c.most {
 				t.Errorf("got %d rows from %d keys, want 2 from at most %d", rows, visited, c.most)
 			}
 		})
+	}
+}
+
+// Otherwise a list in pages would take quadratic time.
+func TestPageOfAPastRevisionVisitsOnlyThePastOfItsOwnRows(t *testing.T) {
+	x := newTable(t)
+	x.putEach("row/", 1000)
+	x.putEach("row/", 1000)
+	revision := x.w.State().Revision
+	x.putEach("other/", 2000)
+
+	rows, visited := x.costOf(history.Range{Span: history.Prefix("row/"), Revision: revision, Limit: 10, Page: true})
+	if rows != 10 || visited > 100 {
+		t.Errorf("got %d rows from %d keys, want 10 from at most 100", rows, visited)
 	}
 }
 
