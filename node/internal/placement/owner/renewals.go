@@ -12,12 +12,14 @@ import (
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/pace"
 )
 
 // renewalTimeout limits one entry of renewals. The entry serves many requests, so it has the deadline of none of them.
 const renewalTimeout = 3 * time.Second
 
-// renewalGap is the longest wait of an entry for the one before it. Over a slow link, several are in flight.
+// renewalGap is the longest wait of an entry: for the one before it, and for further renewals. Over a slow link, several
+// are in flight.
 const renewalGap = 10 * time.Millisecond
 
 // renewals batches the renewals of a table's leases. A renewal never joins an entry that has
@@ -25,16 +27,20 @@ const renewalGap = 10 * time.Millisecond
 type renewals struct {
 	mu sync.Mutex
 	// last is the newest batch that has not ended, or nil.
-	last *renewalBatch
+	last       *renewalBatch
+	unanswered int // renewals, in all batches
+	clients    pace.Writers
 }
 
-// renewalBatch is one entry. The request that created it proposes it, once the batch before it has ended or after renewalGap.
+// renewalBatch is one entry. The request that created it proposes it, once the batch before it has ended and no further
+// renewals are expected, or after renewalGap.
 type renewalBatch struct {
-	leases []history.LeaseID // guarded by renewals.mu until sealed is set
-	sealed bool
-	done   chan struct{}
-	answer *table.Answer // valid once done is closed, like err
-	err    error
+	leases   []history.LeaseID // guarded by renewals.mu until sealed is set
+	sealed   bool
+	gathered chan struct{} // gets a value once the batch has the expected renewals
+	done     chan struct{}
+	answer   *table.Answer // valid once done is closed, like err
+	err      error
 }
 
 // join adds a lease to a batch that is not proposed yet, and returns the lease's place in it. If it creates the batch,
@@ -44,30 +50,59 @@ func (q *renewals) join(id history.LeaseID) (b *renewalBatch, place int, earlier
 	defer q.mu.Unlock()
 	if q.last == nil || q.last.sealed || len(q.last.leases) == mvcc.MaxRenewals {
 		earlier = q.last
-		q.last = &renewalBatch{done: make(chan struct{})}
+		q.last = &renewalBatch{gathered: make(chan struct{}, 1), done: make(chan struct{})}
 	}
-	q.last.leases = append(q.last.leases, id)
-	return q.last, len(q.last.leases) - 1, earlier
+	b = q.last
+	b.leases = append(b.leases, id)
+
+	q.unanswered++
+	q.clients.Count(q.unanswered, false)
+	isGathered := len(b.leases) == mvcc.MaxRenewals || !q.clients.ExpectsMore(len(b.leases))
+	if isGathered && len(b.gathered) == 0 {
+		b.gathered <- struct{}{}
+	}
+	return b, len(b.leases) - 1, earlier
 }
 
 // run proposes a batch and wakes its requests.
 func (q *renewals) run(b, earlier *renewalBatch, propose func([]history.LeaseID) (*table.Answer, error)) {
-	if earlier != nil {
-		select {
-		case <-earlier.done:
-		case <-time.After(renewalGap):
-		}
-	}
+	isOverdue := !b.awaitTurn(earlier)
+
 	q.mu.Lock()
 	b.sealed = true
+	q.clients.Count(q.unanswered, isOverdue)
+	q.clients.BeginRound()
 	q.mu.Unlock()
+
 	b.answer, b.err = propose(b.leases)
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.unanswered -= len(b.leases)
 	if q.last == b {
 		q.last = nil
 	}
 	close(b.done)
+}
+
+// awaitTurn waits until the earlier batch, which may be nil, has ended, and this one has the expected renewals. It returns
+// false after renewalGap.
+func (b *renewalBatch) awaitTurn(earlier *renewalBatch) bool {
+	overdue := time.After(renewalGap)
+	if earlier != nil {
+		select {
+		case <-earlier.done:
+		case <-overdue:
+			return false
+		}
+	}
+
+	select {
+	case <-b.gathered:
+		return true
+	case <-overdue:
+		return false
+	}
 }
 
 // renew restarts a lease's TTL. It needs no dedup record, no space and no admission.

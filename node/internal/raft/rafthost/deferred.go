@@ -4,19 +4,11 @@ import (
 	"time"
 
 	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/sys/pace"
 )
 
 // deferral is the longest time for which work waits to share a message with other work.
 const deferral = 5 * time.Millisecond
-
-// With manyWriters or more, an append is worth waiting for until it has fullPercent of them.
-const (
-	manyWriters = 24
-	fullPercent = 60
-)
-
-// writersDecay sets how fast the estimate of active writers falls: each append lowers it by 1/32.
-const writersDecay = 32
 
 // deferredState is a leader's work that waits for a deferral: an announcement of the commit index, and proposals that
 // have arrived while earlier entries are not committed. Over a fast link the commit comes first, and the proposals share
@@ -24,7 +16,7 @@ const writersDecay = 32
 type deferredState struct {
 	deferred bool // see Stepper.deferred
 	overdue  bool // the next pass must not defer the proposals again
-	writers  int  // the recent peak of the unanswered proposals; each append lowers it a little
+	writers  pace.Writers
 }
 
 // deferWork lists a group for RunDeferred.
@@ -40,28 +32,15 @@ func (s *Stepper) deferWork(g *group) {
 func (s *Stepper) defersProposals(g *group) bool {
 	overdue := g.overdue
 	g.overdue = false
-	g.countWriters(overdue)
+	g.writers.Count(len(g.queued)+len(g.appended), overdue)
 	if !s.o.Defers || overdue || len(g.queued) == 0 || g.queuedBytes >= maxMessage || !g.state.Owns {
 		return false
 	}
-	if g.rn.BasicStatus().GetCommit() >= g.lastAppended && !g.expectsWriters() {
+	if g.rn.BasicStatus().GetCommit() >= g.lastAppended && !g.writers.ExpectsMore(len(g.queued)) {
 		return false
 	}
 	s.deferWork(g)
 	return true
-}
-
-// countWriters updates writers. If a whole deferral has brought few proposals, the other writers have gone.
-func (g *group) countWriters(overdue bool) {
-	unanswered := len(g.queued) + len(g.appended)
-	if unanswered > g.writers || (overdue && unanswered < manyWriters/2) {
-		g.writers = unanswered
-	}
-}
-
-// expectsWriters reports whether many writers have just been answered, and too few of them have sent their next proposal.
-func (g *group) expectsWriters() bool {
-	return g.writers >= manyWriters && len(g.queued) < g.writers*fullPercent/100
 }
 
 // HasDeferred reports whether RunDeferred may have work.

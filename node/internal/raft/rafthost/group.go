@@ -223,7 +223,7 @@ func (g *group) propose(now time.Duration) {
 		return
 	}
 	g.spendCredit(size)
-	g.writers = g.writers * (writersDecay - 1) / writersDecay
+	g.writers.BeginRound()
 	g.stamped = at
 	g.stampedTerm = g.state.Term
 	for _, p := range g.queued[:count] {
