@@ -20,6 +20,10 @@ const (
 	spillFolder    = "spill"
 	spillFileBytes = 8 << 20 // like the files of level 0
 	comparesPerRow = 16
+
+	// A batch is sorted in memory if it has so many changes, and they are on average so small that a copy costs little.
+	sortedChanges     = 32
+	sortedChangeBytes = 512
 )
 
 // operation is one change of a batch. The value of a range deletion is the range's end.
@@ -41,15 +45,46 @@ func (b *Batch) Len() int {
 func (b *Batch) Spilled() bool { return len(b.files) > 0 }
 
 // Spill moves the changes of a very large batch into files, so that Commit only has to link these into the database.
-// Unlike Commit it reports its work to the meter, and delays no other batch. A smaller batch stays as it is.
+// Unlike Commit it reports its work to the meter, and delays no other batch. A smaller batch stays in memory, where it
+// may be sorted.
 //
 // A spilled batch cannot be read, and takes only keys that sort before or after all of its earlier ones. Its Commit is
 // durable, but does not make earlier batches so.
 func (b *Batch) Spill() error {
-	if b.err == nil && (b.b.Len() >= b.db.spillBytes || b.b.Count() >= spillChanges || b.HasRuns()) {
+	changes := int(b.b.Count())
+	switch {
+	case b.err != nil:
+	case b.b.Len() >= b.db.spillBytes || changes >= spillChanges || b.HasRuns():
 		b.err = b.writeFiles()
+	case changes >= sortedChanges && b.b.Len() <= changes*sortedChangeBytes:
+		b.err = b.sortInMemory()
 	}
 	return b.err
+}
+
+// sortInMemory puts the changes into the order of their keys. Pebble searches its memtable for each key of a batch, unless
+// the key belongs right behind the one before. A write to a history table alternates between three keyspaces.
+func (b *Batch) sortInMemory() error {
+	ops, err := b.sorted()
+	if err != nil {
+		return err
+	}
+
+	ordered := b.db.db.NewBatchWithSize(b.b.Len(), pebble.WithMaxRetainedSizeBytes(retainedBatch))
+	for i := 0; i < len(ops) && err == nil; i++ {
+		switch o := &ops[i]; {
+		case o.kind == pebble.InternalKeyKindSet:
+			err = ordered.Set(o.key, o.value, nil)
+		case o.isRange():
+			err = ordered.DeleteRange(o.key, o.value, nil)
+		default:
+			err = ordered.Delete(o.key, nil)
+		}
+	}
+
+	unordered := b.b
+	b.b = ordered
+	return errors.Join(err, unordered.Close())
 }
 
 // writeFiles moves the changes from memory into files.

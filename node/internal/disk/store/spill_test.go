@@ -24,12 +24,14 @@ func openSpilling(t *testing.T, fs vfs.FS, spillBytes int) *store.DB {
 }
 
 func TestSpilledBatchHasTheEffectOfAnOrdinaryOne(t *testing.T) {
-	ordinary, spilling := openSpilling(t, vfs.NewMem(), 0), openSpilling(t, vfs.NewMem(), 1)
+	ordinary := openSpilling(t, vfs.NewMem(), 0)
+	sorting := openSpilling(t, vfs.NewMem(), 0) // Its batches stay in memory, where the longer ones are sorted.
+	spilling := openSpilling(t, vfs.NewMem(), 1)
 	for seed := range tier.Seeds(t, 60, 60, 600) {
-		for _, db := range []*store.DB{ordinary, spilling} {
+		for _, db := range []*store.DB{ordinary, sorting, spilling} {
 			r := rand.New(rand.NewPCG(seed, 0))
 			b := db.NewBatch()
-			for i := range 1 + r.IntN(40) {
+			for i := range 1 + r.IntN(80) {
 				n := r.IntN(30)
 				switch key := fmt.Appendf(nil, "k%02d", n); r.IntN(8) {
 				case 0:
@@ -40,8 +42,10 @@ func TestSpilledBatchHasTheEffectOfAnOrdinaryOne(t *testing.T) {
 					b.Set(key, fmt.Appendf(nil, "%d.%d", seed, i))
 				}
 			}
-			if err := b.Spill(); err != nil || b.Spilled() != (db == spilling) {
-				t.Fatalf("seed %d: spilled %t, %v", seed, b.Spilled(), err)
+			if db != ordinary {
+				if err := b.Spill(); err != nil || b.Spilled() != (db == spilling) {
+					t.Fatalf("seed %d: spilled %t, %v", seed, b.Spilled(), err)
+				}
 			}
 			b.Set([]byte("a"), fmt.Append(nil, seed))
 			if err := b.Commit(false); err != nil {
@@ -49,8 +53,10 @@ func TestSpilledBatchHasTheEffectOfAnOrdinaryOne(t *testing.T) {
 			}
 		}
 		want := pairsOf(ordinary.View([]byte("a"), []byte("z")))
-		if got := pairsOf(spilling.View([]byte("a"), []byte("z"))); got != want {
-			t.Fatalf("seed %d:\n got %s\nwant %s", seed, got, want)
+		for kind, db := range map[string]*store.DB{"sorted": sorting, "spilled": spilling} {
+			if got := pairsOf(db.View([]byte("a"), []byte("z"))); got != want {
+				t.Fatalf("seed %d, %s:\n got %s\nwant %s", seed, kind, got, want)
+			}
 		}
 	}
 }
