@@ -36,14 +36,24 @@ func (d *DB) NewBatch() *Batch {
 }
 
 // Set gives key a value. Both are copied.
-func (b *Batch) Set(key, value []byte) {
-	if len(value) >= bulkValue {
+func (b *Batch) Set(key, value []byte) { b.SetJoined(key, nil, value) }
+
+// SetJoined is Set for a value in two parts. It spares the caller a copy that only joins them.
+func (b *Batch) SetJoined(key, head, tail []byte) {
+	size := len(head) + len(tail)
+	if size >= bulkValue {
 		b.db.bulk.mark(key)
 	}
-	b.noteRow(key, change{sets: 1, bytes: int64(len(value))})
-	if b.makeRoom(len(key) + len(value)) {
-		b.err = b.b.Set(key, value, nil)
+	b.noteRow(key, change{sets: 1, bytes: int64(size)})
+	if !b.makeRoom(len(key) + size) {
+		return
 	}
+
+	record := b.b.SetDeferred(len(key), size)
+	copy(record.Key, key)
+	copy(record.Value, head)
+	copy(record.Value[len(head):], tail)
+	b.err = record.Finish()
 }
 
 // Delete removes key. It is copied.

@@ -125,6 +125,9 @@ type raftEntry struct {
 	term, index uint64
 }
 
+// minAliased is the size below which entries are always copied out of their batch, because that costs next to nothing.
+const minAliased = 16 << 10
+
 // DecodeRaft calls f for each message of a batch. Entries live on in caches and must not
 // pin a much larger batch, so they alias b only if they fill most of a large one.
 func DecodeRaft(b []byte, f func(RaftMessage)) error {
@@ -137,7 +140,7 @@ func DecodeRaft(b []byte, f func(RaftMessage)) error {
 			readPass(r)
 			continue
 		}
-		if m := decodeMessage(r, max(len(b)-len(b)/4, MaxRaftBatch)); r.Err() == nil {
+		if m := decodeMessage(r, max(len(b)-len(b)/4, minAliased)); r.Err() == nil {
 			f(m)
 		}
 	}

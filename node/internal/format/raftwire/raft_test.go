@@ -130,6 +130,7 @@ func TestEveryFieldOfARaftMessageIsKnown(t *testing.T) {
 func TestRaftMessagesDoNotAliasTheFrame(t *testing.T) {
 	m := raftSamples()[0]
 	b := raftwire.AppendRaft(raftwire.NewRaftBatch(), 1, m)
+	b = raftwire.AppendRaft(b, 2, m)
 	got, err := decodeRaft(b)
 	if err != nil {
 		t.Fatal(err)
@@ -142,6 +143,24 @@ func TestRaftMessagesDoNotAliasTheFrame(t *testing.T) {
 	_ = append(first.Data, "####"...)
 	if !equal(got[0].Message, m) {
 		t.Error("appending to one entry's data changed another's")
+	}
+}
+
+func TestEntriesThatFillTheirFrameAreNotCopied(t *testing.T) {
+	m := raftSamples()[0]
+	b := raftwire.AppendRaft(raftwire.NewRaftBatch(), 1, m)
+	got, err := decodeRaft(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_ = append(got[0].GetEntries()[0].Data, "####"...)
+	if !equal(got[0].Message, m) {
+		t.Error("appending to one entry's data changed another's")
+	}
+	clear(b)
+	if equal(got[0].Message, m) {
+		t.Error("the entries were copied")
 	}
 }
 

@@ -38,8 +38,9 @@ const MaxTxn = api.MaxRequestBytes + 2<<20
 // FrameHeader is the size of a frame's header: its length, 4 bytes big-endian, and its kind.
 const FrameHeader = 5
 
-// readStep is the initial allocation for a frame's payload.
-const readStep = 64 << 10
+// readStep is the initial allocation for a frame's payload. It holds a full batch of raft messages, which would otherwise
+// be copied into a second buffer.
+const readStep = 512 << 10
 
 // AppendFrame appends a whole frame.
 func AppendFrame(dst []byte, kind FrameKind, payload []byte) []byte {

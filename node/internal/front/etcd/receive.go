@@ -148,8 +148,10 @@ func (g *messages) read(size int) (mem.BufferSlice, error) {
 }
 
 func (g *messages) decode(plain mem.BufferSlice, m proto.Message) error {
-	if plain.Len() > maxMessage {
+	if len(plain) > 1 { // The codec would join the parts in a buffer of its pool, and first clear up to 1 MiB of that.
 		plain = mem.BufferSlice{mem.SliceBuffer(plain.Materialize())}
+	}
+	if plain.Len() > maxMessage {
 		if left := history.MaxParts; !takeParts(plain[0].ReadOnlyData(), &left, 0) {
 			return rpctypes.ErrGRPCTooManyOps
 		}

@@ -5,9 +5,10 @@ import (
 	"sync"
 )
 
-// batchingConn lies between TLS and the socket of a snapshot's sender. TLS writes each record of
-// 16 KiB separately, which costs a system call and wakes the receiver up each time. batchingConn
-// collects the records of one write to TLS, and passes them to the socket together.
+// batchingConn lies between TLS and the socket of a connection's dialling side, which sends the
+// entries, the forwarded writes and the snapshots. TLS writes each record of 16 KiB separately,
+// which costs a system call and wakes the receiver up each time. batchingConn collects the records
+// of one write to TLS, and passes them to the socket together.
 type batchingConn struct {
 	net.Conn
 

@@ -115,9 +115,7 @@ func (t *Transport) dialHandshake(ctx context.Context, conn net.Conn, to target,
 	var state *tls.ConnectionState
 	var own *x509.Certificate
 	if to.secure {
-		if kind == wire.ConnSnapshot {
-			conn = &batchingConn{Conn: conn}
-		}
+		conn = &batchingConn{Conn: conn}
 		c := tls.Client(conn, t.clientTLS(node, to.name, &own))
 		if err := c.HandshakeContext(ctx); err != nil {
 			t.reportUntrusted(node, err)

@@ -19,6 +19,9 @@ const (
 	maxUnheard = 64 << 10
 )
 
+// uncopiedFrom is the size of a payload from which a write of its own is cheaper than a copy, in bytes.
+const uncopiedFrom = 64 << 10
+
 // controlQueue is the room beyond maxQueue for small control frames, in bytes.
 const controlQueue = 1 << 20
 
@@ -161,7 +164,7 @@ func (q *queue) take(buf []byte, limit, longest int) (frames, tail []byte) {
 		m.size -= wire.FrameHeader + len(it.payload)
 		switch {
 		case it.call != nil && !it.call.markSent():
-		case len(it.payload) >= writeChunk:
+		case len(it.payload) >= uncopiedFrom:
 			buf = wire.AppendFrameHeader(buf, it.kind, len(it.payload))
 			tail = it.payload
 		default:

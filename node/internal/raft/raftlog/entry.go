@@ -21,10 +21,11 @@ func (l *Log) writeEntry(b *store.Batch, e *pb.Entry, buf []byte) []byte {
 	key := store.EntryKey(l.group, e.GetIndex())
 	buf = raftwire.AppendEntry(buf[:0], &pb.Entry{Type: e.Type, Term: e.Term})
 	l.sizes.add(e.GetIndex(), entrySize(len(buf)+len(e.GetData())))
+
 	buf[0] |= sideloaded
 	if !b.Sideload(key, buf, e.GetData()) {
-		buf = raftwire.AppendEntry(buf[:0], e)
-		b.Set(key, buf)
+		buf[0] &^= sideloaded
+		b.SetJoined(key, buf, e.GetData())
 	}
 	return buf
 }
