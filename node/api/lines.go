@@ -471,7 +471,7 @@ func AppendChange(dst []byte, c *Change) []byte {
 	case c.Delete:
 		dst = append(dst, `,"delete":true`...)
 	case len(c.Value) <= MaxValue && len(c.Key)+len(c.Value) <= MaxKey+MaxValue && utf8.Valid(c.Value): // a larger one could exceed MaxRowLine as text
-		dst = AppendJSON(append(dst, `,"value":`...), string(c.Value))
+		dst = appendQuoted(append(dst, `,"value":`...), c.Value)
 	default:
 		dst = append(dst, `,"value_base64":"`...)
 		dst = append(base64.StdEncoding.AppendEncode(dst, c.Value), '"')
@@ -489,20 +489,30 @@ func AppendChange(dst []byte, c *Change) []byte {
 }
 
 // AppendJSON appends a JSON string.
-func AppendJSON(dst []byte, s string) []byte {
+func AppendJSON(dst []byte, s string) []byte { return appendQuoted(dst, s) }
+
+// appendQuoted is AppendJSON for bytes too. It copies the text between two escapes in one step.
+func appendQuoted[Text string | []byte](dst []byte, text Text) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')
-	for i := range len(s) {
-		switch ch := s[i]; {
-		case ch == '"' || ch == '\\':
+	copied := 0
+	for i := range len(text) {
+		ch := text[i]
+		if ch >= ' ' && ch != '"' && ch != '\\' && ch != 0x7f {
+			continue
+		}
+
+		dst = append(dst, text[copied:i]...)
+		copied = i + 1
+		switch ch {
+		case '"', '\\':
 			dst = append(dst, '\\', ch)
-		case ch == '\n':
+		case '\n':
 			dst = append(dst, `\n`...)
-		case ch < ' ' || ch == 0x7f:
-			dst = append(dst, '\\', 'u', '0', '0', hex[ch>>4], hex[ch&15])
 		default:
-			dst = append(dst, ch)
+			dst = append(dst, '\\', 'u', '0', '0', hex[ch>>4], hex[ch&15])
 		}
 	}
+	dst = append(dst, text[copied:]...)
 	return append(dst, '"')
 }

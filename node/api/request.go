@@ -122,9 +122,11 @@ type Position struct {
 type Version = Position
 
 // String returns the position as TABLE-INDEX in hex.
-func (p Position) String() string {
-	b := strconv.AppendUint(make([]byte, 0, 33), uint64(p.Table), 16)
-	return string(strconv.AppendUint(append(b, '-'), p.Index, 16))
+func (p Position) String() string { return string(p.appendTo(make([]byte, 0, 33))) }
+
+func (p Position) appendTo(dst []byte) []byte {
+	dst = strconv.AppendUint(dst, uint64(p.Table), 16)
+	return strconv.AppendUint(append(dst, '-'), p.Index, 16)
 }
 
 // ParsePosition reads the form of Position.String.
@@ -160,7 +162,7 @@ func ParseETag(s string) (Version, error) {
 	}
 	return Version{}, &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("entity tag %s is not one that this server gave", clip.Input(s)),
+		Message: "entity tag " + clip.Input(s) + " is not one that this server gave",
 		Hint:    `send back the ETag header or the version of an earlier answer`,
 	}
 }
@@ -232,6 +234,19 @@ type Response struct {
 	// Applied is a position of the table's log that was committed before the response. It is zero for a table without
 	// history, whose versions are positions. Read it with Committed.
 	Applied Position
+
+	// Answer takes the place of Value while the answer of a history table is in the process that has read it. Most answers
+	// never leave that process in this form, so they are encoded only by EncodedValue.
+	Answer interface{ Encode() []byte }
+}
+
+// EncodedValue returns Value, after it has moved any Answer there.
+func (p *Response) EncodedValue() []byte {
+	if p.Answer != nil {
+		p.Value = p.Answer.Encode()
+		p.Answer = nil
+	}
+	return p.Value
 }
 
 // Committed returns a position of the table's log that is known to be committed.

@@ -62,9 +62,27 @@ type Deletion struct {
 	Version Version `json:"version"` // of the table afterwards
 }
 
-// MarshalJSON writes a key or value that is not UTF-8 in base64.
-func (c Condition) MarshalJSON() ([]byte, error) {
+// MarshalJSON writes the transaction into one buffer. A general encoder would take a buffer for each condition and
+// operation, and check each of them.
+func (t Txn) MarshalJSON() ([]byte, error) {
 	var o jsonObject
+	addList(&o, "if", t.If, AppendCondition)
+	addList(&o, "then", t.Then, AppendOperation)
+	addList(&o, "else", t.Else, AppendOperation)
+	return o.close(), nil
+}
+
+// MarshalJSON writes a key or value that is not UTF-8 in base64.
+func (c Condition) MarshalJSON() ([]byte, error) { return AppendCondition(nil, &c), nil }
+
+// MarshalJSON writes a key or value that is not UTF-8 in base64.
+func (op Operation) MarshalJSON() ([]byte, error) { return AppendOperation(nil, &op), nil }
+
+// AppendCondition appends the JSON of a condition.
+//
+// Deprecated: internal to tidal.
+func AppendCondition(dst []byte, c *Condition) []byte {
+	o := jsonObject{b: dst}
 	o.bytes(fieldKey, []byte(c.Key))
 	if c.Exists != nil {
 		o.raw("exists", strconv.FormatBool(*c.Exists))
@@ -72,22 +90,24 @@ func (c Condition) MarshalJSON() ([]byte, error) {
 	o.version(fieldVersion, c.Version)
 	o.version("created", c.Created)
 	o.bytes(fieldValue, c.Value)
-	return o.close(), nil
+	return o.close()
 }
 
-// MarshalJSON writes a key or value that is not UTF-8 in base64.
-func (op Operation) MarshalJSON() ([]byte, error) {
-	var o jsonObject
+// AppendOperation appends the JSON of an operation.
+//
+// Deprecated: internal to tidal.
+func AppendOperation(dst []byte, op *Operation) []byte {
+	o := jsonObject{b: dst}
 	if op.Key != "" {
 		o.bytes(fieldKey, []byte(op.Key))
 	}
 	o.text("prefix", op.Prefix)
-	if op.Value == nil && !op.Get && !op.Delete {
-		op.Value = []byte{}
-	}
-	if len(op.Value) > MaxValue { // as text, its escapes could exceed MaxBatch
+	switch {
+	case op.Value == nil && !op.Get && !op.Delete:
+		o.bytes(fieldValue, []byte{})
+	case len(op.Value) > MaxValue: // as text, its escapes could exceed MaxBatch
 		o.text(fieldBase64, base64.StdEncoding.EncodeToString(op.Value))
-	} else {
+	default:
 		o.bytes(fieldValue, op.Value)
 	}
 	o.lease(op.Lease)
@@ -100,18 +120,38 @@ func (op Operation) MarshalJSON() ([]byte, error) {
 		o.raw("limit", strconv.Itoa(op.Limit))
 	}
 	o.flag("keys_only", op.KeysOnly)
-	return o.close(), nil
+	return o.close()
 }
 
-// jsonObject builds a JSON object. Its methods leave a zero value out.
-type jsonObject struct{ b []byte }
+// jsonObject appends a JSON object to b. Its methods leave a zero value out.
+type jsonObject struct {
+	b        []byte
+	isOpened bool
+}
 
+// name begins a field, whose name needs no escapes.
 func (o *jsonObject) name(name string) {
 	separator := byte(',')
-	if len(o.b) == 0 {
+	if !o.isOpened {
 		separator = '{'
 	}
-	o.b = append(AppendJSON(append(o.b, separator), name), ':')
+	o.isOpened = true
+	o.b = append(o.b, separator, '"')
+	o.b = append(o.b, name...)
+	o.b = append(o.b, '"', ':')
+}
+
+func addList[Item any](o *jsonObject, name string, items []Item, appendItem func([]byte, *Item) []byte) {
+	if len(items) == 0 {
+		return
+	}
+	o.name(name)
+	separator := byte('[')
+	for i := range items {
+		o.b = appendItem(append(o.b, separator), &items[i])
+		separator = ','
+	}
+	o.b = append(o.b, ']')
 }
 
 func (o *jsonObject) raw(name, json string) {
@@ -132,7 +172,7 @@ func (o *jsonObject) bytes(name string, b []byte) {
 	case b == nil:
 	case utf8.Valid(b):
 		o.name(name)
-		o.b = AppendJSON(o.b, string(b))
+		o.b = appendQuoted(o.b, b)
 	default:
 		o.name(name + "_base64")
 		o.b = append(base64.StdEncoding.AppendEncode(append(o.b, '"'), b), '"')
@@ -147,7 +187,8 @@ func (o *jsonObject) flag(name string, set bool) {
 
 func (o *jsonObject) version(name string, v Version) {
 	if v != (Version{}) {
-		o.text(name, v.String())
+		o.name(name)
+		o.b = append(v.appendTo(append(o.b, '"')), '"')
 	}
 }
 
@@ -158,8 +199,8 @@ func (o *jsonObject) lease(id LeaseID) {
 }
 
 func (o *jsonObject) close() []byte {
-	if len(o.b) == 0 {
-		return []byte("{}")
+	if !o.isOpened {
+		return append(o.b, "{}"...)
 	}
 	return append(o.b, '}')
 }

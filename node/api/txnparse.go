@@ -243,14 +243,18 @@ func (p *batchParser) limit() (int, *Error) {
 	return n, nil
 }
 
+// version does without parseText, whose copy of the text would be an allocation for each row of a list.
 func (p *batchParser) version(name string) (Version, *Error) {
-	return parseText(p, name, func(s string) (Version, error) {
-		v, err := ParseETag(s)
-		if err != nil || v.Table == 0 || v.Index == 0 {
-			return v, &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a version", clip.Input(s)), Hint: "send back a row's version, as 2-1f3"}
-		}
-		return v, nil
-	})
+	text, wrong := p.string(name)
+	if wrong != nil {
+		return Version{}, wrong
+	}
+	v, err := ParseETag(string(text))
+	if err != nil || v.Table == 0 || v.Index == 0 {
+		message := fmt.Sprintf("%s: %q is not a version", name, clip.Input(string(text)))
+		return v, &Error{Code: CodeBadRequest, Message: message, Hint: "send back a row's version, as 2-1f3"}
+	}
+	return v, nil
 }
 
 // parseText reads a string, and converts it with a function whose errors are *Error.

@@ -16,10 +16,16 @@ import (
 // result tells which branch ran.
 func (c *Client) Txn(ctx context.Context, table string, t api.Txn, o BatchOptions) (result api.TxnResult, err error) {
 	q := call{method: http.MethodPost, path: tablePath(table) + "/txn", table: table, idempotent: true}
-	if slices.ContainsFunc(slices.Concat(t.Then, t.Else), func(op api.Operation) bool { return !op.Get }) {
+	writes := func(op api.Operation) bool { return !op.Get }
+	if slices.ContainsFunc(t.Then, writes) || slices.ContainsFunc(t.Else, writes) {
 		q = c.keyed(q, o)
 	}
-	err = c.doJSON(ctx, q, t, &result)
+	q.body, _ = t.MarshalJSON() // It never fails.
+
+	a, err := c.do(ctx, q)
+	if err == nil {
+		err = decode(a.body, &result)
+	}
 	return result, err
 }
 

@@ -37,6 +37,8 @@ type Difference struct {
 	Key      string
 	Old, New *api.Row // nil: the version has no such row
 	Skipped  string   // why the row stays as it is; "": it goes back
+
+	bytes int // of its condition and its operation, in the JSON of a transaction; Parts.Add sets it
 }
 
 // Differences yields the differences in key order.

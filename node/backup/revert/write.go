@@ -25,7 +25,8 @@ var ErrChanged = errors.New("a row has changed since the difference was shown")
 type Parts struct {
 	Count int // of the transactions so far
 
-	rows, bytes int // of the last one
+	rows, bytes int    // of the last one
+	encoded     []byte // buffer in which a difference is measured
 }
 
 // Bytes returns the size of the last transaction.
@@ -33,20 +34,26 @@ func (p *Parts) Bytes() int { return p.bytes }
 
 // Add adds a difference that is not skipped, and reports whether it begins a transaction.
 func (p *Parts) Add(d *Difference) (begins bool) {
-	size := d.bytesInTransaction()
-	begins = p.Count == 0 || p.rows == api.MaxChanges || p.bytes+size > partBytes
+	p.encoded = d.appendJSON(p.encoded[:0])
+	d.bytes = len(p.encoded)
+
+	begins = p.Count == 0 || p.rows == api.MaxChanges || p.bytes+d.bytes > partBytes
 	if begins {
-		*p = Parts{Count: p.Count + 1}
+		*p = Parts{Count: p.Count + 1, encoded: p.encoded}
 	}
 	p.rows++
-	p.bytes += size
+	p.bytes += d.bytes
 	return begins
 }
 
-func (d *Difference) bytesInTransaction() int {
-	condition, _ := d.condition().MarshalJSON() // never fails
-	operation, _ := d.operation().MarshalJSON() // never fails
-	return len(condition) + len(operation) + len(",,")
+func (d *Difference) bytesInTransaction() int { return d.bytes }
+
+// appendJSON appends the text that the difference adds to a transaction.
+func (d *Difference) appendJSON(dst []byte) []byte {
+	condition := d.condition()
+	operation := d.operation()
+	dst = append(api.AppendCondition(dst, &condition), ',')
+	return append(api.AppendOperation(dst, &operation), ',')
 }
 
 // condition holds while the row is as the user has seen it.
@@ -107,7 +114,7 @@ func (w *writer) writeAll(ctx context.Context) error {
 			if err = w.writeInBatches(ctx, part); err != nil {
 				return err
 			}
-			part = nil
+			part = part[:0]
 		}
 		part = append(part, d)
 	}
@@ -173,7 +180,7 @@ func (w *writer) writePart(ctx context.Context, part []Difference) error {
 
 // send writes one transaction.
 func (w *writer) send(ctx context.Context, part []Difference) error {
-	var t api.Txn
+	t := api.Txn{If: make([]api.Condition, 0, len(part)), Then: make([]api.Operation, 0, len(part))}
 	for _, d := range part {
 		t.If = append(t.If, d.condition())
 		t.Then = append(t.Then, d.operation())

@@ -35,7 +35,7 @@ func Lines(text string) string {
 
 // Printable quotes text that is empty or has unprintable characters.
 func Printable(text string) string {
-	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) || r == utf8.RuneError }) {
+	if text == "" || strings.ContainsFunc(afterPlainPrefix(text), func(r rune) bool { return !strconv.IsPrint(r) || r == utf8.RuneError }) {
 		return strconv.Quote(text)
 	}
 	return text
@@ -44,7 +44,7 @@ func Printable(text string) string {
 // Controls escapes control characters, format characters and invalid UTF-8, so that untrusted text
 // cannot move the cursor, change colours or reverse the text direction.
 func Controls(s string) string {
-	if !strings.ContainsFunc(s, harmful) && utf8.ValidString(s) {
+	if rest := afterPlainPrefix(s); !strings.ContainsFunc(rest, harmful) && utf8.ValidString(rest) {
 		return s
 	}
 	var b strings.Builder
@@ -65,14 +65,21 @@ func Controls(s string) string {
 	return b.String()
 }
 
+// afterPlainPrefix returns the text from its first byte on that is not printable ASCII. Most text has none, and judging
+// each of its characters would be a large part of the work of a long list.
+func afterPlainPrefix(text string) string {
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' {
+			return text[i:]
+		}
+	}
+	return ""
+}
+
 // joiner is the zero-width joiner, which emoji need and which is harmless.
 const joiner = '\u200d'
 
 func harmful(r rune) bool {
-	if r < utf8.RuneSelf { // The search below would be a large part of the work of a long list.
-		return unicode.IsControl(r)
-	}
-
 	isFormat := unicode.Is(unicode.Cf, r) && r != joiner
 	isLineBreak := r == '\u2028' || r == '\u2029'
 	return unicode.IsControl(r) || isFormat || isLineBreak

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"text/tabwriter"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -75,25 +75,63 @@ func (a *App) WriteTable(headings []string, rows [][]string, optional ...string)
 		optional = headingsForPerson(optional)
 	}
 
-	cleanRows := make([][]string, 0, 1+len(rows))
-	for _, row := range append([][]string{firstRow}, rows...) {
-		cells := make([]string, 0, len(row))
-		for _, cell := range row {
-			cells = append(cells, escape.Controls(cell))
-		}
-		cleanRows = append(cleanRows, cells)
+	cleanRows := append([][]string{firstRow}, rows...)
+	for i, row := range cleanRows {
+		cleanRows[i] = escapeCells(row)
 	}
+
+	var text string
 	if a.stdoutWidth > 0 {
-		_, err := io.WriteString(a.Stdout, fitTable(cleanRows, optional, a.stdoutWidth))
-		return err
+		text = fitTable(cleanRows, optional, a.stdoutWidth)
+	} else {
+		text = alignTable(cleanRows)
 	}
-	w := tabwriter.NewWriter(a.Stdout, 0, 0, columnGap, ' ', 0)
-	for _, cells := range cleanRows {
-		if _, err := io.WriteString(w, strings.Join(cells, "\t")+"\n"); err != nil {
-			return err
+	_, err := io.WriteString(a.Stdout, text)
+	return err
+}
+
+// escapeCells returns the cells without control characters. It copies the row only if one of them changes.
+func escapeCells(row []string) []string {
+	if !slices.ContainsFunc(row, func(cell string) bool { return escape.Controls(cell) != cell }) {
+		return row
+	}
+	escaped := make([]string, len(row))
+	for i, cell := range row {
+		escaped[i] = escape.Controls(cell)
+	}
+	return escaped
+}
+
+// alignTable pads each cell but a row's last to the width of its column. Package tabwriter does the same, but takes a
+// third of the time of a long list for it.
+func alignTable(rows [][]string) string {
+	var widths []int
+	lastCellBytes := 0
+	for _, row := range rows {
+		for i, cell := range row {
+			switch {
+			case i == len(row)-1:
+				lastCellBytes += len(cell)
+			case i == len(widths):
+				widths = append(widths, utf8.RuneCountInString(cell))
+			default:
+				widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			}
 		}
 	}
-	return w.Flush()
+
+	var text strings.Builder
+	text.Grow(lastCellBytes + len(rows)*(lineWidth(widths)+columnGap+1))
+	for _, row := range rows {
+		for i, cell := range row {
+			text.WriteString(cell)
+			if i < len(row)-1 {
+				text.WriteString(strings.Repeat(" ", widths[i]+columnGap-utf8.RuneCountInString(cell)))
+			}
+		}
+		text.WriteByte('\n')
+	}
+	return text.String()
 }
 
 func headingsForPerson(inPipe []string) []string {

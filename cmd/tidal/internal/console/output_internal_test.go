@@ -48,3 +48,17 @@ func TestArgumentAddsNoLineToAMessage(t *testing.T) {
 		t.Errorf("the message is %q", got)
 	}
 }
+
+func TestTableInAPipeIsAlignedByCharactersAndLeavesItsRowsAlone(t *testing.T) {
+	var out strings.Builder
+	a := &App{Stdout: &out}
+	rows := [][]string{{"größe", "", "last"}, {"a\tb", "1", ""}, {"short"}}
+	if err := a.WriteTable([]string{"KEY", "N", "VALUE"}, rows); err != nil {
+		t.Fatal(err)
+	}
+
+	want := "KEY     N  VALUE\ngröße      last\na\\x09b  1  \nshort\n"
+	if out.String() != want || rows[1][0] != "a\tb" {
+		t.Errorf("the table is\n%q, want\n%q; its rows are now %q", out.String(), want, rows)
+	}
+}

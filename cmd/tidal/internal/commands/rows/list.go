@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/console"
+	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/kit/clip"
 	"tidal/node/kit/escape"
@@ -94,7 +95,10 @@ func (a *app) printRows(ctx context.Context, cl *client.Client, table, format st
 	lifetimes := load.LeaseLifetimes{Client: cl, Table: table}
 	needsLifetimes := !o.KeysOnly && (format == console.FormatJSON || format == console.FormatLines)
 
-	for row, err := range cl.Rows(ctx, table, o) {
+	// The printer takes the row's address, so a variable of the loop would be allocated for each row.
+	var row api.Row
+	var err error
+	for row, err = range cl.Rows(ctx, table, o) {
 		var lifetime time.Duration
 		if err == nil && needsLifetimes {
 			lifetime, err = lifetimes.Of(ctx, row.Lease)

@@ -3,7 +3,6 @@ package rows
 import (
 	"bufio"
 	"encoding/base64"
-	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -134,7 +133,7 @@ func (p *jsonPrinter) add(row *api.Row, lifetime time.Duration) error {
 	}
 	p.text = append(p.text, "\n    }"...)
 
-	if slices.ContainsFunc(p.text, func(b byte) bool { return b >= utf8.RuneSelf }) {
+	if isASCII := utf8.RuneCount(p.text) == len(p.text); !isASCII {
 		p.text = []byte(escape.JSON(string(p.text)))
 	}
 	_, err := p.out.Write(p.text)
@@ -208,16 +207,9 @@ func (t *blockTable) flush() error {
 		return nil
 	}
 
-	// WriteTable writes each cell and each gap by itself.
-	out := bufio.NewWriterSize(t.a.Stdout, listBufferBytes)
-	buffered := t.a.App
-	buffered.Stdout = out
-	if err := buffered.WriteTable(t.cells[0], t.cells[1:]); err != nil {
-		return err
-	}
-
-	t.cells = nil
+	err := t.a.WriteTable(t.cells[0], t.cells[1:])
+	t.cells = t.cells[:0]
 	t.bytes = 0
 	t.began = true
-	return out.Flush()
+	return err
 }
