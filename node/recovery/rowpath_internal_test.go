@@ -182,7 +182,7 @@ func describeAnswer(t *testing.T, op api.Op, resp *api.Response) string {
 	t.Helper()
 	var parts []string
 	if op > api.OpScan {
-		a, err := history.DecodeAnswer(resp.Value)
+		a, err := history.AnswerIn(resp)
 		noError(t, err)
 		parts = append(parts, fmt.Sprint("revision ", a.Revision))
 		for _, l := range a.Leases {

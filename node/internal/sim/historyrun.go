@@ -201,7 +201,7 @@ func (x *historyWorkload) checkState(n *node, at replicaOf, applied uint64) erro
 
 // compare reports a difference between two answers.
 func (x *historyWorkload) compare(what string, got, want *history.Answer) {
-	if !bytes.Equal(history.EncodeAnswer(got), history.EncodeAnswer(want)) {
+	if !bytes.Equal(got.Encode(), want.Encode()) {
 		x.w.check.violation("%s: got %.2000s, and the model has %.2000s", what, fmt.Sprintf("%+v", *got), fmt.Sprintf("%+v", *want))
 	}
 }

@@ -59,9 +59,10 @@ func (a *Answer) maxSize() int {
 	return n
 }
 
-// EncodeAnswer encodes a. It allocates once, and with make: Go cannot interrupt the copying or clearing by which append
-// grows a slice, and for 256 MiB that would hold up a garbage collection and with it the whole node.
-func EncodeAnswer(a *Answer) []byte {
+// Encode returns the form in which the answer travels between processes. It allocates once, and with make: Go
+// cannot interrupt the copying or clearing by which append grows a slice, and for 256 MiB that would hold up a garbage
+// collection and with it the whole node.
+func (a *Answer) Encode() []byte {
 	dst := append(make([]byte, 0, a.maxSize()), format)
 	dst = binary.AppendVarint(wire.AppendUvarint(wire.AppendUvarint(dst, uint64(a.Table)), a.Term), a.Revision)
 	dst = appendResult(dst, &a.Result)
@@ -103,7 +104,15 @@ func (r reader) log(events int) *Log {
 	return l
 }
 
-// DecodeAnswer is the inverse of EncodeAnswer. Values alias b.
+// AnswerIn returns the answer that a response has, whether this process has read it or another.
+func AnswerIn(resp *api.Response) (*Answer, error) {
+	if a, isLocal := resp.Answer.(*Answer); isLocal {
+		return a, nil
+	}
+	return DecodeAnswer(resp.Value)
+}
+
+// DecodeAnswer is the inverse of Answer.Encode. Values alias b.
 func DecodeAnswer(b []byte) (*Answer, error) {
 	r := newReader(b)
 	a := &Answer{Header: Header{Table: api.TableID(r.Uvarint("table")), Term: r.Uvarint("term"), Revision: r.number("revision")}}

@@ -119,7 +119,7 @@ func FuzzDecodeRequests(f *testing.F) {
 }
 
 func FuzzDecodeAnswer(f *testing.F) {
-	f.Add(EncodeAnswer(sampleAnswer()))
+	f.Add(sampleAnswer().Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if a, err := DecodeAnswer(b); err == nil {
 			roundTrip(t, a, appendAnswer, DecodeAnswer)
@@ -127,7 +127,7 @@ func FuzzDecodeAnswer(f *testing.F) {
 	})
 }
 
-func appendAnswer(dst []byte, a *Answer) []byte { return append(dst, EncodeAnswer(a)...) }
+func appendAnswer(dst []byte, a *Answer) []byte { return append(dst, a.Encode()...) }
 
 func TestAnswerWithTheLongestNumbersIsEncodedInOneAllocation(t *testing.T) {
 	const most = math.MinInt64
@@ -140,7 +140,7 @@ func TestAnswerWithTheLongestNumbersIsEncodedInOneAllocation(t *testing.T) {
 		{Leases: slices.Repeat([]Lease{{ID: most, TTL: most, Remaining: most, Keys: []string{row.Key}}}, 10)},
 	} {
 		a.Header, a.Floor, a.Next = Header{math.MaxUint64, math.MaxUint64, most}, most, Cursor{most, math.MaxUint32}
-		if got := EncodeAnswer(&a); cap(got) != a.maxSize() {
+		if got := a.Encode(); cap(got) != a.maxSize() {
 			t.Errorf("%d bytes have outgrown %d", len(got), a.maxSize())
 		}
 	}

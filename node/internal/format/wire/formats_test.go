@@ -146,8 +146,10 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			v := reflect.ValueOf(s.value)
 			for i := range v.NumField() {
-				if v.Field(i).IsZero() {
-					t.Errorf("the sample does not set %s", v.Type().Field(i).Name)
+				field := v.Type().Field(i).Name
+				travelsAsValue := name == "response" && field == "Answer"
+				if v.Field(i).IsZero() && !travelsAsValue {
+					t.Errorf("the sample does not set %s", field)
 				}
 			}
 			b := s.encode()
@@ -331,5 +333,28 @@ func TestProtocolNumbersNeverChange(t *testing.T) {
 	}
 	if wire.ConnRaft != 1 || wire.ConnCall != 2 {
 		t.Error("kinds of connections were renumbered")
+	}
+}
+
+// textAnswer is an answer whose encoding is its text.
+type textAnswer string
+
+func (a textAnswer) Encode() []byte { return []byte(a) }
+
+func TestAnswerOfAResponseTravelsAsItsValue(t *testing.T) {
+	withAnswer := func() *api.Response {
+		p := someResponse()
+		p.Answer = textAnswer(p.Value)
+		p.Value = nil
+		return p
+	}
+	want := string(wire.AppendResponse(nil, someResponse()))
+
+	if got := string(wire.AppendResponse(nil, withAnswer())); got != want {
+		t.Errorf("the response is %q, want %q", got, want)
+	}
+	pieces := wire.SplitResponse(withAnswer())
+	if got := string(pieces[0]) + string(pieces[1]) + string(pieces[2]); got != want {
+		t.Errorf("its pieces are %q, want %q", got, want)
 	}
 }

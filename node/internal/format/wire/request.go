@@ -139,9 +139,9 @@ func AppendResponse(dst []byte, p *api.Response) []byte {
 	return appendResponseBody(appendApplied(dst, p), p)
 }
 
-// SplitResponse returns the bytes of AppendResponse in three pieces. The second is p.Value itself.
+// SplitResponse returns the bytes of AppendResponse in three pieces. The second is the value itself.
 func SplitResponse(p *api.Response) [][]byte {
-	return [][]byte{appendResponseHead(appendApplied(nil, p), p), p.Value, appendResponseTail(nil, p)}
+	return [][]byte{appendResponseHead(appendApplied(nil, p), p), p.EncodedValue(), appendResponseTail(nil, p)}
 }
 
 func appendApplied(dst []byte, p *api.Response) []byte {
@@ -153,12 +153,12 @@ func appendApplied(dst []byte, p *api.Response) []byte {
 
 // appendResponseBody appends p without its applied position, in the format that all releases read.
 func appendResponseBody(dst []byte, p *api.Response) []byte {
-	n := 48 + len(p.Value)
+	n := 48 + len(p.EncodedValue())
 	for i := range p.Rows {
 		n += rowBytes + len(p.Rows[i].Key) + len(p.Rows[i].Value)
 	}
 	dst = appendResponseHead(slices.Grow(dst, n), p)
-	return appendResponseTail(append(dst, p.Value...), p)
+	return appendResponseTail(append(dst, p.EncodedValue()...), p)
 }
 
 // appendResponseHead appends what precedes the bytes of the value.
@@ -170,7 +170,7 @@ func appendResponseHead(dst []byte, p *api.Response) []byte {
 	dst = AppendUvarint(dst, uint64(p.Size))
 	dst = AppendUvarint(dst, p.Lag)
 	dst = AppendString(dst, p.Owner)
-	return AppendUvarint(dst, uint64(len(p.Value)))
+	return AppendUvarint(dst, uint64(len(p.EncodedValue())))
 }
 
 func appendResponseTail(dst []byte, p *api.Response) []byte {

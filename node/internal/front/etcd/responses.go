@@ -46,17 +46,38 @@ func keyValue(r *history.Row) *mvccpb.KeyValue {
 	if r == nil {
 		return nil
 	}
-	return &mvccpb.KeyValue{
-		Key: []byte(r.Key), Value: r.Value, CreateRevision: r.Created, ModRevision: r.Modified, Version: r.Writes, Lease: int64(r.Lease),
-	}
+	message := &mvccpb.KeyValue{Key: []byte(r.Key)}
+	copyRow(message, r)
+	return message
 }
 
+// keyValues allocates the messages together, and their keys too. A list can have millions.
 func keyValues(rows []history.Row) []*mvccpb.KeyValue {
+	keyBytes := 0
+	for i := range rows {
+		keyBytes += len(rows[i].Key)
+	}
+	keys := make([]byte, 0, keyBytes)
+	messages := make([]mvccpb.KeyValue, len(rows))
+
 	out := make([]*mvccpb.KeyValue, len(rows))
 	for i := range rows {
-		out[i] = keyValue(&rows[i])
+		start := len(keys)
+		keys = append(keys, rows[i].Key...)
+		out[i] = &messages[i]
+		out[i].Key = keys[start:]
+		copyRow(out[i], &rows[i])
 	}
 	return out
+}
+
+// copyRow gives a message all of a row but its key.
+func copyRow(message *mvccpb.KeyValue, r *history.Row) {
+	message.Value = r.Value
+	message.CreateRevision = r.Created
+	message.ModRevision = r.Modified
+	message.Version = r.Writes
+	message.Lease = int64(r.Lease)
 }
 
 func event(e *history.Event) *mvccpb.Event {

@@ -65,7 +65,7 @@ func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error)
 	if q, err := history.DecodeLeaseRequest(req.Value); err == nil && req.Op == api.OpRenew {
 		a.Leases = []history.Lease{{ID: q.ID, TTL: 5}}
 	}
-	return &api.Response{Value: history.EncodeAnswer(a)}, nil
+	return &api.Response{Value: a.Encode()}, nil
 }
 
 func (*owner) Admit(quota.Holder, int) error { return nil }

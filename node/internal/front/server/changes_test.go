@@ -68,7 +68,7 @@ func (p *polledTable) Do(ctx context.Context, req *api.Request) (*api.Response, 
 			a.Events, a.Next.Revision = a.Events[:1], q.From.Revision+1
 		}
 		if failure != nil || !q.Wait || len(a.Events) > 0 {
-			return &api.Response{Value: history.EncodeAnswer(a)}, failure
+			return &api.Response{Value: a.Encode()}, failure
 		}
 		select {
 		case <-changed:

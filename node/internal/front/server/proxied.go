@@ -61,7 +61,7 @@ func (x *exchange) proxied() error {
 	if memory := x.reservation.Bytes(); memory > 0 {
 		x.w.Header().Set(wire.HeaderAnswerMemory, strconv.Itoa(memory))
 	}
-	x.reservation.Encode(x.r.Context(), len(resp.Value))
+	x.reservation.Encode(x.r.Context(), len(resp.EncodedValue()))
 	encoded := wire.AppendResponse(nil, resp)
 	x.reservation.Shrink(cap(encoded))
 	x.write(http.StatusOK, "application/octet-stream", encoded)

@@ -41,7 +41,7 @@ func TestWriteWhoseAnswerFindsNoRoomIsNotRefusedAndCanBeRepeated(t *testing.T) {
 		}
 		resp, err := execute(write)
 		c.check(err)
-		repeated, err := history.DecodeAnswer(resp.Value)
+		repeated, err := history.AnswerIn(resp)
 		c.check(err)
 		if rows := repeated.Result.Results[1].Rows; repeated.Revision != applied || len(rows) != 2 {
 			c.Errorf("the write has revision %d; its repetition has %d, and %d rows", applied, repeated.Revision, len(rows))

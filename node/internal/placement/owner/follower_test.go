@@ -33,7 +33,7 @@ func (n *node) expectAsFollower(want string) {
 		resp, err = n.tables.ReadAsFollower(c.Context(), table, queryOfAll())
 		return err == nil
 	})
-	answer, err := history.DecodeAnswer(resp.Value)
+	answer, err := history.AnswerIn(resp)
 	c.check(err)
 	if rows := answer.Result.Results[0].Rows; len(rows) != 1 || string(rows[0].Value) != want {
 		c.Errorf("the follower has read %+v, want the value %q", rows, want)

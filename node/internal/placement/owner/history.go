@@ -138,7 +138,7 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	a.Table = r.info.ID
 	a.Term = r.state.Load().Term
 	return &api.Response{
-		Found: true, Value: history.EncodeAnswer(a),
+		Found: true, Answer: a,
 		Version: api.Version{Table: r.info.ID, Index: uint64(a.Revision)}, Applied: api.Position{Table: r.info.ID, Index: index},
 	}, nil
 }

@@ -57,7 +57,7 @@ func (n *node) call(req *api.Request) (*history.Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return history.DecodeAnswer(resp.Value)
+	return history.AnswerIn(resp)
 }
 
 func (n *node) must(op api.Op, value []byte) *history.Answer {
@@ -211,7 +211,7 @@ func TestRepeatedTransactionGetsTheSameAnswerFromTheNextOwner(t *testing.T) {
 		again, err := b.call(req)
 		c.check(err)
 		again.Term = first.Term
-		if !bytes.Equal(history.EncodeAnswer(first), history.EncodeAnswer(again)) || len(first.Result.Results[1].Rows) != 1 {
+		if !bytes.Equal(first.Encode(), again.Encode()) || len(first.Result.Results[1].Rows) != 1 {
 			c.Errorf("first %+v, then %+v", first, again)
 		}
 		<-time.After(mvcc.TrimDelay + 2*time.Second)

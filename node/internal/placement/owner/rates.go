@@ -129,7 +129,7 @@ func atOnce(ctx context.Context, r *replica, req *api.Request, serve serveFunc) 
 }
 
 func answerBytes(resp *api.Response) int {
-	bytes := len(resp.Value)
+	bytes := len(resp.EncodedValue())
 	for i := range resp.Rows {
 		bytes += len(resp.Rows[i].Key) + len(resp.Rows[i].Value)
 	}

@@ -176,7 +176,7 @@ func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, r
 	if reservation != nil && s.level() >= wire.Level4 {
 		prefix = wire.AppendAnswerRoom(prefix, reservation.Bytes())
 	}
-	if len(resp.Value) > partBytes {
+	if len(resp.EncodedValue()) > partBytes {
 		return wire.AppendAnswerPart(prefix, s.large.keep(wire.SplitResponse(resp), reservation))
 	}
 	if reservation != nil {

@@ -50,9 +50,11 @@ func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey
 	return a, resp, err
 }
 
+// decodeAnswer returns the answer in a response. A large one from another node is decoded in a time slice. One from this
+// node has had a time slice for its reading, if it needed one.
 func decodeAnswer(ctx context.Context, resp *api.Response) (*history.Answer, error) {
 	answer.From(ctx).Encode(ctx, len(resp.Value))
-	a, err := history.DecodeAnswer(resp.Value)
+	a, err := history.AnswerIn(resp)
 	if err != nil {
 		return nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
 	}

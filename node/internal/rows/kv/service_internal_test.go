@@ -25,7 +25,7 @@ func (r *recorder) Do(_ context.Context, req *api.Request) (*api.Response, error
 	if r.err != nil && !req.Local {
 		return nil, r.err
 	}
-	return &api.Response{Value: history.EncodeAnswer(&history.Answer{})}, nil
+	return &api.Response{Value: new(history.Answer).Encode()}, nil
 }
 
 func (r *recorder) Serve(ctx context.Context, req *api.Request) (*api.Response, error) {

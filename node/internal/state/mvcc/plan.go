@@ -128,7 +128,8 @@ func (p *plan) compare(c *history.Compare) (holds bool, err error) {
 func (p *plan) order(c *history.Compare, h *Head) (int, error) {
 	switch {
 	case c.Field != history.FieldValue:
-		return cmp.Compare(h.field(c.Field), c.Number), nil
+		row := h.row("")
+		return cmp.Compare(field(&row, c.Field), c.Number), nil
 	case !h.Apart():
 		return bytes.Compare(h.inline, c.Value), nil
 	case h.Size != len(c.Value) && (c.Relation == history.Equal || c.Relation == history.NotEqual):
@@ -141,17 +142,17 @@ func (p *plan) order(c *history.Compare, h *Head) (int, error) {
 	return bytes.Compare(value, c.Value), err
 }
 
-// field returns a numeric field.
-func (h *Head) field(f history.Field) int64 {
+// field returns a numeric field of a row.
+func field(row *history.Row, f history.Field) int64 {
 	switch f {
 	case history.FieldWrites:
-		return h.writes
+		return row.Writes
 	case history.FieldCreated:
-		return h.created
+		return row.Created
 	case history.FieldModified:
-		return h.Modified
+		return row.Modified
 	case history.FieldLease:
-		return int64(h.lease)
+		return int64(row.Lease)
 	default:
 		return 0
 	}

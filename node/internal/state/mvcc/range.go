@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -16,12 +17,6 @@ import (
 // sortSlack is the number of rows beyond twice its limit that a sorted range holds before it drops the worst.
 const sortSlack = 1024
 
-// candidate is a row of a range whose value, if it is stored apart, may not have been read yet.
-type candidate struct {
-	key  string
-	head Head
-}
-
 // selection collects the rows of a range.
 type selection struct {
 	r      *Reader
@@ -29,9 +24,11 @@ type selection struct {
 	wanted int  // rows to hold: the limit, and one more to tell whether there are more
 	sorted bool // by anything but ascending keys
 	all    bool // any row of the span may be among the wanted ones, not only the first
-	rows   []candidate
+	rows   []history.Row
 	pruned bool // the first wanted rows are sorted, so no row behind the last of them is among the best
 	bytes  int  // of the keys and values that were added
+
+	unread map[string]*Head // by key: the rows whose values are stored apart, and are read last
 }
 
 // readRange reads the rows that a range had before a cursor.
@@ -41,6 +38,7 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 		return err
 	}
 	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
+	s.unread = map[string]*Head{}
 	s.all = s.sorted && (!q.LimitFirst || q.Created != history.Bounds{} || q.Modified != history.Bounds{})
 	if q.Limit > 0 && q.Limit < int64(s.wanted) {
 		s.wanted = int(q.Limit) + 1
@@ -77,29 +75,28 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 	return err
 }
 
-func (c *candidate) size() int {
-	return (&history.Row{Key: c.key, Value: c.head.inline}).Size()
-}
-
 func (s *selection) add(key, stored []byte) error {
 	h, err := DecodeHead(stored)
 	if err != nil || !s.q.Created.Contains(h.created) || !s.q.Modified.Contains(h.Modified) {
 		return err
 	}
+
+	row := h.row(string(key))
 	byValue := s.q.SortBy == history.FieldValue
-	switch {
-	case byValue && h.Apart():
-		if h.inline, err = s.r.valueOf(&h); err != nil {
+	needsValue := byValue || !s.q.KeysOnly
+	readsLater := needsValue && !byValue && h.Apart()
+	if needsValue && !readsLater {
+		if row.Value, err = s.r.valueOf(&h); err != nil {
 			return err
 		}
-		h.number = 0
-	case !byValue && (s.q.KeysOnly || h.Apart()):
-		h.inline = nil
 	}
-	if s.pruned && s.order(&candidate{string(key), h}, &s.rows[s.wanted-1]) > 0 {
+	if s.pruned && s.order(&row, &s.rows[s.wanted-1]) > 0 {
 		return nil
 	}
-	h.inline = bytes.Clone(h.inline)
+
+	if readsLater {
+		s.unread[row.Key] = &Head{Modified: h.Modified, Size: h.Size, number: h.number}
+	}
 	s.bytes += len(key)
 	if !s.q.KeysOnly {
 		s.bytes += h.Size
@@ -107,8 +104,9 @@ func (s *selection) add(key, stored []byte) error {
 	if len(s.rows) == cap(s.rows) {
 		s.rows = slices.Grow(s.rows, len(s.rows)) // append would add only a quarter
 	}
-	s.rows = append(s.rows, candidate{string(key), h})
-	err = s.r.take(s.rows[len(s.rows)-1].size(), 1)
+	s.rows = append(s.rows, row)
+
+	err = s.r.take(row.Size(), 1)
 	if len(s.rows) > s.wanted && (err != nil || len(s.rows) > 2*s.wanted+sortSlack) {
 		s.sort()
 		s.pruned = true
@@ -119,25 +117,25 @@ func (s *selection) add(key, stored []byte) error {
 
 func (s *selection) sort() {
 	if s.sorted {
-		slices.SortFunc(s.rows, func(a, b candidate) int { return s.order(&a, &b) })
+		slices.SortFunc(s.rows, func(a, b history.Row) int { return s.order(&a, &b) })
 	}
 }
 
 // order compares two rows. Those that tie keep the order of their keys.
-func (s *selection) order(a, b *candidate) int {
+func (s *selection) order(a, b *history.Row) int {
 	var order int
 	switch s.q.SortBy {
 	case history.FieldKey:
-		order = strings.Compare(a.key, b.key)
+		order = strings.Compare(a.Key, b.Key)
 	case history.FieldValue:
-		order = bytes.Compare(a.head.inline, b.head.inline)
+		order = bytes.Compare(a.Value, b.Value)
 	default:
-		order = cmp.Compare(a.head.field(s.q.SortBy), b.head.field(s.q.SortBy))
+		order = cmp.Compare(field(a, s.q.SortBy), field(b, s.q.SortBy))
 	}
 	if s.q.Descending {
 		order = -order
 	}
-	return cmp.Or(order, strings.Compare(a.key, b.key))
+	return cmp.Or(order, strings.Compare(a.Key, b.Key))
 }
 
 // truncate keeps the first n rows. It fails if the answer is too large even so.
@@ -145,7 +143,8 @@ func (s *selection) truncate(n int) error {
 	size := 0
 	dropped := s.rows[n:]
 	for i := range dropped {
-		size += dropped[i].size()
+		size += dropped[i].Size()
+		delete(s.unread, dropped[i].Key)
 	}
 	s.rows = slices.Delete(s.rows, n, len(s.rows))
 	return s.r.take(-size, -len(dropped))
@@ -157,19 +156,13 @@ func (s *selection) finish() ([]history.Row, error) {
 		return nil, nil
 	}
 	if !s.q.KeysOnly {
-		if err := s.readValues(); err != nil {
-			return nil, err
-		}
+		return s.rows, s.readValues()
 	}
-	rows := make([]history.Row, len(s.rows))
-	for i := range rows {
-		h := &s.rows[i].head
-		rows[i] = h.row(s.rows[i].key)
-		if !s.q.KeysOnly {
-			rows[i].Value = h.inline
-		}
+
+	for i := range s.rows {
+		s.rows[i].Value = nil // The rows may have been sorted by it.
 	}
-	return rows, nil
+	return s.rows, nil
 }
 
 // readValues reads the values that are stored apart. It first checks that they fit into the answer.
@@ -177,21 +170,28 @@ func (s *selection) finish() ([]history.Row, error) {
 // Values that lie close together are read in the order of the disk, and others in reverse order: on a seek forwards,
 // pebble first tries the next four keys, which loads their blocks, and then reads ahead.
 func (s *selection) readValues() error {
-	var heads []*Head
+	if len(s.unread) == 0 {
+		return nil
+	}
+	heads := slices.Collect(maps.Values(s.unread))
 	size := 0
-	for i := range s.rows {
-		if h := &s.rows[i].head; h.Apart() {
-			heads = append(heads, h)
-			size += h.Size
-		}
+	for _, h := range heads {
+		size += h.Size
 	}
 	err := s.r.take(size, 0)
+
 	slices.SortFunc(heads, func(a, b *Head) int { return cmp.Compare(a.number, b.number) })
-	if n := len(heads); n > 0 && heads[n-1].number-heads[0].number > 2*uint64(n) {
+	if n := len(heads); heads[n-1].number-heads[0].number > 2*uint64(n) {
 		slices.Reverse(heads)
 	}
 	for i := 0; i < len(heads) && err == nil; i++ {
 		heads[i].inline, err = s.r.valueOf(heads[i])
+	}
+
+	for i := range s.rows {
+		if h := s.unread[s.rows[i].Key]; h != nil {
+			s.rows[i].Value = h.inline
+		}
 	}
 	return err
 }

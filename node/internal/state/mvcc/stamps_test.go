@@ -27,7 +27,7 @@ func (x *testTable) poll(p history.Poll) *history.Answer {
 		a, err = r.Moment(p.Time)
 	}
 	x.check(err)
-	a, err = history.DecodeAnswer(history.EncodeAnswer(a))
+	a, err = history.DecodeAnswer(a.Encode())
 	x.check(err)
 	return a
 }
