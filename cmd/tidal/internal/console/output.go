@@ -75,8 +75,13 @@ func (a *App) WriteTable(headings []string, rows [][]string, optional ...string)
 		optional = headingsForPerson(optional)
 	}
 
-	cleanRows := append([][]string{firstRow}, rows...)
-	for i, row := range cleanRows {
+	return a.WriteRows(append([][]string{firstRow}, rows...), optional...)
+}
+
+// WriteRows is WriteTable for a further part of a table, whose first row is no heading. It needs at least one row.
+func (a *App) WriteRows(rows [][]string, optional ...string) error {
+	cleanRows := make([][]string, len(rows))
+	for i, row := range rows {
 		cleanRows[i] = escapeCells(row)
 	}
 

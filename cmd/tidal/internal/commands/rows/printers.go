@@ -200,14 +200,14 @@ func (t *blockTable) add(cells ...string) error {
 
 // flush prints the buffered lines. The first call also prints the headings.
 func (t *blockTable) flush() error {
-	if !t.began {
-		t.cells = append([][]string{t.headings}, t.cells...)
-	}
-	if len(t.cells) == 0 {
-		return nil
+	var err error
+	switch {
+	case !t.began:
+		err = t.a.WriteTable(t.headings, t.cells)
+	case len(t.cells) > 0:
+		err = t.a.WriteRows(t.cells)
 	}
 
-	err := t.a.WriteTable(t.cells[0], t.cells[1:])
 	t.cells = t.cells[:0]
 	t.bytes = 0
 	t.began = true

@@ -36,3 +36,18 @@ func TestStreamedJSONEqualsTheEncodedList(t *testing.T) {
 		}
 	}
 }
+
+// A terminal gets other words for some headings, and a key can be such a word.
+func TestFirstKeyOfALaterBlockIsNotTakenForAHeading(t *testing.T) {
+	var out strings.Builder
+	printer := (&app{console.App{Stdout: &out, PrintsToTerminal: true}}).newRowPrinter("t", console.FormatTable, true)
+	var err error
+	for range alignedRows + 1 {
+		err = errors.Join(err, printer.add(&api.Row{Key: "LEVEL"}, 0))
+	}
+
+	err = errors.Join(err, printer.finish())
+	if want := "KEY\n" + strings.Repeat("LEVEL\n", alignedRows+1); err != nil || out.String() != want {
+		t.Errorf("%v: the list ends with %q", err, out.String()[out.Len()-20:])
+	}
+}
