@@ -13,7 +13,7 @@ import (
 
 // UnlistedMembers implements system.Cluster with the ends of the routes, and with the voters of the metadata.
 func (c *cluster) UnlistedMembers(ctx context.Context) ([]system.Member, error) {
-	s := c.observeWith(ctx, pageOfAccounts)
+	s := newSnapshot(c.askServers(ctx, pageOfAccounts))
 	if !slices.ContainsFunc(s.answering(), func(each *server) bool { return each.routes.Err == nil }) {
 		return nil, system.Unknownf("no server lists its routes")
 	}

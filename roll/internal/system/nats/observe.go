@@ -20,10 +20,8 @@ const (
 	pageOfEverything = "/jsz?accounts=true&streams=true&consumers=true&config=true&limit=1000000"
 )
 
-// observe asks the monitoring port of every node of the recipe.
-func (c *cluster) observe(ctx context.Context) *snapshot { return c.observeWith(ctx, pageOfEverything) }
-
-func (c *cluster) observeWith(ctx context.Context, jetStreamPage string) *snapshot {
+// askServers reads the monitoring port of every node of the recipe.
+func (c *cluster) askServers(ctx context.Context, jetStreamPage string) []*server {
 	servers := make([]*server, len(c.recipe.Nodes))
 	var asking sync.WaitGroup
 	for i, node := range c.recipe.Nodes {
@@ -35,7 +33,7 @@ func (c *cluster) observeWith(ctx context.Context, jetStreamPage string) *snapsh
 		})
 	}
 	asking.Wait()
-	return newSnapshot(servers)
+	return servers
 }
 
 func (c *cluster) observeServer(ctx context.Context, node system.Node, jetStreamPage string) *server {

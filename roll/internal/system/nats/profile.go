@@ -28,6 +28,9 @@ const (
 	pauseBetweenLooks = 250 * time.Millisecond
 )
 
+// timeToGatherQuestions is the time for which a look waits for other questions that can share it.
+const timeToGatherQuestions = 20 * time.Millisecond
+
 // Profile returns the profile for NATS.
 func Profile() system.Profile {
 	return system.Profile{
@@ -78,7 +81,10 @@ type cluster struct {
 	// logIn tries tidal's login on the port for clients. Tests replace it too.
 	logIn func(ctx context.Context, node system.Node) error
 	pause time.Duration // between two looks
+	// gathering is timeToGatherQuestions, except in tests.
+	gathering time.Duration
 
+	looks     lookQueue
 	history   system.FactHistory
 	creations creationTimes
 	losses    lossMemory
@@ -89,7 +95,7 @@ type cluster struct {
 func open(recipe system.Recipe) system.Cluster {
 	fetch := func(ctx context.Context, address string) ([]byte, error) { return fetchPage(ctx, &recipe, address) }
 	logIn := func(ctx context.Context, node system.Node) error { return tryLogin(ctx, &recipe, node) }
-	return &cluster{recipe: recipe, fetch: fetch, logIn: logIn, pause: pauseBetweenLooks}
+	return &cluster{recipe: recipe, fetch: fetch, logIn: logIn, pause: pauseBetweenLooks, gathering: timeToGatherQuestions}
 }
 
 // State implements system.Cluster.
