@@ -16,15 +16,18 @@ export CGO_ENABLED = 0
 TOOLS       = $(GO) tool -modfile=.ci/tools/go.mod
 GORELEASER ?= $(TOOLS) goreleaser
 MODULES     = . $(dir $(wildcard cmd/tidal/e2e/*/go.mod))
+# Go would use a default.pgo beside the main package in every build and test, and compile all libraries a second time for it.
+PROFILE     = cmd/tidal/packaging/default.pgo
 RELEASED    = $(shell cd cmd/tidal/testdata/released && ls -dv *.*.* | tail -n 1)
 # `go run` would not pass a signal on.
 RUNNER      = $(GO) build -buildvcs=false -o bin/runner ./cmd/tidal/e2e/runner && exec bin/runner
 
-.PHONY: help build install demo demo-etcd package quick test race rolls check verify results soak fuzz figures generate clean
+.PHONY: help build install demo demo-etcd package quick test race rolls check verify results soak fuzz figures profile generate clean
 
 help:
 	@echo 'make build      bin/tidal'
-	@echo 'make install    bin/tidal into ~/.local/bin; PREFIX=/usr/local for all users'
+	@echo 'make install    bin/tidal, optimised with the CPU profile, into ~/.local/bin;'
+	@echo '                PREFIX=/usr/local for all users'
 	@echo 'make demo       roll three nodes under load, and check that no request fails'
 	@echo 'make demo-etcd  look at three real members of etcd, and roll them under load'
 	@echo 'make package    archive, deb, rpm and image for this machine, in dist'
@@ -42,12 +45,17 @@ help:
 	@echo 'make fuzz       each fuzz target for T=1m; F=NAME runs one'
 	@echo 'make figures    tidal beside etcd, NATS and its last release, for N=1 rounds;'
 	@echo '                ARGS go to cmd/tidal/e2e/compare'
+	@echo 'make profile    the CPU profile that releases and make install are built with'
 	@echo 'make generate   examples/kubernetes/tidal.yaml from the chart, and the pictures'
 	@echo '                in docs/img; needs helm'
 	@echo 'make clean      remove what the targets made'
 
+# The targets whose binary users run, or whose figures they read, build it with the profile.
+PGO := off
+install figures: PGO := $(PROFILE)
+
 build:
-	$(GO) build -buildvcs=false -ldflags '-X main.stamped=$(VERSION) -X main.commit=$(REVISION)' -o bin/tidal ./cmd/tidal
+	$(GO) build -buildvcs=false -pgo=$(PGO) -ldflags '-X main.stamped=$(VERSION) -X main.commit=$(REVISION)' -o bin/tidal ./cmd/tidal
 
 install: build
 	mkdir -p $(DESTDIR)$(PREFIX)/bin
@@ -99,6 +107,10 @@ fuzz:
 figures: build
 	for name in etcd benchmark kube-apiserver nats-server tidal-$(RELEASED); do .ci/install $$name || exit; done
 	$(GO) -C cmd/tidal/e2e/compare run . -rounds $(or $(N),1) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
+
+profile: build
+	.ci/install benchmark
+	$(GO) -C cmd/tidal/e2e/compare run . -pgo $(CURDIR)/$(PROFILE) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
 
 generate: build
 	cmd/tidal/packaging/manifests >bin/tidal.yaml

@@ -14,6 +14,7 @@ builds:
       - CGO_ENABLED=0
     flags:
       - -trimpath
+      - -pgo=cmd/tidal/packaging/default.pgo
     ldflags:
       - -s -w -X main.stamped=v{{ .Version }}
     goos: [linux, darwin, windows] # Windows has the client commands only

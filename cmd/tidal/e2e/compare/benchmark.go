@@ -97,9 +97,13 @@ func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
 	if err != nil {
 		return err
 	}
-	total, cpu := t.scaled(b.total), t.cpu()
+	total := t.scaled(b.total)
 	flags = append(flags, "--precise", "--conns", "6", "--clients", strconv.Itoa(clients))
-	out, err := harness.Output(ctx, t.program("benchmark"), append(flags, strings.Fields(fmt.Sprintf(b.args, total))...)...)
+	var out string
+	cpu, err := t.cpuDuring(ctx, func() (failed error) {
+		out, failed = harness.Output(ctx, t.program("benchmark"), append(flags, strings.Fields(fmt.Sprintf(b.args, total))...)...)
+		return failed
+	})
 	if err != nil {
 		return err
 	}
@@ -107,7 +111,7 @@ func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
 	if err != nil {
 		return err
 	}
-	s.cpu = float64((t.cpu()-cpu)/time.Microsecond) / float64(total)
+	s.cpu = float64(cpu/time.Microsecond) / float64(total)
 	b.record(t, s)
 	return nil
 }

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/google/pprof/profile"
 )
 
 // The stores, named as in the report.
@@ -48,11 +51,14 @@ func scenarios() []scenario {
 	)
 }
 
-// settings are the flags.
+// settings are the flags, and the profiles that they ask for.
 type settings struct {
 	tidal, programs, dir string
 	rounds               int
 	scale                float64
+	pgo                  string // the file for the profile; "": the nodes are not profiled
+
+	profiles []*profile.Profile // of the trials so far
 }
 
 // scaled returns the size of a data set.
@@ -65,8 +71,12 @@ func main() {
 	flag.StringVar(&s.dir, "dir", "", "folder for data, on the disk to be measured (default: a temporary one)")
 	flag.IntVar(&s.rounds, "rounds", 3, "rounds of each comparison")
 	flag.Float64Var(&s.scale, "scale", 1, "factor for the numbers of requests, objects, tables and rows")
+	flag.StringVar(&s.pgo, "pgo", "", "run tidal alone, by default in the shapes of etcd's API, and write its CPU profile to this file")
 	only := flag.String("only", "", "scenarios to run, separated by commas (default: all): "+strings.Join(namesOf(scenarios()), ", "))
 	flag.Parse()
+	if s.pgo != "" {
+		*only = cmp.Or(*only, profiledScenarios)
+	}
 	chosen, err := choose(*only)
 	if err == nil && (s.tidal == "" || s.programs == "" || s.rounds < 1 || s.scale <= 0 || flag.NArg() > 0) {
 		err = errors.New("give -tidal and -programs, positive -rounds and -scale, and no arguments; -h shows all flags")
@@ -114,6 +124,9 @@ func run(s *settings, chosen []scenario) (failed error) {
 	for _, sc := range chosen {
 		begun := time.Now()
 		before := readTicks()
+		if s.pgo != "" {
+			sc.stores = []string{tidal}
+		}
 		trials := len(sc.stores)
 		if sc.hasOtherProduct() {
 			trials *= s.rounds
@@ -126,5 +139,8 @@ func run(s *settings, chosen []scenario) (failed error) {
 		}
 		fmt.Fprintf(os.Stderr, "%s took %s, with %d %% steal time\n", sc.name, time.Since(begun).Round(time.Second), readTicks().stolenSince(before))
 	}
-	return errors.Join(failed, ctx.Err())
+	if failed = errors.Join(failed, ctx.Err()); failed != nil || s.pgo == "" {
+		return failed
+	}
+	return writeProfile(s.pgo, s.profiles)
 }

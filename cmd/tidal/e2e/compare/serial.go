@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"regexp"
 	"sync"
-
-	"github.com/google/pprof/profile"
 )
 
 const (
@@ -45,20 +42,8 @@ func measureSerial(ctx context.Context, t *trial) error {
 }
 
 // serialTime returns the nanoseconds of a profile in tidal's raft loop with its coroutines, or in etcd's apply.
-func (t *trial) serialTime(ctx context.Context, node int) (spent int64, err error) {
-	url := "https://" + t.addrs[node] + "/v1/node/profile?kind=cpu&seconds="
-	if t.store == etcd {
-		url = "https://" + t.webAddrs[node] + "/debug/pprof/profile?seconds="
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(url, profileSeconds), nil)
-	if err != nil {
-		return 0, err
-	}
-	body, err := exchange(&http.Client{Transport: &http.Transport{TLSClientConfig: t.tls.Clone(), DisableKeepAlives: true}}, req)
-	if err != nil {
-		return 0, err
-	}
-	p, err := profile.ParseData(body)
+func (t *trial) serialTime(ctx context.Context, node int) (int64, error) {
+	p, err := t.fetchProfile(ctx, node, profileSeconds)
 	if err != nil {
 		return 0, err
 	}
@@ -66,8 +51,5 @@ func (t *trial) serialTime(ctx context.Context, node int) (spent int64, err erro
 	if found, _, _, _ := p.FilterSamplesByName(serial, nil, nil, nil); !found {
 		return 0, fmt.Errorf("the profile has no function that matches %s", serial)
 	}
-	for _, s := range p.Sample {
-		spent += s.Value[1]
-	}
-	return spent, nil
+	return cpuIn(p).Nanoseconds(), nil
 }

@@ -59,12 +59,15 @@ func (s shape) measure(ctx context.Context, t *trial) error {
 		t.awaitIdle(ctx)
 	}
 	repeats := t.scaled(s.repeats)
-	before := t.cpu()
 	requests := load{clients: s.clients, do: func(ctx context.Context, n int) error { return s.do(ctx, c, n, s.rows) }}
-	if _, err = requests.count(ctx, repeats); err != nil {
+	cpu, err := t.cpuDuring(ctx, func() error {
+		_, failed := requests.count(ctx, repeats)
+		return failed
+	})
+	if err != nil {
 		return err
 	}
-	t.record("CPU for each, ms", (t.cpu()-before).Seconds()*1000/float64(repeats), atMost(s.goal).times(etcd))
+	t.record("CPU for each, ms", cpu.Seconds()*1000/float64(repeats), atMost(s.goal).times(etcd))
 	return nil
 }
 
