@@ -44,6 +44,8 @@ func PatroniNode(t *testing.T, s *foreign.Service, home, apiPort, postgresPort s
 			"verify_client":  "required",
 			"authentication": serverconfig.Section{"username": apiUser, "password": apiPassword},
 		},
+		// Patroni 4 takes the certificate with which it asks the other members only from this section.
+		AtTop: serverconfig.Section{"ctl": serverconfig.Section{"cacert": files.CA, "certfile": files.Cert, "keyfile": files.Key}},
 
 		PostgresAddress: net.JoinHostPort(s.Host, postgresPort),
 		PostgresTLS:     files,
