@@ -13,6 +13,8 @@ import (
 
 // fakeMachine has fixed answers.
 type fakeMachine struct {
+	system.Machine
+
 	placeOfSwitch, fullDisk, erasingSetting string
 	installedVersion, offeredVersion        string
 	isInMemory                              bool
