@@ -21,7 +21,7 @@ for folder in /usr/lib/postgresql/1[1-9]/bin /usr/lib/postgresql/[2-9][0-9]/bin;
 
 # systemd may kill all processes of a login when it ends, unless they are in a scope of their own.
 launch_guard() {
-	scope='systemd-run --quiet --scope --collect --description=tidal-hold --property=CPUWeight=1000'
+	scope='systemd-run --quiet --scope --collect --description=tidal-hold'
 	{ [ -d /run/systemd/system ] && $scope true 2>/dev/null; } || scope=
 
 	# systemd may expand variables in arguments, so the script travels in the environment.
@@ -154,9 +154,6 @@ for_each_process_alone() {
 
 # All clients wait for these two actions, so on a busy machine they must not wait for a processor themselves.
 case $action in guard | hold) renice -n -10 -p $$ >/dev/null 2>&1 ;; esac
-
-# Linux may first share the processors among sessions, and the guard has one of its own.
-if [ "$action" = guard ]; then { echo -10 >/proc/$$/autogroup; } 2>/dev/null; fi
 
 if [ "$action" = guard ]; then
 	choose_process "${10}" "${11}"

@@ -173,9 +173,10 @@ await_sighting() {
 	done
 }
 
-# await_new_primary COUNT fails at the deadline, and if the hold was cancelled or replaced. It leaves in the file `astray` the
+# await_new_primary fails at the deadline, and if the hold was cancelled or replaced. It leaves in the file `astray` the
 # start of the last look before the one that has succeeded. From then on, the clients wait for tidal alone.
 await_new_primary() {
+	read -r began <began
 	previous_look=$(now)
 	while may_go_on; do
 		# The pooler's target may change at any time. If it is unknown, no earlier sighting counts.
@@ -189,7 +190,10 @@ await_new_primary() {
 		[ -s sighted ] || send_scout "$previous_look"
 		previous_look=$this_look
 
-		if await_sighting "$1"; then
+		# Looks take processor time from a PostgreSQL on the same machine, and so would prolong a switchover that is slow
+		# already. The time between two is therefore a 25th of the hold so far, from 0.06 s up to 1 s.
+		pauses=$(((this_look - began) / 50))
+		if await_sighting $((pauses < 3 ? 3 : pauses > 50 ? 50 : pauses)); then
 			mv sighted astray
 			leads_to_new_primary && return
 			previous_look=$(now)
@@ -203,7 +207,7 @@ end_hold() {
 	starting | ready) store state cancelled ;;
 	pausing) resume cancelled ;;
 	held)
-		if await_new_primary 3; then
+		if await_new_primary; then
 			resume routed
 		elif is_wanted; then
 			resume overdue
@@ -253,7 +257,7 @@ follow_primary() {
 
 	case $(cat state) in
 	lifted) renew_connections || return ;;
-	overdue) await_new_primary 50 && renew_connections && store state reconnected || return ;;
+	overdue) await_new_primary && renew_connections && store state reconnected || return ;;
 	esac
 	watch_pool
 }
