@@ -13,14 +13,20 @@ import (
 // An error means that the answer is unknown, for example because the recipe restarts its nodes without ssh, or because
 // sudo permits only that restart. It refuses no stop, and belongs in Effects.Unchecked.
 type Machine interface {
+	Storage
+
 	ComingVersion(ctx context.Context, programPatterns string, includesUpgrades bool) (string, error)
-	ContinuePromotion(ctx context.Context, startupPID int) error
 	FindSwitch(ctx context.Context, wanted machine.Switch) (place string, _ error)
+	SuspendPromotion(ctx context.Context, startupPID int, limit time.Duration) error
+	ContinuePromotion(ctx context.Context, startupPID int) error
+}
+
+// Storage is the part of a Machine that describes the folders of its node.
+type Storage interface {
 	FoldersOfOpenFiles(ctx context.Context, patterns ...string) ([]string, error)
 	FullDisk(ctx context.Context, neededBytes uint64, folders ...string) (description string, _ error)
 	IsInMemory(ctx context.Context, folder string) (bool, error)
 	SettingThatErases(ctx context.Context, folder string) (setting string, _ error)
-	SuspendPromotion(ctx context.Context, startupPID int, limit time.Duration) error
 }
 
 // Machine returns the machine of a node. It contacts nothing.
