@@ -42,8 +42,10 @@ func StartSSHD(t *testing.T, hosts []string, systemctl string) *SSHD {
 		t.Fatal(err)
 	}
 	_, port, _ := net.SplitHostPort(rig.FreePorts(t, 1)[0])
-	conf := fmt.Sprintf("Port %s\nHostKey %s\nPidFile none\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPasswordAuthentication no\nPermitRootLogin yes\nSetEnv PATH=%s:/usr/bin:/bin TIDAL_NODE_DRAIN_DELAY=0s\n",
-		port, in("host"), in("authorized"), in("remote"))
+	conf := fmt.Sprintf("Port %s\nHostKey %s\nPidFile none\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPasswordAuthentication no\nPermitRootLogin yes\n",
+		port, in("host"), in("authorized"))
+	// With the user's own home, each login would run that user's .bashrc, which can be slow or hang.
+	conf += fmt.Sprintf("SetEnv PATH=%[1]s:/usr/bin:/bin HOME=%[1]s TIDAL_NODE_DRAIN_DELAY=0s\n", in("remote"))
 	conf += "KexAlgorithms curve25519-sha256\n" // The default takes much more CPU time for each login.
 	conf += "ListenAddress " + strings.Join(hosts, "\nListenAddress ") + "\n"
 	var knownHosts strings.Builder

@@ -60,9 +60,10 @@ exec setpriv --reuid="$user" --regid="$user" --init-groups "$@"
 `
 
 // serverSettingsOfSSH takes the folder of the keys, and the search path. The default key exchange takes much more CPU time.
+// With the user's own home, each login would run that user's .bashrc, which can be slow or hang.
 const serverSettingsOfSSH = `HostKey %[1]s/host
 AuthorizedKeysFile %[1]s/user.pub
-SetEnv PATH=%[2]s
+SetEnv PATH=%[2]s HOME=%[1]s
 PidFile none
 StrictModes no
 UsePAM no
