@@ -31,8 +31,9 @@ func checkProgram(ctx context.Context, program string, args, environ []string) e
 	return err
 }
 
-// childNice is the nice value of child processes: client requests come first.
-const childNice = 10
+// childNice is the nice value of child processes. Client requests come first, but at 10 a child gets a tenth of another
+// process's share, so that its check can run out of time on a saturated machine.
+const childNice = 2
 
 // runProgram runs a program and returns its stdout. The error contains its stderr.
 func runProgram(ctx context.Context, program string, environ []string, args ...string) ([]byte, error) {
