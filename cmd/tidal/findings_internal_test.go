@@ -182,7 +182,7 @@ func certificateCases() []findingCase {
 		{kinds: "client-refused", degraded: true, raise: func(s *faultSite) { s.presentExpiredCertificate("b", "shop") }},
 		{kinds: "shared-key roots rotation", raise: func(s *faultSite) {
 			s.do("certs gen --dir DIR/other --cluster x --node c=192.0.2.3")
-			s.do("certs gen --dir DIR/certs --cluster x --wildcard *.db.example.com --node c=192.0.2.3")
+			s.do("certs gen --dir DIR/certs --cluster x --wildcard *.db.localhost --node c=192.0.2.3")
 			s.terminate["c"]()
 			shared := pki.NodeFiles(filepath.Join(s.dir, "certs"), pki.Shared)
 			tls := &s.machines["c"].options.Config.TLS

@@ -319,7 +319,7 @@ func TestRollPausesBeforeItRisksAQuorum(t *testing.T) {
 	if out := c.Roll(t, "resume", "-o", "json"); out.Code != 0 {
 		t.Errorf("resume ended with %d\n%s", out.Code, out)
 	}
-	if out := c.Roll(t, "--yes", "--plan", plan); out.Code != 7 || !strings.Contains(out.String(), "node n1 is n1.") {
+	if out := c.Roll(t, "--yes", "--plan", plan); out.Code != 7 || !strings.Contains(out.String(), "node n1 has the boot id n1.") {
 		t.Errorf("the plan of a world that has changed: exit %d\n%s", out.Code, out)
 	}
 	lasted := time.Since(f.Began)
