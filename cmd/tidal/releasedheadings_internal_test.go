@@ -22,7 +22,7 @@ func tablesInSource(t *testing.T) (lines []string) {
 	for _, file := range p.files {
 		path := filepath.ToSlash(p.fset.Position(file.Pos()).Filename)
 		aligns := slices.ContainsFunc(file.Imports, func(i *ast.ImportSpec) bool { return i.Path.Value == `"text/tabwriter"` })
-		if aligns && path != "help.go" && path != "internal/console/output.go" {
+		if aligns && path != "help.go" {
 			t.Errorf("%s aligns columns by itself: use WriteTable", path)
 		}
 		for _, d := range file.Decls {
@@ -88,10 +88,10 @@ func (r *headingsReader) isReadElsewhere(x ast.Expr) bool {
 		f := r.callee(call)
 		return f != nil && indexOfVariable(f.Signature().Results(), headingsName) == 0
 	}
-	if isHeadings(x) {
-		return len(r.current) > 0 || indexOfVariable(r.function.Signature().Params(), headingsName) >= 0
+	if strings.HasSuffix(r.function.FullName(), ".blockTable).flush") {
+		return true
 	}
-	return strings.HasSuffix(r.function.FullName(), ".blockTable).flush")
+	return isHeadings(x) && (len(r.current) > 0 || indexOfVariable(r.function.Signature().Params(), headingsName) >= 0)
 }
 
 func (r *headingsReader) assign(to, value ast.Expr, conditional bool) {

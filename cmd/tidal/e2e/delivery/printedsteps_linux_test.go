@@ -25,10 +25,10 @@ func TestPrintedStepsDeliverTheFolder(t *testing.T) {
 	filesChecked := s.tidal("certs check "+dir, fault.OK, "only the files were checked")
 	nodesChecked := s.tidal(s.lastPrintedStep(filesChecked), fault.Degraded, "instead of")
 	s.sh("mv config.toml later")
-	generated := s.tidal("certs gen --cluster db --node a --node b --dir "+dir, fault.OK, "for etcd")
+	s.tidal("certs gen --cluster db --node a --node b --dir "+dir, fault.OK, "for etcd.*skip these steps")
 	s.sh("mv later config.toml")
 	s.wantUntouched()
-	for _, output := range []string{renewed, nodesChecked, generated} {
+	for _, output := range []string{renewed, nodesChecked} {
 		s.tidal(s.lastPrintedStep(output), fault.OK, "every node serves")
 		s.wantDelivered(0)
 	}
