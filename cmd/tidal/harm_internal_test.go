@@ -193,9 +193,9 @@ func automaticCertChanges() []change {
 		{line: "access default none --yes", code: 7, says: "client shop has certificates as reader and as writer"},
 		{line: "certs token client shop=writer --table other", says: refusesShop, hurts: true, undo: "access grant shop=writer --table orders"},
 		{line: "certs token client shop=reader", says: "warning: client shop has a grant as writer", proof: "certs enrolled", shows: "shop +reader.*token"},
-		{line: "certs revoke shop", says: refusesShop, proof: "certs revoked", shows: "refused"},
 		{line: "certs issuer remove a", says: "warning: no other issuer is live", proof: "certs issuer list", shows: "a +retir"},
 		{line: "certs issuer add b", proof: "certs issuer list", shows: `\nb `},
+		{line: "certs revoke shop", says: refusesShop, hurts: true, proof: "certs revoked", shows: "refused"},
 	}
 }
 

@@ -139,7 +139,8 @@ func run(s *settings, chosen []scenario) (failed error) {
 		}
 		fmt.Fprintf(os.Stderr, "%s took %s, with %d %% steal time\n", sc.name, time.Since(begun).Round(time.Second), readTicks().stolenSince(before))
 	}
-	if failed = errors.Join(failed, ctx.Err()); failed != nil || s.pgo == "" {
+	failed = errors.Join(failed, ctx.Err())
+	if failed != nil || s.pgo == "" {
 		return failed
 	}
 	return writeProfile(s.pgo, s.profiles)

@@ -50,7 +50,8 @@ func (t *trial) profileDuring(ctx context.Context, load func() error) error {
 		profiling.Go(func() {
 			for !hasEnded.Load() {
 				var round *profile.Profile
-				if round, failed[node] = t.fetchProfile(ctx, node, roundSeconds); failed[node] != nil {
+				round, failed[node] = t.fetchProfile(ctx, node, roundSeconds)
+				if failed[node] != nil {
 					return
 				}
 				mu.Lock()
