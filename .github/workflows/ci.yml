@@ -63,7 +63,7 @@ jobs:
           - {target: verify, part: fuzz}
         include:
           # The test on Kubernetes needs cgroups v1, and hosted runners have v2.
-          - {part: deploy, tests: "^Test(Installs|Servers|Patroni|Patch|Etcd)"}
+          - {part: deploy, tests: "^Test(Installs|Hosts|Servers|Patroni|Patch|Etcd)"}
     steps:
       - uses: actions/checkout@v4
         with:
