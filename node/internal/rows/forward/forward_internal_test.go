@@ -25,14 +25,25 @@ type owner struct {
 	level  uint64
 	calls  int // that succeed
 	served int
+
+	defersEncoding bool // the value is in Response.Answer, as for a history table
 }
+
+// unencodedAnswer is an answer whose encoding is its own bytes.
+type unencodedAnswer []byte
+
+func (a unencodedAnswer) Encode() []byte { return a }
 
 func (o *owner) Answers() *answer.Budget { return o.budget }
 
 func (o *owner) Serve(ctx context.Context, _ *api.Request) (*api.Response, error) {
 	o.served++
 	return answer.Read(ctx, func(c answer.Costs) (*api.Response, error) {
-		return &api.Response{Value: o.value}, c.Hold(len(o.value), o.rows)
+		resp := &api.Response{Value: o.value}
+		if o.defersEncoding {
+			resp = &api.Response{Answer: unencodedAnswer(o.value)}
+		}
+		return resp, c.Hold(len(o.value), o.rows)
 	})
 }
 
@@ -72,6 +83,22 @@ func TestAnswerLargerThanAFrameArrivesWhole(t *testing.T) {
 		resp, err := o.forward(t, api.OpQuery, nil)
 		if err != nil || !bytes.Equal(resp.Value, o.value) || o.budget.Usage().Bytes != 0 {
 			t.Errorf("%v, or the value differs; the owner holds %+v", err, o.budget.Usage())
+		}
+	})
+}
+
+func TestUnencodedAnswerLargerThanAFrameArrivesWhole(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOwner(bytes.Repeat([]byte("v"), wire.MaxFrame+5))
+		o.defersEncoding = true
+
+		resp, err := o.forward(t, api.OpQuery, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(resp.Value, o.value) {
+			t.Errorf("the value differs, and has %d of %d bytes", len(resp.Value), len(o.value))
 		}
 	})
 }
