@@ -72,6 +72,47 @@ func TestRefusalOfAWriteThatWasSentOnceIsDefinite(t *testing.T) {
 	})
 }
 
+// Without the same key in each attempt, the table would apply the transaction twice.
+func TestTransactionThatWritesInEitherBranchIsRepeatedWithOneKey(t *testing.T) {
+	t.Parallel()
+	read := []api.Operation{{Key: "k", Get: true}}
+	write := []api.Operation{{Key: "k", Value: []byte("v")}}
+	transactions := map[string]api.Txn{
+		"then": {Then: write, Else: read},
+		"else": {Then: read, Else: write},
+	}
+
+	for branch, transaction := range transactions {
+		t.Run(branch, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, w *network) {
+				t.Helper()
+				s := w.node(t, breakOffThenAnswerTransaction)
+				c := w.client(t, client.Options{Endpoints: []string{s.URL}})
+				if _, err := c.Txn(t.Context(), "t", transaction, client.BatchOptions{}); err != nil {
+					t.Fatal(err)
+				}
+
+				var keys []string
+				for _, attempt := range s.asked() {
+					keys = append(keys, attempt.header.Get(api.HeaderIdempotency))
+				}
+				if len(keys) != 2 || keys[0] == "" || keys[0] != keys[1] {
+					t.Errorf("the attempts have the keys %q, want one key twice", keys)
+				}
+			})
+		})
+	}
+}
+
+func breakOffThenAnswerTransaction(requestNumber int, w http.ResponseWriter, _ *http.Request) {
+	if requestNumber == 0 {
+		breakOff(w)
+		return
+	}
+	_, _ = w.Write([]byte(`{"succeeded":true,"version":"2-12"}`))
+}
+
 func acceptThenBreakOffThenRefuse(refusal api.Code) func(int, http.ResponseWriter, *http.Request) {
 	return func(requestNumber int, w http.ResponseWriter, _ *http.Request) {
 		switch requestNumber {
