@@ -107,31 +107,42 @@ func escapeCells(row []string) []string {
 	return escaped
 }
 
+// widestAlignedCell is the number of characters above which a cell does not widen its column. Otherwise one value of a
+// megabyte would add a megabyte of spaces to every other row.
+const widestAlignedCell = 256
+
 // alignTable pads each cell but a row's last to the width of its column. Package tabwriter does the same, but takes a
 // third of the time of a long list for it.
 func alignTable(rows [][]string) string {
 	var widths []int
-	lastCellBytes := 0
+	unalignedBytes := 0
 	for _, row := range rows {
 		for i, cell := range row {
-			switch {
-			case i == len(row)-1:
-				lastCellBytes += len(cell)
-			case i == len(widths):
-				widths = append(widths, utf8.RuneCountInString(cell))
-			default:
-				widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			if i == len(row)-1 {
+				unalignedBytes += len(cell)
+				break
 			}
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+
+			width := utf8.RuneCountInString(cell)
+			if width > widestAlignedCell {
+				unalignedBytes += len(cell)
+				continue
+			}
+			widths[i] = max(widths[i], width)
 		}
 	}
 
 	var text strings.Builder
-	text.Grow(lastCellBytes + len(rows)*(lineWidth(widths)+columnGap+1))
+	text.Grow(unalignedBytes + len(rows)*(lineWidth(widths)+columnGap+1))
 	for _, row := range rows {
 		for i, cell := range row {
 			text.WriteString(cell)
 			if i < len(row)-1 {
-				text.WriteString(strings.Repeat(" ", widths[i]+columnGap-utf8.RuneCountInString(cell)))
+				padding := max(widths[i]-utf8.RuneCountInString(cell), 0)
+				text.WriteString(strings.Repeat(" ", padding+columnGap))
 			}
 		}
 		text.WriteByte('\n')

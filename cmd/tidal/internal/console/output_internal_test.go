@@ -62,3 +62,18 @@ func TestTableInAPipeIsAlignedByCharactersAndLeavesItsRowsAlone(t *testing.T) {
 		t.Errorf("the table is\n%q, want\n%q; its rows are now %q", out.String(), want, rows)
 	}
 }
+
+func TestVeryLongCellPadsNoOtherRow(t *testing.T) {
+	var out strings.Builder
+	a := &App{Stdout: &out}
+	longValue := strings.Repeat("x", widestAlignedCell+1)
+	rows := [][]string{{"a", longValue, "1"}, {"b", "short", "2"}}
+	if err := a.WriteTable([]string{"KEY", "NOW", "THEN"}, rows); err != nil {
+		t.Fatal(err)
+	}
+
+	want := "KEY  NOW    THEN\na    " + longValue + "  1\nb    short  2\n"
+	if out.String() != want {
+		t.Errorf("the table is\n%q, want\n%q", out.String(), want)
+	}
+}
