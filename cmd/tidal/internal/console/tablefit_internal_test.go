@@ -70,3 +70,15 @@ func TestSentencesAreBrokenBeforeANameIsSplit(t *testing.T) {
 		t.Errorf("the table is\n%swant\n%s", got, want)
 	}
 }
+
+func TestOptionalColumnIsLeftOutAlsoIfATerminalRenamesIt(t *testing.T) {
+	var out strings.Builder
+	a := App{Stdout: &out, PrintsToTerminal: true, stdoutWidth: 20}
+	if err := a.WriteTable([]string{"TABLE", "PLACE", "OWNER"}, [][]string{{"orders", "b", "a"}}, "PLACE"); err != nil {
+		t.Fatal(err)
+	}
+
+	if want := "TABLE   OWNER\norders  a\n"; out.String() != want {
+		t.Errorf("the table is\n%swant\n%s", &out, want)
+	}
+}
