@@ -98,6 +98,8 @@ func (a *app) dev(c *cli.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
+
+	f.markRemovedNodes()
 	return a.run(c.Context, f, c.Bool("detach"))
 }
 
@@ -106,7 +108,7 @@ func (a *app) run(ctx context.Context, f *fleet, detach bool) error {
 	if err := f.awaitStops(ctx); err != nil {
 		return err
 	}
-	if f.allRun() {
+	if len(f.stoppedMembers()) == 0 {
 		a.Notef("the cluster in %s already runs; `tidal dev stop --dir %s` stops it", f.dir, f.dir)
 		return a.printFleet(f)
 	}
@@ -124,7 +126,7 @@ func (a *app) start(ctx context.Context, f *fleet) error {
 	if err := f.prepare(ctx); err != nil {
 		return err
 	}
-	a.Notef("starting %s in %s", plural.Count(len(f.state.Nodes)-len(f.runningPIDs()), "node"), f.dir)
+	a.Notef("starting %s in %s", plural.Count(len(f.stoppedMembers()), "node"), f.dir)
 	err := f.start(ctx)
 	if err == nil {
 		err = a.setUp(ctx, f)
@@ -259,8 +261,8 @@ func (a *app) stop(c *cli.Context) error {
 
 // printFleet writes the nodes to stdout.
 func (a *app) printFleet(f *fleet) error {
-	rows := make([][]string, 0, len(f.state.Nodes))
-	for _, n := range f.state.Nodes {
+	var rows [][]string
+	for _, n := range f.members() {
 		rows = append(rows, []string{n.ID, n.url(), strconv.Itoa(n.PID), f.logPath(n)})
 	}
 	return a.WriteTable([]string{"NODE", "URL", "PID", "LOG"}, rows)
@@ -296,7 +298,7 @@ type nodeOut struct {
 	Node  string `json:"node"`
 	URL   string `json:"url"`
 	PID   int    `json:"pid,omitempty"` // absent if the node is stopped
-	State string `json:"state"`         // running or stopped
+	State string `json:"state"`         // running, stopped or removed
 	Log   string `json:"log"`
 }
 
@@ -309,17 +311,22 @@ func (a *app) status(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	f.markRemovedNodes()
+
 	var nodes []nodeOut
 	var rows [][]string
 	var stopped []string
 	for _, n := range f.state.Nodes {
 		out := nodeOut{Node: n.ID, URL: n.url(), State: "stopped", Log: f.logPath(n)}
 		pid := "-"
-		if f.runs(n) {
+		switch {
+		case f.runs(n):
 			out.State = "running"
 			out.PID = n.PID
 			pid = strconv.Itoa(n.PID)
-		} else {
+		case n.isRemoved:
+			out.State = "removed"
+		default:
 			stopped = append(stopped, n.ID)
 		}
 		nodes = append(nodes, out)

@@ -49,6 +49,8 @@ type devNode struct {
 	ID   string `json:"id"`
 	Port int    `json:"port"`
 	PID  int    `json:"pid,omitempty"` // of its last process
+
+	isRemoved bool // see markRemovedNodes
 }
 
 func (n devNode) address() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(n.Port)) }
@@ -146,6 +148,26 @@ func readFleet(dir string) (*fleet, error) {
 	return f, nil
 }
 
+// markRemovedNodes marks the nodes whose keys are revoked, as they are after `tidal node remove`. Such a node cannot start
+// again. It stays in the list, because the founders of a cluster never change.
+func (f *fleet) markRemovedNodes() {
+	certificates, err := pki.Survey(f.cert(), time.Now())
+	if err != nil {
+		return // A new cluster has no certificates yet, and prepare reports damaged ones.
+	}
+
+	for i, n := range f.state.Nodes {
+		f.state.Nodes[i].isRemoved = slices.ContainsFunc(certificates, func(c pki.Entry) bool {
+			return c.Path == pki.NodeFiles(f.cert(), n.ID).Cert && c.State == pki.StateRevoked
+		})
+	}
+}
+
+// members returns the nodes that are not removed.
+func (f *fleet) members() []devNode {
+	return slices.DeleteFunc(slices.Clone(f.state.Nodes), func(n devNode) bool { return n.isRemoved })
+}
+
 func (f *fleet) save() error {
 	text, err := json.MarshalIndent(f.state, "", "  ")
 	if err != nil {
@@ -188,10 +210,8 @@ func portFree(address string) bool {
 // prepare creates missing certificates and rewrites the configurations.
 func (f *fleet) prepare(ctx context.Context) error {
 	plan := pki.Plan{Cluster: contextName}
-	members := map[string]string{}
-	for _, n := range f.state.Nodes {
+	for _, n := range f.members() {
 		plan.Nodes = append(plan.Nodes, pki.Node{ID: n.ID})
-		members[n.ID] = n.url()
 	}
 	if _, err := pki.Gen(ctx, f.cert(), plan, time.Now()); err != nil {
 		return fmt.Errorf("make certificates: %w", err)
@@ -199,12 +219,17 @@ func (f *fleet) prepare(ctx context.Context) error {
 	if err := os.MkdirAll(filepath.Join(f.dir, "logs"), 0o700); err != nil {
 		return fault.WithCode(fault.Config, err)
 	}
+
+	founders := map[string]string{}
 	for _, n := range f.state.Nodes {
+		founders[n.ID] = n.url()
+	}
+	for _, n := range f.members() {
 		own := pki.NodeFiles(f.cert(), n.ID)
 		text := "# Written by `tidal dev` at each start.\n" + config.NodeFileText(&config.Config{
 			Node:    config.Node{ID: n.ID, Data: filepath.Join(f.dir, "nodes", n.ID, "data"), Listen: n.address(), Advertise: n.url()},
 			Disk:    config.Disk{Ballast: "16MiB", Reserve: "64MiB"}, // the defaults are a share of the disk, too much for a trial
-			Cluster: config.Cluster{Name: contextName, Members: members},
+			Cluster: config.Cluster{Name: contextName, Members: founders},
 			TLS:     config.TLS{CA: own.CA, Cert: own.Cert, Key: own.Key},
 		})
 		if err := files.Replace(f.configPath(n), []byte(text), files.Private); err != nil {
@@ -221,7 +246,7 @@ func (f *fleet) context() contexts.ClusterContext {
 		Cert: f.cert("clients", "admin", certrules.CertFile),
 		Key:  f.cert("clients", "admin", certrules.KeyFile),
 	}
-	for _, n := range f.state.Nodes {
+	for _, n := range f.members() {
 		c.Endpoints = append(c.Endpoints, n.url())
 	}
 	return c

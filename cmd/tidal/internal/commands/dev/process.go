@@ -74,7 +74,7 @@ func (f *fleet) start(ctx context.Context) error {
 	}
 	for i := range f.state.Nodes {
 		n := &f.state.Nodes[i]
-		if f.runs(*n) {
+		if n.isRemoved || f.runs(*n) {
 			continue
 		}
 		if !portFree(n.address()) {
@@ -140,7 +140,7 @@ func (f *fleet) waitReady(ctx context.Context, cl *client.Client) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		waiting, why := notReady(ctx, cl, f.state.Nodes)
+		waiting, why := notReady(ctx, cl, f.members())
 		if len(waiting) == 0 {
 			return nil
 		}
@@ -230,7 +230,8 @@ func (f *fleet) runningPIDs() []int {
 	return pids
 }
 
-func (f *fleet) allRun() bool { return len(f.runningPIDs()) == len(f.state.Nodes) }
+// stoppedMembers returns the members that are not running.
+func (f *fleet) stoppedMembers() []devNode { return slices.DeleteFunc(f.members(), f.runs) }
 
 // runs reports whether the node's last process is alive. Pids are reused, so its command line
 // must name the node's file.
