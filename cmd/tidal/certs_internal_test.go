@@ -32,7 +32,7 @@ func TestCertsGenCreatesOnlyMissingCertificates(t *testing.T) {
 		t.Fatalf("exit %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = certsRun(t, dir, line...)
-	if code != 0 || strings.Contains(stdout, "made") || !strings.Contains(stderr, "nothing to do, all 7") {
+	if code != 0 || strings.Contains(stdout, "made") || !strings.Contains(stderr, "nothing to sign, all 7") {
 		t.Errorf("again: exit %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = certsRun(t, dir, append(slices.Clone(line), "--node", "c", "-o", "json")...)

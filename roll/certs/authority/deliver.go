@@ -120,9 +120,15 @@ func (c Courier) DeliverAll(ctx context.Context, notes phrase.Notes, mayDrop fun
 
 	var toCopy []string
 	for _, m := range all {
+		outdatedBefore := len(m.Certificates.OutdatedFiles())
 		if err = c.UpdateConfigured(ctx, m); err != nil {
 			failed = append(failed, fmt.Sprintf("node %s was not asked to update its configured files: %v", m.Node, err))
 		}
+		if len(m.Certificates.OutdatedFiles()) < outdatedBefore {
+			hasChanged[m.Node] = true
+			notes.Notef("node %s has updated its configured files", m.Node)
+		}
+
 		if hasChanged[m.Node] || len(m.Certificates.Configured) > 0 {
 			toCopy = append(toCopy, c.FilesToCopy(m)...)
 		}

@@ -193,4 +193,7 @@ func TestRenewalFailsWhileAConfiguredFileStaysOutdated(t *testing.T) {
 	if err := deliver(); err != nil {
 		t.Errorf("once the node can write it: %v", err)
 	}
+	if said := c.output.String(); !strings.Contains(said, "node b has updated its configured files") {
+		t.Errorf("the command does not say what it has done:\n%s", said)
+	}
 }

@@ -81,7 +81,7 @@ func (a *app) printCertsTable(r pki.Report, inUse []standing.Usage) error {
 
 	made := r.Made()
 	if made == 0 {
-		a.Notef("folder %s: nothing to do, all %d files are there", r.Dir, len(r.Files))
+		a.Notef("folder %s: nothing to sign, all %d files are there", r.Dir, len(r.Files))
 	} else {
 		a.Notef("folder %s: %s, %d kept", r.Dir, madeText(r), len(r.Files)-made)
 	}
