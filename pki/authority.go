@@ -230,12 +230,7 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 	})
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName {
-		return &Error{
-			Code:    fault.Refused,
-			Err:     err,
-			Message: fmt.Sprintf("%s: %s", l, outsideConstraints(a.root, l.names)),
-			Hint:    "if no cluster uses this authority yet, use a new --dir; otherwise " + widenHint,
-		}
+		return refuseOutsideConstraints(a.root, l, err)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: the new certificate does not verify: %w", l, err)
@@ -288,6 +283,16 @@ func (s scope) constrain(t *x509.Certificate) {
 }
 
 func inDomain(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
+
+// refuseOutsideConstraints returns the refusal of a certificate that a root may not sign. The cause may be nil.
+func refuseOutsideConstraints(root *x509.Certificate, l leaf, cause error) error {
+	return &Error{
+		Code:    fault.Refused,
+		Err:     cause,
+		Message: fmt.Sprintf("%s: %s", l, outsideConstraints(root, l.names)),
+		Hint:    "if no cluster uses this authority yet, use a new --dir; otherwise " + widenHint,
+	}
+}
 
 // outsideConstraints says which of some names a root may not sign, and to what it is limited.
 func outsideConstraints(root *x509.Certificate, names []Name) string {

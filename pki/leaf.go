@@ -144,6 +144,10 @@ func (r *run) keepLeaf(l leaf) error {
 		return refused(f.Cert, "it is the certificate of %s, and %s is asked for", uriOf(c), l.id)
 	}
 	lacks := slices.DeleteFunc(nameTexts(l.names), func(name string) bool { return slices.Contains(certrules.NamesOf(c), name) })
+	isOutsideConstraints := slices.ContainsFunc(l.names, func(n Name) bool { return !permits(r.ca.root, n) })
+	if len(lacks) > 0 && isOutsideConstraints { // --overwrite would not help.
+		return refuseOutsideConstraints(r.ca.root, l, nil)
+	}
 	if len(lacks) > 0 {
 		return refused(f.Cert, "the certificate of %s is there and is not valid for %s", l, strings.Join(lacks, ", "))
 	}

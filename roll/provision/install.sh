@@ -18,6 +18,11 @@ setting() { sed -n "s/^$2 *= *[\"']\([^\"']*\).*/\1/p" "$1" | head -n 1; }
 
 identity() { for key in id name advertise cert; do setting "$1" $key; done; }
 
+joins() { grep -q '^join *=' "$1"; }
+
+# A founder cannot be the node of a folder that joins. With its kept configuration, it would serve a cluster of its own.
+is_same_node() { [ "$(identity $config)" = "$(identity tidal.toml)" ] && { joins $config || ! joins tidal.toml; }; }
+
 # check_folder BUNDLE: a node that trusts BUNDLE could start with the files of this folder.
 check_folder() {
 	TIDAL_NODE_DATA=$PWD/no-data TIDAL_TLS_CA=$1 TIDAL_TLS_CERT=tls.crt TIDAL_TLS_KEY=tls.key /usr/bin/tidal config check tidal.toml >/dev/null
@@ -40,10 +45,10 @@ check_folder bundle.crt || fail 'the node could not start with the files of this
 node=$(setting tidal.toml id)
 
 has_this_node=false
-if is_configured && [ "$(identity $config)" = "$(identity tidal.toml)" ]; then
+if is_configured && is_same_node; then
 	has_this_node=true
 elif is_running || { is_configured && has_data $config; }; then
-	fail "this machine has another node, or node $node with another address or other paths, in $config" \
+	fail "this machine has another node, or node $node with another cluster, address or path, in $config" \
 		'if that node is of no use, stop tidal.socket and tidal.service, and delete its data directory'
 fi
 

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -8,8 +9,10 @@ import (
 
 	"tidal/cmd/tidal/internal/console"
 	"tidal/node/kit/fault"
+	"tidal/node/kit/files"
 	"tidal/node/kit/shelltext"
 	"tidal/pki"
+	"tidal/roll/certs/authority"
 	"tidal/roll/certs/grants"
 	"tidal/roll/certs/standing"
 )
@@ -125,6 +128,12 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	if err != nil {
 		return err
 	}
+	if !c.IsSet(flagDir) {
+		if err = a.refuseSecondAuthority(c, opts); err != nil {
+			return err
+		}
+	}
+
 	report, err := pki.Gen(c.Context, opts.dir, plan, time.Now())
 	if err != nil {
 		return err
@@ -142,6 +151,24 @@ func (a *app) gen(c *cli.Context, opts *genOptions) error {
 	}
 	grants.NoteIssued(c.Context, a.clusters(c), report.Dir, plan.Clients)
 	return nil
+}
+
+// refuseSecondAuthority catches a run in the wrong working directory. It would make another authority for a cluster that has
+// one, and the host that was meant to join would found a second cluster of the same name.
+func (a *app) refuseSecondAuthority(c *cli.Context, opts *genOptions) error {
+	namesake, err := a.Target(c)
+	hasAuthorityElsewhere := err == nil && files.Exists(namesake.CA) && !authority.IsIn(opts.dir)
+	if !hasAuthorityElsewhere {
+		return nil
+	}
+
+	itsFolder := "with the folder of its authority"
+	if dir := authority.DirectoryOf(namesake); dir != "" {
+		itsFolder = shelltext.Quote(dir)
+	}
+	refusal := fmt.Errorf("cluster %s has certificates already, and ./%s does not hold their authority", opts.cluster, opts.dir)
+	return fault.WithHint(fault.WithCode(fault.Refused, refusal),
+		"to add to that cluster, add --dir "+itsFolder+"; for a separate cluster of the same name, add --dir "+opts.dir)
 }
 
 func genPlan(c *cli.Context, opts *genOptions) (pki.Plan, error) {
