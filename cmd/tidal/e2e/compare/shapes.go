@@ -85,7 +85,8 @@ func (s shape) fill(ctx context.Context, c etcdClient) error {
 func (t *trial) awaitIdle(ctx context.Context) {
 	const interval = 5 * time.Second
 	for before := t.cpu(); sleep.For(ctx, interval); before = t.cpu() {
-		if t.cpu()-before < interval/20 {
+		// Three members of etcd take more than a twentieth of a slow core while they do nothing.
+		if t.cpu()-before < interval/5 {
 			return
 		}
 	}
