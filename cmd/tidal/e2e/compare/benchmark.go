@@ -45,10 +45,10 @@ func benchmarks() (all []scenario) {
 	}
 	const values = " --total %d --val-size 128 --key-space-size 100000"
 	for _, b := range []benchmarkRun{
-		{"put", "put" + values, 30_000, withCPU(0.65)},
+		{"put", "put" + values, 30_000, withCPU(0.55)},
 		{"put-many-clients", "put --clients " + strconv.Itoa(manyClients) + values, 30_000, withCPU(0.85)},
 		{"txn-put", "txn-put" + values, 30_000, withCPU(0.65)},
-		{"range", "range " + readKey + " --total %d", 40_000, withCPU(0.65)},
+		{"range", "range " + readKey + " --total %d", 40_000, withCPU(0.55)},
 		{"range-serializable", "range " + readKey + " --consistency s --total %d", 40_000, withCPU(1)},
 		{"put" + proxied, "put" + values, 15_000, withCPU(1)},
 		{"range" + proxied, "range " + readKey + " --total %d", 20_000, withCPU(1)},

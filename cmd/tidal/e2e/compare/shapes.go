@@ -39,7 +39,7 @@ func shapes() (all []scenario) {
 		{name: "paged-list", goal: 0.8, rows: 20_000, size: 3_000, clients: 1, repeats: 15, do: listPages},
 		{name: "keys-only", goal: 1, rows: 30_000, size: 200, clients: 1, repeats: 60, do: listKeys},
 		{name: "count", goal: 1, rows: 200_000, size: 200, clients: 1, repeats: 60, do: countRows},
-		{name: "range-overwritten", goal: 1.2, rows: txnPuts, size: smallValue, writes: 400, clients: 4, repeats: 5_000, do: listOrOverwrite},
+		{name: "range-overwritten", goal: 1, rows: txnPuts, size: smallValue, writes: 400, clients: 4, repeats: 5_000, do: listOrOverwrite},
 	} {
 		all = append(all, scenario{s.name, []string{tidal, etcd, release}, s.measure})
 	}
@@ -81,7 +81,7 @@ func (s shape) fill(ctx context.Context, c etcdClient) error {
 	return err
 }
 
-// awaitIdle waits until the nodes use under a twentieth of a core. The compactions after writes are not the cost of reads.
+// awaitIdle waits until the nodes use under a fifth of a core. The compactions after writes are not the cost of reads.
 func (t *trial) awaitIdle(ctx context.Context) {
 	const interval = 5 * time.Second
 	for before := t.cpu(); sleep.For(ctx, interval); before = t.cpu() {
