@@ -192,17 +192,21 @@ func (l *Limiter) adjustLocked(direction *budget, now time.Time) {
 // lowestLocked returns the rate that a copy always keeps, because it has to end however busy the node is. By default, 6 GB
 // take seven minutes if the copy is optional, and otherwise four and a half.
 //
-// A node that both sends and receives burdens its clients twice. Its planned copies may therefore slow down further.
+// A node that both sends and receives burdens its clients twice, as all remaining nodes do during a removal. Its copies may
+// therefore slow down further, unless they are urgent. Two optional copies then take together what one takes alone.
 func (l *Limiter) lowestLocked(priority Priority, direction *budget, now time.Time) int64 {
 	opposite := &l.mu.sending
 	if direction == opposite {
 		opposite = &l.mu.receiving
 	}
 
+	copiesBothWays := !opposite.isIdle(now)
 	switch {
+	case priority == Optional && copiesBothWays:
+		return l.highest * 7 / 64
 	case priority == Optional:
 		return l.highest * 7 / 32
-	case priority == Planned && !opposite.isIdle(now):
+	case priority == Planned && copiesBothWays:
 		return l.highest / 4
 	}
 

@@ -102,29 +102,41 @@ func ratesBesideSlowRequests(t *testing.T, l *pace.Limiter, copies ...concurrent
 func TestEachDirectionHasItsOwnBudgetAndOptionalCopiesAreSlowest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pace.New(0)
-		rates := ratesBesideSlowRequests(t, l, concurrentCopy{l.WaitToSend, pace.Optional}, concurrentCopy{l.WaitToReceive, pace.Urgent})
-		if !slices.Equal(rates, []int{14, 21}) || l.Rate()>>20 != 35 {
-			t.Errorf("the rates are %v MiB a second with a limit of %d, want 14 and 21 with their sum", rates, l.Rate()>>20)
+		sending := concurrentCopy{l.WaitToSend, pace.Optional}
+		receiving := concurrentCopy{l.WaitToReceive, pace.Urgent}
+
+		ratesBesideSlowRequests(t, l, sending, receiving) // The first copy begins alone, and so at a higher rate.
+		rates := ratesBesideSlowRequests(t, l, sending, receiving)
+		if !slices.Equal(rates, []int{7, 21}) || l.Rate()>>20 != 28 {
+			t.Errorf("the rates are %v MiB a second with a limit of %d, want 7 and 21 with their sum", rates, l.Rate()>>20)
 		}
 	})
 }
 
-func TestPlannedCopiesSlowDownFurtherOnANodeThatSendsAndReceives(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := pace.New(0)
-		sending := concurrentCopy{l.WaitToSend, pace.Planned}
-		receiving := concurrentCopy{l.WaitToReceive, pace.Planned}
+func TestCopiesSlowDownFurtherOnANodeThatSendsAndReceives(t *testing.T) {
+	for _, want := range []struct {
+		priority        pace.Priority
+		bothWays, alone int // MiB a second
+	}{
+		{priority: pace.Optional, bothWays: 7, alone: 14},
+		{priority: pace.Planned, bothWays: 16, alone: 21},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := pace.New(0)
+			sending := concurrentCopy{l.WaitToSend, want.priority}
+			receiving := concurrentCopy{l.WaitToReceive, want.priority}
 
-		ratesBesideSlowRequests(t, l, sending, receiving) // The first copy begins alone, and so at a higher rate.
-		if rates := ratesBesideSlowRequests(t, l, sending, receiving); !slices.Equal(rates, []int{16, 16}) {
-			t.Errorf("the rates are %v MiB a second, want 16 each", rates)
-		}
+			ratesBesideSlowRequests(t, l, sending, receiving) // The first copy begins alone, and so at a higher rate.
+			if rates := ratesBesideSlowRequests(t, l, sending, receiving); !slices.Equal(rates, []int{want.bothWays, want.bothWays}) {
+				t.Errorf("the rates are %v MiB a second, want %d each", rates, want.bothWays)
+			}
 
-		ratesBesideSlowRequests(t, l, receiving) // A direction counts as busy for a moment after its copy.
-		if rates := ratesBesideSlowRequests(t, l, receiving); !slices.Equal(rates, []int{21}) {
-			t.Errorf("the rate of a single copy is %v MiB a second, want 21", rates)
-		}
-	})
+			ratesBesideSlowRequests(t, l, receiving) // A direction counts as busy for a moment after its copy.
+			if rates := ratesBesideSlowRequests(t, l, receiving); !slices.Equal(rates, []int{want.alone}) {
+				t.Errorf("the rate of a single copy is %v MiB a second, want %d", rates, want.alone)
+			}
+		})
+	}
 }
 
 func TestCopyGivesWayToAnUrgentOneAndDoesNotStandStill(t *testing.T) {
