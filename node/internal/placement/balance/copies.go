@@ -29,7 +29,9 @@ func PriorityOfCopy(v *meta.View, id api.TableID, replica uint64) pace.Priority 
 	switch {
 	case !isNewReplica || isUrgentMove(v, t, t.Reason):
 		return pace.Urgent
-	case t.Reason == wire.ReasonLoad || t.Reason == wire.ReasonZones || t.Reason == wire.ReasonRemoval:
+	case t.Reason == wire.ReasonRemoval:
+		return pace.Unhurried
+	case t.Reason == wire.ReasonLoad || t.Reason == wire.ReasonZones:
 		return pace.Optional
 	}
 

@@ -106,7 +106,7 @@ func TestRepairDoesNotWaitForACopyThatEvensOutTheLoad(t *testing.T) {
 
 func TestPriorityOfACopyFollowsItsReason(t *testing.T) {
 	reasons := map[wire.Reason]pace.Priority{
-		wire.ReasonLoad: pace.Optional, wire.ReasonZones: pace.Optional, wire.ReasonRemoval: pace.Optional,
+		wire.ReasonLoad: pace.Optional, wire.ReasonZones: pace.Optional, wire.ReasonRemoval: pace.Unhurried,
 		wire.ReasonOperator: pace.Planned, wire.ReasonCount: pace.Planned,
 		wire.ReasonRepair: pace.Urgent,
 	}

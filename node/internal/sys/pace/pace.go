@@ -30,9 +30,10 @@ const (
 type Priority uint8
 
 const (
-	// Optional copies have no deadline, such as those that fill a new node or empty a live one. They leave the most room
-	// for clients.
-	Optional Priority = iota
+	// Unhurried copies empty a live node that is being removed. They have no deadline, and leave the most room for clients.
+	Unhurried Priority = iota
+	// Optional copies improve the layout, for example by filling a new node, which the cluster may need soon.
+	Optional
 	// Planned copies are those that an operator has asked for one by one, or that add a replica.
 	Planned
 	// Urgent copies restore a table's redundancy. Other copies in the same direction give way to them.
@@ -192,8 +193,8 @@ func (l *Limiter) adjustLocked(direction *budget, now time.Time) {
 // lowestLocked returns the rate that a copy always keeps, because it has to end however busy the node is. By default, 6 GB
 // take seven minutes if the copy is optional, and otherwise four and a half.
 //
-// A node that both sends and receives burdens its clients twice, as all remaining nodes do during a removal. Its copies may
-// therefore slow down further, unless they are urgent. Two optional copies then take together what one takes alone.
+// A node that both sends and receives burdens its clients twice, as all remaining nodes do during a removal. Its unhurried
+// and its planned copies may therefore slow down further. Optional copies do not, because a growth would take a third longer.
 func (l *Limiter) lowestLocked(priority Priority, direction *budget, now time.Time) int64 {
 	opposite := &l.mu.sending
 	if direction == opposite {
@@ -202,9 +203,9 @@ func (l *Limiter) lowestLocked(priority Priority, direction *budget, now time.Ti
 
 	copiesBothWays := !opposite.isIdle(now)
 	switch {
-	case priority == Optional && copiesBothWays:
+	case priority == Unhurried && copiesBothWays:
 		return l.highest * 7 / 64
-	case priority == Optional:
+	case priority == Unhurried || priority == Optional:
 		return l.highest * 7 / 32
 	case priority == Planned && copiesBothWays:
 		return l.highest / 4

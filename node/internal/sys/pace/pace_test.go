@@ -99,26 +99,23 @@ func ratesBesideSlowRequests(t *testing.T, l *pace.Limiter, copies ...concurrent
 	return rates
 }
 
-func TestEachDirectionHasItsOwnBudgetAndOptionalCopiesAreSlowest(t *testing.T) {
+func TestEachDirectionHasItsOwnBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pace.New(0)
-		sending := concurrentCopy{l.WaitToSend, pace.Optional}
-		receiving := concurrentCopy{l.WaitToReceive, pace.Urgent}
-
-		ratesBesideSlowRequests(t, l, sending, receiving) // The first copy begins alone, and so at a higher rate.
-		rates := ratesBesideSlowRequests(t, l, sending, receiving)
-		if !slices.Equal(rates, []int{7, 21}) || l.Rate()>>20 != 28 {
-			t.Errorf("the rates are %v MiB a second with a limit of %d, want 7 and 21 with their sum", rates, l.Rate()>>20)
+		rates := ratesBesideSlowRequests(t, l, concurrentCopy{l.WaitToSend, pace.Optional}, concurrentCopy{l.WaitToReceive, pace.Urgent})
+		if !slices.Equal(rates, []int{14, 21}) || l.Rate()>>20 != 35 {
+			t.Errorf("the rates are %v MiB a second with a limit of %d, want 14 and 21 with their sum", rates, l.Rate()>>20)
 		}
 	})
 }
 
-func TestCopiesSlowDownFurtherOnANodeThatSendsAndReceives(t *testing.T) {
+func TestLowestRateDependsOnWhetherANodeBothSendsAndReceives(t *testing.T) {
 	for _, want := range []struct {
 		priority        pace.Priority
 		bothWays, alone int // MiB a second
 	}{
-		{priority: pace.Optional, bothWays: 7, alone: 14},
+		{priority: pace.Unhurried, bothWays: 7, alone: 14},
+		{priority: pace.Optional, bothWays: 14, alone: 14},
 		{priority: pace.Planned, bothWays: 16, alone: 21},
 	} {
 		synctest.Test(t, func(t *testing.T) {
