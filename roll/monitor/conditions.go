@@ -32,6 +32,7 @@ type Facts struct {
 type nodeFacts struct {
 	id                 string
 	ready              bool
+	readinessUnknown   bool // The node has not answered, and nothing shows that it is down.
 	certificateUnknown bool
 	certificateEnd     *time.Time // It is nil if the node has no certificate.
 }
@@ -55,6 +56,7 @@ func Gather(ctx context.Context, selector contexts.Selector, t contexts.Target) 
 	out := &Facts{Findings: LenientFindings(o), window: o.Status.Window}
 	for _, m := range o.Members {
 		node := nodeFacts{id: m.Node, certificateUnknown: m.Local == nil}
+		node.readinessUnknown = m.Local == nil && m.State != api.MemberDown
 		if m.Local != nil {
 			node.ready = m.State == api.MemberServing
 			node.certificateEnd = m.Local.Certificate
@@ -72,8 +74,9 @@ func gatherByProbes(ctx context.Context, selector contexts.Selector, t contexts.
 	out := &Facts{Findings: r.Findings, probes: &r.Cluster}
 	for _, n := range r.Nodes {
 		out.nodes = append(out.nodes, nodeFacts{
-			id:    n.Node,
-			ready: n.State == probed.Serving,
+			id:               n.Node,
+			ready:            n.State == probed.Serving,
+			readinessUnknown: n.State == probed.Unknown,
 			// A recipe that names no address does not prove that the node has no certificate.
 			certificateUnknown: n.Expires == nil || n.IsUnknown(probed.Certificate),
 			certificateEnd:     n.Expires,
@@ -139,20 +142,27 @@ func maxProbedLag(cluster *probed.Cluster, most int64) Condition {
 // MinReady is the condition that so many nodes are ready.
 func (r *Facts) MinReady(least int) Condition {
 	ready := 0
-	var others []string
+	var others, unknown []string
 	for _, n := range r.nodes {
-		if n.ready {
+		switch {
+		case n.ready:
 			ready++
-		} else {
+		case n.readinessUnknown:
+			unknown = append(unknown, n.id)
+		default:
 			others = append(others, n.id)
 		}
 	}
+
 	x := Condition{
 		Name: fmt.Sprintf("min-ready %d", least), Holds: ready >= least,
 		Found: fmt.Sprintf("%d of %d nodes are ready", ready, len(r.nodes)),
 	}
 	if len(others) > 0 {
 		x.Found += ", and not " + strings.Join(others, ", ")
+	}
+	if len(unknown) > 0 {
+		x.Found += "; the state of " + strings.Join(unknown, ", ") + " is unknown"
 	}
 	return x
 }
