@@ -10,19 +10,30 @@ import (
 	"tidal/node/rules/quorum"
 )
 
-// ExplainRefusedReplacement adds a hint to a replacement that found no quorum.
+// ExplainRefusedReplacement adds a hint to a replacement that found no quorum, or whose node still runs.
 func ExplainRefusedReplacement(ctx context.Context, cl *client.Client, node string, err error) error {
 	switch api.CodeOf(err) {
 	case api.CodeConflict:
-		// Every refusal has this code, so the status must show whether a table is the cause.
+		// Every refusal has this code, so the status must show the cause.
 		status, _ := cl.Status(ctx) // without it, the refusal stands without a hint
-		if api.AsError(err).Hint != "" || !onlyTablesNeedDisk(&status, node) {
-			return err
-		}
-		return fault.WithHint(err, "if that disk is lost, save any surviving replica with `tidal backup create FILE --table NAME --allow-stale`; "+
-			"then remove the table, replace the disk, and restore the table")
+		return explainConflict(&status, node, err)
 	case api.CodeNotReady, api.CodeOutcomeUnknown, api.CodeWrongDisk:
 		return fault.WithHint(err, "keep all data directories, and start the nodes that can run; "+api.MajorityLostHint)
+	default:
+		return err
+	}
+}
+
+func explainConflict(status *api.Status, node string, err error) error {
+	isRunningNode := func(m api.Member) bool { return m.Node == node && m.Live && !m.Leaving }
+	switch {
+	case api.AsError(err).Hint != "":
+		return err
+	case slices.ContainsFunc(status.Members, isRunningNode):
+		return fault.WithHint(err, "to give up its disk, stop node "+node+", wait until `tidal status` shows it as down, and run this again")
+	case onlyTablesNeedDisk(status, node):
+		return fault.WithHint(err, "if that disk is lost, save any surviving replica with `tidal backup create FILE --table NAME --allow-stale`; "+
+			"then remove the table, replace the disk, and restore the table")
 	default:
 		return err
 	}

@@ -1,10 +1,12 @@
 package impact
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/kit/fault"
 )
 
 func TestHintToGiveUpATableNeedsATableAsTheOnlyObstacle(t *testing.T) {
@@ -30,6 +32,17 @@ func TestHintToGiveUpATableNeedsATableAsTheOnlyObstacle(t *testing.T) {
 		}
 		if got := onlyTablesNeedDisk(&status, "a"); got != tc.want {
 			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestRefusalToReplaceARunningNodeSaysToStopIt(t *testing.T) {
+	status := api.Status{Members: []api.Member{{Node: "a", Live: true}, {Node: "b", Live: true, Leaving: true}, {Node: "c"}}}
+
+	for node, wantsHint := range map[string]bool{"a": true, "b": false, "c": false} {
+		hint := fault.HintOf(explainConflict(&status, node, errors.New("refused")))
+		if strings.Contains(hint, "stop node "+node) != wantsHint {
+			t.Errorf("node %s gets the hint %q", node, hint)
 		}
 	}
 }

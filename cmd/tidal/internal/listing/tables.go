@@ -56,13 +56,14 @@ func WriteTables(a console.App, tables []api.Table) error {
 	return a.WriteTable(headings, rows, "TERM", "PLACE", "KEEP", "ZONES", "SIZE-LIMIT", "HISTORY", "SIZE", "REPLICAS", "READ-ONLY")
 }
 
+// replicaNodes names a node once, although a node with a new disk has two replicas until the old one is removed.
 func replicaNodes(t api.Table) string {
 	nodes := make([]string, 0, len(t.Replicas))
 	for _, r := range t.Replicas {
 		nodes = append(nodes, r.Node)
 	}
 	slices.Sort(nodes)
-	return phrase.OrDash(strings.Join(nodes, ","))
+	return phrase.OrDash(strings.Join(slices.Compact(nodes), ","))
 }
 
 // keepOf is 0 for a table without history, whatever the cluster's default.
