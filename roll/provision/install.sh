@@ -7,9 +7,13 @@ cd "$(dirname "$0")"
 config=/etc/tidal/tidal.toml
 tls=/etc/tidal/tls
 
+# The original folder lies beside the authority.
+is_copy() { [ ! -e ../../ca/root.crt ]; }
+
 fail() {
 	echo "install: $1" >&2
 	echo "hint: $2" >&2
+	if is_copy; then echo "note: $PWD holds a private key; delete that folder unless you run this again" >&2; fi
 	exit 1
 }
 
@@ -95,8 +99,8 @@ else
 fi
 systemctl enable --quiet --now --no-block tidal.socket tidal.service
 
-# The copy has a private key, and the next renewal would outdate it. The original lies beside the authority, and stays.
-if [ ! -e ../../ca/root.crt ]; then
+# The copy has a private key, and the next renewal would outdate it.
+if is_copy; then
 	rm bundle.crt tls.crt tls.key tidal.toml tidal.service tidal.socket install
 	rmdir --ignore-fail-on-non-empty "$PWD"
 fi
