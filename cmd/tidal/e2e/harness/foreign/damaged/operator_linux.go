@@ -82,6 +82,9 @@ type Operator struct {
 	Setup        *OperatorSetup
 	RecipeBinary string
 	RollBinary   string
+
+	// hasAbortedRoll is set from the abort of a roll until its losses are accepted.
+	hasAbortedRoll bool
 }
 
 // OperatorResult is the outcome of one command.
@@ -216,11 +219,30 @@ func (o *Operator) Roll(t *testing.T, nodes []*foreign.Service, stall time.Durat
 	case foreign.ExitOfPausedRoll, foreign.ExitOfFailedRoll:
 		aborted := o.Run(t, o.RollBinary, "roll", "abort")
 		t.Logf("tidal roll abort: %s", aborted)
+		o.hasAbortedRoll = true
 	default:
 		t.Fatalf("the roll has neither ended, refused nor paused: it exits with %d", result.ExitCode)
 	}
 
 	return result.ExitCode
+}
+
+// acceptLossesOfAbortedRolls is the last step of a repair. tidal lets no other node stop while one lacks what it had before
+// its restart, and a repair does not bring that back: it removes an unsaved user from all nodes, for example.
+func (o *Operator) acceptLossesOfAbortedRolls(t *testing.T) {
+	t.Helper()
+
+	if !o.hasAbortedRoll {
+		return
+	}
+	o.hasAbortedRoll = false
+
+	result := o.Run(t, rig.Binary(t), "roll", "abort", "--accept-loss")
+	t.Logf("tidal roll abort --accept-loss: %s", result)
+
+	if result.ExitCode != 0 && !strings.Contains(result.Stderr, "no loss to accept") {
+		t.Fatal("the losses were not accepted")
+	}
 }
 
 // These flags give the operator's consent to a stop that does harm.

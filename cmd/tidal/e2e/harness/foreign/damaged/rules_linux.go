@@ -180,6 +180,7 @@ func (j *Judge) CheckHealthyClusterIsAccepted(t *testing.T) error {
 
 	j.AwaitHealthyCluster(t)
 	j.Operator.WriteRecipe(t)
+	j.Operator.acceptLossesOfAbortedRolls(t)
 
 	if j.Setup.NeedsEveryNode {
 		return nil
