@@ -19,6 +19,7 @@ func (c *cluster) Settings(ctx context.Context, id string) []facts.Page {
 	answer := readPage[map[string]json.RawMessage](ctx, c, c.recipe.Node(id), "/varz")
 	fields := map[string]string{}
 	flatten(fields, "", answer.Value)
+	maskGeneratedNames(fields)
 
 	page := facts.Page{Kind: "settings", Version: strings.Trim(fields["version"], `"`), Err: answer.Err}
 	isSetting := regexp.MustCompile(settingsInVarz)
@@ -45,6 +46,21 @@ const settingsInVarz = `^(server_name|host|port|tags|system_account|trusted_keys
 	`(cluster|gateway|leaf|mqtt|websocket)\.(name|addr|host|port|cluster_port|advertise|pool_size|no_tls|no_auth_user|compression|same_origin|` +
 	`allowed_origins|reject_unknown|connect_retries|ack_wait|max_ack_pending|js_domain|tls_(required|verify|map|timeout)|(auth|handshake)_timeout)|` +
 	`cluster\.urls)$`
+
+// maskGeneratedNames replaces the names that a server makes up at each start if its configuration has none. It then calls
+// itself by its id, and its cluster by 22 random letters and digits. A configured name that is lost still counts as a change.
+func maskGeneratedNames(fields map[string]string) {
+	const generated = "generated"
+
+	if name := fields["server_name"]; name != "" && name == fields["server_id"] {
+		fields["server_name"] = generated
+	}
+
+	generatedClusterName := regexp.MustCompile(`^"[0-9A-Za-z]{22}"$`)
+	if generatedClusterName.MatchString(fields["cluster.name"]) {
+		fields["cluster.name"] = generated
+	}
+}
 
 // flatten adds the fields of an object under names with dots. Their values stay JSON.
 func flatten(fields map[string]string, prefix string, object map[string]json.RawMessage) {

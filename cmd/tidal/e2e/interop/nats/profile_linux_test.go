@@ -91,7 +91,12 @@ func TestNATSWithoutJetStreamIsHealthy(t *testing.T) {
 			Routes:         []string{routeTo(c.All[0]), routeTo(c.All[1])},
 			ClientTLS:      serverconfig.NATSTLS{Files: harness.Files{Cert: cert, Key: key}},
 		}
-		c.Launch(t, s, append([]string{bin}, server.Args()...)...)
+
+		// Only JetStream needs names. Without them, a server makes up its own and its cluster's at each start.
+		args := server.Args()
+		nameFlag := slices.Index(args, "--cluster_name")
+		args = slices.Delete(args, nameFlag, nameFlag+2)
+		c.Launch(t, s, append([]string{bin}, args...)...)
 	}
 	system := &site.Cluster{Machines: c, Flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[1]}}
 	system.CheckHealthy(t, "nats", `serving +no JetStream +\S+ +- +\S+ +yes`)
