@@ -134,22 +134,6 @@ func TestSettingsOfVarzAreCompared(t *testing.T) {
 	}
 }
 
-func TestNamesThatAServerMakesUpAreNoChange(t *testing.T) {
-	const (
-		generatedBefore = `"server_id": "NOLD", "server_name": "NOLD", "cluster": {"name": "4fKq0ZsT8bW1cXy7LmNp2A"}`
-		generatedAfter  = `"server_id": "NNEW", "server_name": "NNEW", "cluster": {"name": "zH3vB9dQe5RuT6aYj0Kw1c"}`
-		configured      = `"server_id": "NOLD", "server_name": "a", "cluster": {"name": "east"}`
-	)
-	for before, changes := range map[string]string{generatedBefore: "", configured: "cluster.name; server_name"} {
-		recording := systemtest.Load(t, "2.15.2/with-every-link")
-		answerWith := func(fields string) { recording.Edit(t, varzOfA, `(?s)^.*$`, "{"+fields+"}") }
-
-		answerWith(before)
-		restart := func() { answerWith(generatedAfter) }
-		systemtest.Match(t, before, systemtest.Changes(t, replay(recording), "a", restart), changes)
-	}
-}
-
 func TestOnlyANarrowerRightOfAnApplicationIsLost(t *testing.T) {
 	had := permissions{Allow: []string{"orders.*", "bills.>"}, Deny: []string{"bills.secret.>"}}
 	for _, c := range []struct {

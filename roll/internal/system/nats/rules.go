@@ -72,7 +72,7 @@ func (s *snapshot) checkIdentities(*system.Question) error {
 	for i, each := range servers {
 		for _, earlier := range servers[:i] {
 			own, other := &each.info.Value, &earlier.info.Value
-			isInSameCluster := own.Cluster.Name != "" && own.Cluster.Name == other.Cluster.Name
+			isInSameCluster := own.Cluster.Name != "" && own.mayShareClusterWith(other)
 			isInSupercluster := own.Gateway.Name != "" && other.Gateway.Name != ""
 
 			switch {
@@ -147,7 +147,7 @@ func (s *snapshot) checkRoutes(q *system.Question) error {
 	staying := slices.DeleteFunc(s.answering(), func(each *server) bool { return q.Stops(each.node) || q.Excuses(each.node) || !each.isHealthy() })
 	for _, from := range staying {
 		for _, to := range staying {
-			needsRoute := from != to && from.info.Value.Cluster.Name == to.info.Value.Cluster.Name
+			needsRoute := from != to && from.info.Value.mayShareClusterWith(&to.info.Value)
 			if needsRoute && !from.hasRouteTo(to) {
 				return system.Refuse(fmt.Sprintf("%s has no route to %s", from.node, to.node),
 					"mend the network or the routes between these two; either of them may be restarted, with --only")

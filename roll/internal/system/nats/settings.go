@@ -47,21 +47,6 @@ const settingsInVarz = `^(server_name|host|port|tags|system_account|trusted_keys
 	`allowed_origins|reject_unknown|connect_retries|ack_wait|max_ack_pending|js_domain|tls_(required|verify|map|timeout)|(auth|handshake)_timeout)|` +
 	`cluster\.urls)$`
 
-// maskGeneratedNames replaces the names that a server makes up at each start if its configuration has none. It then calls
-// itself by its id, and its cluster by 22 random letters and digits. A configured name that is lost still counts as a change.
-func maskGeneratedNames(fields map[string]string) {
-	const generated = "generated"
-
-	if name := fields["server_name"]; name != "" && name == fields["server_id"] {
-		fields["server_name"] = generated
-	}
-
-	generatedClusterName := regexp.MustCompile(`^"[0-9A-Za-z]{22}"$`)
-	if generatedClusterName.MatchString(fields["cluster.name"]) {
-		fields["cluster.name"] = generated
-	}
-}
-
 // flatten adds the fields of an object under names with dots. Their values stay JSON.
 func flatten(fields map[string]string, prefix string, object map[string]json.RawMessage) {
 	for name, value := range object {

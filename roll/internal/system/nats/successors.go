@@ -175,7 +175,7 @@ func (s *snapshot) outagesOfOffers(q *system.Question) []system.Harm {
 	var outages []system.Harm
 	for _, stopping := range s.stopping(q) {
 		others := slices.DeleteFunc(s.answering(), func(other *server) bool {
-			return q.Stops(other.node) || other.info.Value.Cluster.Name != stopping.info.Value.Cluster.Name
+			return q.Stops(other.node) || !other.info.Value.mayShareClusterWith(&stopping.info.Value)
 		})
 
 		if offer, isLacked := s.firstLackedOffer(stopping, others...); isLacked && len(others) > 0 {
