@@ -49,13 +49,16 @@ func wantSameCells(t *testing.T, c *rig.Cluster, release, line string) {
 
 	rig.Eventually(t, rig.Patience, func() error {
 		before := cellsOf(release)
-		today := cellsOf(rig.Binary(t))
+		today := slices.DeleteFunc(cellsOf(rig.Binary(t)), isNewCheckOfARoll)
 		if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
 			return fmt.Errorf("tidal %s prints\n%q\nand %s\n%q", line, today, release, before)
 		}
 		return nil
 	})
 }
+
+// isNewCheckOfARoll is true for a line of a plan that the previous release does not print.
+func isNewCheckOfARoll(cells []string) bool { return cells[0] == "changes" }
 
 // splitCells returns the lines that have several cells.
 func splitCells(output string) (rows [][]string) {
