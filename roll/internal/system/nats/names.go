@@ -27,6 +27,17 @@ func (i *serverInfo) mayShareClusterWith(other *serverInfo) bool {
 	return areBothInClusters && (i.hasGeneratedClusterName() || other.hasGeneratedClusterName())
 }
 
+// isProvenToShareClusterWith needs the same name or a route, because a recipe may name a server of another unnamed cluster.
+func (s *server) isProvenToShareClusterWith(other *server) bool {
+	ownInfo, otherInfo := &s.info.Value, &other.info.Value
+	if ownInfo.Cluster.Name == otherInfo.Cluster.Name {
+		return ownInfo.Cluster.Name != ""
+	}
+
+	areConnected := s.hasRouteTo(other) || other.hasRouteTo(s)
+	return areConnected && ownInfo.mayShareClusterWith(otherInfo)
+}
+
 // maskGeneratedNames gives all generated names in the fields of /varz one value. So a restart does not change them, but the
 // loss of a configured name still shows.
 func maskGeneratedNames(fields map[string]string) {

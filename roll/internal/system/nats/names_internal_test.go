@@ -25,18 +25,20 @@ func TestNamesThatAServerMakesUpAreNoChange(t *testing.T) {
 func TestGeneratedClusterNameLeavesTheAnswerToTheRoutes(t *testing.T) {
 	const varzOfB = `\.2:\d+/varz`
 	var (
-		isGenerated  = answerEdit{varzOfB, `"name": "x"`, `"name": "4fKq0ZsT8bW1cXy7LmNp2A"`}
-		isConfigured = answerEdit{varzOfB, `"name": "x"`, `"name": "west"`}
-		hasNoCluster = answerEdit{varzOfA, `"name": "x"`, `"name": ""`}
-		hasGateway   = answerEdit{varzOfB, `"gateway": {}`, `"gateway": {"name": "4fKq0ZsT8bW1cXy7LmNp2A"}`}
-		hasNoRoutes  = answerEdit{`\.2:\d+/routez`, `"remote_id": "`, `"remote_id": "x`}
+		isGenerated       = answerEdit{varzOfB, `"name": "x"`, `"name": "4fKq0ZsT8bW1cXy7LmNp2A"`}
+		isConfigured      = answerEdit{varzOfB, `"name": "x"`, `"name": "west"`}
+		hasNoCluster      = answerEdit{varzOfA, `"name": "x"`, `"name": ""`}
+		hasGateway        = answerEdit{varzOfB, `"gateway": {}`, `"gateway": {"name": "4fKq0ZsT8bW1cXy7LmNp2A"}`}
+		isUnknownToOthers = answerEdit{`\.[13]:\d+/routez`, `"remote_id": "`, `"remote_id": "x`}
+		hasNoRoutes       = answerEdit{`\.2:\d+/routez`, `"remote_id": "`, `"remote_id": "x`}
 	)
 	for want, edits := range map[string][]answerEdit{
 		"yes":                     {isGenerated},
 		"no: b has no route to c": {isGenerated, hasNoRoutes},
-		"no: a is in no cluster, and b is in the cluster 4f.*":    {isGenerated, hasNoCluster},
-		"no: a is in the cluster x, and b is in the cluster 4f.*": {isGenerated, hasGateway},
-		"no: a is in the cluster x, and b is in the cluster west": {isConfigured},
+		"no: a is in the cluster x, and b is in the cluster 4fK.*": {isGenerated, hasNoRoutes, isUnknownToOthers},
+		"no: a is in no cluster, and b is in the cluster 4f.*":     {isGenerated, hasNoCluster},
+		"no: a is in the cluster x, and b is in the cluster 4f.*":  {isGenerated, hasGateway},
+		"no: a is in the cluster x, and b is in the cluster west":  {isConfigured},
 	} {
 		recording := systemtest.Load(t, "2.15.2/healthy")
 		for _, edit := range edits {

@@ -72,7 +72,7 @@ func (s *snapshot) checkIdentities(*system.Question) error {
 	for i, each := range servers {
 		for _, earlier := range servers[:i] {
 			own, other := &each.info.Value, &earlier.info.Value
-			isInSameCluster := own.Cluster.Name != "" && own.mayShareClusterWith(other)
+			isInSameCluster := each.isProvenToShareClusterWith(earlier)
 			isInSupercluster := own.Gateway.Name != "" && other.Gateway.Name != ""
 
 			switch {
