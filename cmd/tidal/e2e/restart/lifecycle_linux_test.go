@@ -210,6 +210,9 @@ func (life *lifecycle) checkStatus() string {
 
 // settledFindings returns the findings once the cluster has recovered from the last step.
 func (life *lifecycle) settledFindings() []api.Finding {
+	// The steps cause these faults on purpose, and waiting does not end them.
+	lastingFaults := []string{finding.Crashes, finding.BinaryUnusable, finding.RollPaused}
+
 	var status struct{ Findings []api.Finding }
 	rig.Eventually(life.t, rig.ScalePatience, func() error {
 		_, output := life.Tidal(life.t, life.AsAdminAt(life.RunningNodes(), "status", "-o", "json")...)
@@ -218,8 +221,7 @@ func (life *lifecycle) settledFindings() []api.Finding {
 			return err
 		}
 		for _, f := range status.Findings {
-			lasts := f.Planned || f.Kind == finding.Crashes || f.Kind == finding.BinaryUnusable
-			if !lasts {
+			if !f.Planned && !slices.Contains(lastingFaults, f.Kind) {
 				return fmt.Errorf("the cluster has not recovered: %s", f.Text)
 			}
 		}
